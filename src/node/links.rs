@@ -393,6 +393,9 @@ impl<K: Copy + Ord> Links<K> {
 
     /// Admitted: from here on the connection carries Raft.
     fn up(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> Verdict<K> {
+        if replica.owes_other_disk(&hello) {
+            return Verdict::Drop("another disk of this node is owed the answer to a request for a vote");
+        }
         let (node, target) = (hello.node, Target::Node(hello.node));
         if self.route(target).is_none() {
             // It belongs to the cluster, and this node is behind (C-30). It says itself where it is.

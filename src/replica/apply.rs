@@ -20,6 +20,7 @@ impl Replica {
         let Phase::Member(raft) = &mut self.phase else { return };
         let mut ready = std::mem::take(&mut self.ready);
         raft.ready(now, &mut ready);
+        self.ballots.handed_out(ready.append.as_ref());
         effects.warnings.extend(raft.take_warnings());
         let mark = raft.diverged_index().map(|_| Mark::Diverged);
         assert!(effects.append.is_none() || ready.append.is_none(), "one append at a time");

@@ -19,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 mod apply;
+mod ballots;
 #[cfg(feature = "sabotage")]
 mod broken;
 mod digests;
@@ -64,6 +65,7 @@ use crate::kv::Store;
 use crate::limits;
 use crate::raft::{self, Raft};
 use crate::time::Time;
+use ballots::Ballots;
 use ending::Ending;
 use formation::{Formation, Sender};
 use history::Watching;
@@ -87,6 +89,7 @@ pub struct Replica {
     settings: Settings,
     formation: Formation,
     phase: Phase,
+    ballots: Ballots,
     /// Of a restored node whose cluster is not formed: where log and state begin.
     beginning: Option<(raft::Recovered, SnapshotFile)>,
     store: Store,
@@ -153,6 +156,7 @@ impl Replica {
         let mut replica = Self {
             formation,
             phase: Phase::Forming,
+            ballots: Ballots::default(),
             beginning: None,
             store,
             pending: Pending::new(),
@@ -221,6 +225,11 @@ impl Replica {
         self.formation.configuration().names(node, incarnation)
     }
 
+    /// Whether a vote for another disk of this node has yet to leave: a connection with this disk would carry it (C-31).
+    pub fn owes_other_disk(&self, hello: &Hello) -> bool {
+        self.ballots.owes_other_disk(hello.node, hello.incarnation)
+    }
+
     /// The node has a vote, and nobody can take back that it was admitted.
     pub fn votes_for_good(&self) -> bool {
         let configuration = self.formation.configuration();
@@ -252,7 +261,10 @@ impl Replica {
             Input::Reached(hello) => self.formation.reached(&hello),
             Input::Request(request) => self.request(now, request),
             Input::Persisted { sequence, queue_us, sync_us } => match &mut self.phase {
-                Phase::Member(raft) => raft.step(now, raft::Input::Persisted { sequence, queue_us, sync_us }),
+                Phase::Member(raft) => {
+                    self.ballots.persisted(sequence);
+                    raft.step(now, raft::Input::Persisted { sequence, queue_us, sync_us });
+                }
                 Phase::Forming => self.formatted(now),
             },
             Input::LogRead(read) => {
@@ -373,6 +385,7 @@ impl Replica {
             Sender::NewMember => raft.step(now, raft::Input::Connected(envelope.from)),
             Sender::Member => {}
         }
+        self.ballots.received(&envelope);
         match envelope.message {
             Message::Format(_) => {}
             Message::TimeoutNow if self.is_stopping => {}

@@ -1,12 +1,13 @@
 //! Connections between nodes, without sockets: node 1 of a cluster of three, and what others say to it.
 
 use protocol::format::{Format, Life};
-use protocol::Incarnation;
+use protocol::message::{Envelope, Message};
+use protocol::{EntryId, Incarnation, Term};
 
 use super::*;
 use crate::kv::Store;
 use crate::raft;
-use crate::replica::{Recovered, Settings};
+use crate::replica::{Effects, Recovered, Settings};
 
 /// A connection of node 1.
 type Key = u32;
@@ -113,6 +114,38 @@ fn a_stray_disk_does_not_take_the_place_of_a_members() {
     let (_, answer) = rig.accept(stray);
     assert_eq!(refusal(&answer), "another disk of this node is connected");
     assert_eq!(rig.links.of(NodeId(2)), Some(member));
+}
+
+/// Node 2 asks for a vote, its connection ends, and its former disk, whose log is shorter, connects before the answer has left.
+#[test]
+fn c31_a_vote_never_reaches_another_disk_of_the_candidate() {
+    let last = EntryId::default();
+    for message in [Message::PreVote { last }, Message::RequestVote { last, transfer: false }] {
+        let mut rig = Rig::new();
+        let former_connects = |rig: &mut Rig| {
+            let (_, (_, verdict)) = rig.accept(Hello { incarnation: Incarnation(9), ..rig.hello(2, 1) });
+            matches!(verdict, Verdict::Up { .. })
+        };
+        let is_stored = matches!(message, Message::RequestVote { .. });
+        let (key, _) = rig.accept(rig.hello(2, 1));
+        let Member { id: from, incarnation, .. } = member(2);
+        let request = Envelope { cluster: ClusterId(7), incarnation, from, to: NodeId(1), term: Term(1), message };
+        rig.replica.step(rig.now, Input::Peer(request));
+        rig.links.closed(rig.now, key, &mut rig.replica);
+        assert!(!former_connects(&mut rig), "Raft holds the answer");
+        assert!(!rig.replica.owes_other_disk(&rig.hello(2, 1)), "the candidate itself may come back");
+
+        let mut effects = Effects::default();
+        rig.replica.effects(rig.now, &mut effects);
+        if is_stored {
+            let append = effects.append.take().expect("a vote is stored");
+            assert_eq!(append.waiting[0].message, Message::RequestVoteReply { granted: true });
+            rig.replica.effects(rig.now, &mut effects);
+            assert!(!former_connects(&mut rig), "the log's thread holds the answer");
+            rig.replica.step(rig.now, Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us: 0 });
+        }
+        assert!(former_connects(&mut rig), "the answer is gone");
+    }
 }
 
 /// C-38: a copy is started while the original runs; and a node that was really started again is taken as soon as its former
