@@ -214,34 +214,59 @@ fn one_node_grows_to_seven_one_by_one_and_three_leave() {
     assert!(holds(&cluster, &ledger.acknowledged));
 }
 
+/// Starts a node of three whose settings put the nodes below `moved` at the ports of slots 3 to 5.
+fn start_moved(cluster: &mut Cluster, node: usize, moved: usize) {
+    let place = |other: usize| {
+        let slot = if other < moved { other + 3 } else { other };
+        format!("{other}={}/{}", cluster.ports.client(slot), cluster.ports.peer(slot))
+    };
+    let peers: Vec<String> = (0..3).map(place).collect();
+    let mut command = std::process::Command::new(support::raftkv());
+    command.args(["serve", "--id", &node.to_string(), "--peers", &peers.join(","), "--data"]).arg(cluster.data(node));
+    cluster.start_as(node, command);
+}
+
+fn wait_until_moved(cluster: &Cluster, node: usize) {
+    let address = cluster.ports.peer(node + 3);
+    wait_for(LONG, "the cluster knows where the node is now", || {
+        let list: Value = serde_json::from_slice(&cluster.cli(&["member", "list", "-o", "json"]).stdout).ok()?;
+        let members = list["members"].as_array()?;
+        members.iter().any(|member| member["id"] == node && member["peer_address"] == *address).then_some(())
+    });
+}
+
 /// C-37: one node after the other moves to other ports, and the client follows.
 #[test]
 fn all_nodes_move_while_the_cluster_is_written_to() {
     let mut cluster = Cluster::start_founders("moved", 3, 6);
     let load = Load::start(&cluster, "k", 4, u64::MAX);
-    let place = |cluster: &Cluster, slot: usize| format!("{}/{}", cluster.ports.client(slot), cluster.ports.peer(slot));
     for node in 0..3 {
         load.wait_for_more(200, LONG);
         cluster.signal(node, libc::SIGTERM);
         assert_eq!(cluster.wait_exit(node, LONG), Some(0));
-        let peers: Vec<String> = (0..3)
-            .map(|other| format!("{other}={}", place(&cluster, if other <= node { other + 3 } else { other })))
-            .collect();
-        let mut command = std::process::Command::new(support::raftkv());
-        command
-            .args(["serve", "--id", &node.to_string(), "--peers", &peers.join(","), "--data"])
-            .arg(cluster.data(node));
-        cluster.start_as(node, command);
-        let address = cluster.ports.peer(node + 3);
-        wait_for(LONG, "the cluster knows where the node is now", || {
-            let list = list(&cluster);
-            let members = list["members"].as_array().expect("a list");
-            members.iter().any(|member| member["id"] == node && member["peer_address"] == *address).then_some(())
-        });
+        start_moved(&mut cluster, node, node + 1);
+        wait_until_moved(&cluster, node);
     }
     let ledger = load.finish();
     assert!(ledger.refused.is_empty() && ledger.unknown.is_empty(), "{:?} {:?}", ledger.refused, ledger.unknown);
     assert!(holds(&cluster, &ledger.acknowledged));
+}
+
+/// One of them leads before its own move is known, and no leader can check its own address.
+#[test]
+fn c37_all_nodes_move_at_once() {
+    let mut cluster = Cluster::start_founders("all-moved", 3, 6);
+    for node in 0..3 {
+        let is_formed = || cluster.cli_at(&cluster.ports.client(node), &["scan"]).status.success();
+        wait_for(LONG, "it belongs to the cluster", || is_formed().then_some(()));
+    }
+    (0..3).for_each(|node| cluster.kill(node));
+    (0..3).for_each(|node| start_moved(&mut cluster, node, 3));
+    (0..3).for_each(|node| wait_until_moved(&cluster, node));
+    for slot in 3..6 {
+        let written = cluster.cli_at(&cluster.ports.client(slot), &["update", "k", "v"]);
+        assert!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
+    }
 }
 
 /// The cluster has all of these.

@@ -185,6 +185,13 @@ impl Formation {
         self.moved.first()
     }
 
+    /// This node's settings name other addresses for it than the cluster knows.
+    pub(super) fn has_moved(&self) -> bool {
+        let own = self.initial_members.iter().find(|member| member.id == self.id);
+        let own = own.map(|own| Member { incarnation: self.incarnation, ..own.clone() });
+        own.zip(self.configuration.member(self.id)).is_some_and(|(own, known)| is_elsewhere(known, &own))
+    }
+
     /// The members in force.
     pub(super) fn configuration(&self) -> &Arc<Configuration> {
         &self.configuration

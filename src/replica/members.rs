@@ -21,6 +21,8 @@ pub(super) struct Changing {
     asked: Option<(EntryId, ReplyTo)>,
     /// This node is to be removed, and lets another one lead first, which removes it.
     leaves: Option<ReplyTo>,
+    /// This node was started at other addresses than the cluster knew, and has not given up the lead for that yet.
+    pub(super) has_moved: bool,
 }
 
 /// Whether the members have a feature level.
@@ -81,6 +83,13 @@ impl Replica {
             if let Some(change) = self.change_due(now, raft) {
                 let was_made = self.change_members(now, &Change { change, is_rehearsal: false });
                 effects.more |= was_made.is_ok();
+            } else if self.changing.has_moved && raft.successors(now).next().is_some() {
+                // Only a node that has reached this one there may append the new addresses (C-37). Once: they may be wrong.
+                self.changing.has_moved = false;
+                if self.formation.has_moved() {
+                    self.hand_over(now);
+                    effects.more = true;
+                }
             }
         }
         effects.completions.append(&mut self.outbox.completions);

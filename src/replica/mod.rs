@@ -190,6 +190,7 @@ impl Replica {
                     replica.formation.set_configuration(raft.configuration(), raft.committed_configuration());
                 }
                 replica.outbox.warnings.extend(replica.formation.flag_warnings());
+                replica.changing.has_moved = replica.formation.has_moved();
             }
             None => replica.beginning = recovered.snapshot.map(|file| (recovered.log, file)),
         }
