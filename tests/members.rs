@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raftkv::random::SplitMix64;
 use serde_json::Value;
-use support::load::{parse_export, Load};
+use support::load::{parse_export, Ledger, Load};
 use support::{wait_for, Cluster};
 
 const LONG: Duration = Duration::from_secs(60);
@@ -149,29 +149,35 @@ fn c38_a_copied_disk_is_refused_while_and_after_the_original_runs() {
     ledger.check(&cluster);
 }
 
-/// Wherever a disk of a follower is damaged, its node is whole again without an operator. `RAFTKV_DAMAGES` says how often.
+/// Wherever a disk of a follower is damaged, its node is whole again without an operator. `RAFTKV_DAMAGES` says how often;
+/// two of seven damages cut a file off, the others flip a bit.
 #[test]
 fn c34_damage_anywhere_heals() {
     let count = std::env::var("RAFTKV_DAMAGES").ok().and_then(|count| count.parse().ok()).unwrap_or(3);
     let mut random = SplitMix64::new(std::process::id().into());
     let mut cluster = Cluster::start("anywhere", 3);
-    let load = Load::start(&cluster, "k", 4, u64::MAX);
+    let mut ledger = Ledger::default();
     for round in 0..count {
-        load.wait_for_more(100, LONG);
+        let load = Load::start(&cluster, &format!("k{round}"), 4, 300);
+        wait_for(LONG, "writes are under way", || (load.acknowledged() >= 50).then_some(()));
         let node = (cluster.wait_for_leader() + 1) % 3;
         cluster.kill(node);
-        let what = damage(&cluster.data(node), &mut random);
+        let what = damage(&cluster.data(node), matches!(round % 7, 1 | 4), &mut random);
         cluster.start_node(node);
         wait_for(LONG, &format!("round {round}: node {node} is whole after {what}"), || {
-            let is_whole = !cluster.data(node).join("REJOINS").exists() && list(&cluster)["failures_tolerated"] == 1;
-            (is_whole && has_vote(&cluster, node)).then_some(())
+            let serves = cluster.cli_at(&cluster.ports.client(node), &["get", "k0/0000000"]).status.success();
+            let is_whole = serves && !cluster.data(node).join("REJOINS").exists();
+            (is_whole && list(&cluster)["failures_tolerated"] == 1 && has_vote(&cluster, node)).then_some(())
         });
+        let written = load.finish();
+        ledger.acknowledged.extend(written.acknowledged);
+        ledger.refused.extend(written.refused);
     }
-    load.finish().check(&cluster);
+    ledger.check(&cluster);
 }
 
 /// Flips a bit in the used part of a file, or cuts the file off. Says what was done.
-fn damage(data: &Path, random: &mut SplitMix64) -> String {
+fn damage(data: &Path, is_cut: bool, random: &mut SplitMix64) -> String {
     let files = std::fs::read_dir(data).expect("it is there").map(|file| file.expect("it can be listed").path());
     let is_nodes = |path: &PathBuf| {
         let name = path.file_name().expect("a file").to_string_lossy().into_owned();
@@ -183,7 +189,6 @@ fn damage(data: &Path, random: &mut SplitMix64) -> String {
     let mut bytes = std::fs::read(path).expect("it is there");
     let used = bytes.iter().rposition(|byte| *byte != 0).expect("it is not empty") + 1;
     let at = (random.draw() % used as u64) as usize;
-    let is_cut = random.draw().is_multiple_of(4);
     if is_cut {
         bytes.truncate(at);
     } else {
