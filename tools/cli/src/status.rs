@@ -196,6 +196,14 @@ mod tests {
     }
 
     #[test]
+    fn the_address_of_a_removed_node_is_shown_and_is_no_problem() {
+        let reports = [node(0, Role::Leader), node(1, Role::Follower), down("h:9"), node(2, Role::Follower)];
+        let all = rows(&reports, false);
+        assert_eq!((all.len(), problems(&all)), (4, Vec::new()));
+        assert_eq!(problems(&rows(&reports[..3], false)), ["down: node h:9"], "it may be node 2's, behind a tunnel");
+    }
+
+    #[test]
     fn a_note_of_a_node_is_a_problem() {
         let mut full = node(1, Role::Follower);
         full.status.as_mut().expect("it answers").notes.push("disk nearly full".to_owned());

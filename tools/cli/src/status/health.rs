@@ -1,6 +1,6 @@
 //! What is not as it should be in a cluster, one sentence each.
 
-use protocol::reply::{NodeStatus, Role};
+use protocol::reply::{MemberStatus, NodeStatus, Role};
 
 use super::Row;
 
@@ -76,8 +76,11 @@ fn silent(rows: &[Row], statuses: &[&NodeStatus]) -> Vec<String> {
         let mut members = statuses.iter().flat_map(|status| &status.members);
         members.any(|member| member.connected && Some(member.id.0) == row.id)
     };
-    let (unreached, down): (Vec<&Row>, Vec<&Row>) =
-        rows.iter().filter(|row| row.status.is_none()).partition(is_connected);
+    // Once all members have answered, an address that none of them has is left over, from a node that was removed or has moved.
+    let answers = |member: &MemberStatus| statuses.iter().any(|status| status.id == member.id);
+    let are_all_here = statuses.iter().any(|status| status.role == Role::Leader && status.members.iter().all(answers));
+    let is_missed = |row: &&Row| row.status.is_none() && (row.id.is_some() || !are_all_here);
+    let (unreached, down): (Vec<&Row>, Vec<&Row>) = rows.iter().filter(is_missed).partition(is_connected);
     let mut problems = Vec::new();
     if !down.is_empty() {
         let names: Vec<String> = down.iter().map(|row| row.name()).collect();
