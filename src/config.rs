@@ -28,7 +28,7 @@ pub use identity::{identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
 pub use settings::Settings;
 pub use source::{Origin, ServeArgs};
-pub use value::{Addresses, Listen, Patience};
+pub use value::{Addresses, ClusterLevel, Listen, Patience};
 
 use crate::exit;
 use crate::limits;
@@ -153,6 +153,7 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
         members,
         join: settings.join.as_ref().map(|Addresses(join)| join.clone()).unwrap_or_default(),
         replace_lost_after: replace_lost_after(typed)?,
+        is_level_held: settings.cluster_level == Some(ClusterLevel::Hold),
         warnings,
     })
 }

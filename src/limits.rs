@@ -47,6 +47,16 @@ pub const SESSION_WINDOW: usize = 256;
 pub const SESSION_TTL_MS: u64 = 300_000;
 /// Open sessions; beyond, no more are opened. With all their results they take 160 MiB.
 pub const SESSIONS_MAX: usize = 16 * 1024;
+/// Single-write sessions that are kept (C-53), about 20 MiB. This and the next two are constants of the feature level.
+pub const SINGLES_MAX: usize = 64 * 1024;
+/// Bytes of the results of transactions that all single-write sessions keep together.
+pub const SINGLES_RESULTS_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Single-write sessions that one entry ends because their time has passed.
+pub const SINGLES_ENDED_PER_ENTRY: usize = 256;
+/// Leases in one page of a list: the raft thread collects them.
+pub const LEASES_PER_PAGE: usize = 1024;
+/// Such pages that one io thread asks for at a time; further requests are refused as overload.
+pub const LEASE_PAGES_MAX: usize = 8;
 
 /// Shortest and longest time of a lease, in milliseconds (C-52): a constant of the feature level, because all nodes apply it.
 pub const LEASE_MS: std::ops::RangeInclusive<u64> = 2_000..=24 * 3_600_000;

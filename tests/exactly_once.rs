@@ -379,6 +379,44 @@ fn c24_outcome_tells_what_became_of_a_request_and_never_is_kept() {
 }
 
 #[test]
+fn c53_a_write_of_the_command_line_is_one_entry() {
+    let cluster = Cluster::start("one-entry", 1);
+    let revision = |words: &[&str]| {
+        let output = cluster.cli(&[&["-o", "json"], words].concat());
+        let object: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one object");
+        object["revision"].as_u64().expect("a revision")
+    };
+    let writes: [&[&str]; 4] =
+        [&["put", "k", "1"], &["update", "k", "2", "--ttl", "1h"], &["increment", "k"], &["remove", "k"]];
+    // The first write raises the feature level, and a sync that takes a second ends the term: both cost entries.
+    wait_for(LONG, "four writes have four revisions in a row", || {
+        writes.map(revision).windows(2).all(|pair| pair[1] == pair[0] + 1).then_some(())
+    });
+}
+
+#[test]
+fn c53_a_single_write_is_executed_once_across_a_snapshot_and_a_restart() {
+    let mut cluster = Cluster::start("single", 3);
+    let addresses = addresses(&cluster);
+    let session = wait_for(LONG, "an offer", || match ask(&addresses, nobody(), Command::OfferSession).body {
+        Brought::Session(id) if id.is_single() => Some(id),
+        _ => None,
+    });
+    let (number, add) = (Number { session, sequence: Sequence(u64::MAX) }, Command::Increment { key: b"k", by: 7 });
+    let first = ask(&addresses, number, add);
+    cluster.wait_caught_up();
+    for node in ["0", "1", "2"] {
+        assert!(cluster.cli(&["snapshot", "take", "--node", node]).status.success());
+    }
+    (0..3).for_each(|node| cluster.kill(node));
+    cluster.start_all();
+    assert_eq!(ask(&addresses, number, add), first);
+    assert_eq!(sum_of(&cluster, "k"), "7");
+    let outcome = |sequence: u64| cluster.cli(&["outcome", &format!("{session}/{sequence}")]).status.code();
+    assert_eq!((outcome(u64::MAX), outcome(5)), (Some(0), Some(5)));
+}
+
+#[test]
 fn the_new_verbs_work_and_say_what_was_refused() {
     let cluster = Cluster::start("verbs", 1);
     let run = |words: &[&str]| {

@@ -9,15 +9,21 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use raftkv::random::SplitMix64;
 use support::{raftkv, wait_for, Cluster};
 
 const LONG: Duration = Duration::from_secs(60);
 
 /// `raftkv ARGUMENTS`, in a process group of its own, in the cluster's directory.
-fn start(cluster: &Cluster, arguments: &[&str]) -> Child {
+fn command(cluster: &Cluster, arguments: &[&str]) -> Command {
     let mut command = Command::new(raftkv());
     command.args(["--endpoints", &cluster.endpoints()]).args(arguments).stdin(Stdio::null()).process_group(0);
-    command.current_dir(&cluster.dir).spawn().expect("the client runs")
+    command.current_dir(&cluster.dir);
+    command
+}
+
+fn start(cluster: &Cluster, arguments: &[&str]) -> Child {
+    command(cluster, arguments).spawn().expect("the client runs")
 }
 
 /// A signal for a whole process group.
@@ -103,6 +109,62 @@ fn c52_a_holder_that_was_stopped_is_refused_by_its_token() {
     signal(&first, libc::SIGCONT);
     assert_eq!(wait_exit(&mut first), Some(6), "the lock was lost meanwhile");
     assert_eq!((&*read(&cluster, "counter"), &*read(&cluster, "refused")), ("1", "write"));
+}
+
+/// Jepsen's test of etcd's locks: workers add one to a counter by a read and a write, while holders are stopped at random. Some
+/// stand still until their lock is another's. With the token as a condition, the counter equals the number of acknowledged writes.
+#[test]
+fn c52_a_guarded_counter_is_right_while_holders_are_stopped_at_random() {
+    const WORKERS: usize = 16;
+    // Each holder waits between its read and its write, until the test closes its input.
+    const SCRIPT: &str = r#"
+trap '' TERM
+value=$("$0" --endpoints "$1" --timeout 60s get sum) || exit 1
+touch "holds-$2"
+read -r _
+"$0" --endpoints "$1" --timeout 60s transaction > /dev/null 2>&1 << END
+{"if": [{"key": "$RAFTKV_LOCK_KEY", "create_revision": $RAFTKV_LOCK_TOKEN}],
+ "then": [{"op": "update", "key": "sum", "value": "$((value + 1))"}]}
+END
+echo $? >> codes
+"#;
+    let cluster = Cluster::start("jepsen", 3);
+    say(&cluster, &["put", "sum", "0"]);
+    let (seed, endpoints) = (std::process::id(), cluster.endpoints());
+    let mut random = SplitMix64::new(seed.into());
+    let finish = |mut worker: Child| {
+        drop(worker.stdin.take());
+        signal(&worker, libc::SIGCONT);
+        wait_exit(&mut worker);
+    };
+    let (mut stopped, mut stale) = (Vec::new(), 0);
+    for number in 0..WORKERS {
+        let name = number.to_string();
+        let arguments = ["lock", "guard", "--ttl", "2s", "--", "sh", "-c", SCRIPT, raftkv(), &endpoints, &name];
+        let spawn = || command(&cluster, &arguments).stdin(Stdio::piped()).spawn().expect("the client runs");
+        let mut worker = spawn();
+        wait_for(LONG, "it has read the counter", || {
+            let holds = cluster.dir.join(format!("holds-{number}")).exists();
+            if !holds && worker.try_wait().expect("a child can be asked").is_some() {
+                worker = spawn(); // its session ended while it waited
+            }
+            holds.then_some(())
+        });
+        // Former holders wake while this one has the lock.
+        stopped.extract_if(.., |_| random.draw().is_multiple_of(2)).for_each(finish);
+        signal(&worker, libc::SIGSTOP);
+        if number == 0 || number + 1 < WORKERS && random.draw().is_multiple_of(3) {
+            stopped.push(worker);
+            stale += 1;
+        } else {
+            finish(worker);
+        }
+    }
+    stopped.into_iter().for_each(finish);
+    let codes = read(&cluster, "codes");
+    let count = |code: &str| codes.lines().filter(|line| *line == code).count();
+    assert!(count("0") > 0 && count("4") >= stale, "seed {seed}: {stale} stale holders, exit codes {codes:?}");
+    assert_eq!(say(&cluster, &["get", "sum"]), count("0").to_string(), "seed {seed}: exit codes {codes:?}");
 }
 
 /// One holder at a time, also while the leader is killed, and when a holder dies.
@@ -215,4 +277,42 @@ fn c52_who_is_elected_leads_until_it_ends() {
 
 fn say_or_none(cluster: &Cluster) -> String {
     String::from_utf8_lossy(&cluster.cli(&["elect", "web"]).stdout).trim().to_owned()
+}
+
+#[test]
+fn the_leader_of_an_election_proclaims_and_resigns() {
+    let cluster = Cluster::start("election", 1);
+    let settings = client::Settings::new(vec![cluster.ports.client(0)]);
+    let [a, b] = [(); 2].map(|()| client::Session::open(settings.clone(), LONG).expect("a session"));
+    let mut election = client::Election::new(settings, b"web").expect("a client");
+    let mut first = election.campaign(&a, b"a", Duration::MAX).expect("an answer").expect("nobody leads");
+    assert!(election.campaign(&b, b"b", Duration::ZERO).expect("an answer").is_none());
+    assert!(first.proclaim(b"ready").expect("an answer"));
+    assert_eq!(election.leader().expect("an answer"), Some((b"ready".to_vec(), first.token())));
+    say(&cluster, &["session", "close", &a.id().to_string()]);
+    assert!(!first.proclaim(b"late").expect("an answer"));
+    drop(election.campaign(&b, b"b", LONG).expect("an answer").expect("the first one is gone"));
+    assert_eq!(election.leader().expect("an answer"), None);
+}
+
+#[test]
+fn every_node_lists_the_sessions_that_own_keys() {
+    let cluster = Cluster::start("list", 3);
+    assert_eq!(say(&cluster, &["session", "list"]), "no session is open");
+    let first = say(&cluster, &["session", "open", "--ttl", "1h"]);
+    say(&cluster, &["put", "k", "v", "--owner", &first]);
+    let table = say(&cluster, &["session", "list"]);
+    assert!(table.starts_with("session") && table.contains("1 h 0 m") && table.ends_with(" 1"), "{table}");
+    let mut client = client::Client::new(client::Settings::new(vec![cluster.ports.client(0)])).expect("a client");
+    let pages = (0..raftkv::limits::LEASES_PER_PAGE).map(|_| client.open_lease(60 * LONG).expect("a session").id.0);
+    let opened: Vec<u64> = pages.collect();
+    for node in 0..3 {
+        let said = cluster.cli_at(&cluster.ports.client(node), &["session", "list", "-o", "json"]);
+        let list: serde_json::Value = serde_json::from_slice(&said.stdout).expect("one object");
+        let sessions = list["sessions"].as_array().expect("a list");
+        assert!(opened.iter().all(|id| sessions.iter().any(|session| session["session"] == *id)));
+        let owner = sessions.iter().find(|session| session["keys"] == 1).expect("one owns a key");
+        assert_eq!((owner["session"].to_string(), &owner["ttl_ms"]), (first.clone(), &3_600_000.into()));
+        assert!((3_000_000..3_600_000).contains(&owner["left_ms"].as_u64().expect("a time")), "{owner}");
+    }
 }

@@ -12,10 +12,11 @@ use support::{wait_for, Cluster, Setup};
 const LONG: Duration = Duration::from_secs(60);
 
 /// Stops a node, and starts it as another version on the same data.
-fn replace(cluster: &mut Cluster, node: usize, program: Option<&str>) {
+fn replace(cluster: &mut Cluster, node: usize, program: Option<&str>, level: &str) {
     cluster.signal(node, libc::SIGTERM);
     assert_eq!(cluster.wait_exit(node, LONG), Some(0));
-    let command = cluster.command(node);
+    let mut command = cluster.command(node);
+    command.env("RAFTKV_CLUSTER_LEVEL", level);
     match program {
         Some(program) => {
             let mut other = Command::new(program);
@@ -39,10 +40,20 @@ fn a_cluster_is_upgraded_and_taken_back_under_load() {
     }
     cluster.wait_for_leader();
     let load = Load::start(&cluster, "k", 16, u64::MAX);
-    for program in [None, Some(first.as_str()), None] {
+    let mut increments = 0;
+    for (program, level) in [(None, "hold"), (Some(first.as_str()), "hold"), (None, "auto")] {
         for node in 0..3 {
             load.wait_for_more(200, LONG);
-            replace(&mut cluster, node, program);
+            replace(&mut cluster, node, program, level);
+            // The command line of either version writes to any mixture of both, and a held level keeps the way back open.
+            for client in [support::raftkv(), &first] {
+                let said = Command::new(client)
+                    .args(["--endpoints", &cluster.endpoints(), "increment", "sum"])
+                    .output()
+                    .expect("it runs");
+                increments += 1;
+                assert_eq!(String::from_utf8_lossy(&said.stdout).trim(), increments.to_string(), "{said:?}");
+            }
         }
         load.wait_for_more(200, LONG);
     }

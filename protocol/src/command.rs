@@ -89,6 +89,9 @@ pub enum Command<'a> {
         /// Its id.
         lease: SessionId,
     },
+    /// Asks for the id of a single-write session, which costs no entry (C-53). A leader that has none to offer writes
+    /// [`Command::OpenSession`] in its place.
+    OfferSession,
 }
 
 /// What changes one key: a command, or a part of a batch. Each is the [`Command`] of the same name.
@@ -154,6 +157,8 @@ pub struct Operations<'a> {
 
 /// The feature level that leases need.
 pub const KEEP_LEASES_LEVEL: u32 = 3;
+/// The feature level that single-write sessions need.
+pub const SINGLE_WRITE_LEVEL: u32 = 3;
 /// Most leases that one command keeps.
 pub const LEASES_KEPT_MAX: usize = 1024;
 
@@ -184,6 +189,7 @@ impl<'a> Command<'a> {
         match self {
             Self::Transaction(_) | Self::OpenLease { .. } | Self::RemoveEnded => 3,
             Self::KeepLeases(_) | Self::CloseLease { .. } => KEEP_LEASES_LEVEL,
+            Self::OfferSession => SINGLE_WRITE_LEVEL,
             _ => 0,
         }
     }

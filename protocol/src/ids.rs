@@ -76,3 +76,23 @@ impl Index {
         Self(self.0.saturating_sub(1))
     }
 }
+
+impl SessionId {
+    /// Marks the ids of single-write sessions; all others are log indexes.
+    const SINGLE: u64 = 1 << 63;
+
+    /// The id of single-write sessions that begin once `revision` is committed (C-53). A random sequence tells them apart.
+    pub fn single(revision: Index) -> Self {
+        Self(Self::SINGLE | revision.0)
+    }
+
+    /// Whether it names single-write sessions.
+    pub fn is_single(self) -> bool {
+        self.0 & Self::SINGLE != 0
+    }
+
+    /// The revision at which the session began.
+    pub fn revision(self) -> Index {
+        Index(self.0 & !Self::SINGLE)
+    }
+}

@@ -98,6 +98,8 @@ kinds! {
     Members = 0x34, "MEMBERS";
     /// [`crate::request::Request::ChangeMembers`].
     MemberChange = 0x35, "MEMBER_CHANGE";
+    /// [`crate::request::Request::Leases`].
+    Leases = 0x40, "LEASES";
     /// [`crate::reply::Reply`].
     Reply = 0x80, "REPLY";
     /// [`crate::watch::Events`].

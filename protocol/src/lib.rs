@@ -57,5 +57,5 @@ pub const VERSION_MIN: u16 = 1;
 /// Newest protocol version that this code speaks.
 pub const VERSION_MAX: u16 = 1;
 /// Optional features that this code knows. 1: TIMEOUT_NOW lets a member campaign (C-39). 2: members change (C-28 to C-36). 3: keys
-/// end by themselves, and transactions (C-44 to C-52).
+/// end by themselves, transactions, single-write sessions (C-44 to C-53).
 pub const FEATURE_LEVEL: u32 = 3;

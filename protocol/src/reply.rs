@@ -191,6 +191,21 @@ pub enum ReplyBody<'a> {
     Decided(Decided<'a>),
     /// When a key ends by itself.
     KeyEnd(KeyEnd),
+    /// A page of the sessions that may own keys.
+    Leases(Vec<OpenLease>),
+}
+
+/// A session that may own keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OpenLease {
+    /// Its id.
+    pub id: SessionId,
+    /// How long it lasts without being used, in milliseconds.
+    pub ttl_ms: u64,
+    /// About so many milliseconds of that are left; 0 = it is about to end.
+    pub left_ms: u64,
+    /// Keys that it owns.
+    pub keys: u64,
 }
 
 /// When a key ends, and how long that is from now.

@@ -87,6 +87,11 @@ pub enum Request<'a> {
     Members,
     /// The leader is to change the members. Answered when the change is committed.
     ChangeMembers(MemberChange<'a>),
+    /// A read of the sessions that may own keys, by id, a page at a time: [`crate::reply::OpenLease`]. An empty page is the last.
+    Leases {
+        /// Only ids above this one.
+        after: SessionId,
+    },
 }
 
 /// A decoded request frame.

@@ -16,8 +16,8 @@ use raftkv_protocol::members::{MemberState, Members, Vote, WaitingNode};
 use raftkv_protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
 use raftkv_protocol::receipt::{MemberTimes, Receipt, Stage};
 use raftkv_protocol::reply::{
-    Answer, Build, Detail, Effect, Fate, KeyEnd, MemberStatus, NodeStatus, Reason, RefusedOperation, ReplyHeader, Role,
-    SessionTerms, Status, TakenSnapshot,
+    Answer, Build, Detail, Effect, Fate, KeyEnd, MemberStatus, NodeStatus, OpenLease, Reason, RefusedOperation,
+    ReplyHeader, Role, SessionTerms, Status, TakenSnapshot,
 };
 use raftkv_protocol::request::{ReadMode, RequestHeader, ViewId};
 use raftkv_protocol::snapshot::{Fetch, GoneReason};
@@ -192,6 +192,7 @@ fn requests() -> Vec<(&'static str, &'static str, Sample)> {
         ("open_session", "Open a session.", request(OwnedRequest::OpenSession)),
         ("get", "get hello.", request(OwnedRequest::Get(b"hello".to_vec()))),
         ("get_end", "When does hello end by itself?", request(OwnedRequest::GetEnd(b"hello".to_vec()))),
+        ("leases", "The leases with ids above 40.", request(OwnedRequest::Leases(40))),
         (
             "watch",
             "The changes from a (included) to b (excluded) after revision 42 of cluster 0x1122334455667788.",
@@ -317,6 +318,15 @@ fn replies() -> Vec<(&'static str, &'static str, Sample)> {
                 header(Status::Ok, Reason::None, Nothing, 50),
                 None,
                 OwnedBody::KeyEnd(KeyEnd { ends: Ends::At(LogTime(1_700_000_000_000)), left_ms: 30_000 }),
+            ),
+        ),
+        (
+            "leases",
+            "At revision 50 lease 42 owns 2 keys; 7 of its 10 seconds are left.",
+            reply(
+                header(Status::Ok, Reason::None, Nothing, 50),
+                None,
+                OwnedBody::Leases(vec![OpenLease { id: SessionId(42), ttl_ms: 10_000, left_ms: 7_000, keys: 2 }]),
             ),
         ),
         (
@@ -676,6 +686,7 @@ fn commands_are_encoded_as_committed() {
         ("remove_ended", "remove what has come to its end", Command::RemoveEnded),
         ("keep_leases", "lease 42 is used", Command::KeepLeases(Leases::one(&[42, 0, 0, 0, 0, 0, 0, 0]))),
         ("close_lease", "end lease 42", Command::CloseLease { lease: SessionId(42) }),
+        ("offer_session", "ask for the id of a single-write session", Command::OfferSession),
     ];
     let vectors = commands.map(|(name, note, command)| {
         let mut bytes = Vec::new();

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use cli::notation::{Millis, Notation, Peers, Size};
 
 use super::logging::LogSinks;
-use super::value::{read, reader, Addresses, Listen, Patience};
+use super::value::{read, reader, Addresses, ClusterLevel, Listen, Patience};
 
 /// Declares the settings, and the operations that need to name them all.
 macro_rules! settings {
@@ -75,6 +75,9 @@ settings! {
     /// A member whose disk was not seen for so long is replaced by the one that the node has now; `never`: only by `member replace` [default: 5m]
     #[arg(long, env = "RAFTKV_REPLACE_LOST_DISK", value_parser = reader::<Patience>("replace-lost-disk"), value_name = "TIME")]
     replace_lost_disk: Patience,
+    /// `hold`: store nothing that the version before an upgrade cannot read, and refuse what would need it; `auto`: use what all members know [default: auto]
+    #[arg(long, env = "RAFTKV_CLUSTER_LEVEL", value_parser = reader::<ClusterLevel>("cluster-level"), value_name = "MODE")]
+    cluster_level: ClusterLevel,
     /// Where to listen for clients [default: this node's entry in --peers]
     #[arg(long, env = "RAFTKV_LISTEN_CLIENT", value_name = "HOST:PORT")]
     listen_client: String,

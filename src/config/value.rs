@@ -102,6 +102,32 @@ pub enum Patience {
     For(Millis),
 }
 
+/// Whether the cluster's feature level may rise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterLevel {
+    /// It rises when a request has use for it.
+    Auto,
+    /// It stays.
+    Hold,
+}
+
+impl Notation for ClusterLevel {
+    fn read(text: &str) -> Result<Self, Misread> {
+        match plain(text).to_ascii_lowercase().as_str() {
+            "auto" => Ok(ClusterLevel::Auto),
+            "hold" => Ok(ClusterLevel::Hold),
+            other => Err(Misread::Shape(format!("`{other}` is neither `auto` nor `hold`"))),
+        }
+    }
+
+    fn show(&self) -> String {
+        match self {
+            ClusterLevel::Auto => "auto".to_owned(),
+            ClusterLevel::Hold => "hold".to_owned(),
+        }
+    }
+}
+
 impl Notation for Addresses {
     const IS_LIST: bool = true;
 

@@ -42,7 +42,8 @@ use std::sync::Arc;
 use changes::Cause;
 use endings::Endings;
 use operations::Applying;
-use protocol::command::Command;
+use protocol::command::{Command, SINGLE_WRITE_LEVEL};
+use protocol::reply::OpenLease;
 pub use protocol::reply::{Item, Versioned};
 use protocol::request::ViewId;
 use protocol::transaction::Ends;
@@ -110,7 +111,7 @@ impl Store {
             self.end_lease(revision, origin);
         }
         let outcome = match command {
-            Command::OpenSession => self.sessions.open(revision, origin.log_time, 0),
+            Command::OpenSession | Command::OfferSession => self.sessions.open(revision, origin.log_time, 0),
             Command::OpenLease { ttl_ms } => {
                 let ttl_ms = (*ttl_ms).clamp(*crate::limits::LEASE_MS.start(), *crate::limits::LEASE_MS.end());
                 let outcome = self.sessions.open(revision, origin.log_time, ttl_ms);
@@ -140,9 +141,11 @@ impl Store {
             }
             Command::KeepAlive => self.sessions.keep(origin),
             Command::QueryOutcome { session, sequence } => {
-                return Reply::Fate(self.sessions.query(*session, *sequence, revision));
+                let asked = Origin { session: *session, sequence: *sequence, ..origin };
+                return Reply::Fate(self.sessions.query(asked, revision));
             }
             _ if origin.session == SessionId(0) => self.apply_at(revision, origin.log_time, command),
+            _ if origin.session.is_single() => return Reply::Executed(self.execute_single(revision, origin, command)),
             _ => return Reply::Executed(self.execute_once(revision, origin, command)),
         };
         Reply::Executed(Executed { outcome, revision })
@@ -151,6 +154,24 @@ impl Store {
     /// An entry that is no command was committed: only log time has moved.
     pub fn pass(&mut self, log_time: LogTime) {
         self.sessions.expire(log_time);
+    }
+
+    /// The configuration at `revision` has this feature level.
+    pub fn reach_level(&mut self, revision: Index, level: u32) {
+        if level >= SINGLE_WRITE_LEVEL {
+            self.sessions.enable_singles(revision);
+        }
+    }
+
+    /// One page of the leases with ids above `after`, as of `log_time`.
+    pub fn leases(&self, after: SessionId, log_time: LogTime) -> Vec<OpenLease> {
+        let lease = |(id, ttl_ms, expiry): (SessionId, u64, LogTime)| OpenLease {
+            id,
+            ttl_ms,
+            left_ms: expiry.0.saturating_sub(log_time.0).min(ttl_ms),
+            keys: self.endings.owned_by(id).unwrap_or(0) as u64,
+        };
+        self.sessions.leases_after(after).take(crate::limits::LEASES_PER_PAGE).map(lease).collect()
     }
 
     /// Says which keys the commands that are executed next will look for, at most [`crate::limits::WARM_KEYS`] of them:
@@ -200,7 +221,7 @@ impl Store {
 
     /// Whether there is a key or a session that earlier versions of raftkv cannot read.
     pub fn has_ends(&self) -> bool {
-        !self.endings.is_empty() || self.sessions.has_transacted()
+        !self.endings.is_empty() || self.sessions.has_transacted() || self.sessions.has_singles()
     }
 
     /// Removes what has come to its end, in order, as much as one entry may (C-50).
@@ -361,6 +382,17 @@ impl Store {
         let mut store = Self { list: skiplist::Writer::over(built), keys, endings, sessions, results: None };
         store.open_leases();
         store
+    }
+
+    #[cold]
+    fn execute_single(&mut self, revision: Index, origin: Origin, command: &Command<'_>) -> Executed {
+        if let Some((executed, results)) = self.sessions.meet_single(origin, revision) {
+            self.results = results;
+            return executed;
+        }
+        let executed = Executed { outcome: self.apply_at(revision, origin.log_time, command), revision };
+        self.sessions.keep_single(origin, executed, self.results.clone());
+        executed
     }
 
     fn execute_once(&mut self, revision: Index, origin: Origin, command: &Command<'_>) -> Executed {

@@ -62,6 +62,8 @@ pub enum Outcome {
     Ended,
     /// The session is open; its id is the revision.
     SessionOpened,
+    /// Nothing was written: a single write may name this revision in its session id (C-53).
+    SessionOffered,
     /// The session is closed.
     SessionClosed,
     /// The session was used, and nothing else was done.
@@ -170,6 +172,11 @@ impl Executed {
                 ttl_ms: limits::SESSION_TTL_MS,
                 window: u32::try_from(limits::SESSION_WINDOW).expect("a window is small"),
             }),
+            (Outcome::SessionOffered, _) => ReplyBody::Session(SessionTerms {
+                id: SessionId::single(self.revision),
+                ttl_ms: limits::SESSION_TTL_MS,
+                window: 1,
+            }),
             (Outcome::LeaseOpened { ttl_ms }, _) => ReplyBody::Session(SessionTerms {
                 id: SessionId(self.revision.0),
                 ttl_ms,
@@ -197,6 +204,7 @@ impl Executed {
             Outcome::Created | Outcome::SessionOpened | Outcome::LeaseOpened { .. } => applied(Status::Created),
             Outcome::Updated | Outcome::Removed | Outcome::BatchApplied => applied(Status::Ok),
             Outcome::SessionClosed | Outcome::SessionKept | Outcome::Ended => applied(Status::Ok),
+            Outcome::SessionOffered => answer(Status::Ok, Reason::None, Effect::None),
             Outcome::Decided { held } => Answer { detail: Detail::Held(held), ..applied(Status::Ok) },
             Outcome::TransactionRefused { position, why } => self.refused_step(position, why),
             Outcome::Number { sum, created } => {

@@ -12,9 +12,11 @@
 //! other work leaves it alone: it is ended by an entry of its own (C-50), or when it is used too late.
 
 mod record;
+mod singles;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use protocol::{Index, LogTime, Sequence, SessionId};
@@ -25,6 +27,7 @@ use super::transaction::Results;
 use crate::limits;
 
 pub use record::SessionError;
+use singles::Singles;
 
 /// The ring's size; sequences find their place by their lowest bits.
 const WINDOW: u64 = limits::SESSION_WINDOW as u64;
@@ -50,6 +53,7 @@ pub struct Sessions {
     /// The leases, each with the last log time at which it is there for certain.
     leases: BTreeSet<(LogTime, SessionId)>,
     counts: SessionCounts,
+    singles: Singles,
     /// Places of all rings together.
     places: usize,
     /// Of all results of transactions.
@@ -117,6 +121,10 @@ impl Sessions {
     pub fn restore(sessions: Vec<Session>) -> Self {
         let mut restored = Self::default();
         for session in sessions {
+            if session.id.is_single() {
+                restored.singles.restore(session);
+                continue;
+            }
             restored.places += session.results.len();
             restored.result_bytes += session.brought.bytes;
             restored.digest = restored.digest.wrapping_add(session.hash());
@@ -137,15 +145,17 @@ impl Sessions {
 
     /// All sessions, by id. What is returned does not change any more (C-22).
     pub fn capture(&self) -> Vec<Arc<Session>> {
-        self.open.values().cloned().collect()
+        let mut sessions = self.open.values().cloned().collect();
+        self.singles.capture(&mut sessions);
+        sessions
     }
 
     /// The sessions' part of the state's digest.
     pub fn digest(&self) -> u64 {
-        self.digest
+        self.digest.wrapping_add(self.singles.digest())
     }
 
-    /// About as many bytes as the sessions take.
+    /// About as many bytes as the sessions take. Single writes have a bound of their own, and never make the state full.
     pub fn bytes(&self) -> u64 {
         (self.open.len() * size_of::<Session>() + self.places * size_of::<Kept>() + self.result_bytes) as u64
     }
@@ -165,6 +175,7 @@ impl Sessions {
 
     /// Removes what has not been used for longer than [`limits::SESSION_TTL_MS`]. Every entry does it first.
     pub(super) fn expire(&mut self, log_time: LogTime) {
+        self.singles.expire(log_time);
         while let Some(&Reverse((due, id))) = self.due.peek() {
             if due >= log_time {
                 return;
@@ -308,7 +319,11 @@ impl Sessions {
 
     /// Says what became of a request, in the entry at `revision`; one that has not come is refused from now on (C-24).
     /// Asking does not use the session.
-    pub(super) fn query(&mut self, id: SessionId, sequence: Sequence, revision: Index) -> Fate {
+    pub(super) fn query(&mut self, asked: Origin, revision: Index) -> Fate {
+        let Origin { session: id, sequence, .. } = asked;
+        if id.is_single() {
+            return self.singles.query(asked, revision);
+        }
         let Some(session) = self.open.get_mut(&id) else { return Fate::SessionExpired };
         match session.kept(sequence) {
             Some(Executed { outcome: Outcome::Never, .. }) => Fate::Never,
@@ -325,6 +340,38 @@ impl Sessions {
                 Fate::Never
             }
         }
+    }
+
+    /// Single writes are taken behind the entry at `revision`.
+    pub(super) fn enable_singles(&mut self, revision: Index) {
+        self.singles.enable(revision);
+    }
+
+    /// Whether single writes are taken.
+    pub fn has_singles(&self) -> bool {
+        self.singles.is_enabled()
+    }
+
+    /// Whether a client may be offered a single-write session.
+    pub fn has_room_for_single(&self) -> bool {
+        self.singles.has_room()
+    }
+
+    /// The first result of a single write, or its refusal. None: it is new, and [`Sessions::keep_single`] must follow.
+    pub(super) fn meet_single(&mut self, origin: Origin, revision: Index) -> Option<(Executed, Option<Results>)> {
+        let known = self.singles.known(origin, revision)?;
+        self.counts.repeated += u64::from(known.0.revision != revision);
+        Some(known)
+    }
+
+    pub(super) fn keep_single(&mut self, origin: Origin, executed: Executed, results: Option<Results>) {
+        self.singles.keep(origin, executed, results);
+    }
+
+    /// The leases with ids above `after`: id, time to live in milliseconds, and expiry.
+    pub(super) fn leases_after(&self, after: SessionId) -> impl Iterator<Item = (SessionId, u64, LogTime)> + '_ {
+        let sessions = self.open.range((Bound::Excluded(after), Bound::Unbounded)).map(|(_, session)| session);
+        sessions.filter(|session| session.is_lease()).map(|lease| (lease.id, lease.lease_ms, lease.expiry()))
     }
 
     fn rebuild_due(&mut self) {
@@ -355,6 +402,11 @@ impl Session {
     /// Its id: the index of the entry that opened it.
     pub fn id(&self) -> SessionId {
         self.id
+    }
+
+    /// Its place in a snapshot: the id, and of single writes, which share ids, the sequence.
+    pub fn number(&self) -> (SessionId, Sequence) {
+        (self.id, if self.id.is_single() { self.highest } else { Sequence(0) })
     }
 
     /// Keeps the result of a sequence that is not forgotten; gives the number of places that the ring has grown by.

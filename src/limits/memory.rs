@@ -26,6 +26,8 @@ pub struct Holder {
 
 /// A session's requests and results (see [`SESSION_WINDOW`]); what transactions brought is shared, not copied.
 const SESSION_BYTES_MAX: u64 = 16 * 1024;
+/// A single-write session with its result and its places in two trees.
+const SINGLE_BYTES: u64 = 384;
 /// An entry in memory is charged its header and body; beside them it takes half a header more, and its place in a queue that doubles.
 const ENTRIES_TAKE: u64 = 3;
 /// A vector that grows doubles.
@@ -53,6 +55,7 @@ pub fn holders(shape: &Shape) -> Vec<Holder> {
         line_of("old versions that views of clients show", bytes(VIEWS_MAX * VIEW_BYTES_MAX)),
         line_of("old versions that views of snapshots show", bytes(SNAPSHOT_VIEWS_MAX * SNAPSHOT_VIEW_BYTES_MAX)),
         line_of("copies of sessions, while a snapshot is taken", SESSIONS_MAX as u64 * SESSION_BYTES_MAX),
+        line_of("single-write sessions", SINGLES_MAX as u64 * SINGLE_BYTES + bytes(SINGLES_RESULTS_BYTES_MAX)),
         line_of("read buffers of clients (pool-bytes)", shape.pool_bytes),
         line_of("replies that clients have not taken", io_threads * (bytes(IO_UNSENT_BYTES_MAX) + largest_write)),
         line_of("empty reply buffers", io_threads * bytes(CLIENT_CONNECTIONS_MAX * CLIENT_OUT_BYTES_KEPT)),

@@ -50,7 +50,7 @@ pub(super) fn check(
         Request::Watch(_) | Request::Unwatch(_) => Ok(()),
         Request::Scan(_) | Request::CloseView(_) | Request::Status => Ok(()),
         Request::TakeSnapshot | Request::LogLevel(_) | Request::Lead(_) => Ok(()),
-        Request::Members => Ok(()),
+        Request::Members | Request::Leases { .. } => Ok(()),
         Request::ChangeMembers(change) => check_addresses(change),
         _ => Err((Status::BadRequest, Reason::UnknownKind, "this server does not know the request")),
     }
@@ -81,6 +81,7 @@ fn belongs_to_none(command: &Command<'_>) -> bool {
     matches!(
         command,
         Command::OpenSession
+            | Command::OfferSession
             | Command::OpenLease { .. }
             | Command::KeepLeases(_)
             | Command::CloseLease { .. }

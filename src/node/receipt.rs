@@ -150,6 +150,7 @@ impl Trace {
                 | Completion::View { .. }
                 | Completion::Snapshot { .. }
                 | Completion::Changed { .. }
+                | Completion::Leases { .. }
                 | Completion::Led { .. } => false,
             };
         if is_its {

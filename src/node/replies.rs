@@ -103,7 +103,9 @@ pub fn not_executed(
         Reason::Deadline => "the deadline passed before the request could begin",
         Reason::Overload => "too much is waiting",
         Reason::Stopping => "the server is stopping",
-        Reason::Version => "a member runs a version that does not know this command: upgrade it first",
+        Reason::Version => {
+            "this needs a higher feature level: upgrade all members, and set `cluster-level = auto` where it is `hold`"
+        }
         Reason::NoSpace => "there is no room for more data, on disks or in memory; removals go on",
         _ => "the request was not executed",
     };
@@ -232,6 +234,9 @@ pub fn changed(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotChan
                 "node {node} runs a version that does not know of changed members: upgrade it first"
             );
             &why
+        }
+        Err(NotChanged::LevelHeld) => {
+            "older versions would refuse the data after this change, and the leader has `cluster-level = hold`: set it to `auto`"
         }
         Err(NotChanged::NoQuorum) => {
             "of the members that would vote then, no majority is here and up to date: bring back those that are missing, or add \

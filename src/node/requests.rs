@@ -22,7 +22,7 @@ use protocol::command::Command;
 use protocol::reply::{Reason, Status};
 use protocol::request::{Incoming, LogLevel, ReadMode, Request as Wire, RequestHeader};
 use protocol::watch::Start;
-use protocol::{ClusterId, Frame, Kind, RequestId};
+use protocol::{ClusterId, Frame, Kind, RequestId, SessionId};
 
 use super::arena::Arena;
 use super::checks::{self, SizeLimits};
@@ -63,6 +63,8 @@ pub struct RequestTable {
     /// Permitted scans that wait for a view.
     views: BTreeMap<u64, Read>,
     next_token: u64,
+    /// Pages of leases that the replica has been asked for.
+    lease_pages: usize,
     /// The time of this turn.
     now: Time,
     /// Empty vectors for `waiting`.
@@ -151,6 +153,8 @@ enum Want {
     /// Boxed, or each look-up would be as large.
     Scan(Box<PendingScan>),
     Watch(Box<(WatchedRange, Start)>),
+    /// The leases above this id.
+    Leases(SessionId),
 }
 
 impl RequestTable {
@@ -171,6 +175,7 @@ impl RequestTable {
             next_deadline: Time::NEVER,
             views: BTreeMap::new(),
             next_token: 0,
+            lease_pages: 0,
             now: Time(0),
             spare: Vec::new(),
             explained: None,
@@ -200,6 +205,7 @@ impl RequestTable {
                 self.credits > 0
             }
             Some(Ok(Kind::Scan)) => self.credits > 0 && !self.is_full(),
+            Some(Ok(Kind::Leases)) => self.credits > 0,
             Some(Ok(Kind::CloseView)) => !self.is_batch_full(),
             _ => true,
         }
@@ -239,7 +245,7 @@ impl RequestTable {
                 batch.push(Request::Propose { reply_to, body, body_checksum, session, sequence, deadline });
                 self.lend_credit(connection.owed);
                 // Receipts are for commands that a person follows one by one.
-                let explain = explain && !matches!(written, Command::Transaction(_));
+                let explain = explain && !matches!(written, Command::Transaction(_) | Command::OfferSession);
                 return if explain { Taken::Explain(reply_to) } else { Taken::Done };
             }
             Wire::TakeSnapshot => {
@@ -288,6 +294,7 @@ impl RequestTable {
             Wire::LogLevel(wanted) => return Taken::LogLevel(header.request, wanted),
             Wire::Status => return Taken::Status(header.request),
             Wire::Members => return Taken::Members(header.request),
+            Wire::Leases { after } => Want::Leases(after),
             Wire::Get { key } => Want::Get(self.keys.keep(key)),
             Wire::GetEnd { key } => Want::End(self.keys.keep(key)),
             Wire::Scan(scan) => Want::Scan(Box::new(PendingScan::new(&scan, |key| self.keys.keep(key)))),

@@ -1,6 +1,7 @@
 //! From raft's ready to the state machine, and from there to the answers.
 
 use protocol::command::Command;
+use protocol::configuration::Configuration;
 use protocol::reply::Reason;
 use protocol::{Entry, EntryHeader, EntryKind, Index};
 
@@ -125,9 +126,16 @@ fn execute(
 ) -> Result<Option<Reply>, String> {
     let EntryHeader { id, session, sequence, log_time, kind, .. } = header;
     match (kind, command) {
-        // Raft has counted with the members since the entry was appended.
-        (EntryKind::Noop | EntryKind::Configuration, _) => {
+        (EntryKind::Noop, _) => {
             store.pass(log_time);
+            Ok(None)
+        }
+        // Raft has counted with the members since the entry was appended.
+        (EntryKind::Configuration, _) => {
+            let configuration = Configuration::decode(body)
+                .map_err(|error| format!("the committed entry {id:?} is no configuration: {error}"))?;
+            store.pass(log_time);
+            store.reach_level(id.index, configuration.level);
             Ok(None)
         }
         (EntryKind::Command, Some(command)) => {

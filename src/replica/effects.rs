@@ -6,7 +6,7 @@ use bytes::Bytes;
 use protocol::format::{Format, Hello, Life, Member, Start};
 use protocol::members::MemberAction;
 use protocol::message::{Envelope, Room};
-use protocol::reply::Reason;
+use protocol::reply::{OpenLease, Reason};
 use protocol::request::ViewId;
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Position, RequestId, Sequence, SessionId};
 
@@ -155,6 +155,13 @@ pub enum Request {
         reply_to: ReplyTo,
         /// Who is to lead.
         member: Option<NodeId>,
+    },
+    /// One page of the leases, for a read that has its permission.
+    Leases {
+        /// Who waits for it.
+        reply_to: ReplyTo,
+        /// Only ids above this one.
+        after: SessionId,
     },
     /// The cluster's members are to change.
     Change {
@@ -458,6 +465,15 @@ pub enum Completion {
         /// The leader.
         result: Result<NodeId, NotLed>,
     },
+    /// The answer to [`Request::Leases`]; the read still holds its credit.
+    Leases {
+        /// Who waits for it.
+        reply_to: ReplyTo,
+        /// The state that they are of.
+        revision: Index,
+        /// By id.
+        leases: Vec<OpenLease>,
+    },
 }
 
 /// Why the members have not changed.
@@ -479,6 +495,8 @@ pub enum NotChanged {
     Busy,
     /// This member's version does not know that members change (C-36).
     OldVersion(NodeId),
+    /// The change needs a higher feature level, and the leader has `cluster-level = hold`.
+    LevelHeld,
     /// Of those who would vote, a majority is not here and up to date.
     NoQuorum,
     /// Another member is at one of these addresses.

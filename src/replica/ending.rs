@@ -4,7 +4,7 @@
 use protocol::command::Command;
 use protocol::{EntryId, EntryKind, LogTime};
 
-use super::members::Raised;
+use super::level::Raised;
 use super::{Phase, Replica};
 use crate::limits;
 use crate::raft::Proposal;

@@ -1,15 +1,14 @@
 //! The newest changes of keys, kept for those who watch: a client that lost its node goes on at another one where it was (C-45, C-46).
-//! They are recorded from the first watch on, and on every node once the cluster has used what belongs to it, so that it finds them
-//! wherever it comes next.
+//! They are recorded from the first watch on, and on every node once the cluster has a lease or a key with a deadline: locks and
+//! registries watch, and find the changes wherever they come next.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use protocol::command::KEEP_LEASES_LEVEL;
 use protocol::Index;
 
 use super::effects::{Completion, Effects};
-use super::{Phase, Replica};
+use super::Replica;
 use crate::kv::Changes;
 use crate::limits;
 
@@ -92,7 +91,7 @@ impl Replica {
     /// Entries were applied and published.
     pub(super) fn note_changes(&mut self, effects: &mut Effects) {
         let Some(history) = &mut self.watching.history else {
-            if matches!(&self.phase, Phase::Member(raft) if raft.applied_configuration().level >= KEEP_LEASES_LEVEL) {
+            if self.store.next_end().is_some() {
                 self.record();
             }
             return;

@@ -102,8 +102,8 @@ impl Replica {
             return false;
         }
         match self.raise_level(now, protocol::command::KEEP_LEASES_LEVEL) {
-            Ok(super::members::Raised::IsThere) => {}
-            Ok(super::members::Raised::Soon) => {
+            Ok(super::level::Raised::IsThere) => {}
+            Ok(super::level::Raised::Soon) => {
                 self.keep_later(now);
                 return false;
             }

@@ -25,34 +25,7 @@ pub(super) struct Changing {
     pub(super) has_moved: bool,
 }
 
-/// Whether the members have a feature level.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Raised {
-    /// The log says so, if only in an entry that is not committed: what follows it is read by those who have read that.
-    IsThere,
-    /// It can be tried again when something is committed.
-    Soon,
-}
-
 impl Replica {
-    /// Leader: makes sure that the log says that its members need this feature level, before it holds anything that only those know
-    /// (C-36, C-49). Err: why a write that needs it is not executed.
-    pub(super) fn raise_level(&mut self, now: Time, level: u32) -> Result<Raised, Reason> {
-        let Phase::Member(raft) = &self.phase else { return Ok(Raised::IsThere) };
-        let current = raft.configuration();
-        if sabotage!(LevelNotRaised, current.level >= level, true) || !raft.is_leader() {
-            return Ok(Raised::IsThere); // who does not lead proposes nothing
-        }
-        let next = Configuration { level, ..Configuration::clone(current) };
-        self.check_versions(current, &next).map_err(|_| Reason::Version)?;
-        let Phase::Member(raft) = &mut self.phase else { unreachable!("seen above") };
-        match raft.change(now, next) {
-            Ok(_) => Ok(Raised::IsThere),
-            Err(ChangeRefused::Busy) => Ok(Raised::Soon),
-            Err(ChangeRefused::NotLeader { .. }) => Ok(Raised::IsThere),
-        }
-    }
-
     /// An operator wants a change of the members.
     pub(super) fn change_asked(&mut self, now: Time, reply_to: ReplyTo, change: &Change) {
         let result = match change.change {
@@ -200,18 +173,6 @@ impl Replica {
             ChangeRefused::Busy => NotChanged::Busy,
         });
         changed.map(Some)
-    }
-
-    /// C-36: a change that raises the level needs all members that are here to know of it, except one that it takes out. Those that are not can
-    /// elect nobody: of any majority that they have, one has the change, refuses their version, and has the longer log.
-    fn check_versions(&self, current: &Configuration, next: &Configuration) -> Result<(), NotChanged> {
-        let stays = |member: &&Member| next.names(member.id, member.incarnation) && member.id != self.settings.id;
-        let is_old =
-            |member: &&Member| self.formation.is_here(member) && !self.formation.knows_level(member.id, next.level);
-        match current.members().filter(stays).find(is_old) {
-            Some(member) => Err(NotChanged::OldVersion(member.id)),
-            None => Ok(()),
-        }
     }
 
     fn leads_as(&self, node: NodeId, incarnation: Incarnation) -> bool {

@@ -28,8 +28,10 @@ mod ending;
 mod formation;
 mod history;
 mod keeping;
+mod level;
 mod lives;
 mod members;
+mod offers;
 mod pending;
 mod published;
 mod reads;
@@ -114,6 +116,8 @@ pub struct Replica {
     watching: Watching,
     /// It does not become the leader any more.
     is_stopping: bool,
+    /// The operator does not let the feature level rise.
+    is_level_held: bool,
     /// Entries between two digests that are compared.
     digest_interval: u64,
     /// As of the last [`Replica::effects`].
@@ -173,6 +177,7 @@ impl Replica {
             keeping: Keeping::default(),
             watching: Watching::default(),
             is_stopping: false,
+            is_level_held: false,
             digest_interval: limits::DIGEST_INTERVAL,
             leader: None,
             wall_clock: LogTime(0),

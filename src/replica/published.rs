@@ -31,6 +31,7 @@ pub struct Published {
     commit: AtomicU64,
     log_time: AtomicU64,
     log_time_at: AtomicU64,
+    applied_log_time: AtomicU64,
     applied: AtomicU64,
     durable: AtomicU64,
     cluster: AtomicU64,
@@ -129,6 +130,7 @@ impl Published {
             commit: AtomicU64::new(0),
             log_time: AtomicU64::new(0),
             log_time_at: AtomicU64::new(now.0),
+            applied_log_time: AtomicU64::new(0),
             applied: AtomicU64::new(0),
             durable: AtomicU64::new(0),
             cluster: AtomicU64::new(0),
@@ -211,7 +213,9 @@ impl Published {
 
     /// `leader`: as a leader tells it; `applied`: of the last applied entry.
     pub(super) fn set_log_time(&self, now: Time, leader: Option<LogTime>, applied: LogTime) {
-        if leader.is_some() || applied > self.log_time(now) {
+        // The estimate may have to go back: log time stands still without a majority, and a new leader resumes it at the last entry.
+        if leader.is_some() || applied.0 != self.applied_log_time.load(Ordering::Relaxed) {
+            self.applied_log_time.store(applied.0, Ordering::Relaxed);
             self.log_time.store(leader.unwrap_or(applied).0, Ordering::Relaxed);
             self.log_time_at.store(now.0, Ordering::Relaxed);
         }
@@ -458,6 +462,16 @@ mod tests {
         assert!(!set());
         drop(taking_hold);
         assert!(set());
+    }
+
+    #[test]
+    fn a_follower_takes_log_time_from_each_new_entry() {
+        let (published, later) = (Published::new(Time(0)), Time(0) + Span::secs(3_600));
+        published.set_log_time(Time(0), None, LogTime(1_000));
+        published.set_log_time(later, None, LogTime(1_000));
+        assert_eq!(published.log_time(later), LogTime(3_601_000));
+        published.set_log_time(later, None, LogTime(1_005));
+        assert_eq!(published.log_time(later), LogTime(1_005), "the next leader has not counted the idle hour");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use protocol::request::ViewId;
 use protocol::{EntryKind, Index, NodeId};
 
 use super::effects::{Completion, Effects, ReplyTo, Request, WriteResult};
-use super::members::Raised;
+use super::level::Raised;
 use super::pending::End;
 use super::reads::Reader;
 use super::waiting::Waiting;
@@ -34,6 +34,11 @@ impl Replica {
             Request::TakeSnapshot { reply_to, deadline } => self.snapshot_asked(reply_to, deadline),
             Request::Lead { reply_to, member } => self.lead_asked(now, reply_to, member),
             Request::Change { reply_to, change } => self.change_asked(now, reply_to, &change),
+            Request::Leases { reply_to, after } => {
+                let leases = self.store.leases(after, self.published.log_time(now));
+                let completion = Completion::Leases { reply_to, revision: self.store.applied(), leases };
+                self.outbox.completions.push((reply_to.io_loop, completion));
+            }
             Request::TouchView { view } => self.views.touched(now, view),
             Request::Watch { io_loop, is_on } => self.watch_asked(io_loop, is_on),
             Request::CloseView { view } => {
@@ -113,8 +118,10 @@ impl Replica {
             }
         }
         if self.waiting.is_blocked() {
+            // A write that stays blocked may have appended the entry that raises the level.
+            let last = self.raft().map(Raft::last);
             self.propose_all(now);
-            effects.more |= self.proposed.is_some();
+            effects.more |= self.raft().map(Raft::last) != last;
         }
         effects.completions.append(&mut self.outbox.completions);
     }
@@ -186,13 +193,16 @@ impl Replica {
     }
 
     /// Puts the write into the log, or answers it; gives it back if raft has no room.
-    fn propose(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
+    pub(super) fn propose(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
         if !self.has_room_for(&write.proposal.body) {
             self.not_executed(write.reply_to, Reason::NoSpace, None);
             return None;
         }
         let level = command::level_of(&write.proposal.body);
         if level > 0 {
+            if Command::asks_for_offer(&write.proposal.body) {
+                return self.offer_session(now, write);
+            }
             match self.raise_level(now, level) {
                 Ok(Raised::IsThere) => {}
                 Ok(Raised::Soon) => return Some(write),

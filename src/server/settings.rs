@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use protocol::format::{Format, Life, Member};
 use protocol::{ClusterId, Incarnation, NodeId};
@@ -31,6 +31,8 @@ pub struct Config {
     pub join: Vec<String>,
     /// After so long without a member's disk, another one of that node takes its place; none: only on an operator's wish.
     pub replace_lost_after: Option<Span>,
+    /// The feature level does not rise while this node leads (C-36).
+    pub is_level_held: bool,
     /// Where clients come in.
     pub listen_client: ListenAt,
     /// Where peers come in.
@@ -66,7 +68,7 @@ pub struct Config {
 }
 
 /// The settings that SIGHUP reloads; for all others a server says that it needs a restart.
-pub const RELOADABLE: &[&str] = &["log", "key-bytes-max", "value-bytes-max", "state-bytes-max"];
+pub const RELOADABLE: &[&str] = &["cluster-level", "log", "key-bytes-max", "value-bytes-max", "state-bytes-max"];
 
 impl Config {
     /// Why this node cannot listen yet, if a name of its own has no address.
@@ -123,6 +125,7 @@ impl Config {
             ("peers", self.members != new.members),
             ("join", self.join != new.join),
             ("replace-lost-disk", self.replace_lost_after != new.replace_lost_after),
+            ("cluster-level", self.is_level_held != new.is_level_held),
             ("listen-client", self.listen_client.name != new.listen_client.name),
             ("listen-peer", self.listen_peer.name != new.listen_peer.name),
             ("listen-admin", admin(self) != admin(new)),
@@ -152,6 +155,7 @@ pub(super) struct Live {
     key_bytes_max: AtomicUsize,
     value_bytes_max: AtomicUsize,
     state_bytes_max: AtomicU64,
+    is_level_held: AtomicBool,
 }
 
 impl Live {
@@ -161,6 +165,7 @@ impl Live {
             key_bytes_max: AtomicUsize::new(key),
             value_bytes_max: AtomicUsize::new(value),
             state_bytes_max: AtomicU64::new(config.state_bytes_max),
+            is_level_held: AtomicBool::new(config.is_level_held),
         }
     }
 
@@ -179,16 +184,22 @@ impl Live {
         self.state_bytes_max.load(Ordering::Relaxed)
     }
 
+    /// Whether `cluster-level` is `hold`.
+    pub(super) fn is_level_held(&self) -> bool {
+        self.is_level_held.load(Ordering::Relaxed)
+    }
+
     /// The largest frame that a client may send. Keys that are stored may be longer than new ones.
     pub(super) fn frame_bytes_max(&self) -> usize {
         protocol::frame::client_frame_bytes_max(limits::KEY_BYTES_MAX, self.value_bytes_max())
     }
 
-    /// What may be as long or large as `new` says, from the next request on.
+    /// The values of `new` count from the next request on.
     pub(super) fn set(&self, new: &Config) {
         self.key_bytes_max.store(new.key_bytes_max, Ordering::Relaxed);
         self.value_bytes_max.store(new.value_bytes_max, Ordering::Relaxed);
         self.state_bytes_max.store(new.state_bytes_max, Ordering::Relaxed);
+        self.is_level_held.store(new.is_level_held, Ordering::Relaxed);
     }
 }
 

@@ -43,13 +43,16 @@ const OPEN_LEASE: u8 = 12;
 const REMOVE_ENDED: u8 = 13;
 const KEEP_LEASES: u8 = 14;
 const CLOSE_LEASE: u8 = 15;
+const OFFER_SESSION: u8 = 16;
 
 impl<'a> Command<'a> {
     /// Bytes that [`Command::encode`] appends.
     pub fn encoded_len(&self) -> usize {
         match self {
             Self::Batch(batch) => COMMAND_HEADER_BYTES + batch.encoded.len(),
-            Self::OpenSession | Self::CloseSession | Self::KeepAlive | Self::RemoveEnded => COMMAND_HEADER_BYTES,
+            Self::OpenSession | Self::OfferSession | Self::CloseSession | Self::KeepAlive | Self::RemoveEnded => {
+                COMMAND_HEADER_BYTES
+            }
             Self::Transaction(transaction) => COMMAND_HEADER_BYTES + transaction.encoded_len(),
             Self::OpenLease { .. } | Self::CloseLease { .. } => COMMAND_HEADER_BYTES + LEASE_BYTES,
             Self::KeepLeases(leases) => COMMAND_HEADER_BYTES + leases.encoded.len(),
@@ -66,6 +69,7 @@ impl<'a> Command<'a> {
                 out.put_slice(batch.encoded);
             }
             Self::OpenSession => put_head(out, OPEN_SESSION, 0, 0),
+            Self::OfferSession => put_head(out, OFFER_SESSION, 0, 0),
             Self::CloseSession => put_head(out, CLOSE_SESSION, 0, 0),
             Self::KeepAlive => put_head(out, KEEP_ALIVE, 0, 0),
             Self::RemoveEnded => put_head(out, REMOVE_ENDED, 0, 0),
@@ -103,6 +107,11 @@ impl<'a> Command<'a> {
         encoded.first() == Some(&KEEP_LEASES)
     }
 
+    /// Whether this encoded command is [`Command::OfferSession`].
+    pub fn asks_for_offer(encoded: &[u8]) -> bool {
+        encoded.first() == Some(&OFFER_SESSION)
+    }
+
     /// Appends [`Command::KeepLeases`] of these.
     pub fn encode_keep_leases(leases: &[SessionId], out: &mut impl BufMut) {
         put_head(out, KEEP_LEASES, leases.len(), 0);
@@ -113,7 +122,7 @@ impl<'a> Command<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
         let kind = fields.u8("command kind")?;
-        if !(PUT..=CLOSE_LEASE).contains(&kind) {
+        if !(PUT..=OFFER_SESSION).contains(&kind) {
             return Err(DecodeError::UnknownCommand(kind));
         }
         if (PUT..=INCREMENT).contains(&kind) {
@@ -142,6 +151,7 @@ impl<'a> Command<'a> {
         }
         let command = match kind {
             OPEN_SESSION => Self::OpenSession,
+            OFFER_SESSION => Self::OfferSession,
             CLOSE_SESSION => Self::CloseSession,
             KEEP_ALIVE => Self::KeepAlive,
             REMOVE_ENDED => Self::RemoveEnded,

@@ -7,12 +7,12 @@ use super::request::VIEW_BYTES;
 use crate::entry::EntryId;
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out, HEADER_BYTES};
-use crate::ids::{Index, NodeId, RequestId, Term};
+use crate::ids::{Index, NodeId, RequestId, SessionId, Term};
 use crate::kind::Kind;
 use crate::members::Members;
 use crate::reply::{
-    Effect, Fate, Item, KeyEnd, LeaderHint, NodeStatus, Page, Reason, RefusedOperation, Reply, ReplyBody, ReplyHeader,
-    SessionTerms, Status, TakenSnapshot, Versioned,
+    Effect, Fate, Item, KeyEnd, LeaderHint, NodeStatus, OpenLease, Page, Reason, RefusedOperation, Reply, ReplyBody,
+    ReplyHeader, SessionTerms, Status, TakenSnapshot, Versioned,
 };
 use crate::request::ViewId;
 use crate::transaction::{Decided, Ends};
@@ -46,6 +46,9 @@ const SNAPSHOT: u8 = 9;
 const MEMBERS: u8 = 10;
 pub(super) const DECIDED: u8 = 11;
 const KEY_END: u8 = 12;
+const LEASES: u8 = 13;
+/// Bytes of an open lease.
+const LEASE_BYTES: usize = 32;
 /// Bytes of a key's end.
 const KEY_END_BYTES: usize = 24;
 
@@ -207,6 +210,7 @@ impl<'a> ReplyBody<'a> {
             Self::Members(_) => MEMBERS,
             Self::Decided(_) => DECIDED,
             Self::KeyEnd(_) => KEY_END,
+            Self::Leases(_) => LEASES,
         }
     }
 
@@ -225,6 +229,7 @@ impl<'a> ReplyBody<'a> {
             Self::Members(members) => members.encoded_len(),
             Self::Decided(decided) => decided.encoded_len(),
             Self::KeyEnd(_) => KEY_END_BYTES,
+            Self::Leases(leases) => 4 + leases.len() * LEASE_BYTES,
         }
     }
 
@@ -243,6 +248,10 @@ impl<'a> ReplyBody<'a> {
             Self::Members(members) => members.encode(out),
             Self::Decided(decided) => decided.encode(out),
             Self::KeyEnd(end) => end.encode(out),
+            Self::Leases(leases) => {
+                put_count(out, leases.len());
+                leases.iter().for_each(|lease| lease.encode(out));
+            }
         }
     }
 
@@ -260,6 +269,10 @@ impl<'a> ReplyBody<'a> {
             FATE => Fate::decode(fields).map(Self::Fate),
             DECIDED => Decided::decode(fields).map(Self::Decided),
             KEY_END => KeyEnd::decode(fields).map(Self::KeyEnd),
+            LEASES => {
+                let count = fields.count(LEASE_BYTES, "leases")?;
+                (0..count).map(|_| OpenLease::decode(fields)).collect::<Result<_, _>>().map(Self::Leases)
+            }
             MEMBERS => Members::decode(fields).map(|members| Self::Members(Box::new(members))),
             other => Err(DecodeError::Value { field: "body kind", value: other.into() }),
         }
@@ -279,6 +292,21 @@ impl KeyEnd {
         let kind = fields.u8("kind of a key's end")?;
         fields.zeroes(7, "key end reserved")?;
         Ok(Self { ends: Ends::from_wire(kind, fields.u64("end of a key")?)?, left_ms: fields.u64("time left")? })
+    }
+}
+
+impl OpenLease {
+    fn encode(&self, out: &mut impl BufMut) {
+        [self.id.0, self.ttl_ms, self.left_ms, self.keys].into_iter().for_each(|number| out.put_u64_le(number));
+    }
+
+    fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            id: SessionId(fields.u64("lease")?),
+            ttl_ms: fields.u64("time of a lease")?,
+            left_ms: fields.u64("time left")?,
+            keys: fields.u64("owned keys")?,
+        })
     }
 }
 

@@ -84,6 +84,7 @@ impl<'a> Request<'a> {
             Self::Lead(_) => Kind::Lead,
             Self::Members => Kind::Members,
             Self::ChangeMembers(_) => Kind::MemberChange,
+            Self::Leases { .. } => Kind::Leases,
         }
     }
 
@@ -103,6 +104,7 @@ impl<'a> Request<'a> {
                 Self::CloseView(view) => view.encode(out),
                 Self::Watch(watch) => watch.encode(out),
                 Self::Unwatch(watch) => out.put_u64_le(watch.0),
+                Self::Leases { after } => out.put_u64_le(after.0),
                 Self::Status | Self::TakeSnapshot | Self::Members => {}
                 Self::ChangeMembers(change) => change.encode(out),
                 Self::LogLevel(wanted) => wanted.encode(out),
@@ -135,6 +137,7 @@ impl<'a> Request<'a> {
             Kind::LogLevel => Self::LogLevel(LogLevel::decode(&mut fields)?),
             Kind::Lead => Self::Lead(Some(fields.u32("member")?).filter(|member| *member != ANYBODY).map(NodeId)),
             Kind::Members => Self::Members,
+            Kind::Leases => Self::Leases { after: SessionId(fields.u64("last lease")?) },
             Kind::MemberChange => Self::ChangeMembers(MemberChange::decode(&mut fields)?),
             received => return Err(DecodeError::WrongKind { received }),
         };
@@ -164,7 +167,7 @@ impl<'a> Request<'a> {
             Self::Scan(scan) => REQUEST_HEADER_BYTES + SCAN_FIXED_BYTES + bytes_len(scan.from) + bytes_len(scan.to),
             Self::CloseView(_) => REQUEST_HEADER_BYTES + VIEW_BYTES,
             Self::Watch(watch) => REQUEST_HEADER_BYTES + watch.encoded_len(),
-            Self::Unwatch(_) => REQUEST_HEADER_BYTES + 8,
+            Self::Unwatch(_) | Self::Leases { .. } => REQUEST_HEADER_BYTES + 8,
             Self::Status | Self::TakeSnapshot | Self::Members => REQUEST_HEADER_BYTES,
             Self::ChangeMembers(change) => REQUEST_HEADER_BYTES + change.encoded_len(),
             Self::Lead(_) => REQUEST_HEADER_BYTES + 4,

@@ -13,7 +13,7 @@ use raftkv_protocol::kind::{Group, Kind};
 use raftkv_protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
 use raftkv_protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
 use raftkv_protocol::reply::{
-    Answer, Build, Detail, Effect, Fate, Item, KeyEnd, LeaderHint, MemberStatus, NodeStatus, Page, Reason,
+    Answer, Build, Detail, Effect, Fate, Item, KeyEnd, LeaderHint, MemberStatus, NodeStatus, OpenLease, Page, Reason,
     RefusedOperation, Reply, ReplyBody, ReplyHeader, Role, SessionTerms, Status, TakenSnapshot, Versioned,
 };
 use raftkv_protocol::request::{LogLevel, ReadMode, Request, RequestHeader, Scan, ViewId};
@@ -73,6 +73,7 @@ pub enum OwnedRequest {
     /// From, to, start, cluster, keys only.
     Watch(Vec<u8>, Vec<u8>, Start, u64, bool),
     Unwatch(u64),
+    Leases(u64),
     Scan {
         view: Option<ViewId>,
         from: Vec<u8>,
@@ -122,6 +123,7 @@ pub enum OwnedBody {
     /// Whether the conditions held, and the results as they are encoded.
     Decided(bool, Option<Vec<u8>>),
     KeyEnd(KeyEnd),
+    Leases(Vec<OpenLease>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -211,6 +213,7 @@ impl Sample {
             Kind::Write
             | Kind::Get
             | Kind::GetEnd
+            | Kind::Leases
             | Kind::Watch
             | Kind::Unwatch
             | Kind::Scan
@@ -284,6 +287,7 @@ impl OwnedRequest {
             }
             Self::Get(key) => Request::Get { key },
             Self::GetEnd(key) => Request::GetEnd { key },
+            Self::Leases(after) => Request::Leases { after: SessionId(*after) },
             Self::Command(encoded) => Request::Write(Command::decode(encoded).expect("it is a command")),
             Self::Watch(from, to, start, cluster, keys_only) => {
                 Request::Watch(Watch { from, to, start: *start, cluster: ClusterId(*cluster), keys_only: *keys_only })
@@ -342,6 +346,7 @@ impl OwnedRequest {
                 Self::Command(encoded)
             }
             Request::GetEnd { key } => Self::GetEnd(key.to_vec()),
+            Request::Leases { after } => Self::Leases(after.0),
             Request::Watch(Watch { from, to, start, cluster, keys_only }) => {
                 Self::Watch(from.to_vec(), to.to_vec(), start, cluster.0, keys_only)
             }
@@ -405,6 +410,7 @@ impl OwnedReply {
                 ReplyBody::Decided(Decided { held: *held, results })
             }
             OwnedBody::KeyEnd(end) => ReplyBody::KeyEnd(*end),
+            OwnedBody::Leases(leases) => ReplyBody::Leases(leases.clone()),
         };
         let leader = self.leader.as_ref().map(|(node, address)| LeaderHint { node: *node, address });
         Reply { header: self.header, leader, body, trailer: &self.trailer }
@@ -437,6 +443,7 @@ impl OwnedReply {
                 OwnedBody::Decided(decided.held, decided.results.map(encoded))
             }
             ReplyBody::KeyEnd(end) => OwnedBody::KeyEnd(*end),
+            ReplyBody::Leases(leases) => OwnedBody::Leases(leases.clone()),
             other => panic!("{other:?} has no sample"),
         };
         let leader = reply.leader.map(|hint| (hint.node, hint.address.to_owned()));
@@ -567,6 +574,7 @@ fn request(kind: Kind) -> BoxedStrategy<OwnedRequest> {
         .boxed(),
         Kind::Get => key().prop_map(OwnedRequest::Get).boxed(),
         Kind::GetEnd => key().prop_map(OwnedRequest::GetEnd).boxed(),
+        Kind::Leases => any::<u64>().prop_map(OwnedRequest::Leases).boxed(),
         Kind::Watch => (key(), key(), start(), any::<(u64, bool)>())
             .prop_map(|(from, to, start, (cluster, keys_only))| {
                 OwnedRequest::Watch(from, to, start, cluster, keys_only)
@@ -740,6 +748,10 @@ fn body() -> impl Strategy<Value = OwnedBody> {
             .prop_map(|(held, results)| OwnedBody::Decided(held, results.map(|results| encoded_results(&results)))),
         any::<(u64, u64)>()
             .prop_map(|(time, left_ms)| OwnedBody::KeyEnd(KeyEnd { ends: Ends::At(LogTime(time)), left_ms })),
+        proptest::collection::vec(any::<[u64; 4]>(), 0..4).prop_map(|leases| {
+            let lease = |[id, ttl_ms, left_ms, keys]: [u64; 4]| OpenLease { id: SessionId(id), ttl_ms, left_ms, keys };
+            OwnedBody::Leases(leases.into_iter().map(lease).collect())
+        }),
         (any::<u32>(), entry_id(), any::<u64>()).prop_map(|(node, last, bytes)| OwnedBody::Snapshot(TakenSnapshot {
             node: NodeId(node),
             last,

@@ -7,7 +7,6 @@
 //! | 8 | highest sequence |
 //! | 4 | number of results |
 //! | 40 each | results, by sequence: sequence (8), revision (8), outcome (1), flag (1), position (1), why (1), reserved (4), number (8), revision found (8) |
-
 //!
 //! A lease, and a session that keeps what transactions brought, goes on (only in snapshots of version 3):
 //!
@@ -16,6 +15,8 @@
 //! | 8 | milliseconds of a lease, or 0 |
 //! | 4 | number of transactions |
 //! | 12 + n each | in the order in which they came: sequence (8), bytes (4), results as in a reply |
+//!
+//! A single-write session (version 3) has the highest bit of its id set, and one result. One such record has none: the floor.
 
 use std::fmt;
 
@@ -114,6 +115,12 @@ impl Session {
         if !more.is_empty() {
             session.decode_more(more).ok_or(wrong("its time or the results of transactions"))?;
         }
+        if session.id.is_single() {
+            if count > 1 || session.is_lease() {
+                return Err(wrong("more than a single write"));
+            }
+            session.results = session.kept_results().copied().collect();
+        }
         Ok(session)
     }
 
@@ -192,6 +199,7 @@ impl Kept {
                 (code, position.into(), found)
             }
             Outcome::SessionOpened
+            | Outcome::SessionOffered
             | Outcome::LeaseOpened { .. }
             | Outcome::Ended
             | Outcome::SessionClosed

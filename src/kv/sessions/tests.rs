@@ -270,7 +270,7 @@ proptest! {
     #[test]
     fn records_say_all_that_counts(
         steps in proptest::collection::vec((0..600_u64, outcomes(), 1..u64::MAX), 0..400),
-        id in 1..u64::MAX,
+        id in 1..SessionId::single(Index(0)).0,
         last_use: u64,
     ) {
         let mut session = Session::new(SessionId(id), LogTime(last_use));
@@ -291,3 +291,5 @@ proptest! {
         prop_assert_eq!(again, bytes);
     }
 }
+
+mod singles;

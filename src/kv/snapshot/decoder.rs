@@ -8,7 +8,7 @@ use byteorder::{ByteOrder, LittleEndian};
 use protocol::configuration::Configuration;
 use protocol::format::Format;
 use protocol::transaction::Ends;
-use protocol::{Chain, EntryId, Incarnation, Index, LogTime, NodeId, Position, SessionId, Term};
+use protocol::{Chain, EntryId, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term};
 
 use super::{block_checksum, fold, header_checksum, Damaged, Footer, Header, Kind, Reason};
 use super::{
@@ -35,7 +35,7 @@ pub struct Decoder {
     keys: u64,
     sessions: u64,
     last_key: Vec<u8>,
-    last_session: SessionId,
+    last_session: (SessionId, Sequence),
 }
 
 /// What comes next in the file.
@@ -259,15 +259,18 @@ impl Decoder {
         let (mut sessions, mut last) = (Vec::new(), self.last_session);
         while let Some((record, rest)) = split_record(body) {
             let session = Session::decode(record).map_err(|_| Reason::Field("session"))?;
-            if session.id() <= last || session.id().0 > self.position.id.index.0 {
+            let is_known = self.has_ends || !session.id().is_single();
+            if session.number() <= last || session.id().revision() > self.position.id.index || !is_known {
                 return Err(Reason::Field("id of a session"));
             }
-            last = session.id();
+            last = session.number();
             sessions.push(session);
             body = rest;
         }
         let total = self.sessions + count;
-        let fits = count <= limits::SNAPSHOT_BLOCK_KEYS as u64 && total <= limits::SESSIONS_MAX as u64;
+        // Single writes, and their floor, come behind all other sessions.
+        let most = limits::SESSIONS_MAX + if last.0.is_single() { limits::SINGLES_MAX + 1 } else { 0 };
+        let fits = count <= limits::SNAPSHOT_BLOCK_KEYS as u64 && total <= most as u64;
         if !body.is_empty() || sessions.len() as u64 != count || !fits {
             return Err(Reason::Length("number of sessions"));
         }

@@ -1,6 +1,6 @@
 //! Answers that are due: what the replica has completed, written as replies or postponed.
 
-use protocol::reply::Reason;
+use protocol::reply::{OpenLease, Reason, ReplyBody};
 use protocol::request::ViewId;
 use protocol::{Index, NodeId, RequestId};
 
@@ -24,6 +24,7 @@ enum Due {
     Snapshot(ReplyTo, Result<SnapshotFile, Reason>),
     Led(ReplyTo, Result<NodeId, NotLed>),
     Changed(ReplyTo, Result<(), NotChanged>),
+    Leases(ReplyTo, Index, Vec<OpenLease>),
     /// The permission is there: what is published at this index or later may be shown.
     Read(Read, Index),
     /// The view of a permitted scan is open.
@@ -64,6 +65,10 @@ impl RequestTable {
             Completion::Led { reply_to, result } => {
                 self.credits += 1;
                 due.push(Answer(Due::Led(reply_to, result)));
+            }
+            Completion::Leases { reply_to, revision, leases } => {
+                self.lease_pages -= 1;
+                due.push(Answer(Due::Leases(reply_to, revision, leases)));
             }
             Completion::Changes(changes) => {
                 let mut ids = Vec::new();
@@ -160,6 +165,10 @@ impl RequestTable {
                 connection.owed.replies -= 1;
                 replies::led(connection.out, reply_to.request, result, &self.published);
             }
+            Due::Leases(reply_to, revision, leases) => {
+                replies::body(connection.out, reply_to.request, revision, ReplyBody::Leases(leases));
+                self.return_credit(connection.owed);
+            }
             Due::Read(read, index) => {
                 // Nothing is shown that is older than the permission (C-18).
                 let applied = pinned.applied();
@@ -223,7 +232,7 @@ impl RequestTable {
         match answer.0 {
             Due::Write(..) | Due::Decided(..) | Due::Snapshot(..) | Due::Led(..) | Due::Changed(..) => {}
             Due::Watch(_) | Due::Progress(_) | Due::Unwatched(..) => {}
-            Due::Read(..) | Due::Refused(..) => self.credits += sabotage!(CreditLost, 1, 0),
+            Due::Read(..) | Due::Refused(..) | Due::Leases(..) => self.credits += sabotage!(CreditLost, 1, 0),
             Due::View(_, view) => {
                 self.credits += 1;
                 self.push_uncredited(Request::CloseView { view }, batch);
@@ -252,6 +261,14 @@ impl RequestTable {
                 }
                 self.watches.begin(id, range.clone(), *start, pinned.applied());
                 self.tell(id, connection, pinned);
+            }
+            Want::Leases(after) if self.lease_pages < limits::LEASE_PAGES_MAX => {
+                self.lease_pages += 1;
+                return batch
+                    .push(Request::Leases { reply_to: self.reply_to(read.connection, read.request), after: *after });
+            }
+            Want::Leases(_) => {
+                replies::read_refused(connection.out, read.request, Reason::Overload, None, &self.published)
             }
             Want::End(key) => {
                 let ends = pinned.found(key).map(|found| found.ends);
@@ -310,7 +327,7 @@ impl Answer {
     pub fn connection(&self) -> ConnectionId {
         match &self.0 {
             Due::Write(reply_to, _) | Due::Decided(reply_to, _) | Due::Snapshot(reply_to, _) => reply_to.connection,
-            Due::Led(reply_to, _) | Due::Changed(reply_to, _) => reply_to.connection,
+            Due::Led(reply_to, _) | Due::Changed(reply_to, _) | Due::Leases(reply_to, ..) => reply_to.connection,
             Due::Read(read, _) | Due::View(read, _) | Due::Refused(read, ..) => read.connection,
             Due::Watch(id) | Due::Progress(id) | Due::Unwatched(id, _) => id.connection(),
         }

@@ -158,3 +158,49 @@ fn c51_an_idle_leader_writes_down_the_time_once_a_minute() {
     rig.wait(Span::secs(150));
     assert_eq!(rig.applied().0, written.0 + 3);
 }
+
+#[test]
+fn c53_an_offer_costs_no_entry_once_the_level_has_risen() {
+    let mut rig = Rig::led(3);
+    let raised = rig.applied().next();
+    for request in 1..=2 {
+        let offered = write(request, WriteResult::Done(Outcome::SessionOffered, raised), true);
+        assert_eq!(rig.command(0, request, &Command::OfferSession), [offered]);
+    }
+    assert_eq!(rig.applied(), raised);
+    let elsewhere = WriteResult::NotExecuted { reason: Reason::NotLeader, leader: Some(NodeId(0)) };
+    assert_eq!(rig.command(1, 3, &Command::OfferSession), [write(3, elsewhere, true)]);
+}
+
+#[test]
+fn c53_an_ordinary_session_stands_in_while_the_level_must_not_rise() {
+    let obstacles: [fn(&mut Rig); 3] = [
+        |rig| rig.replicas[0].set_level_held(true),
+        |rig| rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(1))),
+        |rig| {
+            let old = protocol::format::Hello { feature_level: 0, ..rig.replicas[1].hello() };
+            rig.replicas[0].step(rig.now, Input::Connected(old));
+        },
+    ];
+    for obstacle in obstacles {
+        let mut rig = Rig::led(3);
+        obstacle(&mut rig);
+        let opened = WriteResult::Done(Outcome::SessionOpened, rig.applied().next());
+        assert_eq!(rig.command(0, 1, &Command::OfferSession), [write(1, opened, true)]);
+        assert_eq!(Command::decode(&rig.handed.last().expect("an entry").body), Ok(Command::OpenSession));
+        assert_eq!(rig.replicas[0].raft().expect("formed").configuration().level, 0);
+    }
+}
+
+#[test]
+fn c36_a_held_level_refuses_what_needs_a_higher_one() {
+    let mut rig = Rig::led(3);
+    rig.replicas[0].set_level_held(true);
+    let refused = WriteResult::NotExecuted { reason: Reason::Version, leader: None };
+    assert_eq!(rig.command(0, 1, &Command::OpenLease { ttl_ms: 10_000 }), [write(1, refused, true)]);
+    let change = MemberChange::Remove { node: NodeId(2), incarnation: Incarnation(102) };
+    let changed = rig.replicas[0].change_members(rig.now, &Change { change, is_rehearsal: false });
+    assert_eq!(changed, Err(NotChanged::LevelHeld));
+    rig.replicas[0].set_level_held(false);
+    rig.open_lease(2);
+}

@@ -344,6 +344,9 @@ pub enum SessionVerb {
         /// Its number
         session: u64,
     },
+    /// Show the sessions that may own keys, with the time that each has left
+    #[command(before_help = examples::SESSION)]
+    List,
 }
 
 /// Arguments of `explain`.

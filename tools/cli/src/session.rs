@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use client::{Client, Effect, Error, Reason, SessionId};
+use client::{Client, Effect, Error, OpenLease, Reason, SessionId};
 use serde_json::json;
 
 use crate::args::{Globals, Output, SessionVerb};
 use crate::notation::Millis;
 use crate::report::Report;
-use crate::{exit, output};
+use crate::{exit, output, status, table};
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &SessionVerb) -> Result<ExitCode, Report> {
     let failed = |error: Error| Report::of(&error, "session");
@@ -26,6 +26,10 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &SessionVerb) ->
             output::applied(&text)?;
             return Ok(ExitCode::from(exit::DONE));
         }
+        SessionVerb::List => {
+            output::line(&list(&client.leases().map_err(failed)?, globals.output))?;
+            return Ok(ExitCode::from(exit::DONE));
+        }
         SessionVerb::Keep { session } => {
             client.keep_lease(SessionId(*session)).map_err(|error| missing(*session, &error))?;
             (*session, "kept", format!("session {session} lasts for its time again"))
@@ -40,6 +44,24 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &SessionVerb) ->
         Output::Json => json!({ "ok": true, "did": did, "session": id }).to_string(),
     })?;
     Ok(ExitCode::from(exit::DONE))
+}
+
+fn list(leases: &[OpenLease], output: Output) -> String {
+    let object = |lease: &OpenLease| {
+        let OpenLease { id, ttl_ms, left_ms, keys } = lease;
+        json!({ "session": id.0, "ttl_ms": ttl_ms, "left_ms": left_ms, "keys": keys })
+    };
+    let row = |lease: &OpenLease| {
+        vec![lease.id.to_string(), status::span(lease.ttl_ms), status::span(lease.left_ms), lease.keys.to_string()]
+    };
+    match output {
+        Output::Json => json!({ "ok": true, "sessions": leases.iter().map(object).collect::<Vec<_>>() }).to_string(),
+        Output::Text if leases.is_empty() => "no session is open".to_owned(),
+        Output::Text => {
+            let rows: Vec<_> = leases.iter().map(row).collect();
+            table::render(&["session", "ttl", "left", "keys"], &[0, 1, 2, 3], &rows).trim_end().to_owned()
+        }
+    }
 }
 
 /// Trying again does not help where the session has ended.

@@ -6,6 +6,7 @@
 )]
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -15,7 +16,7 @@ use protocol::command::Command;
 use protocol::frame;
 use protocol::reply::{Reason, Reply, ReplyBody};
 use protocol::request::{ReadMode, Request, RequestHeader};
-use protocol::{ClusterId, RequestId, SessionId};
+use protocol::{ClusterId, RequestId};
 
 use crate::error::{Cause, Error, More};
 use crate::link::{Arrived, Link};
@@ -205,6 +206,7 @@ impl Pipeline {
             Request::Write(_) => Kind::Write,
             Request::Get { .. }
             | Request::GetEnd { .. }
+            | Request::Leases { .. }
             | Request::Scan(_)
             | Request::CloseView(_)
             | Request::Status => Kind::Read,
@@ -244,6 +246,12 @@ impl Pipeline {
                 return Ok(count);
             }
         }
+    }
+
+    /// The next write is likely to be the only one. It then costs the cluster one commit instead of three, and is still executed
+    /// once. Further writes open a session as usual.
+    pub fn expect_single_write(&mut self) {
+        self.machine.expect_single_write(random());
     }
 
     /// Operations submitted and not completed.
@@ -348,10 +356,7 @@ impl Pipeline {
     }
 
     fn send_own(&mut self, connection: ConnectionId, request: RequestId, own: Own, deadline_ms: u32) {
-        let (command, session) = match own {
-            Own::OpenSession => (Command::OpenSession, SessionId(0)),
-            Own::KeepAlive(session) => (Command::KeepAlive, session),
-        };
+        let (command, session) = self.machine.own_request(own);
         let header = RequestHeader { request, deadline_ms, session, ..RequestHeader::default() };
         let link = self.links.get_mut(&connection.endpoint).expect("what is sent goes to an open connection");
         link.push(request, |out| Request::Write(command).encode(&header, out));
@@ -372,7 +377,9 @@ impl Pipeline {
         let Operation { read_mode, explain, .. } = *operation;
         let deadline_ms = match incoming.request {
             // A node without a leader holds a read until its deadline, and then says that; it must not come too late.
-            Request::Get { .. } | Request::Scan(_) => (deadline_ms - READ_ANSWER_MS.min(deadline_ms / 8)).max(1),
+            Request::Get { .. } | Request::GetEnd { .. } | Request::Scan(_) | Request::Leases { .. } => {
+                (deadline_ms - READ_ANSWER_MS.min(deadline_ms / 8)).max(1)
+            }
             _ => deadline_ms,
         };
         let (session, sequence) = number.map(|number| (number.session, number.sequence)).unwrap_or_default();
@@ -588,4 +595,9 @@ impl Drop for Pipeline {
 
 fn span(duration: Duration) -> Span {
     Span(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX))
+}
+
+/// 64 bits that no other process draws, a forked one included: the hasher's keys come from the system's random source.
+pub(crate) fn random() -> u64 {
+    RandomState::new().hash_one((std::process::id(), Instant::now()))
 }

@@ -24,7 +24,8 @@
 //! ```
 //!
 //! * [`Client`] is the simple face: one call, one answer, one thread.
-//! * [`Session`] owns keys that go when it ends; [`Lock`] is built on it, and on [`Watch`], which tells of every change of a range.
+//! * [`Session`] owns keys that go when it ends; [`Lock`], [`Election`] and [`Queue`] are built on it, and on [`Watch`],
+//!   which tells of every change of a range.
 //! * [`Pipeline`] has many requests in flight, takes replies in any order, and writes many requests at once. Load generators and
 //!   bulk work use it directly.
 //! * [`machine`] decides: it follows redirects, tries other endpoints, keeps deadlines, and tells "not applied" from "outcome
@@ -47,8 +48,10 @@ mod driver;
 mod error;
 mod fetch;
 mod link;
+mod lock;
 pub mod machine;
 mod names;
+mod queue;
 #[cfg(feature = "sabotage")]
 pub mod sabotage;
 mod session;
@@ -60,8 +63,10 @@ pub use client::{Client, Entry, Explained, NodeReport, Scan, ScanItem, ScanOptio
 pub use driver::{Completion, Pipeline, Settings, Submission};
 pub use error::{Cause, Error, More};
 pub use fetch::{FetchError, SnapshotFetch, SnapshotFile};
+pub use lock::{holder, Election, Lock};
 pub use machine::{EndpointId, Number, Token};
-pub use session::{holder, Lock, Session};
+pub use queue::{Job, Queue};
+pub use session::Session;
 pub use transaction::Decision;
 pub use watch::{Event, Removal, Watch, WatchOptions};
 
@@ -69,8 +74,8 @@ pub use protocol;
 pub use protocol::command::{Batch, BatchBuilder, Command, Operation};
 pub use protocol::receipt::{MemberTimes, Receipt, Stage};
 pub use protocol::reply::{
-    Answer, Build, Detail, Effect, Fate, KeyEnd, MemberStatus, NodeStatus, Reason, RefusedOperation, Reply, ReplyBody,
-    Role, Status, TakenSnapshot,
+    Answer, Build, Detail, Effect, Fate, KeyEnd, MemberStatus, NodeStatus, OpenLease, Reason, RefusedOperation, Reply,
+    ReplyBody, Role, Status, TakenSnapshot,
 };
 pub use protocol::request::{LogLevel, ReadMode, Request};
 pub use protocol::transaction::{

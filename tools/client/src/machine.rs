@@ -10,8 +10,9 @@ mod operation;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use protocol::command::Command;
 use protocol::reply::{Effect, Reason, SessionTerms, Status};
-use protocol::{RequestId, SessionId};
+use protocol::{RequestId, Sequence, SessionId};
 
 use crate::error::Cause;
 #[cfg(feature = "sabotage")]
@@ -33,6 +34,8 @@ pub struct Machine {
     waiting: VecDeque<Operation>,
     unnumbered: VecDeque<Operation>,
     numbering: Numbering,
+    /// The next session is asked for as one of a single write, which gets this sequence (C-53).
+    single: Option<Sequence>,
     /// A numbered write has ended as "outcome unknown": its session must last, so that it can be asked about.
     is_owed: bool,
     sent: BTreeMap<RequestId, Operation>,
@@ -72,6 +75,7 @@ impl Machine {
             waiting: VecDeque::new(),
             unnumbered: VecDeque::new(),
             numbering: if settings.sessions && settings.follow_redirects { Numbering::Closed } else { Numbering::Off },
+            single: None,
             is_owed: false,
             sent: BTreeMap::new(),
             last_request: RequestId(0),
@@ -144,6 +148,21 @@ impl Machine {
     /// Whether an endpoint's address is known from nodes alone, so that it may lead elsewhere from here.
     pub fn is_named_only(&self, endpoint: EndpointId) -> bool {
         self.endpoints.is_named_only(endpoint)
+    }
+
+    /// The next write is likely to be the only one: unless a session is open, it gets one of its own, which costs no further entries
+    /// (C-53). `random` tells it from the writes of all other clients, so all its 64 bits must come from the system's random source.
+    pub fn expect_single_write(&mut self, random: u64) {
+        self.single = Some(Sequence(random.max(1)));
+    }
+
+    /// The command and the header's session of an [`Action::SendOwn`].
+    pub fn own_request(&self, own: Own) -> (Command<'static>, SessionId) {
+        match own {
+            Own::OpenSession if self.single.is_some() => (Command::OfferSession, SessionId(0)),
+            Own::OpenSession => (Command::OpenSession, SessionId(0)),
+            Own::KeepAlive(session) => (Command::KeepAlive, session),
+        }
     }
 
     /// Operations that have not ended.
@@ -400,14 +419,21 @@ impl Machine {
     }
 
     fn session_answered(&mut self, now: Time, answer: &Answer<'_>) {
-        match &answer.session {
-            Some(terms) => self.numbering.open(now, terms),
+        match (&answer.session, self.single.take()) {
+            (Some(terms), Some(sequence)) if terms.id.is_single() => {
+                self.numbering = Numbering::Closed;
+                let number = Some(Number { session: terms.id, sequence });
+                self.waiting.extend(self.unnumbered.pop_front().map(|write| Operation { number, ..write }));
+            }
+            (Some(terms), _) => self.numbering.open(now, terms),
+            // A node that knows no offers is asked for an ordinary session.
+            (None, Some(_)) if answer.status == Status::BadRequest => self.numbering = Numbering::Closed,
             // A node that knows no sessions: writes go without, under the rules for that.
-            None if answer.status == Status::BadRequest => {
+            (None, _) if answer.status == Status::BadRequest => {
                 self.numbering = Numbering::Off;
                 self.waiting.append(&mut self.unnumbered);
             }
-            None => {
+            (None, _) => {
                 self.numbering = Numbering::Closed;
                 std::mem::take(&mut self.unnumbered).into_iter().for_each(|operation| self.fail(operation));
             }

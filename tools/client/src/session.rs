@@ -1,4 +1,4 @@
-//! A session that a thread keeps alive, and what is built on it: locks and elections.
+//! A session that a thread keeps alive. Locks, elections and queues are built on it.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where threads and clocks are")]
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -7,14 +7,12 @@ use std::time::{Duration, Instant};
 
 use protocol::command::Operation;
 use protocol::reply::{Effect, Reason, Status};
-use protocol::transaction::{Comparison, Condition, Fact, Lasts, Step, TransactionBuilder};
-use protocol::watch::Start;
-use protocol::{Index, SessionId};
+use protocol::transaction::{Comparison, Condition, Fact, Step, TransactionBuilder};
+use protocol::SessionId;
 
-use crate::client::{Client, ScanItem, ScanOptions};
+use crate::client::Client;
 use crate::driver::Settings;
 use crate::error::Error;
-use crate::watch::{Event, Watch, WatchOptions};
 
 /// A session that may own keys. It lasts as long as this value, and its keys go with it; if the process dies, or is cut off from the
 /// cluster, after its time.
@@ -38,7 +36,7 @@ struct State {
     is_lost: bool,
     /// Its owner has no use for it any more.
     ends: bool,
-    /// Keys of locks that were given up, and could not be removed then.
+    /// Keys of locks and claims that were given up, and could not be removed then.
     left: Vec<Vec<u8>>,
     /// There is something to do before the session has to be kept alive again.
     is_called: bool,
@@ -70,12 +68,24 @@ impl Session {
     }
 
     /// A key of this session is to go, as soon as somebody hears it.
-    fn leave(&self, key: Vec<u8>) {
+    pub(crate) fn leave(&self, key: Vec<u8>) {
         let mut state = self.shared.lock();
         state.left.push(key);
         state.is_called = true;
         drop(state);
         self.shared.changed.notify_all();
+    }
+
+    /// Whether this key was left, and may still be removed at any moment: it must not be used again yet.
+    pub(crate) fn is_leaving(&self, key: &[u8]) -> bool {
+        self.shared.lock().left.iter().any(|left| left == key)
+    }
+
+    /// Removes a key of this session: now, or when the cluster answers again, or with the session at the latest.
+    pub(crate) fn give_up(&self, client: &mut Client, key: Vec<u8>) {
+        if !self.is_alive() || release(client, self.id, &key).is_err() {
+            self.leave(key);
+        }
     }
 
     /// Whether it is certainly there now. What must not be done twice is to carry the key's create revision along all the same: this
@@ -125,7 +135,7 @@ impl Shared {
 }
 
 /// How often who waits looks whether it still should.
-const LOOK: Duration = Duration::from_millis(100);
+pub(crate) const LOOK: Duration = Duration::from_millis(100);
 
 /// The cluster's clock may run a tenth fast.
 fn relied_on(ttl: Duration) -> Duration {
@@ -184,176 +194,8 @@ fn release(client: &mut Client, session: SessionId, key: &[u8]) -> Result<(), Er
     client.transaction(builder.transaction()).map(drop)
 }
 
-/// A lock that is held, or an election that is won. It is given up when this is dropped.
-///
-/// Each who wants it has a key below the name, which its session owns; the oldest one has it. Each waits for the one before it, so that
-/// giving it up wakes one.
-#[derive(Debug)]
-pub struct Lock<'s> {
-    session: &'s Session,
-    client: Client,
-    key: Vec<u8>,
-    token: Index,
-}
-
-impl<'s> Lock<'s> {
-    /// Waits until this session has the lock, at most for so long; none: somebody else still has it. `value` is for others to read: who
-    /// has it. A session has, or waits for, a lock once: [`Status::Exists`] if it does already.
-    pub fn acquire(
-        settings: &Settings,
-        session: &'s Session,
-        name: &[u8],
-        value: &[u8],
-        patience: Duration,
-    ) -> Result<Option<Self>, Error> {
-        let until = Instant::now() + patience;
-        Self::acquire_while(settings, session, name, value, || Instant::now() < until)
-    }
-
-    /// The same, for as long as `goes_on` says so, which is asked some times a second.
-    pub fn acquire_while(
-        settings: &Settings,
-        session: &'s Session,
-        name: &[u8],
-        value: &[u8],
-        goes_on: impl FnMut() -> bool,
-    ) -> Result<Option<Self>, Error> {
-        let mut client = Client::new(settings.clone()).map_err(|error| Error::cannot_wait(&error))?;
-        let key = [name, format!("/{:016x}", session.id.0).as_bytes()].concat();
-        if session.shared.lock().left.contains(&key) {
-            return Err(taken());
-        }
-        let token = match queue_up(&mut client, session, &key, value) {
-            Ok(token) => token,
-            Err(error) => {
-                if error.effect != Effect::None {
-                    session.leave(key); // it may be there
-                }
-                return Err(error);
-            }
-        };
-        // From here on the place in the queue is given back when this is dropped.
-        let lock = Self { session, client, key, token };
-        lock.wait(settings, name, goes_on)
-    }
-
-    /// Rises with each holder: whoever is asked to do something under the lock refuses a lower one than it has seen.
-    pub fn token(&self) -> Index {
-        self.token
-    }
-
-    /// The key that holds the lock.
-    pub fn key(&self) -> &[u8] {
-        &self.key
-    }
-
-    /// Whether it is certainly held now; see [`Session::is_alive`].
-    pub fn is_held(&self) -> bool {
-        self.session.is_alive()
-    }
-
-    fn wait(
-        mut self,
-        settings: &Settings,
-        name: &[u8],
-        mut goes_on: impl FnMut() -> bool,
-    ) -> Result<Option<Self>, Error> {
-        loop {
-            let (waiting, revision) = match holders(&mut self.client, name) {
-                Ok(found) => found,
-                // The place in the queue is kept for as long as the session.
-                Err(_) if goes_on() && !self.session.wait_lost(LOOK) => continue,
-                Err(error) => return Err(if self.session.is_alive() { error } else { lost() }),
-            };
-            if !waiting.iter().any(|item| item.key == self.key && item.entry.create_revision == self.token) {
-                return Err(lost());
-            }
-            let before = waiting.iter().rfind(|item| item.entry.create_revision < self.token);
-            let Some(before) = before else { return Ok(Some(self)) };
-            let start = Start::After(revision);
-            let options =
-                WatchOptions { from: before.key.clone(), to: [&before.key[..], &[0]].concat(), start, keys_only: true };
-            let mut watch = Watch::new(settings.endpoints.clone(), options);
-            loop {
-                if !self.session.is_alive() {
-                    return Err(lost());
-                }
-                if !goes_on() {
-                    return Ok(None);
-                }
-                match watch.next(LOOK) {
-                    Ok(Some(Event::Removed { .. })) => break,
-                    // The changes are not known any more: look again, but not without end.
-                    Ok(Some(Event::Reset)) => {
-                        self.session.wait_lost(LOOK);
-                        break;
-                    }
-                    Ok(_) => {}
-                    Err(_) => {
-                        self.session.wait_lost(LOOK);
-                    }
-                }
-            }
-        }
-    }
-}
-
-impl Drop for Lock<'_> {
-    fn drop(&mut self) {
-        // Its key goes with the session at the latest.
-        if self.session.is_alive() && release(&mut self.client, self.session.id, &self.key).is_err() {
-            self.session.leave(std::mem::take(&mut self.key));
-        }
-    }
-}
-
-/// Who has a lock or leads: the value that it gave, and its token. None: nobody.
-pub fn holder(client: &mut Client, name: &[u8]) -> Result<Option<(Vec<u8>, Index)>, Error> {
-    let first = holders(client, name)?.0.into_iter().next();
-    Ok(first.map(|item| (item.entry.value, item.entry.create_revision)))
-}
-
-/// All who have a key below the name, the oldest first, and the revision at which it was so.
-fn holders(client: &mut Client, name: &[u8]) -> Result<(Vec<ScanItem>, Index), Error> {
-    let (from, to) = ([name, b"/"].concat(), [name, b"0"].concat());
-    let mut scan = client.scan(ScanOptions { from, to, ..ScanOptions::default() })?;
-    let mut items = scan.by_ref().collect::<Result<Vec<_>, _>>()?;
-    let revision = scan.revision().unwrap_or_default();
-    // What stands below another name, NAME/MORE, is no key of a session.
-    let is_session =
-        |key: &[u8]| key.len() == name.len() + 17 && key[name.len() + 1..].iter().all(u8::is_ascii_hexdigit);
-    items.retain(|item| is_session(&item.key));
-    items.sort_by_key(|item| item.entry.create_revision);
-    Ok((items, revision))
-}
-
-/// Creates the session's key, and tells since when it is there.
-fn queue_up(client: &mut Client, session: &Session, key: &[u8], value: &[u8]) -> Result<Index, Error> {
-    let mut builder = TransactionBuilder::default();
-    let own = Step::change(Operation::Put { key, value }).lasting(Lasts::With(session.id));
-    let is_built = builder.condition(Condition::missing(key)) && builder.then(own);
-    assert!(is_built, "it has one condition and one step");
-    let decision = client.transaction(builder.transaction())?;
-    // A repeated request gets its first answer, so it is another handle of the same session.
-    if decision.held {
-        Ok(decision.revision)
-    } else {
-        Err(taken())
-    }
-}
-
-/// The session has a key for the lock already.
-fn taken() -> Error {
-    Error {
-        status: Status::Exists,
-        effect: Effect::None,
-        cause: crate::error::Cause::Answered,
-        ..Error::senseless("this session has the lock already, or waits for it")
-    }
-}
-
 /// The session has ended meanwhile.
-fn lost() -> Error {
+pub(crate) fn lost() -> Error {
     Error {
         status: Status::NotExecuted,
         reason: Reason::SessionExpired,

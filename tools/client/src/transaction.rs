@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::command::{Command, Leases};
-use protocol::reply::{KeyEnd, Reply, ReplyBody, SessionTerms, Status};
+use protocol::reply::{KeyEnd, OpenLease, Reply, ReplyBody, SessionTerms, Status};
 use protocol::request::Request;
 use protocol::transaction::{Results, Transaction};
 use protocol::{Index, SessionId};
@@ -70,6 +70,22 @@ impl Client {
             _ => None,
         })?;
         terms.ok_or_else(|| Error::senseless("the session's terms are missing"))
+    }
+
+    /// The sessions that may own keys, by id. One that is opened or ends during the call may be among them or not.
+    pub fn leases(&mut self) -> Result<Vec<OpenLease>, Error> {
+        let mut all: Vec<OpenLease> = Vec::new();
+        loop {
+            let after = all.last().map_or(SessionId(0), |lease| lease.id);
+            let page = self.call(Request::Leases { after }, Call::default(), |reply| match &reply.body {
+                ReplyBody::Leases(page) if page.iter().all(|lease| lease.id > after) => Some(page.clone()),
+                _ => None,
+            })?;
+            match page.ok_or_else(|| Error::senseless("the answer is no page of sessions"))? {
+                page if page.is_empty() => return Ok(all),
+                page => all.extend(page),
+            }
+        }
     }
 
     /// Lets a lease last for its time again; [`Reason::SessionExpired`](crate::Reason::SessionExpired) if it is gone.

@@ -1,6 +1,7 @@
 //! The client's decisions with sessions, step by step: each write is sent as often as it takes, under one number, and what
 //! is said of it is certain or "unknown", never a guess (C-24).
 
+use protocol::command::Command;
 use protocol::reply::{Effect, Reason, SessionTerms, Status};
 use protocol::{RequestId, Sequence, SessionId};
 use raftkv_client::machine::{
@@ -343,4 +344,30 @@ fn a_session_is_given_back_once_nothing_is_open() {
     assert_eq!((connection, session), (sent.connection, SessionId(40)));
     assert!(request > sent.request);
     assert_eq!(rig.machine.close_session(), None, "once");
+}
+
+#[test]
+fn c53_a_single_write_is_repeated_under_its_number_and_closes_nothing() {
+    let mut rig = Rig::new();
+    rig.machine.expect_single_write(77);
+    let asked = own(&rig.submit(1, Kind::Write), Own::OpenSession);
+    assert_eq!(rig.machine.own_request(Own::OpenSession).0, Command::OfferSession);
+    let id = SessionId::single(protocol::Index(40)).0;
+    let first = one(&rig.opened(asked, id));
+    let again = one(&rig.reconnect(first.request));
+    assert_eq!([first.number, again.number], [number(id, 77); 2]);
+    assert!(answered(&rig.reply(again, Status::Ok, Reason::None)));
+    assert_eq!(rig.machine.close_session(), None);
+    own(&rig.submit(2, Kind::Write), Own::OpenSession);
+    assert_eq!(rig.machine.own_request(Own::OpenSession).0, Command::OpenSession, "the number is used up");
+}
+
+#[test]
+fn c53_a_node_that_knows_no_offers_is_asked_for_a_session() {
+    let mut rig = Rig::new();
+    rig.machine.expect_single_write(77);
+    let offer = own(&rig.submit(1, Kind::Write), Own::OpenSession);
+    let asked = own(&rig.reply(offer, Status::BadRequest, Reason::UnknownKind), Own::OpenSession);
+    assert_eq!(rig.machine.own_request(Own::OpenSession).0, Command::OpenSession);
+    assert_eq!(one(&rig.opened(asked, 40)).number, number(40, 1));
 }

@@ -90,6 +90,7 @@ fn settings() -> Config {
         members: Vec::new(),
         join: Vec::new(),
         replace_lost_after: None,
+        is_level_held: false,
         listen_client: nowhere.clone(),
         listen_peer: nowhere,
         listen_admin: None,

@@ -1,0 +1,144 @@
+//! Single-write sessions (C-53): the write opens its session, so that it costs one entry and is still executed once.
+//!
+//! Such a write is named by a revision that was committed before it was first sent, which is in its session id, and by a random
+//! sequence. Its result is kept for [`limits::SESSION_TTL_MS`]. When a result leaves, the *floor* rises to its id. A write at or
+//! below the floor that has no result may be a late copy, and is refused.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use protocol::{Index, LogTime, Sequence, SessionId};
+
+use super::{Kept, Origin, Session};
+use crate::kv::outcome::{Executed, Fate, Outcome};
+use crate::kv::transaction::Results;
+use crate::limits;
+
+/// The name of a single write.
+type Number = (SessionId, Sequence);
+
+/// The results of single writes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Singles {
+    /// None until the feature level is applied: older versions refuse all such ids, and so must a replay of their entries (C-49).
+    floor: Option<SessionId>,
+    /// Each has one result, and never changes.
+    kept: BTreeMap<Number, Arc<Session>>,
+    /// The same, in the order in which they end.
+    order: BTreeSet<(LogTime, Number)>,
+    /// Of the first in `order`: every entry looks at it.
+    first_expiry: Option<LogTime>,
+    result_bytes: usize,
+    /// The sum of the hashes of `kept`.
+    digest: u64,
+}
+
+impl Singles {
+    /// Takes a record of a snapshot; one without a result is the floor.
+    pub(super) fn restore(&mut self, session: Session) {
+        if session.results.is_empty() {
+            self.floor = Some(session.id);
+        } else {
+            self.insert(session);
+        }
+    }
+
+    /// Appends the records of a snapshot, by number.
+    pub(super) fn capture(&self, sessions: &mut Vec<Arc<Session>>) {
+        let Some(floor) = self.floor_record() else { return };
+        let number = floor.number();
+        sessions.extend(self.kept.range(..number).map(|(_, session)| Arc::clone(session)));
+        sessions.push(Arc::new(floor));
+        sessions.extend(self.kept.range(number..).map(|(_, session)| Arc::clone(session)));
+    }
+
+    pub(super) fn digest(&self) -> u64 {
+        self.floor_record().map_or(0, |floor| self.digest.wrapping_add(floor.hash()))
+    }
+
+    /// The entry at `revision` has the feature level.
+    pub(super) fn enable(&mut self, revision: Index) {
+        self.floor.get_or_insert(SessionId::single(revision.previous()));
+    }
+
+    pub(super) fn is_enabled(&self) -> bool {
+        self.floor.is_some()
+    }
+
+    /// Whether more may be offered. The last quarter is for writes that are under way, so that no result leaves early.
+    pub(super) fn has_room(&self) -> bool {
+        self.is_enabled()
+            && self.kept.len() < limits::SINGLES_MAX / 4 * 3
+            && self.result_bytes < limits::SINGLES_RESULTS_BYTES_MAX / 4 * 3
+    }
+
+    #[inline]
+    pub(super) fn expire(&mut self, log_time: LogTime) {
+        for _ in 0..limits::SINGLES_ENDED_PER_ENTRY {
+            if self.first_expiry.is_none_or(|expiry| expiry >= log_time) {
+                return;
+            }
+            self.end_oldest();
+        }
+    }
+
+    /// The first result of the write in the entry at `revision`, or its refusal. None: it is new.
+    pub(super) fn known(&self, origin: Origin, revision: Index) -> Option<(Executed, Option<Results>)> {
+        let Origin { session: id, sequence, .. } = origin;
+        if let Some(session) = self.kept.get(&(id, sequence)) {
+            return Some((session.results[0].executed, session.brought.of(sequence)));
+        }
+        // An id from the future would lift the floor above all honest ones.
+        let is_new = self.floor.is_some_and(|floor| id > floor) && id.revision() < revision && sequence.0 != 0;
+        (!is_new).then_some((Executed { outcome: Outcome::SessionExpired, revision }, None))
+    }
+
+    /// Keeps the result of a new write. Clients that ask for no offer can fill the table: then the oldest results leave.
+    pub(super) fn keep(&mut self, origin: Origin, executed: Executed, results: Option<Results>) {
+        let kept = Kept { sequence: origin.sequence, executed };
+        let empty = Session::new(origin.session, origin.log_time);
+        let mut session = Session { highest: kept.sequence, results: vec![kept], digest: kept.hash(), ..empty };
+        if let Some(results) = results {
+            session.brought.keep(origin.sequence, results);
+        }
+        self.insert(session);
+        while self.kept.len() > limits::SINGLES_MAX || self.result_bytes > limits::SINGLES_RESULTS_BYTES_MAX {
+            self.end_oldest();
+        }
+    }
+
+    /// What became of a write; one that has not come is refused from now on (C-24).
+    pub(super) fn query(&mut self, origin: Origin, revision: Index) -> Fate {
+        match self.known(origin, revision).map(|(executed, _)| executed) {
+            Some(Executed { outcome: Outcome::SessionExpired, .. }) => Fate::SessionExpired,
+            Some(Executed { outcome: Outcome::Never, .. }) => Fate::Never,
+            Some(executed) => Fate::Executed(executed),
+            None => {
+                self.keep(origin, Executed { outcome: Outcome::Never, revision }, None);
+                Fate::Never
+            }
+        }
+    }
+
+    fn insert(&mut self, session: Session) {
+        self.digest = self.digest.wrapping_add(session.hash());
+        self.result_bytes += session.brought.bytes;
+        self.order.insert((session.expiry(), session.number()));
+        self.first_expiry = self.order.first().map(|(expiry, _)| *expiry);
+        self.kept.insert(session.number(), Arc::new(session));
+    }
+
+    #[cold]
+    fn end_oldest(&mut self) {
+        let (_, number) = self.order.pop_first().expect("the table is not empty");
+        let session = self.kept.remove(&number).expect("both trees hold the same");
+        self.first_expiry = self.order.first().map(|(expiry, _)| *expiry);
+        self.digest = self.digest.wrapping_sub(session.hash());
+        self.result_bytes -= session.brought.bytes;
+        self.floor = self.floor.max(Some(session.id));
+    }
+
+    fn floor_record(&self) -> Option<Session> {
+        self.floor.map(|floor| Session::new(floor, LogTime(0)))
+    }
+}

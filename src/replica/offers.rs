@@ -1,0 +1,66 @@
+//! A leader offers a single-write session where that saves entries, and opens an ordinary one otherwise (C-53).
+
+use protocol::command::{Command, SINGLE_WRITE_LEVEL};
+use protocol::format::Member;
+use protocol::message::Room;
+use protocol::EntryKind;
+
+use super::effects::{Completion, WriteResult};
+use super::waiting::Waiting;
+use super::Replica;
+use crate::kv::Outcome;
+use crate::raft::Proposal;
+use crate::time::Time;
+
+/// The answer to [`Command::OfferSession`].
+enum Offer {
+    Single,
+    /// The first entry of the term, or the one that raises the feature level, is not applied yet.
+    Soon,
+    Ordinary,
+}
+
+impl Replica {
+    /// Answers [`Command::OfferSession`], or proposes an ordinary session in its place; gives it back if it has to wait.
+    pub(super) fn offer_session(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
+        match self.choose_offer(now) {
+            Offer::Single => {
+                let (reply_to, result) =
+                    (write.reply_to, WriteResult::Done(Outcome::SessionOffered, self.store.applied()));
+                self.outbox.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
+                None
+            }
+            Offer::Soon => Some(write),
+            Offer::Ordinary => {
+                let mut body = Vec::new();
+                Command::OpenSession.encode(&mut body);
+                self.propose(now, Waiting { proposal: Proposal::own(EntryKind::Command, body), ..write })
+            }
+        }
+    }
+
+    fn choose_offer(&mut self, now: Time) -> Offer {
+        let Some(raft) = self.raft() else { return Offer::Ordinary };
+        match raft.leads_from() {
+            None => return Offer::Ordinary, // and is redirected
+            Some(first) if self.store.applied() < first => return Offer::Soon,
+            Some(_) => {}
+        }
+        // Without a majority the write's outcome would be unknown; behind a session that cannot be opened it is "not applied".
+        if raft.room() != Room::Enough || !raft.would_have_quorum(now, raft.configuration()) {
+            return Offer::Ordinary;
+        }
+        if self.store.sessions().has_room_for_single() {
+            return Offer::Single;
+        }
+        // An ordinary write must not shut out a member that is away, and may run an older version.
+        let is_here = |member: &Member| member.id == self.settings.id || self.formation.is_here(member);
+        let are_all_here = raft.configuration().members().all(is_here);
+        let may_rise = are_all_here && raft.applied_configuration().level < SINGLE_WRITE_LEVEL;
+        if may_rise && self.raise_level(now, SINGLE_WRITE_LEVEL).is_ok() {
+            Offer::Soon
+        } else {
+            Offer::Ordinary
+        }
+    }
+}

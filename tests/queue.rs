@@ -1,0 +1,72 @@
+//! The client library's queue against real clusters.
+#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "real processes take real time")]
+
+mod support;
+
+use std::time::Duration;
+
+use client::{Queue, Session, Settings};
+use support::Cluster;
+
+const LONG: Duration = Duration::from_secs(60);
+
+fn worker(cluster: &Cluster) -> (Queue, Session) {
+    let endpoints = (0..cluster.size).map(|node| cluster.ports.client(node)).collect();
+    let settings = Settings { timeout: LONG, ..Settings::new(endpoints) };
+    (Queue::new(settings.clone(), b"work").expect("a client"), Session::open(settings, LONG).expect("a session"))
+}
+
+#[test]
+fn jobs_come_in_order_and_come_back_with_a_lost_claim() -> Result<(), client::Error> {
+    let cluster = Cluster::start("queue", 1);
+    let ((mut one, first), (mut two, second)) = (worker(&cluster), worker(&cluster));
+    assert!(one.claim(&first, Duration::ZERO)?.is_none());
+    one.push(b"a")?;
+    two.push(b"b")?;
+    let stale = one.claim(&first, Duration::ZERO)?.expect("a job");
+    assert_eq!(stale.value(), b"a");
+    assert_eq!(two.claim(&second, Duration::ZERO)?.expect("a job").value(), b"b");
+    assert!(two.claim(&second, Duration::ZERO)?.expect("it was given back").finish()?);
+    assert!(two.claim(&second, Duration::ZERO)?.is_none(), "one is claimed, one done");
+
+    assert!(cluster.cli(&["session", "close", &first.id().to_string()]).status.success());
+    let again = two.claim(&second, LONG)?.expect("its worker has ended");
+    assert!(again.key() == stale.key() && again.token() > stale.token());
+    assert!(!stale.finish()? && again.finish()?);
+    assert_eq!(cluster.cli(&["scan", "work/", "--count"]).stdout, b"0\n");
+    Ok(())
+}
+
+#[test]
+fn each_job_is_finished_once_while_the_leader_is_killed() {
+    const JOBS: u8 = 120;
+    let mut cluster = Cluster::start("workers", 3);
+    let work = |(mut queue, session): (Queue, Session)| {
+        let mut done = Vec::new();
+        loop {
+            let job = match queue.claim(&session, LONG) {
+                Err(error) if error.cause == client::Cause::ViewLost => continue,
+                claimed => claimed.expect("an answer").expect("a job"),
+            };
+            let number = job.value().first().copied();
+            assert!(job.finish().expect("an answer"));
+            let Some(number) = number else { return done };
+            done.push(number);
+        }
+    };
+    let workers = [(); 4].map(|()| worker(&cluster)).map(|worker| std::thread::spawn(move || work(worker)));
+    let (mut producer, _session) = worker(&cluster);
+    for number in 0..JOBS {
+        producer.push(&[number]).expect("an answer");
+        if number == JOBS / 2 {
+            cluster.kill(cluster.wait_for_leader());
+        }
+    }
+    // An empty job ends its worker.
+    for _ in &workers {
+        producer.push(b"").expect("an answer");
+    }
+    let mut done = workers.map(|worker| worker.join().expect("it ends")).concat();
+    done.sort_unstable();
+    assert_eq!(done, (0..JOBS).collect::<Vec<_>>());
+}

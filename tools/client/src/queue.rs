@@ -1,0 +1,180 @@
+//! A queue of jobs that are done at least once.
+//!
+//! | key | is |
+//! |---|---|
+//! | `NAME/jobs/ID` | a job. Its id begins with the revision at which it was pushed, so the oldest comes first |
+//! | `NAME/claims/ID` | the claim of a worker, owned by its session: the job of a worker that dies is free again |
+#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "waiting needs a clock")]
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use protocol::command::Operation;
+use protocol::reply::Effect;
+use protocol::transaction::{Comparison, Condition, Fact, Lasts, Step, TransactionBuilder};
+use protocol::watch::Start;
+use protocol::Index;
+
+use crate::client::{Client, ScanOptions};
+use crate::driver::{random, Settings};
+use crate::error::Error;
+use crate::session::{lost, Session, LOOK};
+use crate::watch::{Event, Watch, WatchOptions};
+
+const JOBS: &[u8] = b"/jobs";
+const CLAIMS: &[u8] = b"/claims";
+/// Free jobs that a worker tries before it looks at the queue again.
+const CANDIDATES: u64 = 16;
+
+/// One producer's or worker's access to a queue.
+#[derive(Debug)]
+pub struct Queue {
+    client: Client,
+    name: Vec<u8>,
+}
+
+/// A claimed job. Dropping it gives it back to the queue; [`Job::finish`] removes it.
+#[derive(Debug)]
+pub struct Job<'a> {
+    client: &'a mut Client,
+    session: &'a Session,
+    key: Vec<u8>,
+    /// Empty once the claim is gone.
+    claim: Vec<u8>,
+    token: Index,
+    value: Vec<u8>,
+}
+
+impl Queue {
+    /// The queue of this name; nothing is sent yet.
+    pub fn new(settings: Settings, name: &[u8]) -> std::io::Result<Self> {
+        Ok(Self { client: Client::new(settings)?, name: name.to_vec() })
+    }
+
+    /// Adds a job behind all that were pushed before this call, and gives its key.
+    pub fn push(&mut self, value: &[u8]) -> Result<Vec<u8>, Error> {
+        // A count of no keys: a linearizable read that needs no view.
+        let nothing = ScanOptions { from: self.key(JOBS, b""), to: self.key(JOBS, &[0]), ..ScanOptions::default() };
+        let (_, revision) = self.client.count(&nothing)?;
+        let key = self.key(JOBS, format!("{:020}-{:016x}", revision.0, random()).as_bytes());
+        self.client.put(&key, value)?;
+        Ok(key)
+    }
+
+    /// Claims the oldest free job, and waits at most for so long for one; none: there was none.
+    pub fn claim<'a>(&'a mut self, session: &'a Session, patience: Duration) -> Result<Option<Job<'a>>, Error> {
+        let began = Instant::now();
+        loop {
+            let (claimed, revision) = self.ids(CLAIMS, 0)?;
+            let (jobs, _) = self.ids(JOBS, claimed.len() as u64 + CANDIDATES)?;
+            let mut free = jobs.difference(&claimed).peekable();
+            let is_idle = free.peek().is_none();
+            for id in free {
+                let (key, claim) = (self.key(JOBS, id), self.key(CLAIMS, id));
+                if let Some((token, value)) = self.try_claim(session, &key, &claim)? {
+                    return Ok(Some(Job { client: &mut self.client, session, key, claim, token, value }));
+                }
+            }
+            if !session.is_alive() {
+                return Err(lost());
+            }
+            if is_idle && !self.wait_for_change(session, revision, || began.elapsed() < patience) {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// The claim's token and the job's value; none: another worker was faster.
+    fn try_claim(&mut self, session: &Session, key: &[u8], claim: &[u8]) -> Result<Option<(Index, Vec<u8>)>, Error> {
+        if session.is_leaving(claim) {
+            session.wait_lost(LOOK);
+            return Ok(None);
+        }
+        let Some(job) = self.client.get(key)? else { return Ok(None) };
+        let mut builder = TransactionBuilder::default();
+        let is_built = builder.condition(Condition::unchanged(key, job.revision))
+            && builder.condition(Condition::missing(claim))
+            && builder.then(Step::change(Operation::Put { key: claim, value: b"" }).lasting(Lasts::With(session.id())));
+        assert!(is_built, "it has two conditions and one step");
+        let decision = self.client.transaction(builder.transaction()).inspect_err(|error| {
+            if error.effect != Effect::None {
+                session.leave(claim.to_vec());
+            }
+        })?;
+        Ok(decision.held.then_some((decision.revision, job.value)))
+    }
+
+    /// Waits until the queue may differ from what it was at `revision`, or the session is lost. False: `goes_on` ended it.
+    fn wait_for_change(&mut self, session: &Session, revision: Index, goes_on: impl Fn() -> bool) -> bool {
+        let (from, to) = self.range(b"");
+        let options = WatchOptions { from, to, start: Start::After(revision), keys_only: true };
+        let mut watch = Watch::new(self.client.pipeline().settings().endpoints.clone(), options);
+        while goes_on() {
+            let pause = match watch.next(LOOK) {
+                Ok(Some(Event::Written { .. } | Event::Removed { .. } | Event::Reset)) => return true,
+                Ok(_) => Duration::ZERO,
+                Err(_) => LOOK,
+            };
+            if session.wait_lost(pause) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// The first ids of jobs or claims (0 = all), and the revision that they are of.
+    fn ids(&mut self, part: &[u8], limit: u64) -> Result<(BTreeSet<Vec<u8>>, Index), Error> {
+        let (from, to) = self.range(part);
+        let prefix = from.len();
+        let mut scan = self.client.scan(ScanOptions { from, to, limit, keys_only: true, ..ScanOptions::default() })?;
+        let ids =
+            scan.by_ref().map(|item| Ok(item?.key.into_iter().skip(prefix).collect())).collect::<Result<_, Error>>()?;
+        Ok((ids, scan.revision().unwrap_or_default()))
+    }
+
+    fn key(&self, part: &[u8], id: &[u8]) -> Vec<u8> {
+        [&self.name, part, b"/", id].concat()
+    }
+
+    fn range(&self, part: &[u8]) -> (Vec<u8>, Vec<u8>) {
+        (self.key(part, b""), [&self.name, part, b"0"].concat())
+    }
+}
+
+impl Job<'_> {
+    /// What was pushed.
+    pub fn value(&self) -> &[u8] {
+        &self.value
+    }
+
+    /// The job's key: the same for each worker that gets it.
+    pub fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    /// The fencing token: it rises from claim to claim, as [`Lock::token`](crate::Lock::token) does.
+    pub fn token(&self) -> Index {
+        self.token
+    }
+
+    /// Removes the job. False: the claim was lost with its session, and another worker does the job again.
+    pub fn finish(mut self) -> Result<bool, Error> {
+        let mut builder = TransactionBuilder::default();
+        let is_held = Condition { key: &self.claim, fact: Fact::CreateRevision(self.token), is: Comparison::Equal };
+        let is_built = builder.condition(is_held)
+            && builder.then(Step::change(Operation::Remove { key: &self.key }).or_not())
+            && builder.then(Step::change(Operation::Remove { key: &self.claim }));
+        assert!(is_built, "it has one condition and two steps");
+        let decision = self.client.transaction(builder.transaction())?;
+        self.claim.clear();
+        Ok(decision.held)
+    }
+}
+
+impl Drop for Job<'_> {
+    fn drop(&mut self) {
+        if !self.claim.is_empty() {
+            self.session.give_up(self.client, std::mem::take(&mut self.claim));
+        }
+    }
+}
