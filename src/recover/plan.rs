@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use cli::notation::quoted;
 use protocol::command::{Command, Operation};
+use protocol::transaction::Action;
 use protocol::{ClusterId, Entry, EntryId, EntryKind, Index, NodeId};
 use serde_json::{json, Value};
 
@@ -155,6 +156,15 @@ fn write(entry: &Entry) -> Option<(Index, String)> {
                 let first = batch.operations().next().map(|operation| describe(&operation)).unwrap_or_default();
                 format!("a batch of {}: {first}, ...", batch.count())
             }
+            Command::Transaction(transaction) => {
+                let first = transaction.steps().find_map(|step| match step.action {
+                    Action::Change(operation) => Some(describe(&operation)),
+                    Action::Keep { key } => Some(with_key("ttl", key)),
+                    _ => None,
+                })?;
+                format!("a transaction: {first}{}", if transaction.steps().count() > 1 { ", ..." } else { "" })
+            }
+            Command::CloseLease { lease } => format!("close session {lease}, with its keys"),
             _ => return None,
         },
     };
@@ -169,7 +179,11 @@ fn describe(operation: &Operation<'_>) -> String {
         Operation::CompareAndSet { .. } => "cas",
         Operation::Increment { .. } => "increment",
     };
-    let key = String::from_utf8_lossy(operation.key()).escape_debug().to_string();
+    with_key(verb, operation.key())
+}
+
+fn with_key(verb: &str, key: &[u8]) -> String {
+    let key = String::from_utf8_lossy(key).escape_debug().to_string();
     match key.char_indices().nth(KEY_CHARS) {
         Some((end, _)) => format!("{verb} {}...", &key[..end]),
         None => format!("{verb} {key}"),
@@ -278,5 +292,29 @@ impl fmt::Display for Plan {
         )?;
         writeln!(f, "  raftkv recover save {} recovered.snap", word(&self.choice))?;
         write!(f, "  raftkv snapshot restore recovered.snap --config raftkv.toml")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::transaction::{Step, TransactionBuilder};
+    use protocol::{Position, SessionId, Term};
+
+    use super::*;
+
+    fn words(command: Command<'_>) -> Option<String> {
+        let mut body = Vec::new();
+        command.encode(&mut body);
+        write(&Entry::after(&Position::default(), Term(1), EntryKind::Command, body)).map(|(_, words)| words)
+    }
+
+    #[test]
+    fn transactions_and_closed_sessions_are_among_the_uncertain_writes() {
+        let mut builder = TransactionBuilder::default();
+        assert!(builder.then(Step::get(b"a")));
+        assert_eq!(words(Command::Transaction(builder.transaction())), None, "it only reads");
+        assert!(builder.otherwise(Step::change(Operation::Remove { key: b"b" })));
+        assert_eq!(words(Command::Transaction(builder.transaction())).as_deref(), Some("a transaction: remove b, ..."));
+        assert!(words(Command::CloseLease { lease: SessionId(7) }).is_some());
     }
 }
