@@ -126,6 +126,8 @@ kinds! {
     InstallSnapshot = 0xc9, "INSTALL_SNAPSHOT";
     /// [`crate::message::Message::Format`].
     Format = 0xd0, "FORMAT";
+    /// [`crate::message::Message::Watched`].
+    Watched = 0xd1, "WATCHED";
     /// [`crate::snapshot::Transfer::Fetch`].
     SnapshotFetch = 0xe0, "SNAPSHOT_FETCH";
     /// [`crate::snapshot::Transfer::Chunk`].

@@ -10,6 +10,9 @@ pub const ENVELOPE_HEADER_BYTES: usize = 40;
 /// Bytes before the entries in the payload of an AppendEntries.
 pub const APPEND_ENTRIES_HEAD_BYTES: usize = ENVELOPE_HEADER_BYTES + 72;
 
+/// The feature level of nodes that know [`Message::Watched`].
+pub const WATCHED_LEVEL: u32 = 3;
+
 /// One message between two nodes, with what every peer message carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
@@ -76,6 +79,8 @@ pub enum Message {
     TimeoutNow,
     /// The Format, given to an unformatted node that it names (C-17). Not part of Raft.
     Format(Format),
+    /// Clients watch at the sender, and may go on at the receiver: it is to record changes (C-45). Not part of Raft.
+    Watched,
 }
 
 /// A durable snapshot that its holder can serve.
@@ -186,6 +191,7 @@ impl Message {
             Self::InstallSnapshot(_) => Kind::InstallSnapshot,
             Self::TimeoutNow => Kind::TimeoutNow,
             Self::Format(_) => Kind::Format,
+            Self::Watched => Kind::Watched,
         }
     }
 }

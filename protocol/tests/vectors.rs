@@ -604,6 +604,7 @@ fn peer_messages() -> Vec<(&'static str, &'static str, Sample)> {
             })),
         ),
         ("timeout_now", "Campaign now.", message(Message::TimeoutNow)),
+        ("watched", "Clients watch at the sender.", message(Message::Watched)),
         (
             "format",
             "The cluster's birth certificate: three members with their incarnations.",

@@ -663,14 +663,12 @@ impl Formation {
 
     fn gift(&self, to: NodeId) -> Envelope {
         let format = self.format().expect("only a Format's holder gives it").clone();
-        Envelope {
-            cluster: format.cluster,
-            incarnation: self.incarnation,
-            from: self.id,
-            to,
-            term: Term(0),
-            message: Message::Format(format),
-        }
+        self.envelope(to, Message::Format(format))
+    }
+
+    /// A message that is no part of Raft, and has no term.
+    pub(super) fn envelope(&self, to: NodeId, message: Message) -> Envelope {
+        Envelope { cluster: self.cluster(), incarnation: self.incarnation, from: self.id, to, term: Term(0), message }
     }
 
     /// Nodes without a Format form a cluster only if their lists are identical, marks included.

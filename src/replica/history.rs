@@ -1,11 +1,12 @@
 //! The newest changes of keys, kept for those who watch: a client that lost its node goes on at another one where it was (C-45, C-46).
-//! They are recorded from the first watch on, and on every node once the cluster has a lease or a key with a deadline: locks and
-//! registries watch, and find the changes wherever they come next.
+//! A node records them from its first watch on, and tells the others to do so. All nodes record once the cluster has a lease or a key
+//! with a deadline: a waiter for a lock watches from a revision that it has read before.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use protocol::Index;
+use protocol::message::{Message, WATCHED_LEVEL};
+use protocol::{Index, NodeId};
 
 use super::effects::{Completion, Effects};
 use super::Replica;
@@ -66,6 +67,8 @@ pub(super) struct Watching {
     history: Option<History>,
     /// Io loops with watches.
     loops: Vec<u16>,
+    /// Connected nodes that were told to record changes.
+    pub(super) told: BTreeSet<NodeId>,
 }
 
 impl Replica {
@@ -80,8 +83,24 @@ impl Replica {
         }
     }
 
+    /// While clients watch here, each other node is told so once per connection.
+    pub(super) fn announce_watches(&mut self, effects: &mut Effects) {
+        if self.watching.loops.is_empty() {
+            return;
+        }
+        let formation = &self.formation;
+        for node in formation.connected_ids() {
+            if formation.has_member(node)
+                && formation.knows_level(node, WATCHED_LEVEL)
+                && self.watching.told.insert(node)
+            {
+                effects.messages.push(formation.envelope(node, Message::Watched));
+            }
+        }
+    }
+
     /// Records changes from now on.
-    fn record(&mut self) {
+    pub(super) fn record(&mut self) {
         if self.watching.history.is_none() {
             self.watching.history = Some(History::after(self.store.applied()));
             self.store.record();

@@ -309,6 +309,7 @@ impl Replica {
             self.tend_members(now, effects);
             effects.more |= self.remove_ended_if_due(now);
             self.answer_reads(effects);
+            self.announce_watches(effects);
         }
         self.reclaim.look(now, &mut self.store);
         self.formation.give(now, &mut effects.messages);
@@ -394,6 +395,7 @@ impl Replica {
         self.ballots.received(&envelope);
         match envelope.message {
             Message::Format(_) => {}
+            Message::Watched => self.record(),
             Message::TimeoutNow if self.is_stopping => {}
             _ => raft.step(now, raft::Input::Message(envelope)),
         }
@@ -415,6 +417,7 @@ impl Replica {
     }
 
     fn disconnected(&mut self, now: Time, node: NodeId) {
+        self.watching.told.remove(&node);
         let was_member = self.formation.has_member(node);
         if !self.formation.disconnected(node) {
             return;

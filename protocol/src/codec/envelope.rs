@@ -110,7 +110,7 @@ impl Message {
             Self::AppendEntries(_) => APPEND_ENTRIES_HEAD_BYTES - ENVELOPE_HEADER_BYTES,
             Self::AppendReply(_) => 80,
             Self::InstallSnapshot(_) => 32,
-            Self::TimeoutNow => 0,
+            Self::TimeoutNow | Self::Watched => 0,
             Self::Format(format) => format.encoded_len(),
         }
     }
@@ -136,7 +136,7 @@ impl Message {
                 out.put_u64_le(offer.chain.0);
                 out.put_u64_le(offer.bytes);
             }
-            Self::TimeoutNow => {}
+            Self::TimeoutNow | Self::Watched => {}
             Self::Format(format) => format.encode(out),
         }
     }
@@ -163,6 +163,7 @@ impl Message {
             }
             Kind::InstallSnapshot => Self::InstallSnapshot(SnapshotOffer::decode(term, fields)?),
             Kind::TimeoutNow => Self::TimeoutNow,
+            Kind::Watched => Self::Watched,
             Kind::Format => {
                 let format = Format::decode(fields.rest())?;
                 fields.take(fields.rest().len(), "format")?;

@@ -238,6 +238,7 @@ impl Sample {
             | Kind::ReadIndexReply
             | Kind::InstallSnapshot
             | Kind::TimeoutNow
+            | Kind::Watched
             | Kind::Format => envelope(kind).prop_map(Self::Envelope).boxed(),
             Kind::SnapshotFetch | Kind::SnapshotChunk | Kind::SnapshotGone => {
                 transfer(kind).prop_map(Self::Transfer).boxed()

@@ -66,6 +66,7 @@ fn message(kind: Kind) -> BoxedStrategy<Message> {
             })
             .boxed(),
         Kind::TimeoutNow => Just(Message::TimeoutNow).boxed(),
+        Kind::Watched => Just(Message::Watched).boxed(),
         Kind::Format => (any::<u64>(), vec(member(), 0..5))
             .prop_map(|(cluster, members)| Message::Format(Format { cluster: ClusterId(cluster), members }))
             .boxed(),

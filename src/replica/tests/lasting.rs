@@ -204,3 +204,20 @@ fn c36_a_held_level_refuses_what_needs_a_higher_one() {
     rig.replicas[0].set_level_held(false);
     rig.open_lease(2);
 }
+
+#[test]
+fn c45_all_nodes_record_changes_once_one_has_a_watcher() {
+    let mut rig = Rig::led(3);
+    let unwatched = rig.applied();
+    rig.write(0, 1, PATIENCE);
+    rig.wait(Span::millis(200));
+    let watched = rig.applied();
+    rig.ask(1, Request::Watch { io_loop: 0, is_on: true });
+    rig.write(0, 2, PATIENCE);
+    rig.wait(Span::millis(200));
+    rig.take_done();
+    rig.ask(2, Request::Watch { io_loop: 0, is_on: true });
+    let [Completion::History(history)] = &rig.take_done()[..] else { panic!("no history") };
+    assert!(history.goes_back_to(watched) && history.up_to() > watched, "the watcher goes on without a reset");
+    assert!(!history.goes_back_to(unwatched), "nothing is recorded without watchers");
+}
