@@ -3,10 +3,12 @@
 
 mod support;
 
+use std::io::Write as _;
+use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use client::{Queue, Session, Settings};
-use support::Cluster;
+use client::{Command, Queue, Request, Session, Settings};
+use support::{raw, wait_for, Cluster};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -44,10 +46,7 @@ fn each_job_is_finished_once_while_the_leader_is_killed() {
     let work = |(mut queue, session): (Queue, Session)| {
         let mut done = Vec::new();
         loop {
-            let job = match queue.claim(&session, LONG) {
-                Err(error) if error.cause == client::Cause::ViewLost => continue,
-                claimed => claimed.expect("an answer").expect("a job"),
-            };
+            let job = queue.claim(&session, LONG).expect("an answer").expect("a job");
             let number = job.value().first().copied();
             assert!(job.finish().expect("an answer"));
             let Some(number) = number else { return done };
@@ -69,4 +68,40 @@ fn each_job_is_finished_once_while_the_leader_is_killed() {
     let mut done = workers.map(|worker| worker.join().expect("it ends")).concat();
     done.sort_unstable();
     assert_eq!(done, (0..JOBS).collect::<Vec<_>>());
+}
+
+/// The claim is held up on its way, ends as unknown, and arrives after the session's thread has cleaned up behind it.
+#[test]
+fn a_claim_that_arrives_late_holds_no_job() -> Result<(), client::Error> {
+    let cluster = Cluster::start("late-claim", 1);
+    let (mut direct, session) = worker(&cluster);
+    direct.push(b"a")?;
+    let (listener, node) = (TcpListener::bind("127.0.0.1:0").expect("a port"), cluster.ports.client(0));
+    let endpoints = vec![listener.local_addr().expect("it is bound").to_string()];
+    let (hold, held) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let mut server = TcpStream::connect(&node).expect("it listens");
+            let (mut from, mut to) = (server.try_clone().expect("a socket"), client.try_clone().expect("a socket"));
+            std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+            while let Some(bytes) = raw::read_frame(&mut client) {
+                let (frame, _) = protocol::split(&bytes, bytes.len()).expect("a frame").expect("a whole one");
+                match Request::decode(&frame).map(|incoming| incoming.request) {
+                    Ok(Request::Write(Command::Transaction(_))) => drop(hold.send(bytes.clone())),
+                    _ => drop(server.write_all(&bytes)),
+                }
+            }
+        }
+    });
+    let settings = Settings { timeout: Duration::from_secs(1), ..Settings::new(endpoints) };
+    let mut delayed = Queue::new(settings, b"work").expect("a client");
+    wait_for(LONG, "the claim's outcome is unknown", || {
+        delayed.claim(&session, Duration::ZERO).err().filter(|error| error.effect == client::Effect::Unknown)
+    });
+    drop(direct.claim(&session, LONG)?.expect("the session's thread has cleaned up"));
+    let mut late = raw::greeted(&cluster.ports.client(0));
+    late.write_all(&held.recv().expect("the claim")).expect("it is open");
+    raw::read_frame(&mut late).expect("an answer");
+    assert!(direct.claim(&session, Duration::ZERO)?.is_some());
+    Ok(())
 }

@@ -223,7 +223,7 @@ impl Pipeline {
     ///
     /// Fails only if the system cannot wait for sockets.
     pub fn poll(&mut self, wait: Duration, done: &mut dyn FnMut(Completion<'_>)) -> io::Result<usize> {
-        let until = Instant::now() + wait;
+        let until = deadline(wait);
         let mut count = 0;
         loop {
             self.flush();
@@ -600,4 +600,9 @@ fn span(duration: Duration) -> Span {
 /// 64 bits that no other process draws, a forked one included: the hasher's keys come from the system's random source.
 pub(crate) fn random() -> u64 {
     RandomState::new().hash_one((std::process::id(), Instant::now()))
+}
+
+/// The end of a wait that begins now; `Duration::MAX` waits for centuries instead of overflowing.
+pub(crate) fn deadline(patience: Duration) -> Instant {
+    Instant::now() + Duration::from_nanos(span(patience).0)
 }

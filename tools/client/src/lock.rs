@@ -54,15 +54,7 @@ impl<'s> Lock<'s> {
         if session.is_leaving(&key) {
             return Err(taken());
         }
-        let token = match queue_up(&mut client, session, &key, value) {
-            Ok(token) => token,
-            Err(error) => {
-                if error.effect != Effect::None {
-                    session.leave(key); // it may be there
-                }
-                return Err(error);
-            }
-        };
+        let token = queue_up(&mut client, session, &key, value).inspect_err(|error| session.undo(&key, error))?;
         // From here on the place in the queue is given back when this is dropped.
         let lock = Self { session, client, key, token };
         lock.wait(settings, name, goes_on)
@@ -140,7 +132,7 @@ impl<'s> Lock<'s> {
 
 impl Drop for Lock<'_> {
     fn drop(&mut self) {
-        self.session.give_up(&mut self.client, std::mem::take(&mut self.key));
+        self.session.give_up(&mut self.client, std::mem::take(&mut self.key), self.token);
     }
 }
 

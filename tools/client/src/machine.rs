@@ -427,7 +427,12 @@ impl Machine {
             }
             (Some(terms), _) => self.numbering.open(now, terms),
             // A node that knows no offers is asked for an ordinary session.
-            (None, Some(_)) if answer.status == Status::BadRequest => self.numbering = Numbering::Closed,
+            (None, Some(_)) if answer.status == Status::BadRequest => {
+                self.numbering = Numbering::Closed;
+                self.unnumbered
+                    .iter_mut()
+                    .for_each(|write| (write.reason, write.cause) = (Reason::None, Cause::Deadline));
+            }
             // A node that knows no sessions: writes go without, under the rules for that.
             (None, _) if answer.status == Status::BadRequest => {
                 self.numbering = Numbering::Off;

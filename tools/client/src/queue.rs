@@ -10,14 +10,13 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use protocol::command::Operation;
-use protocol::reply::Effect;
 use protocol::transaction::{Comparison, Condition, Fact, Lasts, Step, TransactionBuilder};
 use protocol::watch::Start;
 use protocol::Index;
 
 use crate::client::{Client, ScanOptions};
 use crate::driver::{random, Settings};
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::session::{lost, Session, LOOK};
 use crate::watch::{Event, Watch, WatchOptions};
 
@@ -61,7 +60,7 @@ impl Queue {
         Ok(key)
     }
 
-    /// Claims the oldest free job, and waits at most for so long for one; none: there was none.
+    /// Claims the oldest free job, and waits at most for so long for one; none: there was none, or others were faster.
     pub fn claim<'a>(&'a mut self, session: &'a Session, patience: Duration) -> Result<Option<Job<'a>>, Error> {
         let began = Instant::now();
         loop {
@@ -78,7 +77,8 @@ impl Queue {
             if !session.is_alive() {
                 return Err(lost());
             }
-            if is_idle && !self.wait_for_change(session, revision, || began.elapsed() < patience) {
+            let goes_on = || began.elapsed() < patience;
+            if !goes_on() || is_idle && !self.wait_for_change(session, revision, goes_on) {
                 return Ok(None);
             }
         }
@@ -96,11 +96,8 @@ impl Queue {
             && builder.condition(Condition::missing(claim))
             && builder.then(Step::change(Operation::Put { key: claim, value: b"" }).lasting(Lasts::With(session.id())));
         assert!(is_built, "it has two conditions and one step");
-        let decision = self.client.transaction(builder.transaction()).inspect_err(|error| {
-            if error.effect != Effect::None {
-                session.leave(claim.to_vec());
-            }
-        })?;
+        let decision =
+            self.client.transaction(builder.transaction()).inspect_err(|error| session.undo(claim, error))?;
         Ok(decision.held.then_some((decision.revision, job.value)))
     }
 
@@ -124,6 +121,13 @@ impl Queue {
 
     /// The first ids of jobs or claims (0 = all), and the revision that they are of.
     fn ids(&mut self, part: &[u8], limit: u64) -> Result<(BTreeSet<Vec<u8>>, Index), Error> {
+        match self.scan(part, limit) {
+            Err(error) if error.cause == Cause::ViewLost => self.scan(part, limit), // at another node
+            scanned => scanned,
+        }
+    }
+
+    fn scan(&mut self, part: &[u8], limit: u64) -> Result<(BTreeSet<Vec<u8>>, Index), Error> {
         let (from, to) = self.range(part);
         let prefix = from.len();
         let mut scan = self.client.scan(ScanOptions { from, to, limit, keys_only: true, ..ScanOptions::default() })?;
@@ -174,7 +178,7 @@ impl Job<'_> {
 impl Drop for Job<'_> {
     fn drop(&mut self) {
         if !self.claim.is_empty() {
-            self.session.give_up(self.client, std::mem::take(&mut self.claim));
+            self.session.give_up(self.client, std::mem::take(&mut self.claim), self.token);
         }
     }
 }

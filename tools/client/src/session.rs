@@ -6,13 +6,14 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use protocol::command::Operation;
-use protocol::reply::{Effect, Reason, Status};
+use protocol::reply::{Effect, Fate, Reason, Status};
 use protocol::transaction::{Comparison, Condition, Fact, Step, TransactionBuilder};
-use protocol::SessionId;
+use protocol::{Index, SessionId};
 
 use crate::client::Client;
-use crate::driver::Settings;
-use crate::error::Error;
+use crate::driver::{deadline, Settings};
+use crate::error::{Error, More};
+use crate::machine::Number;
 
 /// A session that may own keys. It lasts as long as this value, and its keys go with it; if the process dies, or is cut off from the
 /// cluster, after its time.
@@ -37,9 +38,25 @@ struct State {
     /// Its owner has no use for it any more.
     ends: bool,
     /// Keys of locks and claims that were given up, and could not be removed then.
-    left: Vec<Vec<u8>>,
+    left: Vec<Left>,
     /// There is something to do before the session has to be kept alive again.
     is_called: bool,
+}
+
+/// A key of the session that nobody wants any more.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Left {
+    key: Vec<u8>,
+    created: Created,
+}
+
+/// Which life of a key is meant: another handle of the same session may create it too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Created {
+    At(Index),
+    /// By this transaction, if its conditions held. It may still be under way.
+    By(Number),
+    Unknown,
 }
 
 impl Session {
@@ -67,10 +84,18 @@ impl Session {
         self.id
     }
 
-    /// A key of this session is to go, as soon as somebody hears it.
-    pub(crate) fn leave(&self, key: Vec<u8>) {
+    /// The transaction that was to create this key has failed: if it has taken effect, or still does, the key is removed.
+    pub(crate) fn undo(&self, key: &[u8], error: &Error) {
+        if error.effect != Effect::None {
+            let created = if let More::Number(number) = error.more { Created::By(number) } else { Created::Unknown };
+            self.leave(Left { key: key.to_vec(), created });
+        }
+    }
+
+    /// Hands a key to the session's thread, which removes it when the cluster answers.
+    fn leave(&self, left: Left) {
         let mut state = self.shared.lock();
-        state.left.push(key);
+        state.left.push(left);
         state.is_called = true;
         drop(state);
         self.shared.changed.notify_all();
@@ -78,13 +103,14 @@ impl Session {
 
     /// Whether this key was left, and may still be removed at any moment: it must not be used again yet.
     pub(crate) fn is_leaving(&self, key: &[u8]) -> bool {
-        self.shared.lock().left.iter().any(|left| left == key)
+        self.shared.lock().left.iter().any(|left| left.key == key)
     }
 
     /// Removes a key of this session: now, or when the cluster answers again, or with the session at the latest.
-    pub(crate) fn give_up(&self, client: &mut Client, key: Vec<u8>) {
-        if !self.is_alive() || release(client, self.id, &key).is_err() {
-            self.leave(key);
+    pub(crate) fn give_up(&self, client: &mut Client, key: Vec<u8>, token: Index) {
+        let left = Left { key, created: Created::At(token) };
+        if !self.is_alive() || release(client, self.id, &left).is_err() {
+            self.leave(left);
         }
     }
 
@@ -97,7 +123,7 @@ impl Session {
 
     /// Waits until the session is not certain to be there any more, at most for so long. True: that is so.
     pub fn wait_lost(&self, patience: Duration) -> bool {
-        let end = Instant::now() + patience;
+        let end = deadline(patience);
         let mut state = self.shared.lock();
         loop {
             let now = Instant::now();
@@ -185,10 +211,20 @@ fn keep(shared: &Shared, mut client: Client, id: SessionId, ttl: Duration) {
     }
 }
 
-/// Removes a key, if the session owns it.
-fn release(client: &mut Client, session: SessionId, key: &[u8]) -> Result<(), Error> {
+/// Removes a key, unless it is gone or was created anew.
+fn release(client: &mut Client, session: SessionId, Left { key, created }: &Left) -> Result<(), Error> {
+    let fact = match *created {
+        Created::At(revision) => Fact::CreateRevision(revision),
+        // The question also keeps a late copy from creating the key afterwards (C-24).
+        Created::By(number) => match client.outcome(number)? {
+            Fate::Executed(answer) => Fact::CreateRevision(answer.revision),
+            Fate::Never => return Ok(()),
+            Fate::Forgotten | Fate::SessionExpired => Fact::Owner(session),
+        },
+        Created::Unknown => Fact::Owner(session),
+    };
     let mut builder = TransactionBuilder::default();
-    let is_own = Condition { key, fact: Fact::Owner(session), is: Comparison::Equal };
+    let is_own = Condition { key, fact, is: Comparison::Equal };
     let is_built = builder.condition(is_own) && builder.then(Step::change(Operation::Remove { key }));
     assert!(is_built, "it has one condition and one step");
     client.transaction(builder.transaction()).map(drop)

@@ -135,7 +135,7 @@ impl Watch {
     /// The next event; none if nothing has happened for so long. An error says that no node could be asked; the next call tries again
     /// and goes on where it was.
     pub fn next(&mut self, patience: Duration) -> Result<Option<Event>, Error> {
-        let until = Instant::now() + patience;
+        let until = crate::driver::deadline(patience);
         loop {
             if let Some(event) = self.events.pop_front() {
                 return Ok(Some(event));
