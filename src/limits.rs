@@ -213,6 +213,8 @@ pub const REPLACE_LOST_DISK_MS: u64 = 300_000;
 pub const REPLACE_LOST_DISK_MS_MIN: u64 = 1_000;
 /// The most that can be set; `never` is more.
 pub const REPLACE_LOST_DISK_MS_MAX: u64 = 30 * 24 * 3_600_000;
+/// How often a process gives up the lead so that another node records its new addresses (C-37).
+pub const MOVE_ATTEMPTS_MAX: u32 = 3;
 /// Longest `host:port` of a member, in bytes: a name has 253 at most.
 pub const ADDRESS_BYTES_MAX: usize = 264;
 /// Disks that were removed from the cluster and are told so when they come back; older ones wait to be admitted like new nodes.

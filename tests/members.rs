@@ -53,6 +53,9 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
         load.wait_for_more(500, LONG);
     }
     assert_eq!(list(&cluster)["failures_tolerated"], 2);
+    let rehearsal = member(&cluster, &["remove", "4", "--dry-run"]);
+    assert!(rehearsal.contains("now:  voters 0, 1, 2, 3, 4; 2 further"), "{rehearsal}");
+    assert!(rehearsal.contains("then: voters 0, 1, 2, 3; 1 further"), "{rehearsal}");
 
     // A disk is lost, and the node starts with an empty one.
     let lost = (cluster.wait_for_leader() + 1) % 3;

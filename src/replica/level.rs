@@ -1,5 +1,6 @@
 //! The cluster's feature level rises before the log holds anything that older versions do not know (C-36, C-49).
 
+use protocol::command::KEEP_LEASES_LEVEL;
 use protocol::configuration::Configuration;
 use protocol::format::Member;
 use protocol::reply::Reason;
@@ -46,7 +47,8 @@ impl Replica {
     /// elect nobody: of any majority that they have, one has the change, refuses their version, and has the longer log.
     pub(super) fn check_versions(&self, current: &Configuration, next: &Configuration) -> Result<(), NotChanged> {
         // A restored state may be beyond older versions already; its keys must still expire.
-        if self.is_level_held && !self.store.has_ends() {
+        let is_needed = next.level <= KEEP_LEASES_LEVEL && self.store.next_end().is_some();
+        if self.is_level_held && !is_needed {
             return Err(NotChanged::LevelHeld);
         }
         let stays = |member: &&Member| next.names(member.id, member.incarnation) && member.id != self.settings.id;

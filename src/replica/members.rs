@@ -21,8 +21,12 @@ pub(super) struct Changing {
     asked: Option<(EntryId, ReplyTo)>,
     /// This node is to be removed, and lets another one lead first, which removes it.
     leaves: Option<ReplyTo>,
-    /// This node was started at other addresses than the cluster knew, and has not given up the lead for that yet.
-    pub(super) has_moved: bool,
+    /// How often this node may still give up the lead because it was started at new addresses.
+    pub(super) move_attempts: u32,
+    /// Not before this: the others need time to reach it there.
+    next_move_attempt: Time,
+    /// The log says that `cluster-level = hold` keeps a change from being made.
+    has_warned_of_hold: bool,
 }
 
 impl Replica {
@@ -56,16 +60,37 @@ impl Replica {
             if let Some(change) = self.change_due(now, raft) {
                 let was_made = self.change_members(now, &Change { change, is_rehearsal: false });
                 effects.more |= was_made.is_ok();
-            } else if self.changing.has_moved && raft.successors(now).next().is_some() {
-                // Only a node that has reached this one there may append the new addresses (C-37). Once: they may be wrong.
-                self.changing.has_moved = false;
-                if self.formation.has_moved() {
-                    self.hand_over(now);
-                    effects.more = true;
+                let is_held = was_made == Err(NotChanged::LevelHeld);
+                if !std::mem::replace(&mut self.changing.has_warned_of_hold, is_held) && is_held {
+                    let text =
+                        "a member has a new disk or address, which `cluster-level = hold` keeps out: set it to `auto`";
+                    effects.warnings.push(text.to_owned());
                 }
+            } else {
+                effects.more |= self.hand_over_if_moved(now);
             }
         }
         effects.completions.append(&mut self.outbox.completions);
+    }
+
+    /// Only a leader that has reached this node at its new addresses may append them (C-37). They may be wrong, so attempts are few.
+    /// True: a transfer has begun.
+    fn hand_over_if_moved(&mut self, now: Time) -> bool {
+        let Changing { move_attempts, next_move_attempt, .. } = self.changing;
+        if move_attempts == 0 || now < next_move_attempt || self.is_level_held || self.is_handing_over() {
+            return false;
+        }
+        if !self.formation.has_moved() {
+            self.changing.move_attempts = 0;
+            return false;
+        }
+        self.hand_over(now);
+        let has_begun = self.is_handing_over();
+        let tuning = &self.settings.tuning;
+        self.changing.move_attempts -= u32::from(has_begun);
+        self.changing.next_move_attempt =
+            now + if has_begun { tuning.election_timeout_min.times(5) } else { tuning.heartbeat };
+        has_begun
     }
 
     /// Another node says that this one's disk was removed from the cluster, or has forgotten what it acknowledged: it ends, and must

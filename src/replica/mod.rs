@@ -195,7 +195,9 @@ impl Replica {
                     replica.formation.set_configuration(raft.configuration(), raft.committed_configuration());
                 }
                 replica.outbox.warnings.extend(replica.formation.flag_warnings());
-                replica.changing.has_moved = replica.formation.has_moved();
+                if replica.formation.has_moved() {
+                    replica.changing.move_attempts = limits::MOVE_ATTEMPTS_MAX;
+                }
             }
             None => replica.beginning = recovered.snapshot.map(|file| (recovered.log, file)),
         }

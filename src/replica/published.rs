@@ -344,6 +344,11 @@ impl Published {
         }
     }
 
+    /// The feature level that the members need (C-36).
+    pub fn level(&self) -> u32 {
+        self.names().configuration.level
+    }
+
     /// Where clients reach a node, for a redirect.
     pub fn client_address(&self, id: NodeId) -> Option<String> {
         let names = self.names();

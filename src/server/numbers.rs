@@ -174,6 +174,10 @@ pub(super) const TABLE: &[Row] = &[
         |process, _| Value::Number(process.published.refused_messages()),
     )
     .in_status("refused_messages"),
+    gauge("feature_level", "Feature level that the members need.", |process, _| {
+        Value::Number(process.published.level().into())
+    })
+    .in_status("feature_level"),
     gauge("sessions_open", "Open sessions of clients.", |process, _| Value::Number(process.published.sessions().open))
         .in_status("sessions"),
     counter("sessions_expired", "Sessions that expired for want of use.", |process, _| {

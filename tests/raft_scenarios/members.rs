@@ -92,6 +92,19 @@ fn c29_one_change_at_a_time() {
     change(&mut net, 0, &[0, 1, 2], &[]).expect("the last one is committed");
 }
 
+#[test]
+fn t76_a_read_that_waits_is_confirmed_by_the_smaller_quorum() {
+    let mut net = led(4, 4);
+    net.silence(2);
+    net.silence(3);
+    let read = net.read(0);
+    net.run(HB);
+    assert_eq!(net.answer(0, read), None, "two of four");
+    change(&mut net, 0, &[0, 1, 2], &[]).expect("it leads");
+    net.run(HB.times(2));
+    assert!(net.answer(0, read).expect("two of three").result.is_ok());
+}
+
 /// A change in the log that the new leader has not committed: whatever is asked next waits for it.
 #[test]
 fn c29_a_new_leader_first_commits_the_change_that_it_finds_in_its_log() {

@@ -94,24 +94,28 @@ impl Cluster {
 
     /// How many members may fail now, and still a majority of those with a vote answers. None: no majority does.
     fn tolerated(&self) -> Option<usize> {
-        self.tolerated_with(|_| {})
+        tolerated_by(&self.voters())
     }
 
-    /// The same after a change of the voters; each comes with whether it serves.
-    fn tolerated_with(&self, change: impl Fn(&mut BTreeMap<u32, bool>)) -> Option<usize> {
+    fn voters(&self) -> Voters {
         // Earlier versions do not say who votes: all members do.
         let is_old = self.members.members.is_empty();
         let votes = |id: &u32| self.state(*id).map_or(is_old, |state| state.vote == Vote::Has);
-        let mut voters = self.rows.iter().filter_map(|row| Some((row.id.filter(votes)?, serves(row)))).collect();
-        change(&mut voters);
-        // A majority of all, less those that are missing already.
-        (voters.len().saturating_sub(1) / 2).checked_sub(voters.values().filter(|serves| !**serves).count())
+        self.rows.iter().filter_map(|row| Some((row.id.filter(votes)?, serves(row)))).collect()
     }
 
     /// The node answers from a disk that has no data of the cluster.
     fn has_empty_disk(&self, id: u32) -> bool {
         self.rows.iter().any(|row| row.id == Some(id) && row.status.is_some() && !serves(row))
     }
+}
+
+/// Each voter, and whether it serves.
+type Voters = BTreeMap<u32, bool>;
+
+/// A minority of all, less those that are missing already.
+fn tolerated_by(voters: &Voters) -> Option<usize> {
+    (voters.len().saturating_sub(1) / 2).checked_sub(voters.values().filter(|serves| !**serves).count())
 }
 
 /// The node answers, and belongs to a cluster.
@@ -251,12 +255,7 @@ fn admit(
     let change = MemberChange { action, is_rehearsal, node: member.id, incarnation: member.incarnation };
     client.change_members(change).map_err(|error| Report::of(&error, &format!("node {id}")))?;
     if is_rehearsal {
-        // Once it has caught up.
-        let tolerated = cluster.tolerated_with(|voters| {
-            voters.remove(&id);
-            voters.extend(is_to_vote.then_some((id, true)));
-        });
-        return rehearsed(globals, id, "can be admitted", tolerated);
+        return rehearsed(globals, id, "can be admitted", &cluster, Some(is_to_vote));
     }
     follow(client, &member, is_to_vote)?;
     let now = look(client, false)?;
@@ -304,14 +303,12 @@ fn change(
     let change = MemberChange { action, is_rehearsal, node: state.member.id, incarnation: state.member.incarnation };
     client.change_members(change).map_err(|error| Report::of(&error, &format!("node {id}")))?;
     if is_rehearsal {
-        let (what, tolerated) = match change.action {
-            MemberAction::Remove => {
-                ("can be removed", cluster.tolerated_with(|voters| voters.retain(|other, _| *other != id)))
-            }
-            MemberAction::Promote => ("can get a vote", cluster.tolerated_with(|voters| voters.extend([(id, true)]))),
-            _ => ("can be moved", cluster.tolerated()),
+        let (what, votes) = match change.action {
+            MemberAction::Remove => ("can be removed", Some(false)),
+            MemberAction::Promote => ("can get a vote", Some(true)),
+            _ => ("can be moved", None),
         };
-        return rehearsed(globals, id, what, tolerated);
+        return rehearsed(globals, id, what, &cluster, votes);
     }
     let now = look(client, false)?;
     said(globals, id, done, &now)
@@ -325,11 +322,25 @@ fn said(globals: &Globals, id: u32, what: &str, cluster: &Cluster) -> Result<(),
     })
 }
 
-/// What a change would lead to.
-fn rehearsed(globals: &Globals, id: u32, what: &str, tolerated: Option<usize>) -> Result<(), Report> {
+/// Voters and tolerated failures before and after a change. `votes`: whether the node does afterwards; none = as before.
+fn rehearsed(globals: &Globals, id: u32, what: &str, cluster: &Cluster, votes: Option<bool>) -> Result<(), Report> {
+    let (before, mut after) = (cluster.voters(), cluster.voters());
+    if let Some(votes) = votes {
+        after.remove(&id);
+        after.extend(votes.then_some((id, true)));
+    }
+    let ids = |voters: &Voters| voters.keys().copied().collect::<Vec<_>>();
+    let line = |voters: &Voters| {
+        let names: Vec<String> = voters.keys().map(u32::to_string).collect();
+        format!("voters {}; {}", names.join(", "), tolerated_in_words(tolerated_by(voters)))
+    };
     output::line(&match globals.output {
-        Output::Json => json!({ "node": id, "result": what, "failures_tolerated": tolerated }).to_string(),
-        Output::Text => format!("node {id} {what}; then {}", tolerated_in_words(tolerated)),
+        Output::Json => json!({
+            "node": id, "result": what, "voters": ids(&after), "failures_tolerated": tolerated_by(&after),
+            "before": { "voters": ids(&before), "failures_tolerated": tolerated_by(&before) },
+        })
+        .to_string(),
+        Output::Text => format!("node {id} {what}\nnow:  {}\nthen: {}", line(&before), line(&after)),
     })
 }
 
