@@ -190,6 +190,10 @@ pub fn led(out: &mut Vec<u8>, request: RequestId, result: Result<NodeId, NotLed>
             return not_executed(out, request, reason, leader, published);
         }
         Err(NotLed::Forming) => return not_executed(out, request, Reason::Forming, None, published),
+        Err(NotLed::TooEarly) => {
+            let text = "the leader is new, and the member has not caught up with it: try again in a moment";
+            return refused(out, request, Status::NotExecuted, Reason::Overload, text);
+        }
         Err(NotLed::NoMember) => "the cluster has no such other member",
         Err(NotLed::Unfit) => "no such member can lead now: it was not heard lately, is behind, or lacks room",
         Err(NotLed::OldVersion) => "the member's version cannot be told to lead: upgrade it first",

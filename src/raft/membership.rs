@@ -121,6 +121,16 @@ impl Raft {
         next.voters.iter().filter(is_here).count() >= quorum::majority(next.voters.len())
     }
 
+    /// Leader: a connected voter has acknowledged nothing in this term yet, and is not overdue. Whether it is up to date will be
+    /// known in a moment.
+    pub fn is_meeting_voters(&self, now: Time) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let patience = self.settings.tuning.election_timeout_min;
+        leader
+            .voters()
+            .any(|peer| peer.matched == Index(0) && self.links.contains(&peer.id) && now.since(peer.heard) < patience)
+    }
+
     /// Leader: up to here this member has said that its log is durable; 0 if it has not, or on another node.
     pub fn acknowledged_by(&self, member: NodeId) -> Index {
         self.progress_of(member).map_or(Index(0), |peer| peer.matched)

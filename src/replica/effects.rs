@@ -522,6 +522,8 @@ pub enum NotLed {
     NoMember,
     /// It has not been heard lately, is behind, or lacks room.
     Unfit,
+    /// This node has just been elected, and does not know yet who can lead.
+    TooEarly,
     /// Its version cannot be told to lead.
     OldVersion,
     /// Another change is under way.

@@ -36,6 +36,9 @@ impl Replica {
             MemberChange::Remove { node, incarnation } if self.leads_as(node, incarnation) => {
                 let can_go = self.raft().is_some_and(|raft| raft.successors(now).next().is_some());
                 match change.is_rehearsal {
+                    _ if !can_go && self.raft().is_some_and(|raft| raft.is_meeting_voters(now)) => {
+                        Err(NotChanged::Busy)
+                    }
                     true if can_go => Ok(None),
                     true => Err(NotChanged::LeadsAlone),
                     false => return self.leave(now, reply_to),
@@ -187,7 +190,7 @@ impl Replica {
             self.check_versions(current, &next)?;
         }
         if !raft.would_have_quorum(now, &next) {
-            return Err(NotChanged::NoQuorum);
+            return Err(if raft.is_meeting_voters(now) { NotChanged::Busy } else { NotChanged::NoQuorum });
         }
         if change.is_rehearsal {
             return Ok(None);

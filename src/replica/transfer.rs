@@ -62,7 +62,11 @@ impl Replica {
         let able = fit.iter().filter(|(id, _)| self.formation.can_be_told_to_lead(*id));
         // Of those that have as much, the lowest id.
         let Some(&(to, _)) = able.max_by_key(|(id, matched)| (*matched, std::cmp::Reverse(*id))) else {
-            return Err(if fit.is_empty() { NotLed::Unfit } else { NotLed::OldVersion });
+            return Err(match fit.is_empty() {
+                true if raft.is_meeting_voters(now) => NotLed::TooEarly,
+                true => NotLed::Unfit,
+                false => NotLed::OldVersion,
+            });
         };
         if self.store.next_end().is_some() {
             self.tell_time(now); // the next leader's clock starts from the last entry (C-51)

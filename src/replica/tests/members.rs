@@ -241,6 +241,23 @@ fn what_would_leave_no_majority_is_refused() {
     assert_eq!(rig.change(0, remove(2)), done(Ok(())), "the one that does not");
 }
 
+/// The removal of a leader is repeated at its successor at once, when that has heard from a bare majority.
+#[test]
+fn a_new_leader_asks_for_patience_until_it_has_heard_its_voters() {
+    let mut rig = Rig::led(3);
+    rig.cut.insert(2);
+    rig.ask(0, Request::Lead { reply_to: reply_to(1), member: Some(NodeId(1)) });
+    rig.pass(Span::ZERO);
+    rig.take_done();
+    let remove = MemberChange::Remove { node: NodeId(0), incarnation: Incarnation(100) };
+    assert_eq!(rig.change(1, remove.clone()), done(Err(NotChanged::Busy)));
+    rig.ask(1, Request::Lead { reply_to: reply_to(1), member: Some(NodeId(2)) });
+    assert_eq!(rig.take_done(), [Completion::Led { reply_to: reply_to(1), result: Err(NotLed::TooEarly) }]);
+    rig.cut.clear();
+    rig.pass(Span::millis(100));
+    assert_eq!(rig.change(1, remove), done(Ok(())));
+}
+
 /// C-36: a member that does not know of changes would count by the first members.
 #[test]
 fn c36_the_first_change_waits_for_all_versions() {
