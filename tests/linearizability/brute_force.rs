@@ -1,16 +1,16 @@
-//! Every order of a tiny history, tried one after the other: slow, and plainly right.
+//! Every order of a tiny history, with every end of a key or session at every place: slow, and plainly right.
 
 use super::by_index::Log;
 use super::history::{End, History, Operation};
-use super::wgl::{step, State};
+use super::lifetimes::Store;
 
 /// An order of operations, by number, that explains all answers; unknown ones that had no effect are missing.
 pub fn order(history: &History) -> Option<Vec<usize>> {
     let mut order = Vec::new();
-    extend(history, &State::default(), &mut order).then_some(order)
+    extend(history, &Store::default(), &mut order).then_some(order)
 }
 
-fn extend(history: &History, state: &State, order: &mut Vec<usize>) -> bool {
+fn extend(history: &History, store: &Store, order: &mut Vec<usize>) -> bool {
     let left = |number: &usize| !order.contains(number);
     let all = 0..history.operations.len();
     let waiting: Vec<usize> =
@@ -22,23 +22,19 @@ fn extend(history: &History, state: &State, order: &mut Vec<usize>) -> bool {
     let next: Vec<usize> = all.filter(left).collect();
     for number in next {
         let operation = &history.operations[number];
-        let (index, answer) = match &operation.end {
-            End::Answered { index, answer, .. } => (*index, Some(answer)),
-            End::Unknown => (None, None),
-            End::NotExecuted => continue,
-        };
-        if first_end.is_some_and(|end| end < operation.begin) {
+        if operation.end == End::NotExecuted || first_end.is_some_and(|end| end < operation.begin) {
             continue;
         }
-        if let Some(state) = step(state, &operation.action, index, answer) {
+        // An operation without an answer that changes nothing can be left out.
+        for after in store.after(operation).iter().filter(|after| answered(operation) || *after != store) {
             order.push(number);
-            if extend(history, &state, order) {
+            if extend(history, after, order) {
                 return true;
             }
             order.pop();
         }
     }
-    false
+    store.expiries().iter().any(|expiry| extend(history, &store.clone().ended(expiry), order))
 }
 
 fn answered(operation: &Operation) -> bool {
@@ -47,13 +43,13 @@ fn answered(operation: &Operation) -> bool {
 
 /// Gives the answered operations the indexes that an order implies, and returns the log of that order.
 pub fn number(history: &mut History, order: &[usize]) -> Log {
-    let mut log = Log::new();
+    let mut log = Log::default();
     let mut last = 0;
     for number in order {
         let operation = &mut history.operations[*number];
         if operation.action.writes() {
             last += 1;
-            log.insert(last, operation.action.clone());
+            log.entries.insert(last, operation.action.clone());
         }
         if let End::Answered { index, .. } = &mut operation.end {
             *index = Some(last);

@@ -2,17 +2,27 @@
 //!
 //! * A model replay of the log reproduces each answer at the index that its reply names.
 //! * What ended before something else began stands before it in the log; two writes never share an index.
-//! * Every entry of the log was asked for: by the operation that was answered with its index, or by one whose end is
+//! * Every entry but the leader's own was asked for: by the operation that was answered with its index, or by one whose end is
 //!   unknown, which stands there once at most. What was said not to be executed does not stand there.
+//! * Keys and sessions end at the very entry at which log time says so (C-50, C-52). The limits of 1,024 keys for an entry and
+//!   for an owner are not modelled: histories have fewer.
 //!
 //! A history that passes is linearizable, with the log as the witness.
 
 use std::collections::BTreeMap;
 
-use super::history::{Action, Answer, End, Found, History, Key, Moment, Operation, Value};
+use super::history::{
+    Action, Answer, Condition, End, Found, History, Key, Lasts, Moment, Operation, Session, Step, Value,
+};
 
-/// What was executed, at which index.
-pub type Log = BTreeMap<u64, Action>;
+/// What was executed, and when.
+#[derive(Debug, Default)]
+pub struct Log {
+    /// By index.
+    pub entries: BTreeMap<u64, Action>,
+    /// The log time from an index on, in milliseconds; 0 before the first.
+    pub times: BTreeMap<u64, u64>,
+}
 
 /// Checks a history against the log. Err: what does not fit.
 pub fn check(history: &History, log: &Log) -> Result<(), String> {
@@ -33,6 +43,30 @@ pub fn check(history: &History, log: &Log) -> Result<(), String> {
     real_time(history, &owners)
 }
 
+/// A history that passed [`check`], with the log's word on all that its clients were not told: an operation with an unknown end
+/// is answered after all others or is not executed, and a transaction gets its lost results. That only adds demands: an order that
+/// explains the settled history explains the original, even if the log or the model is wrong.
+pub fn settled(history: &History, log: &Log) -> Result<History, String> {
+    let mut owners = answered_entries(history, log)?;
+    unanswered_entries(history, log, &mut owners)?;
+    let (_, answers) = replay(log);
+    let mut settled = history.clone();
+    for (index, number) in owners {
+        match (&mut settled.operations[number].end, &answers[&index]) {
+            (End::Unknown, answer) => settled.answered(number, Some(index), answer.clone()),
+            (
+                End::Answered { answer: Answer::Decided { results: lost @ None, .. }, .. },
+                Answer::Decided { results, .. },
+            ) => lost.clone_from(results),
+            _ => {}
+        }
+    }
+    for operation in settled.operations.iter_mut().filter(|operation| operation.end == End::Unknown) {
+        operation.end = End::NotExecuted;
+    }
+    Ok(settled)
+}
+
 fn brief(operation: &Operation) -> String {
     format!("client {} asked {:?} and was told {:?}", operation.client, operation.action, operation.end)
 }
@@ -42,8 +76,8 @@ fn answered_entries(history: &History, log: &Log) -> Result<BTreeMap<u64, usize>
     let mut owners = BTreeMap::new();
     for (number, operation) in history.operations.iter().enumerate().filter(|(_, op)| op.action.writes()) {
         let End::Answered { index: Some(index), .. } = operation.end else { continue };
-        if log.get(&index) != Some(&operation.action) {
-            return Err(format!("{} at {index}, where the log holds {:?}", brief(operation), log.get(&index)));
+        if log.entries.get(&index) != Some(&operation.action) {
+            return Err(format!("{} at {index}, where the log holds {:?}", brief(operation), log.entries.get(&index)));
         }
         if let Some(other) = owners.insert(index, number) {
             let other = brief(&history.operations[other]);
@@ -62,8 +96,8 @@ fn unanswered_entries(history: &History, log: &Log, owners: &mut BTreeMap<u64, u
             unknown.entry(&operation.action).or_default().push(number);
         }
     }
-    for (index, action) in log {
-        if owners.contains_key(index) {
+    for (index, action) in &log.entries {
+        if owners.contains_key(index) || matches!(action, Action::Renew(_) | Action::Expire) {
             continue;
         }
         let Some(owner) = unknown.get_mut(action).and_then(Vec::pop) else {
@@ -118,7 +152,13 @@ fn read_position(operation: &Operation) -> Option<Position> {
 fn says(answer: &Answer, expected: &Answer) -> bool {
     match (answer, expected) {
         (Answer::Done, expected) => {
-            !matches!(expected, Answer::Exists | Answer::NotFound | Answer::Mismatch | Answer::Refused { .. })
+            matches!(expected, Answer::Created | Answer::Updated | Answer::Removed | Answer::Number(_) | Answer::Done)
+        }
+        (Answer::Decided { held, results }, Answer::Decided { held: branch, results: Some(expected) }) => {
+            let same = |results: &Vec<Answer>| {
+                results.len() == expected.len() && results.iter().zip(expected).all(|(told, is)| says(told, is))
+            };
+            held == branch && results.as_ref().is_none_or(same)
         }
         (Answer::Found(found), Answer::Found(expected)) => is_same(found, expected),
         (Answer::Page { items, resume }, Answer::Page { items: expected, resume: next }) => {
@@ -143,11 +183,33 @@ fn is_same(found: &Found, expected: &Found) -> bool {
 #[derive(Default)]
 pub struct Model {
     keys: BTreeMap<Key, Vec<(u64, Option<Found>)>>,
+    /// Of the keys that exist and have a deadline or an owner.
+    ends: BTreeMap<Key, Ends>,
+    sessions: BTreeMap<Session, Open>,
+    /// The answers to keep-alives, by index and session.
+    renewals: BTreeMap<(u64, Session), Answer>,
+    /// The log time of the entry that is executed.
+    now: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ends {
+    At(u64),
+    With(Session),
+}
+
+/// A session that no entry has ended.
+struct Open {
+    ttl_ms: u64,
+    /// The last log time at which it can be kept alive.
+    until: u64,
 }
 
 fn replay(log: &Log) -> (Model, BTreeMap<u64, Answer>) {
     let mut model = Model::default();
-    let answers = log.iter().map(|(index, action)| (*index, model.execute(*index, action))).collect();
+    let time = |index: u64| log.times.range(..=index).next_back().map_or(0, |(_, time)| *time);
+    let answers =
+        log.entries.iter().map(|(index, action)| (*index, model.execute(*index, time(*index), action))).collect();
     (model, answers)
 }
 
@@ -156,14 +218,18 @@ impl Model {
     pub fn read(&self, action: &Action, index: u64) -> Answer {
         match action {
             Action::Get { key } => self.at(key, index).map_or(Answer::NotFound, Answer::Found),
-            Action::Page { from, limit, view } => {
+            Action::Page { from, to, limit, view } => {
                 let at = view.unwrap_or(index);
                 let keys = self.keys.range(from.clone()..).map(|(key, _)| key);
+                let keys = keys.take_while(|key| to.as_ref().is_none_or(|to| *key < to));
                 let mut all = keys.filter_map(|key| Some((key.clone(), self.at(key, at)?)));
                 let items = all.by_ref().take(*limit).collect();
                 Answer::Page { items, resume: all.next().map(|(key, _)| key) }
             }
-            // A write without an entry: no answer is right.
+            Action::KeepAlive(session) if self.renewals.contains_key(&(index, *session)) => {
+                self.renewals[&(index, *session)].clone()
+            }
+            // A write or a keep-alive without an entry: no answer is right.
             _ => Answer::Page { items: Vec::new(), resume: None },
         }
     }
@@ -174,35 +240,118 @@ impl Model {
         versions[..after].last()?.1.clone()
     }
 
-    /// Executes the entry at an index, above all before it.
-    pub fn execute(&mut self, index: u64, action: &Action) -> Answer {
-        if let Action::Batch(actions) = action {
-            return self.batch(index, actions);
-        }
-        let keys = action.keys();
-        let old = self.at(keys[0], u64::MAX);
-        match outcome(action, old.as_ref()) {
-            Ok((answer, value)) => {
-                self.write(index, keys[0], old, value);
-                answer
+    /// Executes the entry at an index, above all before it, at log time `now`.
+    pub fn execute(&mut self, index: u64, now: u64, action: &Action) -> Answer {
+        self.now = now;
+        let named = action.keys();
+        let removes = |key: &Key| *action == Action::Expire || named.contains(&key);
+        self.end_keys(index, |key, ends| matches!(ends, Ends::At(time) if time <= now) && removes(key));
+        let done = match action {
+            Action::Batch(actions) => {
+                let steps: Vec<Step> = actions.iter().map(Step::plain).collect();
+                self.all_or_none(index, 0, &steps).map(|_| Answer::Done)
             }
-            Err(refusal) => refusal,
-        }
+            Action::Transaction { conditions, then, otherwise } => {
+                let held = conditions.iter().all(|condition| self.holds(condition));
+                let (first, steps) = if held { (0, then) } else { (then.len(), otherwise) };
+                self.all_or_none(index, first, steps).map(|results| Answer::Decided { held, results: Some(results) })
+            }
+            Action::Open { ttl_ms } => {
+                self.sessions.insert(index, Open { ttl_ms: *ttl_ms, until: now + ttl_ms });
+                Ok(Answer::Opened(index))
+            }
+            Action::Close(session) if !self.sessions.contains_key(session) => Err(Answer::Ended),
+            Action::Close(session) => {
+                self.close(index, *session);
+                Ok(Answer::Done)
+            }
+            Action::Renew(sessions) => {
+                sessions.iter().for_each(|session| self.renew(index, *session));
+                Ok(Answer::Done)
+            }
+            Action::Expire => {
+                while let Some((overdue, _)) = self.sessions.iter().find(|(_, open)| open.until < now) {
+                    self.close(index, *overdue);
+                }
+                Ok(Answer::Done)
+            }
+            single => self.step(index, &Step::plain(single)),
+        };
+        done.unwrap_or_else(|refusal| refusal)
     }
 
-    fn batch(&mut self, index: u64, actions: &[Action]) -> Answer {
-        let touched: Vec<Key> = actions.iter().flat_map(Action::keys).cloned().collect();
-        let before: Vec<_> = touched.iter().map(|key| (key.clone(), self.keys.get(key).cloned())).collect();
-        for (position, action) in actions.iter().enumerate() {
-            let answer = self.execute(index, action);
-            if is_refusal(&answer) {
-                for (key, versions) in before {
-                    self.keys.insert(key, versions.unwrap_or_default());
+    fn holds(&self, condition: &Condition) -> bool {
+        let revision = self.at(&condition.key, u64::MAX).and_then(|found| found.revision).unwrap_or(0);
+        (revision == condition.revision) == condition.equal
+    }
+
+    /// The results of steps whose positions begin at `first`. Err: the refusal of the whole.
+    fn all_or_none(&mut self, index: u64, first: usize, steps: &[Step]) -> Result<Vec<Answer>, Answer> {
+        let touched = steps.iter().flat_map(|step| step.action.keys());
+        let lengths: Vec<_> = touched.map(|key| (key, self.keys.get(key).map_or(0, Vec::len))).collect();
+        let (ends, mut results) = (self.ends.clone(), Vec::new());
+        for (position, step) in (first..).zip(steps) {
+            match self.step(index, step) {
+                Ok(result) => results.push(result),
+                Err(refusal) if step.may_be_refused && refusal != Answer::Ended => results.push(refusal),
+                Err(refusal) => {
+                    for (key, length) in lengths {
+                        self.keys.entry(key.clone()).or_default().truncate(length);
+                    }
+                    self.ends = ends;
+                    return Err(Answer::Refused { position, answer: Box::new(refusal) });
                 }
-                return Answer::Refused { position, answer: Box::new(answer) };
             }
         }
-        Answer::Done
+        Ok(results)
+    }
+
+    /// The result of one step. Err: it is refused and has changed nothing.
+    fn step(&mut self, index: u64, step: &Step) -> Result<Answer, Answer> {
+        if !step.action.writes() {
+            return Ok(self.read(&step.action, index));
+        }
+        let key = step.action.keys()[0];
+        let (old, before) = (self.at(key, index), self.ends.get(key).copied());
+        let (answer, value) = outcome(&step.action, old.as_ref())?;
+        let ends = match step.lasts {
+            _ if value.is_none() => None,
+            Lasts::AsBefore => before,
+            Lasts::Forever => None,
+            Lasts::For(ms) => Some(Ends::At(self.now + ms)),
+            Lasts::With(session) if self.sessions.contains_key(&session) => Some(Ends::With(session)),
+            Lasts::With(_) => return Err(Answer::Ended),
+        };
+        // C-52: a new owner creates the key anew.
+        let is_taken_over = matches!(ends, Some(Ends::With(_))) && ends != before;
+        self.write(index, key, old.filter(|_| !is_taken_over), value);
+        self.ends.remove(key);
+        self.ends.extend(ends.map(|ends| (key.clone(), ends)));
+        Ok(answer)
+    }
+
+    fn renew(&mut self, index: u64, session: Session) {
+        let answer = match self.sessions.get_mut(&session) {
+            Some(open) if self.now <= open.until => {
+                open.until = self.now + open.ttl_ms;
+                Answer::Done
+            }
+            _ => Answer::Ended,
+        };
+        self.renewals.insert((index, session), answer);
+    }
+
+    fn close(&mut self, index: u64, session: Session) {
+        self.sessions.remove(&session);
+        self.end_keys(index, |_, ends| ends == Ends::With(session));
+    }
+
+    fn end_keys(&mut self, index: u64, is_due: impl Fn(&Key, Ends) -> bool) {
+        let due = self.ends.iter().filter(|(key, ends)| is_due(key, **ends));
+        for key in due.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.ends.remove(&key);
+            self.write(index, &key, None, None);
+        }
     }
 
     fn write(&mut self, index: u64, key: &Key, old: Option<Found>, value: Option<Value>) {
@@ -214,10 +363,6 @@ impl Model {
         });
         self.keys.entry(key.clone()).or_default().push((index, found));
     }
-}
-
-fn is_refusal(answer: &Answer) -> bool {
-    matches!(answer, Answer::Exists | Answer::NotFound | Answer::Mismatch)
 }
 
 /// What a single-key write answers and leaves behind, or why it is refused.
@@ -249,6 +394,6 @@ fn outcome(action: &Action, old: Option<&Found>) -> Result<(Answer, Option<Value
             Some(old) if old.value == *expected => Ok(made(value)),
             _ => Err(Answer::Mismatch),
         },
-        Action::Batch(_) | Action::Get { .. } | Action::Page { .. } => unreachable!("not a single-key write"),
+        _ => unreachable!("not a single-key write"),
     }
 }

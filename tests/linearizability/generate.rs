@@ -3,7 +3,7 @@
 use raftkv::random::SplitMix64;
 
 use super::by_index::{Log, Model};
-use super::history::{Action, Answer, Found, History, Key, Value};
+use super::history::{Action, Answer, Condition, Found, History, Key, Lasts, Session, Step, Value};
 
 /// A generated history, and what was executed.
 pub struct Generated {
@@ -38,6 +38,9 @@ enum Verb {
     Batch,
     Get,
     Page,
+    Transaction,
+    /// Opens a session, keeps one alive or closes one.
+    Session,
 }
 
 impl Shape {
@@ -74,6 +77,36 @@ impl Shape {
         let verbs = &[Put, Update, Update, Remove, Increment, Batch, Get, Get, Get];
         Self { revisions: false, verbs, ..Self::tiny() }
     }
+
+    /// Transactions and sessions among plain operations, on keys that end.
+    pub fn ending(clients: usize, operations: usize, keys: u64) -> Self {
+        use Verb::{Batch, Get, Session, Transaction, Update};
+        let verbs = &[Transaction, Transaction, Transaction, Transaction, Session, Session, Update, Batch, Get, Get];
+        Self { clients, operations, keys, values: 0, verbs, revisions: true, lost: 80, copies: true }
+    }
+}
+
+/// The imaginary store. Its log time is its index.
+#[derive(Default)]
+struct Store {
+    log: Log,
+    model: Model,
+    index: u64,
+}
+
+impl Store {
+    fn execute(&mut self, action: &Action) -> Answer {
+        if let Action::KeepAlive(session) = action {
+            self.execute(&Action::Renew(vec![*session]));
+        }
+        if !action.writes() {
+            return self.model.read(action, self.index);
+        }
+        self.index += 1;
+        self.log.entries.insert(self.index, action.clone());
+        self.log.times.insert(self.index, self.index);
+        self.model.execute(self.index, self.index, action)
+    }
 }
 
 /// What a client is doing.
@@ -87,21 +120,25 @@ enum Client {
 pub fn generate(seed: u64, shape: &Shape) -> Generated {
     let mut random = Random::new(seed);
     let mut clients: Vec<Client> = (0..shape.clients).map(|_| Client::Idle).collect();
-    let (mut history, mut log, mut model) = (History::default(), Log::new(), Model::default());
-    let mut index = 0;
+    let (mut history, mut store) = (History::default(), Store::default());
+    // The sessions of which a client was told.
+    let mut sessions: Vec<Session> = Vec::new();
     // Writes that were sent once more: each may be executed, and nobody is told.
     let mut copies: Vec<Action> = Vec::new();
     while history.operations.len() < shape.operations {
         if !copies.is_empty() && random.below(1000) < shape.lost {
             let action = copies.swap_remove(random.below(copies.len() as u64) as usize);
-            index += 1;
-            model.execute(index, &action);
-            log.insert(index, action);
+            store.execute(&action);
+        }
+        if shape.verbs.contains(&Verb::Transaction) && random.below(8) == 0 {
+            store.execute(&Action::Expire);
         }
         let number = random.below(clients.len() as u64) as usize;
         let client = &mut clients[number];
         *client = match std::mem::replace(client, Client::Idle) {
-            Client::Idle => Client::Asked(history.begin(number as u32, action(&mut random, shape, index))),
+            Client::Idle => {
+                Client::Asked(history.begin(number as u32, action(&mut random, shape, store.index, &sessions)))
+            }
             // Whoever is not executed, or never told, asks something else.
             Client::Asked(operation) if random.below(1000) < shape.lost => match random.below(3) {
                 0 => {
@@ -121,45 +158,78 @@ pub fn generate(seed: u64, shape: &Shape) -> Generated {
                 _ => Client::Idle,
             },
             Client::Asked(operation) => {
-                let action = history.operations[operation].action.clone();
-                let answer = if action.writes() {
-                    index += 1;
-                    log.insert(index, action.clone());
-                    model.execute(index, &action)
-                } else {
-                    model.read(&action, index)
-                };
-                Client::Executed(operation, index, told(answer, shape))
+                let answer = store.execute(&history.operations[operation].action);
+                Client::Executed(operation, store.index, told(answer, &mut random, shape))
             }
             Client::Executed(operation, index, answer) => {
                 if random.below(1000) >= shape.lost {
+                    if let Answer::Opened(session) = answer {
+                        sessions.push(session);
+                    }
                     history.answered(operation, Some(index), answer);
                 }
                 Client::Idle
             }
         };
     }
-    Generated { history, log }
+    Generated { history, log: store.log }
 }
 
-fn told(answer: Answer, shape: &Shape) -> Answer {
+fn told(answer: Answer, random: &mut Random, shape: &Shape) -> Answer {
     match answer {
         Answer::Found(found) if !shape.revisions => Answer::Found(Found::bare(found.value)),
+        Answer::Decided { held, .. } if random.below(1000) < shape.lost => Answer::Decided { held, results: None },
         answer => answer,
     }
 }
 
-fn action(random: &mut Random, shape: &Shape, index: u64) -> Action {
+fn action(random: &mut Random, shape: &Shape, index: u64, sessions: &[Session]) -> Action {
     let verb = random.pick(shape.verbs);
+    let session = (!sessions.is_empty()).then(|| random.pick(&sessions[sessions.len().saturating_sub(2)..]));
     match verb {
+        Verb::Transaction => Action::Transaction {
+            conditions: (0..random.below(3)).map(|_| condition(random, shape, index)).collect(),
+            then: (0..1 + random.below(3)).map(|_| step(random, shape, index, session)).collect(),
+            otherwise: (0..random.below(3)).map(|_| step(random, shape, index, session)).collect(),
+        },
+        Verb::Session => match (random.below(4), session) {
+            (0, Some(session)) => Action::KeepAlive(session),
+            (1, Some(session)) => Action::Close(session),
+            _ => Action::Open { ttl_ms: lifetime(random, shape) * 2 },
+        },
         Verb::Batch => {
             let writes = [Verb::Put, Verb::Update, Verb::Update, Verb::Remove, Verb::Increment];
             let count = 1 + random.below(3);
             Action::Batch((0..count).map(|_| single(random.pick(&writes), random, shape, index)).collect())
         }
-        Verb::Page => Action::Page { from: key(random, shape), limit: 1 + random.below(4) as usize, view: None },
+        Verb::Page => {
+            Action::Page { from: key(random, shape), to: None, limit: 1 + random.below(4) as usize, view: None }
+        }
         verb => single(verb, random, shape, index),
     }
+}
+
+fn condition(random: &mut Random, shape: &Shape, index: u64) -> Condition {
+    let recent = index.saturating_sub(random.below(3));
+    Condition { key: key(random, shape), revision: random.pick(&[0, 0, recent]), equal: random.below(2) == 0 }
+}
+
+fn step(random: &mut Random, shape: &Shape, index: u64, session: Option<Session>) -> Step {
+    use Verb::{CompareAndSet, Get, Increment, Put, Remove, Update};
+    let verb = random.pick(&[Put, Update, Update, Update, Remove, CompareAndSet, Increment, Get]);
+    let lasts = match (random.below(6), session) {
+        _ if matches!(verb, Remove | Get) => Lasts::AsBefore,
+        (0, _) => Lasts::AsBefore,
+        (1, _) => Lasts::Forever,
+        (2..5, Some(session)) => Lasts::With(session),
+        _ => Lasts::For(lifetime(random, shape)),
+    };
+    Step { action: single(verb, random, shape, index), lasts, may_be_refused: random.below(3) > 0 }
+}
+
+/// A span of log time in which each client asks a few times at most.
+fn lifetime(random: &mut Random, shape: &Shape) -> u64 {
+    1 + random.below(2 * shape.clients as u64)
 }
 
 fn single(verb: Verb, random: &mut Random, shape: &Shape, index: u64) -> Action {
@@ -171,7 +241,7 @@ fn single(verb: Verb, random: &mut Random, shape: &Shape, index: u64) -> Action 
         Verb::CompareAndSet => Action::CompareAndSet { key, expected: random.below(index.min(8) + 1), value },
         Verb::Increment => Action::Increment { key, by: random.below(5) as i64 - 2 },
         Verb::Get => Action::Get { key },
-        Verb::Batch | Verb::Page => unreachable!("not of one key"),
+        Verb::Batch | Verb::Page | Verb::Transaction | Verb::Session => unreachable!("not of one key"),
     }
 }
 

@@ -17,6 +17,9 @@ pub struct Text(Arc<[u8]>);
 /// When something happened. Only the order counts; no two events of a history share a moment.
 pub type Moment = u64;
 
+/// A session that can own keys, named by the index of the entry that opened it.
+pub type Session = u64;
+
 /// The operations of all clients.
 #[derive(Clone, Debug, Default)]
 pub struct History {
@@ -79,12 +82,31 @@ pub enum Action {
     },
     /// All or none, in order.
     Batch(Vec<Action>),
+    /// The steps of `then` if all conditions hold, else those of `otherwise`: all or none, in order (C-48).
+    Transaction {
+        conditions: Vec<Condition>,
+        then: Vec<Step>,
+        otherwise: Vec<Step>,
+    },
+    /// Opens a session, which may end once it was not kept alive for `ttl_ms` of log time.
+    Open {
+        ttl_ms: u64,
+    },
+    /// Keeps a session alive. It has no entry of its own: it is answered with the index of an [`Action::Renew`].
+    KeepAlive(Session),
+    /// Ends a session and removes its keys (C-52).
+    Close(Session),
+    /// The leader's entry for a number of keep-alives (C-44). Only in logs.
+    Renew(Vec<Session>),
+    /// The leader's entry that ends the keys and sessions that are due (C-50). Only in logs.
+    Expire,
     Get {
         key: Key,
     },
-    /// At most `limit` keys from `from` on; of the state at revision `view`, or of the latest.
+    /// At most `limit` keys from `from` on and before `to`; of the state at revision `view`, or of the latest.
     Page {
         from: Key,
+        to: Option<Key>,
         limit: usize,
         view: Option<u64>,
     },
@@ -99,6 +121,36 @@ pub enum Action {
         expected: Value,
         value: Value,
     },
+}
+
+/// A comparison of a key's revision; that of a missing key is 0.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Condition {
+    pub key: Key,
+    pub revision: u64,
+    /// False: the condition holds if the key has any other revision.
+    pub equal: bool,
+}
+
+/// One step of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Step {
+    /// A read or a write of one key.
+    pub action: Action,
+    pub lasts: Lasts,
+    /// A refusal is the step's result, and the transaction goes on. An owner that has ended refuses all of it anyway.
+    pub may_be_refused: bool,
+}
+
+/// The lifetime that a write gives its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lasts {
+    /// Deadline or owner stay; a new key has neither.
+    AsBefore,
+    Forever,
+    /// Milliseconds of log time.
+    For(u64),
+    With(Session),
 }
 
 /// What was answered.
@@ -116,7 +168,17 @@ pub enum Answer {
     /// What an increment made.
     Number(i64),
     Found(Found),
-    /// The batch's operation at a position was refused, so nothing of it was done.
+    Opened(Session),
+    /// The session that was named is not open. For a keep-alive: or it is overdue, and its keys are yet to be removed.
+    Ended,
+    /// A transaction was done.
+    Decided {
+        /// Whether its conditions held.
+        held: bool,
+        /// One for each step of the branch; none if the reply to a copy no longer had them.
+        results: Option<Vec<Answer>>,
+    },
+    /// The operation at a position of a batch or transaction was refused, so nothing was done. `otherwise` counts on from `then`.
     Refused {
         position: usize,
         answer: Box<Answer>,
@@ -207,9 +269,14 @@ impl Operation {
 }
 
 impl Action {
-    /// Whether it is an entry of the log.
+    /// Whether it has an entry of its own in the log.
     pub fn writes(&self) -> bool {
-        !matches!(self, Action::Get { .. } | Action::Page { .. })
+        !matches!(self, Action::Get { .. } | Action::Page { .. } | Action::KeepAlive(_))
+    }
+
+    /// Whether it is a transaction or about a session: without those no key has a deadline or an owner.
+    pub fn concerns_lifetimes(&self) -> bool {
+        matches!(self, Action::Transaction { .. } | Action::Open { .. } | Action::KeepAlive(_) | Action::Close(_))
     }
 
     /// The keys that it names; none for a page.
@@ -224,8 +291,24 @@ impl Action {
             | Action::Append { key, .. }
             | Action::Replace { key, .. } => vec![key],
             Action::Batch(actions) => actions.iter().flat_map(Action::keys).collect(),
-            Action::Page { .. } => Vec::new(),
+            Action::Transaction { conditions, then, otherwise } => {
+                let of_steps = then.iter().chain(otherwise).flat_map(|step| step.action.keys());
+                conditions.iter().map(|condition| &condition.key).chain(of_steps).collect()
+            }
+            Action::Page { .. }
+            | Action::Open { .. }
+            | Action::KeepAlive(_)
+            | Action::Close(_)
+            | Action::Renew(_)
+            | Action::Expire => Vec::new(),
         }
+    }
+}
+
+impl Step {
+    /// The step that does what an action does outside a transaction.
+    pub fn plain(action: &Action) -> Self {
+        Self { action: action.clone(), lasts: Lasts::AsBefore, may_be_refused: false }
     }
 }
 

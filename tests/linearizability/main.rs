@@ -9,6 +9,7 @@ mod by_index;
 mod external;
 mod generate;
 mod history;
+mod lifetimes;
 mod mutations;
 mod needed;
 mod text;
@@ -33,7 +34,7 @@ fn claimed_log(history: &History) -> Log {
         }
         _ => None,
     };
-    history.operations.iter().filter_map(claim).collect()
+    Log { entries: history.operations.iter().filter_map(claim).collect(), ..Log::default() }
 }
 
 #[test]
@@ -43,11 +44,11 @@ fn histories_with_known_verdicts() {
     for item in std::fs::read_dir(folder).expect("the histories are committed") {
         let path = item.expect("the folder can be listed").path();
         let told = text::parse(&std::fs::read_to_string(&path).expect("it can be read"));
-        let mut log = claimed_log(&told.history);
-        log.extend(told.log);
+        let mut log = Log { times: told.log.times, ..claimed_log(&told.history) };
+        log.entries.extend(told.log.entries);
         let (by_index, search) = (by_index::check(&told.history, &log), wgl::check(&told.history, STEPS_MAX));
         println!("{}: {by_index:?}, {search:?}", path.display());
-        assert_eq!(by_index.is_ok(), told.linearizable, "{}: {by_index:?}", path.display());
+        assert_eq!(by_index.is_ok(), told.fits_log, "{}: {by_index:?}", path.display());
         assert_eq!(search == Verdict::Linearizable, told.linearizable, "{}: {search:?}", path.display());
         assert_ne!(search, Verdict::Undecided, "{}", path.display());
         counts[usize::from(told.linearizable)] += 1;
@@ -185,6 +186,49 @@ fn many_unknown_ends_do_not_make_the_search_long() {
         }
         let verdict = wgl::check(&history, STEPS);
         assert!(matches!(verdict, Verdict::Not(_)), "seed {seed}: {verdict:?}");
+    }
+}
+
+/// The search gets no help from the log: unknown ends stay unknown, and lost results lost.
+#[test]
+fn both_accept_keys_that_end() {
+    for seed in 0..300 {
+        let Generated { history, log } = generate::generate(seed, &Shape::ending(3, 30, 3));
+        assert_eq!(by_index::check(&history, &log), Ok(()), "seed {seed}");
+        assert_eq!(wgl::check(&history, STEPS_MAX), Verdict::Linearizable, "seed {seed}: {history:#?}");
+    }
+}
+
+/// Ends that are put off explain what ends at any moment explain, and no more.
+#[test]
+fn the_search_agrees_with_brute_force_on_keys_that_end() {
+    let mut counts = [0, 0];
+    for seed in 0..4_000 {
+        let Generated { mut history, log } = generate::generate(seed, &Shape::ending(2, 10, 2));
+        mutations::disturb_ends(seed, &mut history);
+        let is_linear = brute_force::order(&history).is_some();
+        let verdict = wgl::check(&history, STEPS_MAX);
+        assert_eq!(verdict == Verdict::Linearizable, is_linear, "seed {seed}: {verdict:?}: {history:#?}");
+        if !is_linear {
+            assert!(by_index::check(&history, &log).is_err(), "seed {seed}: {history:#?}");
+            let settled = by_index::settled(&history, &log).expect("no index was changed");
+            assert!(matches!(wgl::check(&settled, STEPS_MAX), Verdict::Not(_)), "seed {seed}: settling hides nothing");
+        }
+        counts[usize::from(is_linear)] += 1;
+    }
+    assert!(counts.iter().all(|count| *count >= 1_000), "both kinds are needed: {counts:?}");
+}
+
+/// The simulator relies on this: its clients have up to 32 operations under way on six keys.
+#[test]
+fn a_settled_history_takes_few_steps_for_each_operation() {
+    const OPERATIONS: usize = 2_000;
+    for seed in 0..10 {
+        let Generated { history, log } = generate::generate(seed, &Shape::ending(32, OPERATIONS, 6));
+        assert_eq!(by_index::check(&history, &log), Ok(()), "seed {seed}");
+        let settled = by_index::settled(&history, &log).expect("it has passed the check");
+        assert_eq!(wgl::check(&settled, 10 * OPERATIONS), Verdict::Linearizable, "seed {seed}");
+        assert_eq!(wgl::check(&settled, 10), Verdict::Undecided, "seed {seed}");
     }
 }
 

@@ -68,6 +68,32 @@ pub fn disturb(seed: u64, history: &mut History) {
     }
 }
 
+/// Changes one answer so that a key or session seems to have ended, or not to have; the history may stay linearizable.
+pub fn disturb_ends(seed: u64, history: &mut History) {
+    let mut random = Random::new(!seed);
+    let number = random.below(history.operations.len() as u64) as usize;
+    if let End::Answered { answer, .. } = &mut history.operations[number].end {
+        invert(answer, &mut random);
+    }
+}
+
+fn invert(answer: &mut Answer, random: &mut Random) {
+    match answer {
+        Answer::Decided { results: Some(results), .. } if !results.is_empty() => {
+            let position = random.below(results.len() as u64) as usize;
+            invert(&mut results[position], random);
+        }
+        Answer::Decided { held, .. } => *answer = Answer::Decided { held: !*held, results: None },
+        Answer::Refused { .. } => *answer = Answer::Decided { held: true, results: None },
+        Answer::Found(_) | Answer::Removed => *answer = Answer::NotFound,
+        Answer::Created => *answer = Answer::Updated,
+        Answer::Updated | Answer::Exists => *answer = Answer::Created,
+        Answer::Done => *answer = Answer::Ended,
+        Answer::Ended => *answer = Answer::Done,
+        _ => {}
+    }
+}
+
 fn answer(operation: &Operation) -> Option<Answer> {
     match &operation.end {
         End::Answered { answer, .. } => Some(answer.clone()),

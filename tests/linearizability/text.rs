@@ -11,14 +11,23 @@
 //! ```
 //!
 //! An operation that gets nothing ended in the unknown; `gets failed` says that it was not executed. `log` names an executed
-//! entry of which nobody was told.
+//! entry of which nobody was told. `time 3 5000` is the log time from index 3 on. A transaction and its answer:
+//!
+//! ```text
+//! A calls if x missing ; y is 4 then put x one with 1 ; update y two for 500 else get x ; try remove y
+//! A gets else found one ; not-found at 7
+//! ```
+//!
+//! `verdict not by its log` is for a history that some order explains, but not the log's times or revisions.
 
 use super::by_index::Log;
-use super::history::{Action, Answer, Found, History};
+use super::history::{Action, Answer, Condition, Found, History, Lasts, Step};
 
 /// A history with its verdict.
 pub struct Told {
     pub linearizable: bool,
+    /// Whether the check by index must pass.
+    pub fits_log: bool,
     pub history: History,
     /// Entries that were executed and not answered.
     pub log: Log,
@@ -26,15 +35,19 @@ pub struct Told {
 
 /// Reads a text. Panics where it is none: the texts are part of the tests.
 pub fn parse(text: &str) -> Told {
-    let mut told = Told { linearizable: false, history: History::default(), log: Log::new() };
+    let mut told = Told { linearizable: false, fits_log: false, history: History::default(), log: Log::default() };
     let mut open: Vec<(&str, usize)> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words[..] {
-            ["verdict", "linearizable"] => told.linearizable = true,
+            ["verdict", "linearizable"] => (told.linearizable, told.fits_log) = (true, true),
+            ["verdict", "not", "by", "its", "log"] => told.linearizable = true,
             ["verdict", "not", "linearizable"] => told.linearizable = false,
+            ["time", index, time] => {
+                told.log.times.insert(number(index), number(time));
+            }
             ["log", index, ref action @ ..] => {
-                told.log.insert(number(index), self::action(action));
+                told.log.entries.insert(number(index), self::action(action));
             }
             [client, "calls", ref action @ ..] => {
                 open.retain(|(other, _)| *other != client);
@@ -74,8 +87,47 @@ fn action(words: &[&str]) -> Action {
             Action::CompareAndSet { key: key.into(), expected: number(expected), value: value.into() }
         }
         ["increment", key, by] => Action::Increment { key: key.into(), by: by.parse().expect("a number") },
-        ["batch", ref rest @ ..] => Action::Batch(rest.split(|word| *word == ";").map(action).collect()),
+        ["batch", ref rest @ ..] => Action::Batch(list(rest, action)),
+        ["if" | "then", ..] => {
+            let (words, otherwise) = cut(words, "else");
+            let (words, then) = cut(words, "then");
+            let conditions = list(cut(words, "if").1, condition);
+            Action::Transaction { conditions, then: list(then, step), otherwise: list(otherwise, step) }
+        }
+        ["open", ttl_ms] => Action::Open { ttl_ms: number(ttl_ms) },
+        ["keep", session] => Action::KeepAlive(number(session)),
+        ["close", session] => Action::Close(number(session)),
+        ["renew", ref sessions @ ..] => Action::Renew(sessions.iter().copied().map(number).collect()),
+        ["expire"] => Action::Expire,
         _ => panic!("not an action: {words:?}"),
+    }
+}
+
+/// The words before and after a mark; without the mark all are before it.
+fn cut<'a>(words: &'a [&'a str], mark: &str) -> (&'a [&'a str], &'a [&'a str]) {
+    words.iter().position(|word| *word == mark).map_or((words, &[]), |at| (&words[..at], &words[at + 1..]))
+}
+
+fn list<T>(words: &[&str], item: fn(&[&str]) -> T) -> Vec<T> {
+    words.split(|word| *word == ";").filter(|words| !words.is_empty()).map(item).collect()
+}
+
+fn condition(words: &[&str]) -> Condition {
+    match *words {
+        [key, "exists"] => Condition { key: key.into(), revision: 0, equal: false },
+        [key, "missing"] => Condition { key: key.into(), revision: 0, equal: true },
+        [key, "is", revision] => Condition { key: key.into(), revision: number(revision), equal: true },
+        _ => panic!("not a condition: {words:?}"),
+    }
+}
+
+fn step(words: &[&str]) -> Step {
+    match *words {
+        ["try", ref rest @ ..] => Step { may_be_refused: true, ..step(rest) },
+        [ref rest @ .., "forever"] => Step { lasts: Lasts::Forever, ..step(rest) },
+        [ref rest @ .., "for", ms] => Step { lasts: Lasts::For(number(ms)), ..step(rest) },
+        [ref rest @ .., "with", session] => Step { lasts: Lasts::With(number(session)), ..step(rest) },
+        _ => Step::plain(&action(words)),
     }
 }
 
@@ -92,6 +144,14 @@ fn answer(words: &[&str]) -> Answer {
         ["found", value] => Answer::Found(Found::bare(value.into())),
         ["found", value, "revision", revision] => {
             Answer::Found(Found { revision: Some(number(revision)), ..Found::bare(value.into()) })
+        }
+        ["found", value, "created", revision] => {
+            Answer::Found(Found { create_revision: Some(number(revision)), ..Found::bare(value.into()) })
+        }
+        ["opened", session] => Answer::Opened(number(session)),
+        ["ended"] => Answer::Ended,
+        [branch @ ("then" | "else"), ref results @ ..] => {
+            Answer::Decided { held: branch == "then", results: (results != ["lost"]).then(|| list(results, answer)) }
         }
         ["refused", position, ref rest @ ..] => {
             Answer::Refused { position: number(position) as usize, answer: Box::new(answer(rest)) }

@@ -7,11 +7,15 @@
 //! An operation with an unknown end may be taken at any moment after its begin, or never. Of two ways to the same state
 //! behind the same answered operations, the one that used fewer of those can do all that the other can: only such ways are
 //! followed. And none on which a value is gone that somebody has yet to be told ([`Needed`]).
+//!
+//! Transactions and sessions, with all keys that they join, are one part. Its keys can vanish without an operation, which the
+//! shortcuts here do not allow for: [`lifetimes`] searches it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::history::{Action, Answer, End, History, Key, Moment, Operation, Value};
+use super::lifetimes;
 use super::needed::{Needed, Writer};
 
 /// What a search found.
@@ -28,7 +32,11 @@ pub enum Verdict {
 pub fn check(history: &History, steps_max: usize) -> Verdict {
     let mut verdict = Verdict::Linearizable;
     for part in parts(history) {
-        match Search::new(&part).run(steps_max) {
+        let found = match part.iter().any(|operation| operation.action.concerns_lifetimes()) {
+            true => lifetimes::search(&part, steps_max),
+            false => Search::new(&part).run(steps_max),
+        };
+        match found {
             Verdict::Linearizable => {}
             not @ Verdict::Not(_) => return not,
             Verdict::Undecided => verdict = Verdict::Undecided,
@@ -42,7 +50,7 @@ pub fn check(history: &History, steps_max: usize) -> Verdict {
 pub struct Cell {
     value: Value,
     /// None: nobody was told it yet.
-    revision: Option<u64>,
+    pub revision: Option<u64>,
 }
 
 /// The keys that have a value.
@@ -127,7 +135,7 @@ fn write(state: &State, action: &Action, index: Option<u64>, answer: Option<&Ans
             let sum = sum(held, *by)?;
             (Answer::Number(sum), Some(sum.to_string().into()))
         }
-        Action::Batch(_) | Action::Get { .. } | Action::Page { .. } => return None,
+        _ => return None,
     };
     if answer.is_some_and(|answer| *answer != made && *answer != Answer::Done) {
         return None;
@@ -161,19 +169,30 @@ fn batch(state: &State, actions: &[Action], index: Option<u64>, answer: Option<&
     done.iter().try_fold(state.clone(), |state, action| write(&state, action, index, None))
 }
 
+/// A piece of the state on which an operation depends.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject<'a> {
+    Key(&'a Key),
+    Sessions,
+}
+
+fn subjects(action: &Action) -> impl Iterator<Item = Subject<'_>> {
+    action.keys().into_iter().map(Subject::Key).chain(action.concerns_lifetimes().then_some(Subject::Sessions))
+}
+
 /// The operations that count, by groups of keys that depend on each other; in order of their begin.
 fn parts(history: &History) -> Vec<Vec<&Operation>> {
-    let mut group_of: BTreeMap<&Key, usize> = BTreeMap::new();
-    let mut groups: Vec<BTreeSet<&Key>> = Vec::new();
+    let mut group_of: BTreeMap<Subject<'_>, usize> = BTreeMap::new();
+    let mut groups: Vec<BTreeSet<Subject<'_>>> = Vec::new();
     let counts = |operation: &&Operation| match operation.end {
         End::NotExecuted => false,
         End::Unknown => operation.action.writes(),
-        End::Answered { .. } => !operation.action.keys().is_empty(),
+        End::Answered { .. } => subjects(&operation.action).next().is_some(),
     };
     for operation in history.operations.iter().filter(counts) {
-        let mut joint: BTreeSet<&Key> = operation.action.keys().into_iter().collect();
+        let mut joint: BTreeSet<Subject<'_>> = subjects(&operation.action).collect();
         for key in joint.clone() {
-            if let Some(group) = group_of.get(key) {
+            if let Some(group) = group_of.get(&key) {
                 joint.append(&mut groups[*group]);
             }
         }
@@ -182,8 +201,8 @@ fn parts(history: &History) -> Vec<Vec<&Operation>> {
     }
     let mut parts: BTreeMap<usize, Vec<&Operation>> = BTreeMap::new();
     for operation in history.operations.iter().filter(counts) {
-        let key = operation.action.keys().into_iter().next();
-        if let Some(group) = key.and_then(|key| group_of.get(key)) {
+        let key = subjects(&operation.action).next();
+        if let Some(group) = key.and_then(|key| group_of.get(&key)) {
             parts.entry(*group).or_default().push(operation);
         }
     }

@@ -228,11 +228,11 @@ impl Client {
         self.tokens += 1;
         let (token, kind) = (Token(self.tokens), operation.kind);
         operation.recorded = operation.action().map(|action| oracle.recorder.asked(self.number, action));
-        let is_about_keys = operation.recorded.is_some();
+        let may_be_abandoned = matches!(operation.ask, Ask::Keys(_) | Ask::Page { .. });
         self.operations.insert(token, operation);
         let patience = if mood == Mood::Patient { 5_000_000_000 } else { self.profile.patience.0 };
         let mut span = self.random.between(patience / 4, patience);
-        if mood == Mood::Drawn && is_about_keys && self.random.chance(self.profile.abandons) {
+        if mood == Mood::Drawn && may_be_abandoned && self.random.chance(self.profile.abandons) {
             span = self.random.between(1_000_000, 1_000_000 + 3 * self.profile.delay.0);
         }
         if self.sleeps_at.is_some_and(|at| now >= at) {
@@ -348,9 +348,17 @@ impl Client {
         let renumbered = operation.number.is_some() && operation.number != number;
         operation.renumbered |= renumbered;
         operation.number = number;
-        let (Some(recorded), Some(write)) = (operation.recorded, operation.write()) else { return };
         if (again && operation.kind == Kind::Repeatable) || (renumbered && operation.copied) {
+            self.asked_again(operation, oracle);
+        }
+    }
+
+    /// Records that an operation may be executed once more.
+    fn asked_again(&mut self, operation: &Operation, oracle: &mut Oracle) {
+        if let Some(recorded) = operation.recorded.filter(|_| operation.changes()) {
             oracle.recorder.asked_again(recorded);
+        }
+        if let Some(write) = operation.write() {
             self.counters.unknown(write);
         }
     }
@@ -373,12 +381,10 @@ impl Client {
         let to = if elsewhere { self.random.pick(&open) } else { connection };
         self.tally.copies += 1;
         self.send(to, request, frame, wires);
-        let (Some(recorded), Some(write)) = (operation.recorded, operation.write()) else { return };
         if operation.number.is_none() {
-            oracle.recorder.asked_again(recorded);
-            self.counters.unknown(write);
+            self.asked_again(operation, oracle);
         }
-        operation.copied = true;
+        operation.copied = operation.changes();
     }
 
     /// What was executed long ago arrives once more, about as many sequences later as a session keeps results; and what was said
@@ -460,7 +466,12 @@ impl Client {
             raftkv::mark!("simulation: session expired with a retry under way");
         }
         match operation.ask {
-            Ask::Ending(ending) => self.leases.lost(&ending),
+            Ask::Ending(ref ending) => {
+                self.leases.lost(ending);
+                if status != Status::Unknown && !operation.copied {
+                    deny(&operation, oracle);
+                }
+            }
             Ask::Outcome(owed) => self.owed.push(owed),
             _ if operation.write().is_none() || (status != Status::Unknown && !operation.copied) => {
                 deny(&operation, oracle);
@@ -493,6 +504,7 @@ impl Client {
         if let Ask::Ending(ending) = &operation.ask {
             oracle.answered(node, index, operation.floor, true);
             ending.check(node, reply, oracle);
+            oracle.recorder.answered(operation.recorded.expect("only questions are not recorded"), reply);
             self.leases.answered(ending, reply);
             self.tally.executed += 1;
             return;

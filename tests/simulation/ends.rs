@@ -1,5 +1,5 @@
 //! Keys that end by themselves: how clients use them, and what must come of it (C-48, C-50, C-52). They have keys of their own, and
-//! every answer is compared with the model, which applies the log.
+//! every answer is compared with the model, which applies the log, and recorded for the linearizability checkers.
 
 use protocol::command::{Command, Leases as Kept, Operation as Change};
 use protocol::reply::{Reply, ReplyBody};
@@ -10,14 +10,14 @@ use raftkv::kv;
 use crate::oracle::{violated, Oracle};
 use crate::random::Random;
 
-/// How the keys of this file begin; scans end before them, since their checkers know nothing of ends.
+/// How the keys of this file begin; scans end before them.
 pub const ENDING: &[u8] = b"~";
 /// Keys that end, of all clients together.
 const KEYS: u64 = 6;
 /// Leases of one client.
 const LEASES_MAX: usize = 3;
 
-/// A command that the checkers of histories do not know, as it is encoded.
+/// A transaction or a command about a lease, as it is encoded.
 #[derive(Clone, Debug)]
 pub struct Ending(Vec<u8>);
 
@@ -26,6 +26,11 @@ pub struct Ending(Vec<u8>);
 pub struct Leases {
     random: Random,
     open: Vec<SessionId>,
+}
+
+/// Draws one of the keys that end.
+pub fn ending_key(random: &mut Random) -> Vec<u8> {
+    [ENDING, random.below(KEYS).to_string().as_bytes()].concat()
 }
 
 impl Ending {
@@ -113,7 +118,7 @@ impl Leases {
     fn transaction(&mut self, lease: Option<SessionId>) -> Ending {
         let mut builder = TransactionBuilder::default();
         for _ in 0..self.random.below(3) {
-            let key = self.key();
+            let key = ending_key(&mut self.random);
             let condition = match self.random.below(3) {
                 0 => Condition::exists(&key),
                 1 => Condition::missing(&key),
@@ -122,7 +127,7 @@ impl Leases {
             assert!(builder.condition(condition));
         }
         for _ in 0..self.random.between(1, 5) {
-            let (key, value) = (self.key(), self.random.next().to_string());
+            let (key, value) = (ending_key(&mut self.random), self.random.next().to_string());
             let (key, value) = (&key[..], value.as_bytes());
             let change = match self.random.below(6) {
                 0 => Step::get(key),
@@ -143,10 +148,6 @@ impl Leases {
             assert!(if self.random.chance(700) { builder.then(step) } else { builder.otherwise(step) });
         }
         Ending::new(&Command::Transaction(builder.transaction()))
-    }
-
-    fn key(&mut self) -> Vec<u8> {
-        [ENDING, self.random.below(KEYS).to_string().as_bytes()].concat()
     }
 
     /// What a lease was answered.

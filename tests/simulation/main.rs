@@ -23,6 +23,8 @@ mod ends;
 #[path = "../linearizability/history.rs"]
 #[allow(dead_code, reason = "histories of other systems have more kinds of operations")]
 mod history;
+#[path = "../linearizability/lifetimes.rs"]
+mod lifetimes;
 mod model;
 #[path = "../linearizability/needed.rs"]
 mod needed;

@@ -11,6 +11,7 @@ use crate::ends::{Ending, ENDING};
 use crate::history::Action;
 use crate::model::Stored;
 use crate::oracle::{violated, Oracle};
+use crate::recorder;
 
 /// Keys of a page: few, so that scans take many.
 pub const PAGE: u32 = 7;
@@ -63,14 +64,23 @@ impl Operation {
         match &self.ask {
             Ask::Keys(action) => Some(action.clone()),
             // A later page shows the revision of its view, which is its floor.
-            Ask::Page { from, .. } => {
-                Some(Action::Page { from: from[..].into(), limit: PAGE as usize, view: Some(self.floor) })
-            }
-            Ask::Outcome(_) | Ask::Ending(_) => None,
+            Ask::Page { from, .. } => Some(Action::Page {
+                from: from[..].into(),
+                to: Some(ENDING.into()),
+                limit: PAGE as usize,
+                view: Some(self.floor),
+            }),
+            Ask::Ending(ending) => recorder::asked(&ending.command()),
+            Ask::Outcome(_) => None,
         }
     }
 
-    /// The write that it is, if it is one.
+    /// Whether it goes through the log and changes keys or leases.
+    pub fn changes(&self) -> bool {
+        self.write().is_some() || matches!(self.ask, Ask::Ending(_))
+    }
+
+    /// The plain write that it is, if it is one.
     pub fn write(&self) -> Option<&Action> {
         match &self.ask {
             Ask::Keys(action) if action.writes() => Some(action),

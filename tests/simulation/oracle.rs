@@ -11,6 +11,7 @@ use protocol::message::{Envelope, Message};
 use protocol::{Entry, EntryId, EntryKind, Incarnation, Index, NodeId};
 use raftkv::raft::{self, Raft};
 
+use crate::by_index::Log;
 use crate::history::Action;
 use crate::model::Model;
 use crate::node::listens_at;
@@ -400,11 +401,15 @@ impl Oracle {
 
     /// At the end: what clients were told is linearizable.
     pub fn check_history(&self) {
-        let done = self.committed.iter().filter_map(|committed| {
-            let index = committed.entry.header.id.index.0;
-            Some((index, executed(&committed.entry, self.model.reply(index)?)?))
-        });
-        self.recorder.check(&done.collect());
+        let mut log = Log::default();
+        for Committed { entry, .. } in &self.committed {
+            let index = entry.header.id.index.0;
+            if let Some(action) = self.model.reply(index).and_then(|reply| executed(entry, reply)) {
+                log.entries.insert(index, action);
+                log.times.insert(index, entry.header.log_time.0);
+            }
+        }
+        self.recorder.check(&log);
     }
 
     fn vote(votes: &mut BTreeMap<(u32, u64), NodeId>, node: u32, term: u64, candidate: NodeId) {

@@ -18,6 +18,8 @@ mod ends;
 mod history;
 #[cfg(feature = "sabotage")]
 mod hunt;
+#[path = "../linearizability/lifetimes.rs"]
+mod lifetimes;
 mod model;
 #[path = "../linearizability/needed.rs"]
 mod needed;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::ends::{ending_key, ENDING};
 use crate::history::{Action, Key, Value};
 use crate::operation::PAGE;
 use crate::profile::Profile;
@@ -14,6 +15,8 @@ const COUNTER: &str = "count";
 
 pub struct Workload {
     random: Random,
+    /// Draws the reads of keys that end, in seeds that have such keys. They replace reads on which no later operation depends.
+    ending: Option<Random>,
     client: u32,
     keys: u64,
     value_bytes: usize,
@@ -71,6 +74,7 @@ impl Workload {
     pub fn new(profile: &Profile, client: u32, has_session: bool) -> Self {
         Self {
             random: Random::of(profile.seed, &format!("workload {client}")),
+            ending: profile.ends.then(|| Random::of(profile.seed, &format!("ending reads {client}"))),
             client,
             keys: profile.keys,
             value_bytes: profile.value_bytes as usize,
@@ -94,8 +98,13 @@ impl Workload {
         match verb {
             Verb::Increment => one_more(counter_name(counter % COUNTERS)),
             Verb::CountTwice => Action::Batch(vec![one_more(counter_name(COUNTERS)); 2]),
-            Verb::GetCounter => Action::Get { key: counter_name(counter) },
-            Verb::Scan => Action::Page { from: Key::from(""), limit: PAGE as usize, view: None },
+            Verb::GetCounter => {
+                let ending = self.ending.as_mut().and_then(|random| random.chance(700).then(|| ending_key(random)));
+                Action::Get { key: ending.map_or_else(|| counter_name(counter), Key::from) }
+            }
+            Verb::Scan => {
+                Action::Page { from: Key::from(""), to: Some(ENDING.into()), limit: PAGE as usize, view: None }
+            }
             // A pair of keys, so that not all of them hang together.
             Verb::Batch => {
                 let verbs = [Put, Update, Update, Update, Remove, CompareAndSet, Increment];

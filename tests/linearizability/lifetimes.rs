@@ -1,0 +1,252 @@
+//! The search of [`wgl`] through the part of a history that has transactions and sessions.
+//!
+//! The search has no clock: a key with a deadline may end at any moment, and so may a session, with all its keys at once. No
+//! other key vanishes, and what has ended stays so. An end is put off until an operation can notice it. Where an answer leaves
+//! open what has ended, the search carries all stores that fit, so that it never goes back because of an end.
+//!
+//! Indexes say which order is tried first, not which orders are tried. If they are right and all operations were answered, the
+//! search never goes back at all. Operations with an unknown end can make it exponential.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::history::{Action, Answer, Condition, End, Key, Lasts, Moment, Operation, Session, Step};
+use super::wgl::{self, State, Verdict};
+
+/// The refusals of a write that depend on its key alone.
+const REFUSALS: [Answer; 3] = [Answer::Exists, Answer::NotFound, Answer::Mismatch];
+
+/// Searches one part, depth first. A step is one operation tried on one store.
+pub fn search(part: &[&Operation], steps_max: usize) -> Verdict {
+    let mut part = part.to_vec();
+    part.sort_by_key(|operation| (told(operation).0.unwrap_or(u64::MAX), !operation.action.writes(), operation.begin));
+    // Each place of the order that is being tried, with the first operation not yet tried from there.
+    let mut path = vec![(Place { taken: vec![false; part.len()], stores: vec![Store::default()] }, 0)];
+    let mut dead_ends = BTreeSet::new();
+    // The farthest place: the moment and number of the first answer that it has not explained, and one of its stores.
+    let mut farthest: ((Moment, usize), Store) = Default::default();
+    let mut steps = 0;
+    while let Some((place, untried)) = path.pop() {
+        let left = (0..part.len()).filter(|number| !place.taken[*number]);
+        let Some(first_end) = left.clone().filter_map(|number| Some((part[number].ended()?, number))).min() else {
+            return Verdict::Linearizable;
+        };
+        if steps > steps_max {
+            return Verdict::Undecided;
+        }
+        if first_end > farthest.0 {
+            farthest = (first_end, place.stores[0].clone());
+        }
+        let Some(number) = left.clone().find(|number| *number >= untried && part[*number].begin < first_end.0) else {
+            dead_ends.insert(place);
+            continue;
+        };
+        let before: Vec<Store> = place.stores.iter().flat_map(|store| store.with_ends(&part[number].action)).collect();
+        steps += before.len();
+        let stores = least_ended(&before.iter().flat_map(|store| store.after(part[number])).collect());
+        let mut next = Place { taken: place.taken.clone(), stores };
+        next.taken[number] = true;
+        path.push((place, number + 1));
+        if !next.stores.is_empty() && !dead_ends.contains(&next) {
+            path.push((next, 0));
+        }
+    }
+    let ((_, number), store) = farthest;
+    let Operation { client, action, end, .. } = part[number];
+    Verdict::Not(format!("nothing explains client {client}'s {action:?}, {end:?}; one state there: {store:?}"))
+}
+
+/// The operations that are linearized, and the stores that they may have made.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    taken: Vec<bool>,
+    stores: Vec<Store>,
+}
+
+/// Keys and sessions as one order of operations and ends leaves them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Store {
+    keys: State,
+    /// The event that removes a key, for those that have a deadline or an owner.
+    ends: BTreeMap<Key, Expiry>,
+    sessions: BTreeSet<Session>,
+}
+
+/// An end for which no client asks.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Expiry {
+    Key(Key),
+    Session(Session),
+}
+
+impl Store {
+    /// The ends that can come next.
+    pub fn expiries(&self) -> BTreeSet<Expiry> {
+        self.ends.values().cloned().chain(self.sessions.iter().copied().map(Expiry::Session)).collect()
+    }
+
+    /// The store after an end.
+    pub fn ended(mut self, expiry: &Expiry) -> Store {
+        self.keys.retain(|key, _| self.ends.get(key) != Some(expiry));
+        self.ends.retain(|_, ends| ends != expiry);
+        if let Expiry::Session(session) = expiry {
+            self.sessions.remove(session);
+        }
+        self
+    }
+
+    /// The stores that an operation may leave if nothing ends meanwhile; none if its answer does not fit.
+    pub fn after(&self, operation: &Operation) -> Vec<Store> {
+        let (index, answer) = told(operation);
+        let is_open = |session| self.sessions.contains(session);
+        match (&operation.action, answer) {
+            (Action::Open { .. }, Some(Answer::Opened(session))) if index == Some(*session) && !is_open(session) => {
+                let mut store = self.clone();
+                store.sessions.insert(*session);
+                vec![store]
+            }
+            (Action::KeepAlive(session), Some(Answer::Done)) if is_open(session) => vec![self.clone()],
+            (Action::KeepAlive(_), Some(Answer::Ended)) => vec![self.clone()],
+            (Action::Close(session), Some(Answer::Ended)) if !is_open(session) => vec![self.clone()],
+            (Action::Close(session), Some(Answer::Done) | None) if is_open(session) => {
+                vec![self.clone().ended(&Expiry::Session(*session))]
+            }
+            // An open without an answer is among these: no client can name its session.
+            (Action::Open { .. } | Action::KeepAlive(_) | Action::Close(_), _) => Vec::new(),
+            (Action::Transaction { conditions, then, otherwise }, _) => {
+                let mut stores = Vec::new();
+                if conditions.iter().all(|condition| self.may_be(condition, true)) {
+                    stores.extend(self.branch(true, 0, then, operation));
+                }
+                if conditions.iter().any(|condition| self.may_be(condition, false)) {
+                    stores.extend(self.branch(false, then.len(), otherwise, operation));
+                }
+                stores
+            }
+            (Action::Batch(actions), _) => {
+                let steps: Vec<Step> = actions.iter().map(Step::plain).collect();
+                match answer {
+                    Some(Answer::Done) | None => self.steps(&steps, index, None),
+                    Some(Answer::Refused { position, answer }) => self.refused(&steps, index, *position, answer),
+                    Some(_) => Vec::new(),
+                }
+            }
+            (single, _) => self.step(&Step { may_be_refused: true, ..Step::plain(single) }, index, answer),
+        }
+    }
+
+    /// The store after each set of those ends that an action can notice. Any other end can as well come after it.
+    fn with_ends(&self, action: &Action) -> Vec<Store> {
+        let owner = |step: &Step| if let Lasts::With(session) = step.lasts { Some(session) } else { None };
+        let named = match action {
+            Action::Transaction { then, otherwise, .. } => then.iter().chain(otherwise).filter_map(owner).collect(),
+            Action::Close(session) => vec![*session],
+            _ => Vec::new(),
+        };
+        let of_sessions = named.into_iter().filter(|session| self.sessions.contains(session)).map(Expiry::Session);
+        let of_keys = action.keys().into_iter().filter_map(|key| self.ends.get(key).cloned());
+        let mut stores = vec![self.clone()];
+        for expiry in of_keys.chain(of_sessions).collect::<BTreeSet<_>>() {
+            stores.extend(stores.clone().into_iter().map(|store| store.ended(&expiry)));
+        }
+        stores
+    }
+
+    /// Whether ends alone can turn this store into the other.
+    fn can_become(&self, other: &Store) -> bool {
+        self.expiries().difference(&other.expiries()).fold(self.clone(), Store::ended) == *other
+    }
+
+    /// Whether a condition may have this truth value. A revision that no client was told may be any but 0.
+    fn may_be(&self, condition: &Condition, truth: bool) -> bool {
+        let revision = self.keys.get(&condition.key).map_or(Some(0), |cell| cell.revision);
+        let holds = (revision == Some(condition.revision)) == condition.equal;
+        holds == truth || (revision.is_none() && condition.revision != 0)
+    }
+
+    /// The stores after one branch of a transaction, whose positions begin at `first`.
+    fn branch(&self, held: bool, first: usize, steps: &[Step], operation: &Operation) -> Vec<Store> {
+        let (index, answer) = told(operation);
+        match answer {
+            None => self.steps(steps, index, None),
+            Some(Answer::Decided { held: said, results }) if *said == held => {
+                self.steps(steps, index, results.as_deref())
+            }
+            Some(Answer::Refused { position, answer }) if *position >= first => {
+                self.refused(steps, index, position - first, answer)
+            }
+            Some(_) => Vec::new(),
+        }
+    }
+
+    /// The stores after steps of which none refuses the whole.
+    fn steps(&self, steps: &[Step], index: Option<u64>, results: Option<&[Answer]>) -> Vec<Store> {
+        if results.is_some_and(|results| results.len() != steps.len()) {
+            return Vec::new();
+        }
+        steps.iter().enumerate().fold(vec![self.clone()], |stores, (position, step)| {
+            let result = results.map(|results| &results[position]);
+            stores.iter().flat_map(|store| store.step(step, index, result)).collect()
+        })
+    }
+
+    /// The store unchanged, if the step at `position` may be the first that refuses the whole.
+    fn refused(&self, steps: &[Step], index: Option<u64>, position: usize, why: &Answer) -> Vec<Store> {
+        let Some(step) = steps.get(position).filter(|step| step.action.writes()) else { return Vec::new() };
+        let refuses = |store: &Store| match why {
+            Answer::Ended => store.lacks_owner(step) && wgl::step(&store.keys, &step.action, index, None).is_some(),
+            why => !step.may_be_refused && store.refuses(step, why),
+        };
+        Vec::from_iter(self.steps(&steps[..position], index, None).iter().any(refuses).then(|| self.clone()))
+    }
+
+    /// The stores after one step with this result, or with any.
+    fn step(&self, step: &Step, index: Option<u64>, result: Option<&Answer>) -> Vec<Store> {
+        if !step.action.writes() {
+            let keys = result.map_or(Some(self.keys.clone()), |_| wgl::step(&self.keys, &step.action, index, result));
+            return Vec::from_iter(keys.map(|keys| Store { keys, ..self.clone() }));
+        }
+        let mut stores = Vec::new();
+        let fits = |why: &Answer| result.is_none_or(|result| result == why) && self.refuses(step, why);
+        if step.may_be_refused && REFUSALS.iter().any(fits) {
+            stores.push(self.clone());
+        }
+        if result.is_none_or(|result| !REFUSALS.contains(result)) && !self.lacks_owner(step) {
+            stores.extend(wgl::step(&self.keys, &step.action, index, result).map(|keys| self.written(keys, step)));
+        }
+        stores
+    }
+
+    fn refuses(&self, step: &Step, why: &Answer) -> bool {
+        REFUSALS.contains(why) && wgl::step(&self.keys, &step.action, None, Some(why)).is_some()
+    }
+
+    fn lacks_owner(&self, step: &Step) -> bool {
+        matches!(step.lasts, Lasts::With(session) if !self.sessions.contains(&session))
+    }
+
+    /// The store with the keys that a step has left, and the lifetime that it gives.
+    fn written(&self, keys: State, step: &Step) -> Store {
+        let (key, mut ends) = (step.action.keys()[0], self.ends.clone());
+        match step.lasts {
+            Lasts::AsBefore if keys.contains_key(key) => None,
+            Lasts::AsBefore | Lasts::Forever => ends.remove(key),
+            Lasts::For(_) => ends.insert(key.clone(), Expiry::Key(key.clone())),
+            Lasts::With(session) => ends.insert(key.clone(), Expiry::Session(session)),
+        };
+        Store { keys, ends, sessions: self.sessions.clone() }
+    }
+}
+
+/// The stores that no other of them can still become.
+fn least_ended(stores: &BTreeSet<Store>) -> Vec<Store> {
+    let is_least = |store: &&Store| !stores.iter().any(|other| other != *store && other.can_become(store));
+    stores.iter().filter(is_least).cloned().collect()
+}
+
+/// The index and the answer of an operation, as far as its client was told them.
+fn told(operation: &Operation) -> (Option<u64>, Option<&Answer>) {
+    match &operation.end {
+        End::Answered { index, answer, .. } => (*index, Some(answer)),
+        End::Unknown | End::NotExecuted => (None, None),
+    }
+}
