@@ -1,4 +1,4 @@
-//! Keys that end, owners, and transactions (C-48, C-50, C-52), entry by entry.
+//! Keys that end, owners, and transactions (C-48, C-50, C-52), entry by entry, and in random logs against a model.
 
 use protocol::command::Operation;
 use protocol::transaction::{
@@ -347,4 +347,304 @@ fn c48_a_copy_gets_the_first_results() {
     assert_eq!(log.entry(origin(1), &Command::Transaction(builder.transaction())), HELD);
     assert_eq!(log.store.take_results(), None);
     assert!(log.store.sessions().bytes() < 40_000);
+}
+
+/// Random logs of transactions, plain writes, leases and expiry entries. After each entry the store must equal the model.
+mod model {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use protocol::command::Leases;
+
+    use super::*;
+    use crate::random::SplitMix64;
+
+    const KEYS: [&[u8]; 4] = [b"a", b"b", b"c", b"d"];
+    const VALUES: [&[u8]; 4] = [b"", b"1", b"text", b"9223372036854775807"];
+
+    #[derive(Clone, Default)]
+    struct Model {
+        keys: BTreeMap<Vec<u8>, Held>,
+        /// The time to live of each lease, and the last log time at which it can be kept.
+        leases: BTreeMap<SessionId, (u64, u64)>,
+        /// Of the entry that is executed.
+        revision: Index,
+        now: u64,
+    }
+
+    /// A key; the default is what conditions see of a missing one.
+    #[derive(Clone, Default)]
+    struct Held {
+        value: Vec<u8>,
+        revision: Index,
+        create_revision: Index,
+        version: u64,
+        ends: Ends,
+    }
+
+    impl Held {
+        fn versioned(&self) -> Versioned<'_> {
+            let Self { revision, create_revision, version, .. } = *self;
+            Versioned { value: &self.value, revision, create_revision, version }
+        }
+    }
+
+    impl Model {
+        /// The outcome of a command, and its encoded results.
+        fn execute(&mut self, command: &Command<'_>) -> (Outcome, Option<Vec<u8>>) {
+            let now = self.now;
+            let outcome = match *command {
+                Command::Transaction(transaction) => return self.transact(&transaction),
+                Command::OpenLease { ttl_ms } => {
+                    self.leases.insert(SessionId(self.revision.0), (ttl_ms, now + ttl_ms));
+                    Outcome::LeaseOpened { ttl_ms }
+                }
+                Command::KeepLeases(leases) => {
+                    return (Outcome::SessionKept, Some(leases.map(|lease| u8::from(self.keep(lease))).collect()));
+                }
+                Command::CloseLease { lease } => {
+                    self.leases.remove(&lease).map_or(Outcome::SessionExpired, |_| Outcome::SessionClosed)
+                }
+                Command::RemoveEnded => {
+                    self.remove_due(&KEYS);
+                    self.leases.retain(|_, (_, until)| now <= *until);
+                    Outcome::Ended
+                }
+                _ => {
+                    let step = Step::change(command.operation().expect("the others are plain writes"));
+                    self.remove_due(&[step.key()]);
+                    self.write(&step).unwrap_or_else(Outcome::from)
+                }
+            };
+            self.keys.retain(|_, held| !matches!(held.ends, Ends::With(owner) if !self.leases.contains_key(&owner)));
+            (outcome, None)
+        }
+
+        fn keep(&mut self, lease: SessionId) -> bool {
+            let in_time = self.leases.get_mut(&lease).filter(|(_, until)| self.now <= *until);
+            let Some((ttl_ms, until)) = in_time else { return false };
+            *until = self.now + *ttl_ms;
+            true
+        }
+
+        fn remove_due(&mut self, named: &[&[u8]]) {
+            let is_due = |held: &Held| matches!(held.ends, Ends::At(time) if time.0 <= self.now);
+            self.keys.retain(|key, held| !(named.contains(&&key[..]) && is_due(held)));
+        }
+
+        fn transact(&mut self, transaction: &protocol::transaction::Transaction<'_>) -> (Outcome, Option<Vec<u8>>) {
+            self.remove_due(&transaction.keys().collect::<Vec<_>>());
+            let held = transaction.conditions().all(|condition| self.holds(&condition));
+            let (mut draft, mut results) = (self.clone(), Vec::new());
+            let branch =
+                (0..).zip(transaction.steps()).filter(|(position, _)| (*position < transaction.then_count()) == held);
+            for (position, step) in branch {
+                match draft.step(&step) {
+                    Ok(result) => result.encode(&mut results),
+                    Err(why) => return (refused(position, why), None),
+                }
+            }
+            *self = draft;
+            (Outcome::Decided { held }, Some(results))
+        }
+
+        fn holds(&self, condition: &Condition<'_>) -> bool {
+            let held = self.keys.get(condition.key).cloned().unwrap_or_default();
+            let order = match (condition.fact, held.ends) {
+                (Fact::Revision(revision), _) => held.revision.cmp(&revision),
+                (Fact::CreateRevision(revision), _) => held.create_revision.cmp(&revision),
+                (Fact::Version(version), _) => held.version.cmp(&version),
+                (Fact::Value(_), _) if held.version == 0 => return condition.is == Comparison::Unequal,
+                (Fact::Value(value), _) => held.value[..].cmp(value),
+                (Fact::Owner(session), Ends::With(owner)) => owner.cmp(&session),
+                (Fact::Owner(session), _) => SessionId(0).cmp(&session),
+                (other, _) => unreachable!("{other:?} is not drawn"),
+            };
+            match condition.is {
+                Comparison::Equal => order.is_eq(),
+                Comparison::Unequal => order.is_ne(),
+                Comparison::Less => order.is_lt(),
+                Comparison::Greater => order.is_gt(),
+            }
+        }
+
+        fn step(&mut self, step: &Step<'_>) -> Result<StepResult<'_>, Refusal> {
+            if let Action::Get { key } = step.action {
+                let Some(held) = self.keys.get(key) else { return Ok(StepResult::Missing) };
+                return Ok(StepResult::Found { versioned: held.versioned(), ends: held.ends });
+            }
+            Ok(match (self.write(step), step.may_be_refused) {
+                (Ok(Outcome::Created), _) => StepResult::Created,
+                (Ok(Outcome::Removed), _) => StepResult::Removed,
+                (Ok(Outcome::Number { sum, created }), _) => StepResult::Number { sum, created },
+                (Ok(_), _) => StepResult::Updated,
+                (Err(Refusal::Exists), true) => StepResult::Exists,
+                (Err(Refusal::NotFound), true) => StepResult::Missing,
+                (Err(Refusal::Mismatch(revision)), true) => StepResult::Mismatch(revision),
+                (Err(Refusal::NotANumber), true) => StepResult::NotANumber,
+                (Err(Refusal::Overflow), true) => StepResult::Overflow,
+                (Err(why), _) => return Err(why),
+            })
+        }
+
+        fn write(&mut self, step: &Step<'_>) -> Result<Outcome, Refusal> {
+            let old = self.keys.get(step.key()).cloned().unwrap_or_default();
+            let created = old.version == 0;
+            let written = if created { Outcome::Created } else { Outcome::Updated };
+            let (outcome, value) = match step.action {
+                Action::Change(Operation::Remove { key }) => {
+                    return self.keys.remove(key).map(|_| Outcome::Removed).ok_or(Refusal::NotFound);
+                }
+                Action::Change(Operation::Put { .. }) if !created => return Err(Refusal::Exists),
+                Action::Change(Operation::CompareAndSet { expected, .. }) if expected != old.revision => {
+                    return Err(Refusal::Mismatch(old.revision));
+                }
+                Action::Change(Operation::Increment { by, .. }) => {
+                    let number = if created { Ok(0) } else { String::from_utf8_lossy(&old.value).parse::<i64>() };
+                    let sum = number.or(Err(Refusal::NotANumber))?.checked_add(by).ok_or(Refusal::Overflow)?;
+                    (Outcome::Number { sum, created }, sum.to_string().into_bytes())
+                }
+                Action::Change(operation) => (written, operation.value().to_vec()),
+                Action::Keep { .. } if created => return Err(Refusal::NotFound),
+                _ => (written, old.value),
+            };
+            let ends = match step.lasts {
+                Lasts::Forever => Ends::Never,
+                Lasts::For(ms) => Ends::At(LogTime(self.now + ms)),
+                Lasts::With(owner) if self.leases.contains_key(&owner) => Ends::With(owner),
+                Lasts::With(_) => return Err(Refusal::OwnerEnded),
+                _ => old.ends,
+            };
+            let is_new = created || (matches!(ends, Ends::With(_)) && ends != old.ends);
+            let (create_revision, version) =
+                if is_new { (self.revision, 1) } else { (old.create_revision, old.version + 1) };
+            self.keys
+                .insert(step.key().to_vec(), Held { value, revision: self.revision, create_revision, version, ends });
+            Ok(outcome)
+        }
+
+        fn next_end(&self) -> Option<LogTime> {
+            let deadline = |held: &Held| if let Ends::At(time) = held.ends { Some(time) } else { None };
+            let overdue = self.leases.values().map(|(_, until)| LogTime(until + 1));
+            self.keys.values().filter_map(deadline).chain(overdue).min()
+        }
+    }
+
+    /// One random log. Spans are multiples of 500 ms, or one off, so that entries often fall on a deadline or next to it.
+    struct Run {
+        random: SplitMix64,
+        log: Log,
+        model: Model,
+        /// The newest leases, ended or not.
+        leases: [SessionId; 2],
+    }
+
+    impl Run {
+        fn entry(&mut self) -> Outcome {
+            self.log.time += self.pick(&[0, 0, 0, 0, 1, 499, 500, 500]);
+            (self.model.now, self.model.revision) = (self.log.time, self.model.revision.next());
+            let (mut builder, lease) = (self.transaction(), self.lease());
+            let encoded = lease.0.to_le_bytes();
+            let command = match self.random.below(14) {
+                0 => {
+                    self.leases = [self.leases[1], SessionId(self.model.revision.0)];
+                    Command::OpenLease { ttl_ms: self.pick(&[2_000, 3_000]) }
+                }
+                1 | 2 => Command::KeepLeases(Leases::one(&encoded)),
+                3 => Command::CloseLease { lease },
+                4 | 5 => Command::RemoveEnded,
+                6 | 7 => self.operation().into(),
+                _ => Command::Transaction(builder.transaction()),
+            };
+            let (outcome, results) = self.model.execute(&command);
+            assert_eq!(self.log.entry(Origin::default(), &command), outcome, "{command:?}");
+            assert_eq!(self.log.store.take_results().as_deref(), results.as_deref(), "{command:?}");
+            let (store, model) = (&self.log.store, &self.model);
+            for key in KEYS {
+                let expected = model.keys.get(key).map(|held| (held.versioned(), held.ends));
+                assert_eq!(store.get(key).zip(store.ends(key)), expected, "{command:?}");
+            }
+            assert!(self.log.keys().iter().eq(model.keys.keys()), "{command:?}");
+            assert_eq!((store.keys(), store.next_end()), (model.keys.len() as u64, model.next_end()), "{command:?}");
+            outcome
+        }
+
+        fn transaction(&mut self) -> TransactionBuilder {
+            use Comparison::{Equal, Greater, Less, Unequal};
+            let mut builder = TransactionBuilder::default();
+            for _ in 0..self.random.below(3) {
+                let facts = [
+                    Fact::Revision(self.revision()),
+                    Fact::CreateRevision(self.revision()),
+                    Fact::Version(self.random.below(3)),
+                    Fact::Value(self.pick(&VALUES)),
+                    Fact::Owner(self.lease()),
+                ];
+                let is = self.pick(&[Equal, Unequal, Less, Greater]);
+                assert!(builder.condition(Condition { key: self.pick(&KEYS), fact: self.pick(&facts), is }));
+            }
+            for _ in 0..=self.random.below(4) {
+                assert!(builder.then(self.step()) && builder.otherwise(self.step()));
+            }
+            builder
+        }
+
+        fn step(&mut self) -> Step<'static> {
+            let (key, change, owned) = (self.pick(&KEYS), Action::Change(self.operation()), Lasts::With(self.lease()));
+            let step = Step {
+                action: self.pick(&[change, change, change, Action::Get { key }, Action::Keep { key }]),
+                lasts: self.pick(&[Lasts::AsBefore, Lasts::Forever, Lasts::For(500), Lasts::For(1_000), owned, owned]),
+                may_be_refused: self.random.below(4) > 0,
+            };
+            step.lasting(if step.is_sound() { step.lasts } else { Lasts::AsBefore })
+        }
+
+        fn operation(&mut self) -> Operation<'static> {
+            let (key, value, expected) = (self.pick(&KEYS), self.pick(&VALUES), self.revision());
+            self.pick(&[
+                Operation::Put { key, value },
+                Operation::Update { key, value },
+                Operation::Remove { key },
+                Operation::CompareAndSet { key, expected, value },
+                Operation::Increment { key, by: 1 },
+            ])
+        }
+
+        /// The revision of some key.
+        fn revision(&mut self) -> Index {
+            let key = self.pick(&KEYS);
+            self.model.keys.get(key).map_or(Index(0), |held| held.revision)
+        }
+
+        fn lease(&mut self) -> SessionId {
+            self.leases[self.random.below(2) as usize]
+        }
+
+        fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+            choices[self.random.below(choices.len() as u64) as usize]
+        }
+    }
+
+    #[test]
+    #[cfg_attr(miri, ignore = "80,000 entries")]
+    fn ends_owners_and_transactions_agree_with_the_model() {
+        let mut outcomes = BTreeSet::new();
+        for seed in 0..200 {
+            println!("seed {seed}");
+            let (log, model) = Default::default();
+            let mut run = Run { random: SplitMix64::new(seed), log, model, leases: [SessionId(1); 2] };
+            outcomes.extend((0..400).map(|_| format!("{:?}", run.entry())));
+        }
+        for part in ["held: true", "held: false", "OwnerEnded", "Overflow", "SessionClosed", "SessionExpired"] {
+            assert!(outcomes.iter().any(|outcome| outcome.contains(part)), "no outcome with {part}");
+        }
+    }
+
+    #[cfg(feature = "sabotage")]
+    #[test]
+    fn sabotage_of_ends_is_noticed() {
+        use crate::sabotage::{must_fail, Bug};
+        for bug in [Bug::EndedKeyFound, Bug::OwnedKeyStays, Bug::OverdueSessionKept] {
+            must_fail(ends_owners_and_transactions_agree_with_the_model, bug);
+        }
+    }
 }
