@@ -257,7 +257,7 @@ impl LogClock {
     }
 
     pub(super) fn advance(&mut self, now: Time, wall: LogTime) -> LogTime {
-        let Span(elapsed) = now.min(self.until).since(self.at);
+        let Span(elapsed) = sabotage!(LogTimeWithoutMajority, now.min(self.until), now).since(self.at);
         let target = wall.0.saturating_mul(NS_PER_MS);
         let even = self.value_ns.saturating_add(elapsed);
         let pull = elapsed / 10;
@@ -383,5 +383,12 @@ mod tests {
         // Rounds are confirmed, and the disks hang.
         let stuck = passed(60_000, 0..0, 10_000..40_000);
         assert!((30_000..=35_000).contains(&stuck), "{stuck}");
+    }
+
+    #[cfg(feature = "sabotage")]
+    #[test]
+    fn sabotage_of_log_time_is_noticed() {
+        use crate::sabotage::{must_fail, Bug};
+        must_fail(c51_time_counts_only_while_a_majority_gets_on, Bug::LogTimeWithoutMajority);
     }
 }

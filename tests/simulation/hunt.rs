@@ -66,6 +66,7 @@ const ELSEWHERE: &[(Bug, &str)] = &[
         "the power must go between an installed snapshot and the log's restart behind it; \
          `c5_a_log_that_conflicts_or_ends_earlier_is_dropped_*`",
     ),
+    (Bug::LogTimeWithoutMajority, "the checks take log time from the entries; `c51_time_counts_only_while_a_majority_gets_on`"),
     (Bug::ReadByOldRound, "one read per lost leader is wrong; `t69_rounds_of_an_earlier_term_do_not_confirm`"),
     (
         Bug::ReplyByIndexOnly,
