@@ -135,6 +135,8 @@ mod switch {
         // keys that end, transactions, watches
         EndedKeyFound, "ended-key-found", "a command finds a key whose time has passed (C-50)";
         LogTimeWithoutMajority, "log-time-without-majority", "log time goes on while no majority makes progress (C-51)";
+        FloorStays, "floor-stays", "a single write whose result has left is executed again (C-53)";
+        VoteReachesOtherDisk, "vote-reaches-other-disk", "a vote is sent to another disk of the candidate (C-31)";
         OwnedKeyStays, "owned-key-stays", "one key of a session that has ended stays (C-52)";
         OverdueSessionKept, "overdue-session-kept", "a session that was not used in time is kept alive (C-44)";
         CopyBringsNewest, "copy-brings-newest", "a copy of a transaction is answered with the results of the newest one (C-48)";

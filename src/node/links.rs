@@ -393,7 +393,7 @@ impl<K: Copy + Ord> Links<K> {
 
     /// Admitted: from here on the connection carries Raft.
     fn up(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> Verdict<K> {
-        if replica.owes_other_disk(&hello) {
+        if sabotage!(VoteReachesOtherDisk, replica.owes_other_disk(&hello), false) {
             return Verdict::Drop("another disk of this node is owed the answer to a request for a vote");
         }
         let (node, target) = (hello.node, Target::Node(hello.node));

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use client::machine::{
-    Action, ConnectionId, End, EndpointId, Input, Kind, Machine, Number, Own, Settings, Span, Time, Token,
+    Action, ConnectionId, End, EndpointId, Input, Kind, Machine, Number, Settings, Span, Time, Token,
 };
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
@@ -76,6 +76,8 @@ pub struct Client {
     random: Random,
     workload: Workload,
     leases: Leases,
+    /// Draws the sequences of single writes, if this client writes as the command line does (C-53).
+    singles: Option<Random>,
     watcher: Option<Watcher>,
     operations: BTreeMap<Token, Operation>,
     tokens: u64,
@@ -136,6 +138,8 @@ impl Client {
             machine,
             workload: Workload::new(profile, number, has_sessions(profile, number)),
             leases: Leases::new(profile.seed, number),
+            singles: (profile.ends && number == profile.seed as u32 % 2 * 2)
+                .then(|| Random::of(profile.seed, "singles")),
             watcher: (profile.ends && number % 2 == 1).then(|| Watcher::new(profile, number)),
             operations: BTreeMap::new(),
             tokens: 0,
@@ -310,6 +314,9 @@ impl Client {
     }
 
     fn act(&mut self, now: Time, reply: Option<&Reply<'_>>, oracle: &mut Oracle, wires: &mut Vec<Wire>) {
+        if let Some(singles) = &mut self.singles {
+            self.machine.expect_single_write(singles.next());
+        }
         while let Some(action) = self.machine.next_action() {
             match action {
                 Action::Connect(connection) => {
@@ -322,7 +329,12 @@ impl Client {
                     wires.push(Wire::Disconnect { connection });
                 }
                 Action::SendOwn { connection, request, own, deadline_ms } => {
-                    self.send(connection, request, encode_own(request, own, deadline_ms), wires);
+                    self.send(
+                        connection,
+                        request,
+                        encode_own(request, self.machine.own_request(own), deadline_ms),
+                        wires,
+                    );
                 }
                 Action::Send { connection, request, token, number, deadline_ms } => {
                     let mut operation = self.operations.remove(&token).expect("it is under way");
@@ -391,7 +403,7 @@ impl Client {
     /// never to be executed arrives.
     fn copy_late(&mut self, newest: Option<Number>, wires: &mut Vec<Wire>) {
         let Some(newest) = newest else { return };
-        self.executed.retain(|(number, ..)| number.session == newest.session);
+        self.executed.retain(|(number, ..)| number.session == newest.session || number.session.is_single());
         for (_, request, frame) in std::mem::take(&mut self.never) {
             self.send_late(request, frame, wires);
         }
@@ -403,7 +415,10 @@ impl Client {
             true => self.random.between(window - 4, window + 4),
             false => self.random.between(1, window),
         };
-        let old = self.executed.iter().find(|(number, ..)| number.sequence.0 + age == newest.sequence.0);
+        let old = match newest.session.is_single() {
+            true => self.executed.front(),
+            false => self.executed.iter().find(|(number, ..)| number.sequence.0.wrapping_add(age) == newest.sequence.0),
+        };
         if let Some((_, request, frame)) = old.cloned() {
             raftkv::mark!("simulation: request copied when it was old");
             self.send_late(request, frame, wires);
@@ -428,7 +443,12 @@ impl Client {
 
     /// Now and then a session is given up, of every other client; the next write opens another.
     fn close_session(&mut self, now: Time, wires: &mut Vec<Wire>) {
-        if self.number % 2 == 1 || !self.operations.is_empty() || now < self.next_operation || !self.random.chance(20) {
+        let chance = if self.singles.is_some() { 500 } else { 20 };
+        if self.number % 2 == 1
+            || !self.operations.is_empty()
+            || now < self.next_operation
+            || !self.random.chance(chance)
+        {
             return;
         }
         if let Some((connection, request, session)) = self.machine.close_session() {
@@ -595,11 +615,7 @@ fn deny(operation: &Operation, oracle: &mut Oracle) {
     }
 }
 
-fn encode_own(request: RequestId, own: Own, deadline_ms: u32) -> Vec<u8> {
-    let (command, session) = match own {
-        Own::OpenSession => (Command::OpenSession, SessionId(0)),
-        Own::KeepAlive(session) => (Command::KeepAlive, session),
-    };
+fn encode_own(request: RequestId, (command, session): (Command<'_>, SessionId), deadline_ms: u32) -> Vec<u8> {
     let mut frame = Vec::new();
     let header = RequestHeader { request, session, deadline_ms, ..RequestHeader::default() };
     Request::Write(command).encode(&header, &mut frame);

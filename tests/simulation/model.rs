@@ -1,8 +1,9 @@
 //! The state machine as a child would write it, at every revision.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::command::{Command, Operation};
+use protocol::command::{Command, Operation, SINGLE_WRITE_LEVEL};
+use protocol::configuration::Configuration;
 use protocol::entry::{Entry, EntryHeader, EntryKind};
 use protocol::reply::Versioned;
 use protocol::transaction::{Action, Ends, Fact, Lasts, Step, StepResult, Transaction};
@@ -14,6 +15,11 @@ use raftkv::limits;
 pub struct Model {
     keys: BTreeMap<Vec<u8>, Vec<(u64, Option<Stored>)>>,
     sessions: BTreeMap<u64, Session>,
+    /// Results of single writes by session and sequence, and when each was kept (C-53).
+    singles: BTreeMap<(u64, u64), Executed>,
+    singles_by_time: BTreeSet<(u64, u64, u64)>,
+    /// The lowest revision that a new single write may name; none before the feature level.
+    singles_from: Option<u64>,
     /// When keys that exist end; those that never do are not here.
     ends: BTreeMap<Vec<u8>, Ends>,
     /// What the steps of each transaction brought, by revision.
@@ -88,6 +94,12 @@ impl Model {
         let EntryHeader { id, log_time, kind, .. } = entry.header;
         assert_eq!(self.replies.len() as u64 + 1, id.index.0, "the model is applied in order");
         self.sessions.retain(|_, session| session.lease_ms.is_some() || !session.is_overdue(log_time.0));
+        self.forget_singles(log_time.0);
+        if kind == EntryKind::Configuration
+            && Configuration::decode(&entry.body).expect("it is committed").level >= SINGLE_WRITE_LEVEL
+        {
+            self.singles_from.get_or_insert(id.index.0);
+        }
         let reply = (kind == EntryKind::Command).then(|| {
             let command = Command::decode(&entry.body).expect("only commands are committed");
             self.execute(&entry.header, &command)
@@ -101,6 +113,13 @@ impl Model {
             self.end_lease(revision.0, id);
         }
         let outcome = match command {
+            Command::QueryOutcome { session, sequence } if session.is_single() => {
+                return Reply::Fate(match self.single(*session, sequence.0, header, |_| Outcome::Never) {
+                    Executed { outcome: Outcome::Never, .. } => Fate::Never,
+                    Executed { outcome: Outcome::SessionExpired, .. } => Fate::SessionExpired,
+                    executed => Fate::Executed(executed),
+                });
+            }
             Command::QueryOutcome { session, sequence } => {
                 return Reply::Fate(self.fate(session.0, sequence.0, header))
             }
@@ -139,6 +158,10 @@ impl Model {
                 self.remove_ended(revision.0, now);
                 Outcome::Ended
             }
+            _ if header.session.is_single() => {
+                let operate = |model: &mut Self| model.operate(revision.0, now, command);
+                return Reply::Executed(self.single(header.session, header.sequence.0, header, operate));
+            }
             _ if id == 0 => self.operate(revision.0, now, command),
             _ => match self.sessions.get_mut(&id) {
                 None => Outcome::SessionExpired,
@@ -167,6 +190,37 @@ impl Model {
             },
         };
         Reply::Executed(Executed { outcome, revision })
+    }
+
+    /// The result of a single write; `first` gives it if the write is new.
+    fn single(
+        &mut self,
+        session: SessionId,
+        sequence: u64,
+        header: &EntryHeader,
+        first: impl FnOnce(&mut Self) -> Outcome,
+    ) -> Executed {
+        let (named, revision) = (session.revision().0, header.id.index);
+        if let Some(executed) = self.singles.get(&(named, sequence)) {
+            return *executed;
+        }
+        if self.singles_from.is_none_or(|from| named < from) {
+            return Executed { outcome: Outcome::SessionExpired, revision };
+        }
+        let executed = Executed { outcome: first(self), revision };
+        self.singles.insert((named, sequence), executed);
+        self.singles_by_time.insert((header.log_time.0, named, sequence));
+        executed
+    }
+
+    fn forget_singles(&mut self, now: u64) {
+        for _ in 0..limits::SINGLES_ENDED_PER_ENTRY {
+            let oldest = self.singles_by_time.first().filter(|(kept, ..)| kept + limits::SESSION_TTL_MS < now);
+            let Some(&(_, named, sequence)) = oldest else { return };
+            self.singles_by_time.pop_first();
+            self.singles.remove(&(named, sequence));
+            self.singles_from = self.singles_from.max(Some(named + 1));
+        }
     }
 
     fn fate(&mut self, session: u64, sequence: u64, header: &EntryHeader) -> Fate {

@@ -135,7 +135,7 @@ impl Singles {
         self.first_expiry = self.order.first().map(|(expiry, _)| *expiry);
         self.digest = self.digest.wrapping_sub(session.hash());
         self.result_bytes -= session.brought.bytes;
-        self.floor = self.floor.max(Some(session.id));
+        self.floor = sabotage!(FloorStays, self.floor.max(Some(session.id)), self.floor);
     }
 
     fn floor_record(&self) -> Option<Session> {

@@ -217,5 +217,6 @@ fn c37_a_node_is_looked_for_where_it_says_that_it_is() {
 fn sabotage_of_the_connections_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
     must_fail(a_stray_disk_does_not_take_the_place_of_a_members, Bug::StrayTakesPlace);
+    must_fail(c31_a_vote_never_reaches_another_disk_of_the_candidate, Bug::VoteReachesOtherDisk);
     must_fail(c38_a_copy_does_not_take_the_place_of_a_process_that_runs, Bug::OldDiskAccepted);
 }

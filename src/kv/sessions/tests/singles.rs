@@ -149,3 +149,10 @@ proptest! {
         }
     }
 }
+
+#[cfg(feature = "sabotage")]
+#[test]
+fn sabotage_of_the_floor_is_noticed() {
+    use crate::sabotage::{must_fail, Bug};
+    must_fail(c53_a_copy_gets_the_first_result_for_five_minutes_and_is_refused_afterwards, Bug::FloorStays);
+}
