@@ -3,6 +3,7 @@
 
 use std::io;
 use std::mem::MaybeUninit;
+use std::os::unix::process::CommandExt as _;
 
 use rustix::rand::{getrandom, GetRandomFlags};
 use rustix::time::{clock_gettime, ClockId};
@@ -14,6 +15,14 @@ use crate::time::Time;
 pub fn now() -> Time {
     let at = clock_gettime(ClockId::Boottime);
     Time(at.tv_sec as u64 * 1_000_000_000 + at.tv_nsec as u64)
+}
+
+/// Replaces the process by a new start of the same command line, under the same pid. Returns only if that fails.
+pub fn restart() -> io::Error {
+    match std::env::current_exe() {
+        Ok(program) => std::process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    }
 }
 
 /// Milliseconds since the Unix epoch; for log time only (C-25).

@@ -167,16 +167,43 @@ fn c34_damage_anywhere_heals() {
         cluster.kill(node);
         let what = damage(&cluster.data(node), matches!(round % 7, 1 | 4), &mut random);
         cluster.start_node(node);
-        wait_for(LONG, &format!("round {round}: node {node} is whole after {what}"), || {
-            let serves = cluster.cli_at(&cluster.ports.client(node), &["get", "k0/0000000"]).status.success();
-            let is_whole = serves && !cluster.data(node).join("REJOINS").exists();
-            (is_whole && list(&cluster)["failures_tolerated"] == 1 && has_vote(&cluster, node)).then_some(())
-        });
+        wait_until_whole(&cluster, node, &format!("{what} in round {round}"));
         let written = load.finish();
         ledger.acknowledged.extend(written.acknowledged);
         ledger.refused.extend(written.refused);
     }
     ledger.check(&cluster);
+}
+
+fn wait_until_whole(cluster: &Cluster, node: usize, damage: &str) {
+    wait_for(LONG, &format!("node {node} is whole after {damage}"), || {
+        let serves = cluster.cli_at(&cluster.ports.client(node), &["get", "none"]).status.code() == Some(3);
+        let is_whole = serves && !cluster.data(node).join("REJOINS").exists();
+        (is_whole && list(cluster)["failures_tolerated"] == 1 && has_vote(cluster, node)).then_some(())
+    });
+}
+
+/// No later record says that the last batch was synced, so a start takes its damage for a torn tail. The leader knows better.
+#[test]
+fn c34_damage_of_the_last_acknowledged_entry_heals() {
+    const VALUE: &str = "the last value in the log";
+    let mut cluster = Cluster::start("last-entry", 3);
+    let mut client = client::Client::new(client::Settings::new(vec![cluster.ports.client(0)])).expect("a client");
+    client.put(b"k", VALUE.as_bytes()).expect("it is written");
+    let node = (cluster.wait_for_leader() + 1) % 3;
+    wait_for(LONG, "the leader has the node's acknowledgement", || {
+        let members = client.members(&cluster.ports.client(cluster.leader()?)).ok()?;
+        (members.members[node].matched? >= client.get(b"k").ok()??.revision).then_some(())
+    });
+    cluster.kill(node);
+    let log = cluster.data(node).join("log-0000000000000001");
+    let mut bytes = std::fs::read(&log).expect("it is there");
+    let at = bytes.windows(VALUE.len()).position(|window| window == VALUE.as_bytes()).expect("it is durable");
+    bytes[at..].fill(0);
+    std::fs::write(&log, &bytes).expect("it can be written");
+    cluster.start_node(node);
+    wait_until_whole(&cluster, node, "the loss of its last entry");
+    assert_eq!(parse_export(&cluster.local_export(node))["k"], VALUE);
 }
 
 /// Flips a bit in the used part of a file, or cuts the file off. Says what was done.

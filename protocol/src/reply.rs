@@ -107,6 +107,8 @@ pub enum Reason {
     OwnsTooMany = 30,
     /// The results of the transaction would be larger than a reply may be.
     ResultsTooLarge = 31,
+    /// The node's log ends before what it has acknowledged, and no other process with its disk is connected.
+    ShortLog = 32,
     /// A reason that this version has no name for: what every number above becomes when a newer server sent it.
     Other = 0xffff,
 }

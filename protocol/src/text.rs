@@ -66,6 +66,7 @@ impl fmt::Display for Reason {
             Self::Outrun => "the node's disk is a copy, or was restored from a backup",
             Self::OwnerEnded => "the session that is to own the key has ended",
             Self::OwnsTooMany => "the session owns as many keys as it may",
+            Self::ShortLog => "the node's log ends before what it has acknowledged",
             Self::ResultsTooLarge => "its results, or the values whose time it changes, are larger than a reply may be",
             Self::Other => "a reason that this version does not know",
         })

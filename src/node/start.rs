@@ -36,6 +36,8 @@ pub struct Storage {
     pub starts: Starts,
     /// Of a restored node that belongs to no cluster yet: what it was restored for (C-42).
     pub beginning: Option<Format>,
+    /// This start has cut a torn tail off the log.
+    pub is_torn: bool,
 }
 
 /// Why a node cannot go on with what its disk holds.
@@ -66,9 +68,9 @@ pub fn open(log: &Disk, snapshots: &Disk, dir: &Path, mut options: wal::Options)
     let store = loaded.map_or_else(Store::new, |(_, restored)| Store::restore(restored));
     let (wal, found) = Wal::open_in(directory, options).map_err(|error| of_log(error, log, dir))?;
     let starts = Starts::open(log, dir);
-    let incarnation = found.meta.incarnation;
+    let (incarnation, is_torn) = (found.meta.incarnation, found.is_torn);
     let recovered = for_replica(found, file, configuration);
-    Ok(Storage { wal, snapshots, store, recovered, incarnation, starts, beginning })
+    Ok(Storage { wal, snapshots, store, recovered, incarnation, starts, beginning, is_torn })
 }
 
 /// The newest snapshot that can be read. A node without a cluster has one if it was restored, and only then.

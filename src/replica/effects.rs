@@ -399,6 +399,8 @@ pub enum Mark {
     Diverged,
     /// The cluster has removed this disk (C-35).
     Removed,
+    /// Its log lacks what it has acknowledged. If this start has cut a torn tail off, that was damage (C-34).
+    ShortLog,
 }
 
 /// An answer to an io loop.

@@ -99,9 +99,10 @@ impl Replica {
     /// Another node says that this one's disk was removed from the cluster, or has forgotten what it acknowledged: it ends, and must
     /// not vote.
     pub(super) fn stop_if_removed(&mut self, reason: Reason, text: &str) {
-        if reason == Reason::Outrun && self.formation.format().is_some() {
+        if matches!(reason, Reason::Outrun | Reason::ShortLog) && self.formation.format().is_some() {
             let text = format!("{text}. This node ends");
-            self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text, mark: None });
+            let mark = (reason == Reason::ShortLog).then_some(Mark::ShortLog);
+            self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text, mark });
         }
         if reason == Reason::Removed {
             let text = format!("{text}. This node ends; its data is kept");

@@ -85,6 +85,8 @@ use waiting::WaitingWrites;
 
 /// The number of the append that stores the Format; raft's own begin above it.
 const FORMAT_SEQUENCE: raft::AppendSequence = raft::AppendSequence(0);
+/// The feature level of nodes that end on [`Refusal::ShortLog`].
+const SHORT_LOG_LEVEL: u32 = 3;
 
 /// One node's consensus, state machine and waiting answers. See the module's head.
 pub struct Replica {
@@ -214,7 +216,11 @@ impl Replica {
             has_less && hello.life.term <= raft.term() && self.formation.is_another_start(hello)
         };
         match self.raft() {
-            Some(raft) if sabotage!(OldDiskAccepted, has_forgotten(raft), false) => Err(Refusal::Outrun(hello.node)),
+            Some(raft) if sabotage!(OldDiskAccepted, has_forgotten(raft), false) => {
+                let is_copy = self.formation.connected_disks().any(|disk| disk == (hello.node, hello.incarnation));
+                let may_heal = !is_copy && hello.feature_level >= SHORT_LOG_LEVEL;
+                Err(if may_heal { Refusal::ShortLog(hello.node) } else { Refusal::Outrun(hello.node) })
+            }
             _ => Ok(()),
         }
     }

@@ -22,6 +22,8 @@ pub enum Refusal {
     OldVersion(NodeId),
     /// The disk has forgotten what it acknowledged: it was copied, or restored from a backup (C-38).
     Outrun(NodeId),
+    /// The same, but nothing speaks for a copy: the end of its log may have been damaged (C-34).
+    ShortLog(NodeId),
     /// Its data is damaged, and its leader gives it a new copy (C-34).
     Heals(NodeId),
     /// It has lost its data and belongs to a cluster all the same (C-34); this node belongs to none.
@@ -94,6 +96,7 @@ impl Refusal {
             Refusal::OtherCluster { .. } | Refusal::NotRestored { .. } => Reason::WrongCluster,
             Refusal::Removed(_) => Reason::Removed,
             Refusal::Outrun(_) => Reason::Outrun,
+            Refusal::ShortLog(_) => Reason::ShortLog,
             Refusal::OldVersion(_) => Reason::Version,
             _ => Reason::None,
         }
@@ -108,6 +111,7 @@ impl Refusal {
             | Refusal::Removed(node)
             | Refusal::OldVersion(node)
             | Refusal::Outrun(node)
+            | Refusal::ShortLog(node)
             | Refusal::Heals(node)
             | Refusal::HasCluster { node, .. }
             | Refusal::NoCluster { node, .. } => node,
@@ -147,6 +151,12 @@ impl fmt::Display for Refusal {
                 "refused node {node}: its data directory is a copy, or was restored from a backup, and lacks what node {node} has \
                  acknowledged since. Start it with the original. If that is lost, remove this directory: `raftkv member replace \
                  {node}` then admits the new disk"
+            ),
+            Refusal::ShortLog(node) => write!(
+                f,
+                "refused node {node}: its log lacks entries that it has acknowledged. If the log's end was damaged, the node gets a new \
+                 copy by itself. If its data directory is a copy, or was restored from a backup, start it with the original, or \
+                 remove the directory: `raftkv member replace {node}` then admits the new disk"
             ),
             Refusal::Heals(node) => write!(
                 f,

@@ -56,14 +56,21 @@ pub fn resume(disk: &Disk, dir: &Path) -> Result<Option<Former>, WalError> {
 /// Sets everything aside, because of `why`. Err: that cannot be, in words.
 pub fn set_aside(disk: &Disk, dir: &Path, why: &str) -> Result<Former, WalError> {
     let _lock = lock(disk, dir)?;
+    let unknown = || WalError::Refused { reason: "no file says to which cluster the node belongs".to_owned() };
+    let (cluster, incarnation) = wal::whose(disk, dir).ok_or_else(unknown)?;
+    let former = Former { cluster, incarnation };
+    mark(disk, dir, former, why)?;
+    move_all(disk, dir)?;
+    Ok(former)
+}
+
+/// Marks the data as damaged: [`resume`] sets it aside at the next start at the latest. The caller holds the directory's lock.
+pub fn mark(disk: &Disk, dir: &Path, former: Former, why: &str) -> Result<(), WalError> {
     let aside = dir.join(ASIDE);
     if disk.list(&aside).is_ok_and(|names| !names.is_empty()) {
         let reason = format!("data that was damaged before is still in {}; move that away", aside.display());
         return Err(WalError::Refused { reason });
     }
-    let unknown = || WalError::Refused { reason: "no file says to which cluster the node belongs".to_owned() };
-    let owner = wal::whose(disk, dir).ok_or_else(unknown)?;
-    let former = Former { cluster: owner.0, incarnation: owner.1 };
     let text = format!("{:016x} {:016x}\n{why}\n", former.cluster.0, former.incarnation.0);
     let (path, unfinished) = (dir.join(MOVING), dir.join(UNFINISHED));
     let marked = || -> Result<(), Failed> {
@@ -72,15 +79,14 @@ pub fn set_aside(disk: &Disk, dir: &Path, why: &str) -> Result<Former, WalError>
         file.write_at(0, text.as_bytes()).map_err(Failed::to("write", &unfinished))?;
         file.sync().map_err(Failed::to("sync", &unfinished))?;
         disk.rename(&unfinished, &path).map_err(Failed::to("rename", &unfinished))?;
-        disk.sync_dir(dir).map_err(Failed::to("sync", dir))?;
-        move_all(disk, dir)
+        disk.sync_dir(dir).map_err(Failed::to("sync", dir))
     };
     marked()?;
     warn!(
-        "{why}. The old files are in {} now, and are removed when this node votes again; it asks its cluster for a new copy",
+        "{why}. The old files go to {}, and are removed when this node votes again; it asks its cluster for a new copy",
         aside.display()
     );
-    Ok(former)
+    Ok(())
 }
 
 /// The node votes again: what was set aside is not needed any more.

@@ -7,6 +7,7 @@ use super::StartError;
 use crate::disk::Disk;
 use crate::exit;
 use crate::node::start::{self, Storage, StorageError};
+use crate::replica::Stop;
 use crate::restore;
 use crate::restore::damaged::{self, Former};
 use crate::space::Space;
@@ -61,4 +62,18 @@ fn start_anew(disk: &Disk, config: &Config, why: &StorageError) -> Result<Former
     }
     damaged::set_aside(disk, &config.data, &why.to_string())
         .map_err(|error| refused(&format!("It cannot be set aside: {error}")))
+}
+
+/// The leader misses entries that this start took for a torn tail: they were synced, and then damaged (C-34). Only a start can set
+/// data aside, so the process starts again. Returns if that fails, with how to end.
+pub(super) fn restart_as_damaged(config: &Config, former: Former) -> Stop {
+    let why = "the end of the log is damaged: it lacks entries that this node has acknowledged";
+    let (exit_code, text) = match damaged::mark(&Disk::real(), &config.data, former, why) {
+        Err(error) => (exit::REFUSED, format!("{why}. It cannot be set aside: {error}")),
+        Ok(()) => {
+            crate::logging::flush(std::time::Duration::from_secs(1));
+            (exit::TRY_AGAIN, format!("{why}. Start the node again; it cannot do so itself: {}", system::restart()))
+        }
+    };
+    Stop { exit_code, text, mark: None }
 }

@@ -101,7 +101,7 @@ fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Se
     arm_sabotage();
     touch_memory_ahead();
     let boot::Opened { storage, space, formation, former } = boot::open(&config)?;
-    let Storage { wal, snapshots, store, recovered, incarnation, mut starts, .. } = storage;
+    let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, .. } = storage;
     let for_clients = listen("clients", &config.listen_client)?;
     let for_peers = listen("peers", &config.listen_peer)?;
     let for_admin = listen_admin(&config)?;
@@ -155,7 +155,8 @@ fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Se
         };
         let peers = Peers::new(for_peers, raft.wait.registry().try_clone()?, system::random()?, process.clone())?;
         let raft = RaftLoop::new(raft, replica, peers, links, process.clone(), supervisor.watchdog(), tell)
-            .with_data_set_aside(former.map(|former| former.cluster));
+            .with_data_set_aside(former.map(|former| former.cluster))
+            .with_torn_tail(is_torn);
         let links = bulk_worker::Links { jobs: jobs_in, clients: io.fetchers, done };
         let to_bulk = bulk.parking.clone();
         let bulk = BulkWorker::new(bulk, &wal, space, (snapshots, starts), links, process.clone())?;

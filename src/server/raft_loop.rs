@@ -90,6 +90,8 @@ pub(super) struct RaftLoop {
     has_begun_to_hand_over: bool,
     /// Damaged files wait until this node votes again in this cluster, theirs (C-34).
     set_aside: Option<ClusterId>,
+    /// This start has cut a torn tail off the log.
+    is_torn: bool,
 }
 
 impl Requests {
@@ -157,12 +159,18 @@ impl RaftLoop {
             handed_over: Some(handed_over),
             has_begun_to_hand_over: false,
             set_aside: None,
+            is_torn: false,
         }
     }
 
     /// Of which cluster there are damaged files of a former disk.
     pub(super) fn with_data_set_aside(self, set_aside: Option<ClusterId>) -> RaftLoop {
         RaftLoop { set_aside, ..self }
+    }
+
+    /// Whether this start has cut a torn tail off the log.
+    pub(super) fn with_torn_tail(self, is_torn: bool) -> RaftLoop {
+        RaftLoop { is_torn, ..self }
     }
 
     /// Starts the thread.
@@ -338,7 +346,12 @@ impl RaftLoop {
                 stop.text = match stop.mark {
                     Some(Mark::Diverged) => restore::mark_diverged(data, &stop.text),
                     Some(Mark::Removed) => restore::mark_removed(data, stop.text),
-                    None => stop.text,
+                    Some(Mark::ShortLog) if self.is_torn => {
+                        let own = self.replica.hello();
+                        let former = restore::damaged::Former { cluster: own.cluster, incarnation: own.incarnation };
+                        end(&super::boot::restart_as_damaged(&self.process.config, former))
+                    }
+                    Some(Mark::ShortLog) | None => stop.text,
                 };
                 end(&stop);
             }

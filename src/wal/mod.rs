@@ -91,6 +91,8 @@ pub struct Recovered {
     pub tail: Vec<Entry>,
     /// Those of the entries that say who the members are, ascending.
     pub configurations: Vec<(Index, Configuration)>,
+    /// A torn tail was cut off (C-3).
+    pub is_torn: bool,
 }
 
 /// What one [`Wal::commit`] made durable.
@@ -381,6 +383,7 @@ impl Wal {
             last: replayed.tip.last,
             tail: replayed.tail,
             configurations: replayed.configurations,
+            is_torn: replayed.is_torn,
         };
         // What was prepared and not used is prepared anew: the next one by being replaced, the others go.
         let next = replayed.end.segment + 1;
@@ -526,7 +529,15 @@ impl Wal {
 impl Recovered {
     /// Without a log, which will begin behind `base`.
     fn empty(meta: Meta, base: Position) -> Recovered {
-        Recovered { meta, base, runs: Vec::new(), last: base, tail: Vec::new(), configurations: Vec::new() }
+        Recovered {
+            meta,
+            base,
+            runs: Vec::new(),
+            last: base,
+            tail: Vec::new(),
+            configurations: Vec::new(),
+            is_torn: false,
+        }
     }
 }
 

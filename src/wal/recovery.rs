@@ -19,7 +19,7 @@ use super::reader::View;
 use super::record::{self, Batch, FilePosition, Owner, Record, RECORDS_AT};
 use super::segment::{self, Segment};
 use super::tip::Tip;
-use super::WalError;
+use super::{WalError, PAGE_BYTES};
 
 /// What the segments say.
 #[derive(Debug)]
@@ -37,6 +37,8 @@ pub(super) struct Replayed {
     pub(super) configurations: Vec<(Index, Configuration)>,
     /// The log conflicts with the snapshot or ends before it: it restarts at the snapshot (C-5).
     pub(super) restart: bool,
+    /// Something had been written behind the cut.
+    pub(super) is_torn: bool,
 }
 
 /// The segments of a directory.
@@ -180,6 +182,7 @@ fn replay(
         may_begin_lower: oldest.header.sequence > 1,
         at_snapshot: None,
         first: None,
+        is_torn: false,
     };
     for (i, segment) in segments.iter().enumerate() {
         *reached = i;
@@ -222,6 +225,7 @@ struct Replay<'a> {
     at_snapshot: Option<EntryHeader>,
     /// The first entry, while nothing is known of the position before it.
     first: Option<EntryHeader>,
+    is_torn: bool,
 }
 
 impl Replay<'_> {
@@ -274,7 +278,10 @@ impl Replay<'_> {
                 format!("{reason}, below offset {} of segment {}", synced_to.offset, synced_to.segment),
             )),
             _ => {
-                if segment.bytes().get(offset as usize).is_some_and(|byte| *byte != 0) {
+                // Two pages: the first may have been lost as a whole.
+                let behind = segment.bytes().iter().skip(offset as usize);
+                self.is_torn = behind.take(2 * PAGE_BYTES as usize).any(|byte| *byte != 0);
+                if self.is_torn {
                     crate::mark!("wal: torn end cut");
                 }
                 Ok(offset)
@@ -364,7 +371,16 @@ impl Replay<'_> {
         }
         self.view.publish(self.tip.last.id.index, Some(self.tip.base));
         let (tail, configurations) = (self.tail.into_entries()?, self.configurations);
-        Ok(Replayed { tip: self.tip, before, end, batch_number: self.batch_number, tail, configurations, restart })
+        Ok(Replayed {
+            tip: self.tip,
+            before,
+            end,
+            batch_number: self.batch_number,
+            tail,
+            configurations,
+            restart,
+            is_torn: self.is_torn,
+        })
     }
 
     /// Lays the snapshot over what the log says (C-5). True if the log is to be dropped.

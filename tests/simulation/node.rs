@@ -117,7 +117,7 @@ impl Node {
         assert!(self.process.is_none(), "one process at a time");
         self.life += 1;
         let storage = open(self.disk.clone(), self.wal_options(profile))?;
-        let Storage { wal, snapshots, mut store, recovered, incarnation, mut starts, beginning } = storage;
+        let Storage { wal, snapshots, mut store, recovered, incarnation, mut starts, beginning, .. } = storage;
         let seconds = (self.wall_clock / 1000) as u64;
         starts.begin(self.random.next(), seconds).map_err(|failed| StorageError::Wal(failed.into()))?;
         assert_eq!(beginning, None, "nobody was restored");

@@ -441,7 +441,7 @@ impl World {
                 let back_after = Span::millis(self.random.between(10, 5_000));
                 return self.start_anew(id, back_after);
             }
-            if let Some(Stop { exit_code: exit::REFUSED, mark: None, text }) = &effects.stop {
+            if let Some(Stop { exit_code: exit::REFUSED, mark: None | Some(Mark::ShortLog), text }) = &effects.stop {
                 // C-38: it has an old disk, and is told so.
                 if self.nodes[id as usize].damage.out != Some(Out::Forgetful) {
                     violated("C-38: only an old disk is refused as one", id, text.clone());

@@ -78,7 +78,7 @@ impl Status {
 
 impl Reason {
     /// All reasons that have a name.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 33] = [
         Self::None,
         Self::NotLeader,
         Self::NoLeader,
@@ -111,6 +111,7 @@ impl Reason {
         Self::OwnerEnded,
         Self::OwnsTooMany,
         Self::ResultsTooLarge,
+        Self::ShortLog,
     ];
 
     /// The reason with this number; [`Reason::Other`] for a newer server's. Status and effect say what to do.
