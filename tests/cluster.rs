@@ -507,3 +507,16 @@ fn an_operator_chooses_the_leader_under_load() {
     assert_eq!(list.matches(" leader ").count(), 1, "{list}");
     load.finish().check(&cluster);
 }
+
+/// The command line guesses nine local ports, and another cluster may listen at some of them.
+#[test]
+fn a_client_that_guesses_endpoints_stays_with_the_cluster_that_answered_first() {
+    let (mut own, other) = (Cluster::start("guessed", 1), Cluster::start("neighbour", 1));
+    let endpoints = vec![own.ports.client(0), other.ports.client(0)];
+    let mut client = client::Client::new(client::Settings::new(endpoints)).expect("a client");
+    client.pipeline().stay_in_one_cluster();
+    client.status_of(&own.ports.client(0)).expect("it answers");
+    own.kill(0);
+    client.put(b"stray", b"1").expect_err("its cluster is down");
+    assert_eq!(other.cli(&["get", "stray"]).status.code(), Some(3));
+}

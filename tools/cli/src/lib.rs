@@ -128,6 +128,9 @@ fn dispatch(command: ClientCommand, globals: &Globals, mut whole: clap::Command)
     // What is explained is sent once; the opening of a session would stand in its figures.
     settings.sessions = !matches!(command, ClientCommand::Explain(_));
     let client = &mut client_with(settings)?;
+    if globals.endpoints.is_empty() {
+        client.pipeline().stay_in_one_cluster();
+    }
     if !matches!(command, ClientCommand::Import(_)) {
         client.pipeline().expect_single_write();
     }

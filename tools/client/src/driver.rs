@@ -118,6 +118,8 @@ pub struct Pipeline {
     /// The cluster that the given endpoints belong to, as far as they have said. An address that a redirect names may lead to
     /// another one from here, as 127.0.0.1 does behind a tunnel: what is written there would be lost.
     cluster: ClusterId,
+    /// The given endpoints too must belong to the cluster that answered first.
+    stays_in_cluster: bool,
     operations: BTreeMap<Token, Operation>,
     /// Buffers of ended operations, to be used again.
     spare: Vec<Vec<u8>>,
@@ -175,6 +177,7 @@ impl Pipeline {
             links: BTreeMap::new(),
             names: Names::default(),
             cluster: ClusterId(0),
+            stays_in_cluster: false,
             operations: BTreeMap::new(),
             spare: Vec::new(),
             failed: Vec::new(),
@@ -252,6 +255,12 @@ impl Pipeline {
     /// once. Further writes open a session as usual.
     pub fn expect_single_write(&mut self) {
         self.machine.expect_single_write(random());
+    }
+
+    /// Once a node has answered, endpoints of other clusters count as unreachable. For endpoints that are guessed; without it, the
+    /// client goes on with a cluster that was restored at the same addresses.
+    pub fn stay_in_one_cluster(&mut self) {
+        self.stays_in_cluster = true;
     }
 
     /// Operations submitted and not completed.
@@ -335,7 +344,7 @@ impl Pipeline {
     /// Goes on with a connection whose addresses are known, or are not to be had.
     fn open(&mut self, connection: ConnectionId, addresses: io::Result<Vec<SocketAddr>>) {
         let is_given = !self.machine.is_named_only(connection.endpoint);
-        let cluster = if is_given { ClusterId(0) } else { self.cluster };
+        let cluster = if is_given && !self.stays_in_cluster { ClusterId(0) } else { self.cluster };
         let link = addresses.and_then(|addresses| Link::open(connection, addresses, cluster, self.poll.registry()));
         match link {
             Ok(link) => {
