@@ -295,12 +295,19 @@ fn watchers_are_told_at_every_peer() {
 #[test]
 fn a_sweep_ends_when_the_servers_no_longer_keep_up() {
     let cluster = Cluster::start("bench-sweep", 1);
-    let report = report(&cluster, "sweep update -c 4 -d 4 --parts 10,20,100000 --duration 1");
+    // No machine sustains the third part. Whether it sustains the first two is its own matter.
+    let report = report(&cluster, "sweep update -c 4 -d 4 --parts 10,20,1e9,2e9 --duration 0.5");
+    let figure = |of: &Value, name: &str| of[name].as_f64().expect("a figure");
     let steps = report["steps"].as_array().expect("steps");
-    assert_eq!(steps.len(), 3, "{report}");
-    let rates: Vec<f64> = steps.iter().filter_map(|step| step["rate"].as_f64()).collect();
-    assert!(rates.is_sorted(), "{rates:?}");
-    assert!(report["sustained_per_second"].as_f64().is_none_or(|rate| rate <= rates[1]), "{report}");
+    assert!(steps.len() <= 3, "{report}");
+    for (step, part) in steps.iter().zip([0.1, 0.2, 1e7]) {
+        let due = part * figure(&report["peak"], "per_second");
+        assert!((figure(step, "rate") / due - 1.0).abs() < 1e-9, "{report}");
+    }
+    let keeps_up = |step: &Value| step["failed"] == 0 && figure(step, "per_second") >= 0.95 * figure(step, "rate");
+    let (last, sustained) = steps.split_last().expect("a step");
+    assert!(sustained.iter().all(keeps_up) && !keeps_up(last), "{report}");
+    assert_eq!(report["sustained_per_second"].as_f64(), sustained.last().map(|step| figure(step, "rate")), "{report}");
 }
 
 #[test]

@@ -84,22 +84,37 @@ pub(crate) fn run(args: &Args, endpoints: &[String], timeout: Duration, in_json:
         fill::<Raftkv>(&load, &target, timeout)?;
     }
     let peak = measure::<Raftkv>(&load, &target, timeout)?;
-    let mut swept = Swept { steps: Vec::new(), peak };
-    for part in &args.parts {
-        let rate = Some(swept.peak.per_second() * part / 100.0);
-        let step = measure::<Raftkv>(&Load { rate, ..load.clone() }, &target, timeout)?;
-        let is_last = !keeps_up(&step);
-        swept.steps.push(step);
-        if is_last {
-            break;
-        }
-    }
+    crate::answered(&peak)?;
+    let rates = args.parts.iter().map(|part| peak.per_second() * part / 100.0);
+    let steps = climb(rates, |rate| measure::<Raftkv>(&Load { rate: Some(rate), ..load.clone() }, &target, timeout))?;
+    let swept = Swept { peak, steps };
     if in_json {
         println!("{}", as_json(&swept));
     } else {
         print!("{}{}", as_text(&swept), beside::foot(Path::new(".")));
     }
     Ok(swept)
+}
+
+/// Measures rate after rate, up to the first one that is missed twice in a row: a single miss may be one stall of the disk.
+fn climb(
+    rates: impl Iterator<Item = f64>,
+    mut measure: impl FnMut(f64) -> io::Result<Report>,
+) -> io::Result<Vec<Report>> {
+    let mut steps = Vec::new();
+    for rate in rates {
+        let mut step = measure(rate)?;
+        if !keeps_up(&step) {
+            eprintln!("{rate:.0} /s were due, {:.0} /s were done: measuring once more", step.per_second());
+            step = measure(rate)?;
+        }
+        let is_last = !keeps_up(&step);
+        steps.push(step);
+        if is_last {
+            break;
+        }
+    }
+    Ok(steps)
 }
 
 fn as_text(swept: &Swept) -> String {
@@ -137,4 +152,37 @@ fn as_json(swept: &Swept) -> Value {
         "steps": swept.steps.iter().map(Report::as_json).collect::<Vec<_>>(),
         "sustained_per_second": swept.sustained(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::measured::Measured;
+    use crate::process::Used;
+
+    /// Sweeps 100, 200 and 300 /s over a script of runs, each (done, failed) in one second. Returns what each step has done.
+    fn sweep(script: &[(u64, u64)]) -> Vec<u64> {
+        let mut script = script.iter();
+        let steps = climb([100.0, 200.0, 300.0].into_iter(), |rate| {
+            let (done, failed) = *script.next().expect("no more runs than the script has");
+            let mut measured = Measured::default();
+            (0..done).for_each(|_| measured.succeeded(Kind::Update, Duration::from_millis(1), false));
+            measured.failed_times("overload".to_owned(), failed);
+            let run = Run { elapsed: Duration::from_secs(1), measured, used: Used::default() };
+            Ok(Report { load: Load { rate: Some(rate), ..Load::updates() }, runs: vec![run] })
+        });
+        assert_eq!(script.next(), None, "the sweep ended early");
+        steps.expect("no run fails").iter().map(Report::completed).collect()
+    }
+
+    #[test]
+    fn one_stall_does_not_end_a_sweep() {
+        assert_eq!(sweep(&[(88, 0), (100, 0), (199, 1), (200, 0), (290, 0)]), [100, 200, 290]);
+    }
+
+    #[test]
+    fn a_rate_that_is_missed_twice_ends_a_sweep() {
+        assert_eq!(sweep(&[(95, 0), (150, 0), (189, 0)]), [95, 189]);
+        assert_eq!(sweep(&[(99, 1), (98, 2)]), [98]);
+    }
 }
