@@ -1,4 +1,7 @@
 //! The load generator against real clusters: loads of every kind, and a leader that dies meanwhile.
+//!
+//! Assertions are about counts and about figures that must agree with each other. None depends on the machine's speed, or fails because
+//! of a stall of a second or two.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "real processes")]
 
 mod support;
@@ -7,7 +10,17 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
-use support::{raftkv, wait_for, Cluster};
+use support::{raftkv, wait_for, Cluster, Setup};
+
+/// An election timeout that outlasts a stall: requests that meet an election count as failed.
+const ELECTION_TIMEOUT: &str = "4s";
+
+/// The binary under test; the servers that it starts keep their leader through a stall.
+fn patient() -> Command {
+    let mut command = Command::new(raftkv());
+    command.env("RAFTKV_ELECTION_TIMEOUT", ELECTION_TIMEOUT).env("ETCD_ELECTION_TIMEOUT", "3000");
+    command
+}
 
 /// Runs a load and gives its report.
 fn report(cluster: &Cluster, arguments: &str) -> Value {
@@ -23,7 +36,10 @@ fn applied(cluster: &Cluster) -> u64 {
 
 #[test]
 fn every_load_is_answered_and_measured() {
-    let cluster = Cluster::start("bench", 3);
+    let mut cluster = Cluster::prepare("bench", 3, Setup::default());
+    cluster.set_flags(&["--election-timeout", ELECTION_TIMEOUT]);
+    cluster.start_all();
+    cluster.wait_for_leader();
     let loads = [
         "put -c 4 -d 4",
         "update --spread zipfian --value-bytes 1..4000",
@@ -89,7 +105,12 @@ fn the_speed_of_light_is_measured_without_a_server() {
     );
     for load in report["skeleton"].as_array().expect("loads") {
         assert!(load["completed"].as_u64() > Some(0) && load["failed"] == 0, "{load}");
-        assert!(load["server_cpu_us_per_op"].as_f64() > Some(0.0), "{load}");
+        // Processor time comes in ticks of 10 ms, of which a stalled run may have none.
+        let run = &load["runs"][0];
+        let seconds: Vec<f64> =
+            run["server_cpu_seconds"].as_array().expect("a list").iter().filter_map(Value::as_f64).collect();
+        assert_eq!(seconds.len(), 3, "every process is found: {load}");
+        assert_eq!(load["server_cpu_us_per_op"].as_f64() > Some(0.0), seconds.iter().sum::<f64>() > 0.0, "{load}");
     }
     assert_eq!(std::fs::read_dir(dir.path()).expect("it is there").count(), 0, "nothing is left behind");
 }
@@ -100,7 +121,7 @@ fn a_comparison_takes_turns_and_writes_a_page() {
     let page = dir.path().join("page.html");
     let line =
         "bench compare --against skeleton --loads put:4x4,get:2 --duration 1 --warm-up 0.1 --keys 100 --repeats 2";
-    let output = Command::new(raftkv())
+    let output = patient()
         .args(line.split(' '))
         .args(["-o", "json", "--report"])
         .arg(&page)
@@ -172,7 +193,7 @@ fn the_generator_stands_beside_redis_own_tool() {
 
 /// Runs a measurement that starts its own servers in a directory, which is gone afterwards, and gives its report.
 fn own_report(arguments: &str) -> Value {
-    own_report_of(Command::new(raftkv()), arguments)
+    own_report_of(patient(), arguments)
 }
 
 /// The same of a command that ends as the binary under test.
@@ -250,7 +271,9 @@ fn a_slow_follower_a_snapshot_and_many_keys_hold_nothing_up() {
         assert!(facts[name].as_f64() > Some(0.0), "{name}: {facts}");
     }
     let peak = facts["leader_resident_peak_ratio"].as_f64().expect("a ratio");
-    assert!((1.0..8.0).contains(&peak), "the leader keeps little for a follower that stands still: {facts}");
+    let grown = (peak - 1.0) * facts["leader_resident_bytes_before"].as_f64().expect("bytes");
+    let bound = 3.0 * raftkv::limits::RAFT_TAIL_BYTES_MAX as f64;
+    assert!((0.0..bound).contains(&grown), "the leader keeps little for a follower that stands still: {facts}");
     let overhead = facts["resident_bytes_per_key"].as_f64().zip(facts["overhead_bytes_per_key"].as_f64());
     assert!(overhead.is_some_and(|(whole, overhead)| (whole - overhead - 80.0).abs() < 1e-6), "{facts}");
 }
@@ -259,7 +282,8 @@ fn a_slow_follower_a_snapshot_and_many_keys_hold_nothing_up() {
 fn fail_over_and_starts_are_timed_at_every_peer() {
     let has_etcd = Command::new("etcd").arg("--version").output().is_ok();
     let peers = if has_etcd { "raftkv,etcd" } else { "raftkv" };
-    let report = own_report(&format!("failover --peers {peers} --repeats 1 --keys 300 --load 4x1"));
+    let report =
+        own_report_of(Command::new(raftkv()), &format!("failover --peers {peers} --repeats 1 --keys 300 --load 4x1"));
     let events = report["events"].as_array().expect("events");
     let names: Vec<&str> = events.iter().filter_map(|event| event["event"].as_str()).collect();
     assert_eq!(names, ["kill", "stop", "transfer", "start-empty", "start-full"]);

@@ -130,20 +130,20 @@ fn bring_about(event: Event, peer: Peer, cluster: &mut Cluster, args: &Args) -> 
     match event {
         Event::Kill => {
             let leader = cluster.level_leader()?;
-            let took = under_load(cluster, leader, args, |_| fail(cluster, leader, Signal::Kill))?;
+            let (leader, took) = under_load(cluster, leader, args, |_| fail(cluster, Signal::Kill))?;
             cluster.kill(leader)?;
             cluster.start_node(leader)?;
             Ok(took)
         }
         Event::Stop => {
             let leader = cluster.level_leader()?;
-            let took = under_load(cluster, leader, args, |_| fail(cluster, leader, Signal::Stop))?;
+            let (leader, took) = under_load(cluster, leader, args, |_| fail(cluster, Signal::Stop))?;
             cluster.signal(leader, Signal::Continue)?;
             Ok(took)
         }
         Event::Transfer => {
             let leader = cluster.level_leader()?;
-            under_load(cluster, leader, args, |answered| transfer(cluster, leader, answered))
+            under_load(cluster, leader, args, |answered| transfer(cluster, cluster.level_leader()?, answered))
         }
         Event::StartEmpty => {
             *cluster = Cluster::prepare(peer, &args.dir)?;
@@ -163,11 +163,12 @@ fn bring_about(event: Event, peer: Peer, cluster: &mut Cluster, args: &Args) -> 
     }
 }
 
-/// Sends the leader a signal; time until a write is acknowledged that was sent afterwards.
-fn fail(cluster: &Cluster, leader: usize, signal: Signal) -> io::Result<Duration> {
+/// Sends a signal to the node that leads now. Returns that node, and the time until a write is acknowledged that was sent afterwards.
+fn fail(cluster: &Cluster, signal: Signal) -> io::Result<(usize, Duration)> {
+    let leader = cluster.level_leader()?;
     let since = Instant::now();
     cluster.signal(leader, signal)?;
-    cluster.first_write(since)
+    Ok((leader, cluster.first_write(since)?))
 }
 
 /// Lets another node lead; the longest time in which none of the load's writes was answered.
@@ -182,11 +183,13 @@ fn transfer(cluster: &Cluster, leader: usize, answered: &AtomicU64) -> io::Resul
 
 /// The longest time until `end` in which the count stood still.
 fn longest_pause(count: &AtomicU64, end: Instant) -> Duration {
-    let looks = std::iter::repeat_with(|| {
+    let look = || {
         std::thread::sleep(LOOK);
         (count.load(Ordering::Relaxed), Instant::now())
-    });
-    longest_between((count.load(Ordering::Relaxed), Instant::now()), looks.take_while(|(_, now)| *now < end))
+    };
+    // The first look after the end counts too: a pause may last beyond it.
+    let first = (count.load(Ordering::Relaxed), Instant::now());
+    longest_between(first, std::iter::successors(Some(look()), |(_, now)| (*now < end).then(look)))
 }
 
 /// The longest time in which a count stood still, as it was seen at these times.
@@ -202,12 +205,12 @@ fn longest_between(first: (u64, Instant), looks: impl Iterator<Item = (u64, Inst
 }
 
 /// Brings something about while the cluster takes writes, given how many were answered so far.
-fn under_load(
+fn under_load<T>(
     cluster: &Cluster,
     leader: usize,
     args: &Args,
-    event: impl FnOnce(&AtomicU64) -> io::Result<Duration>,
-) -> io::Result<Duration> {
+    event: impl FnOnce(&AtomicU64) -> io::Result<T>,
+) -> io::Result<T> {
     let (drive, answered) = (cluster.drive(), AtomicU64::new(0));
     let mut addresses = cluster.addresses()?;
     addresses.swap(0, leader);
@@ -228,6 +231,9 @@ fn under_load(
     std::thread::scope(|scope| {
         let load = scope.spawn(|| drive(&share, generator, &answered));
         std::thread::sleep(LOADED);
+        while answered.load(Ordering::Relaxed) == 0 && !load.is_finished() {
+            std::thread::sleep(LOOK);
+        }
         let before = answered.load(Ordering::Relaxed);
         let took = event(&answered);
         load.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;

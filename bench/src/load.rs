@@ -225,6 +225,11 @@ pub(crate) fn measure_once<D: Dialect>(load: &Load, target: &Target, timeout: Du
         }
         io::Result::Ok(())
     })?;
+    if load.rate.is_none() && measured.completed_in_time() == 0 {
+        // A stall has covered the whole run. A throughput of 0 would make every ratio and every part of it meaningless.
+        measured.extend_to_last_answer();
+        return Ok(Run { elapsed: start.elapsed(), measured, used });
+    }
     Ok(Run { elapsed: load.duration, measured, used })
 }
 

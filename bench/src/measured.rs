@@ -44,6 +44,11 @@ impl Measured {
         self.late += 1;
     }
 
+    /// The measured time was extended to the last answer: no success is late.
+    pub(crate) fn extend_to_last_answer(&mut self) {
+        self.late = 0;
+    }
+
     /// One failure.
     pub fn failed(&mut self, why: String) {
         self.failed_times(why, 1);

@@ -44,7 +44,7 @@ impl Run {
     }
 
     fn per_operation(&self, amount: f64) -> f64 {
-        amount / self.measured.completed().max(1) as f64
+        amount / self.measured.completed_in_time().max(1) as f64
     }
 
     /// Processor time of all watched servers for each operation, in microseconds; none if no server is watched.

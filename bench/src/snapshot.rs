@@ -82,7 +82,7 @@ fn measure(servers: &Servers, load: &Load, with_snapshots: bool) -> io::Result<R
 /// Lets the leader take one snapshot after another until `end`; how many were taken.
 pub(crate) fn take_until(servers: &Servers, end: &AtomicBool) -> io::Result<u32> {
     let mut taken = 0;
-    while !end.load(Ordering::Relaxed) {
+    while taken == 0 || !end.load(Ordering::Relaxed) {
         servers.take_snapshot()?;
         taken += 1;
     }

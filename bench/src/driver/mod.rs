@@ -41,7 +41,7 @@ pub(crate) struct Share {
 }
 
 /// Drives `share`; `completed` follows along, for those who watch. What is answered between start and end counts; in an open
-/// loop what was due then.
+/// loop what was due then. Requests under way at the end are waited for: they have a latency, and are no throughput.
 pub(crate) fn drive<D: Dialect>(share: &Share, generator: Generator, completed: &AtomicU64) -> io::Result<Measured> {
     Driver::<D>::new(share, generator)?.run(completed)
 }
@@ -51,8 +51,6 @@ pub(crate) fn drive<D: Dialect>(share: &Share, generator: Generator, completed: 
 const PENDING_MAX: usize = 100_000;
 /// How long an open loop waits for what is under way when nothing more is due.
 const GRACE: Duration = Duration::from_secs(1);
-/// What a closed loop has waited for so long when it ends, and for longer than for any answer before, counts as failed.
-const OVERDUE: Duration = Duration::from_secs(1);
 /// Pause before a lost connection is opened again.
 const REDIAL: Duration = Duration::from_millis(10);
 /// Between two looks for lost requests; also the longest wait of a turn.
@@ -140,8 +138,8 @@ impl<'a, D: Dialect> Driver<'a, D> {
     fn run(mut self, completed: &AtomicU64) -> io::Result<Measured> {
         let mut events = Events::with_capacity(EVENTS);
         let mut buffer = vec![0; READ_BYTES];
+        self.dial();
         while !self.has_ended() {
-            self.dial();
             let patience = self.patience()?;
             match self.poll.poll(&mut events, Some(patience)) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
@@ -164,6 +162,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
             self.submit_due();
             self.flush();
             self.sweep();
+            self.dial();
             completed.store(self.completed, Ordering::Relaxed);
         }
         self.give_up();
@@ -180,9 +179,15 @@ impl<'a, D: Dialect> Driver<'a, D> {
                 let is_silent = self.now > self.answered_at + nanos(self.share.timeout + GRACE);
                 self.exhausted && self.pending == 0 || is_silent
             }
-            (Some(_), None) => self.now >= self.end,
+            // The time-out bounds both waits.
+            (Some(_), None) => self.now >= self.end && self.pending == 0 && !self.is_greeting(),
             (Some(_), Some(_)) => self.now >= self.end && (self.pending == 0 || self.now >= self.end + nanos(GRACE)),
         }
+    }
+
+    /// Whether a connection still waits for the server's greeting.
+    fn is_greeting(&self) -> bool {
+        self.lines.iter().filter_map(|line| line.open.as_ref()).any(|connection| !connection.dialect.is_ready())
     }
 
     /// How long nothing has to be done if no socket has news; less than a millisecond is the timer's.
@@ -209,7 +214,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
 
     /// Opens the lines whose time has come.
     fn dial(&mut self) {
-        while self.closed.front().is_some_and(|(when, _)| *when <= self.now) {
+        while self.closed.front().is_some_and(|(when, _)| *when <= self.now.min(self.end)) {
             let Some((_, index)) = self.closed.pop_front() else { return };
             let line = &mut self.lines[index];
             let address = line.hint.take().unwrap_or(self.share.addresses[line.target % self.share.addresses.len()]);
@@ -284,7 +289,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
             connection.leaving.get_or_insert(named);
         }
         let at = if self.share.rate.is_some() { waiting.due } else { self.now };
-        if at < self.start || at >= self.end {
+        if at < self.start {
             return;
         }
         match answer {
@@ -371,7 +376,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
             _ => line.target += 1,
         }
         if let Some(mut connection) = line.open.take() {
-            let counts = self.now >= self.start && self.now < self.end;
+            let counts = self.now >= self.start;
             let lost = connection.slots.clear();
             self.pending -= lost;
             (0..lost).filter(|_| counts).for_each(|_| self.measured.failed(format!("connection lost: {why}")));
@@ -397,15 +402,13 @@ impl<'a, D: Dialect> Driver<'a, D> {
         }
     }
 
-    /// What is under way at the end: in a closed loop what has waited for long, in an open one all that was due, sent or not.
+    /// Counts as failed the requests that are still under way, and those of an open loop that were due and never sent.
     fn give_up(&mut self) {
-        let overdue = nanos(OVERDUE).max(self.measured.latencies().max());
-        let latest = if self.share.rate.is_some() { self.end } else { self.end.saturating_sub(overdue) };
         let open = self.lines.iter().filter_map(|line| line.open.as_ref());
         let waiting = open.flat_map(|connection| connection.slots.iter());
-        let overdue = waiting.filter(|waiting| waiting.due >= self.start.min(latest) && waiting.due < latest).count();
+        let overdue = waiting.filter(|waiting| waiting.due >= self.start).count();
         self.measured.failed_times("not answered before the end".to_owned(), overdue as u64);
-        if let Some(rate) = self.share.rate {
+        if let (Some(rate), Some(_)) = (self.share.rate, self.share.end) {
             let left = (self.end as f64 - self.due.max(self.start as f64)).max(0.0);
             let unsent = (left * rate / 1e9) as u64;
             self.measured.failed_times("due and never sent: more than is taken".to_owned(), unsent);

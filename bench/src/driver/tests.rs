@@ -169,6 +169,15 @@ fn what_is_answered_after_the_end_has_its_latency_and_is_no_throughput() {
 }
 
 #[test]
+fn a_closed_loop_that_ends_before_its_first_answer_waits_for_it() {
+    let target = Target { addresses: vec![server(echo)], watched: Watched::default() };
+    let load = Load { connections: 2, depth: 3, duration: Duration::ZERO, warm_up: Duration::ZERO, ..Load::updates() };
+    let run = load::measure_once::<Echo>(&load, &target, Duration::from_secs(60)).expect("it can wait for sockets");
+    assert_eq!((run.measured.completed_in_time(), run.measured.failures()), (6, 0));
+    assert!(run.elapsed > load.duration);
+}
+
+#[test]
 fn what_a_closed_connection_had_under_way_has_failed_and_the_next_server_is_dialled() {
     let address = server(echo);
     let closes = server(|mut stream| drop(stream.read(&mut [0; 4])));
