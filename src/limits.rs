@@ -89,6 +89,19 @@ pub const WATCHES_PER_CONNECTION_MAX: usize = 1024;
 pub const WATCHES_OF_ODD_RANGES_MAX: usize = 1024;
 /// Bytes of the keys that name the ranges of one io thread's watches.
 pub const WATCHED_KEY_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes of changes at which a frame of events ends with the current revision. Small, so that thousands of watches that are behind each
+/// get a frame several times a second.
+pub const WATCH_FRAME_BYTES: usize = 32 * 1024;
+/// Bytes of events after which an io thread turns to requests again: about a tenth of a millisecond. Postponed answers have the same
+/// budget once more.
+pub const WATCH_BYTES_PER_TURN: usize = 256 * 1024;
+/// The least that a write to a socket takes of that budget, in bytes: a system call has its price however short it is.
+pub const WATCH_WRITE_BYTES_MIN: usize = 2 * 1024;
+/// A turn's budget for events grows by so many times the changes that it took in: a few watches of all keys keep up with any
+/// rate of writes.
+pub const WATCH_COPIES_PER_TURN: usize = 8;
+/// Capacity that each of an io thread's two buffers for events keeps between uses, in bytes.
+pub const WATCH_BUFFER_BYTES_KEPT: usize = 2 * CLIENT_OUT_BYTES_MAX;
 /// How often a watch is told up to where it is complete, in milliseconds.
 pub const WATCH_PROGRESS_MS: u64 = 1_000;
 /// How long a node that hears nothing of a majority goes on with its watches, in milliseconds (C-45).

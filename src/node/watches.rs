@@ -6,6 +6,8 @@
 //! Where the history does not go back so far, it *reads* the range: pages of the state, each of the newest revision, and in between the
 //! changes of keys that it has passed. No view is held for it.
 
+mod by_range;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -13,9 +15,10 @@ use protocol::reply::Item;
 use protocol::watch::{self, Change, Events, Happened, Part, Start};
 use protocol::{Index, RequestId};
 
-use crate::kv::{Changes, Pinned};
+use crate::kv::{Changes, Noted, Pinned};
 use crate::limits;
 use crate::replica::{ConnectionId, History};
+use by_range::ByRange;
 
 /// A watch's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,18 +39,19 @@ pub(super) struct Watches {
     key_bytes: usize,
     /// Those that have something to be told once more is known.
     waiting: BTreeSet<WatchId>,
+    shared: SharedFrame,
 }
 
 #[derive(Debug)]
 struct Watch {
-    range: WatchedRange,
+    range: Arc<WatchedRange>,
     stage: Stage,
     /// What it was told last, for sure.
     told: Index,
 }
 
 /// What is watched.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct WatchedRange {
     from: Box<[u8]>,
     /// Empty: to the end.
@@ -128,7 +132,7 @@ impl Watches {
         self.watches.len() < limits::WATCHES_MAX
             && self.key_bytes + range.key_bytes() <= limits::WATCHED_KEY_BYTES_MAX
             && self.watches.range(first..=last).count() < limits::WATCHES_PER_CONNECTION_MAX
-            && (!matches!(range.shape(), Shape::Other) || self.index.others.len() < limits::WATCHES_OF_ODD_RANGES_MAX)
+            && self.index.has_room(range)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -160,15 +164,15 @@ impl Watches {
             self.forget(id, &old.range);
         }
         self.key_bytes += range.key_bytes();
-        self.index.add(id, &range);
-        self.watches.insert(id, Watch { range, stage, told });
+        self.index.add(&range);
+        self.watches.insert(id, Watch { range: Arc::new(range), stage, told });
     }
 
     pub(super) fn end(&mut self, id: WatchId) -> bool {
         let Some(watch) = self.watches.remove(&id) else { return false };
         self.forget(id, &watch.range);
         if self.watches.is_empty() {
-            self.history = None;
+            (self.history, self.shared) = (None, SharedFrame::default());
         }
         true
     }
@@ -185,6 +189,7 @@ impl Watches {
             return; // the last one has ended meanwhile
         }
         self.waiting.clear();
+        self.shared = SharedFrame::default();
         due.extend(self.watches.keys());
         let known = self.history.as_ref().map(History::up_to);
         for watch in self.watches.values_mut() {
@@ -197,23 +202,20 @@ impl Watches {
     pub(super) fn take_changes(&mut self, changes: Arc<Changes>, due: &mut Vec<WatchId>) {
         let Some(history) = &mut self.history else { return };
         let (before, block) = (history.up_to(), changes.up_to());
-        for place in 0..changes.len() {
-            let key = changes.at(place).key;
-            self.index.each(key, |id| {
-                let watch = self.watches.get_mut(&id).expect("what is in the index is a watch");
-                match &mut watch.stage {
-                    Stage::Live { hit: Some(hit) } if hit.block == block => hit.last = place,
-                    // It is due already, and finds both blocks.
-                    Stage::Live { hit: Some(_) } => watch.stage = Stage::Behind,
-                    Stage::Live { hit } => {
-                        *hit = Some(Hit { block, first: place, last: place });
-                        watch.told = before;
-                        due.push(id);
-                    }
-                    Stage::Behind | Stage::Reading(_) => {}
+        self.index.each_hit(&changes, |id, first, last| {
+            let watch = self.watches.get_mut(&id).expect("what is in the index is a watch");
+            match &mut watch.stage {
+                // It is due already, and finds both blocks.
+                Stage::Live { hit: Some(_) } => watch.stage = Stage::Behind,
+                Stage::Live { hit } => {
+                    *hit = Some(Hit { block, first, last });
+                    watch.told = before;
+                    due.push(id);
                 }
-            });
-        }
+                Stage::Behind | Stage::Reading(_) => {}
+            }
+            watch.is_live()
+        });
         history.push(changes);
         due.extend(std::mem::take(&mut self.waiting));
     }
@@ -229,8 +231,12 @@ impl Watches {
     /// Writes the next frame of a watch, if there is something to tell.
     pub(super) fn write(&mut self, id: WatchId, out: &mut Vec<u8>, pinned: &Pinned<'_>) -> Next {
         let (Some(watch), Some(history)) = (self.watches.get_mut(&id), &self.history) else { return Next::Wait };
-        let next = watch.write(id, history, out, pinned);
-        if next == Next::Wait && !matches!(watch.stage, Stage::Live { .. }) {
+        let was_live = watch.is_live();
+        let next = watch.write(id, history, &mut self.shared, out, pinned);
+        if watch.is_live() && !was_live {
+            self.index.arm(id, &watch.range);
+        }
+        if next == Next::Wait && !watch.is_live() {
             self.waiting.insert(id);
         }
         next
@@ -246,34 +252,28 @@ impl Watches {
 }
 
 impl Watch {
-    fn write(&mut self, id: WatchId, history: &History, out: &mut Vec<u8>, pinned: &Pinned<'_>) -> Next {
-        let watch = self;
-        match &watch.stage {
+    fn is_live(&self) -> bool {
+        matches!(self.stage, Stage::Live { .. })
+    }
+
+    fn write(
+        &mut self,
+        id: WatchId,
+        history: &History,
+        shared: &mut SharedFrame,
+        out: &mut Vec<u8>,
+        pinned: &Pinned<'_>,
+    ) -> Next {
+        match &self.stage {
             Stage::Live { hit: None } => return Next::Wait,
-            Stage::Live { hit: Some(Hit { block, first, last }) } => {
-                if let Some(changes) = history.blocks_after(watch.told).find(|changes| changes.up_to() == *block) {
-                    let mut frame = Frame::default();
-                    let noted = (*first..=*last).map(|place| changes.at(place));
-                    noted.filter(|noted| watch.range.has(noted.key)).for_each(|noted| frame.push(noted, &watch.range));
-                    frame.send(id, Part::Changes, history.up_to(), out);
-                    (watch.stage, watch.told) = (Stage::Live { hit: None }, history.up_to());
-                    return Next::Wait;
-                }
-                watch.stage = Stage::Behind; // so much has happened since that the block is gone
-                return watch.write(id, history, out, pinned);
-            }
-            Stage::Behind if !history.goes_back_to(watch.told) => {
-                watch.stage = Stage::Reading(Reading { next: Some(watch.range.from.clone()), page: None });
-            }
-            // Not all that has happened to the keys that were sent is known any more.
-            Stage::Reading(Reading { page: Some(_), .. }) if !history.goes_back_to(watch.told) => {
-                watch.stage = Stage::Reading(Reading { next: Some(watch.range.from.clone()), page: None });
-            }
-            Stage::Behind | Stage::Reading(_) => {}
+            Stage::Reading(Reading { page: None, .. }) => {}
+            _ if history.goes_back_to(self.told) => {}
+            // Changes that it needs are not known any more (C-46).
+            _ => self.stage = Stage::Reading(Reading { next: Some(self.range.from.clone()), page: None }),
         }
-        match watch.stage.clone() {
-            Stage::Reading(reading) => watch.read(id, reading, history, out, pinned),
-            _ => watch.catch_up(id, history, out),
+        match self.stage.clone() {
+            Stage::Reading(reading) => self.read(id, reading, history, out, pinned),
+            _ => self.catch_up(id, history, shared, out),
         }
     }
 
@@ -288,35 +288,19 @@ impl Watch {
     }
 
     /// Tells the next changes; when there are no more, the watch is live.
-    fn catch_up(&mut self, id: WatchId, history: &History, out: &mut Vec<u8>) -> Next {
+    fn catch_up(&mut self, id: WatchId, history: &History, shared: &mut SharedFrame, out: &mut Vec<u8>) -> Next {
         if history.up_to() < self.told {
             return Next::Wait; // the state is ahead of what was told of it
         }
-        let (frame, up_to) = self.gather(history, |_, _| true);
-        frame.send(id, Part::Changes, up_to, out);
-        self.told = up_to;
-        if up_to < history.up_to() {
+        shared.gather(self, history);
+        shared.frame.send(id, Part::Changes, shared.up_to, out);
+        self.told = shared.up_to;
+        if self.told < history.up_to() {
+            self.stage = Stage::Behind;
             return Next::GoOn;
         }
         self.stage = Stage::Live { hit: None };
         Next::Wait
-    }
-
-    /// Changes after what it was told, whole revisions, about as many as a page has; and up to where they are all.
-    fn gather(&self, history: &History, wants: impl Fn(&[u8], Index) -> bool) -> (Frame, Index) {
-        let (mut frame, mut last) = (Frame::default(), self.told);
-        for changes in history.blocks_after(self.told) {
-            for noted in (0..changes.len()).map(|place| changes.at(place)) {
-                if noted.revision > last && frame.encoded.len() >= limits::PAGE_BYTES_MAX {
-                    return (frame, last);
-                }
-                last = last.max(noted.revision);
-                if noted.revision > self.told && self.range.has(noted.key) && wants(noted.key, noted.revision) {
-                    frame.push(noted, &self.range);
-                }
-            }
-        }
-        (frame, history.up_to())
     }
 
     /// First the changes of what was sent, then the next page.
@@ -335,7 +319,9 @@ impl Watch {
                 let was_sent = next.is_none_or(|next| key < next);
                 was_sent && page.is_none_or(|(first, of)| key < &**first || revision > *of)
             };
-            let (frame, up_to) = self.gather(history, wants);
+            let mut frame = Frame::default();
+            let changes = changes_after(history, self.told).filter(|noted| wants(noted.key, noted.revision));
+            let up_to = frame.fill(changes, &self.range).unwrap_or(history.up_to());
             let is_all = up_to == history.up_to() && page.is_none_or(|(_, of)| up_to >= *of);
             if reading.next.is_none() && is_all {
                 frame.send(id, Part::Changes, up_to, out);
@@ -376,8 +362,72 @@ struct Frame {
     count: usize,
 }
 
+/// The frame of changes that was gathered last. Watches of the same range at the same revision are sent it as it is (C-47).
+#[derive(Debug, Default)]
+struct SharedFrame {
+    frame: Frame,
+    /// Its range, and the revision after which it begins.
+    of: Option<(Arc<WatchedRange>, Index)>,
+    /// The revision up to which it is complete.
+    up_to: Index,
+    /// Newer changes would not be part of it.
+    is_full: bool,
+}
+
+impl SharedFrame {
+    /// Makes this the watch's next frame. The history must go back to what the watch was told.
+    fn gather(&mut self, watch: &Watch, history: &History) {
+        let is_alike = self.of.as_ref().is_some_and(|(range, after)| *after == watch.told && *range == watch.range);
+        if is_alike && (self.is_full || self.up_to == history.up_to()) {
+            return;
+        }
+        self.frame.clear();
+        let full_at = match watch.stage {
+            Stage::Live { hit: Some(Hit { block, first, last }) } => {
+                let changes = history.blocks_after(watch.told).take(1).filter(|changes| changes.up_to() == block);
+                self.frame.fill(changes.flat_map(|changes| (first..=last).map(|place| changes.at(place))), &watch.range)
+            }
+            _ => self.frame.fill(changes_after(history, watch.told), &watch.range),
+        };
+        self.of = Some((Arc::clone(&watch.range), watch.told));
+        (self.up_to, self.is_full) = (full_at.unwrap_or(history.up_to()), full_at.is_some());
+    }
+}
+
+/// All changes of the history after this revision.
+fn changes_after(history: &History, revision: Index) -> impl Iterator<Item = Noted<'_>> {
+    history.blocks_after(revision).flat_map(move |changes| {
+        // Bisection, because a large block is sent in many frames.
+        let (mut first, mut end) = (0, changes.len());
+        while first < end && changes.at(first).revision <= revision {
+            let middle = first.midpoint(end);
+            (first, end) = if changes.at(middle).revision <= revision { (middle + 1, end) } else { (first, middle) };
+        }
+        (first..changes.len()).map(|place| changes.at(place))
+    })
+}
+
 impl Frame {
-    fn push(&mut self, noted: crate::kv::Noted<'_>, range: &WatchedRange) {
+    /// Takes the range's changes, in whole revisions (C-45). Returns the last revision taken if the frame is full before the end.
+    fn fill<'a>(&mut self, changes: impl Iterator<Item = Noted<'a>>, range: &WatchedRange) -> Option<Index> {
+        let mut last = Index(0);
+        for noted in changes.filter(|noted| range.has(noted.key)) {
+            if noted.revision > last && self.encoded.len() >= limits::WATCH_FRAME_BYTES {
+                return Some(last);
+            }
+            last = noted.revision;
+            self.push(noted, range);
+        }
+        None
+    }
+
+    fn clear(&mut self) {
+        self.count = 0;
+        self.encoded.clear();
+        self.encoded.shrink_to(limits::WATCH_BUFFER_BYTES_KEPT);
+    }
+
+    fn push(&mut self, noted: Noted<'_>, range: &WatchedRange) {
         noted.encode(range.keys_only, &mut self.encoded);
         self.count += 1;
     }
@@ -391,90 +441,6 @@ impl Frame {
 
     fn send(&self, id: WatchId, part: Part, revision: Index, out: &mut Vec<u8>) {
         Events::encode_changes(id.request, revision, part, self.count, &self.encoded, out);
-    }
-}
-
-/// Finds the watches of a key: ranges are one key or a prefix as a rule.
-#[derive(Debug, Default)]
-struct ByRange {
-    /// By length, then by prefix; one key is a prefix with a mark behind it.
-    prefixes: BTreeMap<usize, BTreeMap<Box<[u8]>, Vec<WatchId>>>,
-    keys: BTreeMap<Box<[u8]>, Vec<WatchId>>,
-    others: Vec<(WatchId, WatchedRange)>,
-}
-
-/// What a range is.
-enum Shape {
-    Key,
-    Prefix,
-    Other,
-}
-
-impl WatchedRange {
-    fn shape(&self) -> Shape {
-        match self.to.split_last() {
-            Some((0, rest)) if *rest == *self.from => Shape::Key,
-            None if self.from.is_empty() => Shape::Prefix,
-            Some(_) if *self.to == *behind_prefix(&self.from) => Shape::Prefix,
-            _ => Shape::Other,
-        }
-    }
-}
-
-/// The first key behind all that begin like this; empty: there is none.
-fn behind_prefix(prefix: &[u8]) -> Vec<u8> {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < u8::MAX {
-            end.push(last + 1);
-            break;
-        }
-    }
-    end
-}
-
-impl ByRange {
-    fn add(&mut self, id: WatchId, range: &WatchedRange) {
-        let from = range.from.clone();
-        match range.shape() {
-            Shape::Key => self.keys.entry(from).or_default().push(id),
-            Shape::Prefix => self.prefixes.entry(from.len()).or_default().entry(from).or_default().push(id),
-            Shape::Other => self.others.push((id, range.clone())),
-        }
-    }
-
-    fn remove(&mut self, id: WatchId, range: &WatchedRange) {
-        let without = |ids: &mut Vec<WatchId>| {
-            ids.retain(|other| *other != id);
-            ids.is_empty()
-        };
-        match range.shape() {
-            Shape::Key => {
-                if self.keys.get_mut(&range.from).is_some_and(without) {
-                    self.keys.remove(&range.from);
-                }
-            }
-            Shape::Prefix => {
-                let length = range.from.len();
-                let Some(prefixes) = self.prefixes.get_mut(&length) else { return };
-                if prefixes.get_mut(&range.from).is_some_and(without) {
-                    prefixes.remove(&range.from);
-                }
-                if prefixes.is_empty() {
-                    self.prefixes.remove(&length);
-                }
-            }
-            Shape::Other => self.others.retain(|(other, _)| *other != id),
-        }
-    }
-
-    /// Tells each watch that has this key.
-    fn each(&self, key: &[u8], mut tell: impl FnMut(WatchId)) {
-        self.keys.get(key).into_iter().flatten().for_each(|id| tell(*id));
-        for (length, prefixes) in self.prefixes.range(..=key.len()) {
-            prefixes.get(&key[..*length]).into_iter().flatten().for_each(|id| tell(*id));
-        }
-        self.others.iter().filter(|(_, range)| range.has(key)).for_each(|(id, _)| tell(*id));
     }
 }
 

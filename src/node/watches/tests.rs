@@ -224,3 +224,36 @@ fn a_watch_that_has_ended_is_told_nothing() {
     assert!(rig.watches.end(id(2)) && rig.watches.is_empty());
     assert_eq!(rig.write(&["a"]), []);
 }
+
+#[test]
+fn c47_a_frame_is_shared_only_by_watches_of_one_range_at_one_revision() {
+    let mut rig = Rig::new();
+    (1..=3).for_each(|request| rig.watch(request, b"", b"", Start::Now));
+    rig.watch(4, b"b", b"c", Start::Now);
+    (1..=4).for_each(|request| assert_eq!(rig.told(request), changes(0, &[])));
+    rig.write(&["a", "b"]);
+    assert_eq!(rig.told(4), changes(2, &["b"]));
+    assert_eq!(rig.told(1), changes(2, &["a", "b"]), "another range");
+    rig.write(&["c"]);
+    assert_eq!(rig.told(2), changes(3, &["a", "b", "c"]), "more has happened");
+    assert_eq!(rig.told(3), changes(3, &["a", "b", "c"]));
+    assert_eq!(rig.told(1), changes(3, &["c"]), "another revision");
+    assert_eq!(rig.write(&["d"]), [id(1), id(2), id(3)], "all are live again");
+}
+
+#[test]
+fn c45_a_large_block_comes_in_several_frames_without_gap_or_repeat() {
+    let mut rig = Rig::new();
+    rig.watch(1, b"", b"", Start::Now);
+    rig.told(1);
+    let keys: Vec<String> = (0..5_000).map(|number| format!("{number:08}")).collect();
+    rig.write(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
+    let (frames, mut told) = (rig.told(1), Vec::new());
+    assert!(frames.len() > 3, "{} frames", frames.len());
+    for (part, revision, keys) in frames {
+        told.extend(keys);
+        assert_eq!((part, revision), (Part::Changes, told.len() as u64));
+    }
+    assert!(told == keys);
+    assert_eq!(rig.write(&["a"]), [id(1)]);
+}
