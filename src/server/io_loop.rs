@@ -1,5 +1,6 @@
 //! One io thread: its own poll and its clients' sockets. In each iteration: poll; take what came back from the raft
-//! thread; read and decode; ask one permission for all reads and send one batch; one write per connection with replies.
+//! thread; read and decode; ask one permission for all reads and send one batch; one write per connection with replies;
+//! then events and postponed answers, up to a budget.
 //!
 //! Only the reading of a client's socket can refuse work (C-26): a request takes a credit when it is decoded, and without
 //! a credit, a buffer or room for replies the connection waits in a FIFO and its socket stays unread.
@@ -39,7 +40,7 @@ use crate::node::requests::{Answer, ExplainedRead, RequestTable};
 use crate::pool::Buffers;
 use crate::system;
 use crate::time::{Span, Time};
-use clients::{id_of, Client};
+use clients::{id_of, Backlog, Client};
 pub(super) use threads::{spawn_all, IoThreads};
 use unsent::Unsent;
 
@@ -80,6 +81,8 @@ pub(super) struct IoLoop {
     readable: Vec<Key>,
     /// Connections with replies to send.
     unsent: Unsent,
+    /// Output that is written after the replies.
+    backlog: Backlog,
     /// Connections that wait for a credit, a buffer, or room; each once, in the order in which they came.
     paused: VecDeque<Key>,
     /// Since they were last looked at, something has come back that paused connections wait for.
@@ -117,6 +120,7 @@ impl IoLoop {
             process,
             readable: Vec::new(),
             unsent: Unsent::new(limits::IO_UNSENT_BYTES_MAX),
+            backlog: Backlog::default(),
             paused: VecDeque::new(),
             resumable: false,
             resuming: false,
@@ -148,6 +152,7 @@ impl IoLoop {
         self.links.fetchers.flush();
         self.refuse_late_reads(now);
         self.measured(Measure::ReplyUs, !self.unsent.keys.is_empty(), |this| this.flush_clients(now));
+        self.send_backlog(now);
         self.process.gauges.set_credits(self.number, self.table.credits());
         self.sweep(now);
     }
@@ -193,6 +198,7 @@ impl IoLoop {
             let now = system::now();
             self.take_completions();
             self.flush_clients(now);
+            self.send_backlog(now);
             let owed = self.clients.iter_mut().any(|(_, client)| client.is_owed_something());
             if !owed || now >= end {
                 return;
@@ -207,7 +213,8 @@ impl IoLoop {
 
     fn sleep(&mut self, events: &mut Events) {
         let accepts = self.clients.listeners.due();
-        let busy = accepts == Time(0) || !self.readable.is_empty() || !self.unsent.keys.is_empty() || self.resumable;
+        let has_output = !self.unsent.keys.is_empty() || !self.backlog.is_empty();
+        let busy = accepts == Time(0) || !self.readable.is_empty() || has_output || self.resumable;
         let alarm = self.table.next_deadline();
         let timeout = if busy || !self.may_sleep() {
             Some(Duration::ZERO)
@@ -236,6 +243,7 @@ impl IoLoop {
             None => {
                 self.buffers.trim();
                 self.table.release_memory();
+                self.backlog = Backlog::default(); // it is empty: only its memory goes
             }
         }
         if let Err(error) = self.place.wait.poll(events, timeout) {

@@ -1,5 +1,6 @@
 //! An io loop's clients: reading, pausing, answering, sending, and losing patience.
 
+mod backlog;
 mod greeting;
 #[cfg(test)]
 mod tests;
@@ -16,9 +17,10 @@ use crate::net::sockets::{Key, Socket};
 use crate::node::receipt::What;
 use crate::node::replies;
 use crate::node::requests::{self, Answer, Owed, Taken};
-use crate::replica::ConnectionId;
+use crate::replica::{Completion, ConnectionId};
 use crate::system;
 use crate::time::{Span, Time};
+pub(super) use backlog::Backlog;
 
 /// One client.
 pub(super) struct Client {
@@ -30,6 +32,8 @@ pub(super) struct Client {
     pub(super) is_readable: bool,
     /// It is in the list of connections with replies.
     pub(super) is_unsent: bool,
+    /// It is in the backlog's FIFO of connections with postponed answers.
+    is_backlogged: bool,
     /// Bytes that its replies hold, as counted among those of its loop.
     pub(super) counted: usize,
     /// It is in the FIFO of paused connections.
@@ -86,6 +90,7 @@ impl Client {
             owed: Owed::default(),
             is_readable: false,
             is_unsent: false,
+            is_backlogged: false,
             counted: 0,
             is_paused: false,
             is_starved: false,
@@ -305,7 +310,10 @@ impl IoLoop {
         let credits = self.table.credits();
         while let Some(mut batch) = self.links.completions.take() {
             for completion in batch.completions.drain(..) {
-                self.table.complete(completion, &mut self.due);
+                match completion {
+                    Completion::Changes(changes) => self.backlog.take_changes(changes, &mut self.table),
+                    other => self.table.complete(other, &mut self.due),
+                }
             }
             if let Some(open) = batch.receipt.take() {
                 self.table.set_receipt(open.reply_to, open.into_trailer(system::now()));
@@ -331,8 +339,7 @@ impl IoLoop {
         let pinned = reader.pin();
         pinned.warm(due.iter().filter_map(Answer::key));
         for answer in due.drain(..) {
-            let ConnectionId { slot, generation } = answer.connection();
-            let key = Key { slot, generation };
+            let key = key_of(&answer);
             let Some(client) = clients.get_mut(key) else {
                 table.discard(answer, batch);
                 continue;
@@ -348,11 +355,13 @@ impl IoLoop {
         }
     }
 
-    /// One write for every connection with replies; what was postponed follows as there is room.
+    /// One write for every connection with replies; what was postponed follows with the backlog.
     pub(super) fn flush_clients(&mut self, now: Time) {
         let was_spent = self.unsent.is_spent();
         let mut keys = std::mem::take(&mut self.unsent.keys);
         for key in keys.drain(..) {
+            let Some(client) = self.clients.get_mut(key) else { continue };
+            client.is_unsent = false;
             self.flush_client(now, key);
         }
         // What was noted meanwhile has its turn in the next iteration; the capacity stays.
@@ -362,27 +371,18 @@ impl IoLoop {
     }
 
     fn flush_client(&mut self, now: Time, key: Key) {
-        let Some(client) = self.clients.get_mut(key) else { return };
-        client.is_unsent = false;
         if !self.send_replies(now, key) {
             return;
         }
-        if self.owes_postponed(key) {
+        let Some(client) = self.clients.get_mut(key) else { return };
+        if client.owed.has_postponed() {
             if self.unsent.is_spent() {
                 return self.pause(key, Counter::CreditsPaused);
             }
-            self.answer_postponed(key);
-            if !self.send_replies(now, key) {
-                return;
-            }
-            if self.owes_postponed(key) {
-                // However fast it reads, the others have their turn before it gets more.
-                return self.note_unsent(key);
-            }
+            // However fast it reads, the others have their turn before it gets more.
+            return self.backlog.note_postponed(key, client);
         }
-        if self.clients.get_mut(key).is_some_and(|client| client.is_paused) {
-            self.resumable = true;
-        }
+        self.resumable |= client.is_paused;
         self.close_if_done(key);
     }
 
@@ -412,17 +412,6 @@ impl IoLoop {
         }
     }
 
-    fn owes_postponed(&mut self, key: Key) -> bool {
-        self.clients.get_mut(key).is_some_and(|client| client.owed.has_postponed())
-    }
-
-    /// Answers the first of its postponed reads.
-    fn answer_postponed(&mut self, key: Key) {
-        let Some(client) = self.clients.get_mut(key) else { return };
-        let batch = self.links.requests.batch().requests();
-        self.table.answer_postponed(&mut client.asks_as(key), &self.reader.pin(), batch);
-    }
-
     fn close_if_done(&mut self, key: Key) {
         if self.clients.get_mut(key).is_some_and(|client| client.is_done()) {
             self.close(key);
@@ -450,4 +439,10 @@ impl IoLoop {
 /// A connection's name in the replica's answers.
 pub(super) fn id_of(key: Key) -> ConnectionId {
     ConnectionId { slot: key.slot, generation: key.generation }
+}
+
+/// The connection that an answer is for.
+fn key_of(answer: &Answer) -> Key {
+    let ConnectionId { slot, generation } = answer.connection();
+    Key { slot, generation }
 }
