@@ -301,19 +301,56 @@ fn fail_over_and_starts_are_timed_at_every_peer() {
     assert!(stopped > 500.0, "{report}");
 }
 
+/// One turn of raftkv, and of etcd if it is installed: the report, and how many peers it must have.
+fn beside_etcd(arguments: &str) -> (Value, usize) {
+    let peers = [&["raftkv"][..], &installed(&[("etcd", "etcd")])].concat();
+    (own_report(&format!("{arguments} --peers {} --repeats 1 --timeout 60s", peers.join(","))), peers.len())
+}
+
+fn median(of: &Value, name: &str) -> f64 {
+    of[name]["median"].as_f64().unwrap_or_else(|| panic!("no {name} in {of}"))
+}
+
+fn assert_puts_were_measured(phase: &Value) {
+    assert!(median(phase, "puts") > 0.0 && median(phase, "puts_failed") == 0.0, "{phase}");
+    assert!(0.0 < median(phase, "put_p50_ms") && median(phase, "put_p50_ms") <= median(phase, "put_p99_ms"), "{phase}");
+}
+
 #[test]
 fn watchers_are_told_at_every_peer() {
-    let has_etcd = Command::new("etcd").arg("--version").output().is_ok();
-    let peers = if has_etcd { "raftkv,etcd" } else { "raftkv" };
-    let report = own_report(&format!("watch --peers {peers} --watchers 0,40 --repeats 1 --duration 0.5 --load 4x1"));
+    let (report, peers) = beside_etcd("watch --watchers 0,40 --duration 0.5 --load 4x1");
     let measured = report["measured"].as_array().expect("a list");
     assert_eq!(measured.len(), 2, "{report}");
-    for peer in measured[1]["peers"].as_array().expect("peers") {
-        let figure = |name: &str| peer[name]["median"].as_f64().expect("a figure");
-        // Each of 40 watchers is told of nearly all that was written.
-        assert!(figure("told_per_second") > 10.0 * figure("written_per_second"), "{report}");
+    for peer in (0..peers).map(|place| &measured[1]["peers"][place]) {
+        let count = |name: &str| peer[name].as_u64().expect("a count");
+        assert!(count("written") > 0 && count("failed") == 0, "{peer}");
+        assert_eq!(count("told"), 40 * count("written"), "each watcher is told each write once: {peer}");
     }
-    assert_eq!(measured[1]["ratios"].as_array().map(Vec::len), Some(usize::from(has_etcd)), "{report}");
+    assert_eq!(measured[1]["ratios"].as_array().map(Vec::len), Some(peers - 1), "{report}");
+}
+
+#[test]
+fn all_keys_expire_at_every_peer() {
+    let (report, peers) = beside_etcd("expiry --keys 2345 --ttl 3 --rate 100 --duration 0.2");
+    for peer in (0..peers).map(|place| &report["peers"][place]) {
+        assert_eq!(median(&peer["expiring"], "removed"), 2345.0, "{peer}");
+        // Log time may run a tenth fast (C-25); a slow machine only makes it later.
+        assert!(median(&peer["expiring"], "last_gone_ms") > -1000.0, "the keys live until their deadline: {peer}");
+        [&peer["alone"], &peer["expiring"]].into_iter().for_each(assert_puts_were_measured);
+    }
+}
+
+#[test]
+fn sessions_are_kept_alive_at_every_peer() {
+    let (report, peers) = beside_etcd("sessions --sessions 320 --every 1 --rate 100 --duration 0.2");
+    for phase in (0..peers).flat_map(|place| ["paced", "peak"].map(|phase| &report["peers"][place][phase])) {
+        assert!(median(phase, "per_second") > 0.0 && median(phase, "failed") == 0.0, "{phase}");
+        assert_puts_were_measured(phase);
+    }
+    // C-44. A connection's first 20 keep-alives are sent in one piece, so they share an entry at any speed.
+    let peak = &report["peers"][0]["peak"];
+    let entries = median(peak, "entries_per_second");
+    assert!(0.0 < entries && entries < median(peak, "per_second"), "{peak}");
 }
 
 #[test]

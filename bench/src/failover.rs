@@ -26,7 +26,7 @@ use crate::workload::{Fresh, Generator, Kind, Mix};
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
     /// Who is measured, separated by commas: raftkv, etcd
-    #[arg(long, value_delimiter = ',', default_value = "raftkv,etcd", value_parser = parse_peer, value_name = "PEER,...")]
+    #[arg(long, value_delimiter = ',', default_value = "raftkv,etcd", value_parser = Peer::parse_replicated, value_name = "PEER,...")]
     peers: Vec<Peer>,
     /// Only these events, separated by commas [default: all]
     #[arg(long, value_delimiter = ',', value_name = "EVENT,...")]
@@ -267,13 +267,6 @@ impl Event {
     }
 }
 
-fn parse_peer(text: &str) -> Result<Peer, String> {
-    match Peer::from_str(text, false) {
-        Ok(peer @ (Peer::Raftkv | Peer::Etcd)) => Ok(peer),
-        _ => Err(format!("`{text}` cannot be measured here; raftkv and etcd can")),
-    }
-}
-
 /// A peer's time over the first one's, turn by turn.
 fn ratio(first: &[f64], other: &[f64]) -> Figure {
     Figure::of(first.iter().zip(other).map(|(first, other)| other / first.max(1e-9)))
@@ -366,6 +359,10 @@ mod tests {
         assert_eq!((&ratio["median"], &ratio["min"], &ratio["max"]), (&20.0.into(), &10.0.into(), &30.0.into()));
         let without = as_json(&all, &versions, false);
         assert!(without["events"][0]["ratios"][0].get("goal").is_none(), "{without}");
-        assert!(parse_peer("etcd").is_ok() && parse_peer("redis").is_err() && parse_peer("x").is_err());
+        assert!(
+            Peer::parse_replicated("etcd").is_ok()
+                && Peer::parse_replicated("redis").is_err()
+                && Peer::parse_replicated("x").is_err()
+        );
     }
 }

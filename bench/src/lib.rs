@@ -18,6 +18,7 @@ mod figure;
 pub mod flamegraph;
 mod goals;
 mod html;
+mod lasting;
 mod limits;
 mod load;
 mod machine;
@@ -37,6 +38,7 @@ pub mod snapshot;
 mod stages;
 pub mod storage;
 mod sweep;
+mod watchers;
 mod watching;
 mod workload;
 
@@ -54,6 +56,7 @@ pub use report::{Report, Run};
 
 use args::{LoadArgs, MixArgs};
 use html::Page;
+use lasting::{expiry, sessions};
 use workload::{Kind, Mix};
 
 /// What to measure.
@@ -84,7 +87,14 @@ enum Workload {
     /// How long nobody takes writes when the leader changes, and after a start; beside etcd, all are started here
     Failover(failover::Args),
     /// How many changes watchers are told in a second, and what they cost those who write; beside etcd, all are started here
+    #[command(before_help = watching::EXAMPLES)]
     Watch(watching::Args),
+    /// How late keys are gone when many expire in the same second; beside etcd, all are started here
+    #[command(before_help = expiry::EXAMPLES)]
+    Expiry(expiry::Args),
+    /// What the keep-alives of many sessions cost; beside etcd, all are started here
+    #[command(before_help = sessions::EXAMPLES)]
+    Sessions(sessions::Args),
     /// Rising load against latency, until the servers no longer keep up
     Sweep(Reported<sweep::Args>),
     /// What this machine can do at all: syncs, round trips, wakes, and the speed of light; needs no server
@@ -217,6 +227,8 @@ pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
         Workload::Edges(args) => ended(edges::run(&args, *json, *timeout)),
         Workload::Failover(args) => ended(failover::run(&args, *json, *timeout)),
         Workload::Watch(args) => ended(watching::run(&args, *json, *timeout)),
+        Workload::Expiry(args) => ended(expiry::run(&args, *json, *timeout)),
+        Workload::Sessions(args) => ended(sessions::run(&args, *json, *timeout)),
         Workload::Limits(args) => ended(limits::run(&args, *json)),
         Workload::Restart(args) => ended(restart::run(&args, *json)),
         Workload::Snapshot(args) => ended(snapshot::run(&args, *json)),

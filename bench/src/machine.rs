@@ -21,6 +21,20 @@ pub(crate) fn description_with_limits(dir: &Path) -> String {
     }
 }
 
+/// The foot of a comparison, in lines of at most 80 columns: peers, turns, the machine and what it can do at best.
+pub(crate) fn foot(versions: &[String], turns: u32) -> String {
+    let foot =
+        format!("{}; medians of {turns} turns\n{}", versions.join("; "), description_with_limits(Path::new(".")));
+    let mut lines: Vec<String> = Vec::new();
+    for (place, clause) in foot.lines().flat_map(|line| line.split_inclusive([',', ';']).enumerate()) {
+        match lines.last_mut() {
+            Some(line) if place > 0 && line.len() + clause.len() <= 80 => line.push_str(clause),
+            _ => lines.push(clause.to_owned()),
+        }
+    }
+    lines.join("\n") + "\n"
+}
+
 fn processor() -> String {
     let text = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));

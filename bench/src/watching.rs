@@ -1,28 +1,25 @@
 //! `raftkv bench watch`: changes that watchers are told in a second, and what they cost those who write; beside etcd, taking turns.
 
-use std::io::{self, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use clap::ValueEnum as _;
 use serde_json::{json, Value};
 
-use crate::args::{parse_duration, Width};
-use crate::dialect::{EtcdListener, Heard, Listener, RaftkvListener};
+use crate::args::{parse_duration, parse_rate, Width};
 use crate::figure::Figure;
 use crate::limits::beside;
 use crate::load::Load;
 use crate::machine;
 use crate::peers::{Peer, Running};
 use crate::scratch;
+use crate::watchers::Watchers;
 
 /// Flags of the measurement.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
     /// Who is measured, separated by commas: raftkv, etcd
-    #[arg(long, value_delimiter = ',', default_value = "raftkv,etcd", value_parser = parse_peer, value_name = "PEER,...")]
+    #[arg(long, value_delimiter = ',', default_value = "raftkv,etcd", value_parser = Peer::parse_replicated, value_name = "PEER,...")]
     peers: Vec<Peer>,
     /// How many watch all keys, one number after the other
     #[arg(long, value_delimiter = ',', default_value = "0,1,100,10000", value_parser = clap::value_parser!(u32).range(0..=16_000), value_name = "N,...")]
@@ -30,6 +27,9 @@ pub(crate) struct Args {
     /// Connections that update keys meanwhile, and requests in flight on each
     #[arg(long, default_value = "16x1", value_name = "CxD")]
     load: Width,
+    /// Updates that are due each second, whatever comes back: an open loop
+    #[arg(long, value_parser = parse_rate, value_name = "N")]
+    rate: Option<f64>,
     /// How long each turn is measured
     #[arg(long, default_value_t = 3.0, value_parser = parse_duration, value_name = "SECONDS")]
     duration: f64,
@@ -46,8 +46,15 @@ pub(crate) struct Args {
 #[derive(Clone, Copy, Debug)]
 struct Turn {
     told: f64,
+    /// The part of all changes that had arrived when the writes ended.
+    in_time_percent: f64,
     written: f64,
     p99_ms: f64,
+    /// Writes that succeeded, and that failed.
+    writes: u64,
+    failed: u64,
+    /// Changes that arrived, also after the writes.
+    changes: u64,
 }
 
 /// All turns with so many watchers, peer by peer.
@@ -56,13 +63,11 @@ struct Measured {
     peers: Vec<(Peer, Vec<Turn>)>,
 }
 
-/// Watchers share so many connections.
-const CONNECTIONS_MAX: u32 = 16;
-/// All of them must have begun by then.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// How long a listener waits before it looks whether it is to stop.
-const LOOK: Duration = Duration::from_millis(50);
-const READ_BYTES: usize = 256 * 1024;
+pub(crate) const EXAMPLES: &str = "\
+Examples:
+  raftkv bench watch                 0, 1, 100 and 10,000 watchers of all keys
+  raftkv bench watch --rate 100      the same 100 writes a second for each peer
+  raftkv bench watch --peers raftkv --watchers 0,1000";
 
 /// Starts all, measures, prints, stops all.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<()> {
@@ -73,6 +78,7 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
         connections: args.load.connections,
         depth: args.load.depth,
         duration: Duration::from_secs_f64(args.duration),
+        rate: args.rate,
         warm_up: Duration::ZERO,
         ..Load::updates()
     };
@@ -99,91 +105,24 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
     Ok(())
 }
 
-/// One turn: the watchers begin, keys are written, the watchers end.
-fn measure(running: &Running, watchers: u32, load: &Load, timeout: Duration) -> io::Result<Turn> {
-    let (begun, changes, stops) = (AtomicU64::new(0), AtomicU64::new(0), AtomicBool::new(false));
-    let connections = watchers.min(CONNECTIONS_MAX);
-    std::thread::scope(|scope| {
-        let addresses = running.target.addresses.iter().cycle();
-        let listeners: Vec<_> = (0..connections)
-            .zip(addresses)
-            .map(|(number, address)| {
-                let watches = watchers / connections + u32::from(number < watchers % connections);
-                let listen = match running.peer {
-                    Peer::Etcd => listen::<EtcdListener>,
-                    _ => listen::<RaftkvListener>,
-                };
-                let (begun, changes, stops) = (&begun, &changes, &stops);
-                scope.spawn(move || listen(*address, watches, begun, changes, stops))
-            })
-            .collect();
+/// One turn: the watchers begin, keys are written, the watchers get up to `timeout` for the rest.
+fn measure(running: &Running, count: u32, load: &Load, timeout: Duration) -> io::Result<Turn> {
+    Watchers::during(running, count, b"", |watchers| {
         let since = Instant::now();
-        while begun.load(Ordering::Relaxed) < u64::from(watchers) {
-            if since.elapsed() > PATIENCE || listeners.iter().any(std::thread::ScopedJoinHandle::is_finished) {
-                break;
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        let has_begun = begun.load(Ordering::Relaxed) >= u64::from(watchers);
-        let (before, since) = (changes.load(Ordering::Relaxed), Instant::now());
-        let run = if has_begun { Some(running.measure(load, timeout)) } else { None };
-        let told = (changes.load(Ordering::Relaxed) - before) as f64 / since.elapsed().as_secs_f64();
-        stops.store(true, Ordering::Relaxed);
-        for listener in listeners {
-            listener.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        }
-        let run = run.ok_or_else(|| io::Error::other(format!("not all of {watchers} watches have begun")))??;
-        Ok(Turn { told, written: run.per_second(), p99_ms: run.measured.percentile_us(99.0) / 1e3 })
+        let run = running.measure(load, timeout)?;
+        let (in_time, elapsed) = (watchers.changes() as f64, since.elapsed());
+        let due = run.measured.completed() * u64::from(count);
+        watchers.wait_for(due, timeout);
+        Ok(Turn {
+            told: in_time / elapsed.as_secs_f64(),
+            in_time_percent: if due == 0 { 100.0 } else { 100.0 * in_time / due as f64 },
+            written: run.per_second(),
+            p99_ms: run.measured.percentile_us(99.0) / 1e3,
+            writes: run.measured.completed(),
+            failed: run.measured.failures(),
+            changes: watchers.changes(),
+        })
     })
-}
-
-/// A connection with so many watches, until it is told to stop.
-fn listen<L: Listener>(
-    address: SocketAddr,
-    watches: u32,
-    begun: &AtomicU64,
-    changes: &AtomicU64,
-    stops: &AtomicBool,
-) -> io::Result<()> {
-    let mut stream = TcpStream::connect(address)?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(LOOK))?;
-    let (mut listener, mut out, mut input, mut have) = (L::new(watches), Vec::new(), vec![0; READ_BYTES], 0);
-    listener.greet(&mut out);
-    while !stops.load(Ordering::Relaxed) {
-        stream.write_all(&out)?;
-        out.clear();
-        if have == input.len() {
-            input.resize(2 * have, 0); // one frame is longer than that
-        }
-        match stream.read(&mut input[have..]) {
-            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(read) => have += read,
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => continue,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(error),
-        }
-        let (mut at, mut heard) = (0, Heard::default());
-        loop {
-            let taken = listener.take(&input[at..have], &mut out, &mut heard).map_err(|why| io::Error::other(why.0))?;
-            if taken == 0 {
-                break;
-            }
-            at += taken;
-        }
-        input.copy_within(at..have, 0);
-        have -= at;
-        begun.fetch_add(heard.begun, Ordering::Relaxed);
-        changes.fetch_add(heard.changes, Ordering::Relaxed);
-    }
-    Ok(())
-}
-
-fn parse_peer(text: &str) -> Result<Peer, String> {
-    match Peer::from_str(text, false) {
-        Ok(peer @ (Peer::Raftkv | Peer::Etcd)) => Ok(peer),
-        _ => Err(format!("`{text}` cannot be measured here; raftkv and etcd can")),
-    }
 }
 
 impl Measured {
@@ -201,18 +140,26 @@ impl Measured {
 
 fn as_text(all: &[Measured], versions: &[String], args: &Args) -> String {
     let Width { connections, depth } = args.load;
-    let mut text = format!("{connections} x {depth} updates under way; each watcher is told of all\n");
-    text += &format!("{:>9}  {:<8} {:>14} {:>14} {:>14}\n", "watchers", "", "told/s", "written/s", "p99 ms");
+    let load = args
+        .rate
+        .map_or(format!("{connections} x {depth} updates under way"), |rate| format!("{rate} updates a second"));
+    let mut text = format!("{load}; each watcher is told of all\n");
+    text += &format!(
+        "{:>9}  {:<8} {:>12} {:>10} {:>10} {:>10} {:>8}\n",
+        "watchers", "", "told/s", "in time %", "written/s", "p99 ms", "failed"
+    );
     for measured in all {
         for (peer, turns) in &measured.peers {
             let median = |of: fn(&Turn) -> f64| Measured::figure(turns, of).median;
             text += &format!(
-                "{:>9}  {:<8} {:>14.0} {:>14.0} {:>14.1}\n",
+                "{:>9}  {:<8} {:>12.0} {:>10.0} {:>10.0} {:>10.1} {:>8}\n",
                 measured.watchers,
                 peer.name(),
                 median(|turn| turn.told),
+                median(|turn| turn.in_time_percent),
                 median(|turn| turn.written),
-                median(|turn| turn.p99_ms)
+                median(|turn| turn.p99_ms),
+                turns.iter().map(|turn| turn.failed).sum::<u64>()
             );
         }
         for (peer, turns) in measured.peers.iter().skip(1) {
@@ -222,8 +169,7 @@ fn as_text(all: &[Measured], versions: &[String], args: &Args) -> String {
             }
         }
     }
-    let machine = machine::description_with_limits(Path::new("."));
-    text + &format!("{}; medians of {} turns; {machine}\n", versions.join("; "), args.repeats)
+    text + &machine::foot(versions, args.repeats)
 }
 
 fn as_json(all: &[Measured], versions: &[String]) -> Value {
@@ -234,6 +180,10 @@ fn as_json(all: &[Measured], versions: &[String]) -> Value {
                 "peer": peer.name(),
                 "version": version,
                 "told_per_second": figure(Measured::figure(turns, |turn| turn.told)),
+                "in_time_percent": figure(Measured::figure(turns, |turn| turn.in_time_percent)),
+                "told": turns.iter().map(|turn| turn.changes).sum::<u64>(),
+                "written": turns.iter().map(|turn| turn.writes).sum::<u64>(),
+                "failed": turns.iter().map(|turn| turn.failed).sum::<u64>(),
                 "written_per_second": figure(Measured::figure(turns, |turn| turn.written)),
                 "p99_ms": figure(Measured::figure(turns, |turn| turn.p99_ms)),
             })

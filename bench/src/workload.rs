@@ -1,7 +1,7 @@
 //! What is asked: kinds of requests in their proportions, keys from a distribution, sizes of values.
 
 use std::str::FromStr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
 
 use crate::distribution::{Distribution, Picker};
@@ -142,6 +142,8 @@ pub(crate) struct Generator {
 }
 
 enum Source {
+    /// The listed keys, round and round, until `stops` is set.
+    Cycle { keys: Arc<[u64]>, next: usize, stops: Arc<AtomicBool> },
     /// Every key of the set once.
     Fill { next: u64, end: u64 },
     /// A mix.
@@ -176,6 +178,11 @@ impl Generator {
         Generator { source, random: Random::new(keys.start), value_bytes }
     }
 
+    /// Updates these keys, one after the other and again, until `stops` is set.
+    pub(crate) fn cycle(keys: Arc<[u64]>, value_bytes: ValueBytes, stops: Arc<AtomicBool>) -> Generator {
+        Generator { source: Source::Cycle { keys, next: 0, stops }, random: Random::new(0), value_bytes }
+    }
+
     /// Asks without end.
     pub(crate) fn mix(mix: Mix, keys: Distribution, fresh: Fresh, value_bytes: ValueBytes, seed: u64) -> Generator {
         let source = Source::Mix { mix, picker: keys.picker(seed), fresh };
@@ -190,6 +197,11 @@ impl Generator {
     /// The next request; none if all were made.
     pub(crate) fn next(&mut self) -> Option<Ask> {
         let (kind, key) = match &mut self.source {
+            Source::Cycle { stops, .. } if stops.load(Ordering::Relaxed) => return None,
+            Source::Cycle { keys, next, .. } => {
+                *next = (*next + 1) % keys.len();
+                (Kind::Update, keys[*next])
+            }
             Source::Fill { next, end } if next == end => return None,
             Source::Fill { next, .. } => {
                 *next += 1;
@@ -220,6 +232,12 @@ pub(crate) fn put_key(out: &mut Vec<u8>, number: u64, length: usize) {
     for (place, digit) in out[start..start + KEY_BYTES_MIN].iter_mut().enumerate() {
         *digit = DIGITS[(number >> (60 - 4 * place) & 15) as usize];
     }
+}
+
+/// The number that [`put_key`] made this key of.
+pub(crate) fn number_of_key(key: &[u8]) -> u64 {
+    let digit = |digit: &u8| char::from(*digit).to_digit(16).expect("a key begins with hexadecimal digits");
+    key[..KEY_BYTES_MIN].iter().fold(0, |number, next| number << 4 | u64::from(digit(next)))
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
-//! etcd: two calls, Put and Range, as gRPC over HTTP/2, many streams on one connection. What etcd refuses comes without a message;
+//! etcd: calls with one answer, as gRPC over HTTP/2, many streams on one connection. What etcd refuses comes without a message;
 //! its words stand in header fields that are not decoded here.
 
 use std::collections::VecDeque;
 
+use super::grpc::{self, put_varint, GIVE_BACK, PREFIX_BYTES};
 use super::http2::{
-    call_headers, flag, kind, put_frame, put_head, put_settings, setting, Frame, FIRST_WINDOW, FRAME_BYTES_MAX,
-    LAST_WINDOW, PREFACE,
+    call_headers, flag, kind, put_frame, put_greeting, put_head, setting, Frame, FIRST_WINDOW, FRAME_BYTES_MAX,
 };
 use super::{Answer, Broken, Dialect, Request, Step};
 use crate::workload::Kind;
@@ -48,11 +48,6 @@ enum Message {
     Full,
 }
 
-/// Received bytes that are given back in one piece.
-const GIVE_BACK: u32 = 1 << 20;
-/// Bytes before a message: compressed or not, length.
-const PREFIX_BYTES: usize = 5;
-
 impl Dialect for Etcd {
     /// Such that key and value fit one frame.
     const VALUE_BYTES_MAX: u32 = 12 * 1024;
@@ -72,12 +67,7 @@ impl Dialect for Etcd {
     }
 
     fn greet(&mut self, out: &mut Vec<u8>) {
-        out.extend_from_slice(PREFACE);
-        let ours =
-            [(setting::HEADER_TABLE_SIZE, 0), (setting::ENABLE_PUSH, 0), (setting::INITIAL_WINDOW_SIZE, LAST_WINDOW)];
-        put_settings(out, &ours);
-        let more = LAST_WINDOW - FIRST_WINDOW as u32;
-        put_frame(out, kind::WINDOW_UPDATE, 0, 0, &more.to_be_bytes());
+        put_greeting(out);
     }
 
     fn is_ready(&self) -> bool {
@@ -86,22 +76,12 @@ impl Dialect for Etcd {
 
     fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>) {
         let reads = !matches!(request.kind, Kind::Create | Kind::Update);
-        let stream = self.next_stream;
-        self.next_stream += 2;
-        if self.calls.len() <= slot as usize {
-            self.calls.resize(slot as usize + 1, Call::default());
-        }
-        self.calls[slot as usize] = Call { stream, reads, message: Message::Nothing };
+        let stream = self.begin(slot, reads);
         let headers = if reads { &self.range_headers } else { &self.put_headers };
         let start = out.len();
         put_frame(out, kind::HEADERS, flag::END_HEADERS, stream, headers);
         let data = put_message(out, stream, request.key, (!reads).then_some(request.value)) as i64;
-        if self.held_calls.is_empty() && self.window >= data {
-            self.window -= data;
-        } else {
-            self.held_calls.push_back((out.len() - start, data));
-            self.held.extend(out.drain(start..));
-        }
+        self.send_or_hold(start, data, out);
     }
 
     fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, Broken> {
@@ -139,6 +119,37 @@ impl Dialect for Etcd {
 }
 
 impl Etcd {
+    /// Appends a call other than Put and Range. Its message must fit one frame.
+    pub(crate) fn call(&mut self, slot: u32, path: &str, message: &grpc::Message, out: &mut Vec<u8>) {
+        let (stream, start, mut data) = (self.begin(slot, false), out.len(), Vec::new());
+        message.put(&mut data);
+        assert!(data.len() <= FRAME_BYTES_MAX, "the message fits one frame");
+        put_frame(out, kind::HEADERS, flag::END_HEADERS, stream, &call_headers(path));
+        put_frame(out, kind::DATA, flag::END_STREAM, stream, &data);
+        self.send_or_hold(start, data.len() as i64, out);
+    }
+
+    /// Gives the slot a new stream.
+    fn begin(&mut self, slot: u32, reads: bool) -> u32 {
+        let stream = self.next_stream;
+        self.next_stream += 2;
+        if self.calls.len() <= slot as usize {
+            self.calls.resize(slot as usize + 1, Call::default());
+        }
+        self.calls[slot as usize] = Call { stream, reads, message: Message::Nothing };
+        stream
+    }
+
+    /// Takes the call at `start` back out of `out` if the window has no room for its `data` bytes.
+    fn send_or_hold(&mut self, start: usize, data: i64, out: &mut Vec<u8>) {
+        if self.held_calls.is_empty() && self.window >= data {
+            self.window -= data;
+        } else {
+            self.held_calls.push_back((out.len() - start, data));
+            self.held.extend(out.drain(start..));
+        }
+    }
+
     fn find(&self, stream: u32) -> Option<usize> {
         self.calls.iter().position(|call| call.stream == stream)
     }
@@ -196,7 +207,7 @@ fn put_message(out: &mut Vec<u8>, stream: u32, key: &[u8], value: Option<&[u8]>)
     for (tag, bytes) in [(KEY, Some(key)), (VALUE, value)] {
         if let Some(bytes) = bytes {
             out.push(tag);
-            put_varint(out, bytes.len());
+            put_varint(out, bytes.len() as u64);
             out.extend_from_slice(bytes);
         }
     }
@@ -219,16 +230,9 @@ fn varint_bytes(number: usize) -> usize {
     (1..).find(|bytes| number >> (7 * bytes) == 0).expect("numbers end")
 }
 
-fn put_varint(out: &mut Vec<u8>, mut number: usize) {
-    while number >= 128 {
-        out.push(number as u8 | 128);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::http2::{put_settings, PREFACE};
     use super::*;
 
     fn opened() -> (Etcd, Vec<u8>) {

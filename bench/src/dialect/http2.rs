@@ -1,4 +1,4 @@
-//! As much of HTTP/2 (RFC 9113) as two gRPC calls need: frames, header fields as literals, the windows of flow control.
+//! As much of HTTP/2 (RFC 9113) as gRPC calls need: frames, header fields as literals, the windows of flow control.
 
 /// Bytes of a frame's head.
 pub(super) const HEAD_BYTES: usize = 9;
@@ -89,6 +89,15 @@ pub(super) fn put_head(out: &mut Vec<u8>, length: usize, kind: u8, flags: u8, st
 pub(super) fn put_frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     put_head(out, payload.len(), kind, flags, stream);
     out.extend_from_slice(payload);
+}
+
+/// Appends a client's first words: no header table, no pushes, the largest windows.
+pub(super) fn put_greeting(out: &mut Vec<u8>) {
+    out.extend_from_slice(PREFACE);
+    let ours =
+        [(setting::HEADER_TABLE_SIZE, 0), (setting::ENABLE_PUSH, 0), (setting::INITIAL_WINDOW_SIZE, LAST_WINDOW)];
+    put_settings(out, &ours);
+    put_frame(out, kind::WINDOW_UPDATE, 0, 0, &(LAST_WINDOW - FIRST_WINDOW as u32).to_be_bytes());
 }
 
 /// Appends SETTINGS.

@@ -1,13 +1,17 @@
 //! What a server is asked in: one small state machine for each connection, over bytes. No sockets, no clock.
 
 mod etcd;
+mod grpc;
 mod http2;
+mod keeper;
 mod listener;
 mod raftkv;
 mod redis;
 pub(crate) mod skeleton;
 
 pub(crate) use etcd::Etcd;
+pub(crate) use grpc::Message;
+pub(crate) use keeper::{EtcdKeeper, RaftkvKeeper};
 pub(crate) use listener::{EtcdListener, Heard, Listener, RaftkvListener};
 pub(crate) use raftkv::Raftkv;
 pub(crate) use redis::Redis;

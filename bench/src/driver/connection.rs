@@ -136,7 +136,8 @@ impl<D: Dialect> Connection<D> {
     /// Calls `each` with every answer in what was received, in order, and keeps what is not whole.
     pub(super) fn parse(&mut self, input: &[u8], mut each: impl FnMut(&mut Self, u32, Answer)) -> Result<(), Broken> {
         let mut parsed = 0;
-        while parsed < input.len() {
+        // Also at the end of the input: the last frame of a stream may have brought several answers.
+        loop {
             match self.dialect.next(&input[parsed..], &mut self.out)? {
                 Step::More => break,
                 Step::Passed { bytes } => parsed += bytes,

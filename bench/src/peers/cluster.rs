@@ -153,14 +153,19 @@ impl Cluster {
     }
 
     fn position(&self, node: usize) -> io::Result<Position> {
-        let servers = match self {
-            Cluster::Etcd(nodes) => return Position::of(nodes.clients()[node]),
-            Cluster::Raftkv(servers) => servers,
-        };
-        let endpoint = servers.endpoints()[node].clone();
+        match self {
+            Cluster::Etcd(nodes) => Position::of(nodes.clients()[node]),
+            Cluster::Raftkv(servers) => Position::of_raftkv(&servers.endpoints()[node]),
+        }
+    }
+}
+
+impl Position {
+    /// Asks a node of raftkv.
+    pub(super) fn of_raftkv(endpoint: &str) -> io::Result<Position> {
         let mut client =
-            Client::new(Settings { timeout: Duration::from_secs(1), ..Settings::new(vec![endpoint.clone()]) })?;
-        let status = client.status_of(&endpoint).map_err(|error| io::Error::other(error.to_string()))?;
+            Client::new(Settings { timeout: Duration::from_secs(1), ..Settings::new(vec![endpoint.to_owned()]) })?;
+        let status = client.status_of(endpoint).map_err(|error| io::Error::other(error.to_string()))?;
         Ok(Position { leads: status.role == Role::Leader, applied: status.applied_index.0 })
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod cluster;
 mod etcd;
 mod redis;
+pub(crate) mod setup;
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,6 +21,7 @@ use crate::report::Run;
 use crate::servers::Servers;
 use crate::skeleton::{Skeleton, Sync};
 use crate::workload::Kind;
+use cluster::Position;
 
 /// Who can be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -60,6 +62,14 @@ impl Peer {
             Peer::Skeleton => "skeleton",
             Peer::Etcd => "etcd",
             Peer::Redis => "redis",
+        }
+    }
+
+    /// Parses a peer of a measurement that needs a cluster.
+    pub(crate) fn parse_replicated(text: &str) -> Result<Peer, String> {
+        match Peer::from_str(text, false) {
+            Ok(peer @ (Peer::Raftkv | Peer::Etcd)) => Ok(peer),
+            _ => Err(format!("`{text}` cannot be measured here; raftkv and etcd can")),
         }
     }
 
@@ -154,6 +164,25 @@ impl Running {
             Peer::Etcd => etcd::leader_first(&self.target).addresses[0],
             _ => self.target.addresses[0],
         }
+    }
+
+    /// Waits until every node of raftkv or etcd has applied what any of them had, and returns that index.
+    pub(crate) fn level(&self) -> io::Result<u64> {
+        let applied = |address: &SocketAddr| match self.peer {
+            Peer::Etcd => Position::of(*address).ok().map(|position| position.applied),
+            _ => Position::of_raftkv(&address.to_string()).ok().map(|position| position.applied),
+        };
+        let (deadline, mut newest) = (Instant::now() + PATIENCE, None);
+        while Instant::now() < deadline {
+            if let Some(all) = self.target.addresses.iter().map(applied).collect::<Option<Vec<u64>>>() {
+                let newest = *newest.get_or_insert(all.iter().copied().fold(0, u64::max));
+                if all.iter().all(|applied| *applied >= newest) {
+                    return Ok(newest);
+                }
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        Err(io::Error::new(io::ErrorKind::TimedOut, format!("the nodes of {} are not level", self.peer.name())))
     }
 
     /// One run.

@@ -1,0 +1,90 @@
+//! Dialects in which every request is a keep-alive of one session: the session whose id is the number of the request's key.
+
+use std::collections::VecDeque;
+
+use protocol::command::{Command, Leases};
+use protocol::request::{Request as Wire, RequestHeader};
+use protocol::RequestId;
+
+use super::grpc::{each_field, Message, Stream};
+use super::{Answer, Broken, Dialect, Raftkv, Request, Step};
+use crate::workload::{number_of_key, Kind};
+
+/// raftkv: one request for each keep-alive, as the client library sends it.
+pub(crate) struct RaftkvKeeper(Raftkv);
+
+/// etcd: all keep-alives of a connection are one call, as its client library sends them.
+pub(crate) struct EtcdKeeper {
+    stream: Stream,
+    /// Slots of the keep-alives under way; they are answered in order.
+    slots: VecDeque<u32>,
+}
+
+impl Dialect for RaftkvKeeper {
+    const VALUE_BYTES_MAX: u32 = 0;
+
+    fn new() -> Self {
+        Self(Raftkv::new())
+    }
+
+    fn greet(&mut self, out: &mut Vec<u8>) {
+        self.0.greet(out);
+    }
+
+    fn is_ready(&self) -> bool {
+        self.0.is_ready()
+    }
+
+    fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>) {
+        let header = RequestHeader { request: RequestId(u64::from(slot) + 1), ..RequestHeader::default() };
+        let id = number_of_key(request.key).to_le_bytes();
+        Wire::Write(Command::KeepLeases(Leases::one(&id))).encode(&header, out);
+    }
+
+    fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, Broken> {
+        self.0.next(input, out)
+    }
+
+    fn knows(kind: Kind) -> bool {
+        kind == Kind::Update
+    }
+}
+
+impl Dialect for EtcdKeeper {
+    const VALUE_BYTES_MAX: u32 = 0;
+
+    fn new() -> Self {
+        Self { stream: Stream::new(), slots: VecDeque::new() }
+    }
+
+    fn greet(&mut self, out: &mut Vec<u8>) {
+        self.stream.open("/etcdserverpb.Lease/LeaseKeepAlive", out);
+    }
+
+    fn is_ready(&self) -> bool {
+        true
+    }
+
+    fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>) {
+        self.slots.push_back(slot);
+        self.stream.send(&Message::default().number(1, number_of_key(request.key)), out);
+    }
+
+    fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, Broken> {
+        // The field of a LeaseKeepAliveResponse; 0 or missing if the lease is gone.
+        const TTL: u64 = 3;
+        let bytes = self.stream.take(input, out)?;
+        let Some(message) = self.stream.next_message() else {
+            return Ok(if bytes == 0 { Step::More } else { Step::Passed { bytes } });
+        };
+        let mut is_alive = false;
+        each_field(message, |field, value| is_alive |= field == TTL && value > 0)?;
+        let slot = self.slots.pop_front().ok_or_else(|| Broken("an answer to nothing that was asked".into()))?;
+        let answer = if is_alive { Answer::Done } else { Answer::Failed("the lease is gone".to_owned()) };
+        Ok(Step::Answered { bytes, slot, answer })
+    }
+
+    fn knows(kind: Kind) -> bool {
+        kind == Kind::Update
+    }
+}

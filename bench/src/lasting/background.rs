@@ -1,0 +1,67 @@
+//! A load that goes on for as long as something else takes.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::PUT_KEYS;
+use crate::dialect::{Etcd, EtcdKeeper, Raftkv, RaftkvKeeper};
+use crate::driver::{drive, Share};
+use crate::peers::cluster::Drive;
+use crate::peers::{Peer, Running};
+use crate::report::Run;
+use crate::workload::{Generator, KEY_BYTES_MIN};
+
+/// Requests for a list of keys or sessions, one after the other and again.
+pub(super) struct Background<'a> {
+    running: &'a Running,
+    drive: Drive,
+    numbers: Arc<[u64]>,
+    /// Requests a second; none: as many are in flight as the list is long.
+    rate: Option<f64>,
+    timeout: Duration,
+}
+
+const CONNECTIONS_MAX: usize = 16;
+const VALUE_BYTES: u32 = 256;
+/// The shortest time-out: a put that waits for seconds is a latency to be reported, not a failure.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+impl<'a> Background<'a> {
+    pub(super) fn puts(running: &'a Running, rate: u32, timeout: Duration) -> Self {
+        let drive = if running.peer == Peer::Etcd { drive::<Etcd> } else { drive::<Raftkv> };
+        Background { running, drive, numbers: (0..PUT_KEYS).collect(), rate: Some(rate.into()), timeout }
+    }
+
+    pub(super) fn keep_alives(running: &'a Running, sessions: &[u64], rate: Option<f64>, timeout: Duration) -> Self {
+        let drive = if running.peer == Peer::Etcd { drive::<EtcdKeeper> } else { drive::<RaftkvKeeper> };
+        Background { running, drive, numbers: sessions.into(), rate, timeout }
+    }
+
+    /// Loads the leader until `work` is done and at least one request is answered, then waits for the requests under way. Requests count
+    /// from `start` on, processor time from now on.
+    pub(super) fn during<T>(&self, start: Instant, work: impl FnOnce() -> T) -> io::Result<(Run, T)> {
+        let Background { running, drive, rate, .. } = *self;
+        let (connections, timeout) = (self.numbers.len().min(CONNECTIONS_MAX), self.timeout.max(PATIENCE));
+        let (addresses, depth) = (vec![running.leader()], self.numbers.len() / connections);
+        let share = Share { addresses, connections, depth, rate, key_bytes: KEY_BYTES_MIN, timeout, start, end: None };
+        let (stops, answered) = (Arc::new(AtomicBool::new(false)), AtomicU64::new(0));
+        let generator = Generator::cycle(self.numbers.clone(), VALUE_BYTES.into(), stops.clone());
+        let before = running.target.watched.count();
+        let start = start.max(Instant::now());
+        let (measured, done) = std::thread::scope(|scope| {
+            let load = scope.spawn(|| drive(&share, generator, &answered));
+            let done = work();
+            while answered.load(Ordering::Relaxed) == 0 && !load.is_finished() && start.elapsed() < timeout {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            stops.store(true, Ordering::Relaxed);
+            (load.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), done)
+        });
+        Ok((
+            Run { elapsed: start.elapsed(), measured: measured?, used: running.target.watched.used_since(&before) },
+            done,
+        ))
+    }
+}

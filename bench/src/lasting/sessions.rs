@@ -1,0 +1,64 @@
+//! `raftkv bench sessions`: what the keep-alives of many sessions cost, at their usual pace and as fast as they are answered.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use super::background::Background;
+use super::{Phase, Turns};
+use crate::args::parse_duration;
+use crate::peers::Peer;
+
+/// Flags of the measurement.
+#[derive(clap::Args, Clone, Debug)]
+pub(crate) struct Args {
+    /// Sessions that are kept alive; leases, at etcd
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=16_000), value_name = "N")]
+    sessions: u64,
+    /// Time between two keep-alives of a session; clients take a third of its time to live
+    #[arg(long, default_value_t = 3.0, value_parser = parse_duration, value_name = "SECONDS")]
+    every: f64,
+    #[command(flatten)]
+    turns: Turns,
+}
+
+pub(crate) const EXAMPLES: &str = "\
+Examples:
+  raftkv bench sessions              10,000 sessions, at raftkv and at etcd
+  raftkv bench sessions --every 1    each is kept alive once a second
+  raftkv bench sessions --peers raftkv --sessions 1000 -o json";
+
+/// No session ends while others are opened, or while puts are measured alone.
+const TTL: Duration = Duration::from_secs(24 * 3600);
+
+/// Measures and prints.
+pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<()> {
+    args.turns.run(&format!("{} sessions", args.sessions), in_json, |peer| turn(args, peer, timeout))
+}
+
+fn turn(args: &Args, peer: Peer, timeout: Duration) -> io::Result<Vec<Phase>> {
+    let running = args.turns.start(peer, timeout)?;
+    let sessions = running.open_sessions(args.sessions, TTL)?;
+    running.level()?;
+    let steady = |load: &Background<'_>| load.during(Instant::now(), || args.turns.wait()).map(|(run, ())| run);
+    let puts = Background::puts(&running, args.turns.rate, timeout);
+    let mut phases = vec![Phase::new("alone", "puts alone").puts(&steady(&puts)?)];
+    let paced = Phase::new("paced", &format!("each session is kept alive every {} s", args.every));
+    let peak = Phase::new("peak", "as many keep-alives in flight as there are sessions");
+    for (phase, rate) in [(paced, Some(args.sessions as f64 / args.every)), (peak, None)] {
+        let keep_alives = Background::keep_alives(&running, &sessions, rate, timeout);
+        // First without puts, so that processor time and log entries are those of the keep-alives.
+        let before = running.level()?;
+        let kept = steady(&keep_alives)?;
+        let entries = running.level()?.saturating_sub(before) as f64;
+        let (beside_puts, meanwhile) = keep_alives.during(Instant::now(), || steady(&puts))?;
+        let failed = kept.measured.failures() + beside_puts.measured.failures();
+        let phase = phase
+            .row("per_second", "keep-alives answered/s", 0, kept.per_second())
+            .row("p99_ms", "keep-alive p99, ms", 1, kept.measured.percentile_us(99.0) / 1e3)
+            .row("failed", "keep-alives failed", 0, failed as f64)
+            .row("server_cpu_us_per_op", "server CPU, us/keep-alive", 1, kept.server_cpu_us().unwrap_or(f64::NAN))
+            .row("entries_per_second", "log entries/s", 0, entries / kept.elapsed.as_secs_f64());
+        phases.push(phase.puts(&meanwhile?));
+    }
+    Ok(phases)
+}

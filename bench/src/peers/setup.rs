@@ -1,0 +1,160 @@
+//! Sessions and expiring keys, made before a measurement by calls that wait for their answers. None of this is timed.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use client::{Client, Settings};
+use protocol::command::Operation;
+use protocol::transaction::{self, Lasts, TransactionBuilder};
+
+use super::{Peer, Running, PATIENCE};
+use crate::dialect::{Answer, Dialect as _, Etcd, Message, Step};
+
+/// Prefix of the expiring keys; it sorts behind all keys of a load.
+pub(crate) const EXPIRING: &[u8] = b"x";
+/// Calls under way at once, each on a connection of its own.
+const CALLERS: u64 = 32;
+/// Keys of one transaction: they fit one frame of HTTP/2.
+const KEYS_PER_CALL: u64 = 50;
+const VALUE: [u8; 256] = [b'v'; 256];
+
+impl Running {
+    /// Opens so many sessions (leases, at etcd) and returns their ids.
+    pub(crate) fn open_sessions(&self, count: u64, ttl: Duration) -> io::Result<Vec<u64>> {
+        let leader = self.leader();
+        match self.peer {
+            Peer::Etcd => in_parallel(count, || EtcdCaller::dial(leader), |etcd, number| etcd.grant(number + 1, ttl)),
+            _ => {
+                let open = |client: &mut Client, _| Ok(client.open_lease(ttl).map_err(io::Error::other)?.id.0);
+                in_parallel(count, || self.client(), open)
+            }
+        }
+    }
+
+    /// Writes keys that expire at `deadline`; at etcd, whose leases last whole seconds, in the second that begins then. Returns the
+    /// latest deadline that was asked for. Fails once `deadline` has passed.
+    pub(crate) fn write_expiring(&self, keys: u64, keys_per_lease: u64, deadline: Instant) -> io::Result<Instant> {
+        let left = || {
+            let left = deadline.checked_duration_since(Instant::now());
+            left.ok_or_else(|| io::Error::other("the keys expire before all are written"))
+        };
+        let calls = keys.div_ceil(KEYS_PER_CALL);
+        let keys_of = |call: u64| call * KEYS_PER_CALL..keys.min((call + 1) * KEYS_PER_CALL);
+        if self.peer != Peer::Etcd {
+            in_parallel(calls, || self.client(), |client, call| write_lasting(client, keys_of(call), left()?))?;
+            return Ok(deadline);
+        }
+        let leader = self.leader();
+        let dial = || EtcdCaller::dial(leader);
+        let deadlines = in_parallel(keys.div_ceil(keys_per_lease), dial, |etcd, lease| {
+            let (sent, ttl) = (Instant::now(), Duration::from_secs(left()?.as_secs() + 1));
+            etcd.grant(lease + 1, ttl).map(|_| sent + ttl)
+        })?;
+        in_parallel(calls, dial, |etcd, call| left().and_then(|_| etcd.write_leased(keys_of(call), keys_per_lease)))?;
+        Ok(deadlines.into_iter().fold(deadline, Instant::max))
+    }
+
+    fn client(&self) -> io::Result<Client> {
+        let endpoints = self.target.addresses.iter().map(SocketAddr::to_string).collect();
+        Client::new(Settings { timeout: PATIENCE, ..Settings::new(endpoints) })
+    }
+}
+
+/// Makes the calls numbered below `count`; the results come in any order.
+fn in_parallel<C, T: Send>(
+    count: u64,
+    dial: impl Fn() -> io::Result<C> + Sync,
+    call: impl Fn(&mut C, u64) -> io::Result<T> + Sync,
+) -> io::Result<Vec<T>> {
+    let share = &|first: u64| -> io::Result<Vec<T>> {
+        let mut caller = dial()?;
+        (first..count).step_by(CALLERS as usize).map(|number| call(&mut caller, number)).collect()
+    };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..count.min(CALLERS)).map(|first| scope.spawn(move || share(first))).collect();
+        let mut results = Vec::new();
+        for thread in threads {
+            results.extend(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
+        }
+        Ok(results)
+    })
+}
+
+/// Of 16 bytes, like the keys of a load.
+fn expiring_key(number: u64) -> Vec<u8> {
+    [EXPIRING, format!("{number:015x}").as_bytes()].concat()
+}
+
+fn write_lasting(client: &mut Client, keys: Range<u64>, ttl: Duration) -> io::Result<()> {
+    let (mut builder, lasts) = (TransactionBuilder::default(), Lasts::For(ttl.as_millis() as u64 + 1));
+    for key in keys.map(expiring_key) {
+        let fits =
+            builder.then(transaction::Step::change(Operation::Update { key: &key, value: &VALUE }).lasting(lasts));
+        assert!(fits, "a transaction takes the keys of one call");
+    }
+    client.transaction(builder.transaction()).map(drop).map_err(io::Error::other)
+}
+
+/// A connection to etcd with one call at a time.
+struct EtcdCaller {
+    stream: TcpStream,
+    dialect: Etcd,
+    input: Vec<u8>,
+    out: Vec<u8>,
+}
+
+impl EtcdCaller {
+    fn dial(address: SocketAddr) -> io::Result<EtcdCaller> {
+        let (stream, mut dialect, mut out) = (TcpStream::connect(address)?, Etcd::new(), Vec::new());
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(PATIENCE))?;
+        dialect.greet(&mut out);
+        Ok(EtcdCaller { stream, dialect, input: Vec::new(), out })
+    }
+
+    /// Makes a lease with this id, and returns the id.
+    fn grant(&mut self, id: u64, ttl: Duration) -> io::Result<u64> {
+        self.call("/etcdserverpb.Lease/LeaseGrant", &Message::default().number(1, ttl.as_secs()).number(2, id))?;
+        Ok(id)
+    }
+
+    fn write_leased(&mut self, keys: Range<u64>, keys_per_lease: u64) -> io::Result<()> {
+        // TxnRequest { success: [RequestOp { request_put { key, value, lease } }] }
+        let transaction = keys.fold(Message::default(), |transaction, key| {
+            let put =
+                Message::default().bytes(1, &expiring_key(key)).bytes(2, &VALUE).number(3, key / keys_per_lease + 1);
+            transaction.nested(2, &Message::default().nested(2, &put))
+        });
+        self.call("/etcdserverpb.KV/Txn", &transaction)
+    }
+
+    fn call(&mut self, path: &str, message: &Message) -> io::Result<()> {
+        self.dialect.call(0, path, message, &mut self.out);
+        loop {
+            match self.dialect.next(&self.input, &mut self.out).map_err(|broken| io::Error::other(broken.0))? {
+                Step::More => self.exchange()?,
+                Step::Passed { bytes } => drop(self.input.drain(..bytes)),
+                Step::Answered { bytes, answer: Answer::Done, .. } => {
+                    self.input.drain(..bytes);
+                    return Ok(());
+                }
+                Step::Answered { .. } => return Err(io::Error::other(format!("etcd refused {path}"))),
+            }
+        }
+    }
+
+    /// Sends all output and waits for some input.
+    fn exchange(&mut self) -> io::Result<()> {
+        self.stream.write_all(&std::mem::take(&mut self.out))?;
+        let mut bytes = [0; 4096];
+        match self.stream.read(&mut bytes) {
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(read) => self.input.extend_from_slice(&bytes[..read]),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}

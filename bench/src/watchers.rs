@@ -1,0 +1,168 @@
+//! Watchers that count changes while something else is measured: at most one thread for each core, each with an epoll loop.
+
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use mio::net::TcpStream;
+use mio::{Events, Interest, Poll, Token};
+
+use crate::dialect::{EtcdListener, Heard, Listener, RaftkvListener};
+use crate::peers::{Peer, Running};
+
+/// The counts of all watchers together.
+#[derive(Default)]
+pub(crate) struct Watchers {
+    begun: AtomicU64,
+    changes: AtomicU64,
+    /// The work is done, or a connection has failed.
+    stops: AtomicBool,
+}
+
+/// Watchers share so many connections.
+const CONNECTIONS_MAX: u32 = 16;
+/// All of them must have begun by then.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The longest wait of a thread before it looks whether it is to stop.
+const POLL: Duration = Duration::from_millis(50);
+/// Between two looks at a count: the resolution of times that are taken from it.
+const LOOK: Duration = Duration::from_millis(1);
+const READ_BYTES: usize = 256 * 1024;
+
+impl Watchers {
+    /// Does `work` while so many watch all keys from `from` on. Their connections are spread over the nodes, the leader first.
+    pub(crate) fn during<T>(
+        running: &Running,
+        count: u32,
+        from: &'static [u8],
+        work: impl FnOnce(&Watchers) -> io::Result<T>,
+    ) -> io::Result<T> {
+        running.level()?; // or a follower would tell of earlier writes
+        let (watchers, connections) = (&Watchers::default(), count.min(CONNECTIONS_MAX));
+        let watches = (0..connections).map(|number| count / connections + u32::from(number < count % connections));
+        let lines: Vec<(SocketAddr, u32)> = running.target.addresses.iter().copied().cycle().zip(watches).collect();
+        let threads = std::thread::available_parallelism().map_or(1, usize::from);
+        let listen = move |lines: &[(SocketAddr, u32)]| {
+            let listened = match running.peer {
+                Peer::Etcd => watchers.listen::<EtcdListener>(lines, from),
+                _ => watchers.listen::<RaftkvListener>(lines, from),
+            };
+            watchers.stops.store(true, Ordering::Relaxed);
+            listened
+        };
+        std::thread::scope(|scope| {
+            let shares = lines.chunks(lines.len().div_ceil(threads).max(1));
+            let listeners: Vec<_> = shares.map(|lines| scope.spawn(move || listen(lines))).collect();
+            let done = match watchers.wait(&watchers.begun, count.into(), PATIENCE) {
+                true => work(watchers),
+                false => Err(io::Error::other(format!("not all of {count} watches have begun"))),
+            };
+            watchers.stops.store(true, Ordering::Relaxed);
+            for listener in listeners {
+                listener.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            }
+            done
+        })
+    }
+
+    /// Changes so far, counted for each watcher.
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Relaxed)
+    }
+
+    /// Waits until so many changes were told. False if the patience ends first, or a connection.
+    pub(crate) fn wait_for(&self, changes: u64, patience: Duration) -> bool {
+        self.wait(&self.changes, changes, patience)
+    }
+
+    fn wait(&self, count: &AtomicU64, wanted: u64, patience: Duration) -> bool {
+        let since = Instant::now();
+        while count.load(Ordering::Relaxed) < wanted {
+            if since.elapsed() > patience || self.stops.load(Ordering::Relaxed) {
+                return false;
+            }
+            std::thread::sleep(LOOK);
+        }
+        true
+    }
+
+    /// One thread: a connection to each address, with so many watches. Each turn reads each connection once.
+    fn listen<L: Listener>(&self, lines: &[(SocketAddr, u32)], from: &'static [u8]) -> io::Result<()> {
+        let (mut poll, mut events, mut open) = (Poll::new()?, Events::with_capacity(lines.len()), Vec::new());
+        for (address, watches) in lines {
+            let mut line = Line::dial(*address, L::new(*watches, from))?;
+            poll.registry().register(&mut line.stream, Token(open.len()), Interest::READABLE | Interest::WRITABLE)?;
+            open.push(line);
+        }
+        while !self.stops.load(Ordering::Relaxed) {
+            let patience = if open.iter().any(|line| line.is_ready) { Duration::ZERO } else { POLL };
+            match poll.poll(&mut events, Some(patience)) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                polled => polled?,
+            }
+            for event in &events {
+                if event.is_read_closed() {
+                    return Err(io::Error::other("a server has closed the connection of its watchers"));
+                }
+                open[event.token().0].is_ready = true;
+            }
+            for line in open.iter_mut().filter(|line| line.is_ready) {
+                let heard = line.exchange()?;
+                self.begun.fetch_add(heard.begun, Ordering::Relaxed);
+                self.changes.fetch_add(heard.changes, Ordering::Relaxed);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// One connection.
+struct Line<L> {
+    stream: TcpStream,
+    listener: L,
+    out: Vec<u8>,
+    /// Its first `have` bytes are an incomplete frame.
+    input: Vec<u8>,
+    have: usize,
+    /// The socket may have more to read.
+    is_ready: bool,
+}
+
+impl<L: Listener> Line<L> {
+    fn dial(address: SocketAddr, mut listener: L) -> io::Result<Self> {
+        let (stream, mut out) = (TcpStream::connect(address)?, Vec::new());
+        stream.set_nodelay(true)?;
+        listener.greet(&mut out);
+        Ok(Line { stream, listener, out, input: vec![0; READ_BYTES], have: 0, is_ready: false })
+    }
+
+    /// Reads once, and writes what the protocol has to say.
+    fn exchange(&mut self) -> io::Result<Heard> {
+        if self.have == self.input.len() {
+            self.input.resize(2 * self.have, 0); // one frame is longer than that
+        }
+        self.have += unless_blocked(self.stream.read(&mut self.input[self.have..]))?;
+        self.is_ready = self.have == self.input.len();
+        let (mut at, mut heard) = (0, Heard::default());
+        loop {
+            match self.listener.take(&self.input[at..self.have], &mut self.out, &mut heard) {
+                Ok(0) => break,
+                Ok(taken) => at += taken,
+                Err(broken) => return Err(io::Error::other(broken.0)),
+            }
+        }
+        self.input.copy_within(at..self.have, 0);
+        self.have -= at;
+        if !self.out.is_empty() {
+            let written = unless_blocked(self.stream.write(&self.out))?;
+            self.out.drain(..written);
+        }
+        Ok(heard)
+    }
+}
+
+/// The bytes that were moved: 0 if the socket would block.
+fn unless_blocked(moved: io::Result<usize>) -> io::Result<usize> {
+    moved.or_else(|error| if error.kind() == ErrorKind::WouldBlock { Ok(0) } else { Err(error) })
+}
