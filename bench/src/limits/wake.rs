@@ -65,7 +65,10 @@ pub(super) fn wake(duration: Duration) -> io::Result<Limit> {
         });
         let mut events = Events::with_capacity(4);
         while began.elapsed() < duration {
-            poll.poll(&mut events, Some(Duration::from_millis(10)))?;
+            match poll.poll(&mut events, Some(Duration::from_millis(10))) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                polled => polled?,
+            }
             let now = began.elapsed().as_nanos() as u64;
             let at = sent.swap(0, Ordering::AcqRel);
             if !events.is_empty() && at != 0 {
@@ -98,7 +101,10 @@ impl End {
     fn receive(&mut self) -> io::Result<bool> {
         let mut received = 0;
         while received < MESSAGE_BYTES {
-            self.poll.poll(&mut self.events, None)?;
+            match self.poll.poll(&mut self.events, None) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                polled => polled?,
+            }
             match self.stream.read(&mut [0; MESSAGE_BYTES]) {
                 Ok(0) => return Ok(false),
                 Ok(bytes) => received += bytes,
