@@ -1,10 +1,12 @@
 //! Servers of the measurement's own: children of this process, on free loopback ports, in a directory that is emptied before.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use client::{Cause, Client, Settings};
@@ -146,20 +148,29 @@ const FIRST_PORT: u16 = 12_000;
 /// A node's port for people is two above its port for clients.
 const PORT_STRIDE: u16 = 4;
 const PORTS: u64 = 1_900;
+/// Reservations that a process keeps, the newest: more than its servers use at one time.
+const RESERVED_MAX: usize = 96;
 
-/// Addresses of loopback where nobody listens now, nor two ports above.
+/// A UDP socket reserves the TCP port of the same number among all benchmarks of the machine, also while its server does not run.
+static RESERVED: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
+
+/// Addresses of loopback where nobody listens now, nor two ports above, and that no benchmark has reserved.
 pub(crate) fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut random = Random::new(now.as_nanos() as u64 ^ u64::from(std::process::id()));
     let mut held: Vec<[TcpListener; 2]> = Vec::new();
+    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
     for _ in 0..PORTS {
         if held.len() == count {
             break;
         }
         let port = FIRST_PORT + PORT_STRIDE * random.below(PORTS) as u16;
+        let Ok(reservation) = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)) else { continue };
         let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
         if let (Ok(own), Ok(above)) = (bind(port), bind(port + 2)) {
             held.push([own, above]);
+            reserved.push_front(reservation);
+            reserved.truncate(RESERVED_MAX);
         }
     }
     if held.len() < count {
@@ -174,7 +185,8 @@ mod tests {
 
     #[test]
     fn addresses_are_free_different_and_not_those_of_connections() {
-        let addresses = free_addresses(40).expect("free ports");
+        let addresses = [20, 20].map(|count| free_addresses(count).expect("free ports")).concat();
+        assert!(addresses.iter().all(|address| UdpSocket::bind(address).is_err()), "they are reserved");
         let ports: std::collections::BTreeSet<u16> = addresses.iter().map(SocketAddr::port).collect();
         assert!(ports.len() == 40 && ports.iter().all(|port| (12_000..20_000).contains(port)), "{ports:?}");
         let listener = TcpListener::bind(addresses[0]);
