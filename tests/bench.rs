@@ -249,6 +249,7 @@ fn edges_that_are_loads_are_all_answered() {
 #[test]
 fn connections_that_the_limit_of_files_does_not_allow_are_left_out_and_said() {
     let mut limited = Command::new("sh");
+    limited.env("RAFTKV_ELECTION_TIMEOUT", ELECTION_TIMEOUT);
     limited.args(["-c", "ulimit -n 400 && exec \"$0\" \"$@\"", raftkv()]);
     let line = "edges --only connections --connections 100,300 --duration 0.3 --warm-up 0.2";
     let edge = &own_report_of(limited, line)["edges"][0];

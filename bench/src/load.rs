@@ -93,8 +93,9 @@ const FILL: (u32, u32) = (8, 32);
 const ADMIN_ABOVE: u16 = 2;
 /// A cluster that is not there is reported after this.
 const UNREACHABLE_PATIENCE: Duration = Duration::from_secs(2);
-/// How often it is tried.
-const FILLS_MAX: u32 = 4;
+/// How often a fill is tried, and the pause between two tries in a cluster: together they outlast an election.
+const FILLS_MAX: u32 = 7;
+const FILL_PAUSE: Duration = Duration::from_millis(500);
 
 /// Finds the leader, writes the set of keys if the load asks for it, loads and measures.
 pub fn run(load: &Load, endpoints: &[String], timeout: Duration) -> io::Result<Report> {
@@ -144,15 +145,20 @@ pub(crate) fn resolve(address: &str) -> io::Result<SocketAddr> {
 }
 
 /// Writes every key of the set, and fails if one of them cannot be written. A server may refuse some while its leader changes:
-/// then all are written again.
+/// then all are written again, beginning at the next node.
 pub(crate) fn fill<D: Dialect>(load: &Load, target: &Target, timeout: Duration) -> io::Result<()> {
     let load = Load { connections: FILL.0, depth: FILL.1, ..load.clone() };
     let mut filled = fill_as_wide_as::<D>(&load, target, timeout);
+    let mut target = target.clone();
     for _ in 1..FILLS_MAX {
         if filled.is_ok() {
             break;
         }
-        filled = fill_as_wide_as::<D>(&load, target, timeout);
+        if target.addresses.len() > 1 {
+            std::thread::sleep(FILL_PAUSE);
+            target.addresses.rotate_left(1);
+        }
+        filled = fill_as_wide_as::<D>(&load, &target, timeout);
     }
     filled.map(drop)
 }

@@ -235,3 +235,11 @@ fn a_fill_that_is_refused_in_part_is_repeated_and_fails_in_the_end() {
     let refused = fill(usize::MAX).expect_err("none is ever written").to_string();
     assert!(refused.contains("0 of 1000") && refused.contains("connection lost"), "{refused}");
 }
+
+#[test]
+fn a_fill_is_repeated_at_the_next_node() {
+    let deposed = server(|mut stream| drop(stream.read(&mut [0; 4])));
+    let target = Target { addresses: vec![deposed, server(echo)], watched: Watched::default() };
+    let load = Load { keys: 1000, value_bytes: 1.into(), ..Load::updates() };
+    load::fill::<Echo>(&load, &target, Duration::from_secs(10)).expect("the second node takes all");
+}
