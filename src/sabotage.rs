@@ -137,6 +137,7 @@ mod switch {
         LogTimeWithoutMajority, "log-time-without-majority", "log time goes on while no majority makes progress (C-51)";
         FloorStays, "floor-stays", "a single write whose result has left is executed again (C-53)";
         VoteReachesOtherDisk, "vote-reaches-other-disk", "a vote is sent to another disk of the candidate (C-31)";
+        UnreadWatchIsTold, "unread-watch-is-told", "changes pile up for a client that does not read (C-47)";
         OwnedKeyStays, "owned-key-stays", "one key of a session that has ended stays (C-52)";
         OverdueSessionKept, "overdue-session-kept", "a session that was not used in time is kept alive (C-44)";
         CopyBringsNewest, "copy-brings-newest", "a copy of a transaction is answered with the results of the newest one (C-48)";

@@ -220,8 +220,8 @@ fn lost(name: &[u8]) -> Report {
     Report {
         name: "LOCK_LOST".to_owned(),
         exit: exit::UNKNOWN,
-        hint: "what was done after that counts only where RAFTKV_LOCK_TOKEN was checked; the cluster was not heard for the \
-               session's time: `raftkv status` shows how it is"
+        hint: "what was done after that counts only where RAFTKV_LOCK_TOKEN was checked; the session was closed, or \
+               not kept alive in time: `raftkv status` shows how the cluster is"
             .to_owned(),
         ..Report::local(format!("`{}` may be somebody else's by now", text::name(name)), Effect::Unknown)
     }

@@ -21,6 +21,8 @@ const APPLY: &[(&[&str], &[&str])] = &[
     (&["bench", "edges"], &[TIMEOUT, OUTPUT]),
     (&["bench", "failover"], &[TIMEOUT, OUTPUT]),
     (&["bench", "watch"], &[TIMEOUT, OUTPUT]),
+    (&["bench", "expiry"], &[TIMEOUT, OUTPUT]),
+    (&["bench", "sessions"], &[TIMEOUT, OUTPUT]),
     (&["bench", "limits"], &[OUTPUT]),
     (&["bench", "restart"], &[OUTPUT]),
     (&["bench", "snapshot"], &[OUTPUT]),

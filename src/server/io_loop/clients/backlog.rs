@@ -80,6 +80,7 @@ impl IoLoop {
                 continue;
             };
             let has_room = owed.has_room(connection.outgoing.unsent() + staged.len(), unsent.is_spent()); // C-47
+            let has_room = sabotage!(UnreadWatchIsTold, has_room, true);
             table.answer(answer, &mut Connection { id: id_of(key), owed, out: staged }, has_room, &pinned, batch);
         }
     }

@@ -218,3 +218,10 @@ fn c47_a_client_that_does_not_read_is_sent_nothing_and_misses_nothing() {
     assert!(rig.io.backlog.is_empty(), "the loop may sleep meanwhile");
     rig.read_changes(&mut watcher, 4, 100);
 }
+
+#[cfg(feature = "sabotage")]
+#[test]
+fn sabotage_of_slow_watchers_is_noticed() {
+    use crate::sabotage::{must_fail, Bug};
+    must_fail(c47_a_client_that_does_not_read_is_sent_nothing_and_misses_nothing, Bug::UnreadWatchIsTold);
+}
