@@ -195,6 +195,13 @@ fn c34_damage_of_the_last_acknowledged_entry_heals() {
         let members = client.members(&cluster.ports.client(cluster.leader()?)).ok()?;
         (members.members[node].matched? >= client.get(b"k").ok()??.revision).then_some(())
     });
+    // A later leader knows nothing of the acknowledgement, and repairs the log as any other.
+    let mut disk_and_term = |cluster: &Cluster| {
+        let address = cluster.ports.client(cluster.wait_for_leader());
+        let disk = client.members(&address).expect("an answer").members[node].member.incarnation;
+        (disk, client.status_of(&address).expect("an answer").term)
+    };
+    let before = disk_and_term(&cluster);
     cluster.kill(node);
     let log = cluster.data(node).join("log-0000000000000001");
     let mut bytes = std::fs::read(&log).expect("it is there");
@@ -203,6 +210,7 @@ fn c34_damage_of_the_last_acknowledged_entry_heals() {
     std::fs::write(&log, &bytes).expect("it can be written");
     cluster.start_node(node);
     wait_until_whole(&cluster, node, "the loss of its last entry");
+    assert_ne!(disk_and_term(&cluster), before, "a disk that has forgotten votes no more");
     assert_eq!(parse_export(&cluster.local_export(node))["k"], VALUE);
 }
 

@@ -46,7 +46,8 @@ fn a_cluster_is_upgraded_and_taken_back_under_load() {
             load.wait_for_more(200, LONG);
             replace(&mut cluster, node, program, level);
             // The command line of either version writes to any mixture of both, and a held level keeps the way back open.
-            for client in [support::raftkv(), &first].into_iter().filter(|_| level == "hold") {
+            // Not after the last upgrade: the change of the members below is to raise the level.
+            for client in [support::raftkv(), &first].into_iter().filter(|_| level == "hold" || node < 2) {
                 let said = Command::new(client)
                     .args(["--endpoints", &cluster.endpoints(), "increment", "sum"])
                     .output()
