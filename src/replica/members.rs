@@ -101,7 +101,8 @@ impl Replica {
     pub(super) fn stop_if_removed(&mut self, reason: Reason, text: &str) {
         if matches!(reason, Reason::Outrun | Reason::ShortLog) && self.formation.format().is_some() {
             let text = format!("{text}. This node ends");
-            let mark = (reason == Reason::ShortLog).then_some(Mark::ShortLog);
+            // At other addresses it is a copy, which must not take the place of the original.
+            let mark = (reason == Reason::ShortLog && !self.formation.has_moved()).then_some(Mark::ShortLog);
             self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text, mark });
         }
         if reason == Reason::Removed {

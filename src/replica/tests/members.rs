@@ -258,6 +258,19 @@ fn a_new_leader_asks_for_patience_until_it_has_heard_its_voters() {
     assert_eq!(rig.change(1, remove), done(Ok(())));
 }
 
+#[test]
+fn c38_a_short_log_counts_as_damage_only_at_the_members_own_addresses() {
+    for (address, mark) in [("node-2:7400", Some(Mark::ShortLog)), ("original:7400", None)] {
+        let mut rig = Rig::led(3);
+        rig.change(0, MemberChange::Move { member: Member { client_address: address.to_owned(), ..member(2, 102) } });
+        let refused = Input::TurnedAway { by: Some(NodeId(0)), reason: Reason::ShortLog, text: String::new() };
+        rig.replicas[2].step(rig.now, refused);
+        let mut effects = Effects::default();
+        rig.replicas[2].effects(rig.now, &mut effects);
+        assert_eq!(effects.stop.map(|stop| (stop.exit_code, stop.mark)), Some((78, mark)));
+    }
+}
+
 /// C-36: a member that does not know of changes would count by the first members.
 #[test]
 fn c36_the_first_change_waits_for_all_versions() {
