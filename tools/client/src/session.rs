@@ -186,17 +186,9 @@ fn keep(shared: &Shared, mut client: Client, id: SessionId, ttl: Duration) {
         drop(state);
         let sent = Instant::now();
         let kept = client.keep_lease(id);
-        let gone = match kept {
-            Ok(()) => left.into_iter().filter(|key| release(&mut client, id, key).is_ok()).collect(),
-            Err(_) => Vec::new(),
-        };
         let mut state = shared.lock();
-        state.left.retain(|key| !gone.contains(key));
-        match kept {
-            Ok(()) => {
-                state.until = sent + relied_on(ttl);
-                pause = ttl / 3;
-            }
+        match &kept {
+            Ok(()) => state.until = sent + relied_on(ttl),
             Err(error) => {
                 state.is_lost = error.reason == Reason::SessionExpired || Instant::now() >= state.until;
                 pause = Duration::from_millis(200).min(ttl / 10);
@@ -207,6 +199,13 @@ fn keep(shared: &Shared, mut client: Client, id: SessionId, ttl: Duration) {
         shared.changed.notify_all();
         if is_lost {
             return;
+        }
+        if kept.is_ok() {
+            // Left keys get the time until the next keep-alive.
+            let in_time = left.iter().take_while(|_| sent.elapsed() < ttl / 3);
+            let gone: Vec<&Left> = in_time.filter(|left| release(&mut client, id, left).is_ok()).collect();
+            shared.lock().left.retain(|left| !gone.contains(&left));
+            pause = (ttl / 3).saturating_sub(sent.elapsed());
         }
     }
 }
