@@ -12,7 +12,7 @@ use serde_json::{json, Value};
 use crate::args::{Globals, Output, WatchArgs};
 use crate::report::Report;
 use crate::scan::range;
-use crate::{endpoints, json, output, records, text};
+use crate::{endpoints_of_one_cluster, json, output, records, text};
 
 /// How long one wait for events lasts; the loop around it never ends by itself.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ const RETRY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, Report> {
-    globals.check_endpoints().map_err(Report::usage)?;
+    let endpoints = endpoints_of_one_cluster(globals)?;
     let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose().map_err(Report::usage)?;
     let (from, to) = range(&prefix.unwrap_or_default().bytes, None, None);
     let has_command = !arguments.command.is_empty();
@@ -35,8 +35,9 @@ pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, 
     };
     let mut options = WatchOptions::default();
     (options.from, options.to, options.start, options.keys_only) = (from, to, start, arguments.keys_only);
-    let watch = Watch::new(endpoints(globals), options.clone());
-    let mut events = Events { watch, options, heard: Instant::now(), is_told: false, has_begun: false, globals };
+    let watch = Watch::new(endpoints.clone(), options.clone());
+    let mut events =
+        Events { watch, endpoints, options, heard: Instant::now(), is_told: false, has_begun: false, globals };
     if has_command {
         return run_each(&mut events, &arguments.command);
     }
@@ -57,6 +58,7 @@ pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, 
 /// Events without end; what comes in the way is said once.
 struct Events<'a> {
     watch: Watch,
+    endpoints: Vec<String>,
     options: WatchOptions,
     /// When the last event came. Nodes send one a second.
     heard: Instant,
@@ -96,7 +98,7 @@ impl Events<'_> {
     /// Begins anew, with all keys.
     fn renew(&mut self) {
         self.options.start = Start::State;
-        self.watch = Watch::new(endpoints(self.globals), self.options.clone());
+        self.watch = Watch::new(self.endpoints.clone(), self.options.clone());
         self.heard = Instant::now();
     }
 }

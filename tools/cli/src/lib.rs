@@ -62,6 +62,8 @@ use verbs::Verb;
 /// The local cluster of `raftkv dev`, as large as one can be.
 const LOCAL_NODES: u16 = 9;
 const LOCAL_BASE_PORT: u16 = 7400;
+/// How long a local node may take to say which cluster it belongs to.
+const LOCAL_PATIENCE: Duration = Duration::from_millis(500);
 /// A cluster that is not there is reported after this.
 const UNREACHABLE_PATIENCE: Duration = Duration::from_secs(2);
 
@@ -187,6 +189,20 @@ pub fn endpoints(globals: &Globals) -> Vec<String> {
 fn checked_endpoints(globals: &Globals) -> Result<Vec<String>, Report> {
     globals.check_endpoints().map_err(Report::usage)?;
     Ok(endpoints(globals))
+}
+
+/// For commands with several clients: guessed endpoints at which another cluster answers than the first are left out.
+fn endpoints_of_one_cluster(globals: &Globals) -> Result<Vec<String>, Report> {
+    let mut endpoints = checked_endpoints(globals)?;
+    if globals.endpoints.is_empty() {
+        let settings = Settings { timeout: LOCAL_PATIENCE, ..Settings::new(endpoints.clone()) };
+        let reports = client_with(settings)?.status_all();
+        let answers = reports.iter().filter_map(|report| Some((&report.address, report.status.as_ref().ok()?.cluster)));
+        let formed: Vec<_> = answers.filter(|(_, cluster)| cluster.0 != 0).collect();
+        endpoints
+            .retain(|endpoint| formed.iter().all(|(address, cluster)| *address != endpoint || *cluster == formed[0].1));
+    }
+    Ok(endpoints)
 }
 
 fn connect(globals: &Globals) -> Result<Client, Report> {

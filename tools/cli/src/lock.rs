@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::args::{ElectArgs, Globals, LockArgs, Output};
 use crate::report::Report;
 use crate::signals::{bound, Event, Signals};
-use crate::{checked_endpoints, connect, exit, json, output, settings_of, text};
+use crate::{connect, endpoints_of_one_cluster, exit, json, output, settings_of, text};
 
 /// How often it is looked whether the command has ended and the session lasts.
 const LOOK: Duration = Duration::from_millis(100);
@@ -31,7 +31,7 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
     let name = text::parse_key(&arguments.name).map_err(Report::usage)?.bytes;
     let who = format!("process {} of {}", std::process::id(), host());
     let wanted = Wanted { name: &name, value: who.as_bytes(), ttl: arguments.ttl, wait: arguments.wait };
-    let settings = settings_of(globals, checked_endpoints(globals)?);
+    let settings = settings_of(globals, endpoints_of_one_cluster(globals)?);
     let signals = Signals::block();
     match wanted.hold(&settings, &signals, |lock| run(&signals, lock, &arguments.command))? {
         Ok(code) => Ok(code),
@@ -59,7 +59,7 @@ pub(crate) fn elect(globals: &Globals, arguments: &ElectArgs) -> Result<ExitCode
     let Some(value) = &arguments.value else { return show_leader(globals, &name) };
     let value = text::parse(value).map_err(Report::usage)?;
     let wanted = Wanted { name: &name, value: &value, ttl: arguments.ttl, wait: None };
-    let settings = settings_of(globals, checked_endpoints(globals)?);
+    let settings = settings_of(globals, endpoints_of_one_cluster(globals)?);
     let signals = Signals::block();
     let held = wanted.hold(&settings, &signals, |lock| match &arguments.command[..] {
         [] => lead(globals, &signals, lock, &name),
