@@ -249,7 +249,7 @@ fn main() -> ExitCode {
             run_snapshot(&args.verb, &globals)
         }
         Command::Recover(verb) => recover(&verb, &globals),
-        Command::Client(command) => cli::run(command, &globals, cli::fit(Line::command())),
+        Command::Client(command) => cli::run(command, &globals, || cli::fit(Line::command())),
     }
 }
 
@@ -507,7 +507,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let (Line { globals, command }, _) = typed(&format!("raftkv man {}", dir.path().display())).expect("a command");
         let Command::Client(command) = command else { panic!("not the client's") };
-        let _ = cli::run(command, &globals, cli::fit(Line::command()));
+        let _ = cli::run(command, &globals, || cli::fit(Line::command()));
         let page = std::fs::read_to_string(dir.path().join("raftkv-get.1")).expect("a page");
         assert_eq!(page.matches("\\fB\\-\\-endpoints\\fR").count(), 2, "in the synopsis and in the list: {page}");
     }

@@ -88,8 +88,8 @@ pub fn status_as_json(status: &protocol::reply::NodeStatus) -> String {
     status::node_as_json(status).to_string()
 }
 
-/// Runs one client command. `whole` is the complete command line of the binary; `completion` needs it.
-pub fn run(command: ClientCommand, globals: &Globals, whole: clap::Command) -> ExitCode {
+/// Runs one client command. `whole` builds the complete command line of the binary, which only `completion` and `man` need.
+pub fn run(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Command) -> ExitCode {
     dispatch(command, globals, whole).unwrap_or_else(|report| report.show(globals.output))
 }
 
@@ -110,17 +110,18 @@ pub fn refuse(name: &str, exit: u8, what: String, hint: String, globals: &Global
     Report { name: name.to_owned(), exit, hint, ..Report::local(what, Effect::None) }.show(globals.output)
 }
 
-fn dispatch(command: ClientCommand, globals: &Globals, mut whole: clap::Command) -> Result<ExitCode, Report> {
+fn dispatch(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Command) -> Result<ExitCode, Report> {
     match command {
         ClientCommand::Dev(arguments) => return dev::run(&arguments, globals),
         ClientCommand::Completion { shell } => {
+            let mut whole = whole();
             let name = whole.get_name().to_owned();
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut whole, name, &mut script);
             output::check(std::io::Write::write_all(&mut std::io::stdout(), &script))?;
             return Ok(ExitCode::SUCCESS);
         }
-        ClientCommand::Man { dir } => return manual::write(whole, &dir).map(|()| ExitCode::SUCCESS),
+        ClientCommand::Man { dir } => return manual::write(whole(), &dir).map(|()| ExitCode::SUCCESS),
         ClientCommand::Watch(arguments) => return follow::run(globals, &arguments),
         ClientCommand::Lock(arguments) => return lock::lock(globals, &arguments),
         ClientCommand::Elect(arguments) => return lock::elect(globals, &arguments),
