@@ -146,6 +146,8 @@ fn attach(cluster: &Cluster, node: usize) -> Child {
             "-p",
             &cluster.pid(node).to_string(),
         ])
+        // Each sync waits 5 ms. On a fast disk it would win the race against a reply that does not wait for it.
+        .args(["-e", "inject=fdatasync:delay_enter=5000"])
         .arg("-o")
         .arg(cluster.dir.join(format!("trace-{node}")))
         .stdin(Stdio::null())
@@ -224,6 +226,7 @@ mod sabotage {
     fn sabotage_an_early_answer_is_seen() {
         if have_strace() {
             let verdict = broken("answer-early");
+            println!("{} of {} replies left early", verdict.early.len(), verdict.replies);
             assert!(!verdict.early.is_empty(), "the order check cannot fail: {verdict:?}");
         }
     }
