@@ -58,4 +58,4 @@ pub const VERSION_MIN: u16 = 1;
 pub const VERSION_MAX: u16 = 1;
 /// Optional features that this code knows. 1: TIMEOUT_NOW lets a member campaign (C-39). 2: members change (C-28 to C-36). 3: keys
 /// end by themselves, transactions, single-write sessions (C-44 to C-53).
-pub const FEATURE_LEVEL: u32 = 3;
+pub const FEATURE_LEVEL: u32 = 4;
