@@ -4,6 +4,7 @@
 use crate::error::DecodeError;
 use crate::ids::{Index, Sequence, SessionId};
 use crate::transaction::Transaction;
+use crate::users::{UserChange, USERS_LEVEL};
 
 /// Most operations of one batch: what one entry may do to the state machine before the next has its turn.
 pub const BATCH_OPERATIONS_MAX: usize = 128;
@@ -92,6 +93,8 @@ pub enum Command<'a> {
     /// Asks for the id of a single-write session, which costs no entry (C-53). A leader that has none to offer writes
     /// [`Command::OpenSession`] in its place.
     OfferSession,
+    /// Changes a user or its permissions (C-59).
+    ChangeUsers(UserChange<'a>),
 }
 
 /// What changes one key: a command, or a part of a batch. Each is the [`Command`] of the same name.
@@ -178,6 +181,7 @@ impl Leases<'_> {
 /// The feature level that the members need for this encoded command ([`Command::level`]).
 pub fn level_of(encoded: &[u8]) -> u32 {
     match encoded.first() {
+        Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_3 => 4,
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_0 => 3,
         _ => 0,
     }
@@ -190,6 +194,7 @@ impl<'a> Command<'a> {
             Self::Transaction(_) | Self::OpenLease { .. } | Self::RemoveEnded => 3,
             Self::KeepLeases(_) | Self::CloseLease { .. } => KEEP_LEASES_LEVEL,
             Self::OfferSession => SINGLE_WRITE_LEVEL,
+            Self::ChangeUsers(_) => USERS_LEVEL,
             _ => 0,
         }
     }

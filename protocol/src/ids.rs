@@ -57,6 +57,19 @@ id! {
     /// The cluster's own time in milliseconds since the Unix epoch, carried by entries (C-25). Never runs backwards.
     LogTime(u64)
 }
+id! {
+    /// A user. Ids are never reused (C-59).
+    UserId(u32)
+}
+
+impl UserId {
+    /// A client that has not logged in. It has the permissions of `default`, unless that user has a password.
+    pub const ANONYMOUS: Self = Self(0);
+    /// The built-in user, logged in with its password.
+    pub const DEFAULT: Self = Self(1);
+    /// Whoever has opened the Unix socket of a node: always an administrator (C-60).
+    pub const LOCAL: Self = Self(u32::MAX);
+}
 
 impl Term {
     /// The term after this one. Panics at the end of the 64-bit space, which no honest cluster reaches.

@@ -98,6 +98,10 @@ kinds! {
     Members = 0x34, "MEMBERS";
     /// [`crate::request::Request::ChangeMembers`].
     MemberChange = 0x35, "MEMBER_CHANGE";
+    /// [`crate::request::Request::Login`].
+    Login = 0x36, "LOGIN";
+    /// [`crate::request::Request::Users`].
+    Users = 0x37, "USERS";
     /// [`crate::request::Request::Leases`].
     Leases = 0x40, "LEASES";
     /// [`crate::reply::Reply`].

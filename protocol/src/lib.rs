@@ -37,19 +37,21 @@ pub mod ids;
 pub mod kind;
 pub mod members;
 pub mod message;
+pub mod password;
 pub mod receipt;
 pub mod reply;
 pub mod request;
 pub mod snapshot;
 mod text;
 pub mod transaction;
+pub mod users;
 pub mod watch;
 mod wire;
 
 pub use entry::{Chain, Entry, EntryHeader, EntryId, EntryKind, Position};
 pub use error::{ChainError, DecodeError, FrameError, VersionError};
 pub use frame::{split, Frame, Out};
-pub use ids::{ClusterId, Incarnation, Index, LogTime, NodeId, RequestId, Round, Sequence, SessionId, Term};
+pub use ids::{ClusterId, Incarnation, Index, LogTime, NodeId, RequestId, Round, Sequence, SessionId, Term, UserId};
 pub use kind::{Group, Kind};
 
 /// Oldest protocol version that this code speaks.

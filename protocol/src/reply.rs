@@ -5,6 +5,7 @@ use crate::ids::{ClusterId, Index, NodeId, RequestId, SessionId, Term};
 use crate::members::Members;
 use crate::request::ViewId;
 use crate::transaction::{Decided, Ends};
+use crate::users::UserList;
 
 /// What became of a request, in HTTP's numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -109,6 +110,18 @@ pub enum Reason {
     ResultsTooLarge = 31,
     /// The node's log ends before what it has acknowledged, and no other process with its disk is connected.
     ShortLog = 32,
+    /// The user lacks the permission.
+    Denied = 33,
+    /// The user name or the password is wrong.
+    LoginFailed = 34,
+    /// No administrator would be left who can log in.
+    LastAdministrator = 35,
+    /// There are as many users or permissions as there may be.
+    TooManyUsers = 36,
+    /// The user has no such permission on this prefix, or has it on a shorter one.
+    NotGranted = 37,
+    /// The user `default` cannot be removed.
+    BuiltIn = 38,
     /// A reason that this version has no name for: what every number above becomes when a newer server sent it.
     Other = 0xffff,
 }
@@ -195,6 +208,8 @@ pub enum ReplyBody<'a> {
     KeyEnd(KeyEnd),
     /// A page of the sessions that may own keys.
     Leases(Vec<OpenLease>),
+    /// Users and their permissions.
+    Users(UserList),
 }
 
 /// A session that may own keys.

@@ -92,6 +92,16 @@ pub enum Request<'a> {
         /// Only ids above this one.
         after: SessionId,
     },
+    /// The connection's later requests are this user's. They wait for the answer; unless that is 200, the server closes the
+    /// connection and executes none of them.
+    Login {
+        /// The user's name.
+        user: &'a str,
+        /// At most [`crate::password::PASSWORD_BYTES_MAX`].
+        password: &'a [u8],
+    },
+    /// A read of the users: [`crate::users::UserList`].
+    Users,
 }
 
 /// A decoded request frame.

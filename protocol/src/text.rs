@@ -68,6 +68,12 @@ impl fmt::Display for Reason {
             Self::OwnsTooMany => "the session owns as many keys as it may",
             Self::ShortLog => "the node's log ends before what it has acknowledged",
             Self::ResultsTooLarge => "its results, or the values whose time it changes, are larger than a reply may be",
+            Self::Denied => "the user lacks the permission",
+            Self::LoginFailed => "the user name or the password is wrong",
+            Self::LastAdministrator => "no administrator would be left who can log in",
+            Self::TooManyUsers => "there are as many users or permissions as there may be",
+            Self::NotGranted => "the user has no such permission on this prefix, or has it on a shorter one",
+            Self::BuiltIn => "the user `default` cannot be removed",
             Self::Other => "a reason that this version does not know",
         })
     }

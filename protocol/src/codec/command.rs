@@ -21,6 +21,7 @@ use crate::command::{
 use crate::error::DecodeError;
 use crate::ids::{Sequence, SessionId};
 use crate::transaction::Transaction;
+use crate::users::UserChange;
 use crate::wire::{put_count, Fields};
 
 /// Bytes that all commands begin with.
@@ -43,7 +44,8 @@ const OPEN_LEASE: u8 = 12;
 const REMOVE_ENDED: u8 = 13;
 const KEEP_LEASES: u8 = 14;
 const CLOSE_LEASE: u8 = 15;
-const OFFER_SESSION: u8 = 16;
+pub(crate) const OFFER_SESSION: u8 = 16;
+const CHANGE_USERS: u8 = 17;
 
 impl<'a> Command<'a> {
     /// Bytes that [`Command::encode`] appends.
@@ -57,6 +59,7 @@ impl<'a> Command<'a> {
             Self::OpenLease { .. } | Self::CloseLease { .. } => COMMAND_HEADER_BYTES + LEASE_BYTES,
             Self::KeepLeases(leases) => COMMAND_HEADER_BYTES + leases.encoded.len(),
             Self::QueryOutcome { .. } => COMMAND_HEADER_BYTES + QUERY_BYTES,
+            Self::ChangeUsers(change) => COMMAND_HEADER_BYTES + change.encoded_len(),
             _ => self.operation().map_or(0, |operation| operation.encoded_len()),
         }
     }
@@ -73,6 +76,10 @@ impl<'a> Command<'a> {
             Self::CloseSession => put_head(out, CLOSE_SESSION, 0, 0),
             Self::KeepAlive => put_head(out, KEEP_ALIVE, 0, 0),
             Self::RemoveEnded => put_head(out, REMOVE_ENDED, 0, 0),
+            Self::ChangeUsers(change) => {
+                put_head(out, CHANGE_USERS, 0, 0);
+                change.encode(out);
+            }
             Self::OpenLease { ttl_ms } => {
                 put_head(out, OPEN_LEASE, 0, 0);
                 out.put_u64_le(*ttl_ms);
@@ -112,6 +119,11 @@ impl<'a> Command<'a> {
         encoded.first() == Some(&OFFER_SESSION)
     }
 
+    /// Whether this encoded command is [`Command::ChangeUsers`].
+    pub fn changes_users(encoded: &[u8]) -> bool {
+        encoded.first() == Some(&CHANGE_USERS)
+    }
+
     /// Appends [`Command::KeepLeases`] of these.
     pub fn encode_keep_leases(leases: &[SessionId], out: &mut impl BufMut) {
         put_head(out, KEEP_LEASES, leases.len(), 0);
@@ -122,7 +134,7 @@ impl<'a> Command<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
         let kind = fields.u8("command kind")?;
-        if !(PUT..=OFFER_SESSION).contains(&kind) {
+        if !(PUT..=CHANGE_USERS).contains(&kind) {
             return Err(DecodeError::UnknownCommand(kind));
         }
         if (PUT..=INCREMENT).contains(&kind) {
@@ -155,6 +167,7 @@ impl<'a> Command<'a> {
             CLOSE_SESSION => Self::CloseSession,
             KEEP_ALIVE => Self::KeepAlive,
             REMOVE_ENDED => Self::RemoveEnded,
+            CHANGE_USERS => Self::ChangeUsers(UserChange::decode(&mut fields)?),
             CLOSE_LEASE => Self::CloseLease { lease: SessionId(fields.u64("lease")?) },
             OPEN_LEASE => Self::OpenLease { ttl_ms: fields.u64("time of a lease")? },
             _ => Self::QueryOutcome {

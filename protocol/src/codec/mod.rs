@@ -13,6 +13,7 @@ mod request;
 mod snapshot;
 mod status;
 mod transaction;
+mod users;
 mod watch;
 
-pub(crate) use command::QUERY_OUTCOME as LAST_OF_LEVEL_0;
+pub(crate) use command::{OFFER_SESSION as LAST_OF_LEVEL_3, QUERY_OUTCOME as LAST_OF_LEVEL_0};

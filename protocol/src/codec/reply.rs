@@ -16,6 +16,7 @@ use crate::reply::{
 };
 use crate::request::ViewId;
 use crate::transaction::{Decided, Ends};
+use crate::users::UserList;
 use crate::wire::{bytes_len, put_bytes, put_count, Fields};
 
 /// Bytes of the reply header.
@@ -47,6 +48,7 @@ const MEMBERS: u8 = 10;
 pub(super) const DECIDED: u8 = 11;
 const KEY_END: u8 = 12;
 const LEASES: u8 = 13;
+const USERS: u8 = 14;
 /// Bytes of an open lease.
 const LEASE_BYTES: usize = 32;
 /// Bytes of a key's end.
@@ -78,7 +80,7 @@ impl Status {
 
 impl Reason {
     /// All reasons that have a name.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 39] = [
         Self::None,
         Self::NotLeader,
         Self::NoLeader,
@@ -112,6 +114,12 @@ impl Reason {
         Self::OwnsTooMany,
         Self::ResultsTooLarge,
         Self::ShortLog,
+        Self::Denied,
+        Self::LoginFailed,
+        Self::LastAdministrator,
+        Self::TooManyUsers,
+        Self::NotGranted,
+        Self::BuiltIn,
     ];
 
     /// The reason with this number; [`Reason::Other`] for a newer server's. Status and effect say what to do.
@@ -212,6 +220,7 @@ impl<'a> ReplyBody<'a> {
             Self::Decided(_) => DECIDED,
             Self::KeyEnd(_) => KEY_END,
             Self::Leases(_) => LEASES,
+            Self::Users(_) => USERS,
         }
     }
 
@@ -231,6 +240,7 @@ impl<'a> ReplyBody<'a> {
             Self::Decided(decided) => decided.encoded_len(),
             Self::KeyEnd(_) => KEY_END_BYTES,
             Self::Leases(leases) => 4 + leases.len() * LEASE_BYTES,
+            Self::Users(users) => users.encoded_len(),
         }
     }
 
@@ -249,6 +259,7 @@ impl<'a> ReplyBody<'a> {
             Self::Members(members) => members.encode(out),
             Self::Decided(decided) => decided.encode(out),
             Self::KeyEnd(end) => end.encode(out),
+            Self::Users(users) => users.encode(out),
             Self::Leases(leases) => {
                 put_count(out, leases.len());
                 leases.iter().for_each(|lease| lease.encode(out));
@@ -274,6 +285,7 @@ impl<'a> ReplyBody<'a> {
                 let count = fields.count(LEASE_BYTES, "leases")?;
                 (0..count).map(|_| OpenLease::decode(fields)).collect::<Result<_, _>>().map(Self::Leases)
             }
+            USERS => UserList::decode(fields).map(Self::Users),
             MEMBERS => Members::decode(fields).map(|members| Self::Members(Box::new(members))),
             other => Err(DecodeError::Value { field: "body kind", value: other.into() }),
         }

@@ -85,6 +85,8 @@ impl<'a> Request<'a> {
             Self::Members => Kind::Members,
             Self::ChangeMembers(_) => Kind::MemberChange,
             Self::Leases { .. } => Kind::Leases,
+            Self::Login { .. } => Kind::Login,
+            Self::Users => Kind::Users,
         }
     }
 
@@ -105,7 +107,11 @@ impl<'a> Request<'a> {
                 Self::Watch(watch) => watch.encode(out),
                 Self::Unwatch(watch) => out.put_u64_le(watch.0),
                 Self::Leases { after } => out.put_u64_le(after.0),
-                Self::Status | Self::TakeSnapshot | Self::Members => {}
+                Self::Status | Self::TakeSnapshot | Self::Members | Self::Users => {}
+                Self::Login { user, password } => {
+                    put_bytes(out, user.as_bytes());
+                    put_bytes(out, password);
+                }
                 Self::ChangeMembers(change) => change.encode(out),
                 Self::LogLevel(wanted) => wanted.encode(out),
                 Self::Lead(member) => out.put_u32_le(member.map_or(ANYBODY, |member| member.0)),
@@ -137,6 +143,8 @@ impl<'a> Request<'a> {
             Kind::LogLevel => Self::LogLevel(LogLevel::decode(&mut fields)?),
             Kind::Lead => Self::Lead(Some(fields.u32("member")?).filter(|member| *member != ANYBODY).map(NodeId)),
             Kind::Members => Self::Members,
+            Kind::Login => Self::Login { user: fields.text("user name")?, password: fields.bytes("password")? },
+            Kind::Users => Self::Users,
             Kind::Leases => Self::Leases { after: SessionId(fields.u64("last lease")?) },
             Kind::MemberChange => Self::ChangeMembers(MemberChange::decode(&mut fields)?),
             received => return Err(DecodeError::WrongKind { received }),
@@ -168,8 +176,9 @@ impl<'a> Request<'a> {
             Self::CloseView(_) => REQUEST_HEADER_BYTES + VIEW_BYTES,
             Self::Watch(watch) => REQUEST_HEADER_BYTES + watch.encoded_len(),
             Self::Unwatch(_) | Self::Leases { .. } => REQUEST_HEADER_BYTES + 8,
-            Self::Status | Self::TakeSnapshot | Self::Members => REQUEST_HEADER_BYTES,
+            Self::Status | Self::TakeSnapshot | Self::Members | Self::Users => REQUEST_HEADER_BYTES,
             Self::ChangeMembers(change) => REQUEST_HEADER_BYTES + change.encoded_len(),
+            Self::Login { user, password } => REQUEST_HEADER_BYTES + bytes_len(user) + bytes_len(password),
             Self::Lead(_) => REQUEST_HEADER_BYTES + 4,
             Self::LogLevel(wanted) => REQUEST_HEADER_BYTES + LOG_LEVEL_FIXED_BYTES + bytes_len(wanted.parts().1),
         }

@@ -1,0 +1,77 @@
+//! Password hashes: Argon2id, version 0x13, one lane (C-62).
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use argon2::{Algorithm, Argon2, Params, Version};
+use byteorder::{ByteOrder, LittleEndian};
+use subtle::ConstantTimeEq;
+
+/// Bytes of a hash: memory in KiB (4), passes (4), salt (16), tag (32).
+pub const PASSWORD_HASH_BYTES: usize = 56;
+/// Bytes of the longest password.
+pub const PASSWORD_BYTES_MAX: usize = 1024;
+
+const SALT_AT: usize = 8;
+const TAG_AT: usize = 24;
+/// New hashes have the lowest cost; the highest bounds what one login costs a server.
+const MEMORY_KIB: RangeInclusive<u32> = 19 * 1024..=64 * 1024;
+const PASSES: RangeInclusive<u32> = 2..=4;
+
+/// A salted hash with its cost.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PasswordHash([u8; PASSWORD_HASH_BYTES]);
+
+impl PasswordHash {
+    /// Hashes a password, which takes tens of milliseconds. `salt` must be random.
+    pub fn new(password: &[u8], salt: [u8; 16]) -> Self {
+        let mut hash = Self::decoy();
+        hash.0[SALT_AT..TAG_AT].copy_from_slice(&salt);
+        let tag = hash.tag_of(password);
+        hash.0[TAG_AT..].copy_from_slice(&tag);
+        hash
+    }
+
+    /// A hash of no known password. Verifying against it makes an unknown name take as long as a wrong password.
+    pub fn decoy() -> Self {
+        let mut bytes = [0; PASSWORD_HASH_BYTES];
+        LittleEndian::write_u32_into(&[*MEMORY_KIB.start(), *PASSES.start()], &mut bytes[..SALT_AT]);
+        Self(bytes)
+    }
+
+    /// None if the cost is out of bounds.
+    pub fn from_bytes(bytes: &[u8; PASSWORD_HASH_BYTES]) -> Option<Self> {
+        let (memory_kib, passes) = Self(*bytes).cost();
+        (MEMORY_KIB.contains(&memory_kib) && PASSES.contains(&passes)).then_some(Self(*bytes))
+    }
+
+    /// The hash as it travels and is stored.
+    pub fn as_bytes(&self) -> &[u8; PASSWORD_HASH_BYTES] {
+        &self.0
+    }
+
+    /// Whether this is the password. Takes as long as hashing; the comparison takes constant time.
+    pub fn verify(&self, password: &[u8]) -> bool {
+        self.tag_of(password).ct_eq(&self.0[TAG_AT..]).into()
+    }
+
+    fn cost(&self) -> (u32, u32) {
+        (LittleEndian::read_u32(&self.0), LittleEndian::read_u32(&self.0[4..]))
+    }
+
+    fn tag_of(&self, password: &[u8]) -> [u8; PASSWORD_HASH_BYTES - TAG_AT] {
+        let (memory_kib, passes) = self.cost();
+        let params = Params::new(memory_kib, passes, 1, None).expect("the cost is within bounds");
+        let mut tag = [0; PASSWORD_HASH_BYTES - TAG_AT];
+        Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
+            .hash_password_into(password, &self.0[SALT_AT..TAG_AT], &mut tag)
+            .expect("passwords are shorter than 4 GiB");
+        tag
+    }
+}
+
+impl fmt::Debug for PasswordHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PasswordHash(..)")
+    }
+}
