@@ -32,7 +32,7 @@ pub use value::{Addresses, ClusterLevel, Listen, Patience};
 
 use crate::exit;
 use crate::limits;
-use crate::server::Config;
+use crate::server::{Config, ReadsBy};
 use crate::time::Span;
 use source::Typed;
 use value::Bounds;
@@ -154,6 +154,7 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
         join: settings.join.as_ref().map(|Addresses(join)| join.clone()).unwrap_or_default(),
         replace_lost_after: replace_lost_after(typed)?,
         is_level_held: settings.cluster_level == Some(ClusterLevel::Hold),
+        reads_by: settings.reads.unwrap_or(ReadsBy::Auto),
         warnings,
     })
 }

@@ -146,6 +146,10 @@ pub const ELECTION_TIMEOUT_MIN_MS: u64 = 1000;
 pub const ELECTION_TIMEOUT_MS_MAX: u64 = 600_000;
 /// A leader's interval, in milliseconds: ten signs of life per election timeout.
 pub const HEARTBEAT_MS: u64 = 100;
+/// How long a follower promises not to vote, in milliseconds (C-14). A dead leader's successor waits up to so long.
+pub const READ_LEASE_SPAN_MS: u64 = 60;
+/// The part of a promised span that a leader relies on. The rest is the margin for clocks: enough for a tenth fast against a tenth slow.
+pub const READ_LEASE_RELIED_PERCENT: u64 = 80;
 /// One file of the log. Must hold the largest batch.
 pub const SEGMENT_BYTES: SizeLimits = SizeLimits { min: 64 << 10, default: 16 << 20, max: 1 << 30 };
 /// The smallest segment that can hold the largest entry beside its headers.

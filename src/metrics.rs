@@ -72,6 +72,10 @@ measured! {
         ClientConnectionsRefused = "client_connections_refused",
         /// Requests decoded.
         Requests = "requests",
+        /// Linearizable reads that the leader's lease permitted on arrival (C-14).
+        ReadsByLease = "reads_by_lease",
+        /// Linearizable reads for which a majority was asked (C-18).
+        ReadsByRound = "reads_by_round",
         /// Times a connection was paused because no credit was left (C-26).
         CreditsPaused = "credits_paused",
         /// Times a connection was paused because no buffer was left.

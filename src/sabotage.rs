@@ -110,6 +110,20 @@ mod switch {
         ReadBeforeOwnCommit, "read-before-own-commit", "a leader reads before it has committed in its term (C-18)";
         ReadBeforeApplied, "read-before-applied", "a read does not wait until its index is applied (C-18)";
         ViewBeforePermission, "view-before-permission", "a scan looks, and opens its view, before it has a permission (C-18)";
+        // the read lease
+        VoteDespitePromise, "vote-despite-promise", "a node votes while its promise runs (C-14)";
+        CampaignDespitePromise, "campaign-despite-promise", "a node campaigns while its promise runs (C-14)";
+        PromiseBeforeDurable, "promise-before-durable", "a span is promised before it is durable (C-14)";
+        PromiseEndsAtStart, "promise-ends-at-start", "a start does not wait the stored span out (C-14)";
+        PromiseAllowsDowngrade, "promise-allows-downgrade", "an older version may start on a disk that has promised (C-14)";
+        OldVersionPromises, "old-version-promises", "an older version's echo counts as a promise (C-14)";
+        LeaseByUnechoedRound, "lease-by-unechoed-round", "a late promise counts from the newest round (C-14)";
+        LeaseByLearners, "lease-by-learners", "promises of members without a vote count (C-14)";
+        LeaseWithoutMargin, "lease-without-margin", "a leader relies on the whole span (C-14)";
+        LeaseSurvivesTransfer, "lease-survives-transfer", "the lease runs on after TIMEOUT_NOW (C-39)";
+        LeaseBeforeOwnCommit, "lease-before-own-commit", "a leader has a lease before it has committed in its term (C-18)";
+        LeaseBeforeApplied, "lease-before-applied", "the lease permits reads while committed entries are not applied (C-18)";
+        LeaseByEarlyClock, "lease-by-early-clock", "the lease is checked with a time from before the request (C-18)";
         // clients
         DefiniteOnStepDown, "definite-on-step-down", "a write that may yet commit is answered \"not executed\" (C-23)";
         DefiniteAtDeadline, "definite-at-deadline", "a proposed write is answered \"not executed\" at its deadline (C-23)";

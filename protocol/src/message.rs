@@ -12,6 +12,8 @@ pub const APPEND_ENTRIES_HEAD_BYTES: usize = ENVELOPE_HEADER_BYTES + 72;
 
 /// The feature level of nodes that know [`Message::Watched`].
 pub const WATCHED_LEVEL: u32 = 3;
+/// The feature level of nodes that keep the promise of a lease span (C-14). Older ones echo the span all the same.
+pub const READ_LEASE_LEVEL: u32 = 4;
 
 /// One message between two nodes, with what every peer message carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,7 +101,7 @@ pub struct SnapshotOffer {
 pub struct AppendEntries {
     /// The leader's round in which this was sent.
     pub round: Round,
-    /// The promise that travels with the round, in microseconds; 0 = none.
+    /// The promise that the round asks for, in microseconds; 0 = none.
     pub lease_span_us: u64,
     /// No entries, and `previous` is not to be checked (C-12).
     pub heartbeat: bool,
@@ -122,7 +124,7 @@ pub struct AppendEntries {
 pub struct AppendReply {
     /// The highest round of the envelope's term that was received.
     pub round: Round,
-    /// Its lease span, echoed.
+    /// The span that is promised with this reply, in microseconds; 0 = none (C-14).
     pub lease_span_us: u64,
     /// min(durable index, matched) (C-11).
     pub matched: Index,

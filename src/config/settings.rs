@@ -6,6 +6,7 @@ use cli::notation::{Millis, Notation, Peers, Size};
 
 use super::logging::LogSinks;
 use super::value::{read, reader, Addresses, ClusterLevel, Listen, Patience};
+use crate::server::ReadsBy;
 
 /// Declares the settings, and the operations that need to name them all.
 macro_rules! settings {
@@ -102,6 +103,9 @@ settings! {
     /// Time between two signs of life of a leader [default: 100ms]
     #[arg(long, env = "RAFTKV_HEARTBEAT", value_parser = reader::<Millis>("heartbeat"), value_name = "TIME")]
     heartbeat: Millis,
+    /// `round`: a leader asks a majority before it reads; `lease`: it reads alone, and relies on the clocks' rates; `auto`: leases if the cluster was formed with them or has used them [default: auto]
+    #[arg(long, env = "RAFTKV_READS", value_parser = reader::<ReadsBy>("reads"), value_name = "MODE")]
+    reads: ReadsBy,
     /// Listen on other than loopback addresses although nothing is encrypted or authenticated [default: false]
     #[arg(long, env = "RAFTKV_INSECURE", value_parser = reader::<bool>("insecure"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     insecure: bool,

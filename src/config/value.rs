@@ -6,6 +6,7 @@ use clap::builder::TypedValueParser;
 use cli::notation::{items, plain, truth, variable_or_flag, Millis, Misread, Notation, Size};
 
 use crate::limits::{self, SizeLimits};
+use crate::server::ReadsBy;
 
 /// `HOST:PORT`, or `off`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,6 +125,25 @@ impl Notation for ClusterLevel {
         match self {
             ClusterLevel::Auto => "auto".to_owned(),
             ClusterLevel::Hold => "hold".to_owned(),
+        }
+    }
+}
+
+impl Notation for ReadsBy {
+    fn read(text: &str) -> Result<Self, Misread> {
+        match plain(text).to_ascii_lowercase().as_str() {
+            "auto" => Ok(ReadsBy::Auto),
+            "round" => Ok(ReadsBy::Round),
+            "lease" => Ok(ReadsBy::Lease),
+            other => Err(Misread::Shape(format!("`{other}` is none of `auto`, `round` and `lease`"))),
+        }
+    }
+
+    fn show(&self) -> String {
+        match self {
+            ReadsBy::Auto => "auto".to_owned(),
+            ReadsBy::Round => "round".to_owned(),
+            ReadsBy::Lease => "lease".to_owned(),
         }
     }
 }

@@ -243,6 +243,15 @@ impl OpenReceipt {
     }
 }
 
+/// The encoded receipt of a read under the lease. The read never leaves its io thread, so the stages between threads take no time.
+pub(super) fn of_lease_read(node: NodeId, woken: Time, permitted: Time) -> Vec<u8> {
+    let mut stages = vec![(Stage::Decode, between(woken, permitted))];
+    stages.extend([Stage::Queue, Stage::Permission, Stage::Reply].map(|stage| (stage, 0)));
+    let mut trailer = Vec::new();
+    Receipt { node, stages, ..Receipt::default() }.encode(&mut trailer);
+    trailer
+}
+
 fn between(from: Time, to: Time) -> u32 {
     u32::try_from(to.since(from).as_micros()).unwrap_or(u32::MAX)
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! frame      --> take       --> a reply, or a request to the replica
-//!                end_turn   --> one permission for all reads of the turn
+//!                end_turn   --> one permission for all reads of the turn, unless the lease has made them due
 //! completion --> complete   --> answers that are due, each to a connection
 //! answer     --> answer     --> a reply; a read without room for its reply is postponed
 //! ```
@@ -11,6 +11,7 @@
 //! it is taken (C-26).
 
 mod answers;
+mod read_lease;
 #[cfg(test)]
 mod tests;
 
@@ -34,6 +35,7 @@ use crate::limits;
 use crate::replica::{Change, ConnectionId, Published, ReplyTo, Request};
 use crate::time::{Span, Time};
 pub use answers::{Answer, SnapshotEnd};
+pub use read_lease::Permitted;
 
 /// Position of the kind in a frame.
 const KIND_AT: usize = 12;
@@ -71,6 +73,8 @@ pub struct RequestTable {
     spare: Vec<Vec<Read>>,
     /// A collected read that wants a receipt, and when its frame was taken.
     explained: Option<(ReplyTo, Time)>,
+    /// The last permission that was asked for with a receipt.
+    explained_token: Option<u64>,
     /// The encoded receipt of an answer that is due.
     receipt: Option<(ReplyTo, Vec<u8>)>,
     watches: Watches,
@@ -179,6 +183,7 @@ impl RequestTable {
             now: Time(0),
             spare: Vec::new(),
             explained: None,
+            explained_token: None,
             receipt: None,
             watches: Watches::default(),
             progress: (None, Time::NEVER),
@@ -343,7 +348,9 @@ impl RequestTable {
         let collected = std::mem::replace(&mut self.collected, self.spare.pop().unwrap_or_default());
         self.waiting.insert(token, collected);
         batch.push(Request::Read { io_loop: self.io_loop, token, deadline });
-        self.explained.take().map(|(reply_to, taken)| ExplainedRead { reply_to, token, taken })
+        let (reply_to, taken) = self.explained.take()?;
+        self.explained_token = Some(token);
+        Some(ExplainedRead { reply_to, token, taken })
     }
 
     /// The replica has the batch; the next one is empty.

@@ -16,6 +16,8 @@ const RETRY: (Span, Span) = (Span::millis(50), Span::millis(100));
 const RETRIES: u32 = 3;
 /// C-15: granting a PreVote postpones one's own by this.
 const GRANT_POSTPONES: Span = Span::millis(50);
+/// C-15: an early PreVote waits so long beyond the own promise, since the others gave theirs at not quite the same moment.
+const PROMISES_SPREAD: Span = Span::millis(2);
 
 /// Timers of everyone but the leader.
 #[derive(Clone, Debug)]
@@ -26,6 +28,8 @@ pub(super) struct Timers {
     pub(super) early: Option<Early>,
     /// No leader has been heard since boot, and no early attempt was started for that.
     pub(super) booting: bool,
+    /// Before this the node neither votes nor campaigns, whatever its term becomes, except in a transfer (C-14).
+    pub(super) promised_until: Time,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +40,8 @@ pub(super) struct Early {
 
 impl Timers {
     fn next(&self) -> Time {
-        self.early.map_or(self.election, |early| early.at.min(self.election))
+        let due = self.early.map_or(self.election, |early| early.at.min(self.election));
+        sabotage!(CampaignDespitePromise, due.max(self.promised_until), due)
     }
 }
 
@@ -64,9 +69,10 @@ impl Raft {
         self.timers.election = now + self.random.span(min, min.times(3).half());
     }
 
-    /// Whether a leader was heard within the shortest election timeout: then votes are refused (stickiness, T-29).
+    /// Whether a leader was heard within the shortest election timeout (stickiness, T-29), or has a promise: then votes are refused.
     pub(super) fn has_leader(&self, now: Time) -> bool {
         match &self.role {
+            _ if self.has_promised(now) => true,
             Role::Leader(_) => true,
             Role::Follower(follower) => {
                 follower.leader.is_some() && now.since(follower.heard) < self.settings.tuning.election_timeout_min
@@ -197,14 +203,14 @@ impl Raft {
     }
 
     /// A request of the node's own term: an older one was answered before, a newer one has raised the term.
-    pub(super) fn asked_for_vote(&mut self, now: Time, from: NodeId, last: EntryId) {
+    pub(super) fn asked_for_vote(&mut self, now: Time, from: NodeId, last: EntryId, is_transfer: bool) {
         let leaderless = match &self.role {
             Role::Follower(follower) => follower.leader.is_none(),
             Role::PreCandidate(_) => true,
             Role::Candidate(_) | Role::Leader(_) => false,
         };
         let again = self.hard_state.vote == Some(from);
-        let free = self.hard_state.vote.is_none() && leaderless;
+        let free = self.hard_state.vote.is_none() && leaderless && (is_transfer || !self.has_promised(now));
         let granted = (again || free) && self.up_to_date(last);
         if granted && !again {
             self.hard_state.vote = Some(from);
@@ -336,7 +342,9 @@ impl Raft {
         let others = configuration.voters.iter().filter(|voter| Some(voter.id) != lost);
         let rank = others.take_while(|voter| voter.id != own).count() as u64;
         let spread = self.random.span(Span::ZERO, RANK_SPREAD);
-        self.timers.early = Some(Early { at: now + RANK_STEP.times(rank) + spread, retries: RETRIES });
+        let waits = sabotage!(CampaignDespitePromise, now < self.timers.promised_until, false);
+        let free = if waits { self.timers.promised_until + PROMISES_SPREAD } else { now };
+        self.timers.early = Some(Early { at: free + RANK_STEP.times(rank) + spread, retries: RETRIES });
     }
 
     /// Leader: heartbeats, CheckQuorum, and the progress of its own log (C-13).
@@ -378,7 +386,7 @@ impl Raft {
         let hangs = sabotage!(HungDiskLeads, hangs, Time::NEVER);
         let notice = leader.peers.iter().map(|peer| peer.commit_notice_at).min().unwrap_or(Time::NEVER);
         let transfer = leader.transfer.map_or(Time::NEVER, |transfer| transfer.until);
-        leader.heartbeat_at.min(notice).min(quorum_lost).min(hangs).min(transfer)
+        leader.heartbeat_at.min(notice).min(quorum_lost).min(hangs).min(transfer).min(leader.lease.look_at)
     }
 
     /// Whether an entry of the own term is committed: before that, nothing else counts (C-18, C-29).

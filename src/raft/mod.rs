@@ -13,6 +13,7 @@ mod broken;
 mod digests;
 mod election;
 mod held;
+mod lease;
 mod log;
 mod membership;
 mod progress;
@@ -32,9 +33,10 @@ use protocol::message::{Envelope, Message};
 use protocol::{Entry, EntryId, Index, LogTime, NodeId, Position, Round, Term};
 
 use crate::limits;
-use crate::time::Time;
+use crate::time::{Span, Time};
 use digests::{Comparison, Digests};
 use election::Timers;
+use lease::Lease;
 use log::Log;
 use membership::{Membership, Pace};
 use progress::Progress;
@@ -128,7 +130,8 @@ pub struct Follower {
     /// The leader's log has left this node behind: it offers a snapshot, and a checked AppendEntries came last before.
     needs_snapshot: bool,
     round: Round,
-    lease_span_us: u64,
+    /// The promise that the leader has asked for since the last reply; 0 = none.
+    asked_span_us: u64,
     reject: Option<protocol::message::RejectHint>,
     told_round: Round,
     told_matched: Index,
@@ -165,6 +168,7 @@ pub struct Leader {
     /// The index of this term's no-op.
     term_start: Index,
     reads: Reads,
+    lease: Lease,
     clock: LogClock,
     /// Index and bytes of what is not committed.
     uncommitted: VecDeque<(Index, usize)>,
@@ -205,6 +209,7 @@ impl Leader {
             heartbeat_at: now,
             term_start: last.next(),
             reads: Reads::default(),
+            lease: Lease::NONE,
             clock: LogClock::new(
                 now,
                 raft.log.end().log_time,
@@ -244,11 +249,13 @@ impl Raft {
         assert_eq!(log.term_at(applied.id.index), Some(applied.id.term), "the state machine is at a place in the log");
         let applied = applied.id.index;
         let membership = Membership::new(applied, configuration, changes);
+        // The process before this one may have promised with its last breath (C-14).
+        let promised_until = now + Span::micros(1).times(sabotage!(PromiseEndsAtStart, hard_state.lease_span_us, 0));
         let mut raft = Self {
             membership,
             links: BTreeSet::new(),
             role: Role::Follower(Follower::of(None, now)),
-            timers: Timers { election: now, early: None, booting: true },
+            timers: Timers { election: now, early: None, booting: true, promised_until },
             random,
             wall_clock: LogTime(0),
             hard_state,
@@ -311,6 +318,8 @@ impl Raft {
     }
 
     /// Derives everything that follows from the inputs so far. Clears `ready` first.
+    ///
+    /// `now` is read after all messages so far were received: promises count from it (C-14).
     pub fn ready(&mut self, now: Time, ready: &mut Ready) {
         ready.clear();
         if self.stop.is_none() {
@@ -319,7 +328,7 @@ impl Raft {
             self.hand_over();
             self.forward_reads(now);
             ready.append = self.append(now, compacted);
-            self.reply_to_leader();
+            self.reply_to_leader(now);
             self.deliver(&mut ready.committed);
         }
         ready.stop.clone_from(&self.stop);
@@ -518,7 +527,7 @@ impl Raft {
             Message::PreVote { .. } | Message::Format(_) | Message::Watched => {}
             Message::TimeoutNow => self.told_to_lead(from),
             Message::PreVoteReply { granted } => self.pre_vote_answered(now, from, term, granted),
-            Message::RequestVote { last, .. } => self.asked_for_vote(now, from, last),
+            Message::RequestVote { last, transfer } => self.asked_for_vote(now, from, last, transfer),
             Message::RequestVoteReply { granted } => self.vote_answered(now, from, granted),
             Message::AppendEntries(append) => self.append_entries(now, from, append),
             Message::InstallSnapshot(offer) => self.snapshot_offered(now, from, offer),

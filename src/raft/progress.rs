@@ -22,6 +22,8 @@ pub(super) struct Progress {
     pub(super) state: State,
     /// The highest round that it echoed.
     pub(super) echoed: Round,
+    /// Until when, by the leader's clock, its promises can be relied on (C-14).
+    pub(super) promised_until: Option<Time>,
     /// The highest round that it was sent.
     pub(super) sent_round: Round,
     /// The highest commit index that it was sent.
@@ -120,6 +122,7 @@ impl Progress {
             next: last.next(),
             state: State::Probe { outstanding: None, sent_to: last },
             echoed: Round(0),
+            promised_until: None,
             sent_round: Round(0),
             sent_commit: Index(0),
             commit_notice_at: Time::NEVER,

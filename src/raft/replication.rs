@@ -147,7 +147,7 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { unreachable!("only a leader appends") };
         AppendEntries {
             round: leader.round,
-            lease_span_us: 0,
+            lease_span_us: if leader.lease.asks_in(leader.round) { self.lease_span().as_micros() } else { 0 },
             heartbeat: false,
             previous: EntryId::default(),
             previous_chain: Chain::default(),
@@ -261,9 +261,9 @@ impl Raft {
     /// Leader: a follower's marks.
     pub(super) fn append_answered(&mut self, now: Time, from: NodeId, reply: AppendReply) {
         let (last, log) = (self.log.last(), &self.log);
-        let base = log.base().id.index;
+        let (base, span) = (log.base().id.index, self.lease_span());
         let Role::Leader(leader) = &mut self.role else { return };
-        let round = leader.round;
+        let (round, promised_until) = (leader.round, leader.lease.reliable_until(&reply, span));
         let Some(progress) = leader.progress(from) else { return };
         if reply.round > round || reply.matched > last.index {
             // It claims what was never sent: no honest follower does.
@@ -274,6 +274,7 @@ impl Raft {
             progress.room = Some(reply.room());
         }
         progress.echoed = progress.echoed.max(reply.round);
+        progress.promised_until = progress.promised_until.max(promised_until);
         let news = progress.acknowledge(now, reply.matched, base);
         if let Some(RejectHint { rejected, hint }) = reply.reject {
             let current = match &progress.state {
@@ -377,11 +378,16 @@ impl Raft {
                 follower.matched = self.log.last().index;
             }
         });
-        follower.round = follower.round.max(append.round);
-        follower.lease_span_us = append.lease_span_us;
+        if append.round > follower.round {
+            follower.round = append.round;
+            follower.asked_span_us = follower.asked_span_us.max(append.lease_span_us);
+        }
         // Never beyond what was verified against this leader (C-11, T-37).
         let verified = sabotage!(CommitUnclamped, follower.matched, self.log.last().index);
         self.commit = self.commit.max(append.commit.min(verified));
+        if append.lease_span_us > 0 {
+            self.store_lease_span();
+        }
     }
 
     pub(super) fn note_matched(&mut self, index: Index) {
@@ -454,7 +460,7 @@ impl Raft {
     }
 
     /// Follower: derives at most one reply from its marks; it needs only the term to be durable (C-12).
-    pub(super) fn reply_to_leader(&mut self) {
+    pub(super) fn reply_to_leader(&mut self, now: Time) {
         if self.durable_hard_state.term != self.hard_state.term {
             return;
         }
@@ -467,7 +473,9 @@ impl Raft {
             return;
         }
         (follower.told_round, follower.told_matched) = (follower.round, matched);
-        let (round, lease_span_us, reject) = (follower.round, follower.lease_span_us, follower.reject.take());
+        let (round, reject) = (follower.round, follower.reject.take());
+        let asked_span_us = std::mem::take(&mut follower.asked_span_us);
+        let lease_span_us = self.promise(now, asked_span_us);
         let (digest_index, digest) = self.digest_to_tell().unwrap_or((Index(0), self.rooms.own as u64));
         let reply = AppendReply { round, lease_span_us, matched, reject, digest_index, digest, queue_us, sync_us };
         self.send(leader, Message::AppendReply(reply));

@@ -140,14 +140,16 @@ impl Raft {
     pub(super) fn begin_round_if_due(&mut self, now: Time) {
         let committed_own = sabotage!(ReadBeforeOwnCommit, self.has_committed_in_own_term(), true);
         let (heartbeat, patience) = (self.settings.tuning.heartbeat, self.settings.tuning.election_timeout_min);
-        let (commit, wall) = (self.commit, self.wall_clock);
+        let (commit, wall, span) = (self.commit, self.wall_clock, self.lease_span());
         let Role::Leader(leader) = &mut self.role else { return };
         let heartbeat_due = now >= leader.heartbeat_at;
         let reads_due = committed_own && !leader.reads.arrived.is_empty() && leader.reads.waiting.is_empty();
-        if !heartbeat_due && !reads_due {
+        let next = Round(leader.round.0.checked_add(1).expect("rounds do not run out"));
+        let lease_due = leader.lease.renew_if_due(now, next, span);
+        if !heartbeat_due && !reads_due && !lease_due {
             return;
         }
-        leader.round = Round(leader.round.0.checked_add(1).expect("rounds do not run out"));
+        leader.round = next;
         if heartbeat_due {
             // Any new one will do: a round trip may take longer than a heartbeat.
             let confirmed = quorum::committed_with(leader.round, leader.voters().map(|peer| peer.echoed));

@@ -75,6 +75,7 @@ impl Raft {
         let has_all = commit == last && peers.iter().any(|peer| peer.id == transfer.to && peer.matched == last);
         if has_all && transfer.told != Some(round) {
             transfer.told = Some(round);
+            leader.lease.is_renounced = sabotage!(LeaseSurvivesTransfer, true, false);
             let to = transfer.to;
             self.send(to, Message::TimeoutNow);
         }

@@ -34,6 +34,7 @@ mod members;
 mod offers;
 mod pending;
 mod published;
+mod read_lease;
 mod reads;
 mod reclaim;
 mod refusal;
@@ -61,6 +62,7 @@ pub use formation::Waiting as WaitingNode;
 pub use history::History;
 pub use members::changed;
 pub use published::{Published, Standing, StateSize};
+pub use read_lease::{ReadLease, ReadsBy};
 pub use refusal::Refusal;
 
 use crate::kv::Store;
@@ -102,6 +104,7 @@ pub struct Replica {
     /// The last write that was proposed, of those that are no group yet.
     proposed: Option<Index>,
     reads: Reads,
+    reads_by: ReadsBy,
     views: Views,
     snapshots: Snapshots,
     reclaim: Reclaim,
@@ -169,6 +172,7 @@ impl Replica {
             waiting: WaitingWrites::default(),
             proposed: None,
             reads: Reads::default(),
+            reads_by: ReadsBy::Round,
             views: Views::default(),
             snapshots: Snapshots::default(),
             reclaim: Reclaim::default(),
@@ -299,6 +303,8 @@ impl Replica {
     }
 
     /// Everything that follows from the inputs so far. Clears `effects` first. While `more` is set, call again.
+    ///
+    /// `now` is read after all messages so far were received (C-14).
     pub fn effects(&mut self, now: Time, effects: &mut Effects) {
         effects.clear();
         self.keep_gathered(now);
@@ -310,6 +316,7 @@ impl Replica {
             self.end_group(now);
             self.look_at_room();
             self.ask_reads(now);
+            self.renew_read_lease();
             self.take_ready(now, effects);
             self.take_snapshot_if_due(now, effects);
             self.settle_leadership(now, effects);
@@ -323,6 +330,7 @@ impl Replica {
         self.formation.give(now, &mut effects.messages);
         effects.seen = self.formation.take_seen();
         self.return_credits(effects);
+        self.publish_read_lease(effects);
         self.publish(now);
         effects.more |= self.names_changed;
     }
@@ -387,17 +395,24 @@ impl Replica {
         &self.store
     }
 
-    fn peer(&mut self, now: Time, envelope: Envelope) {
+    fn peer(&mut self, now: Time, mut envelope: Envelope) {
         if let Message::Format(format) = &envelope.message {
             if self.formation.format().is_none() {
                 return self.offered(now, &envelope, format);
             }
         }
+        self.screen_promise(&mut envelope);
         let sender = self.formation.sender(&envelope);
         let Phase::Member(raft) = &mut self.phase else { return };
         match sender {
             Sender::Stranger => return self.published.count_refused_message(),
-            Sender::NewMember => raft.step(now, raft::Input::Connected(envelope.from)),
+            Sender::NewMember => {
+                raft.step(now, raft::Input::Connected(envelope.from));
+                // A request for a promise tells the new disk that this cluster uses leases.
+                if raft.is_leader() {
+                    self.published.read_lease.want();
+                }
+            }
             Sender::Member => {}
         }
         self.ballots.received(&envelope);
@@ -488,6 +503,7 @@ impl Replica {
             None => (raft::Recovered::empty(&format), None),
         };
         self.join(now, &format, log, newest);
+        self.found_with_leases(&format);
         let ids: Vec<NodeId> = self.formation.connected_ids().collect();
         for id in ids.into_iter().filter(|id| self.formation.has_member(*id)) {
             if let Phase::Member(raft) = &mut self.phase {

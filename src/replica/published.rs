@@ -12,6 +12,7 @@ use protocol::{ClusterId, Incarnation, Index, LogTime, NodeId, Term};
 
 use super::digests::PublishedDigests;
 use super::formation::Waiting;
+use super::read_lease::ReadLease;
 use crate::kv::sessions::SessionCounts;
 use crate::limits;
 use crate::time::{Span, Time};
@@ -49,6 +50,8 @@ pub struct Published {
     writes_refused: AtomicU64,
     /// Of the state (C-43).
     pub digests: PublishedDigests,
+    /// The exception: it decides whether a read needs a round (C-14).
+    pub read_lease: ReadLease,
     names: Mutex<Arc<Names>>,
 }
 
@@ -147,6 +150,7 @@ impl Published {
             is_state_full: AtomicBool::new(false),
             writes_refused: AtomicU64::new(0),
             digests: PublishedDigests::default(),
+            read_lease: ReadLease::default(),
             names: Mutex::default(),
         }
     }

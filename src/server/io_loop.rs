@@ -148,6 +148,7 @@ impl IoLoop {
         self.table.set_sizes(size_limits(&self.process.live));
         self.resume_paused(now);
         self.measured(Measure::DecodeUs, !self.readable.is_empty(), |this| this.read_clients(now));
+        self.answer_by_lease();
         self.send_requests(now);
         self.links.fetchers.flush();
         self.refuse_late_reads(now);

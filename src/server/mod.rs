@@ -51,6 +51,7 @@ use crate::net::accept::Listeners;
 use crate::net::listen::{joined, listen};
 use crate::node::snapshots::{SnapshotOptions, SnapshotWorker};
 use crate::node::start::Storage;
+pub use crate::replica::ReadsBy;
 use crate::replica::Replica;
 use crate::snapshot::Taker;
 use crate::supervisor::Supervisor;

@@ -191,6 +191,7 @@ impl RaftLoop {
             self.watchdog.turned(now);
             self.replica.set_state_bytes_max(self.process.live.state_bytes_max());
             self.replica.set_level_held(self.process.live.is_level_held());
+            self.replica.set_reads_by(self.process.live.reads_by());
             self.replica.set_wall_clock(LogTime(system::wall_clock_ms()));
             events.iter().filter(|event| event.token() != WAKER).for_each(|event| self.peers.ready(event));
             self.peers.read(now, &mut self.replica);
@@ -201,13 +202,14 @@ impl RaftLoop {
             self.take_found(now);
             self.peers.timers(now, &mut self.replica, self.links.names.batch());
             self.replica.step(now, Input::Tick);
-            let derives = system::now();
-            busy = self.dispatch(now, derives, &mut effects, &mut seen);
+            // Read anew: a promise must not count from before the message that asked for it (C-14).
+            let now = system::now();
+            busy = self.dispatch(now, &mut effects, &mut seen);
             if self.process.gauges.is_stopping() {
                 busy |= self.hand_over(now);
             }
             self.release_explained();
-            seen.look(derives, &mut self.recorder);
+            seen.look(now, &mut self.recorder);
             self.peers.flush(now, &mut self.replica);
             self.flush_links();
             self.publish_peers();
@@ -337,8 +339,7 @@ impl RaftLoop {
     }
 
     /// Dispatches everything that follows from the inputs. True: there is more, for the next iteration.
-    /// `derives`: when this began.
-    fn dispatch(&mut self, now: Time, derives: Time, effects: &mut Effects, seen: &mut Seen) -> bool {
+    fn dispatch(&mut self, now: Time, effects: &mut Effects, seen: &mut Seen) -> bool {
         for _ in 0..limits::EFFECT_ROUNDS_MAX {
             self.replica.effects(now, effects);
             if let Some(mut stop) = effects.stop.take() {
@@ -365,7 +366,7 @@ impl RaftLoop {
                 }
             }
             for (io_loop, completion) in effects.completions.drain(..) {
-                if !self.peers.trace.keep(io_loop, &completion, derives, system::now) {
+                if !self.peers.trace.keep(io_loop, &completion, now, system::now) {
                     self.links.io[usize::from(io_loop)].completions.batch().completions.push(completion);
                 }
             }

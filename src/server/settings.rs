@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicU8, AtomicUsize, Ordering};
 
 use protocol::format::{Format, Life, Member};
 use protocol::{ClusterId, Incarnation, NodeId};
@@ -12,7 +12,7 @@ use crate::logging;
 use crate::net::listen::ListenAt;
 use crate::node::starts::Starts;
 use crate::raft::Tuning;
-use crate::replica;
+use crate::replica::{self, ReadsBy};
 use crate::restore::damaged::Former;
 use crate::time::Span;
 
@@ -33,6 +33,8 @@ pub struct Config {
     pub replace_lost_after: Option<Span>,
     /// The feature level does not rise while this node leads (C-36).
     pub is_level_held: bool,
+    /// How linearizable reads are permitted (C-14).
+    pub reads_by: ReadsBy,
     /// Where clients come in.
     pub listen_client: ListenAt,
     /// Where peers come in.
@@ -68,7 +70,8 @@ pub struct Config {
 }
 
 /// The settings that SIGHUP reloads; for all others a server says that it needs a restart.
-pub const RELOADABLE: &[&str] = &["cluster-level", "log", "key-bytes-max", "value-bytes-max", "state-bytes-max"];
+pub const RELOADABLE: &[&str] =
+    &["cluster-level", "reads", "log", "key-bytes-max", "value-bytes-max", "state-bytes-max"];
 
 impl Config {
     /// Why this node cannot listen yet, if a name of its own has no address.
@@ -126,6 +129,7 @@ impl Config {
             ("join", self.join != new.join),
             ("replace-lost-disk", self.replace_lost_after != new.replace_lost_after),
             ("cluster-level", self.is_level_held != new.is_level_held),
+            ("reads", self.reads_by != new.reads_by),
             ("listen-client", self.listen_client.name != new.listen_client.name),
             ("listen-peer", self.listen_peer.name != new.listen_peer.name),
             ("listen-admin", admin(self) != admin(new)),
@@ -156,6 +160,7 @@ pub(super) struct Live {
     value_bytes_max: AtomicUsize,
     state_bytes_max: AtomicU64,
     is_level_held: AtomicBool,
+    reads_by: AtomicU8,
 }
 
 impl Live {
@@ -166,6 +171,7 @@ impl Live {
             value_bytes_max: AtomicUsize::new(value),
             state_bytes_max: AtomicU64::new(config.state_bytes_max),
             is_level_held: AtomicBool::new(config.is_level_held),
+            reads_by: AtomicU8::new(config.reads_by as u8),
         }
     }
 
@@ -189,6 +195,15 @@ impl Live {
         self.is_level_held.load(Ordering::Relaxed)
     }
 
+    /// The setting `reads`.
+    pub(super) fn reads_by(&self) -> ReadsBy {
+        match self.reads_by.load(Ordering::Relaxed) {
+            mode if mode == ReadsBy::Auto as u8 => ReadsBy::Auto,
+            mode if mode == ReadsBy::Lease as u8 => ReadsBy::Lease,
+            _ => ReadsBy::Round,
+        }
+    }
+
     /// The largest frame that a client may send. Keys that are stored may be longer than new ones.
     pub(super) fn frame_bytes_max(&self) -> usize {
         protocol::frame::client_frame_bytes_max(limits::KEY_BYTES_MAX, self.value_bytes_max())
@@ -200,6 +215,7 @@ impl Live {
         self.value_bytes_max.store(new.value_bytes_max, Ordering::Relaxed);
         self.state_bytes_max.store(new.state_bytes_max, Ordering::Relaxed);
         self.is_level_held.store(new.is_level_held, Ordering::Relaxed);
+        self.reads_by.store(new.reads_by as u8, Ordering::Relaxed);
     }
 }
 

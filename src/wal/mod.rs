@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use protocol::configuration::{Configuration, MEMBERS_LEVEL};
 use protocol::format::{Format, HardState};
+use protocol::message::READ_LEASE_LEVEL;
 use protocol::{ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Term};
 
 use crate::disk::{self, DirLock, Disk, LockError, PAGE_BYTES};
@@ -430,6 +431,10 @@ impl Wal {
                 return Err(WalError::impossible(reason));
             }
             next.hard_state = hard_state;
+            if sabotage!(PromiseAllowsDowngrade, hard_state.lease_span_us > 0, false) {
+                // An older version would not wait the span out (C-14).
+                next.level = next.level.max(READ_LEASE_LEVEL);
+            }
         }
         match (format, &next.format) {
             (Some(new), Some(old)) if new != old => {
@@ -440,7 +445,7 @@ impl Wal {
                 let is_named =
                     new.members.iter().any(|member| (member.id, member.incarnation) == (next.node, next.incarnation));
                 // Who came later needs the log to know its cluster's members.
-                next.level = if is_named { next.level } else { MEMBERS_LEVEL };
+                next.level = if is_named { next.level } else { next.level.max(MEMBERS_LEVEL) };
                 next.format = Some(new.clone());
                 Ok(())
             }

@@ -45,6 +45,8 @@ const LEFT_OUT: &[&str] = &[
     // Whether a learner keeps pace: here it may get its vote at any time.
     "pace",
     "near_since",
+    // Nobody wants a lease: it rests on lengths of time, which the model does not have.
+    "lease",
     // The same all the time, or only shown.
     "settings",
     "campaigns",

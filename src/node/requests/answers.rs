@@ -323,6 +323,11 @@ impl RequestTable {
 }
 
 impl Answer {
+    /// A read under the lease: whatever is published may be shown.
+    pub(super) fn leased(read: Read) -> Answer {
+        Answer(Due::Read(read, Index(0)))
+    }
+
     /// Whom it is for.
     pub fn connection(&self) -> ConnectionId {
         match &self.0 {

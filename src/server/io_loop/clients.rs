@@ -16,7 +16,7 @@ use crate::net::connection::{Connection, Filled};
 use crate::net::sockets::{Key, Socket};
 use crate::node::receipt::What;
 use crate::node::replies;
-use crate::node::requests::{self, Answer, Owed, Taken};
+use crate::node::requests::{self, Answer, Owed, Permitted, Taken};
 use crate::replica::{Completion, ConnectionId};
 use crate::system;
 use crate::time::{Span, Time};
@@ -321,6 +321,19 @@ impl IoLoop {
         }
         self.write_answers();
         self.resumable |= self.table.credits() > credits && !self.paused.is_empty();
+    }
+
+    /// Answers this turn's reads at once, if the lease runs.
+    pub(super) fn answer_by_lease(&mut self) {
+        match self.table.permit_by_lease(system::now, &mut self.due) {
+            None => {}
+            Some(Permitted::ByRound(reads)) => self.recorder.add(Counter::ReadsByRound, reads as u64),
+            Some(Permitted::ByLease(reads)) => {
+                self.recorder.add(Counter::ReadsByLease, reads as u64);
+                self.write_answers();
+                self.resumable |= !self.paused.is_empty(); // credits have come back
+            }
+        }
     }
 
     pub(super) fn refuse_late_reads(&mut self, now: Time) {

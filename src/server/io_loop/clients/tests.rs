@@ -151,6 +151,7 @@ fn settings() -> Config {
         join: Vec::new(),
         replace_lost_after: None,
         is_level_held: false,
+        reads_by: crate::replica::ReadsBy::Round,
         listen_client: nowhere.clone(),
         listen_peer: nowhere,
         listen_admin: None,

@@ -1,0 +1,115 @@
+//! The read lease (C-14; thesis 6.4.1): followers promise not to vote for a span, and while a majority's promises run, the leader
+//! knows without asking that no later leader exists.
+//!
+//! ```text
+//! leader    round begins |------- relied on: 4/5 of the span -------|
+//! follower                 \ echo |-------------- promised: the span --------------|
+//! ```
+//!
+//! No two clocks are compared: each node measures a length of time on its own.
+
+use protocol::message::AppendReply;
+use protocol::Round;
+
+use super::{quorum, Raft, Role};
+use crate::limits;
+use crate::time::{Span, Time};
+
+/// Promises are asked for at most so often in a span. An answer to an older request than these has run out.
+const RENEWALS_PER_SPAN: usize = 3;
+
+/// A leader's requests for promises. The promises themselves are in each follower's progress, and leave with it.
+#[derive(Clone, Debug)]
+pub(super) struct Lease {
+    /// The last rounds that asked, the newest first, and when each began.
+    asked: [Option<(Round, Time)>; RENEWALS_PER_SPAN],
+    /// Reads have arrived since the last of them.
+    is_wanted: bool,
+    /// When to look whether reads still arrive: those that the lease serves wake nobody.
+    pub(super) look_at: Time,
+    /// TIMEOUT_NOW was sent in this term. It may arrive at any time, and the votes that follow ignore promises (C-39).
+    pub(super) is_renounced: bool,
+}
+
+impl Lease {
+    pub(super) const NONE: Lease =
+        Lease { asked: [None; RENEWALS_PER_SPAN], is_wanted: false, look_at: Time::NEVER, is_renounced: false };
+
+    /// Returns true if round `next` must begin now, to ask for promises.
+    pub(super) fn renew_if_due(&mut self, now: Time, next: Round, span: Span) -> bool {
+        let interval = Span(span.0 / RENEWALS_PER_SPAN as u64);
+        let age = self.asked[0].map(|(_, begun)| now.since(begun));
+        let is_due = self.is_wanted && !self.is_renounced && age.is_none_or(|age| age >= interval);
+        if is_due {
+            self.asked.rotate_right(1);
+            self.asked[0] = Some((next, now));
+            (self.is_wanted, self.look_at) = (false, now + interval);
+        } else if now >= self.look_at {
+            self.look_at = if age.is_some_and(|age| age + interval < span) { now + interval } else { Time::NEVER };
+        }
+        is_due
+    }
+
+    /// Whether the messages of this round ask for a promise.
+    pub(super) fn asks_in(&self, round: Round) -> bool {
+        self.asked[0].is_some_and(|(asked, _)| asked == round)
+    }
+
+    /// Until when the leader may rely on the promise in a reply. It was given after the echoed round, and all before it, had begun.
+    pub(super) fn reliable_until(&self, reply: &AppendReply, span: Span) -> Option<Time> {
+        let is_echoed = |round: Round| sabotage!(LeaseByUnechoedRound, round <= reply.round, true);
+        let (_, begun) = self.asked.iter().flatten().find(|(round, _)| is_echoed(*round))?;
+        let promised = Span::micros(reply.lease_span_us.min(span.as_micros()));
+        let percent = sabotage!(LeaseWithoutMargin, limits::READ_LEASE_RELIED_PERCENT, 100);
+        (promised > Span::ZERO).then(|| *begun + Span(promised.0 * percent / 100))
+    }
+}
+
+impl Raft {
+    /// Leader: asks for promises once more, as soon as a third of the span has passed since the last time.
+    pub fn want_lease(&mut self) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.lease.is_wanted = true;
+        }
+    }
+
+    /// Leader: before this moment no other node commits anything, and the commit index covers all that was ever committed.
+    ///
+    /// Any input or [`Raft::ready`] can take it back: ask again, and tell the readers, before the messages of a `ready` leave.
+    pub fn lease_until(&self) -> Option<Time> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let is_current = sabotage!(LeaseBeforeOwnCommit, self.has_committed_in_own_term(), true);
+        if !is_current || leader.lease.is_renounced || self.stop.is_some() {
+            return None;
+        }
+        // Counted anew each time: the majority that promised need not be one after a change of the members (C-28).
+        let voters = leader.peers.iter().filter(|peer| sabotage!(LeaseByLearners, peer.votes, true));
+        quorum::committed_with(Some(Time::NEVER), voters.map(|peer| peer.promised_until))
+    }
+
+    /// Follower: puts the span into the hard state. Promises are given once that is durable.
+    pub fn store_lease_span(&mut self) {
+        assert!(matches!(self.role, Role::Follower(_)), "the hard state of a candidate or leader does not change");
+        self.hard_state.lease_span_us = self.hard_state.lease_span_us.max(self.lease_span().as_micros());
+    }
+
+    /// The span that this node asks for, and the longest that it promises.
+    pub(super) fn lease_span(&self) -> Span {
+        Span::millis(limits::READ_LEASE_SPAN_MS).min(self.settings.tuning.election_timeout_min.half())
+    }
+
+    /// Follower: promises as much of `asked_us` as a start would wait out, and returns that for the echo.
+    pub(super) fn promise(&mut self, now: Time, asked_us: u64) -> u64 {
+        let stored = sabotage!(PromiseBeforeDurable, self.durable_hard_state, self.hard_state).lease_span_us;
+        let span_us = asked_us.min(stored).min(self.lease_span().as_micros());
+        if span_us > 0 {
+            self.timers.promised_until = self.timers.promised_until.max(now + Span::micros(span_us));
+        }
+        span_us
+    }
+
+    /// Whether a promise forbids this node to vote for another.
+    pub(super) fn has_promised(&self, now: Time) -> bool {
+        sabotage!(VoteDespitePromise, now < self.timers.promised_until, false)
+    }
+}
