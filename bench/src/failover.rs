@@ -37,6 +37,9 @@ pub(crate) struct Args {
     /// Connections that write meanwhile when the leader changes, and requests in flight on each
     #[arg(long, default_value = "16x1", value_name = "CxD")]
     load: Width,
+    /// Linearizable reads among that load when the leader is killed or stopped: they keep its lease running
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=100), value_name = "PERCENT")]
+    read_percent: u8,
     /// Keys of 16 B with values of 256 B that are there before
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
     keys: u64,
@@ -127,23 +130,25 @@ fn prepared(event: Event, peer: Peer, args: &Args, timeout: Duration) -> io::Res
 
 /// Brings an event about, and leaves the cluster as the next one finds it.
 fn bring_about(event: Event, peer: Peer, cluster: &mut Cluster, args: &Args) -> io::Result<Duration> {
+    let mix = Mix::reads(f64::from(args.read_percent) / 100.0);
     match event {
         Event::Kill => {
             let leader = cluster.level_leader()?;
-            let (leader, took) = under_load(cluster, leader, args, |_| fail(cluster, Signal::Kill))?;
+            let (leader, took) = under_load(cluster, leader, args, mix, |_| fail(cluster, Signal::Kill))?;
             cluster.kill(leader)?;
             cluster.start_node(leader)?;
             Ok(took)
         }
         Event::Stop => {
             let leader = cluster.level_leader()?;
-            let (leader, took) = under_load(cluster, leader, args, |_| fail(cluster, Signal::Stop))?;
+            let (leader, took) = under_load(cluster, leader, args, mix, |_| fail(cluster, Signal::Stop))?;
             cluster.signal(leader, Signal::Continue)?;
             Ok(took)
         }
         Event::Transfer => {
             let leader = cluster.level_leader()?;
-            under_load(cluster, leader, args, |answered| transfer(cluster, cluster.level_leader()?, answered))
+            let writes = Mix::only(Kind::Update); // answered reads would hide the pause
+            under_load(cluster, leader, args, writes, |answered| transfer(cluster, cluster.level_leader()?, answered))
         }
         Event::StartEmpty => {
             *cluster = Cluster::prepare(peer, &args.dir)?;
@@ -209,6 +214,7 @@ fn under_load<T>(
     cluster: &Cluster,
     leader: usize,
     args: &Args,
+    mix: Mix,
     event: impl FnOnce(&AtomicU64) -> io::Result<T>,
 ) -> io::Result<T> {
     let (drive, answered) = (cluster.drive(), AtomicU64::new(0));
@@ -227,7 +233,7 @@ fn under_load<T>(
     };
     let keys = Distribution::new(Spread::Uniform, args.keys);
     let fresh = Fresh::Scattered { run: 0, next: 0, step: 1 };
-    let generator = Generator::mix(Mix::only(Kind::Update), keys, fresh, 256.into(), 1);
+    let generator = Generator::mix(mix, keys, fresh, 256.into(), 1);
     std::thread::scope(|scope| {
         let load = scope.spawn(|| drive(&share, generator, &answered));
         std::thread::sleep(LOADED);
@@ -281,6 +287,9 @@ fn verdict(event: Event, first: Peer, other: Peer, ratio: Figure) -> Option<(f64
 fn as_text(all: &[Measured], versions: &[String], args: &Args) -> String {
     let Width { connections, depth } = args.load;
     let mut text = format!("milliseconds without an acknowledged write; {connections} x {depth} updates under way where the leader changes\n");
+    if args.read_percent > 0 {
+        text += &format!("{} % of them are reads where it is killed or stopped\n", args.read_percent);
+    }
     for Measured { event, peers } in all {
         let Some(((_, ours), others)) = peers.split_first() else { continue };
         text += &format!("  {:<18}", event.words());
