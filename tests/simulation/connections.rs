@@ -120,6 +120,7 @@ impl Connections {
             assert_eq!(taken, Taken::Done, "the simulator's clients ask nothing of a process");
             send(id, &replies, out);
         }
+        self.table.permit_by_lease(|| now, &mut self.due);
         self.table.tend_watches(now, &mut self.batch);
         self.table.end_turn(&mut self.batch);
         self.table.batch_sent();

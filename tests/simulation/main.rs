@@ -16,6 +16,7 @@
 mod by_index;
 mod checks;
 mod clients;
+mod clock;
 mod connections;
 mod counters;
 mod damage;
@@ -95,6 +96,16 @@ fn beyond_the_promise_no_answer_is_wrong() {
     println!("{totals}");
     let failures = totals.failures;
     assert!(failures.is_empty(), "{} of {count} seeds failed; the first: {}", failures.len(), failures[0]);
+}
+
+/// The assumption about clocks is needed, by leases alone, and the checks see what happens without it.
+#[test]
+fn c14_clocks_beyond_the_margin_make_a_read_stale() {
+    let fails = |profile: Profile| runs::run(profile.clone()).err().map(|line| (profile, line));
+    let (profile, line) = (0..1_000).map(Profile::bad_clocks).find_map(fails).expect("a seed finds one");
+    println!("{line}");
+    assert!(line.contains("invariant=\"linearizable"), "{line}");
+    runs::run(Profile { read_leases: false, ..profile }).expect("rounds need no clocks");
 }
 
 /// Copied, sent elsewhere, given up and asked about: in the end each counter is the sum of its increments.

@@ -12,11 +12,12 @@ use raftkv::node::log_writer::LogWriter;
 use raftkv::node::start::{self, Storage, StorageError};
 use raftkv::node::starts::Starts;
 use raftkv::raft::{self, Tuning};
-use raftkv::replica::{Effects, Input, Replica, Settings};
+use raftkv::replica::{Effects, Input, ReadsBy, Replica, Settings};
 use raftkv::snapshot::{SnapshotError, Taker};
 use raftkv::time::{Span, Time};
 use raftkv::wal::{LogReader, Options, Preparer, WalError};
 
+use crate::clock::Clock;
 use crate::connections::Connections;
 use crate::damage::Damage;
 use crate::network::ConnectionNumber;
@@ -24,7 +25,6 @@ use crate::peers::Arrived;
 use crate::profile::Profile;
 use crate::random::Random;
 use crate::transfers::Bulk;
-use crate::world::START;
 
 pub const DATA: &str = "/data";
 pub const ELECTION_TIMEOUT_MIN: Span = Span::millis(500);
@@ -54,8 +54,7 @@ pub struct Node {
     pub disk_is_full: bool,
     /// What its disk has room for, as the server would say.
     pub room: Room,
-    /// How much faster its clock runs than time, in millionths.
-    drift_ppm: i64,
+    clock: Clock,
     /// A sync is going to fail.
     pub disk_fails: bool,
     pub damage: Damage,
@@ -89,8 +88,6 @@ pub struct Process {
 
 impl Node {
     pub fn new(profile: &Profile, id: u32) -> Self {
-        let mut random = Random::of(profile.seed, &format!("clock {id}"));
-        let drift_ppm = random.below(2 * profile.drift_ppm + 1) as i64 - profile.drift_ppm as i64;
         Self {
             id,
             joins: id >= profile.founders,
@@ -105,7 +102,7 @@ impl Node {
             disk_hangs_until: Time(0),
             disk_is_full: false,
             room: Room::Enough,
-            drift_ppm,
+            clock: Clock::new(profile, id),
             disk_fails: false,
             damage: Damage::default(),
             random: Random::of(profile.seed, &format!("node {id}")),
@@ -134,6 +131,11 @@ impl Node {
         let log_reader = wal.reader();
         let mut replica = Replica::new(now, settings, recovered, store);
         replica.set_digest_interval(DIGEST_INTERVAL);
+        if profile.read_leases {
+            // Nodes need not agree on the setting, nor keep it.
+            use ReadsBy::{Auto, Lease, Round};
+            replica.set_reads_by(self.random.pick(&[Auto, Auto, Auto, Lease, Lease, Lease, Lease, Round]));
+        }
         let random = Random::of(profile.seed, &format!("connections {} {}", self.id, self.life));
         self.process = Some(Process {
             connections: Connections::new(reader, replica.published(), profile.credits, random),
@@ -209,22 +211,12 @@ impl Node {
 
     /// What this node's monotonic clock says.
     pub fn local(&self, now: Time) -> Time {
-        let elapsed = i128::from(now.0 - START.0);
-        Time((i128::from(now.0) + elapsed * i128::from(self.drift_ppm) / 1_000_000) as u64)
+        self.clock.local(now)
     }
 
     /// When this node's monotonic clock has reached a moment.
     pub fn global(&self, local: Time) -> Time {
-        if local == Time::NEVER {
-            return local;
-        }
-        let elapsed = i128::from(local.since(START).0);
-        let time = START + Span((elapsed * 1_000_000 / i128::from(1_000_000 + self.drift_ppm)) as u64);
-        if self.local(time) < local {
-            time + Span(2)
-        } else {
-            time
-        }
+        self.clock.global(local)
     }
 
     /// Hardly anything fits any more.

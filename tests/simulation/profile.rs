@@ -58,6 +58,10 @@ pub struct Profile {
     pub beyond: bool,
     /// Clocks run wrong by up to so many millionths.
     pub drift_ppm: u64,
+    /// Clocks stand still for so long, again and again.
+    pub clock_stall: Span,
+    /// Leaders read under a lease (C-14).
+    pub read_leases: bool,
     /// Longest time of one step of the bulk worker: a slow one is overtaken by the writes.
     pub bulk_step: Span,
     pub segment_bytes: u64,
@@ -87,6 +91,8 @@ pub struct Profile {
 
 /// A seed in which a client sleeps takes so much longer.
 const SLEEPER: Span = Span::secs(480);
+/// The longest stall that the lease's margin covers, with clocks that are also 5 % wrong (docs/guarantees.md).
+const STALL_WITHIN_MARGIN: Span = Span::millis(6);
 
 impl Profile {
     /// The same in a tenth of the time: for the tests of every build.
@@ -119,6 +125,17 @@ impl Profile {
         let drawn = Self::draw(seed);
         let (founders, changes) = (drawn.nodes, false);
         Self { beyond: true, rot, misdirected, wipes, old_disks, founders, changes, ..drawn }
+    }
+
+    /// A short seed whose clocks stall for longer than the lease's margin: some read is to be stale.
+    pub fn bad_clocks(seed: u64) -> Self {
+        let (clock_stall, delay) = (Span::millis(200), Span::micros(100));
+        let busy = Self { delay, keys: 1, resets: true, fault_every: Span::millis(200), ..Self::short(seed) };
+        Self { read_leases: true, drift_ppm: 0, clock_stall, ..busy }
+    }
+
+    pub fn has_bad_clocks(&self) -> bool {
+        self.clock_stall > STALL_WITHIN_MARGIN
     }
 
     /// The same with clients that count: each request in a session, about one in five copied and one in five given up.
@@ -169,6 +186,8 @@ impl Profile {
             hung_disks: r.chance(300),
             full_disks: r.chance(200),
             drift_ppm: r.pick(&[0, 100, 50_000]),
+            clock_stall: Span::ZERO,
+            read_leases: false,
             bulk_step: Span::micros(r.pick(&[3_000, 3_000, 3_000, 100_000])),
             snapshot_log_bytes: r.pick(&[2_000, 8_000, 15_000, 40_000]),
             segment_bytes: r.pick(&[16, 16, 32, 64]) * 1024,
@@ -196,6 +215,18 @@ impl Profile {
             changes: r.chance(300),
         }
         .with_founders()
+        .with_read_leases()
+    }
+
+    /// Half of the seeds use leases, most of these with clocks that use the margin up.
+    fn with_read_leases(self) -> Self {
+        let mut random = Random::of(self.seed, "read leases");
+        if random.chance(500) {
+            return self;
+        }
+        let clocks = [(self.drift_ppm, Span::ZERO), (100_000, Span::ZERO), (50_000, STALL_WITHIN_MARGIN)];
+        let (drift_ppm, clock_stall) = random.pick(&clocks);
+        Self { read_leases: true, drift_ppm, clock_stall, ..self }
     }
 
     /// Where members change there are others to come.

@@ -138,6 +138,30 @@ impl World {
         }
     }
 
+    /// C-14, C-18: a read that any node's lease permitted now would be right, whether or not a client asks.
+    pub fn check_read_leases(&self) {
+        // Beyond what is promised only the clients' answers are judged.
+        if !self.profile.read_leases || self.profile.beyond || self.profile.has_bad_clocks() {
+            return;
+        }
+        let replicas = self.nodes.iter().filter_map(|node| Some((node, &node.process.as_ref()?.replica)));
+        let leaders = replicas.clone().filter_map(|(_, replica)| replica.raft()).filter(|raft| raft.is_leader());
+        let newest = leaders.map(raft::Raft::term).max();
+        for (node, replica) in replicas {
+            let published = replica.published();
+            if !published.read_lease.permits(node.local(self.queue.now())) {
+                continue;
+            }
+            if newest != Some(published.term()) {
+                violated("C-14: only the newest leader has a lease", node.id, format!("{newest:?} is led"));
+            }
+            let (applied, commit) = (replica.store().applied().0, self.oracle.commit_index());
+            if applied < commit {
+                violated("C-18: a lease shows all that is committed", node.id, format!("{applied} of {commit}"));
+            }
+        }
+    }
+
     /// I-21: what waits in memory keeps its bounds, but for one largest entry or message.
     pub fn check_bounds(&self, id: u32) {
         let process = self.nodes[id as usize].process.as_ref().expect("it runs");

@@ -9,6 +9,7 @@
 mod by_index;
 mod checks;
 mod clients;
+mod clock;
 mod connections;
 mod counters;
 mod damage;
@@ -83,6 +84,9 @@ struct Args {
     /// Harm more disks than the promise covers: errors and stops pass, wrong answers do not.
     #[arg(long)]
     beyond: bool,
+    /// Short seeds whose clocks stall beyond the margin of the read lease: stale reads are what is wanted.
+    #[arg(long, conflicts_with_all = ["beyond", "increments"])]
+    bad_clocks: bool,
     /// Break these promises on purpose, one by one: run the seeds with the first, or --hunt all; a failure is what is wanted.
     #[cfg(feature = "sabotage")]
     #[arg(long, value_delimiter = ',', value_parser = |name: &str| raftkv::sabotage::Bug::named(name).ok_or("no such bug"))]
@@ -125,6 +129,7 @@ fn main() -> ExitCode {
     VERBOSE.store(args.verbose, Ordering::Relaxed);
     let profile = match (args.short, args.beyond) {
         _ if args.increments.is_some() => Profile::counting,
+        _ if args.bad_clocks => Profile::bad_clocks,
         (true, false) => Profile::short,
         (true, true) => Profile::short_beyond,
         (false, true) => Profile::beyond,

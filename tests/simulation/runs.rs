@@ -33,6 +33,7 @@ const LONG_RUN: u64 = 1_000;
 const MARKS: &[&str] = &[
     "kv: view abandoned",
     "kv: view of a snapshot abandoned",
+    "node: read by lease",
     "node: snapshot fetched",
     "node: snapshot taken",
     "node: transfer resumed",
@@ -245,8 +246,12 @@ pub static SCENARIO: OnceLock<String> = OnceLock::new();
 
 /// The command that runs this again.
 fn replay(profile: &Profile) -> String {
-    let options =
-        [(profile.beyond, " --beyond"), (profile.is_short, " --short"), (profile.increments, " --increments 1")];
+    let options = [
+        (profile.beyond, " --beyond"),
+        (profile.has_bad_clocks(), " --bad-clocks"),
+        (profile.is_short, " --short"),
+        (profile.increments, " --increments 1"),
+    ];
     let options: String = options.into_iter().filter(|(on, _)| *on).map(|(_, option)| option).collect();
     let what = match SCENARIO.get() {
         Some(path) => format!("--scenario {path}"),

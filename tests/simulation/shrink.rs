@@ -18,6 +18,8 @@ const MILD: &[(&str, u64)] = &[
     ("reorder", 0),
     ("slow_sync", 0),
     ("drift_ppm", 0),
+    ("clock_stall", 0),
+    ("read_leases", 0),
     ("delay", 100_000),
     ("sync", 50_000),
     ("value_bytes", 10),

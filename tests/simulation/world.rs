@@ -529,6 +529,7 @@ impl World {
         self.note_replaced(id);
         self.check_log_time(id, before, after);
         self.check_leadership(id);
+        self.check_read_leases();
         self.check_bounds(id);
         if after > before && self.random.chance(STATES_COMPARED) {
             self.check_state(id);
