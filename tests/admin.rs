@@ -56,6 +56,29 @@ fn sample(page: &str, name: &str) -> Option<f64> {
 }
 
 #[test]
+fn c14_a_leader_reads_by_its_lease_but_not_after_it_stood_still() {
+    let mut cluster = Cluster::prepare("read-lease", 3, Setup::default());
+    cluster.set_flags(&["--reads", "lease"]);
+    cluster.start_all();
+    assert!(cluster.cli(&["put", "k", "old"]).status.success());
+    let (leader, mut reader) = wait_for(LONG, "a read by lease", || {
+        let leader = cluster.leader()?;
+        let settings = client::Settings { timeout: LONG, ..client::Settings::new(vec![cluster.ports.client(leader)]) };
+        let mut reader = client::Client::new(settings).expect("a client");
+        (0..100).for_each(|_| drop(reader.get(b"k").expect("an answer")));
+        let leased = sample(&get(&cluster, leader, "/metrics").1, "raftkv_reads_by_lease_total");
+        (leased > Some(0.0)).then_some((leader, reader))
+    });
+    reader.get(b"k").expect("an answer");
+    cluster.signal(leader, libc::SIGSTOP);
+    let others = [1, 2].map(|step| cluster.ports.client((leader + step) % 3));
+    let is_written = |at: &String| cluster.cli_at(at, &["update", "k", "new", "--no-redirect"]).status.success();
+    wait_for(LONG, "another leader takes a write", || others.iter().any(is_written).then_some(()));
+    cluster.signal(leader, libc::SIGCONT);
+    assert_eq!(reader.get(b"k").expect("an answer").expect("the key").value, b"new");
+}
+
+#[test]
 fn the_pages_of_a_healthy_cluster_say_so() {
     let cluster = Cluster::start("admin", 3);
     let leader = cluster.wait_for_leader();

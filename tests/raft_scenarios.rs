@@ -15,6 +15,8 @@ mod digests;
 mod disturbances;
 #[path = "raft_scenarios/elections.rs"]
 mod elections;
+#[path = "raft_scenarios/leases.rs"]
+mod leases;
 #[path = "raft_scenarios/members.rs"]
 mod members;
 #[path = "raft_scenarios/net.rs"]

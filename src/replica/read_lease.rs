@@ -10,7 +10,7 @@ use super::{formation, Phase, Replica};
 use crate::time::Time;
 
 /// Whether `reads = auto` means leases in a cluster that this version forms.
-const NEW_CLUSTERS_USE_LEASES: bool = true;
+pub(super) const NEW_CLUSTERS_USE_LEASES: bool = true;
 
 /// How a leader permits linearizable reads: the setting `reads`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,6 +16,7 @@ use crate::time::Span;
 mod changes;
 mod lasting;
 mod members;
+mod read_lease;
 mod snapshots;
 mod transfer;
 

@@ -9,7 +9,7 @@ use super::net::{spoken, Net};
 use super::node::{member, members, reply, Image, CLUSTER, ET, HB};
 
 /// Lets `id` change the members; only where these nodes vote, and these learn.
-fn change(net: &mut Net, id: u32, voters: &[u32], learners: &[u32]) -> Result<(), ChangeRefused> {
+pub fn change(net: &mut Net, id: u32, voters: &[u32], learners: &[u32]) -> Result<(), ChangeRefused> {
     let now = net.clock(id);
     let learners = learners.iter().map(|id| Learner { member: member(*id), is_to_vote: true }).collect();
     let next = Configuration { learners, ..Configuration::clone(&members(voters.iter().copied())) };

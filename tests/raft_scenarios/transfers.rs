@@ -15,7 +15,7 @@ fn led(n: u32) -> Net {
 }
 
 /// Tells node 0 to let `to` lead.
-fn transfer(net: &mut Net, to: u32) -> bool {
+pub fn transfer(net: &mut Net, to: u32) -> bool {
     let now = net.clock(0);
     let begun = net.node_mut(0).raft.as_mut().expect("alive").transfer(now, protocol::NodeId(to));
     net.turn(0);

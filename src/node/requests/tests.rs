@@ -87,6 +87,42 @@ fn scan(view: Option<ViewId>, from: &[u8]) -> Wire<'_> {
 }
 
 #[test]
+fn c18_the_lease_is_checked_by_a_clock_that_is_read_after_the_request() {
+    let (mut rig, mut due) = (Rig::new(), Vec::new());
+    rig.table.published.read_lease.set(Some(Time(10)));
+    rig.ask(1, 0, Wire::Get { key: b"a" });
+    assert_eq!(rig.table.permit_by_lease(|| Time(10), &mut due), Some(Permitted::ByRound(1)));
+    assert!(due.is_empty() && rig.table.published.read_lease.take_wanted());
+    rig.end_turn();
+    assert_eq!(rig.table.permit_by_lease(|| Time(10), &mut due), None);
+    assert!(!rig.table.published.read_lease.take_wanted(), "a turn without reads renews nothing");
+}
+
+#[cfg(feature = "sabotage")]
+#[test]
+fn sabotage_of_the_leases_clock_is_noticed() {
+    use crate::sabotage::{must_fail, Bug};
+    must_fail(c18_the_lease_is_checked_by_a_clock_that_is_read_after_the_request, Bug::LeaseByEarlyClock);
+}
+
+#[test]
+fn c14_reads_under_the_lease_ask_nobody_and_overtake_none() {
+    let (mut rig, mut due) = (Rig::new(), Vec::new());
+    rig.ask(1, 0, Wire::Get { key: b"a" });
+    let token = rig.end_turn();
+    rig.table.published.read_lease.set(Some(Time(10)));
+    rig.ask(2, 0, Wire::Get { key: b"b" });
+    assert_eq!(rig.table.permit_by_lease(|| Time(9), &mut due), Some(Permitted::ByLease(1)));
+    assert_eq!(due.iter().filter_map(Answer::key).collect::<Vec<_>>(), [b"a", b"b"]);
+    rig.answer(due, true);
+    rig.table.end_turn(&mut rig.batch);
+    assert!(rig.batch.is_empty() && !std::mem::take(&mut rig.out).is_empty());
+    rig.complete(Completion::Read { token, result: Ok(Index(3)) }, true);
+    assert!(rig.out.is_empty(), "each is answered once");
+    assert_eq!((rig.table.credits(), rig.owed.replies()), (CREDITS, 0));
+}
+
+#[test]
 fn c18_a_scan_looks_at_nothing_before_its_permission_and_opens_its_view_after_it() {
     let mut rig = Rig::new();
     rig.ask(7, 0, scan(None, b"a"));

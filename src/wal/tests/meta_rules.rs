@@ -246,3 +246,21 @@ fn c34_what_a_later_version_wrote_is_no_damage() {
     assert_eq!(refused.exit_code(), 78);
     assert!(refused.to_string().contains("a later version of raftkv"), "{refused}");
 }
+
+#[test]
+fn c14_versions_that_keep_no_promises_refuse_a_directory_with_a_lease_span() {
+    let mut rig = Rig::new();
+    let hard_state = protocol::format::HardState { lease_span_us: 1, ..rig.wal().meta().hard_state };
+    rig.wal().push(Some(hard_state), None, &[]).unwrap();
+    rig.wal().commit().unwrap();
+    rig.disk.power_cut(1);
+    let meta = rig.open().unwrap().meta;
+    assert_eq!((meta.hard_state, meta.level), (hard_state, protocol::message::READ_LEASE_LEVEL));
+}
+
+#[cfg(feature = "sabotage")]
+#[test]
+fn sabotage_of_the_lease_spans_level_is_noticed() {
+    use crate::sabotage::{must_fail, Bug};
+    must_fail(c14_versions_that_keep_no_promises_refuse_a_directory_with_a_lease_span, Bug::PromiseAllowsDowngrade);
+}

@@ -1,0 +1,128 @@
+//! C-14: which clusters and peers use the read lease, and when the io threads are told of it.
+
+use protocol::message::{AppendReply, READ_LEASE_LEVEL};
+
+use super::*;
+
+impl Rig {
+    fn set_reads_by(&mut self, reads_by: ReadsBy) {
+        self.replicas.iter_mut().for_each(|replica| replica.set_reads_by(reads_by));
+    }
+
+    /// Reads arrive at node 0 for two spans. Returns whether it has a lease then.
+    fn gets_lease(&mut self) -> bool {
+        for _ in 0..2 {
+            self.replicas[0].published.read_lease.want();
+            self.pass(Span::millis(limits::READ_LEASE_SPAN_MS));
+        }
+        self.has_lease(0)
+    }
+
+    fn has_lease(&self, node: usize) -> bool {
+        self.replicas[node].published.read_lease.permits(self.now)
+    }
+
+    fn disks_with_span(&self) -> usize {
+        self.replicas.iter().filter_map(Replica::raft).filter(|raft| raft.hard_state().lease_span_us > 0).count()
+    }
+
+    /// Node `at` takes node `old` for an older version.
+    fn meet_older(&mut self, at: usize, old: usize) {
+        let hello = Hello { feature_level: READ_LEASE_LEVEL - 1, ..self.replicas[old].hello() };
+        self.replicas[at].step(self.now, Input::Connected(hello));
+    }
+}
+
+#[test]
+fn c14_a_new_cluster_uses_leases() {
+    let mut rig = Rig::unformed(3);
+    rig.set_reads_by(ReadsBy::Auto);
+    rig.lead();
+    assert_eq!(rig.gets_lease(), crate::replica::read_lease::NEW_CLUSTERS_USE_LEASES);
+    assert!(!rig.has_lease(1) && !rig.has_lease(2));
+}
+
+#[test]
+fn c14_an_older_founder_keeps_a_new_cluster_at_rounds() {
+    let mut rig = Rig::unformed(3);
+    for node in [0, 1] {
+        rig.replicas[node].set_reads_by(ReadsBy::Auto);
+        rig.meet_older(node, 2);
+    }
+    rig.lead();
+    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
+}
+
+#[test]
+fn c14_an_upgraded_cluster_keeps_rounds_until_it_is_told_otherwise() {
+    let mut rig = Rig::led(3);
+    rig.set_reads_by(ReadsBy::Auto);
+    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
+    rig.replicas[0].set_reads_by(ReadsBy::Lease);
+    assert!(rig.gets_lease());
+    rig.replicas[0].set_reads_by(ReadsBy::Round);
+    rig.settle();
+    assert!(!rig.has_lease(0), "at once");
+}
+
+#[test]
+fn c14_a_held_level_or_the_setting_keeps_a_follower_from_promising() {
+    let mut rig = Rig::led(3);
+    rig.set_reads_by(ReadsBy::Lease);
+    rig.replicas[1].set_level_held(true);
+    rig.replicas[2].set_reads_by(ReadsBy::Round);
+    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
+    rig.replicas[1].set_level_held(false);
+    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (true, 1));
+}
+
+#[test]
+fn c14_the_echo_of_an_older_version_is_no_promise() {
+    let mut rig = Rig::led(3);
+    rig.set_reads_by(ReadsBy::Lease);
+    rig.meet_older(0, 1);
+    assert!(rig.gets_lease(), "by node 2");
+    rig.meet_older(0, 2);
+    assert!(!rig.gets_lease());
+}
+
+/// More is committed at once than one batch applies; the followers are told all of it.
+#[test]
+fn c18_the_lease_rests_while_committed_entries_are_not_applied() {
+    let mut rig = Rig::unformed_with(3, |settings| {
+        (settings.tuning.uncommitted_bytes_max, settings.tuning.tail_bytes_max) = (8 << 20, 8 << 20);
+    });
+    rig.set_reads_by(ReadsBy::Lease);
+    rig.lead();
+    assert!(rig.gets_lease());
+    rig.cut.insert(0);
+    (0..1_500).for_each(|request| rig.write(0, request, PATIENCE));
+    rig.settle();
+    let EntryId { term, index: matched } = rig.replicas[0].raft().expect("formed").last();
+    let reply = Message::AppendReply(AppendReply { matched, ..AppendReply::default() });
+    let envelope = Envelope { term, ..rig.replicas[1].formation.envelope(NodeId(0), reply) };
+    rig.replicas[0].step(rig.now, Input::Peer(envelope));
+    rig.replicas[0].effects(rig.now, &mut Effects::default());
+    assert!(rig.replicas[0].store.applied() < matched && !rig.has_lease(0));
+    rig.settle();
+    assert!(rig.replicas[0].store.applied() == matched && rig.has_lease(0));
+}
+
+#[test]
+fn c39_the_lease_is_withdrawn_before_timeout_now_leaves() {
+    let (mut rig, mut effects) = (Rig::led(3), Effects::default());
+    rig.set_reads_by(ReadsBy::Lease);
+    assert!(rig.gets_lease());
+    rig.replicas[0].hand_over(rig.now);
+    rig.replicas[0].effects(rig.now, &mut effects);
+    assert!(effects.messages.iter().any(|envelope| envelope.message == Message::TimeoutNow));
+    assert!(!rig.has_lease(0));
+}
+
+#[cfg(feature = "sabotage")]
+#[test]
+fn sabotage_of_the_read_lease_is_noticed() {
+    use crate::sabotage::{must_fail, Bug};
+    must_fail(c14_the_echo_of_an_older_version_is_no_promise, Bug::OldVersionPromises);
+    must_fail(c18_the_lease_rests_while_committed_entries_are_not_applied, Bug::LeaseBeforeApplied);
+}
