@@ -122,6 +122,8 @@ pub enum Reason {
     NotGranted = 37,
     /// The user `default` cannot be removed.
     BuiltIn = 38,
+    /// The port takes only TLS connections.
+    TlsRequired = 39,
     /// A reason that this version has no name for: what every number above becomes when a newer server sent it.
     Other = 0xffff,
 }

@@ -74,6 +74,7 @@ impl fmt::Display for Reason {
             Self::TooManyUsers => "there are as many users or permissions as there may be",
             Self::NotGranted => "the user has no such permission on this prefix, or has it on a shorter one",
             Self::BuiltIn => "the user `default` cannot be removed",
+            Self::TlsRequired => "the node requires TLS",
             Self::Other => "a reason that this version does not know",
         })
     }

@@ -80,7 +80,7 @@ impl Status {
 
 impl Reason {
     /// All reasons that have a name.
-    pub const ALL: [Self; 39] = [
+    pub const ALL: [Self; 40] = [
         Self::None,
         Self::NotLeader,
         Self::NoLeader,
@@ -120,6 +120,7 @@ impl Reason {
         Self::TooManyUsers,
         Self::NotGranted,
         Self::BuiltIn,
+        Self::TlsRequired,
     ];
 
     /// The reason with this number; [`Reason::Other`] for a newer server's. Status and effect say what to do.

@@ -1,6 +1,7 @@
 //! What an address of a node looks like.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::Path;
 
 /// `host:port`, as typed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +73,27 @@ pub fn check_address(address: &str) -> Result<(), String> {
     }
 }
 
+/// The same for an endpoint of a client, which may also be `unix:PATH`.
+pub fn check_endpoint(endpoint: &str) -> Result<(), String> {
+    match socket_path(endpoint) {
+        Some(path) if path.as_os_str().is_empty() => {
+            Err("`unix:` lacks the path of a node's data directory".to_owned())
+        }
+        Some(_) => Ok(()),
+        None => check_address(endpoint),
+    }
+}
+
+/// The path of an endpoint `unix:PATH`. `unix:7400` is a host and a port.
+pub fn socket_path(endpoint: &str) -> Option<&Path> {
+    endpoint.strip_prefix("unix:").filter(|path| path.parse::<u16>().is_err()).map(Path::new)
+}
+
+/// The host that the certificate of the node at `host:port` must name.
+pub(crate) fn host_of(endpoint: &str) -> &str {
+    Address::parse(endpoint).map_or(endpoint, |address| address.host)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -108,6 +130,14 @@ mod tests {
             let error = check_address(address).expect_err(address);
             assert!(error.contains(words), "{error}");
         }
+    }
+
+    #[test]
+    fn an_endpoint_may_be_a_socket() {
+        assert_eq!(socket_path("unix:d0/raftkv.sock"), Some(Path::new("d0/raftkv.sock")));
+        assert_eq!((socket_path("unix:7400"), check_endpoint("unix:7400")), (None, Ok(())));
+        assert!(check_endpoint("unix:/d0").is_ok() && check_address("unix:/d0").is_err());
+        assert!(check_endpoint("unix:").is_err());
     }
 
     #[test]

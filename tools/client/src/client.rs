@@ -10,6 +10,7 @@ use protocol::reply::{Fate, MemberStatus, NodeStatus, Reply, ReplyBody, Status, 
 use protocol::request::{LogLevel, ReadMode, Request, ViewId};
 use protocol::{ClusterId, Index, NodeId};
 
+use crate::access::Access;
 use crate::driver::{Completion, Pipeline, Settings, Submission};
 use crate::error::Error;
 use crate::machine::{EndpointId, Number, Token};
@@ -207,7 +208,12 @@ impl Client {
     ///
     /// Panics without an endpoint.
     pub fn new(settings: Settings) -> std::io::Result<Self> {
-        Ok(Self { pipeline: Pipeline::new(settings)?, last_token: 0 })
+        Self::with_access(settings, Access::default())
+    }
+
+    /// The same with TLS or a login.
+    pub fn with_access(settings: Settings, access: Access) -> std::io::Result<Self> {
+        Ok(Self { pipeline: Pipeline::with_access(settings, access)?, last_token: 0 })
     }
 
     /// The pipeline underneath.
@@ -262,7 +268,7 @@ impl Client {
         answer.ok_or_else(|| Error::senseless("the question was answered with something else"))
     }
 
-    fn write(&mut self, command: Command<'_>) -> Result<Written, Error> {
+    pub(crate) fn write(&mut self, command: Command<'_>) -> Result<Written, Error> {
         self.call(Request::Write(command), Call::default(), written)
     }
 

@@ -18,8 +18,11 @@ use protocol::reply::{Reason, Reply, ReplyBody};
 use protocol::request::{ReadMode, Request, RequestHeader};
 use protocol::{ClusterId, RequestId};
 
+use crate::access::{Access, LOGIN_PATIENCE};
+use crate::address::{host_of, socket_path};
+use crate::denial::{Denial, Denied};
 use crate::error::{Cause, Error, More};
-use crate::link::{Arrived, Link};
+use crate::link::{Arrived, Ended, Link, Route};
 use crate::machine::{
     self, Action, ConnectionId, End, EndpointId, Failure, Input, Kind, Machine, Number, Own, Span, Time, Token,
 };
@@ -28,7 +31,7 @@ use crate::names::{Known, Names};
 /// Tunables of a client.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// `host:port` of nodes, tried in this order; more are learned from redirects.
+    /// `host:port` or `unix:PATH` of nodes, tried in this order; more are learned from redirects.
     pub endpoints: Vec<String>,
     /// Deadline of each operation.
     pub timeout: Duration,
@@ -108,6 +111,9 @@ pub struct Completion<'a> {
 #[derive(Debug)]
 pub struct Pipeline {
     settings: Settings,
+    access: Access,
+    /// The last denial of each endpoint that has had one.
+    denials: BTreeMap<EndpointId, Denied>,
     machine: Machine,
     poll: Poll,
     events: Events,
@@ -131,6 +137,8 @@ pub struct Pipeline {
     last_refusal: Option<(EndpointId, Reason)>,
     /// The node's own words for it.
     last_words: String,
+    /// The address that a node last named as the leader's.
+    named_leader: String,
     last_answered: EndpointId,
 }
 
@@ -159,6 +167,11 @@ impl Pipeline {
     ///
     /// Panics without an endpoint.
     pub fn new(settings: Settings) -> io::Result<Self> {
+        Self::with_access(settings, Access::default())
+    }
+
+    /// The same with TLS or a login.
+    pub fn with_access(settings: Settings, access: Access) -> io::Result<Self> {
         let machine = Machine::new(machine::Settings {
             endpoints: settings.endpoints.clone(),
             follow_redirects: settings.follow_redirects,
@@ -170,6 +183,8 @@ impl Pipeline {
         });
         Ok(Self {
             settings,
+            access,
+            denials: BTreeMap::new(),
             machine,
             poll: Poll::new()?,
             events: Events::with_capacity(EVENTS),
@@ -184,6 +199,7 @@ impl Pipeline {
             unsent: Vec::new(),
             last_refusal: None,
             last_words: String::new(),
+            named_leader: String::new(),
             last_answered: EndpointId(0),
         })
     }
@@ -212,6 +228,7 @@ impl Pipeline {
             | Request::Leases { .. }
             | Request::Scan(_)
             | Request::CloseView(_)
+            | Request::Users
             | Request::Status => Kind::Read,
             _ => Kind::Repeatable,
         };
@@ -293,6 +310,11 @@ impl Pipeline {
         &self.settings
     }
 
+    /// How it connects, and as whom.
+    pub fn access(&self) -> &Access {
+        &self.access
+    }
+
     fn now(&self) -> Time {
         // From 1 on, so that no deadline is in the past of a clock that has just started.
         Time(1 + span(self.started.elapsed()).0)
@@ -334,6 +356,11 @@ impl Pipeline {
 
     fn connect(&mut self, connection: ConnectionId) {
         let address = self.machine.address(connection.endpoint);
+        // Only the caller may name a socket: a node must not send this client to one.
+        if let Some(path) = socket_path(address).filter(|_| !self.machine.is_named_only(connection.endpoint)) {
+            let link = Link::open_unix(connection, path, self.cluster_at(connection.endpoint), self.poll.registry());
+            return self.keep(connection, link);
+        }
         match self.names.look_up(connection, address, self.poll.registry(), NAMES) {
             Ok(Known::Now(address)) => self.open(connection, Ok(vec![address])),
             Ok(Known::Later) => {}
@@ -343,17 +370,41 @@ impl Pipeline {
 
     /// Goes on with a connection whose addresses are known, or are not to be had.
     fn open(&mut self, connection: ConnectionId, addresses: io::Result<Vec<SocketAddr>>) {
-        let is_given = !self.machine.is_named_only(connection.endpoint);
-        let cluster = if is_given && !self.stays_in_cluster { ClusterId(0) } else { self.cluster };
-        let link = addresses.and_then(|addresses| Link::open(connection, addresses, cluster, self.poll.registry()));
+        let host = host_of(self.machine.address(connection.endpoint)).to_owned();
+        let link = addresses.and_then(|addresses| {
+            let route = Route { host, addresses: addresses.into(), access: self.access.clone() };
+            Link::open(connection, route, self.cluster_at(connection.endpoint), self.poll.registry())
+        });
+        self.keep(connection, link);
+    }
+
+    /// The cluster that must answer at an endpoint; 0 = any.
+    fn cluster_at(&self, endpoint: EndpointId) -> ClusterId {
+        if self.stays_in_cluster || self.machine.is_named_only(endpoint) {
+            self.cluster
+        } else {
+            ClusterId(0)
+        }
+    }
+
+    fn keep(&mut self, connection: ConnectionId, link: io::Result<Link>) {
         match link {
             Ok(link) => {
                 self.links.insert(connection.endpoint, link);
             }
-            Err(_) => {
+            Err(error) => {
+                self.note_denial(connection, error.into());
                 let now = self.now();
                 self.machine.step(now, Input::Closed { connection, sent: RequestId(0), incompatible: false });
             }
+        }
+    }
+
+    fn note_denial(&mut self, connection: ConnectionId, ended: Ended) {
+        let Ended::Denied(denied) = ended else { return };
+        if !denied.is_guess || self.cluster == ClusterId(0) {
+            self.machine.denied(self.now(), connection);
+            self.denials.insert(connection.endpoint, denied);
         }
     }
 
@@ -386,9 +437,11 @@ impl Pipeline {
         let Operation { read_mode, explain, .. } = *operation;
         let deadline_ms = match incoming.request {
             // A node without a leader holds a read until its deadline, and then says that; it must not come too late.
-            Request::Get { .. } | Request::GetEnd { .. } | Request::Scan(_) | Request::Leases { .. } => {
-                (deadline_ms - READ_ANSWER_MS.min(deadline_ms / 8)).max(1)
-            }
+            Request::Get { .. }
+            | Request::GetEnd { .. }
+            | Request::Scan(_)
+            | Request::Leases { .. }
+            | Request::Users => (deadline_ms - READ_ANSWER_MS.min(deadline_ms / 8)).max(1),
             _ => deadline_ms,
         };
         let (session, sequence) = number.map(|number| (number.session, number.sequence)).unwrap_or_default();
@@ -401,13 +454,14 @@ impl Pipeline {
         let failed: Vec<ConnectionId> =
             self.links.values_mut().filter_map(|link| link.flush().is_err().then(|| link.id())).collect();
         for connection in failed {
-            self.close(connection, false);
+            self.close(connection, Ended::Lost);
         }
     }
 
-    fn close(&mut self, connection: ConnectionId, incompatible: bool) {
+    fn close(&mut self, connection: ConnectionId, ended: Ended) {
         let Some(link) = self.links.remove(&connection.endpoint) else { return };
-        let sent = link.sent();
+        let (sent, incompatible) = (link.sent(), matches!(ended, Ended::Incompatible));
+        self.note_denial(connection, ended);
         let next = if incompatible { None } else { link.open_next(self.poll.registry()) };
         if let Some(next) = next {
             self.links.insert(connection.endpoint, next);
@@ -443,6 +497,7 @@ impl Pipeline {
         let ended = loop {
             match link.next(FRAME_BYTES_MAX) {
                 Ok(Arrived::Nothing) => break None,
+                Ok(Arrived::LoggingIn) => self.machine.logging_in(connection, span(LOGIN_PATIENCE)),
                 Ok(Arrived::Welcome(cluster)) => {
                     if cluster != ClusterId(0) && !self.machine.is_named_only(endpoint) {
                         self.cluster = cluster;
@@ -459,8 +514,8 @@ impl Pipeline {
         self.links.insert(endpoint, link);
         // Redirects and retries that replies gave rise to; their connection may be this one.
         self.act();
-        if let Some(error) = ended {
-            self.close(connection, error.incompatible);
+        if let Some(ended) = ended {
+            self.close(connection, ended);
         }
         count
     }
@@ -480,6 +535,9 @@ impl Pipeline {
             }
         }
         let leader = reply.leader.map(|leader| leader.address);
+        if let Some(leader) = leader {
+            leader.clone_into(&mut self.named_leader);
+        }
         let now = self.now();
         self.machine.step(
             now,
@@ -500,7 +558,8 @@ impl Pipeline {
         self.last_answered = endpoint;
         self.forget(token);
         let good = (header.status as u16) < 300;
-        let result = if good { Ok(reply) } else { Err(self.answer_error(&reply, endpoint, attempts)) };
+        let result =
+            if good { Ok(reply) } else { Err(self.beyond_socket(self.answer_error(&reply, endpoint, attempts))) };
         done(Completion { token, result });
         1
     }
@@ -537,6 +596,22 @@ impl Pipeline {
                 _ => More::Nothing,
             },
         }
+    }
+
+    /// Explains a denial by a node to which a client of a Unix socket had to go over TCP.
+    fn beyond_socket(&self, mut error: Error) -> Error {
+        let Some(at) = error.endpoint.as_ref().filter(|_| error.denial().is_some()) else { return error };
+        let given = &self.settings.endpoints;
+        if given.contains(at) || given.iter().all(|endpoint| socket_path(endpoint).is_none()) {
+            return error;
+        }
+        let who = if self.named_leader == *at { "the leader" } else { "the node" };
+        error.message = format!(
+            "{}; a socket gives its rights on its own node only: run the command on the machine of {who} at {at}",
+            error.message
+        );
+        error.more = More::Denied(Denial::BeyondSocket);
+        error
     }
 
     /// An operation whose last attempt found nobody, although a node has answered before: the node's reason is why it was not
@@ -583,7 +658,11 @@ impl Pipeline {
                 attempts: failure.attempts,
                 more: failure.number.map_or(More::Nothing, More::Number),
             };
-            done(Completion { token, result: Err(error) });
+            let error = match failure.endpoint.and_then(|endpoint| self.denials.get(&endpoint)) {
+                Some(denied) if failure.cause == Cause::Denied => error.denied(denied),
+                _ => error,
+            };
+            done(Completion { token, result: Err(self.beyond_socket(error)) });
         }
         count
     }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use protocol::reply::{Effect, Reason, RefusedOperation, Status};
 
+use crate::denial::{Denial, Denied};
 use crate::machine::Number;
 
 /// Why an operation ended without success.
@@ -24,6 +25,8 @@ pub enum Cause {
     TooLong,
     /// The node that held the scan's view has gone away, and the others do not know that view.
     ViewLost,
+    /// No connection opened, because of TLS or the login: see [`Error::denial`].
+    Denied,
 }
 
 /// An operation that did not succeed, and whether it can have taken effect.
@@ -60,9 +63,27 @@ pub enum More {
     Refused(RefusedOperation),
     /// Its outcome is unknown: this is what to ask about.
     Number(Number),
+    /// Why no connection opened.
+    Denied(Denial),
 }
 
 impl Error {
+    /// Why access was denied, if it was: to a connection or to this request. Asking again does not help.
+    /// None if the outcome of a write is unknown, whatever its last attempt met.
+    pub fn denial(&self) -> Option<Denial> {
+        match self.more {
+            _ if self.effect == Effect::Unknown => None,
+            More::Denied(denial) => Some(denial),
+            _ => Denial::of(self.reason),
+        }
+    }
+
+    /// This error with a connection's denial as its cause. An unknown outcome keeps its number.
+    pub(crate) fn denied(self, denied: &Denied) -> Self {
+        let more = if self.effect == Effect::None { More::Denied(denied.denial) } else { self.more };
+        Self { cause: Cause::Denied, reason: denied.reason, message: denied.text.clone(), more, ..self }
+    }
+
     /// A node's answer does not fit the question.
     pub(crate) fn senseless(what: &str) -> Self {
         let message = what.to_owned();
@@ -101,7 +122,7 @@ impl Error {
     pub(crate) fn of_next_page(self) -> Self {
         match self.cause {
             Cause::Unreachable | Cause::ConnectionLost | Cause::Incompatible => Self { cause: Cause::ViewLost, ..self },
-            Cause::Answered | Cause::Deadline | Cause::TooLong | Cause::ViewLost => self,
+            Cause::Answered | Cause::Deadline | Cause::TooLong | Cause::ViewLost | Cause::Denied => self,
         }
     }
 
@@ -134,6 +155,10 @@ impl fmt::Display for Error {
             Cause::Deadline => write!(f, "the deadline passed{at}"),
             Cause::ConnectionLost => write!(f, "the connection{at} ended before the reply came"),
             Cause::Incompatible => write!(f, "the node{at} does not speak this client's protocol"),
+            Cause::Denied => {
+                write!(f, "no access{at}: {}", self.message)?;
+                self.denial().map_or(Ok(()), |denial| write!(f, "; {}", denial.remedy()))
+            }
             Cause::TooLong => write!(f, "{}; it was not sent", self.message),
             Cause::ViewLost => write!(f, "the node{at} has gone away, and with it the view that the scan went through"),
         }

@@ -1,23 +1,23 @@
 //! Fetching the file of a node's snapshot, on a connection of its own.
-#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where sockets are")]
 
-use std::fmt;
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
+use std::{fmt, io};
 
-use protocol::format::{negotiate, Hello, HelloReply, Purpose};
-use protocol::frame::{self, Frame};
-use protocol::reply::Reason;
-use protocol::snapshot::{Fetch, GoneReason, Transfer, CHUNK_HEAD_BYTES};
+use protocol::format::{Hello, HelloReply, Purpose};
+use protocol::frame::Frame;
+use protocol::kind::Kind;
+use protocol::reply::{Reason, Reply, ReplyBody};
+use protocol::snapshot::{Fetch, GoneReason, Transfer};
 use protocol::{Chain, EntryId, Index, Term};
+
+use crate::access::Access;
+use crate::blocking::Connection;
+use crate::denial::{Denial, Denied};
 
 /// Bytes that are asked for at a time: as many as a node sends.
 const CHUNK_BYTES: u32 = 256 * 1024;
 /// Bytes that are asked for and not here.
 const WINDOW_BYTES: u64 = 4 * CHUNK_BYTES as u64;
-const READ_BYTES: usize = 64 * 1024;
-const FRAME_BYTES_MAX: usize = frame::HEADER_BYTES + CHUNK_HEAD_BYTES + CHUNK_BYTES as usize;
 
 /// The file of a node's snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,8 +33,8 @@ pub struct SnapshotFile {
 /// A connection over which one node sends snapshots. Blocks.
 #[derive(Debug)]
 pub struct SnapshotFetch {
-    stream: TcpStream,
-    input: Vec<u8>,
+    connection: Connection,
+    patience: Duration,
     /// All bytes of the file up to here are asked for.
     asked: Option<u64>,
 }
@@ -49,6 +49,8 @@ pub enum FetchError {
     Unsupported,
     /// The node refuses the connection, in its own words.
     Refused(String),
+    /// The client has no access: the kind of denial, and its cause in words.
+    Denied(Denial, String),
     /// The node does not send this file.
     Gone {
         /// Why, for a program.
@@ -63,25 +65,25 @@ pub enum FetchError {
 impl SnapshotFetch {
     /// Connects with the node whose address for clients this is. `patience`: how long it may be silent, now and later.
     pub fn open(address: &str, patience: Duration) -> Result<Self, FetchError> {
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-        for target in address.to_socket_addrs()? {
-            match TcpStream::connect_timeout(&target, patience) {
-                Ok(stream) => return Self::greet(stream, patience),
-                Err(error) => last = error,
-            }
+        Self::open_with(address, &Access::default(), patience)
+    }
+
+    /// The same with TLS or a login.
+    pub fn open_with(address: &str, access: &Access, patience: Duration) -> Result<Self, FetchError> {
+        let hello = Hello { purpose: Purpose::Snapshot, ..Hello::client() };
+        match Connection::open(address, access, &hello, patience)? {
+            (connection, HelloReply::Accepted(_)) => Ok(Self { connection, patience, asked: None }),
+            (_, HelloReply::Refused(refusal)) if refusal.reason == Reason::Unsupported => Err(FetchError::Unsupported),
+            (_, HelloReply::Refused(refusal)) => Err(FetchError::Refused(refusal.text)),
         }
-        Err(last.into())
     }
 
     /// Which file the node has: that of the snapshot at `index`, or of its newest one if that is 0.
     pub fn describe(&mut self, index: Index) -> Result<SnapshotFile, FetchError> {
         self.ask(index, 0, 0)?;
         self.asked = None;
-        let whole = self.receive()?;
-        let chunk = chunk(&self.input[..whole])?;
-        let file = SnapshotFile { index: chunk.index, bytes: chunk.total, hash: chunk.hash };
-        self.input.drain(..whole);
-        Ok(file)
+        let chunk = chunk(&self.connection.receive_unless_silent(self.patience)?)?;
+        Ok(SnapshotFile { index: chunk.index, bytes: chunk.total, hash: chunk.hash })
     }
 
     /// The file's bytes from `offset` on, some of them; none at its end. Call it with rising offsets.
@@ -95,8 +97,7 @@ impl SnapshotFetch {
         if offset >= file.bytes {
             return Ok(Vec::new());
         }
-        let whole = self.receive()?;
-        let chunk = chunk(&self.input[..whole])?;
+        let chunk = chunk(&self.connection.receive_unless_silent(self.patience)?)?;
         let expected = (file.bytes - offset).min(CHUNK_BYTES.into());
         if (chunk.total, chunk.hash) != (file.bytes, file.hash) {
             let text = "another file has taken its place".to_owned();
@@ -106,30 +107,7 @@ impl SnapshotFetch {
             let (at, bytes) = (chunk.offset, chunk.bytes.len());
             return Err(FetchError::Senseless(format!("{bytes} bytes at {at} instead of {expected} at {offset}")));
         }
-        let bytes = chunk.bytes.to_vec();
-        self.input.drain(..whole);
-        Ok(bytes)
-    }
-
-    fn greet(stream: TcpStream, patience: Duration) -> Result<Self, FetchError> {
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(patience))?;
-        stream.set_write_timeout(Some(patience))?;
-        let mut fetch = Self { stream, input: Vec::new(), asked: None };
-        let ours = Hello { purpose: Purpose::Snapshot, ..Hello::client() };
-        let mut out = Vec::new();
-        ours.encode(&mut out);
-        fetch.stream.write_all(&out)?;
-        let whole = fetch.receive()?;
-        match HelloReply::decode(&frame_of(&fetch.input[..whole])?).map_err(senseless)? {
-            HelloReply::Accepted(theirs) => negotiate(&ours, &theirs).map_err(senseless)?,
-            HelloReply::Refused(refusal) if refusal.reason == Reason::Unsupported => {
-                return Err(FetchError::Unsupported)
-            }
-            HelloReply::Refused(refusal) => return Err(FetchError::Refused(refusal.text)),
-        };
-        fetch.input.drain(..whole);
-        Ok(fetch)
+        Ok(chunk.bytes.to_vec())
     }
 
     /// Term and chain are 0: any.
@@ -137,39 +115,28 @@ impl SnapshotFetch {
         let last = EntryId { term: Term(0), index };
         let mut out = Vec::new();
         Transfer::Fetch(Fetch { last, chain: Chain(0), offset, bytes_max }).encode(&mut out);
-        Ok(self.stream.write_all(&out)?)
-    }
-
-    /// Waits until a whole frame is there; tells its length.
-    fn receive(&mut self) -> Result<usize, FetchError> {
-        loop {
-            let whole = frame::needed(&self.input, FRAME_BYTES_MAX).map_err(senseless)?;
-            let have = self.input.len();
-            if have >= whole {
-                return Ok(whole);
-            }
-            self.input.resize(whole.max(have + READ_BYTES), 0);
-            let read = self.stream.read(&mut self.input[have..]);
-            self.input.truncate(have + *read.as_ref().unwrap_or(&0));
-            match read {
-                Ok(0) => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
-                Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error.into()),
-                _ => {}
-            }
-        }
+        Ok(self.connection.send(&out)?)
     }
 }
 
-fn frame_of(bytes: &[u8]) -> Result<Frame<'_>, FetchError> {
-    let split = frame::split(bytes, FRAME_BYTES_MAX).map_err(senseless)?;
-    split.map(|(frame, _)| frame).ok_or_else(|| FetchError::Senseless("half a frame".to_owned()))
-}
-
-fn chunk(bytes: &[u8]) -> Result<protocol::snapshot::Chunk<'_>, FetchError> {
-    match Transfer::decode(&frame_of(bytes)?).map_err(senseless)? {
+fn chunk<'a>(frame: &Frame<'a>) -> Result<protocol::snapshot::Chunk<'a>, FetchError> {
+    if frame.kind() == Ok(Kind::Reply) {
+        return Err(refusal(&Reply::decode(frame).map_err(senseless)?));
+    }
+    match Transfer::decode(frame).map_err(senseless)? {
         Transfer::Chunk(chunk) => Ok(chunk),
         Transfer::Gone(gone) => Err(FetchError::Gone { reason: gone.reason, text: gone.text.to_owned() }),
         other => Err(FetchError::Senseless(format!("an unexpected {}", other.kind()))),
+    }
+}
+
+/// A reply in place of a chunk: the node does not begin the transfer.
+fn refusal(reply: &Reply<'_>) -> FetchError {
+    let reason = reply.header.reason;
+    let text = if let ReplyBody::Message(text) = reply.body { text.to_owned() } else { reason.to_string() };
+    match Denial::of(reason) {
+        Some(denial) => FetchError::Denied(denial, text),
+        None => FetchError::Refused(text),
     }
 }
 
@@ -179,7 +146,11 @@ fn senseless(error: impl fmt::Display) -> FetchError {
 
 impl From<io::Error> for FetchError {
     fn from(error: io::Error) -> Self {
-        FetchError::Broken(error)
+        match Denied::within(&error) {
+            Some(denied) if !denied.is_guess => FetchError::Denied(denied.denial, denied.text.clone()),
+            _ if error.kind() == io::ErrorKind::InvalidData => senseless(error),
+            _ => FetchError::Broken(error),
+        }
     }
 }
 
@@ -193,6 +164,7 @@ impl fmt::Display for FetchError {
             },
             FetchError::Unsupported => write!(f, "its version gives snapshots to other nodes only"),
             FetchError::Refused(text) => write!(f, "it refuses: {text}"),
+            FetchError::Denied(denial, text) => write!(f, "no access: {text}; {}", denial.remedy()),
             FetchError::Gone { text, .. } => write!(f, "it does not send the snapshot: {text}"),
             FetchError::Senseless(what) => write!(f, "it sent what makes no sense: {what}"),
         }

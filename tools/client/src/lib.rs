@@ -28,6 +28,7 @@
 //!   which tells of every change of a range.
 //! * [`Pipeline`] has many requests in flight, takes replies in any order, and writes many requests at once. Load generators and
 //!   bulk work use it directly.
+//! * [`Access`] gives any of them TLS, a certificate or a login.
 //! * [`machine`] decides: it follows redirects, tries other endpoints, keeps deadlines, and tells "not applied" from "outcome
 //!   unknown". It has no socket, clock or random source of its own, so a simulator can drive the same code.
 //!
@@ -42,8 +43,11 @@
 #[doc = include_str!("../../../docs/recipes.md")]
 struct Recipes;
 
+mod access;
 mod address;
+mod blocking;
 mod client;
+mod denial;
 mod driver;
 mod error;
 mod fetch;
@@ -55,11 +59,17 @@ mod queue;
 #[cfg(feature = "sabotage")]
 pub mod sabotage;
 mod session;
+mod socket;
+mod tls;
 mod transaction;
+mod transport;
+mod users;
 mod watch;
 
-pub use address::{check_address, Address};
+pub use access::Access;
+pub use address::{check_address, check_endpoint, socket_path, Address};
 pub use client::{Client, Entry, Explained, NodeReport, Scan, ScanItem, ScanOptions, Written};
+pub use denial::Denial;
 pub use driver::{Completion, Pipeline, Settings, Submission};
 pub use error::{Cause, Error, More};
 pub use fetch::{FetchError, SnapshotFetch, SnapshotFile};
@@ -67,7 +77,9 @@ pub use lock::{holder, Election, Lock};
 pub use machine::{EndpointId, Number, Token};
 pub use queue::{Job, Queue};
 pub use session::Session;
+pub use tls::{Tls, TlsError};
 pub use transaction::Decision;
+pub use transport::Transport;
 pub use watch::{Event, Removal, Watch, WatchOptions};
 
 pub use protocol;
@@ -81,5 +93,6 @@ pub use protocol::request::{LogLevel, ReadMode, Request};
 pub use protocol::transaction::{
     Action, Comparison, Condition, Ends, Fact, Lasts, Results, Step, StepResult, Transaction, TransactionBuilder,
 };
+pub use protocol::users::{Grant, Rights, User, UserList};
 pub use protocol::watch::Start;
-pub use protocol::{ClusterId, EntryId, Index, NodeId, Sequence, SessionId, Term};
+pub use protocol::{ClusterId, EntryId, Index, NodeId, Sequence, SessionId, Term, UserId};

@@ -1,11 +1,13 @@
-//! One connection: HELLO, frames out and in. Sockets are non-blocking; waiting is the pipeline's.
+//! One connection: HELLO and login, frames out and in. Sockets are non-blocking; waiting is the pipeline's.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where sockets are")]
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
+use std::path::Path;
 
-use mio::net::TcpStream;
+use mio::net::{TcpStream, UnixStream};
 use mio::{Interest, Registry};
 use protocol::format::{negotiate, Hello, HelloReply};
 use protocol::frame;
@@ -13,18 +15,24 @@ use protocol::kind::Kind;
 use protocol::reply::Reply;
 use protocol::{ClusterId, RequestId};
 
+use crate::access::Access;
+use crate::denial::{check_login, Denied};
 use crate::machine::ConnectionId;
+use crate::socket::{connect_unix, Socket};
+use crate::transport::{is_not_yet, Transport};
+
+type Stream = Transport<Socket<TcpStream, UnixStream>>;
 
 /// A connection, open or opening. Its HELLO is the first thing in the output.
 #[derive(Debug)]
 pub(crate) struct Link {
     id: ConnectionId,
-    stream: TcpStream,
-    /// More addresses of the same name, for when this one does not answer.
-    others: Vec<SocketAddr>,
+    stream: Stream,
+    /// For when this address does not answer.
+    others: Route,
     /// The cluster that must answer, unless the node belongs to none yet; 0 = any.
     cluster: ClusterId,
-    welcome: bool,
+    stage: Stage,
     out: Outbox,
     input: Vec<u8>,
     filled: usize,
@@ -35,14 +43,33 @@ pub(crate) struct Link {
     closing: bool,
 }
 
-/// Requests on their way out.
+/// The ways to one endpoint over TCP.
 #[derive(Debug, Default)]
+pub(crate) struct Route {
+    /// The name that the node's certificate must have.
+    pub(crate) host: String,
+    /// Addresses of that name that have not been tried.
+    pub(crate) addresses: VecDeque<SocketAddr>,
+    pub(crate) access: Access,
+}
+
+/// The answer that a connection waits for. No request is sent before it is open, so a refused login leaves no outcome unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Hello,
+    /// The node belongs to this cluster.
+    Login(ClusterId),
+    Open,
+}
+
+/// Requests on their way out.
+#[derive(Default)]
 struct Outbox {
     bytes: Vec<u8>,
     written: usize,
     /// Where each queued request ends in `bytes`.
     ends: VecDeque<(usize, RequestId)>,
-    /// The last request whose whole frame the system has taken.
+    /// The last request whose whole frame the system, or TLS, has taken.
     sent: RequestId,
 }
 
@@ -51,44 +78,79 @@ struct Outbox {
 pub(crate) enum Arrived<'a> {
     /// Nothing more for now.
     Nothing,
-    /// The server accepted the HELLO, and belongs to this cluster; 0 = none yet.
+    /// The server accepted the HELLO, and verifies the password.
+    LoggingIn,
+    /// The server takes requests, and belongs to this cluster; 0 = none yet.
     Welcome(ClusterId),
     /// A reply.
     Reply(Reply<'a>),
 }
 
-/// The connection has ended.
+/// Why a connection has ended.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) enum Ended {
+    /// Another attempt may succeed.
+    Lost,
     /// The other side does not speak raftkv, or no version that this one speaks.
-    pub(crate) incompatible: bool,
+    Incompatible,
+    Denied(Denied),
 }
 
 const READ_BYTES: usize = 64 * 1024;
 
 impl Link {
-    /// Starts to connect to the first of `addresses` that takes it; each life begins with the next one, because one that
-    /// swallows packets would take all the time that a life has.
+    /// Starts to connect to the first address that takes it; each life begins with the next one, because one that swallows
+    /// packets would take all the time that a life has.
     pub(crate) fn open(
         id: ConnectionId,
-        mut addresses: Vec<SocketAddr>,
+        mut route: Route,
         cluster: ClusterId,
         registry: &Registry,
     ) -> io::Result<Self> {
         let attempt = id.life.saturating_sub(1) as usize;
-        let first = attempt % addresses.len().max(1);
-        addresses.rotate_left(first);
-        // Taken from the end.
-        addresses.reverse();
-        let stream = connect(id, &mut addresses, registry)?;
+        route.addresses.rotate_left(attempt % route.addresses.len().max(1));
+        Self::new(id, route.connect()?, route, cluster, registry)
+    }
+
+    /// Connects to a node's Unix socket, without TLS or login.
+    pub(crate) fn open_unix(
+        id: ConnectionId,
+        path: &Path,
+        cluster: ClusterId,
+        registry: &Registry,
+    ) -> io::Result<Self> {
+        Self::new(id, Transport::plain(Socket::Unix(connect_unix(path)?)), Route::default(), cluster, registry)
+    }
+
+    /// Goes on with another address of the name, if this one did not open and there is one.
+    pub(crate) fn open_next(self, registry: &Registry) -> Option<Self> {
+        let Self { id, mut others, cluster, stage, .. } = self;
+        if stage == Stage::Open {
+            return None;
+        }
+        Self::new(id, others.connect().ok()?, others, cluster, registry).ok()
+    }
+
+    fn new(
+        id: ConnectionId,
+        mut stream: Stream,
+        others: Route,
+        cluster: ClusterId,
+        registry: &Registry,
+    ) -> io::Result<Self> {
+        let (token, interest) = (mio::Token(id.endpoint.0 as usize), Interest::READABLE | Interest::WRITABLE);
+        match stream.socket() {
+            Socket::Tcp(socket) => registry.register(socket, token, interest)?,
+            Socket::Unix(socket) => registry.register(socket, token, interest)?,
+        }
         let mut out = Outbox { bytes: Vec::with_capacity(READ_BYTES), ..Outbox::default() };
-        Hello::client().encode(&mut out.bytes);
+        others.access.greet(&Hello::client(), &mut out.bytes);
         Ok(Self {
             id,
             stream,
-            others: addresses,
+            others,
             cluster,
-            welcome: false,
+            stage: Stage::Hello,
             out,
             input: vec![0; READ_BYTES],
             filled: 0,
@@ -96,18 +158,6 @@ impl Link {
             drained: false,
             closing: false,
         })
-    }
-
-    /// Goes on with another address of the name, if this one did not answer and there is one.
-    pub(crate) fn open_next(self, registry: &Registry) -> Option<Self> {
-        let Self { id, mut others, cluster, welcome, .. } = self;
-        if welcome || others.is_empty() {
-            return None;
-        }
-        others.reverse();
-        let from_the_first = ConnectionId { life: 1, ..id };
-        let next = Self::open(from_the_first, others, cluster, registry).ok()?;
-        Some(Self { id, ..next })
     }
 
     pub(crate) fn id(&self) -> ConnectionId {
@@ -136,7 +186,7 @@ impl Link {
 
     /// The next thing that the connection brings.
     pub(crate) fn next(&mut self, frame_bytes_max: usize) -> Result<Arrived<'_>, Ended> {
-        let incompatible = |_| Ended { incompatible: true };
+        let incompatible = |_| Ended::Incompatible;
         loop {
             let unread = &self.input[self.parsed..self.filled];
             let whole = frame::needed(unread, frame_bytes_max).map_err(incompatible)?;
@@ -164,15 +214,14 @@ impl Link {
             self.input.resize(whole.max(READ_BYTES), 0);
         }
         match self.stream.read(&mut self.input[self.filled..]) {
-            Ok(0) => return Err(Ended { incompatible: false }),
+            Ok(0) => return Err(Ended::Lost),
             Ok(bytes) => {
                 self.filled += bytes;
-                // A short read has emptied the socket; the next event tells when there is more.
-                self.drained = self.filled < self.input.len() && !self.closing;
+                self.drained = self.stream.is_drained() && !self.closing;
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) if is_not_yet(&error) => self.drained = true,
-            Err(_) => return Err(Ended { incompatible: false }),
+            Err(error) => return Err(error.into()),
         }
         Ok(())
     }
@@ -184,40 +233,61 @@ impl Link {
     fn arrived(&mut self, start: usize, frame_bytes_max: usize) -> Result<Arrived<'_>, Ended> {
         let split = frame::split(&self.input[start..self.filled], frame_bytes_max);
         let (frame, _) = split.ok().flatten().expect("looked at");
-        let wrong = Err(Ended { incompatible: true });
+        let wrong = Err(Ended::Incompatible);
         match frame.kind() {
-            Ok(Kind::Reply) if self.welcome => Reply::decode(&frame).map(Arrived::Reply).or(wrong),
-            Ok(_) if !self.welcome => match HelloReply::decode(&frame) {
+            Ok(_) if self.stage == Stage::Hello => match HelloReply::decode(&frame) {
                 Ok(HelloReply::Accepted(theirs)) if negotiate(&Hello::client(), &theirs).is_ok() => {
                     if !self.is_wanted(theirs.cluster) {
                         // The node that was meant is somewhere else.
-                        return Err(Ended { incompatible: false });
+                        return Err(Ended::Lost);
                     }
-                    self.welcome = true;
+                    if self.others.access.user().is_some() {
+                        self.stage = Stage::Login(theirs.cluster);
+                        return Ok(Arrived::LoggingIn);
+                    }
+                    self.stage = Stage::Open;
                     Ok(Arrived::Welcome(theirs.cluster))
+                }
+                Ok(HelloReply::Refused(refusal)) => {
+                    Err(Denied::of_hello(&refusal).map_or(Ended::Incompatible, Ended::Denied))
                 }
                 _ => wrong,
             },
+            Ok(Kind::Reply) => {
+                let Ok(reply) = Reply::decode(&frame) else { return wrong };
+                let Stage::Login(cluster) = self.stage else { return Ok(Arrived::Reply(reply)) };
+                check_login(&reply)?;
+                self.stage = Stage::Open;
+                Ok(Arrived::Welcome(cluster))
+            }
             _ => wrong,
         }
     }
 }
 
-/// Starts to connect to the last of `addresses` that takes it, and removes those that were tried.
-fn connect(id: ConnectionId, addresses: &mut Vec<SocketAddr>, registry: &Registry) -> io::Result<TcpStream> {
-    let mut failed = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    while let Some(address) = addresses.pop() {
-        match TcpStream::connect(address) {
-            Ok(mut stream) => {
-                let _ = stream.set_nodelay(true);
-                let token = mio::Token(id.endpoint.0 as usize);
-                registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
-                return Ok(stream);
+impl Route {
+    /// Starts to connect to the first address that takes it, and removes those that were tried.
+    fn connect(&mut self) -> io::Result<Stream> {
+        let dial = |address| {
+            let stream = TcpStream::connect(address)?;
+            let _ = stream.set_nodelay(true);
+            Ok(Socket::Tcp(stream))
+        };
+        let mut failed = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+        while let Some(address) = self.addresses.pop_front() {
+            match Transport::connect(&self.access, &self.host, address, dial) {
+                Ok(stream) => return Ok(stream),
+                Err(error) => failed = error,
             }
-            Err(error) => failed = error,
         }
+        Err(failed)
     }
-    Err(failed)
+}
+
+impl From<io::Error> for Ended {
+    fn from(error: io::Error) -> Self {
+        Denied::within(&error).cloned().map_or(Self::Lost, Self::Denied)
+    }
 }
 
 impl Outbox {
@@ -246,16 +316,19 @@ impl Outbox {
                 Ok(bytes) => self.written += bytes,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 // Also while the connection is still opening.
-                Err(error) if is_not_yet(&error) => break,
+                Err(error) if is_not_yet(&error) => return Ok(()),
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
+        stream.flush().or_else(|error| if is_not_yet(&error) { Ok(()) } else { Err(error) })
     }
 }
 
-fn is_not_yet(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::NotConnected)
+/// Without the bytes, which may hold a password.
+impl fmt::Debug for Outbox {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Outbox").field("ends", &self.ends).field("sent", &self.sent).finish_non_exhaustive()
+    }
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use protocol::transaction::{Comparison, Condition, Fact, Lasts, Step, Transactio
 use protocol::watch::Start;
 use protocol::Index;
 
+use crate::access::Access;
 use crate::client::{Client, ScanItem, ScanOptions};
 use crate::driver::Settings;
 use crate::error::Error;
@@ -29,7 +30,8 @@ pub struct Lock<'s> {
 
 impl<'s> Lock<'s> {
     /// Waits until this session has the lock, at most for so long; none: somebody else still has it. `value` is for others to read: who
-    /// has it. A session has, or waits for, a lock once: [`Status::Exists`] if it does already.
+    /// has it. A session has, or waits for, a lock once: [`Status::Exists`] if it does already. It connects with the session's
+    /// [`Access`].
     pub fn acquire(
         settings: &Settings,
         session: &'s Session,
@@ -49,7 +51,8 @@ impl<'s> Lock<'s> {
         value: &[u8],
         goes_on: impl FnMut() -> bool,
     ) -> Result<Option<Self>, Error> {
-        let mut client = Client::new(settings.clone()).map_err(|error| Error::cannot_wait(&error))?;
+        let mut client = Client::with_access(settings.clone(), session.access().clone())
+            .map_err(|error| Error::cannot_wait(&error))?;
         let key = [name, format!("/{:016x}", session.id().0).as_bytes()].concat();
         if session.is_leaving(&key) {
             return Err(taken());
@@ -93,6 +96,7 @@ impl<'s> Lock<'s> {
         loop {
             let (waiting, revision) = match holders(&mut self.client, name) {
                 Ok(found) => found,
+                Err(error) if error.denial().is_some() => return Err(error),
                 // The place in the queue is kept for as long as the session.
                 Err(_) if goes_on() && !self.session.wait_lost(LOOK) => continue,
                 Err(error) => return Err(if self.session.is_alive() { error } else { lost() }),
@@ -105,7 +109,7 @@ impl<'s> Lock<'s> {
             let start = Start::After(revision);
             let options =
                 WatchOptions { from: before.key.clone(), to: [&before.key[..], &[0]].concat(), start, keys_only: true };
-            let mut watch = Watch::new(settings.endpoints.clone(), options);
+            let mut watch = Watch::with_access(settings.endpoints.clone(), options, self.session.access().clone());
             loop {
                 if !self.session.is_alive() {
                     return Err(lost());
@@ -121,6 +125,7 @@ impl<'s> Lock<'s> {
                         break;
                     }
                     Ok(_) => {}
+                    Err(error) if error.denial().is_some() => return Err(error),
                     Err(_) => {
                         self.session.wait_lost(LOOK);
                     }
@@ -146,7 +151,12 @@ pub struct Election {
 impl Election {
     /// The election of this name; nothing is sent yet.
     pub fn new(settings: Settings, name: &[u8]) -> std::io::Result<Self> {
-        Ok(Self { client: Client::new(settings)?, name: name.to_vec() })
+        Self::with_access(settings, Access::default(), name)
+    }
+
+    /// The same with TLS or a login. Sessions that are used with it must be of the same user.
+    pub fn with_access(settings: Settings, access: Access, name: &[u8]) -> std::io::Result<Self> {
+        Ok(Self { client: Client::with_access(settings, access)?, name: name.to_vec() })
     }
 
     /// Waits until this session leads, at most for so long; none: another one still does. Dropping the lock resigns.

@@ -4,6 +4,7 @@
 //! anywhere and executed once (C-24).
 
 mod contract;
+mod denials;
 mod endpoints;
 mod numbering;
 mod operation;
@@ -14,6 +15,7 @@ use protocol::command::Command;
 use protocol::reply::{Effect, Reason, SessionTerms, Status};
 use protocol::{RequestId, Sequence, SessionId};
 
+use crate::denial::Denial;
 use crate::error::Cause;
 #[cfg(feature = "sabotage")]
 use crate::sabotage::forgets;
@@ -101,6 +103,7 @@ impl Machine {
                 self.replied(now, connection, request, &answer);
             }
         }
+        self.end_denied();
         self.keep_session(now);
         self.number_writes(now);
         self.dispatch(now);
@@ -305,6 +308,11 @@ impl Machine {
             Status::NotExecuted if reason == Reason::Never => {
                 self.answered(now, operation, connection.endpoint, answer)
             }
+            // Final, and silent about earlier attempts: their connections may have been another user's.
+            _ if Denial::of(reason).is_some() && operation.uncertain && matches!(operation.what, What::Caller(_)) => {
+                self.fail(operation)
+            }
+            _ if Denial::of(reason).is_some() => self.answered(now, operation, connection.endpoint, answer),
             Status::NotExecuted if operation.number.is_some() && is_session_lost(reason) => {
                 self.session_lost(operation);
             }
@@ -342,7 +350,9 @@ impl Machine {
 
     /// There is no session yet: those that wait for it wait for this reason.
     fn note_trouble(&mut self, reason: Reason, endpoint: EndpointId) {
-        for operation in self.unnumbered.iter_mut().filter(|operation| operation.attempts == 0) {
+        for operation in
+            self.unnumbered.iter_mut().filter(|operation| operation.attempts == 0 || reason == Reason::Denied)
+        {
             (operation.reason, operation.cause, operation.endpoint) = (reason, Cause::Answered, Some(endpoint));
         }
     }
@@ -419,6 +429,7 @@ impl Machine {
     }
 
     fn session_answered(&mut self, now: Time, answer: &Answer<'_>) {
+        let is_unknown = answer.status == Status::BadRequest && Denial::of(answer.reason).is_none();
         match (&answer.session, self.single.take()) {
             (Some(terms), Some(sequence)) if terms.id.is_single() => {
                 self.numbering = Numbering::Closed;
@@ -427,14 +438,14 @@ impl Machine {
             }
             (Some(terms), _) => self.numbering.open(now, terms),
             // A node that knows no offers is asked for an ordinary session.
-            (None, Some(_)) if answer.status == Status::BadRequest => {
+            (None, Some(_)) if is_unknown => {
                 self.numbering = Numbering::Closed;
                 self.unnumbered
                     .iter_mut()
                     .for_each(|write| (write.reason, write.cause) = (Reason::None, Cause::Deadline));
             }
             // A node that knows no sessions: writes go without, under the rules for that.
-            (None, _) if answer.status == Status::BadRequest => {
+            (None, _) if is_unknown => {
                 self.numbering = Numbering::Off;
                 self.waiting.append(&mut self.unnumbered);
             }
@@ -445,7 +456,10 @@ impl Machine {
         }
     }
 
-    fn fail(&mut self, operation: Operation) {
+    fn fail(&mut self, mut operation: Operation) {
+        if let Some(denier) = self.denier(&operation) {
+            (operation.cause, operation.endpoint) = (Cause::Denied, Some(denier));
+        }
         if let Some(number) = operation.number {
             self.numbering.ended(number);
             self.is_owed |= operation.uncertain;
@@ -460,6 +474,8 @@ impl Machine {
         };
         let (status, effect) = match operation.uncertain {
             true => (Status::Unknown, Effect::Unknown),
+            // The session that a write waited for was denied.
+            false if operation.reason == Reason::Denied => (Status::BadRequest, Effect::None),
             false => (Status::NotExecuted, Effect::None),
         };
         let failure = Failure {

@@ -14,6 +14,7 @@ use protocol::transaction::{Comparison, Condition, Fact, Lasts, Step, Transactio
 use protocol::watch::Start;
 use protocol::Index;
 
+use crate::access::Access;
 use crate::client::{Client, ScanOptions};
 use crate::driver::{random, Settings};
 use crate::error::{Cause, Error};
@@ -47,7 +48,12 @@ pub struct Job<'a> {
 impl Queue {
     /// The queue of this name; nothing is sent yet.
     pub fn new(settings: Settings, name: &[u8]) -> std::io::Result<Self> {
-        Ok(Self { client: Client::new(settings)?, name: name.to_vec() })
+        Self::with_access(settings, Access::default(), name)
+    }
+
+    /// The same with TLS or a login. Sessions that are used with it must be of the same user.
+    pub fn with_access(settings: Settings, access: Access, name: &[u8]) -> std::io::Result<Self> {
+        Ok(Self { client: Client::with_access(settings, access)?, name: name.to_vec() })
     }
 
     /// Adds a job behind all that were pushed before this call, and gives its key.
@@ -78,7 +84,7 @@ impl Queue {
                 return Err(lost());
             }
             let goes_on = || began.elapsed() < patience;
-            if !goes_on() || is_idle && !self.wait_for_change(session, revision, goes_on) {
+            if !goes_on() || is_idle && !self.wait_for_change(session, revision, goes_on)? {
                 return Ok(None);
             }
         }
@@ -102,21 +108,28 @@ impl Queue {
     }
 
     /// Waits until the queue may differ from what it was at `revision`, or the session is lost. False: `goes_on` ended it.
-    fn wait_for_change(&mut self, session: &Session, revision: Index, goes_on: impl Fn() -> bool) -> bool {
+    fn wait_for_change(
+        &mut self,
+        session: &Session,
+        revision: Index,
+        goes_on: impl Fn() -> bool,
+    ) -> Result<bool, Error> {
         let (from, to) = self.range(b"");
         let options = WatchOptions { from, to, start: Start::After(revision), keys_only: true };
-        let mut watch = Watch::new(self.client.pipeline().settings().endpoints.clone(), options);
+        let pipeline = self.client.pipeline();
+        let mut watch = Watch::with_access(pipeline.settings().endpoints.clone(), options, pipeline.access().clone());
         while goes_on() {
             let pause = match watch.next(LOOK) {
-                Ok(Some(Event::Written { .. } | Event::Removed { .. } | Event::Reset)) => return true,
+                Ok(Some(Event::Written { .. } | Event::Removed { .. } | Event::Reset)) => return Ok(true),
                 Ok(_) => Duration::ZERO,
+                Err(error) if error.denial().is_some() => return Err(error),
                 Err(_) => LOOK,
             };
             if session.wait_lost(pause) {
-                return true;
+                return Ok(true);
             }
         }
-        false
+        Ok(false)
     }
 
     /// The first ids of jobs or claims (0 = all), and the revision that they are of.

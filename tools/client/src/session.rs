@@ -10,6 +10,7 @@ use protocol::reply::{Effect, Fate, Reason, Status};
 use protocol::transaction::{Comparison, Condition, Fact, Step, TransactionBuilder};
 use protocol::{Index, SessionId};
 
+use crate::access::Access;
 use crate::client::Client;
 use crate::driver::{deadline, Settings};
 use crate::error::{Error, More};
@@ -20,6 +21,7 @@ use crate::machine::Number;
 #[derive(Debug)]
 pub struct Session {
     id: SessionId,
+    access: Access,
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
@@ -62,7 +64,12 @@ enum Created {
 impl Session {
     /// Opens a session that lasts for `ttl` without a sign of life, from two seconds to a day.
     pub fn open(settings: Settings, ttl: Duration) -> Result<Self, Error> {
-        let mut client = Client::new(settings).map_err(|error| Error::cannot_wait(&error))?;
+        Self::open_with(settings, Access::default(), ttl)
+    }
+
+    /// The same with TLS or a login. The session belongs to that user.
+    pub fn open_with(settings: Settings, access: Access, ttl: Duration) -> Result<Self, Error> {
+        let mut client = Client::with_access(settings, access.clone()).map_err(|error| Error::cannot_wait(&error))?;
         let sent = Instant::now();
         let id = client.open_lease(ttl)?.id;
         let state = Mutex::new(State {
@@ -76,12 +83,16 @@ impl Session {
         let own = Arc::clone(&shared);
         let keeper = std::thread::Builder::new().name("session".to_owned()).spawn(move || keep(&own, client, id, ttl));
         let thread = Some(keeper.map_err(|error| Error::cannot_wait(&error))?);
-        Ok(Self { id, shared, thread })
+        Ok(Self { id, access, shared, thread })
     }
 
     /// Its id: the owner of its keys.
     pub fn id(&self) -> SessionId {
         self.id
+    }
+
+    pub(crate) fn access(&self) -> &Access {
+        &self.access
     }
 
     /// The transaction that was to create this key has failed: if it has taken effect, or still does, the key is removed.

@@ -2,19 +2,22 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where sockets and clocks are")]
 
 use std::collections::VecDeque;
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io;
 use std::time::{Duration, Instant};
 
-use protocol::format::{negotiate, Hello, HelloReply};
-use protocol::frame::{self, Frame};
+use protocol::format::{Hello, HelloReply};
+use protocol::frame::Frame;
 use protocol::kind::Kind;
 use protocol::reply::{Effect, Reason, Reply, ReplyBody, Status};
 use protocol::request::{Request, RequestHeader};
 use protocol::watch::{self, Change, Events, Happened, Part, Start};
 use protocol::{ClusterId, Index, RequestId};
 
+use crate::access::Access;
+use crate::address::socket_path;
+use crate::blocking::Connection;
 use crate::client::{owned, Entry};
+use crate::denial::{Denial, Denied};
 use crate::error::{Cause, Error, More};
 
 /// What is watched.
@@ -74,6 +77,9 @@ pub enum Removal {
 #[derive(Debug)]
 pub struct Watch {
     endpoints: Vec<String>,
+    access: Access,
+    /// The endpoint that served last. While it is merely down, denials of others are not final.
+    served_by: Option<String>,
     /// The endpoint that is asked next.
     next: usize,
     options: WatchOptions,
@@ -92,9 +98,7 @@ pub struct Watch {
 
 #[derive(Debug)]
 struct Link {
-    stream: TcpStream,
-    input: Vec<u8>,
-    heard: Instant,
+    connection: Connection,
     address: String,
 }
 
@@ -105,8 +109,6 @@ const SILENCE: Duration = Duration::from_secs(5);
 const CONNECT: Duration = Duration::from_secs(1);
 /// Before a node is asked again, for each that was asked in vain.
 const PAUSE: Duration = Duration::from_millis(50);
-const READ_BYTES: usize = 64 * 1024;
-const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Addresses that are remembered, those that nodes have named among them.
 const ENDPOINTS_MAX: usize = 32;
 
@@ -115,11 +117,18 @@ impl Watch {
     ///
     /// Panics without an endpoint.
     pub fn new(endpoints: Vec<String>, options: WatchOptions) -> Self {
+        Self::with_access(endpoints, options, Access::default())
+    }
+
+    /// The same with TLS or a login. A call of [`Watch::next`] that connects may exceed its patience by the time that these take.
+    pub fn with_access(endpoints: Vec<String>, options: WatchOptions, access: Access) -> Self {
         assert!(!endpoints.is_empty(), "a watch needs an endpoint to start from");
         let (cluster, link, events) = (ClusterId(0), None, VecDeque::new());
         let not_before = Instant::now();
         Self {
             endpoints,
+            access,
+            served_by: None,
             next: 0,
             options,
             position: None,
@@ -181,45 +190,36 @@ impl Watch {
 
     fn connect_to(&mut self, until: Instant, may_change: bool) -> Result<(), Error> {
         self.met_another = false;
-        let mut last = None;
+        let (mut last, mut denial, mut may_return) = (None, None, false);
         for _ in 0..self.endpoints.len() {
             let address = self.endpoints[self.next % self.endpoints.len()].clone();
             let patience = CONNECT.min(until.saturating_duration_since(Instant::now())).max(Duration::from_millis(10));
+            // A handshake that every call cuts off would never end.
+            let patience = if self.access.tls().is_some() || self.access.user().is_some() { CONNECT } else { patience };
             match self.open(&address, patience, may_change) {
                 Ok(link) => {
-                    self.link = Some(link);
+                    (self.link, self.served_by) = (Some(link), Some(address));
                     return Ok(());
                 }
-                Err(error) => last = Some(unreachable(&address, &error)),
+                Err(error) => {
+                    let failed = unreachable(&address, &error);
+                    match Denied::within(&error).filter(|denied| !denied.is_guess || self.served_by.is_none()) {
+                        Some(denied) => denial = Some(failed.denied(denied)),
+                        None => {
+                            may_return |= self.served_by == Some(address);
+                            last = Some(failed);
+                        }
+                    }
+                }
             }
             self.next += 1;
         }
-        Err(last.expect("there is an endpoint"))
+        Err(denial.filter(|_| !may_return).or(last).expect("there is an endpoint"))
     }
 
     fn open(&mut self, address: &str, patience: Duration, may_change: bool) -> io::Result<Link> {
-        let mut failed = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-        for target in address.to_socket_addrs()? {
-            match TcpStream::connect_timeout(&target, patience) {
-                Ok(stream) => return self.greet(stream, address, patience, may_change),
-                Err(error) => failed = error,
-            }
-        }
-        Err(failed)
-    }
-
-    fn greet(&mut self, stream: TcpStream, address: &str, patience: Duration, may_change: bool) -> io::Result<Link> {
-        stream.set_nodelay(true)?;
-        stream.set_write_timeout(Some(patience))?;
-        let mut link = Link { stream, input: Vec::new(), heard: Instant::now(), address: address.to_owned() };
-        let mut out = Vec::new();
-        Hello::client().encode(&mut out);
-        link.stream.write_all(&out)?;
-        let whole = link.frame(patience)?.ok_or(io::ErrorKind::TimedOut)?;
-        let reply = HelloReply::decode(&link.frame_of(whole)?).map_err(io::Error::other)?;
+        let (mut connection, reply) = Connection::open(address, &self.access, &Hello::client(), patience)?;
         let HelloReply::Accepted(theirs) = reply else { return Err(io::Error::other("it refuses the connection")) };
-        negotiate(&Hello::client(), &theirs).map_err(io::Error::other)?;
-        link.input.drain(..whole);
         if theirs.cluster == ClusterId(0) {
             return Err(io::Error::other("it belongs to no cluster yet"));
         }
@@ -235,30 +235,26 @@ impl Watch {
         let WatchOptions { from, to, keys_only, .. } = &self.options;
         let cluster = if self.position.is_some() { self.cluster } else { ClusterId(0) };
         let watch = watch::Watch { from, to, start: self.start(), cluster, keys_only: *keys_only };
-        out.clear();
+        let mut out = Vec::new();
         let header = |request| RequestHeader { request, deadline_ms: 5_000, ..RequestHeader::default() };
         Request::Watch(watch).encode(&header(WATCH), &mut out);
         // It names the other nodes.
         Request::Status.encode(&header(STATUS), &mut out);
-        link.stream.write_all(&out)?;
-        Ok(link)
+        connection.send(&out)?;
+        Ok(Link { connection, address: address.to_owned() })
     }
 
     /// Takes the next frame, if one comes in time.
     fn receive(&mut self, patience: Duration) -> Result<(), Ended> {
         let mut link = self.link.take().expect("it is connected");
-        let whole = match link.frame(patience.min(SILENCE)) {
-            Ok(Some(whole)) => whole,
-            Ok(None) if link.heard.elapsed() < SILENCE => {
-                self.link = Some(link);
-                return Ok(());
-            }
-            Ok(None) | Err(_) => return Err(self.lost()),
+        let received = link.connection.receive(patience.min(SILENCE));
+        let taken = match received.map(|frame| self.take(&frame, &link.address)) {
+            Ok(taken) => taken,
+            Err(error) if error.kind() == io::ErrorKind::TimedOut && link.connection.silence() < SILENCE => Ok(()),
+            Err(_) => Err(Ended::Lost),
         };
-        let taken = link.frame_of(whole).map_err(|_| Ended::Lost).and_then(|frame| self.take(&frame, &link.address));
         match taken {
             Ok(()) => {
-                link.input.drain(..whole);
                 self.link = Some(link);
                 Ok(())
             }
@@ -286,13 +282,15 @@ impl Watch {
             (STATUS, ReplyBody::Status(status)) => {
                 for member in &status.members {
                     let is_new = !self.endpoints.contains(&member.client_address);
-                    if is_new && self.endpoints.len() < ENDPOINTS_MAX && !member.client_address.is_empty() {
+                    let is_tcp = !member.client_address.is_empty() && socket_path(&member.client_address).is_none();
+                    if is_new && is_tcp && self.endpoints.len() < ENDPOINTS_MAX {
                         self.endpoints.push(member.client_address.clone());
                     }
                 }
                 Ok(())
             }
             (STATUS, _) => Ok(()),
+            _ if Denial::of(reply.header.reason).is_some() => Err(Ended::Refused(Box::new(refused(&reply, address)))),
             // The revision is another cluster's, or of a log that was given up: begin anew.
             _ if reply.header.status == Status::ViewExpired => {
                 (self.position, self.options.start) = (None, Start::State);
@@ -324,39 +322,6 @@ enum Ended {
     Lost,
     /// None will.
     Refused(Box<Error>),
-}
-
-impl Link {
-    /// Waits until a whole frame is there, and tells its length; none: it does not come in time.
-    fn frame(&mut self, patience: Duration) -> io::Result<Option<usize>> {
-        let until = Instant::now() + patience;
-        loop {
-            let whole = frame::needed(&self.input, FRAME_BYTES_MAX).map_err(io::Error::other)?;
-            let have = self.input.len();
-            if have >= whole {
-                return Ok(Some(whole));
-            }
-            let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-            self.stream.set_read_timeout(Some(left))?;
-            self.input.resize(whole.max(have + READ_BYTES), 0);
-            let read = self.stream.read(&mut self.input[have..]);
-            self.input.truncate(have + *read.as_ref().unwrap_or(&0));
-            match read {
-                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok(_) => self.heard = Instant::now(),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
-                    return Ok(None);
-                }
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    fn frame_of(&self, whole: usize) -> io::Result<Frame<'_>> {
-        let split = frame::split(&self.input[..whole], FRAME_BYTES_MAX).map_err(io::Error::other)?;
-        split.map(|(frame, _)| frame).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
-    }
 }
 
 fn event(change: &Change<'_>) -> Event {

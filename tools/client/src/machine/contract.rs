@@ -174,7 +174,7 @@ pub enum End {
 /// An operation that no answer settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// `NotExecuted` (certainly) or `Unknown`.
+    /// `NotExecuted` (certainly), `BadRequest` (its session was denied) or `Unknown`.
     pub status: Status,
     /// The last reason that a node gave.
     pub reason: Reason,

@@ -35,13 +35,19 @@ struct Endpoint {
     is_unreached: bool,
     /// It does not lead, and says that the leader is at its own address: the cluster means another node by that address.
     is_mistaken: bool,
+    /// It has been open, so it is waited for when it cannot be reached.
+    was_open: bool,
+    /// When it last denied access, unless it has been open since.
+    denied: Option<Time>,
+    /// When it last proved useless: it denied access, named another leader, or was not reached and never had been.
+    useless: Option<Time>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Link {
     /// Nobody has asked for it.
     Idle,
-    /// Under way since then.
+    /// Under way; its time counts from then.
     Connecting(Time),
     Open,
     /// Failed; not tried before then.
@@ -67,6 +73,9 @@ impl Endpoint {
             failures: 0,
             is_unreached: false,
             is_mistaken: false,
+            was_open: false,
+            denied: None,
+            useless: None,
         }
     }
 
@@ -154,6 +163,7 @@ impl Endpoints {
     pub(super) fn opened(&mut self, endpoint: EndpointId) {
         let at = self.of_mut(endpoint);
         (at.link, at.failures, at.is_unreached) = (Link::Open, 0, false);
+        (at.was_open, at.denied, at.useless) = (true, None, None);
         if endpoint == self.preferred {
             self.followed = None;
         }
@@ -166,16 +176,46 @@ impl Endpoints {
         at.failures = at.failures.saturating_add(1);
         at.is_unreached = matches!(at.link, Link::Connecting(_));
         at.link = Link::Down(until);
+        if !at.was_open {
+            at.useless = Some(now);
+        }
         if self.preferred == endpoint {
             self.prefer_another(now);
         }
         until
     }
 
+    /// Gives a connection under way more time.
+    pub(super) fn prolong(&mut self, endpoint: EndpointId, more: Span) {
+        if let Link::Connecting(since) = &mut self.of_mut(endpoint).link {
+            *since = since.plus(more);
+        }
+    }
+
+    pub(super) fn denied(&mut self, now: Time, endpoint: EndpointId) {
+        let at = self.of_mut(endpoint);
+        (at.denied, at.useless) = (Some(now), Some(now));
+    }
+
+    pub(super) fn has_denied(&self, endpoint: EndpointId, since: Time) -> bool {
+        self.of(endpoint).denied >= Some(since)
+    }
+
+    /// The first endpoint that has denied access since then.
+    pub(super) fn denier(&self, since: Time) -> Option<EndpointId> {
+        (0..self.all.len()).map(id).find(|endpoint| self.has_denied(*endpoint, since))
+    }
+
+    /// Whether every endpoint has proved useless since then.
+    pub(super) fn are_exhausted(&self, since: Time) -> bool {
+        self.all.iter().all(|endpoint| endpoint.useless >= Some(since))
+    }
+
     /// Prefers the leader that `by` has named, unless it is known that the address does not lead there: the last attempt to
     /// connect failed or hangs, or another node answers.
     pub(super) fn follow(&mut self, now: Time, by: EndpointId, named: EndpointId) -> bool {
         self.of_mut(by).is_mistaken = named == by;
+        self.of_mut(by).useless = Some(now);
         let leader = self.of(named);
         let since = match leader.link {
             _ if leader.is_mistaken => return false,

@@ -22,6 +22,7 @@ pub(super) struct Operation {
     pub(super) kind: Kind,
     /// Once it has one, it keeps it.
     pub(super) number: Option<Number>,
+    pub(super) submitted: Time,
     pub(super) deadline: Time,
     pub(super) only: Option<EndpointId>,
     pub(super) attempts: u32,
@@ -47,6 +48,7 @@ impl Operation {
             what,
             kind,
             number: None,
+            submitted: now,
             deadline,
             only,
             attempts: 0,

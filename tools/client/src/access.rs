@@ -1,0 +1,120 @@
+//! Encryption and credentials of a client's connections.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::format::Hello;
+use protocol::request::{Request, RequestHeader};
+use protocol::RequestId;
+
+use crate::denial::{Denial, Denied};
+use crate::tls::Tls;
+
+/// How a client connects, and as whom. The default is unencrypted, as the user `default`. Clones are cheap.
+///
+/// It does not apply to `unix:` endpoints: whoever can open a node's socket is an administrator there.
+///
+/// ```no_run
+/// use raftkv_client::{Access, Client, Settings, Tls};
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let tls = Tls::new(&std::fs::read("ca.crt")?)?;
+/// let access = Access::default().with_tls(tls).with_login("app1", std::env::var("PASSWORD")?.as_bytes());
+/// let mut client = Client::with_access(Settings::new(vec!["db1:7400".to_owned()]), access)?;
+/// client.update(b"app1/config", b"a = 1")?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    tls: Option<Tls>,
+    login: Option<Arc<Login>>,
+    allows_unencrypted_password: bool,
+}
+
+struct Login {
+    user: String,
+    password: Vec<u8>,
+}
+
+/// Added to the time that a connection may take once its node has answered HELLO: a node verifies few passwords at a time, and
+/// after a failover all clients log in at once.
+pub(crate) const LOGIN_PATIENCE: Duration = Duration::from_secs(3);
+/// No other request of a connection gets this id.
+const LOGIN: RequestId = RequestId(u64::MAX);
+
+impl Access {
+    /// Encrypts every connection and verifies its node. There is no fallback to plain text.
+    #[must_use]
+    pub fn with_tls(self, tls: Tls) -> Self {
+        Self { tls: Some(tls), ..self }
+    }
+
+    /// Logs in on every connection. Without TLS the password is sent to loopback addresses only.
+    #[must_use]
+    pub fn with_login(self, user: &str, password: &[u8]) -> Self {
+        Self { login: Some(Arc::new(Login { user: user.to_owned(), password: password.to_vec() })), ..self }
+    }
+
+    /// Sends the password without TLS to any address: for networks that encrypt by themselves.
+    #[must_use]
+    pub fn allow_unencrypted_password(self) -> Self {
+        Self { allows_unencrypted_password: true, ..self }
+    }
+
+    /// The TLS settings, if connections are encrypted.
+    pub fn tls(&self) -> Option<&Tls> {
+        self.tls.as_ref()
+    }
+
+    /// The user who logs in with a password.
+    pub fn user(&self) -> Option<&str> {
+        self.login.as_ref().map(|login| login.user.as_str())
+    }
+
+    /// Appends the first frames of a [`crate::Transport`]: HELLO, and LOGIN if there is a [`Self::user`]. The node answers them in
+    /// this order.
+    pub fn greet(&self, hello: &Hello, out: &mut Vec<u8>) {
+        hello.encode(out);
+        if let Some(login) = &self.login {
+            let header = RequestHeader { request: LOGIN, ..RequestHeader::default() };
+            Request::Login { user: &login.user, password: &login.password }.encode(&header, out);
+        }
+    }
+
+    /// Refuses an address on the way to which the password could be read.
+    pub(crate) fn check_route(&self, to: IpAddr) -> Result<(), Denied> {
+        let is_exposed = self.login.is_some() && self.tls.is_none() && !to.to_canonical().is_loopback();
+        if is_exposed && !self.allows_unencrypted_password {
+            let why = "the password would cross the network unencrypted, and was not sent";
+            return Err(Denied::new(Denial::UnencryptedPassword, why));
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Login").field("user", &self.user).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unencrypted_password_stays_on_loopback_unless_allowed() {
+        let may_go = |access: &Access, to: &str| access.check_route(to.parse().expect(to)).is_ok();
+        let login = Access::default().with_login("app1", b"secret");
+        for near in ["127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1"] {
+            assert!(may_go(&login, near), "{near}");
+        }
+        for far in ["192.0.2.1", "2001:db8::1", "::ffff:192.0.2.1"] {
+            assert!(!may_go(&login, far), "{far}");
+            assert!(may_go(&login.clone().allow_unencrypted_password(), far) && may_go(&Access::default(), far));
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The authorities that a client trusts, and the certificate that it presents.
+
+use std::fmt;
+use std::sync::Arc;
+
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ClientConnection, RootCertStore};
+
+use crate::denial::{Denial, Denied};
+
+/// TLS settings of a client. A node's certificate must come from one of the authorities and name the host that was dialled.
+#[derive(Clone)]
+pub struct Tls {
+    config: Arc<ClientConfig>,
+    server_name: Option<ServerName<'static>>,
+}
+
+/// The argument of [`Tls`] that cannot be used, and why.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TlsError {
+    /// The authorities.
+    Authority(String),
+    /// The client's certificate.
+    Certificate(String),
+    /// The client's key.
+    Key(String),
+    /// The server name.
+    ServerName(String),
+}
+
+impl Tls {
+    /// Trusts the authorities whose certificates are in this PEM text, and no others.
+    pub fn new(authorities: &[u8]) -> Result<Self, TlsError> {
+        let mut roots = RootCertStore::empty();
+        for (position, certificate) in certificates(authorities).map_err(TlsError::Authority)?.into_iter().enumerate() {
+            let damaged = |_| TlsError::Authority(format!("certificate {} in it is damaged", position + 1));
+            roots.add(certificate).map_err(damaged)?;
+        }
+        let mut config = ClientConfig::builder_with_provider(Arc::new(provider()))
+            .with_safe_default_protocol_versions()
+            .expect("ring has cipher suites for the default versions")
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        // A resumed session shows no certificates: it would keep the identity of the clone that began it.
+        config.resumption = rustls::client::Resumption::disabled();
+        Ok(Self { config: Arc::new(config), server_name: None })
+    }
+
+    /// Presents a certificate, whose common name is the user. Both arguments are PEM; intermediates follow the client's own
+    /// certificate.
+    pub fn with_certificate(mut self, chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
+        let chain = certificates(chain).map_err(TlsError::Certificate)?;
+        let key = private_key(key).map_err(TlsError::Key)?;
+        let certified =
+            CertifiedKey::from_der(chain, key, self.config.crypto_provider()).map_err(|error| match error {
+                rustls::Error::InconsistentKeys(_) => TlsError::Key("it does not belong to the certificate".to_owned()),
+                rustls::Error::InvalidCertificate(_) => {
+                    TlsError::Certificate("it is damaged, or not of X.509 version 3".to_owned())
+                }
+                _ => TlsError::Key("it is none of P-256, P-384, Ed25519 and RSA of 2048 to 4096 bits".to_owned()),
+            })?;
+        Arc::make_mut(&mut self.config).client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
+        Ok(self)
+    }
+
+    /// Expects this name in every node's certificate instead of the host that was dialled: behind tunnels and load balancers.
+    pub fn with_server_name(self, name: &str) -> Result<Self, TlsError> {
+        Ok(Self { server_name: Some(server_name(name).map_err(TlsError::ServerName)?), ..self })
+    }
+
+    /// Begins a handshake with `host`.
+    pub(crate) fn connect(&self, host: &str) -> Result<ClientConnection, Denied> {
+        let name = self.server_name.clone().map_or_else(|| server_name(host), Ok);
+        let name = name.map_err(|why| Denied::new(Denial::NodeName, why))?;
+        ClientConnection::new(Arc::clone(&self.config), name)
+            .map_err(|error| Denied::new(Denial::Handshake, error.to_string()))
+    }
+}
+
+#[allow(deprecated, reason = "ring lacks post-quantum key exchange, which nodes do not offer either")]
+pub(crate) fn provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
+fn server_name(host: &str) -> Result<ServerName<'static>, String> {
+    let without_zone = host.split_once('%').map_or(host, |(address, _)| address);
+    ServerName::try_from(without_zone.to_owned())
+        .map_err(|_| format!("`{host}` is neither a DNS name nor an IP address"))
+}
+
+fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    match CertificateDer::pem_slice_iter(without_mark(pem)).collect::<Result<Vec<_>, _>>() {
+        Ok(found) if found.is_empty() => Err(missing(pem, "CERTIFICATE")),
+        Ok(found) => Ok(found),
+        // The parser's errors quote their input, which may be a key.
+        Err(_) => Err("its PEM text is damaged or cut off".to_owned()),
+    }
+}
+
+fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
+    PrivateKeyDer::from_pem_slice(without_mark(pem)).map_err(|_| {
+        if String::from_utf8_lossy(pem).contains("ENCRYPTED") {
+            "it is encrypted; `openssl pkey` removes the passphrase".to_owned()
+        } else {
+            missing(pem, "PRIVATE KEY")
+        }
+    })
+}
+
+fn without_mark(pem: &[u8]) -> &[u8] {
+    pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem)
+}
+
+fn missing(pem: &[u8], section: &str) -> String {
+    match pem {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "it is UTF-16; save it as UTF-8".to_owned(),
+        [0x30, 0x80..=0x83, ..] => "it is DER or PKCS #12; convert it to PEM".to_owned(),
+        _ => format!("it has no complete PEM section `BEGIN {section}`"),
+    }
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tls")
+            .field("has_certificate", &self.config.client_auth_cert_resolver.has_certs())
+            .field("server_name", &self.server_name)
+            .finish_non_exhaustive()
+    }
+}
+
+impl fmt::Display for TlsError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (what, why) = match self {
+            Self::Authority(why) => ("authority", why),
+            Self::Certificate(why) => ("certificate", why),
+            Self::Key(why) => ("key", why),
+            Self::ServerName(why) => ("server name", why),
+        };
+        write!(f, "the {what} cannot be used: {why}")
+    }
+}
+
+impl std::error::Error for TlsError {}
