@@ -1,6 +1,7 @@
 //! Every bound in one place: unit and reason; [`memory`] sums them with one line per holder.
 
 pub mod memory;
+pub mod tls;
 
 /// Longest key, in bytes. A key is copied into every node of the skip list; beyond this it is a value.
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
@@ -441,6 +442,8 @@ pub const ADMIN_CONNECTIONS_MAX: usize = 32;
 pub const ADMIN_HEAD_BYTES_MAX: usize = 8 * 1024;
 /// Header lines of one request.
 pub const ADMIN_HEADERS_MAX: usize = 64;
+/// Reads of one connection's socket before the others have their turn.
+pub const ADMIN_READS_PER_TURN: usize = 16;
 /// From a head's first byte, or from the beginning of a connection, to its last byte, in milliseconds.
 pub const ADMIN_HEAD_MS: u64 = 5_000;
 /// From an answer to its last byte, in milliseconds: some hundred KiB over the slowest link that makes sense.

@@ -324,6 +324,8 @@ fn copy_files(from: &Path, to: &Path) {
     std::fs::create_dir(to).expect("it is new");
     for file in std::fs::read_dir(from).expect("it is there") {
         let file = file.expect("it can be listed").path();
-        std::fs::copy(&file, to.join(file.file_name().expect("a file"))).expect("there is space");
+        if file.is_file() {
+            std::fs::copy(&file, to.join(file.file_name().expect("a file"))).expect("there is space");
+        }
     }
 }

@@ -3,9 +3,12 @@
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
-use mio::net::{TcpListener, TcpStream};
+use mio::net::TcpListener;
 use mio::{Interest, Registry, Token};
 
+use super::local::LocalListener;
+use super::port::Port;
+use super::stream::Stream;
 use crate::limits;
 use crate::time::{Span, Time};
 
@@ -22,30 +25,54 @@ const OF_ONE: [i32; 9] = [
     libc::ENETUNREACH,
 ];
 
-/// Sockets that listen for the same connections: one for each address of a name.
+/// The sockets at which one thread accepts: one for each address of each of its ports.
 #[derive(Debug)]
 pub struct Listeners {
-    sockets: Vec<TcpListener>,
+    sockets: Vec<Listener>,
     /// When somebody may wait to be accepted: the poll has said so, or it is tried again.
     due: Time,
+}
+
+#[derive(Debug)]
+enum Listener {
+    Tcp(Port, TcpListener),
+    Local(LocalListener),
 }
 
 impl Default for Listeners {
     /// None: nobody is ever accepted.
     fn default() -> Listeners {
-        Listeners::new(Vec::new())
+        Listeners::of(Vec::new())
     }
 }
 
 impl Listeners {
     /// All sockets listen already.
-    pub fn new(sockets: Vec<TcpListener>) -> Listeners {
+    pub fn new(port: Port, sockets: Vec<TcpListener>) -> Listeners {
+        Listeners::of(sockets.into_iter().map(|socket| Listener::Tcp(port, socket)).collect())
+    }
+
+    /// The socket in the data directory.
+    pub fn local(listener: LocalListener) -> Listeners {
+        Listeners::of(vec![Listener::Local(listener)])
+    }
+
+    fn of(sockets: Vec<Listener>) -> Listeners {
         Listeners { due: if sockets.is_empty() { Time::NEVER } else { Time(0) }, sockets }
+    }
+
+    /// Adds the sockets of another port. Call it before [`Listeners::register`].
+    pub fn extend(&mut self, other: Listeners) {
+        self.sockets.extend(other.sockets);
+        self.due = self.due.min(other.due);
     }
 
     /// Lets events with this token tell that any of them has something to accept.
     pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
-        self.sockets.iter_mut().try_for_each(|listener| registry.register(listener, token, Interest::READABLE))
+        self.sockets.iter_mut().try_for_each(|listener| match listener {
+            Listener::Tcp(_, socket) => registry.register(socket, token, Interest::READABLE),
+            Listener::Local(local) => registry.register(&mut local.socket, token, Interest::READABLE),
+        })
     }
 
     /// There was such an event.
@@ -60,7 +87,7 @@ impl Listeners {
 
     /// Takes waiting sockets, at most `at_most` from each listener. Err: of those who wait, none can be accepted now; most likely,
     /// too many files are open. No event tells when that has passed: it is tried again after a while.
-    pub fn accept(&mut self, now: Time, at_most: usize, mut take: impl FnMut(TcpStream, SocketAddr)) -> io::Result<()> {
+    pub fn accept(&mut self, now: Time, at_most: usize, mut take: impl FnMut(Stream)) -> io::Result<()> {
         if now < self.due {
             return Ok(());
         }
@@ -79,9 +106,22 @@ impl Listeners {
         failed
     }
 
-    /// Where they listen.
-    pub fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
-        self.sockets.iter().map(TcpListener::local_addr).collect()
+    /// The TCP addresses of a port.
+    pub fn addresses(&self, port: Port) -> io::Result<Vec<SocketAddr>> {
+        let address = |listener: &Listener| match listener {
+            Listener::Tcp(of, socket) if *of == port => Some(socket.local_addr()),
+            _ => None,
+        };
+        self.sockets.iter().filter_map(address).collect()
+    }
+}
+
+impl Listener {
+    fn accept(&self) -> io::Result<Stream> {
+        match self {
+            Listener::Tcp(port, socket) => socket.accept().map(|(socket, from)| Stream::plain(socket, *port, from)),
+            Listener::Local(local) => local.socket.accept().map(|(socket, _)| Stream::local(socket)),
+        }
     }
 }
 
@@ -93,10 +133,10 @@ enum Accepted {
     More,
 }
 
-fn accept(listener: &TcpListener, at_most: usize, mut take: impl FnMut(TcpStream, SocketAddr)) -> io::Result<Accepted> {
+fn accept(listener: &Listener, at_most: usize, mut take: impl FnMut(Stream)) -> io::Result<Accepted> {
     for _ in 0..at_most {
         match listener.accept() {
-            Ok((stream, from)) => take(stream, from),
+            Ok(stream) => take(stream),
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Accepted::All),
             Err(error) if error.kind() == ErrorKind::Interrupted || is_of_one(&error) => {}
             Err(error) => return Err(error),
@@ -132,16 +172,16 @@ mod tests {
     fn more_than_one_turn_takes_are_left_for_the_next() {
         let listener = TcpListener::bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
         let address = listener.local_addr().expect("bound");
-        let mut listeners = Listeners::new(vec![listener]);
+        let mut listeners = Listeners::new(Port::Clients, vec![listener]);
         let waiting: Vec<StdStream> = (0..7).map(|_| StdStream::connect(address).expect("there is room")).collect();
         let mut taken = Vec::new();
-        listeners.accept(Time(5), 4, |stream, _| taken.push(stream)).expect("there are files");
+        listeners.accept(Time(5), 4, |stream| taken.push(stream)).expect("there are files");
         assert_eq!((taken.len(), listeners.due()), (4, Time(0)));
-        listeners.accept(Time(5), 4, |stream, _| taken.push(stream)).expect("there are files");
+        listeners.accept(Time(5), 4, |stream| taken.push(stream)).expect("there are files");
         assert_eq!(listeners.due(), Time::NEVER);
         assert_eq!(Listeners::default().due(), Time::NEVER, "nothing to do");
         assert_eq!(taken.len(), waiting.len());
-        let mut others = taken.iter().map(|stream| stream.peer_addr().expect("it is connected"));
+        let mut others = taken.iter().map(|stream| stream.tcp().expect("TCP").peer_addr().expect("it is connected"));
         assert!(waiting.iter().all(|stream| others.next() == stream.local_addr().ok()), "in the order they came");
     }
 }

@@ -1,19 +1,21 @@
 //! A client's connection. Reading draws on the pool, and only while bytes are there that are no whole frame yet; writing
 //! collects replies and sends them in one go.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Write};
 
-use mio::net::TcpStream;
 use protocol::frame::{self, Frame, FrameError};
 
 use crate::limits::CLIENT_OUT_BYTES_KEPT;
 use crate::net::peer::PeerConnection;
+use crate::net::port::Port;
+use crate::net::stream::{Origin, Received, Remote, Stream};
+use crate::net::tls::Session;
 use crate::pool::{Buffer, Buffers};
 
 /// A stream with what was received and what is to be sent.
 #[derive(Debug)]
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     /// Received and not taken.
     pub incoming: Incoming,
     /// To be sent.
@@ -52,7 +54,7 @@ pub struct Outgoing {
 
 impl Connection {
     /// Takes over a connected stream.
-    pub fn new(stream: TcpStream) -> Self {
+    pub fn new(stream: Stream) -> Self {
         Self { stream, incoming: Incoming::default(), outgoing: Outgoing::default() }
     }
 
@@ -63,8 +65,28 @@ impl Connection {
     }
 
     /// For registration with a poll.
-    pub fn stream(&mut self) -> &mut TcpStream {
+    pub fn stream(&mut self) -> &mut Stream {
         &mut self.stream
+    }
+
+    /// What the transport proves about the client.
+    pub fn origin(&self) -> Origin<'_> {
+        self.stream.origin()
+    }
+
+    /// The client's address, for display.
+    pub fn remote(&self) -> Remote {
+        self.stream.remote()
+    }
+
+    /// The port at which the client came in.
+    pub fn port(&self) -> Port {
+        self.stream.port()
+    }
+
+    /// Whether the client has begun a frame, or a TLS record, that is not taken yet.
+    pub fn holds_input(&self) -> bool {
+        !self.incoming.untaken().is_empty() || self.stream.tls().is_some_and(Session::is_inside_record)
     }
 
     /// Reads once. Take all frames after it. `frame_bytes_max` bounds what a buffer is taken for.
@@ -72,20 +94,14 @@ impl Connection {
         let Some(buffer) = self.incoming.room(buffers, frame_bytes_max) else {
             return Ok(Filled::NoBuffer);
         };
-        loop {
-            let room = buffer.spare_mut().len();
-            match self.stream.read(buffer.spare_mut()) {
-                Ok(0) => return Ok(Filled::Closed),
-                Ok(n) => {
-                    buffer.advance(n);
-                    // Of a stream, less than there was room for is all there was (epoll(7), edge-triggered).
-                    return Ok(if n < room { Filled::SomeAndDrained } else { Filled::Some });
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Filled::Drained),
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
+        let (n, filled) = match self.stream.receive(buffer.spare_mut())? {
+            Received::More(n) => (n, Filled::Some),
+            Received::All(n) => (n, Filled::SomeAndDrained),
+            Received::Nothing => (0, Filled::Drained),
+            Received::End => (0, Filled::Closed),
+        };
+        buffer.advance(n);
+        Ok(filled)
     }
 
     /// Sends as much as the socket takes. True: nothing is left; false: go on when the socket is writable.
@@ -186,6 +202,7 @@ impl Outgoing {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
     use std::net::{TcpListener, TcpStream as StdStream};
 
     use protocol::request::{Request, RequestHeader};
@@ -203,7 +220,7 @@ mod tests {
         let client = StdStream::connect(listener.local_addr().expect("bound")).expect("connect");
         let (accepted, _) = listener.accept().expect("accept");
         accepted.set_nonblocking(true).expect("non-blocking");
-        (Connection::new(TcpStream::from_std(accepted)), client)
+        (Connection::new(Stream::from_std(accepted)), client)
     }
 
     fn fill_something(connection: &mut Connection, buffers: &mut Buffers) -> Filled {
@@ -294,7 +311,9 @@ mod tests {
     fn a_slow_reader_that_is_never_done_costs_no_more_than_what_it_owes() {
         let (mut connection, mut client) = pair();
         // Small ones, so that the sockets never take all that is to be sent.
-        SockRef::from(&*connection.stream()).set_send_buffer_size(32 * 1024).expect("a socket has a buffer");
+        SockRef::from(connection.stream().tcp().expect("TCP"))
+            .set_send_buffer_size(32 * 1024)
+            .expect("a socket has a buffer");
         SockRef::from(&client).set_recv_buffer_size(32 * 1024).expect("a socket has a buffer");
         let reply = vec![7; 256 * 1024];
         let mut some = vec![0; 8 * 1024];

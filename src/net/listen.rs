@@ -9,6 +9,7 @@ use mio::net::TcpListener;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::accept::Listeners;
+use super::port::Port;
 use crate::exit::{self, StartError};
 use crate::limits;
 
@@ -37,7 +38,8 @@ pub fn joined(addresses: &[SocketAddr]) -> String {
 }
 
 /// Listens on every address of `at` that this machine has, at least one.
-pub fn listen(whom: &str, at: &ListenAt) -> Result<Listeners, StartError> {
+pub fn listen(kind: Port, at: &ListenAt) -> Result<Listeners, StartError> {
+    let whom = kind.whom();
     let refused = |exit_code, text| Err(StartError { exit_code, text });
     let addresses = match &at.addresses {
         Ok(addresses) => addresses,
@@ -78,7 +80,7 @@ pub fn listen(whom: &str, at: &ListenAt) -> Result<Listeners, StartError> {
         ),
         (_, absent) => {
             absent.into_iter().for_each(|text| info!("{text}"));
-            Ok(Listeners::new(listeners))
+            Ok(Listeners::new(kind, listeners))
         }
     }
 }
@@ -111,8 +113,8 @@ mod tests {
 
     #[test]
     fn every_address_of_a_name_is_listened_on_with_one_port() {
-        let mut listeners = listen("tests", &at(&["127.0.0.1:0", "127.0.0.2:0"])).expect("loopback addresses");
-        let addresses = listeners.addresses().expect("bound");
+        let mut listeners = listen(Port::Clients, &at(&["127.0.0.1:0", "127.0.0.2:0"])).expect("loopback addresses");
+        let addresses = listeners.addresses(Port::Clients).expect("bound");
         assert_eq!(addresses.len(), 2);
         assert_eq!(addresses[0].port(), addresses[1].port());
         let _clients =
@@ -120,17 +122,17 @@ mod tests {
         let mut accepted = Vec::new();
         while accepted.len() < 2 {
             listeners.ready();
-            listeners.accept(Time(0), 1, |_, from| accepted.push(from.ip().to_string())).expect("there are files");
+            listeners.accept(Time(0), 1, |stream| accepted.push(stream.remote().to_string())).expect("there are files");
         }
-        assert_eq!(accepted, ["127.0.0.1", "127.0.0.1"]);
+        assert!(accepted.iter().all(|from| from.starts_with("127.0.0.1:")), "{accepted:?}");
     }
 
     #[test]
     fn an_address_that_the_machine_lacks_is_left_out_if_there_is_another() {
         // 192.0.2.0/24 is nobody's.
-        let listeners = listen("tests", &at(&["192.0.2.1:0", "127.0.0.1:0"])).expect("one is here");
-        assert_eq!(listeners.addresses().expect("bound").len(), 1);
-        let error = listen("tests", &at(&["192.0.2.1:0"])).expect_err("none is here");
+        let listeners = listen(Port::Clients, &at(&["192.0.2.1:0", "127.0.0.1:0"])).expect("one is here");
+        assert_eq!(listeners.addresses(Port::Clients).expect("bound").len(), 1);
+        let error = listen(Port::Clients, &at(&["192.0.2.1:0"])).expect_err("none is here");
         assert_eq!(error.exit_code, exit::TRY_AGAIN, "{}", error.text);
     }
 
@@ -138,16 +140,16 @@ mod tests {
     fn a_port_that_one_address_lacks_is_taken() {
         let taken = std::net::TcpListener::bind("127.0.0.2:0").expect("a port");
         let port = taken.local_addr().expect("bound").port();
-        let error = listen("tests", &at(&[&format!("127.0.0.1:{port}"), &format!("127.0.0.2:{port}")]));
+        let error = listen(Port::Clients, &at(&[&format!("127.0.0.1:{port}"), &format!("127.0.0.2:{port}")]));
         assert_eq!(error.expect_err("taken").exit_code, exit::BUSY);
     }
 
     #[test]
     fn the_unspecified_ipv6_address_takes_ipv4_connections() {
         // A machine without IPv6 has nothing to test here but the refusal.
-        match listen("tests", &at(&["[::]:0"])) {
+        match listen(Port::Clients, &at(&["[::]:0"])) {
             Ok(listeners) => {
-                let port = listeners.addresses().expect("bound")[0].port();
+                let port = listeners.addresses(Port::Clients).expect("bound")[0].port();
                 TcpStream::connect(("127.0.0.1", port)).expect("both kinds are taken");
             }
             Err(error) => assert_eq!(error.exit_code, exit::TRY_AGAIN, "{}", error.text),

@@ -3,10 +3,10 @@
 use std::io;
 use std::time::Duration;
 
-use mio::net::TcpStream;
 use socket2::{SockRef, TcpKeepalive};
 
 use crate::limits;
+use crate::net::stream::Stream;
 
 /// What is set on a socket. Messages leave at once in any case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,8 @@ impl Patience {
     }
 
     /// Sets the options of a connected, or connecting, socket.
-    pub fn apply(&self, stream: &TcpStream) -> io::Result<()> {
+    pub fn apply(&self, stream: &Stream) -> io::Result<()> {
+        let Some(stream) = stream.tcp() else { return Ok(()) };
         stream.set_nodelay(true)?;
         let socket = SockRef::from(stream);
         let keepalive = TcpKeepalive::new().with_time(self.idle).with_interval(self.interval).with_retries(self.probes);
@@ -61,8 +62,8 @@ mod tests {
     use super::*;
 
     /// What the system has for the socket.
-    fn read_back(stream: &TcpStream) -> Patience {
-        let socket = SockRef::from(stream);
+    fn read_back(stream: &Stream) -> Patience {
+        let socket = SockRef::from(stream.tcp().expect("TCP"));
         assert!(socket.keepalive().expect("an option") && socket.tcp_nodelay().expect("an option"));
         Patience {
             idle: socket.tcp_keepalive_time().expect("an option"),
@@ -75,7 +76,7 @@ mod tests {
     #[test]
     fn a_socket_has_the_options_of_what_it_carries() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let stream = TcpStream::connect(listener.local_addr().expect("bound")).expect("it connects");
+        let stream = Stream::dial(listener.local_addr().expect("bound")).expect("it connects");
         for patience in [Patience::CLIENT, Patience::PEER, Patience::SNAPSHOT, Patience::CLIENT] {
             patience.apply(&stream).expect("a socket takes options");
             assert_eq!(read_back(&stream), patience);

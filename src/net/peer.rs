@@ -5,18 +5,19 @@
 //! into one buffer, larger bodies are kept by reference, and everything leaves in vectored writes.
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::io::{self, ErrorKind, IoSlice, Write};
 
 use bytes::Bytes;
-use mio::net::TcpStream;
 use protocol::format::{Hello, HelloReply};
 use protocol::frame::{self, Frame, FrameError};
 use protocol::message::Envelope;
 
+use crate::limits::tls::RECORD_BYTES_MAX;
 use crate::limits::{
     PEER_BODY_BY_REFERENCE_BYTES_MIN, PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX, PEER_READ_BUFFER_BYTES,
     PEER_READ_BYTES_PER_TURN,
 };
+use crate::net::stream::{Received, Stream};
 
 /// Slices in one vectored write.
 const SLICES_MAX: usize = 64;
@@ -24,7 +25,7 @@ const SLICES_MAX: usize = 64;
 /// Both directions of one connection.
 #[derive(Debug)]
 pub struct PeerConnection {
-    stream: TcpStream,
+    stream: Stream,
     incoming: Incoming,
     outgoing: Outgoing,
 }
@@ -69,13 +70,13 @@ enum Piece {
 
 impl PeerConnection {
     /// Takes over a connected, or connecting, stream.
-    pub fn new(stream: TcpStream) -> PeerConnection {
+    pub fn new(stream: Stream) -> PeerConnection {
         let incoming = Incoming { bytes: vec![0; PEER_READ_BUFFER_BYTES], start: 0, end: 0 };
         PeerConnection { stream, incoming, outgoing: Outgoing::default() }
     }
 
     /// Takes over a stream on which `received` has arrived and was not taken, and `unsent` is to be sent.
-    pub fn taken_over(stream: TcpStream, received: &[u8], unsent: &[u8]) -> PeerConnection {
+    pub fn taken_over(stream: Stream, received: &[u8], unsent: &[u8]) -> PeerConnection {
         let mut connection = PeerConnection::new(stream);
         let Incoming { bytes, end, .. } = &mut connection.incoming;
         bytes.resize(bytes.len().max(received.len()), 0);
@@ -86,7 +87,7 @@ impl PeerConnection {
     }
 
     /// For registration with a poll, and for socket options.
-    pub fn stream(&mut self) -> &mut TcpStream {
+    pub fn stream(&mut self) -> &mut Stream {
         &mut self.stream
     }
 
@@ -110,18 +111,17 @@ impl PeerConnection {
             if turn_bytes >= PEER_READ_BYTES_PER_TURN {
                 return Ok(Turn::More);
             }
-            match self.stream.read(&mut self.incoming.bytes[self.incoming.end..]) {
-                Ok(0) => return Ok(Turn::Closed),
-                Ok(n) => {
+            match self.stream.receive(&mut self.incoming.bytes[self.incoming.end..])? {
+                Received::End => return Ok(Turn::Closed),
+                Received::Nothing => return Ok(Turn::Drained),
+                Received::All(n) if short_read => {
                     self.incoming.end += n;
-                    turn_bytes += n;
-                    if short_read && self.incoming.end < self.incoming.bytes.len() {
-                        return Ok(Turn::Drained);
-                    }
+                    return Ok(Turn::Drained);
                 }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Turn::Drained),
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
+                Received::All(n) | Received::More(n) => {
+                    self.incoming.end += n;
+                    turn_bytes += n.max(RECORD_BYTES_MAX); // a TLS record may be nothing but padding
+                }
             }
         }
         Ok(Turn::More)
@@ -306,7 +306,7 @@ mod tests {
         let blocking = StdStream::connect(listener.local_addr().expect("bound")).expect("connect");
         let (accepted, _) = listener.accept().expect("accept");
         accepted.set_nonblocking(true).expect("non-blocking");
-        (PeerConnection::new(TcpStream::from_std(accepted)), blocking)
+        (PeerConnection::new(Stream::from_std(accepted)), blocking)
     }
 
     fn envelope(bodies: &[usize]) -> Envelope {
@@ -352,7 +352,7 @@ mod tests {
     fn messages_of_any_size_arrive_as_they_were_sent() {
         let (mut one, other) = pair();
         other.set_nonblocking(true).expect("non-blocking");
-        let mut other = PeerConnection::new(TcpStream::from_std(other));
+        let mut other = PeerConnection::new(Stream::from_std(other));
         for bodies in [&[][..], &[0, 1, 511, 512, 513], &[3_000, 10, 900_000, 10], &[1_000_000], &[1]] {
             let sent = envelope(bodies);
             assert!(one.send(&sent));

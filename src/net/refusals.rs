@@ -5,19 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Mutex;
 
 use log::warn;
-use mio::net::TcpStream;
 
+use super::port::Port;
+use super::stream::Stream;
 use crate::logging::complaints::Repeats;
 use crate::time::Time;
-
-/// Where somebody connected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Port {
-    /// The port for clients.
-    Clients,
-    /// The port for other nodes.
-    Peers,
-}
 
 /// Why the connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,8 +29,7 @@ pub enum Cause {
 /// Shared by all threads that have sockets; none waits for another.
 #[derive(Debug, Default)]
 pub struct Refusals {
-    clients: [Refused; Cause::ALL.len()],
-    peers: [Refused; Cause::ALL.len()],
+    by_port: [[Refused; Cause::ALL.len()]; Port::ALL.len()],
 }
 
 /// Connections of one port that ended for one cause.
@@ -83,26 +74,22 @@ impl Cause {
             }
             (Cause::Http, _) => "HTTP was spoken; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`)",
             (Cause::Tls, _) => "TLS was spoken, which raftkv does not; turn it off there, or put a tunnel between the machines",
-            (Cause::OtherProtocol, Port::Clients) => {
-                "another protocol than raftkv's was spoken; look for a client of something else, or a health check that sends bytes"
-            }
             (Cause::OtherProtocol, Port::Peers) => {
                 "another protocol than raftkv's was spoken; only nodes connect here, so look for what else knows this port"
             }
+            (Cause::OtherProtocol, _) => {
+                "another protocol than raftkv's was spoken; look for a client of something else, or a health check that sends bytes"
+            }
             (Cause::OtherPort, Port::Clients) => "a node looked for a peer; `peers` has ID=CLIENT/PEER, in this order",
-            (Cause::OtherPort, Port::Peers) => "a client came; clients use the other port, `listen-client`",
+            (Cause::OtherPort, _) => "a client came; clients use the other port, `listen-client`",
         }
     }
 }
 
 impl Refusals {
     /// One connection that was open.
-    pub fn closed(&self, now: Time, port: Port, cause: Cause, stream: &TcpStream) {
-        let from = stream.peer_addr();
-        self.refused(now, port, cause, 1, || match from {
-            Ok(from) => format!("closed a connection from {from}"),
-            Err(_) => "closed a connection".to_owned(),
-        });
+    pub fn closed(&self, now: Time, port: Port, cause: Cause, stream: &Stream) {
+        self.refused(now, port, cause, 1, || format!("closed a connection from {}", stream.remote()));
     }
 
     /// So many connections; `what` says what was done to the last of them.
@@ -114,13 +101,10 @@ impl Refusals {
             return;
         };
         let (what, words) = (what(), cause.words(port));
-        let port = match port {
-            Port::Clients => "the port for clients",
-            Port::Peers => "the port for peers",
-        };
+        let whom = port.whom();
         match times {
-            1 => warn!("{what} at {port}: {words}"),
-            _ => warn!("{what} at {port}: {words} ({times} times since this was last said)"),
+            1 => warn!("{what} at the port for {whom}: {words}"),
+            _ => warn!("{what} at the port for {whom}: {words} ({times} times since this was last said)"),
         }
     }
 
@@ -130,10 +114,7 @@ impl Refusals {
     }
 
     fn of(&self, port: Port) -> &[Refused; Cause::ALL.len()] {
-        match port {
-            Port::Clients => &self.clients,
-            Port::Peers => &self.peers,
-        }
+        &self.by_port[port as usize]
     }
 }
 

@@ -5,12 +5,12 @@ use std::io;
 use std::ops::{Index, IndexMut};
 
 use mio::event::Event;
-use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use slab::Slab;
 
 use super::accept::Listeners;
 use super::patience::Patience;
+use super::stream::Stream;
 
 /// Readiness of the listeners.
 const LISTENERS: Token = Token(0);
@@ -22,7 +22,7 @@ const FIRST: usize = 2;
 /// Something with a socket.
 pub trait Socket {
     /// The socket.
-    fn stream(&mut self) -> &mut TcpStream;
+    fn stream(&mut self) -> &mut Stream;
 }
 
 /// Names one life of one slot.
@@ -85,7 +85,7 @@ impl<C: Socket> Sockets<C> {
         let (stream, token) = (connection.stream(), Token(vacant.key() + FIRST));
         let prepared = patience.map_or(Ok(()), |patience| patience.apply(stream));
         let interests = Interest::READABLE | Interest::WRITABLE;
-        if let Err(error) = prepared.and_then(|()| self.registry.register(stream, token, interests)) {
+        if let Err(error) = prepared.and_then(|()| self.registry.register(stream.source(), token, interests)) {
             return Err((error, connection));
         }
         self.generation = self.generation.wrapping_add(1);
@@ -97,7 +97,7 @@ impl<C: Socket> Sockets<C> {
     pub fn take(&mut self, key: Key) -> Option<(C, io::Result<()>)> {
         self.get(key)?;
         let (_, mut connection) = self.slots.remove(key.slot as usize);
-        let taken_out = self.registry.deregister(connection.stream());
+        let taken_out = self.registry.deregister(connection.stream().source());
         Some((connection, taken_out))
     }
 }
@@ -156,8 +156,8 @@ impl<C> IndexMut<Key> for Sockets<C> {
     }
 }
 
-impl Socket for TcpStream {
-    fn stream(&mut self) -> &mut TcpStream {
+impl Socket for Stream {
+    fn stream(&mut self) -> &mut Stream {
         self
     }
 }
@@ -176,8 +176,8 @@ mod tests {
         let mut poll = Poll::new().expect("a poll");
         let registry = poll.registry().try_clone().expect("a registry");
         let mut sockets = Sockets::new(registry, Listeners::default()).expect("nothing to register");
-        let connect = |sockets: &mut Sockets<TcpStream>| {
-            let stream = TcpStream::connect(others.local_addr().expect("bound")).expect("a socket");
+        let connect = |sockets: &mut Sockets<Stream>| {
+            let stream = Stream::dial(others.local_addr().expect("bound")).expect("a socket");
             (sockets.insert(Some(Patience::CLIENT), stream).expect("it is good"), others.accept().expect("it connects"))
         };
         let (first, _other) = connect(&mut sockets);

@@ -19,6 +19,7 @@ use crate::metrics::{Counter, Recorder};
 use crate::net::accept::Listeners;
 use crate::net::http::{Connection, Turn};
 use crate::net::listen::joined;
+use crate::net::port::Port;
 use crate::net::sockets::{Key, Sockets};
 use crate::system;
 use crate::time::Time;
@@ -30,7 +31,7 @@ pub(super) fn spawn(
     process: Arc<Process>,
     status_as_json: fn(&NodeStatus) -> String,
 ) -> io::Result<()> {
-    let addresses = joined(&listeners.addresses()?);
+    let addresses = joined(&listeners.addresses(Port::Admin)?);
     let recorder = process.recorder();
     let admin = AdminLoop::new(listeners, Pages { process, status_as_json }, recorder)?;
     std::thread::Builder::new().name("admin".to_owned()).spawn(move || admin.run())?;
@@ -100,7 +101,7 @@ impl AdminLoop {
     fn accept(&mut self, now: Time) {
         let mut streams = Vec::new(); // allocates only when there is something
         let listeners = &mut self.connections.listeners;
-        let accepted = listeners.accept(now, limits::ADMIN_CONNECTIONS_MAX, |stream, _| streams.push(stream));
+        let accepted = listeners.accept(now, limits::ADMIN_CONNECTIONS_MAX, |stream| streams.push(stream));
         streams.into_iter().for_each(|stream| self.add(Connection::new(now, stream)));
         if let Err(error) = accepted {
             self.complaints.say(now, format!("cannot accept a connection to the admin port: {error}"));
@@ -130,9 +131,9 @@ impl AdminLoop {
     fn turn(&mut self, now: Time, key: Key) {
         let Some(connection) = self.connections.get_mut(key) else { return };
         let (pages, recorder) = (&mut self.pages, &mut self.recorder);
-        let turn = connection.turn(now, |path| {
+        let turn = connection.turn(now, |request, _| {
             recorder.count(Counter::AdminRequests);
-            pages.answer(now, path)
+            pages.answer(now, &request.path)
         });
         match turn {
             Turn::Waits => {}

@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use log::warn;
 use mio::event::Event;
-use mio::net::TcpStream;
 use mio::{Events, Poll};
 
 use super::process::Process;
@@ -32,8 +31,10 @@ use crate::metrics::{Counter, Measure, Recorder};
 use crate::net::accept::Listeners;
 use crate::net::patience::Patience;
 use crate::net::peer::PeerConnection;
-use crate::net::refusals::{Cause, Port};
+use crate::net::port::Port;
+use crate::net::refusals::Cause;
 use crate::net::sockets::{Key, Ready, Sockets, WAKER};
+use crate::net::stream::Stream;
 use crate::node::checks::SizeLimits;
 use crate::node::receipt::What;
 use crate::node::requests::{Answer, ExplainedRead, RequestTable};
@@ -47,9 +48,9 @@ use unsent::Unsent;
 /// How clients' sockets come to the io threads.
 enum Source {
     /// Io-0 accepts, and hands each socket to the loop with the fewest connections: to io-1, io-2, ...
-    Accepts(Vec<Sender<Vec<TcpStream>>>),
+    Accepts(Vec<Sender<Vec<Stream>>>),
     /// The others are given theirs.
-    HandedOver(Receiver<Vec<TcpStream>>),
+    HandedOver(Receiver<Vec<Stream>>),
 }
 
 /// An io thread's ends of its links.
@@ -310,7 +311,7 @@ impl IoLoop {
         }
     }
 
-    fn add(&mut self, now: Time, stream: TcpStream) {
+    fn add(&mut self, now: Time, stream: Stream) {
         if self.clients.len() >= limits::CLIENT_CONNECTIONS_MAX {
             self.recorder.count(Counter::ClientConnectionsRefused);
             self.process.gauges.refusals.closed(now, Port::Clients, Cause::Limit, &stream);
@@ -371,12 +372,12 @@ fn size_limits(live: &Live) -> SizeLimits {
 fn hand_out(
     now: Time,
     listeners: &mut Listeners,
-    others: &mut [Sender<Vec<TcpStream>>],
+    others: &mut [Sender<Vec<Stream>>],
     process: &Process,
-    adopted: &mut Vec<TcpStream>,
+    adopted: &mut Vec<Stream>,
 ) -> (u64, io::Result<()>) {
     let (counts, mut refused) = (&process.gauges.clients, 0);
-    let accepted = listeners.accept(now, limits::CLIENT_ACCEPTS_PER_TURN, |stream, _| {
+    let accepted = listeners.accept(now, limits::CLIENT_ACCEPTS_PER_TURN, |stream| {
         if process.gauges.clients_open() >= process.clients_max {
             refused += 1;
             return;

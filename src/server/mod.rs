@@ -49,6 +49,8 @@ use crate::limits;
 use crate::logging;
 use crate::net::accept::Listeners;
 use crate::net::listen::{joined, listen};
+use crate::net::local::{self, LocalListener};
+use crate::net::port::Port;
 use crate::node::snapshots::{SnapshotOptions, SnapshotWorker};
 use crate::node::start::Storage;
 pub use crate::replica::ReadsBy;
@@ -103,8 +105,8 @@ fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Se
     touch_memory_ahead();
     let boot::Opened { storage, space, formation, former } = boot::open(&config)?;
     let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, .. } = storage;
-    let for_clients = listen("clients", &config.listen_client)?;
-    let for_peers = listen("peers", &config.listen_peer)?;
+    let for_clients = listen_clients(&config)?;
+    let for_peers = listen(Port::Peers, &config.listen_peer)?;
     let for_admin = listen_admin(&config)?;
     // Not before: a node that cannot listen is started again and again.
     starts
@@ -131,7 +133,7 @@ fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Se
     };
     let snapshots = SnapshotWorker::new(snapshots, snapshot_reader, snapshot_options, process.recorder());
     let supervisor = Supervisor::from_environment();
-    let addresses = [&for_clients, &for_peers].map(|listeners| listeners.addresses().map(|all| joined(&all)));
+    let addresses = [for_clients.addresses(Port::Clients), for_peers.addresses(Port::Peers)];
 
     let (tell, handed_over) = std::sync::mpsc::channel();
 
@@ -168,7 +170,7 @@ fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Se
         let threads = vec![io_loop::spawn_all(io.loops)?, vec![raft.spawn()?], vec![wal.spawn()?]];
         bulk.spawn()?;
         Names { place: lookups, wanted: wanted_in, found }.spawn()?;
-        let [for_clients, for_peers] = addresses;
+        let [for_clients, for_peers] = addresses.map(|all| all.map(|all| joined(&all)));
         info!("node {} listens for clients on {}, for peers on {}", process.config.id, for_clients?, for_peers?);
         Ok(threads)
     };
@@ -197,10 +199,20 @@ fn start_logging(config: &Config) -> Result<(), StartError> {
     Ok(())
 }
 
+/// The sockets that the io threads serve. A server goes on without the one in its data directory: not every file system has sockets.
+fn listen_clients(config: &Config) -> Result<Listeners, StartError> {
+    let mut listeners = listen(Port::Clients, &config.listen_client)?;
+    match LocalListener::bind(&config.data) {
+        Ok(listener) => listeners.extend(Listeners::local(listener)),
+        Err(error) => warn!("cannot listen on {}: {error}; going on without", config.data.join(local::NAME).display()),
+    }
+    Ok(listeners)
+}
+
 /// The port of the admin endpoints. Where nobody asked for it, a server goes on without.
 fn listen_admin(config: &Config) -> Result<Option<Listeners>, StartError> {
     let Some(AdminListen { at, is_asked_for }) = &config.listen_admin else { return Ok(None) };
-    match listen("admin requests", at) {
+    match listen(Port::Admin, at) {
         Ok(listeners) => Ok(Some(listeners)),
         Err(error) if *is_asked_for => Err(error),
         Err(error) => {

@@ -7,7 +7,8 @@ use super::process::Process;
 use crate::background::Task;
 use crate::logging;
 use crate::metrics::Counter;
-use crate::net::refusals::{Port, Refusals};
+use crate::net::port::Port;
+use crate::net::refusals::Refusals;
 use crate::time::Time;
 
 /// One metric.

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use log::{debug, info, warn};
 use mio::event::Event;
-use mio::net::TcpStream;
 use mio::Registry;
 use protocol::format::{Member, Refusal};
 use protocol::message::Envelope;
@@ -25,8 +24,10 @@ use crate::metrics::{Counter, Recorder};
 use crate::net::accept::Listeners;
 use crate::net::patience::Patience;
 use crate::net::peer::{PeerConnection, Turn};
-use crate::net::refusals::{Cause, Port};
+use crate::net::port::Port;
+use crate::net::refusals::Cause;
 use crate::net::sockets::{Key, Ready, Socket, Sockets};
+use crate::net::stream::Stream;
 use crate::node::arena::Arena;
 use crate::node::dial::Attempt;
 use crate::node::links::{Call, Links, Stage, Target, Verdict};
@@ -78,7 +79,7 @@ pub(super) struct Fetcher {
 }
 
 impl Socket for Connection {
-    fn stream(&mut self) -> &mut TcpStream {
+    fn stream(&mut self) -> &mut Stream {
         self.socket.stream()
     }
 }
@@ -245,7 +246,7 @@ impl Peers {
     fn accept(&mut self, now: Time) {
         let mut taken = Vec::new(); // allocates only when there is something
         let listeners = &mut self.connections.listeners;
-        let accepted = listeners.accept(now, limits::PEER_ACCEPTS_PER_TURN, |stream, _| taken.push(stream));
+        let accepted = listeners.accept(now, limits::PEER_ACCEPTS_PER_TURN, |stream| taken.push(stream));
         for stream in taken {
             // Silence keeps no peer out.
             if let Some(oldest) = self.links.surplus_stranger() {
@@ -264,7 +265,7 @@ impl Peers {
     }
 
     fn connect(&mut self, now: Time, target: Target, address: SocketAddr) {
-        let stream = TcpStream::connect(address);
+        let stream = Stream::dial(address);
         if let Err(error) = &stream {
             self.complain(now, format!("cannot connect to {target} at {address}: {error}"));
         }
@@ -275,7 +276,7 @@ impl Peers {
     }
 
     /// A new socket joins the poll. None: it could not.
-    fn add(&mut self, now: Time, stream: TcpStream) -> Option<Key> {
+    fn add(&mut self, now: Time, stream: Stream) -> Option<Key> {
         let connection = Connection { socket: PeerConnection::new(stream), ends: false };
         match self.connections.insert(Some(Patience::PEER), connection) {
             Ok(key) => Some(key),
@@ -292,18 +293,15 @@ impl Peers {
         let dialled: Vec<Key> = self.unsent.iter().chain(&self.readable).copied().filter(is_dialled).collect();
         for key in dialled {
             let Some(connection) = self.connections.get_mut(key) else { continue };
-            let stream = connection.socket.stream();
-            match stream.take_error().map(|error| (error, stream.peer_addr())) {
-                Ok((None, Ok(_))) => {
+            match connection.socket.stream().establish() {
+                Ok(true) => {
                     if let Some(hello) = self.links.connected(key, replica) {
                         connection.socket.send_hello(&hello);
                         note(&mut self.unsent, key);
                     }
                 }
-                Ok((None, Err(error))) if error.kind() == io::ErrorKind::NotConnected => {}
-                Ok((Some(error), _)) | Ok((None, Err(error))) | Err(error) => {
-                    self.close(now, key, replica, &error.to_string());
-                }
+                Ok(false) => {}
+                Err(error) => self.close(now, key, replica, &error.to_string()),
             }
         }
     }

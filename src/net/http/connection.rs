@@ -1,19 +1,17 @@
 //! One connection: a head is read, answered, and only then is the next one looked at, so that a
 //! connection holds at most one head and one answer.
 
-use std::io::{self, Read as _, Write as _};
-use std::net::Shutdown;
+use std::io::{self, Write as _};
 
-use mio::net::TcpStream;
-
-use super::{parse, Answer, Parsed};
+use super::{parse, Answer, Parsed, Request};
 use crate::limits;
 use crate::net::sockets::Socket;
+use crate::net::stream::{Received, Stream};
 use crate::time::{Span, Time};
 
 /// A connection.
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     stage: Stage,
     /// Bytes of a head, and what came with it.
     input: Vec<u8>,
@@ -57,14 +55,14 @@ enum Filled {
 }
 
 impl Socket for Connection {
-    fn stream(&mut self) -> &mut TcpStream {
+    fn stream(&mut self) -> &mut Stream {
         &mut self.stream
     }
 }
 
 impl Connection {
     /// A connection that was accepted.
-    pub fn new(now: Time, stream: TcpStream) -> Connection {
+    pub fn new(now: Time, stream: Stream) -> Connection {
         let deadline = now + Span::millis(limits::ADMIN_HEAD_MS);
         Connection { stream, stage: Stage::Open, input: Vec::new(), output: Vec::new(), sent: 0, deadline }
     }
@@ -74,18 +72,19 @@ impl Connection {
         self.deadline
     }
 
-    /// Goes on as far as the socket allows, through one request at most; `answer` is given its path.
-    pub fn turn(&mut self, now: Time, answer: impl FnOnce(&str) -> Answer) -> Turn {
+    /// Goes on as far as the socket allows, through one request at most; `answer` is given it and its stream.
+    pub fn turn(&mut self, now: Time, answer: impl FnOnce(&Request, &Stream) -> Answer) -> Turn {
         self.try_turn(now, answer).unwrap_or(Turn::Over)
     }
 
-    fn try_turn(&mut self, now: Time, answer: impl FnOnce(&str) -> Answer) -> io::Result<Turn> {
+    fn try_turn(&mut self, now: Time, answer: impl FnOnce(&Request, &Stream) -> Answer) -> io::Result<Turn> {
         if self.stage == Stage::Open {
-            match self.read_head(now)? {
+            let Some(parsed) = self.read_head(now)? else { return Ok(Turn::More) };
+            match parsed {
                 Parsed::Incomplete => return Ok(Turn::Waits),
                 Parsed::Request(request) => {
                     self.input.drain(..request.len);
-                    self.begin_answer(now, &answer(&request.path), request.is_head, !request.keep_alive);
+                    self.begin_answer(now, &answer(&request, &self.stream), request.is_head, !request.keep_alive);
                 }
                 Parsed::Refused(status) => self.begin_answer(now, &Answer::refusal(status), false, true),
             }
@@ -102,36 +101,37 @@ impl Connection {
         }
     }
 
-    /// Reads until a head is complete, or cannot become one. The first byte of a head starts its clock.
-    fn read_head(&mut self, now: Time) -> io::Result<Parsed> {
-        loop {
+    /// Reads until a head is complete, or cannot become one. The first byte of a head starts its clock. None: the turn is over.
+    fn read_head(&mut self, now: Time) -> io::Result<Option<Parsed>> {
+        for _ in 0..limits::ADMIN_READS_PER_TURN {
             let parsed = if self.input.is_empty() { Parsed::Incomplete } else { parse(&self.input) };
             if parsed != Parsed::Incomplete {
-                return Ok(parsed);
+                return Ok(Some(parsed));
             }
             let is_first = self.input.is_empty();
             match self.fill()? {
-                Filled::Some if is_first => self.deadline = now + Span::millis(limits::ADMIN_HEAD_MS),
+                Filled::Some if is_first && !self.input.is_empty() => {
+                    self.deadline = now + Span::millis(limits::ADMIN_HEAD_MS)
+                }
                 Filled::Some => {}
-                Filled::Nothing => return Ok(Parsed::Incomplete),
+                Filled::Nothing => return Ok(Some(Parsed::Incomplete)),
                 Filled::End => return Err(io::ErrorKind::UnexpectedEof.into()),
             }
         }
+        Ok(None)
     }
 
     fn fill(&mut self) -> io::Result<Filled> {
         let mut bytes = [0; 1024];
         let room = limits::ADMIN_HEAD_BYTES_MAX.saturating_sub(self.input.len()).clamp(1, bytes.len());
-        match self.stream.read(&mut bytes[..room]) {
-            Ok(0) => Ok(Filled::End),
-            Ok(read) => {
+        Ok(match self.stream.receive(&mut bytes[..room])? {
+            Received::More(read) | Received::All(read) => {
                 self.input.extend_from_slice(&bytes[..read]);
-                Ok(Filled::Some)
+                Filled::Some
             }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(Filled::Nothing),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(Filled::Some),
-            Err(error) => Err(error),
-        }
+            Received::Nothing => Filled::Nothing,
+            Received::End => Filled::End,
+        })
     }
 
     fn begin_answer(&mut self, now: Time, answer: &Answer, is_head: bool, is_last: bool) {
@@ -157,7 +157,7 @@ impl Connection {
     fn end_answer(&mut self, now: Time, is_last: bool) -> io::Result<()> {
         (self.output, self.sent) = (Vec::new(), 0);
         if is_last {
-            self.stream.shutdown(Shutdown::Write)?;
+            self.stream.finish()?;
             self.input = Vec::new();
             self.stage = Stage::Draining;
             self.deadline = now + Span::millis(limits::ADMIN_DRAIN_MS);
@@ -171,7 +171,7 @@ impl Connection {
 
     /// Throws away what comes, a bounded amount per turn.
     fn drain(&mut self) -> io::Result<Turn> {
-        for _ in 0..16 {
+        for _ in 0..limits::ADMIN_READS_PER_TURN {
             self.input.clear();
             match self.fill()? {
                 Filled::Some => {}

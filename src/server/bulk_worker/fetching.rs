@@ -1,16 +1,15 @@
 //! The connection over which this node fetches a snapshot.
 
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 use log::{debug, Level};
 use mio::event::Event;
-use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 
 use crate::logging::complaints::Complaints;
 use crate::net::patience::Patience;
 use crate::net::peer::{PeerConnection, Turn};
+use crate::net::stream::Stream;
 use crate::node::fetch::Wanted;
 use crate::node::snapshots::SnapshotWorker;
 use crate::time::Time;
@@ -78,15 +77,15 @@ impl Fetching {
     }
 
     fn connect(&self, address: SocketAddr) -> std::io::Result<PeerConnection> {
-        let mut socket = PeerConnection::new(TcpStream::connect(address)?);
+        let mut socket = PeerConnection::new(Stream::dial(address)?);
         Patience::SNAPSHOT.apply(socket.stream())?;
-        self.registry.register(socket.stream(), TOKEN, Interest::READABLE | Interest::WRITABLE)?;
+        self.registry.register(socket.stream().source(), TOKEN, Interest::READABLE | Interest::WRITABLE)?;
         Ok(socket)
     }
 
     fn close(&mut self) {
         let Some(mut link) = self.link.take() else { return };
-        if let Err(error) = self.registry.deregister(link.socket.stream()) {
+        if let Err(error) = self.registry.deregister(link.socket.stream().source()) {
             debug!("cannot take a socket out of the poll: {error}");
         }
     }
@@ -97,7 +96,7 @@ impl Holder {
     fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Result<(), String> {
         let SnapshotWorker { fetcher, shared, .. } = snapshots;
         if self.ready && !self.is_connected {
-            self.is_connected = self.has_connected()?;
+            self.is_connected = self.socket.stream().establish().map_err(text)?;
             if self.is_connected {
                 fetcher.connected();
             }
@@ -119,19 +118,6 @@ impl Holder {
         match turn {
             Turn::Closed => Err("it has closed the connection".to_owned()),
             Turn::More | Turn::Drained => Ok(()),
-        }
-    }
-
-    /// Whether TCP has answered.
-    fn has_connected(&mut self) -> Result<bool, String> {
-        let stream = self.socket.stream();
-        if let Some(error) = stream.take_error().map_err(text)? {
-            return Err(error.to_string());
-        }
-        match stream.peer_addr() {
-            Ok(_) => Ok(true),
-            Err(error) if error.kind() == ErrorKind::NotConnected => Ok(false),
-            Err(error) => Err(error.to_string()),
         }
     }
 }

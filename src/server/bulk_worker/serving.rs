@@ -4,7 +4,6 @@ use std::io;
 
 use log::{warn, Level};
 use mio::event::Event;
-use mio::net::TcpStream;
 use mio::Registry;
 use protocol::NodeId;
 
@@ -14,6 +13,7 @@ use crate::net::accept::Listeners;
 use crate::net::patience::Patience;
 use crate::net::peer::{PeerConnection, Turn};
 use crate::net::sockets::{Key, Socket, Sockets};
+use crate::net::stream::Stream;
 use crate::node::serve;
 use crate::node::snapshots::SnapshotWorker;
 use crate::time::Time;
@@ -35,7 +35,7 @@ struct Served {
 }
 
 impl Socket for Served {
-    fn stream(&mut self) -> &mut TcpStream {
+    fn stream(&mut self) -> &mut Stream {
         self.socket.stream()
     }
 }
@@ -112,7 +112,8 @@ impl Served {
                     self.ready = false;
                     return Ok(server.next(now, &self.connection, false)?);
                 }
-                Some(Turn::More) | None => turn = Some(self.socket.fill().map_err(text)?),
+                Some(Turn::More) => return Ok(now),
+                None => turn = Some(self.socket.fill().map_err(text)?),
             }
         }
     }

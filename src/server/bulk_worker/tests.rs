@@ -4,7 +4,6 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use client::{FetchError, SnapshotFetch};
-use mio::net::TcpStream;
 use protocol::command::Command;
 use protocol::format::{Format, Hello, HelloReply, Purpose};
 use protocol::snapshot::GoneReason;
@@ -16,6 +15,7 @@ use crate::kv::{Contents, Store};
 use crate::limits;
 use crate::metrics::Metrics;
 use crate::net::peer::PeerConnection;
+use crate::net::stream::Stream;
 use crate::node::fetch::Wanted;
 use crate::node::snapshots::SnapshotOptions;
 use crate::replica::FetchSnapshot;
@@ -132,7 +132,7 @@ impl Rig {
         let (stream, _) = self.listener.accept().expect("it connects");
         stream.set_nonblocking(true).expect("non-blocking");
         let mut same_socket = Some(stream.try_clone().expect("a second handle"));
-        let mut stranger = Some(PeerConnection::new(TcpStream::from_std(stream)));
+        let mut stranger = Some(PeerConnection::new(Stream::from_std(stream)));
         let before = self.metrics.total(Counter::SnapshotBytesReceived);
         while self.metrics.total(Counter::SnapshotBytesReceived) - before < bytes_max {
             let now = system::now();
@@ -183,7 +183,7 @@ impl Rig {
             while !client.is_finished() {
                 if let Ok((stream, _)) = self.listener.accept() {
                     stream.set_nonblocking(true).expect("non-blocking");
-                    strangers.push(PeerConnection::new(TcpStream::from_std(stream)));
+                    strangers.push(PeerConnection::new(Stream::from_std(stream)));
                 }
                 for socket in strangers.extract_if(.., greeted) {
                     self.serving.add(system::now(), None, socket, &mut self.sender);

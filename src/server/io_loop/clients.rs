@@ -6,7 +6,6 @@ mod greeting;
 mod tests;
 
 use log::debug;
-use mio::net::TcpStream;
 use protocol::FrameError;
 
 use super::{process, IoLoop};
@@ -14,6 +13,7 @@ use crate::limits;
 use crate::metrics::Counter;
 use crate::net::connection::{Connection, Filled};
 use crate::net::sockets::{Key, Socket};
+use crate::net::stream::Stream;
 use crate::node::receipt::What;
 use crate::node::replies;
 use crate::node::requests::{self, Answer, Owed, Permitted, Taken};
@@ -77,13 +77,13 @@ enum Stopped {
 }
 
 impl Socket for Client {
-    fn stream(&mut self) -> &mut TcpStream {
+    fn stream(&mut self) -> &mut Stream {
         self.connection.stream()
     }
 }
 
 impl Client {
-    pub(super) fn new(now: Time, stream: TcpStream) -> Client {
+    pub(super) fn new(now: Time, stream: Stream) -> Client {
         Client {
             connection: Connection::new(stream),
             stage: Stage::Greeting,
@@ -219,7 +219,7 @@ impl IoLoop {
         if client.stage == Stage::Greeting {
             return;
         }
-        if client.connection.incoming.untaken().is_empty() {
+        if !client.connection.holds_input() {
             client.patience_end = Time::NEVER;
         } else if client.patience_end == Time::NEVER {
             client.patience_end = now + Span::millis(limits::CLIENT_PATIENCE_MS);

@@ -3,7 +3,6 @@
 use std::io;
 use std::sync::Arc;
 
-use mio::net::TcpStream;
 use mio::Poll;
 
 use super::{IoLoop, Source};
@@ -11,6 +10,7 @@ use crate::kv::Reader;
 use crate::mailbox::Receiver;
 use crate::net::accept::Listeners;
 use crate::net::peer::PeerConnection;
+use crate::net::stream::Stream;
 use crate::server::process::Process;
 use crate::server::raft_loop::{Completions, IoLink, Requests};
 use crate::server::threads::{spawn, Place, Running};
@@ -35,7 +35,7 @@ impl IoThreads {
     ) -> io::Result<IoThreads> {
         let places = readers.iter().map(|_| Place::in_poll()).collect::<io::Result<Vec<_>>>()?;
         let (others, handed_over): (Vec<_>, Vec<_>) =
-            places[1..].iter().map(|place| places[0].link_to::<Vec<TcpStream>, _>(place)).unzip();
+            places[1..].iter().map(|place| places[0].link_to::<Vec<Stream>, _>(place)).unzip();
         let first = (listeners, Source::Accepts(others));
         let given = handed_over.into_iter().map(|sockets| (Listeners::default(), Source::HandedOver(sockets)));
         let sources = std::iter::once(first).chain(given);

@@ -50,7 +50,9 @@ mod tests {
 
     use super::*;
     use crate::net::accept::Listeners;
+    use crate::net::port::Port;
     use crate::net::sockets::Sockets;
+    use crate::net::stream::Stream;
     use crate::time::Time;
 
     #[test]
@@ -63,7 +65,8 @@ mod tests {
         let mut unsent = Unsent::new(2 * reply.len());
         let connect = |_| {
             let other = std::net::TcpStream::connect(listener.local_addr().expect("bound")).expect("it waits");
-            let (stream, _) = listener.accept().expect("it has connected");
+            let (socket, from) = listener.accept().expect("it has connected");
+            let stream = Stream::plain(socket, Port::Clients, from);
             (clients.insert(None, Client::new(Time(0), stream)).map_err(|(error, _)| error).expect("a socket"), other)
         };
         let others: Vec<_> = (0..2).map(connect).collect();

@@ -5,7 +5,8 @@ use protocol::{frame, Frame};
 
 use super::{note, Peers, Wrong};
 use crate::limits;
-use crate::net::refusals::{Cause, Port};
+use crate::net::port::Port;
+use crate::net::refusals::Cause;
 use crate::net::sockets::Key;
 use crate::node::links::Stage;
 use crate::replica::Replica;

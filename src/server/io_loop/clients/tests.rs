@@ -17,6 +17,7 @@ use crate::kv::Store;
 use crate::logging;
 use crate::net::accept::Listeners;
 use crate::net::listen::ListenAt;
+use crate::net::port::Port;
 use crate::replica::{History, Published, Request};
 use crate::server::io_loop::IoThreads;
 use crate::server::process::Process;
@@ -41,7 +42,7 @@ impl Rig {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         listener.set_nonblocking(true).expect("a listener");
         let address = listener.local_addr().expect("an address");
-        let listeners = Listeners::new(vec![mio::net::TcpListener::from_std(listener)]);
+        let listeners = Listeners::new(Port::Clients, vec![mio::net::TcpListener::from_std(listener)]);
         let (raft, bulk) = (Place::in_poll().expect("a poll"), Place::in_poll().expect("a poll"));
         let mut store = Store::new();
         store.record();

@@ -1,0 +1,6 @@
+//! TLS.
+
+mod certificate;
+mod session;
+
+pub use session::Session;
