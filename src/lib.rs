@@ -10,6 +10,7 @@ compile_error!(
 #[macro_use]
 pub mod sabotage;
 
+pub mod audit;
 pub mod background;
 pub mod config;
 pub mod disk;

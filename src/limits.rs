@@ -13,6 +13,27 @@ pub const NUMBER_BYTES_MAX: usize = 32;
 /// Commands up to this size are copied into an arena, so that a small command does not pin a read buffer (C-27).
 pub const COPIED_COMMAND_BYTES_MAX: usize = 4 * 1024;
 
+// users
+
+/// Most users. A change copies the table on the raft thread.
+pub const USERS_MAX: usize = 4096;
+/// Most prefixes on which one user has permissions: each is compared with every key of its requests.
+pub const GRANTS_PER_USER_MAX: usize = 256;
+/// Bytes of the encoded table of users: one block of a snapshot, and one reply.
+pub const USERS_BYTES_MAX: usize = 768 * 1024;
+/// How long a login waits for a majority to confirm the users, in milliseconds; then the node's own table decides.
+pub const LOGIN_CONFIRMATION_MS: u64 = 300;
+/// Logins that may wait for their password to be hashed.
+pub const LOGINS_WAITING_MAX: usize = 1000;
+/// How long one of them waits, in milliseconds; then it is told to try again.
+pub const LOGIN_WAIT_MS: u64 = 3_000;
+/// Longest request of a connection that has to log in and has not, in bytes.
+pub const STRANGER_BYTES_MAX: usize = 16 * 1024;
+/// How long such a connection stays open, in milliseconds.
+pub const STRANGER_PATIENCE_MS: u64 = 5_000;
+/// Such connections that an io thread's sweep leaves open.
+pub const STRANGERS_MAX: usize = 1000;
+
 // kv
 
 /// Threads that may read the skip list at a time: io threads, bulk worker, and a few to spare. The writer looks at every

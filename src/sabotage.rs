@@ -158,6 +158,15 @@ mod switch {
         LevelNotRaised, "level-not-raised", "a command that older members do not know is written before they are ruled out (C-49)";
         WatchSkips, "watch-skips", "a watch that goes on elsewhere begins with the newest change (C-45)";
         ResetLeftOut, "reset-left-out", "changes that are not known any more are left out without a word (C-46)";
+        // users
+        WriteNotAuthorised, "write-not-authorised", "an entry is applied whatever its user may do (C-59)";
+        ReadAuthorisedEarly, "read-authorised-early", "a read is authorised by the users known when it arrived (C-59)";
+        WatchOutlivesPermission, "watch-outlives-permission", "a watch goes on after its permission is revoked (C-59)";
+        ForeignSessionUsed, "foreign-session-used", "a user writes in another user's session (C-59)";
+        StartForgetsUsers, "start-forgets-users", "a node that has restarted goes by the users of its snapshot (C-59)";
+        LastAdministratorGoes, "last-administrator-goes", "a change of users leaves no administrator (C-60)";
+        RangeCheckedAtItsStart, "range-checked-at-its-start", "a range needs a permission only for its first key (C-61)";
+        AnyPasswordRecognised, "any-password-recognised", "after one login of a user any password will do (C-62)";
         // snapshots
         SnapshotShowsNewest, "snapshot-shows-newest", "a snapshot's keys are those of the moment, not of its position (C-22)";
         SnapshotWithoutSessions, "snapshot-without-sessions", "a snapshot has no sessions (C-22)";

@@ -15,6 +15,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("exit", &[]),
     ("sabotage", &[]),
     ("background", &[]),
+    ("audit", &["protocol"]),
     ("marks", &[]),
     ("random", &[]),
     ("seccomp", &[]),
@@ -37,8 +38,8 @@ const ROOMS: &[(&str, &[&str])] = &[
     (
         "node",
         &[
-            "protocol", "limits", "time", "random", "exit", "disk", "metrics", "raft", "kv", "wal", "space", "replica",
-            "snapshot",
+            "audit", "protocol", "limits", "time", "random", "exit", "disk", "metrics", "raft", "kv", "wal", "space",
+            "replica", "snapshot",
         ],
     ),
     (
@@ -63,6 +64,7 @@ const ROOMS: &[(&str, &[&str])] = &[
             "exit",
             "sabotage",
             "random",
+            "audit",
             "background",
             "space",
             "supervisor",

@@ -6,7 +6,7 @@ use protocol::format::{Format, Member};
 use protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Sequence,
-    SessionId, Term,
+    SessionId, Term, UserId,
 };
 use raftkv::raft::{AppendSequence, Input as RaftInput, Proposal, Raft, Ready, Recovered, Settings, Tuning};
 use raftkv::time::{Span, Time};
@@ -40,7 +40,14 @@ pub fn raft_step(data: &[u8]) {
             4 => {
                 let body = Bytes::copy_from_slice(input.take(4));
                 let (session, sequence) = (SessionId(0), Sequence(0));
-                let proposal = Proposal { kind: EntryKind::Command, session, sequence, body, body_checksum: 0 };
+                let proposal = Proposal {
+                    kind: EntryKind::Command,
+                    user: UserId::ANONYMOUS,
+                    session,
+                    sequence,
+                    body,
+                    body_checksum: 0,
+                };
                 let _ = node.raft.propose(node.now, proposal);
             }
             5 => node.step(Span::ZERO, RaftInput::Read { token: input.number() }),

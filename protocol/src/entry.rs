@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::ids::{ClusterId, Index, LogTime, Sequence, SessionId, Term};
+use crate::ids::{ClusterId, Index, LogTime, Sequence, SessionId, Term, UserId};
 
 /// The identity of an entry: two entries with the same term and index are the same entry (log matching).
 /// Ordered as Raft compares logs: term first, then index.
@@ -55,7 +55,7 @@ pub enum EntryKind {
 /// | 42 | 2 | reserved (0) |
 /// | 44 | 4 | body length |
 /// | 48 | 4 | CRC-32C of the body |
-/// | 52 | 4 | reserved (0) |
+/// | 52 | 4 | user; 0 below feature level 4 |
 /// | 56 | 8 | chain |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryHeader {
@@ -67,6 +67,8 @@ pub struct EntryHeader {
     pub session: SessionId,
     /// Sequence of the request within its session, or 0.
     pub sequence: Sequence,
+    /// The user of the request (C-59).
+    pub user: UserId,
     /// What the body is.
     pub kind: EntryKind,
     /// None defined; must be 0.
@@ -104,6 +106,7 @@ impl Entry {
             log_time: LogTime(previous.log_time.0 + 1),
             session: SessionId(0),
             sequence: Sequence(0),
+            user: UserId::ANONYMOUS,
             kind,
             flags: 0,
             body_len: u32::try_from(body.len()).expect("a body fits its limit"),

@@ -280,7 +280,7 @@ fn entry_headers_round_trip_and_refuse_what_is_reserved() {
         for entry in &append.entries {
             let bytes = entry.header.encode();
             assert_eq!(EntryHeader::decode(&bytes), Ok(entry.header));
-            for reserved in [41, 42, 43, 52, 53, 54, 55] {
+            for reserved in [41, 42, 43] {
                 let mut bytes = bytes;
                 bytes[reserved] = 1;
                 assert!(matches!(EntryHeader::decode(&bytes), Err(DecodeError::Reserved(_))), "byte {reserved}");

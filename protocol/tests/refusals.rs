@@ -216,7 +216,7 @@ fn commands_are_exact() {
         body[at] = byte;
         Command::decode(&body).map(|_| ()).unwrap_err()
     };
-    for kind in [0, 17, 255] {
+    for kind in [0, 100, 255] {
         assert_eq!(with(0, kind), DecodeError::UnknownCommand(kind));
     }
     assert_eq!(with(1, 1), DecodeError::Reserved("command flags"));
@@ -408,7 +408,7 @@ fn replies_of_a_newer_server() {
     assert_eq!(header_of(damaged(&good, |p| p[10] = 200)).reason, Reason::Other);
     assert_eq!(header_of(damaged(&good, |p| p[12] = 3)).effect, Effect::Unknown);
     assert_eq!(damaged(&good, |p| p[8] = 1), decode_error(DecodeError::Value { field: "status", value: 257 }));
-    assert_eq!(damaged(&good, |p| p[13] = 14), decode_error(DecodeError::Value { field: "body kind", value: 14 }));
+    assert_eq!(damaged(&good, |p| p[13] = 100), decode_error(DecodeError::Value { field: "body kind", value: 100 }));
     assert_eq!(damaged(&good, |p| p[14] = 4), decode_error(DecodeError::Reserved("reply flags")));
     assert_eq!(damaged(&good, |p| p[28] = 0xff), decode_error(DecodeError::Utf8("message")));
 }

@@ -14,6 +14,7 @@ use raftkv_protocol::format::{Format, Hello, HelloReply, Life, Member, Purpose, 
 use raftkv_protocol::kind::Kind;
 use raftkv_protocol::members::{MemberState, Members, Vote, WaitingNode};
 use raftkv_protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
+use raftkv_protocol::password::PasswordHash;
 use raftkv_protocol::receipt::{MemberTimes, Receipt, Stage};
 use raftkv_protocol::reply::{
     Answer, Build, Detail, Effect, Fate, KeyEnd, MemberStatus, NodeStatus, OpenLease, Reason, RefusedOperation,
@@ -22,7 +23,9 @@ use raftkv_protocol::reply::{
 use raftkv_protocol::request::{ReadMode, RequestHeader, ViewId};
 use raftkv_protocol::snapshot::{Fetch, GoneReason};
 use raftkv_protocol::transaction::{Condition, Ends, Lasts, Step, StepResult, TransactionBuilder};
+use raftkv_protocol::users::{Grant, Rights, User, UserAction, UserChange, UserList};
 use raftkv_protocol::watch::{Part, Start};
+use raftkv_protocol::UserId;
 use raftkv_protocol::*;
 
 /// A name, what it stands for, and its bytes.
@@ -192,6 +195,8 @@ fn requests() -> Vec<(&'static str, &'static str, Sample)> {
         ("open_session", "Open a session.", request(OwnedRequest::OpenSession)),
         ("get", "get hello.", request(OwnedRequest::Get(b"hello".to_vec()))),
         ("get_end", "When does hello end by itself?", request(OwnedRequest::GetEnd(b"hello".to_vec()))),
+        ("login", "As app, with the password secret.", request(OwnedRequest::Login("app".into(), b"secret".into()))),
+        ("users", "The users.", request(OwnedRequest::Users)),
         ("leases", "The leases with ids above 40.", request(OwnedRequest::Leases(40))),
         (
             "watch",
@@ -329,6 +334,8 @@ fn replies() -> Vec<(&'static str, &'static str, Sample)> {
                 OwnedBody::Leases(vec![OpenLease { id: SessionId(42), ttl_ms: 10_000, left_ms: 7_000, keys: 2 }]),
             ),
         ),
+("users", "To user 2: it is app, has a password, and may read app/.", reply(header(Status::Ok, Reason::None, Nothing, 50), None,
+OwnedBody::Users(UserList { caller: UserId(2), users: vec![User { id: UserId(2), name: "app".into(), has_password: true, grants: vec![Grant { prefix: b"app/".into(), rights: Rights::READ }] }] }))),
         (
             "events",
             "Of the watch that request 7 began: a was written at 42, b removed at 43, and there is nothing more up to 45.",
@@ -663,6 +670,8 @@ fn commands_are_encoded_as_committed() {
     let take = Step::change(Operation::Put { key: b"lock", value: b"me" }).lasting(Lasts::With(SessionId(42)));
     assert!(lock.condition(Condition::missing(b"lock")) && lock.then(take) && lock.otherwise(Step::get(b"lock")));
     let query = Command::QueryOutcome { session: SessionId(42), sequence: Sequence(7) };
+    let hash = PasswordHash::new(b"secret", [b's'; 16]);
+    let of_app = |action| Command::ChangeUsers(UserChange { name: "app", action });
     let commands = [
         ("put", "put hello = raftkv", Command::Put { key: b"hello", value: b"raftkv" }),
         ("update", "update hello = an empty value", Command::Update { key: b"hello", value: b"" }),
@@ -688,6 +697,12 @@ fn commands_are_encoded_as_committed() {
         ("keep_leases", "lease 42 is used", Command::KeepLeases(Leases::one(&[42, 0, 0, 0, 0, 0, 0, 0]))),
         ("close_lease", "end lease 42", Command::CloseLease { lease: SessionId(42) }),
         ("offer_session", "ask for the id of a single-write session", Command::OfferSession),
+        (
+            "add_user",
+            "add app with the password secret; the salt is sixteen times s",
+            of_app(UserAction::Add(Some(hash.as_bytes()))),
+        ),
+        ("grant", "let app read app/", of_app(UserAction::Grant(Rights::READ, b"app/"))),
     ];
     let vectors = commands.map(|(name, note, command)| {
         let mut bytes = Vec::new();

@@ -139,7 +139,12 @@ impl Log {
             }
         };
         let sequence = Sequence(sequence.cast_unsigned());
-        let origin = Origin { session: SessionId(session), sequence, log_time: LogTime(self.seconds * 1_000) };
+        let origin = Origin {
+            session: SessionId(session),
+            sequence,
+            log_time: LogTime(self.seconds * 1_000),
+            ..Origin::default()
+        };
         for store in stores {
             store.execute(Index(self.index), origin, &command);
             store.publish(Index(self.index));
@@ -161,6 +166,7 @@ fn copied(store: &Store) -> Restored {
         Session::decode(&bytes).expect("it was encoded")
     };
     Restored {
+        users: Default::default(),
         position: Position { id: EntryId { term: Term(1), index: store.applied() }, ..Position::default() },
         format: Format { cluster: protocol::ClusterId(1), members: Vec::new() },
         configuration: None,
@@ -260,7 +266,12 @@ fn c43_the_definition_is_fixed() {
     let mut store = Store::new();
     store.execute(Index(1), Origin::default(), &Command::Put { key: b"key", value: b"value" });
     let key = store.digest();
-    let origin = |sequence| Origin { session: SessionId(2), sequence: Sequence(sequence), log_time: LogTime(7) };
+    let origin = |sequence| Origin {
+        session: SessionId(2),
+        sequence: Sequence(sequence),
+        log_time: LogTime(7),
+        ..Origin::default()
+    };
     store.execute(Index(2), origin(0), &Command::OpenSession);
     let opened = store.digest();
     store.execute(Index(3), origin(1), &Command::Put { key: b"key", value: b"" });

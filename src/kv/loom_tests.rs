@@ -207,6 +207,7 @@ fn restored(applied: u64) -> Restored {
     }
     let id = protocol::EntryId { term: protocol::Term(1), index: Index(applied) };
     Restored {
+        users: Default::default(),
         position: Position { id, ..Position::default() },
         format: protocol::format::Format { cluster: protocol::ClusterId(1), members: Vec::new() },
         configuration: None,

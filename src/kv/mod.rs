@@ -9,6 +9,7 @@
 //!  store.publish(revision)                      if pinned.applied() >= read_index { pinned.get(key) }
 //! ```
 
+mod access;
 mod changes;
 mod digest;
 #[cfg(all(test, not(loom)))]
@@ -35,6 +36,7 @@ mod sync;
 #[cfg(all(test, not(loom)))]
 mod tests;
 mod transaction;
+mod users;
 mod view;
 
 use std::sync::Arc;
@@ -47,7 +49,7 @@ use protocol::reply::OpenLease;
 pub use protocol::reply::{Item, Versioned};
 use protocol::request::ViewId;
 use protocol::transaction::Ends;
-use protocol::{Index, LogTime, SessionId};
+use protocol::{Index, LogTime, SessionId, UserId};
 use sessions::{Met, Origin, Sessions};
 use view::Purpose;
 
@@ -57,6 +59,7 @@ pub use outcome::{Executed, Fate, Outcome, Refusal, Reply};
 pub use restored::{Contents, Restored};
 pub use sessions::{Session, SessionError};
 pub use skiplist::{Builder, Built, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired, ViewPinned, WithEnds};
+pub use users::{Users, UsersRefusal};
 pub use view::{ViewCounts, ViewsFull};
 
 /// The state machine's writer; owned by the raft thread.
@@ -66,6 +69,7 @@ pub struct Store {
     /// When keys end by themselves.
     endings: Endings,
     sessions: Sessions,
+    users: Arc<Users>,
     /// What the steps of the last transaction brought, until somebody takes it.
     results: Option<Arc<[u8]>>,
 }
@@ -79,12 +83,12 @@ impl Default for Store {
 impl Store {
     /// An empty store, applied up to index 0.
     pub fn new() -> Self {
-        Self::over(Builder::new().finish(Index(0)), Sessions::default())
+        Self::over(Builder::new().finish(Index(0)), Sessions::default(), Arc::default())
     }
 
     /// The state that a snapshot holds, at start.
     pub fn restore(restored: Restored) -> Self {
-        Self::over(restored.built, Sessions::restore(restored.sessions))
+        Self::over(restored.built, Sessions::restore(restored.sessions), restored.users)
     }
 
     /// Puts the state of a snapshot in place of this one, in one step (C-19): readers see the old state or the new one, and
@@ -98,6 +102,8 @@ impl Store {
         self.endings = built.take_endings();
         self.sessions.replace(restored.sessions);
         self.open_leases();
+        self.users = restored.users;
+        self.list.users().put(&self.users);
         self.list.replace(built)
     }
 
@@ -110,11 +116,16 @@ impl Store {
         if self.sessions.is_overdue_lease(origin.session, origin.log_time) {
             self.end_lease(revision, origin);
         }
+        if !self.users.are_initial() || matches!(command, Command::ChangeUsers(_)) {
+            if let Some(executed) = self.guard(revision, origin, command) {
+                return Reply::Executed(executed);
+            }
+        }
         let outcome = match command {
-            Command::OpenSession | Command::OfferSession => self.sessions.open(revision, origin.log_time, 0),
+            Command::OpenSession | Command::OfferSession => self.sessions.open(revision, origin, 0),
             Command::OpenLease { ttl_ms } => {
                 let ttl_ms = (*ttl_ms).clamp(*crate::limits::LEASE_MS.start(), *crate::limits::LEASE_MS.end());
-                let outcome = self.sessions.open(revision, origin.log_time, ttl_ms);
+                let outcome = self.sessions.open(revision, origin, ttl_ms);
                 if outcome != Outcome::SessionsFull {
                     self.endings.open(SessionId(revision.0));
                 }
@@ -163,15 +174,16 @@ impl Store {
         }
     }
 
-    /// One page of the leases with ids above `after`, as of `log_time`.
-    pub fn leases(&self, after: SessionId, log_time: LogTime) -> Vec<OpenLease> {
+    /// One page of the leases with ids above `after`, as of `log_time`: those that the user may use, all for an administrator.
+    pub fn leases(&self, user: UserId, after: SessionId, log_time: LogTime) -> Vec<OpenLease> {
         let lease = |(id, ttl_ms, expiry): (SessionId, u64, LogTime)| OpenLease {
             id,
             ttl_ms,
             left_ms: expiry.0.saturating_sub(log_time.0).min(ttl_ms),
             keys: self.endings.owned_by(id).unwrap_or(0) as u64,
         };
-        self.sessions.leases_after(after).take(crate::limits::LEASES_PER_PAGE).map(lease).collect()
+        let user = if self.users.is_admin(user) { UserId::LOCAL } else { user };
+        self.sessions.leases_after(user, after).take(crate::limits::LEASES_PER_PAGE).map(lease).collect()
     }
 
     /// Says which keys the commands that are executed next will look for, at most [`crate::limits::WARM_KEYS`] of them:
@@ -288,6 +300,7 @@ impl Store {
     /// Publishes everything up to `applied` (C-19); call it after every entry, also after those that write nothing.
     /// Then frees a bounded number of old versions (C-20): more than the entry can have left, so that a backlog shrinks.
     pub fn publish(&mut self, applied: Index) {
+        self.list.users().put(&self.users);
         self.list.publish(applied.0);
     }
 
@@ -314,7 +327,7 @@ impl Store {
     /// The state in one number, as of the last entry that was executed, published or not (C-43). Equal states have equal ones,
     /// whether they came from the log or from a snapshot; of 2^64 others one has the same, of 2^32 that differ in one value.
     pub fn digest(&self) -> u64 {
-        self.list.digest().wrapping_add(self.sessions.digest())
+        self.list.digest().wrapping_add(self.sessions.digest()).wrapping_add(self.users.digest())
     }
 
     /// Bytes of the blocks of nodes and versions, those that wait to be freed included; the pages that the blocks lie in
@@ -377,9 +390,10 @@ impl Store {
         self.list.view_counts()
     }
 
-    fn over(mut built: Built, sessions: Sessions) -> Self {
+    fn over(mut built: Built, sessions: Sessions, users: Arc<Users>) -> Self {
         let (keys, endings) = (built.keys(), built.take_endings());
-        let mut store = Self { list: skiplist::Writer::over(built), keys, endings, sessions, results: None };
+        let mut store = Self { list: skiplist::Writer::over(built), keys, endings, sessions, users, results: None };
+        store.list.users().put(&store.users);
         store.open_leases();
         store
     }

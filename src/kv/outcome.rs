@@ -4,6 +4,7 @@ use protocol::reply::{self, Answer, Detail, Effect, Reason, RefusedOperation, Re
 use protocol::transaction::Decided;
 use protocol::{Index, SessionId};
 
+use super::UsersRefusal;
 use crate::limits;
 
 /// What became of a command.
@@ -53,6 +54,10 @@ pub enum Outcome {
         /// Why.
         why: Refusal,
     },
+    /// Refused: the user lacks a permission (C-61).
+    Denied,
+    /// Refused: a change of users.
+    UsersRefused(UsersRefusal),
     /// The lease is open; its id is the revision.
     LeaseOpened {
         /// How long it lasts without being used, in milliseconds of log time.
@@ -182,6 +187,7 @@ impl Executed {
                 ttl_ms,
                 window: u32::try_from(limits::SESSION_WINDOW).expect("a window is small"),
             }),
+            (Outcome::Denied, _) => ReplyBody::Message("the user lacks a permission that this request needs"),
             (_, Detail::Held(held)) => ReplyBody::Decided(Decided { held, results: None }),
             (_, Detail::Nothing) => ReplyBody::Empty,
             (_, Detail::Number(number)) => ReplyBody::Number(number),
@@ -220,6 +226,13 @@ impl Executed {
             Outcome::NotANumber => failed(Reason::NotANumber),
             Outcome::Overflow => failed(Reason::Overflow),
             Outcome::BatchRefused { position, why } => self.refused_step(position.into(), why),
+            Outcome::Denied => answer(Status::BadRequest, Reason::Denied, Effect::None),
+            Outcome::UsersRefused(why) => failed(match why {
+                UsersRefusal::LastAdministrator => Reason::LastAdministrator,
+                UsersRefusal::TooMany => Reason::TooManyUsers,
+                UsersRefusal::NotGranted => Reason::NotGranted,
+                UsersRefusal::BuiltIn => Reason::BuiltIn,
+            }),
             Outcome::SessionsFull => not_executed(Reason::Overload),
             Outcome::SessionExpired => not_executed(Reason::SessionExpired),
             Outcome::Forgotten => not_executed(Reason::Forgotten),

@@ -21,6 +21,7 @@ fn restored(applied: u64, items: &[Item<'_>]) -> Restored {
     }
     let id = EntryId { term: Term(1), index: Index(applied) };
     Restored {
+        users: Default::default(),
         position: Position { id, ..Position::default() },
         format: Format { cluster: ClusterId(1), members: Vec::new() },
         configuration: None,

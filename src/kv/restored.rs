@@ -6,7 +6,7 @@ use protocol::configuration::Configuration;
 use protocol::format::Format;
 use protocol::Position;
 
-use super::{Built, Session};
+use super::{Built, Session, Users};
 
 /// The part of a snapshot that is no key, captured when its view was opened (C-22).
 #[derive(Clone, Debug)]
@@ -19,6 +19,8 @@ pub struct Contents {
     pub configuration: Option<Arc<Configuration>>,
     /// The table of sessions.
     pub sessions: Vec<Arc<Session>>,
+    /// The users.
+    pub users: Arc<Users>,
     /// Some keys end by themselves, or some sessions have what earlier versions do not know.
     pub has_ends: bool,
 }
@@ -33,6 +35,8 @@ pub struct Restored {
     pub configuration: Option<Arc<Configuration>>,
     /// The table of sessions.
     pub sessions: Vec<Session>,
+    /// The users.
+    pub users: Arc<Users>,
     /// The keys, applied up to the position.
     pub built: Built,
 }

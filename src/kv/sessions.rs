@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use protocol::{Index, LogTime, Sequence, SessionId};
+use protocol::{Index, LogTime, Sequence, SessionId, UserId};
 
 use super::digest;
 use super::outcome::{Executed, Fate, Outcome};
@@ -40,6 +40,8 @@ pub struct Origin {
     pub session: SessionId,
     /// Its sequence within the session.
     pub sequence: Sequence,
+    /// Its user.
+    pub user: UserId,
     /// The log time of the entry.
     pub log_time: LogTime,
 }
@@ -79,6 +81,8 @@ pub struct SessionCounts {
 #[derive(Clone, Debug)]
 pub struct Session {
     id: SessionId,
+    /// The user who opened it (C-59).
+    user: UserId,
     last_use: LogTime,
     /// The highest sequence that has a result.
     highest: Sequence,
@@ -168,6 +172,25 @@ impl Sessions {
         self.digest = self.digest.wrapping_add(session);
     }
 
+    /// The user of an open session, or of a single write that has a result.
+    pub fn owner(&self, id: SessionId, sequence: Sequence) -> Option<UserId> {
+        match id.is_single() {
+            true => self.singles.owner((id, sequence)),
+            false => self.open.get(&id).map(|session| session.user),
+        }
+    }
+
+    /// Whether the user may name this session in a command: to keep it, close it, query it or own keys with it.
+    pub fn is_open_to(&self, user: UserId, id: SessionId, sequence: Sequence) -> bool {
+        self.owner(id, sequence).is_none_or(|owner| is_shared(owner, user))
+    }
+
+    /// Whether the request is numbered in another user's session.
+    pub(super) fn is_foreign(&self, origin: Origin) -> bool {
+        origin.user != UserId::LOCAL
+            && self.owner(origin.session, origin.sequence).is_some_and(|owner| owner != origin.user)
+    }
+
     /// Numbers for status.
     pub fn counts(&self) -> SessionCounts {
         SessionCounts { open: self.open.len() as u64, ..self.counts }
@@ -193,11 +216,11 @@ impl Sessions {
     }
 
     /// Opens the session of the entry at `revision`; a lease of so many milliseconds, if that is not 0.
-    pub(super) fn open(&mut self, revision: Index, log_time: LogTime, lease_ms: u64) -> Outcome {
+    pub(super) fn open(&mut self, revision: Index, origin: Origin, lease_ms: u64) -> Outcome {
         if self.open.len() >= limits::SESSIONS_MAX {
             return Outcome::SessionsFull;
         }
-        let session = Session { lease_ms, ..Session::new(SessionId(revision.0), log_time) };
+        let session = Session { lease_ms, user: origin.user, ..Session::new(SessionId(revision.0), origin.log_time) };
         self.digest = self.digest.wrapping_add(session.hash());
         if session.is_lease() {
             self.leases.insert((session.expiry(), session.id));
@@ -291,7 +314,7 @@ impl Sessions {
             session.is_lease() && session.expiry() >= sabotage!(OverdueSessionKept, log_time, LogTime(0))
         });
         if is_there {
-            self.keep(Origin { session: id, sequence: Sequence(0), log_time });
+            self.keep(Origin { session: id, sequence: Sequence(0), log_time, ..Origin::default() });
         }
         is_there
     }
@@ -369,9 +392,15 @@ impl Sessions {
     }
 
     /// The leases with ids above `after`: id, time to live in milliseconds, and expiry.
-    pub(super) fn leases_after(&self, after: SessionId) -> impl Iterator<Item = (SessionId, u64, LogTime)> + '_ {
+    pub(super) fn leases_after(
+        &self,
+        user: UserId,
+        after: SessionId,
+    ) -> impl Iterator<Item = (SessionId, u64, LogTime)> + '_ {
         let sessions = self.open.range((Bound::Excluded(after), Bound::Unbounded)).map(|(_, session)| session);
-        sessions.filter(|session| session.is_lease()).map(|lease| (lease.id, lease.lease_ms, lease.expiry()))
+        sessions
+            .filter(move |session| session.is_lease() && is_shared(session.user, user))
+            .map(|lease| (lease.id, lease.lease_ms, lease.expiry()))
     }
 
     fn rebuild_due(&mut self) {
@@ -384,7 +413,16 @@ impl Sessions {
 impl Session {
     fn new(id: SessionId, log_time: LogTime) -> Self {
         let (highest, brought) = (Sequence(0), Brought::default());
-        Self { id, last_use: log_time, highest, results: Vec::new(), digest: 0, lease_ms: 0, brought }
+        Self {
+            id,
+            user: UserId::ANONYMOUS,
+            last_use: log_time,
+            highest,
+            results: Vec::new(),
+            digest: 0,
+            lease_ms: 0,
+            brought,
+        }
     }
 
     /// Whether it has a time of its own and may own keys.
@@ -440,10 +478,10 @@ impl Session {
     /// What the state's digest has of it.
     pub(super) fn hash(&self) -> u64 {
         let hash = digest::hash([self.id.0, self.last_use.0, self.highest.0, self.digest]);
-        if self.lease_ms == 0 && self.brought.results.is_empty() {
+        if !self.has_more() {
             return hash;
         }
-        digest::hash([hash, self.lease_ms, self.brought.digest, 0])
+        digest::hash([hash, self.lease_ms, self.brought.digest, self.user.0.into()])
     }
 
     /// The result of a sequence.
@@ -498,7 +536,7 @@ impl Brought {
 /// Equal are sessions that answer equally: what lies forgotten in the ring does not count.
 impl PartialEq for Session {
     fn eq(&self, other: &Self) -> bool {
-        let head = |session: &Self| (session.id, session.last_use, session.highest, session.lease_ms);
+        let head = |session: &Self| (session.id, session.user, session.last_use, session.highest, session.lease_ms);
         head(self) == head(other) && self.brought == other.brought && self.kept_results().eq(other.kept_results())
     }
 }
@@ -508,6 +546,11 @@ impl Eq for Session {}
 impl Kept {
     const EMPTY: Self =
         Self { sequence: Sequence(0), executed: Executed { outcome: Outcome::Never, revision: Index(0) } };
+}
+
+/// A session that was opened without a login is anybody's, so its locks survive when its client becomes a user (C-60).
+fn is_shared(owner: UserId, with: UserId) -> bool {
+    owner == with || owner == UserId::ANONYMOUS || with == UserId::LOCAL
 }
 
 fn place(sequence: Sequence) -> usize {

@@ -60,6 +60,7 @@ fn restored(revision: u64) -> Restored {
     }
     let id = protocol::EntryId { term: protocol::Term(1), index: Index(revision) };
     Restored {
+        users: Default::default(),
         position: Position { id, ..Position::default() },
         format: protocol::format::Format { cluster: protocol::ClusterId(1), members: Vec::new() },
         configuration: None,

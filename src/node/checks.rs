@@ -3,9 +3,11 @@
 
 use protocol::command::{Command, Operation};
 use protocol::members::{MemberAction, MemberChange};
+use protocol::password::PASSWORD_BYTES_MAX;
 use protocol::reply::{Reason, Status};
 use protocol::request::{Request, RequestHeader, Scan};
 use protocol::transaction::{Action, Fact, Step};
+use protocol::users::NAME_BYTES_MAX;
 use protocol::watch::Watch;
 use protocol::Incarnation;
 
@@ -50,7 +52,10 @@ pub(super) fn check(
         Request::Watch(_) | Request::Unwatch(_) => Ok(()),
         Request::Scan(_) | Request::CloseView(_) | Request::Status => Ok(()),
         Request::TakeSnapshot | Request::LogLevel(_) | Request::Lead(_) => Ok(()),
-        Request::Members | Request::Leases { .. } => Ok(()),
+        Request::Login { user, password } if user.len() > NAME_BYTES_MAX || password.len() > PASSWORD_BYTES_MAX => {
+            Err((Status::BadRequest, Reason::LoginFailed, "no user has so long a name or password"))
+        }
+        Request::Members | Request::Leases { .. } | Request::Login { .. } | Request::Users => Ok(()),
         Request::ChangeMembers(change) => check_addresses(change),
         _ => Err((Status::BadRequest, Reason::UnknownKind, "this server does not know the request")),
     }

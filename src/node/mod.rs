@@ -4,6 +4,7 @@
 
 pub(crate) mod arena;
 mod backups;
+pub mod caller;
 pub mod checks;
 pub mod dial;
 pub mod fetch;

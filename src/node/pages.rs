@@ -17,9 +17,9 @@ use crate::replica::Request;
 #[derive(Clone, Debug)]
 pub(super) struct PendingScan {
     pub(super) view: Option<ViewId>,
-    from: Bytes,
+    pub(super) from: Bytes,
     /// Empty: to the end.
-    to: Bytes,
+    pub(super) to: Bytes,
     limit: u32,
     keys_only: bool,
     count_only: bool,

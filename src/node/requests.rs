@@ -10,6 +10,7 @@
 //! The caller owns connections and their output, the batch for the replica, and the store's reader. A request takes a credit when
 //! it is taken (C-26).
 
+mod access;
 mod answers;
 mod read_lease;
 #[cfg(test)]
@@ -23,17 +24,20 @@ use protocol::command::Command;
 use protocol::reply::{Reason, Status};
 use protocol::request::{Incoming, LogLevel, ReadMode, Request as Wire, RequestHeader};
 use protocol::watch::Start;
-use protocol::{ClusterId, Frame, Kind, RequestId, SessionId};
+use protocol::{ClusterId, DecodeError, Frame, Kind, RequestId, SessionId};
 
 use super::arena::Arena;
+use super::caller::Caller;
 use super::checks::{self, SizeLimits};
 use super::pages::{Pages, PendingScan};
 use super::replies;
 use super::watches::{WatchId, WatchedRange, Watches};
+use crate::audit::Audited;
 use crate::kv::Reader;
 use crate::limits;
-use crate::replica::{Change, ConnectionId, Published, ReplyTo, Request};
+use crate::replica::{Change, ConnectionId, KnownUsers, Published, ReplyTo, Request};
 use crate::time::{Span, Time};
+pub use access::{deny, Login, Needs};
 pub use answers::{Answer, SnapshotEnd};
 pub use read_lease::Permitted;
 
@@ -78,6 +82,11 @@ pub struct RequestTable {
     /// The encoded receipt of an answer that is due.
     receipt: Option<(ReplyTo, Vec<u8>)>,
     watches: Watches,
+    known: KnownUsers,
+    /// Logins that are ready to be verified.
+    logins: Vec<Login>,
+    /// Administrative requests without a result; each holds a credit.
+    audited: Vec<(ReplyTo, Audited)>,
     /// The permission that says up to where the watches are complete, and when it is asked for next.
     progress: (Option<u64>, Time),
 }
@@ -92,9 +101,11 @@ pub struct Connection<'a> {
     pub out: &'a mut Vec<u8>,
 }
 
-/// What one connection is owed.
+/// What one connection is owed, and to whom.
 #[derive(Debug, Default)]
 pub struct Owed {
+    /// The client.
+    pub caller: Caller,
     /// Requests without a reply.
     replies: u32,
     /// What waits for room among the unsent replies.
@@ -122,7 +133,7 @@ pub enum Taken<'a> {
     Members(RequestId),
     /// Show or change what the process logs, and answer.
     LogLevel(RequestId, LogLevel<'a>),
-    /// It could not be decoded, and was refused. `ends`: it is no request at all, and the connection is to be closed.
+    /// It could not be decoded, and was refused. `ends`: it is no request at all, or a login, and the connection is to be closed.
     Undecodable {
         /// Read nothing more.
         ends: bool,
@@ -159,6 +170,15 @@ enum Want {
     Watch(Box<(WatchedRange, Start)>),
     /// The leases above this id.
     Leases(SessionId),
+    Users,
+    /// It waits for the current users as a read does.
+    Login(Box<Login>),
+}
+
+/// The kind of the frame that begins here; none if too little of it has come.
+#[inline]
+pub fn kind_of(frame: &[u8]) -> Option<Result<Kind, DecodeError>> {
+    frame.get(KIND_AT).map(|kind| Kind::from_wire(*kind))
 }
 
 impl RequestTable {
@@ -186,6 +206,9 @@ impl RequestTable {
             explained_token: None,
             receipt: None,
             watches: Watches::default(),
+            known: KnownUsers::default(),
+            logins: Vec::new(),
+            audited: Vec::new(),
             progress: (None, Time::NEVER),
         }
     }
@@ -204,13 +227,13 @@ impl RequestTable {
     /// much is uncommitted (C-26). What goes to the replica waits while the batch is full. Whatever else a client says
     /// costs nothing that lasts.
     pub fn may_take(&self, frame: &[u8]) -> bool {
-        match frame.get(KIND_AT).map(|kind| Kind::from_wire(*kind)) {
+        match kind_of(frame) {
             Some(Ok(Kind::Write)) => self.credits > 0 && !self.published.paused() && !self.is_batch_full(),
             Some(Ok(Kind::Get | Kind::GetEnd | Kind::Watch | Kind::SnapshotTake | Kind::Lead | Kind::MemberChange)) => {
                 self.credits > 0
             }
             Some(Ok(Kind::Scan)) => self.credits > 0 && !self.is_full(),
-            Some(Ok(Kind::Leases)) => self.credits > 0,
+            Some(Ok(Kind::Leases | Kind::Users | Kind::Login)) => self.credits > 0,
             Some(Ok(Kind::CloseView)) => !self.is_batch_full(),
             _ => true,
         }
@@ -231,13 +254,14 @@ impl RequestTable {
                 let request = Wire::id(frame);
                 let id = request.unwrap_or_default();
                 replies::refused(connection.out, id, Status::BadRequest, error.reason(), &error.to_string());
-                return Taken::Undecodable { ends: request.is_none() };
+                return Taken::Undecodable { ends: request.is_none() || frame.number() == Kind::Login as u8 };
             }
         };
         if let Err((status, reason, text)) = checks::check(&self.sizes, &self.published, &header, &request, reader) {
             replies::refused(connection.out, header.request, status, reason, text);
-            return Taken::Done;
+            return if reason == Reason::LoginFailed { Taken::Undecodable { ends: true } } else { Taken::Done };
         }
+        let Some(user) = self.admit(&header, &request, connection) else { return Taken::Done };
         self.now = now;
         let deadline = checks::deadline(now, &header);
         let reply_to = self.reply_to(connection.id, header.request);
@@ -247,7 +271,7 @@ impl RequestTable {
                 self.batch_bytes += body.len();
                 let RequestHeader { session, sequence, explain, .. } = header;
                 let body_checksum = command_checksum;
-                batch.push(Request::Propose { reply_to, body, body_checksum, session, sequence, deadline });
+                batch.push(Request::Propose { reply_to, body, body_checksum, session, sequence, user, deadline });
                 self.lend_credit(connection.owed);
                 // Receipts are for commands that a person follows one by one.
                 let explain = explain && !matches!(written, Command::Transaction(_) | Command::OfferSession);
@@ -299,6 +323,11 @@ impl RequestTable {
             Wire::LogLevel(wanted) => return Taken::LogLevel(header.request, wanted),
             Wire::Status => return Taken::Status(header.request),
             Wire::Members => return Taken::Members(header.request),
+            Wire::Login { user, password } => {
+                self.log_in(now, connection, header.request, user, password);
+                return Taken::Done;
+            }
+            Wire::Users => Want::Users,
             Wire::Leases { after } => Want::Leases(after),
             Wire::Get { key } => Want::Get(self.keys.keep(key)),
             Wire::GetEnd { key } => Want::End(self.keys.keep(key)),
@@ -410,6 +439,11 @@ impl RequestTable {
 }
 
 impl Owed {
+    /// Of a new connection.
+    pub fn to(caller: Caller) -> Owed {
+        Owed { caller, ..Owed::default() }
+    }
+
     /// Requests without a reply.
     pub fn replies(&self) -> u32 {
         self.replies

@@ -114,7 +114,7 @@ fn for_replica(
         changes: found.configurations.into_iter().map(|(index, changed)| (index, Arc::new(changed))).collect(),
         tail: found.tail,
     };
-    replica::Recovered { format: found.meta.format, log, snapshot }
+    replica::Recovered { format: found.meta.format, log, snapshot, user_changes: found.user_changes }
 }
 
 /// A log that begins behind the snapshot needs one that is newer; if those were set aside as damaged, that is why.

@@ -12,10 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use protocol::reply::Item;
+use protocol::users::Rights;
 use protocol::watch::{self, Change, Events, Happened, Part, Start};
-use protocol::{Index, RequestId};
+use protocol::{Index, RequestId, UserId};
 
-use crate::kv::{Changes, Noted, Pinned};
+use crate::kv::{Changes, Noted, Pinned, Users};
 use crate::limits;
 use crate::replica::{ConnectionId, History};
 use by_range::ByRange;
@@ -116,6 +117,10 @@ impl WatchedRange {
         WatchedRange { from: watch.from.into(), to: watch.to.into(), keys_only: watch.keys_only }
     }
 
+    pub(super) fn is_permitted(&self, users: &Users, user: UserId) -> bool {
+        users.may_range(user, Rights::READ, &self.from, &self.to)
+    }
+
     fn key_bytes(&self) -> usize {
         self.from.len() + self.to.len()
     }
@@ -137,6 +142,11 @@ impl Watches {
 
     pub(super) fn is_empty(&self) -> bool {
         self.watches.is_empty()
+    }
+
+    /// Whether the watch is there, and the user may not read its range.
+    pub(super) fn is_denied(&self, id: WatchId, users: &Users, user: UserId) -> bool {
+        !users.are_initial() && self.watches.get(&id).is_some_and(|watch| !watch.range.is_permitted(users, user))
     }
 
     /// All that a connection has.

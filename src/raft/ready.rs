@@ -8,6 +8,7 @@ use protocol::format::{Format, HardState};
 use protocol::message::{Envelope, SnapshotOffer};
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Sequence, SessionId, Term,
+    UserId,
 };
 
 use crate::limits;
@@ -158,6 +159,8 @@ pub struct Proposal {
     pub session: SessionId,
     /// Sequence in the session, or 0.
     pub sequence: Sequence,
+    /// The user who asks.
+    pub user: UserId,
     /// The body.
     pub body: Bytes,
     /// Its CRC-32C.
@@ -168,7 +171,14 @@ impl Proposal {
     /// An entry of the leader's own, which belongs to no session.
     pub fn own(kind: EntryKind, body: Vec<u8>) -> Self {
         let body_checksum = Entry::checksum(&body);
-        Self { kind, session: SessionId(0), sequence: Sequence(0), body: body.into(), body_checksum }
+        Self {
+            kind,
+            session: SessionId(0),
+            sequence: Sequence(0),
+            user: UserId::ANONYMOUS,
+            body: body.into(),
+            body_checksum,
+        }
     }
 }
 

@@ -36,6 +36,7 @@ impl Raft {
             )),
             session: proposal.session,
             sequence: proposal.sequence,
+            user: proposal.user,
             kind: proposal.kind,
             flags: 0,
             body_len: u32::try_from(proposal.body.len()).expect("a body fits its limit"),

@@ -75,7 +75,10 @@ fn replay(disk: &Disk, survivor: &Survivor, until: Index, boot: u64) -> Result<(
     let (node, incarnation) = (survivor.meta().node, survivor.meta().incarnation);
     let (format, configuration) = (survivor.format.clone(), survivor.changed());
     let has_ends = store.has_ends();
-    Ok((Header { node, incarnation, boot, position, format, configuration, has_ends }, store))
+    Ok((
+        Header { node, incarnation, boot, position, format, configuration, has_ends, users: store.users().clone() },
+        store,
+    ))
 }
 
 fn partial(file: &Path) -> PathBuf {

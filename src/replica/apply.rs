@@ -124,7 +124,7 @@ fn execute(
     command: Option<&Command<'_>>,
     body: &[u8],
 ) -> Result<Option<Reply>, String> {
-    let EntryHeader { id, session, sequence, log_time, kind, .. } = header;
+    let EntryHeader { id, session, sequence, user, log_time, kind, .. } = header;
     match (kind, command) {
         (EntryKind::Noop, _) => {
             store.pass(log_time);
@@ -139,7 +139,7 @@ fn execute(
             Ok(None)
         }
         (EntryKind::Command, Some(command)) => {
-            Ok(Some(store.execute(id.index, Origin { session, sequence, log_time }, command)))
+            Ok(Some(store.execute(id.index, Origin { session, sequence, user, log_time }, command)))
         }
         (EntryKind::Command, None) => {
             Err(format!("the committed entry {id:?} is no command: {:?}", Command::decode(body).err()))

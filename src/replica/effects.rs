@@ -8,7 +8,9 @@ use protocol::members::MemberAction;
 use protocol::message::{Envelope, Room};
 use protocol::reply::{OpenLease, Reason};
 use protocol::request::ViewId;
-use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Position, RequestId, Sequence, SessionId};
+use protocol::{
+    Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Position, RequestId, Sequence, SessionId, UserId,
+};
 
 use crate::kv::{Changes, Contents, Fate, Outcome, Restored, Retired};
 use crate::raft::{self, Tuning};
@@ -72,6 +74,8 @@ pub struct Recovered {
     /// The snapshot that the state machine was restored from; it ends at the log's [`applied`](raft::Recovered::applied).
     /// Without a Format: the beginning of a restored cluster, in which the log goes on behind it.
     pub snapshot: Option<SnapshotFile>,
+    /// The entries of the log that change users.
+    pub user_changes: Vec<protocol::Entry>,
 }
 
 /// A durable snapshot of this node.
@@ -118,6 +122,8 @@ pub enum Request {
         session: SessionId,
         /// Sequence within the session, or 0.
         sequence: Sequence,
+        /// The user who asks.
+        user: UserId,
         /// When the client stops waiting; never [`Time::NEVER`].
         deadline: Time,
     },
@@ -162,6 +168,8 @@ pub enum Request {
         reply_to: ReplyTo,
         /// Only ids above this one.
         after: SessionId,
+        /// The user who asks.
+        user: UserId,
     },
     /// The cluster's members are to change.
     Change {

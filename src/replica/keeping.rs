@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use protocol::command::{Command, Leases, LEASES_KEPT_MAX};
 use protocol::message::Room;
 use protocol::reply::Reason;
-use protocol::{EntryId, EntryKind, Index, SessionId, Term};
+use protocol::{EntryId, EntryKind, Index, SessionId, Term, UserId};
 
 use super::effects::{Completion, ReplyTo, WriteResult};
 use super::{Phase, Replica};
@@ -62,7 +62,18 @@ impl Keeping {
 
 impl Replica {
     /// A client wants its leases to last longer.
-    pub(super) fn keep_asked(&mut self, now: Time, reply_to: ReplyTo, deadline: Time, leases: Leases<'_>) {
+    pub(super) fn keep_asked(
+        &mut self,
+        now: Time,
+        reply_to: ReplyTo,
+        user: UserId,
+        deadline: Time,
+        leases: Leases<'_>,
+    ) {
+        if !self.may_keep(user, leases) {
+            let result = WriteResult::Done(Outcome::Denied, Index(0));
+            return self.answer_keeper(&Asker { reply_to, deadline, leases: 0 }, result);
+        }
         let before = self.keeping.leases.len();
         if before >= limits::LEASES_GATHERED_MAX {
             let result = WriteResult::NotExecuted { reason: Reason::Overload, leader: None };

@@ -4,6 +4,7 @@ use protocol::command::KEEP_LEASES_LEVEL;
 use protocol::configuration::Configuration;
 use protocol::format::Member;
 use protocol::reply::Reason;
+use protocol::users::USERS_LEVEL;
 
 use super::effects::NotChanged;
 use super::{Phase, Replica};
@@ -46,8 +47,9 @@ impl Replica {
     /// C-36: a change that raises the level needs all members that are here to know of it, except one that it takes out. Those that are not can
     /// elect nobody: of any majority that they have, one has the change, refuses their version, and has the longer log.
     pub(super) fn check_versions(&self, current: &Configuration, next: &Configuration) -> Result<(), NotChanged> {
-        // A restored state may be beyond older versions already; its keys must still expire.
-        let is_needed = next.level <= KEEP_LEASES_LEVEL && self.store.next_end().is_some();
+        // A restored state may be beyond older versions already; its keys must still expire, and its users must write.
+        let is_needed = next.level <= KEEP_LEASES_LEVEL && self.store.next_end().is_some()
+            || next.level <= USERS_LEVEL && !self.store.users().are_initial();
         if self.is_level_held && !is_needed {
             return Err(NotChanged::LevelHeld);
         }

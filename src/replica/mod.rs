@@ -18,6 +18,7 @@
 //! when this node is no longer leader. Others wait for a moment, to be proposed together (`waiting.rs`).
 #![forbid(unsafe_code)]
 
+mod access;
 mod apply;
 mod ballots;
 #[cfg(feature = "sabotage")]
@@ -52,6 +53,7 @@ use protocol::format::{Format, Hello};
 use protocol::message::{Envelope, Message};
 use protocol::{ClusterId, Entry, Incarnation, Index, LogTime, NodeId};
 
+pub use access::KnownUsers;
 pub use apply::replay;
 pub use digests::PublishedDigests;
 pub use effects::{
@@ -117,6 +119,8 @@ pub struct Replica {
     ending: Ending,
     /// Leases that clients keep alive.
     keeping: Keeping,
+    /// The users that were published last.
+    known_users: KnownUsers,
     /// Changes of keys, and who is told.
     watching: Watching,
     /// It does not become the leader any more.
@@ -181,6 +185,7 @@ impl Replica {
             changing: Changing::default(),
             ending: Ending::default(),
             keeping: Keeping::default(),
+            known_users: KnownUsers::default(),
             watching: Watching::default(),
             is_stopping: false,
             is_level_held: false,
@@ -207,6 +212,7 @@ impl Replica {
             }
             None => replica.beginning = recovered.snapshot.map(|file| (recovered.log, file)),
         }
+        replica.foresee_users(&recovered.user_changes);
         replica.outbox.members = Some(replica.formation.members().to_vec());
         replica
     }
@@ -527,6 +533,7 @@ impl Replica {
     }
 
     fn publish(&mut self, now: Time) {
+        self.publish_users();
         if let Phase::Member(raft) = &self.phase {
             let numbers = Numbers {
                 role: raft.status_role(),

@@ -34,7 +34,8 @@ impl Replica {
             Offer::Ordinary => {
                 let mut body = Vec::new();
                 Command::OpenSession.encode(&mut body);
-                self.propose(now, Waiting { proposal: Proposal::own(EntryKind::Command, body), ..write })
+                let proposal = Proposal { user: write.proposal.user, ..Proposal::own(EntryKind::Command, body) };
+                self.propose(now, Waiting { proposal, ..write })
             }
         }
     }

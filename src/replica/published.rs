@@ -10,6 +10,7 @@ use protocol::message::Room;
 use protocol::reply::{MemberStatus, Role};
 use protocol::{ClusterId, Incarnation, Index, LogTime, NodeId, Term};
 
+use super::access::PublishedUsers;
 use super::digests::PublishedDigests;
 use super::formation::Waiting;
 use super::read_lease::ReadLease;
@@ -52,6 +53,8 @@ pub struct Published {
     pub digests: PublishedDigests,
     /// The exception: it decides whether a read needs a round (C-14).
     pub read_lease: ReadLease,
+    /// For logins, status and administration (C-59).
+    pub users: PublishedUsers,
     names: Mutex<Arc<Names>>,
 }
 
@@ -151,6 +154,7 @@ impl Published {
             writes_refused: AtomicU64::new(0),
             digests: PublishedDigests::default(),
             read_lease: ReadLease::default(),
+            users: PublishedUsers::default(),
             names: Mutex::default(),
         }
     }

@@ -3,7 +3,8 @@
 use protocol::command::{self, Command};
 use protocol::reply::Reason;
 use protocol::request::ViewId;
-use protocol::{EntryKind, Index, NodeId};
+use protocol::users::USERS_LEVEL;
+use protocol::{EntryKind, Index, NodeId, UserId};
 
 use super::effects::{Completion, Effects, ReplyTo, Request, WriteResult};
 use super::level::Raised;
@@ -17,13 +18,13 @@ use crate::time::Time;
 impl Replica {
     pub(super) fn request(&mut self, now: Time, request: Request) {
         match request {
-            Request::Propose { reply_to, body, deadline, .. } if Command::keeps_leases(&body) => {
+            Request::Propose { reply_to, body, user, deadline, .. } if Command::keeps_leases(&body) => {
                 if let Ok(Command::KeepLeases(leases)) = Command::decode(&body) {
-                    self.keep_asked(now, reply_to, deadline, leases);
+                    self.keep_asked(now, reply_to, user, deadline, leases);
                 }
             }
-            Request::Propose { reply_to, body, body_checksum, session, sequence, deadline } => {
-                let proposal = Proposal { kind: EntryKind::Command, session, sequence, body, body_checksum };
+            Request::Propose { reply_to, body, body_checksum, session, sequence, user, deadline } => {
+                let proposal = Proposal { kind: EntryKind::Command, session, sequence, user, body, body_checksum };
                 self.write(now, Waiting { reply_to, proposal, deadline });
             }
             Request::Read { io_loop, token, deadline } => self.read(now, Reader { io_loop, token }, deadline),
@@ -34,8 +35,8 @@ impl Replica {
             Request::TakeSnapshot { reply_to, deadline } => self.snapshot_asked(reply_to, deadline),
             Request::Lead { reply_to, member } => self.lead_asked(now, reply_to, member),
             Request::Change { reply_to, change } => self.change_asked(now, reply_to, &change),
-            Request::Leases { reply_to, after } => {
-                let leases = self.store.leases(after, self.published.log_time(now));
+            Request::Leases { reply_to, after, user } => {
+                let leases = self.store.leases(user, after, self.published.log_time(now));
                 let completion = Completion::Leases { reply_to, revision: self.store.applied(), leases };
                 self.outbox.completions.push((reply_to.io_loop, completion));
             }
@@ -194,11 +195,18 @@ impl Replica {
 
     /// Puts the write into the log, or answers it; gives it back if raft has no room.
     pub(super) fn propose(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
+        if let Some(result) = self.screen(&write.proposal) {
+            let reply_to = write.reply_to;
+            self.outbox.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
+            return None;
+        }
         if !self.has_room_for(&write.proposal.body) {
             self.not_executed(write.reply_to, Reason::NoSpace, None);
             return None;
         }
-        let level = command::level_of(&write.proposal.body);
+        // A restored cluster has users before it has their level.
+        let of_user = if write.proposal.user == UserId::ANONYMOUS { 0 } else { USERS_LEVEL };
+        let level = command::level_of(&write.proposal.body).max(of_user);
         if level > 0 {
             if Command::asks_for_offer(&write.proposal.body) {
                 return self.offer_session(now, write);

@@ -162,6 +162,7 @@ impl Replica {
             configuration,
             sessions: sabotage!(SnapshotWithoutSessions, self.store.capture_sessions(), Vec::new()),
             has_ends: self.store.has_ends(),
+            users: self.store.users().clone(),
         };
         assert_eq!(contents.position.id.index, self.store.applied(), "a view shows what is published");
         (self.snapshots.is_owed, self.snapshots.owed_at) = (false, None); // this is the one

@@ -76,6 +76,7 @@ impl Rig {
                 format: None,
                 log: raft::Recovered::empty(&Format { cluster: ClusterId(0), members: Vec::new() }),
                 snapshot: None,
+                user_changes: Vec::new(),
             };
             Replica::new(Time(0), settings, empty, Store::new())
         };
@@ -175,6 +176,7 @@ impl Rig {
         let mut body = Vec::new();
         command.encode(&mut body);
         let request = Request::Propose {
+            user: protocol::UserId::ANONYMOUS,
             reply_to: reply_to(request),
             body_checksum: Entry::checksum(&body),
             body: body.into(),
@@ -525,7 +527,12 @@ fn c32_who_is_not_named_by_the_format_waits_for_the_log_to_name_it() {
     let rig = Rig::formed(1);
     let format = rig.replicas[0].formation.format().expect("formed").clone();
     let settings = Settings { id: NodeId(5), incarnation: Incarnation(5), ..Settings::for_tests() };
-    let recovered = Recovered { log: raft::Recovered::empty(&format), format: Some(format), snapshot: None };
+    let recovered = Recovered {
+        log: raft::Recovered::empty(&format),
+        format: Some(format),
+        snapshot: None,
+        user_changes: Vec::new(),
+    };
     let mut replica = Replica::new(Time(0), settings, recovered, Store::new());
     let (mut now, mut effects) = (Time(0), Effects::default());
     for _ in 0..100 {

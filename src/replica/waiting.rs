@@ -149,6 +149,7 @@ mod tests {
 
     fn write(request: u64, bytes: usize) -> Waiting {
         let proposal = Proposal {
+            user: protocol::UserId::ANONYMOUS,
             kind: EntryKind::Command,
             session: SessionId(0),
             sequence: Sequence(0),

@@ -39,7 +39,7 @@ fn backup(disk: &VirtualDisk, boot: u64) -> (Store, PathBuf) {
             1..=3 => (SessionId(0), Command::OpenSession),
             _ => (SessionId(1 + number % 3), Command::Update { key: &key, value: b"value" }),
         };
-        let origin = Origin { session, sequence: Sequence(number), log_time: LogTime(5) };
+        let origin = Origin { session, sequence: Sequence(number), log_time: LogTime(5), ..Origin::default() };
         store.execute(revision, origin, &command);
         store.publish(revision);
     }
@@ -47,8 +47,14 @@ fn backup(disk: &VirtualDisk, boot: u64) -> (Store, PathBuf) {
     let id = EntryId { term: Term(7), index: Index(305) };
     let position = Position { id, chain: Chain(99), log_time: LogTime(1_700_000_000_000) };
     let format = Format { cluster: OLD_CLUSTER, members: vec![Member { incarnation: Incarnation(8), ..member(0) }] };
-    let contents =
-        Contents { position, format, configuration: None, sessions: store.capture_sessions(), has_ends: false };
+    let contents = Contents {
+        position,
+        format,
+        configuration: None,
+        sessions: store.capture_sessions(),
+        has_ends: false,
+        users: Default::default(),
+    };
     let view = store.open_snapshot_view(boot, false).expect("a free view");
     let taker = Taker { node: NodeId(0), incarnation: Incarnation(8) };
     let mut taking = snapshot::Taking::begin(&snapshots, taker, contents, view).expect("a file");

@@ -41,7 +41,7 @@ use crate::node::requests::{Answer, ExplainedRead, RequestTable};
 use crate::pool::Buffers;
 use crate::system;
 use crate::time::{Span, Time};
-use clients::{id_of, Backlog, Client};
+use clients::{id_of, Backlog, Client, Verdicts};
 pub(super) use threads::{spawn_all, IoThreads};
 use unsent::Unsent;
 
@@ -84,6 +84,7 @@ pub(super) struct IoLoop {
     unsent: Unsent,
     /// Output that is written after the replies.
     backlog: Backlog,
+    verdicts: Verdicts,
     /// Connections that wait for a credit, a buffer, or room; each once, in the order in which they came.
     paused: VecDeque<Key>,
     /// Since they were last looked at, something has come back that paused connections wait for.
@@ -122,6 +123,7 @@ impl IoLoop {
             readable: Vec::new(),
             unsent: Unsent::new(limits::IO_UNSENT_BYTES_MAX),
             backlog: Backlog::default(),
+            verdicts: Verdicts::default(),
             paused: VecDeque::new(),
             resumable: false,
             resuming: false,
@@ -153,6 +155,7 @@ impl IoLoop {
         self.send_requests(now);
         self.links.fetchers.flush();
         self.refuse_late_reads(now);
+        self.verify_logins(now);
         self.measured(Measure::ReplyUs, !self.unsent.keys.is_empty(), |this| this.flush_clients(now));
         self.send_backlog(now);
         self.process.gauges.set_credits(self.number, self.table.credits());
@@ -264,7 +267,11 @@ impl IoLoop {
                 Source::HandedOver(sockets) => !sockets.is_empty(),
             };
             let can_flush = self.links.requests.can_flush() || self.links.fetchers.can_flush();
-            !handed_over && self.links.completions.is_empty() && !can_flush && !self.place.stop.is_asked()
+            !handed_over
+                && self.links.completions.is_empty()
+                && self.verdicts.is_empty()
+                && !can_flush
+                && !self.place.stop.is_asked()
         })
     }
 

@@ -6,6 +6,7 @@
 //! wal              wal_loop      the log's files                   the only one that syncs
 //! bulk             bulk_worker   old entries, new segments         whatever waits for the disk
 //! names            names         look-ups of names                 whatever waits for a name server
+//! passwords        passwords     logins                            whatever waits for a slow hash
 //! memory           (pool)        what the state grows into next    whatever waits for the system's memory
 //! log              (logging)     the text log
 //! admin            admin         /metrics, /status and the like    reads what the others publish
@@ -28,6 +29,7 @@ mod gauges;
 mod io_loop;
 mod names;
 mod numbers;
+mod passwords;
 mod peers;
 mod process;
 mod raft_loop;
@@ -168,6 +170,7 @@ fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Se
             admin::spawn(listeners, process.clone(), status_as_json)?;
         }
         let threads = vec![io_loop::spawn_all(io.loops)?, vec![raft.spawn()?], vec![wal.spawn()?]];
+        passwords::spawn(process.clone())?;
         bulk.spawn()?;
         Names { place: lookups, wanted: wanted_in, found }.spawn()?;
         let [for_clients, for_peers] = addresses.map(|all| all.map(|all| joined(&all)));

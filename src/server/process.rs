@@ -7,6 +7,7 @@ use protocol::reply::NodeStatus;
 
 use super::gauges::Gauges;
 use super::numbers;
+use super::passwords::Passwords;
 use super::settings::{Config, Live};
 use crate::background::{Background, Task};
 use crate::limits;
@@ -24,6 +25,7 @@ pub(super) struct Process {
     pub(super) live: Live,
     pub(super) published: Arc<Published>,
     pub(super) metrics: Metrics,
+    pub(super) passwords: Passwords,
     pub(super) gauges: Gauges,
     pub(super) background: Background,
     /// Of the clients' read buffers.
@@ -41,6 +43,7 @@ impl Process {
         let kept = limits::OPEN_FILES_KEPT + 2 * usize::from(config.io_threads);
         Process {
             live: Live::new(&config),
+            passwords: Passwords::new(published.clone()),
             published,
             metrics: Metrics::default(),
             gauges: Gauges::new(started, config.io_threads, config.credits),

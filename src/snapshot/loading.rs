@@ -57,8 +57,8 @@ impl Loading {
     }
 
     fn finish(&mut self) -> Restored {
-        let Header { position, format, configuration, .. } = self.header.take().expect("the header comes first");
+        let Header { position, format, configuration, users, .. } = self.header.take().expect("the header comes first");
         let built = std::mem::take(&mut self.builder).finish(position.id.index);
-        Restored { position, format, configuration, sessions: std::mem::take(&mut self.sessions), built }
+        Restored { position, format, configuration, users, sessions: std::mem::take(&mut self.sessions), built }
     }
 }

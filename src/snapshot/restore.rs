@@ -1,7 +1,7 @@
 //! A snapshot of one cluster as the beginning of another (C-42): verified, then written anew for the new cluster.
 //!
 //! The new file differs from its source in the header alone: another cluster, other members, and a position that is
-//! [`limits::RESTORE_REVISIONS_SKIPPED`] further on. Keys, their revisions, sessions and log time are carried over.
+//! [`limits::RESTORE_REVISIONS_SKIPPED`] further on. Keys, their revisions, users, sessions and log time are carried over.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -91,7 +91,16 @@ impl Backup {
         let Beginning { format, position, configuration } = beginning.clone();
         let path = dir.join(format!("{PREFIX}{:016x}", position.id.index.0));
         let (node, incarnation, has_ends) = (taker.node, taker.incarnation, self.header.has_ends);
-        let header = Header { node, incarnation, boot, position, format, configuration, has_ends };
+        let header = Header {
+            node,
+            incarnation,
+            boot,
+            position,
+            format,
+            configuration,
+            has_ends,
+            users: self.header.users.clone(),
+        };
         let mut reading = Reading::open(&self.disk, self.path.clone())?;
         let mut whole = Whole::create(&self.disk, &path, &header)?;
         loop {

@@ -58,6 +58,7 @@ impl Taking {
             format: format.clone(),
             configuration: configuration.clone(),
             has_ends: *has_ends,
+            users: contents.users.clone(),
         };
         let disk = snapshots.disk.clone();
         let _ = disk.unlink(&path); // one that was dropped

@@ -92,6 +92,8 @@ pub struct Recovered {
     pub tail: Vec<Entry>,
     /// Those of the entries that say who the members are, ascending.
     pub configurations: Vec<(Index, Configuration)>,
+    /// The entries that change users, ascending (C-59).
+    pub user_changes: Vec<Entry>,
     /// A torn tail was cut off (C-3).
     pub is_torn: bool,
 }
@@ -378,6 +380,7 @@ impl Wal {
             self.remove_file(lost)?;
         }
         let recovered = Recovered {
+            user_changes: replayed.user_changes,
             meta,
             base: replayed.tip.base,
             runs: replayed.tip.runs.clone(),
@@ -541,6 +544,7 @@ impl Recovered {
             last: base,
             tail: Vec::new(),
             configurations: Vec::new(),
+            user_changes: Vec::new(),
             is_torn: false,
         }
     }

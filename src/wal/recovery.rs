@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use protocol::command::Command;
 use protocol::configuration::Configuration;
 use protocol::{Entry, EntryHeader, EntryKind, Index, Position};
 
@@ -35,6 +36,8 @@ pub(super) struct Replayed {
     pub(super) tail: Vec<Entry>,
     /// Of all entries, ascending.
     pub(super) configurations: Vec<(Index, Configuration)>,
+    /// The entries that change users, ascending.
+    pub(super) user_changes: Vec<Entry>,
     /// The log conflicts with the snapshot or ends before it: it restarts at the snapshot (C-5).
     pub(super) restart: bool,
     /// Something had been written behind the cut.
@@ -178,6 +181,7 @@ fn replay(
         batch_number: first.number - 1,
         tail: Tail::new(tail_bytes),
         configurations: Vec::new(),
+        user_changes: Vec::new(),
         snapshot,
         may_begin_lower: oldest.header.sequence > 1,
         at_snapshot: None,
@@ -218,6 +222,7 @@ struct Replay<'a> {
     batch_number: u64,
     tail: Tail,
     configurations: Vec<(Index, Configuration)>,
+    user_changes: Vec<Entry>,
     snapshot: Option<Position>,
     /// Older segments have left, so entries may replace some that were in them.
     may_begin_lower: bool,
@@ -297,6 +302,7 @@ impl Replay<'_> {
                 self.tip = Tip::at(base);
                 self.tail.clear();
                 self.configurations.clear();
+                self.user_changes.clear();
                 (self.at_snapshot, self.first, self.may_begin_lower) = (None, None, false);
                 Ok(())
             }
@@ -340,6 +346,10 @@ impl Replay<'_> {
         self.tip.append(&header);
         self.tail.append(index, segment, offset, body.len());
         self.configurations.truncate(self.configurations.partition_point(|(at, _)| *at < index));
+        self.user_changes.truncate(self.user_changes.partition_point(|entry| entry.header.id.index < index));
+        if header.kind == EntryKind::Command && Command::changes_users(body) {
+            self.user_changes.push(Entry { header, body: body.to_vec().into() });
+        }
         if header.kind == EntryKind::Configuration {
             let configuration =
                 Configuration::decode(body).map_err(|error| segment.damaged(offset, error.to_string()))?;
@@ -367,6 +377,7 @@ impl Replay<'_> {
         if restart {
             self.tail.clear();
             self.configurations.clear();
+            self.user_changes.clear();
             self.tip = Tip::at(self.snapshot.expect("only a snapshot makes the log restart"));
         }
         self.view.publish(self.tip.last.id.index, Some(self.tip.base));
@@ -378,6 +389,7 @@ impl Replay<'_> {
             batch_number: self.batch_number,
             tail,
             configurations,
+            user_changes: self.user_changes,
             restart,
             is_torn: self.is_torn,
         })

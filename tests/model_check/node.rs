@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use protocol::format::HardState;
 use protocol::message::Envelope;
-use protocol::{Entry, EntryId, EntryKind, NodeId, Sequence, SessionId};
+use protocol::{Entry, EntryId, EntryKind, NodeId, Sequence, SessionId, UserId};
 use raftkv::raft::{
     Append, AppendSequence, ChangeRefused, Input, Proposal, Raft, Ready, Recovered, Role, Settings, TermRun, Tuning,
 };
@@ -141,7 +141,14 @@ impl Node {
             Step::Propose => {
                 let body = Bytes::from_static(b"command");
                 let (session, sequence) = (SessionId(0), Sequence(0));
-                let proposal = Proposal { kind: EntryKind::Command, session, sequence, body, body_checksum: 0 };
+                let proposal = Proposal {
+                    kind: EntryKind::Command,
+                    user: UserId::ANONYMOUS,
+                    session,
+                    sequence,
+                    body,
+                    body_checksum: 0,
+                };
                 self.raft.propose(self.clock, proposal).map_err(|error| format!("{error:?}"))?;
                 self.settle(sent)
             }

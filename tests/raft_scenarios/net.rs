@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use protocol::message::{Envelope, Message};
-use protocol::{EntryId, EntryKind, Incarnation, Index, NodeId, Sequence, SessionId, Term};
+use protocol::{EntryId, EntryKind, Incarnation, Index, NodeId, Sequence, SessionId, Term, UserId};
 use raftkv::raft::{FetchSnapshot, Input, Installed, Proposal, ProposeError, Raft, ReadState, Ready, Settings};
 use raftkv::time::{Span, Time};
 
@@ -237,8 +237,14 @@ impl Net {
 
     pub fn propose_bytes(&mut self, id: u32, body: Bytes) -> Result<EntryId, ProposeError> {
         let now = self.clock(id);
-        let proposal =
-            Proposal { kind: EntryKind::Command, session: SessionId(0), sequence: Sequence(0), body, body_checksum: 0 };
+        let proposal = Proposal {
+            kind: EntryKind::Command,
+            user: UserId::ANONYMOUS,
+            session: SessionId(0),
+            sequence: Sequence(0),
+            body,
+            body_checksum: 0,
+        };
         let result = self.node_mut(id).raft.as_mut().expect("alive").propose(now, proposal);
         self.turn(id);
         result

@@ -23,6 +23,7 @@ use crate::operation::{check_fate, check_write, Ask, Operation, Owed};
 use crate::oracle::{violated, Oracle};
 use crate::profile::Profile;
 use crate::random::Random;
+use crate::tenant::Tenant;
 use crate::watcher::Watcher;
 use crate::workload::Workload;
 use crate::world::START;
@@ -79,6 +80,7 @@ pub struct Client {
     /// Draws the sequences of single writes, if this client writes as the command line does (C-53).
     singles: Option<Random>,
     watcher: Option<Watcher>,
+    tenant: Option<Tenant>,
     operations: BTreeMap<Token, Operation>,
     tokens: u64,
     /// Pages to be asked for where their view is.
@@ -141,6 +143,7 @@ impl Client {
             singles: (profile.ends && number == profile.seed as u32 % 2 * 2)
                 .then(|| Random::of(profile.seed, "singles")),
             watcher: (profile.ends && number % 2 == 1).then(|| Watcher::new(profile, number)),
+            tenant: (profile.users && number < 3).then(|| Tenant::new(profile, number)),
             operations: BTreeMap::new(),
             tokens: 0,
             next_pages: Vec::new(),
@@ -172,7 +175,8 @@ impl Client {
     pub fn next_deadline(&self, mood: Mood) -> Option<Time> {
         let asks = mood != Mood::Done || !self.owed.is_empty();
         let watcher = self.watcher.as_ref().map(|watcher| watcher.next_deadline(mood));
-        let wakes = [self.machine.next_deadline(), asks.then_some(self.next_operation), watcher];
+        let tenant = self.tenant.as_ref().and_then(|tenant| tenant.next_deadline(mood));
+        let wakes = [self.machine.next_deadline(), asks.then_some(self.next_operation), watcher, tenant];
         wakes.into_iter().flatten().min()
     }
 
@@ -182,6 +186,9 @@ impl Client {
         self.act(now, None, oracle, wires);
         if let Some(watcher) = &mut self.watcher {
             watcher.run(now, mood, wires);
+        }
+        if let Some(tenant) = &mut self.tenant {
+            tenant.run(now, mood, oracle, wires);
         }
         while let Some((page, endpoint)) = self.next_pages.pop() {
             self.start(now, mood, page, Some(endpoint), oracle);
@@ -264,6 +271,9 @@ impl Client {
         if let Some(watcher) = self.watcher.as_mut().filter(|_| Watcher::owns(connection)) {
             return watcher.connected(now, connection, wires);
         }
+        if let Some(tenant) = self.tenant.as_mut().filter(|_| Tenant::owns(connection)) {
+            return tenant.set_open(connection, true, wires);
+        }
         self.open.insert(connection);
         self.machine.step(now, Input::Connected(connection));
         self.act(now, None, oracle, wires);
@@ -272,6 +282,9 @@ impl Client {
     pub fn closed(&mut self, now: Time, connection: ConnectionId, oracle: &mut Oracle, wires: &mut Vec<Wire>) {
         if let Some(watcher) = self.watcher.as_mut().filter(|_| Watcher::owns(connection)) {
             return watcher.closed(now, connection);
+        }
+        if let Some(tenant) = self.tenant.as_mut().filter(|_| Tenant::owns(connection)) {
+            return tenant.set_open(connection, false, wires);
         }
         self.open.remove(&connection);
         let sent = self.sent.remove(&connection).map_or(RequestId(0), |(sent, _)| sent);
@@ -291,6 +304,9 @@ impl Client {
             watcher.receive(now, connection, bytes, oracle, wires);
             (self.tally.told, self.tally.resets) = (watcher.told, watcher.resets);
             return;
+        }
+        if let Some(tenant) = self.tenant.as_mut().filter(|_| Tenant::owns(connection)) {
+            return tenant.receive(connection, bytes, oracle);
         }
         let (frame, _) = split(bytes, FRAME_BYTES_MAX).expect("undamaged").expect("whole");
         let reply = Reply::decode(&frame).expect("the client understands what the server sends");

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use protocol::split;
 use raftkv::kv::Reader;
 use raftkv::limits;
+use raftkv::node::caller::Caller;
 use raftkv::node::checks::SizeLimits;
 use raftkv::node::requests::{self, Answer, Owed, RequestTable, Taken};
 use raftkv::replica::{Completion, ConnectionId, Published, Request};
@@ -61,11 +62,12 @@ impl Connections {
         }
     }
 
-    pub fn accept(&mut self) -> ConnectionId {
+    pub fn accept(&mut self, caller: Caller) -> ConnectionId {
         self.generation += 1;
         // Slots are used again as soon as they are free: late completions must not reach the new connection.
         let slot = (0..).find(|slot| !self.open.contains_key(slot)).expect("connections are few");
-        self.open.insert(slot, Open { generation: self.generation, owed: Owed::default() });
+        let owed = Owed::to(caller);
+        self.open.insert(slot, Open { generation: self.generation, owed });
         ConnectionId { slot, generation: self.generation }
     }
 

@@ -23,6 +23,11 @@ const HEAD: &str =
 
 /// Why the simulator does not find a bug, and what does.
 const ELSEWHERE: &[(Bug, &str)] = &[
+(Bug::ForeignSessionUsed, "clients keep to their sessions; `c59_a_session_belongs_to_its_user`"),
+(Bug::StartForgetsUsers, "no tenant administers; `c59_a_node_that_restarts_*`"),
+(Bug::LastAdministratorGoes, "administrators stay; `c60_adding_users_changes_nothing_*`"),
+(Bug::RangeCheckedAtItsStart, "tenants keep to their range; `c61_a_request_needs_its_permission_*`"),
+(Bug::AnyPasswordRecognised, "nobody has a password; `c62_only_the_current_password_*`"),
     (Bug::OneCopyMeta, "one file must rot before the next store; `src/wal/tests/meta_rules.rs`"),
     (
         Bug::TornBodyAccepted,

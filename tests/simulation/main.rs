@@ -46,6 +46,7 @@ mod scenario;
 mod schedule;
 #[cfg(feature = "sabotage")]
 mod shrink;
+mod tenant;
 mod trace;
 mod transfers;
 mod watcher;

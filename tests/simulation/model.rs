@@ -11,6 +11,8 @@ use protocol::{Index, LogTime, SessionId};
 use raftkv::kv::{Executed, Fate, Outcome, Refusal, Reply};
 use raftkv::limits;
 
+use crate::tenant::Permissions;
+
 #[derive(Default)]
 pub struct Model {
     keys: BTreeMap<Vec<u8>, Vec<(u64, Option<Stored>)>>,
@@ -29,6 +31,7 @@ pub struct Model {
     pub executed: BTreeMap<Vec<u8>, u32>,
     /// Entries that were copies and did nothing.
     pub copies: u64,
+    pub permissions: Permissions,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,6 +116,11 @@ impl Model {
             self.end_lease(revision.0, id);
         }
         let outcome = match command {
+            _ if self.permissions.deny(header.user, command) => Outcome::Denied,
+            Command::ChangeUsers(change) => {
+                self.permissions.change(revision.0, header.user, change);
+                Outcome::Updated
+            }
             Command::QueryOutcome { session, sequence } if session.is_single() => {
                 return Reply::Fate(match self.single(*session, sequence.0, header, |_| Outcome::Never) {
                     Executed { outcome: Outcome::Never, .. } => Fate::Never,

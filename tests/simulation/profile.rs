@@ -85,6 +85,8 @@ pub struct Profile {
     pub sleeper: bool,
     /// Some operations are about keys that end by themselves.
     pub ends: bool,
+    /// `default` is restricted, and permissions change.
+    pub users: bool,
     /// Most operations are increments, all in sessions, and every unknown end is asked about.
     pub increments: bool,
 }
@@ -140,7 +142,15 @@ impl Profile {
 
     /// The same with clients that count: each request in a session, about one in five copied and one in five given up.
     pub fn counting(seed: u64) -> Self {
-        Self { increments: true, ends: false, sleeper: false, copies: 200, abandons: 200, ..Self::draw(seed) }
+        Self {
+            increments: true,
+            ends: false,
+            users: false,
+            sleeper: false,
+            copies: 200,
+            abandons: 200,
+            ..Self::draw(seed)
+        }
     }
 
     #[cfg(test)]
@@ -210,6 +220,7 @@ impl Profile {
             abandons: r.pick(&[0, 0, 200]),
             sleeper,
             ends: Random::of(seed, "ends").chance(400),
+            users: Random::of(seed, "users").chance(200),
             increments: false,
             founders: 0,
             changes: r.chance(300),

@@ -40,6 +40,7 @@ mod runs;
 mod scenario;
 mod schedule;
 mod shrink;
+mod tenant;
 mod trace;
 mod transfers;
 mod watcher;

@@ -10,6 +10,7 @@ use crate::by_index::{self, Log};
 use crate::ends::ENDING;
 use crate::history::{Action, Answer, Condition, Found, History, Lasts, Step};
 use crate::oracle::violated;
+use crate::tenant::TENANT_KEY;
 use crate::wgl::{self, Verdict};
 
 /// Operations of one key that are searched; a longer history is cut where a key reaches it.
@@ -76,6 +77,8 @@ pub fn executed(entry: &Entry, answered: kv::Reply) -> Option<Action> {
     match Command::decode(&entry.body).expect("only commands are committed") {
         Command::KeepLeases(leases) => Some(Action::Renew(leases.map(|lease| lease.0).collect())),
         Command::RemoveEnded => Some(Action::Expire),
+        // Tenants check their own answers.
+        Command::Update { key: TENANT_KEY, .. } => None,
         command => asked(&command),
     }
 }

@@ -7,6 +7,7 @@ use raftkv::time::{Span, Time};
 use crate::clients::{Client, Wire};
 use crate::connections::Outgoing;
 use crate::oracle::Oracle;
+use crate::tenant::Tenant;
 use crate::world::{Event, World};
 
 /// A client's connection to a node.
@@ -87,7 +88,8 @@ impl World {
         let Some(process) = &mut node.process else {
             return self.queue.after(Span::millis(1), Event::ClientClosed { client, connection });
         };
-        let server = process.connections.accept();
+        let caller = self.profile.users.then(|| Tenant::caller(connection));
+        let server = process.connections.accept(caller.unwrap_or_default());
         let last_arrival = [self.queue.now(); 2];
         self.wires.push(ClientWire { client, connection, node: id, life, server, last_arrival });
         self.client(client, |client, now, oracle, wires| client.connected(now, connection, oracle, wires));

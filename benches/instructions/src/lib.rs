@@ -185,7 +185,8 @@ fn list_get() -> Run {
 fn apply_session() -> Run {
     let mut store = filled(KEYS);
     let opened = store.applied().next();
-    let origin = move |sequence| Origin { session: SessionId(opened.0), sequence, log_time: LogTime(1) };
+    let origin =
+        move |sequence| Origin { session: SessionId(opened.0), sequence, log_time: LogTime(1), ..Origin::default() };
     let none = Origin { session: SessionId(0), ..origin(Sequence(0)) };
     store.execute(opened, none, &Command::OpenSession);
     Box::new(move |times| {

@@ -5,7 +5,7 @@ use twox_hash::XxHash3_64;
 
 use crate::entry::{Chain, Entry, EntryHeader, EntryId, EntryKind};
 use crate::error::{ChainError, DecodeError};
-use crate::ids::{Index, LogTime, Sequence, SessionId, Term};
+use crate::ids::{Index, LogTime, Sequence, SessionId, Term, UserId};
 
 /// Where the chain stands; it covers everything before it.
 const CHAIN_AT: usize = 56;
@@ -38,6 +38,7 @@ impl EntryHeader {
         bytes[41] = self.flags;
         LittleEndian::write_u32(&mut bytes[44..48], self.body_len);
         LittleEndian::write_u32(&mut bytes[48..52], self.body_checksum);
+        LittleEndian::write_u32(&mut bytes[52..CHAIN_AT], self.user.0);
         LittleEndian::write_u64(&mut bytes[CHAIN_AT..], self.chain.0);
         bytes
     }
@@ -48,7 +49,7 @@ impl EntryHeader {
         if bytes[41] != 0 {
             return Err(DecodeError::Reserved("entry flags"));
         }
-        if bytes[42..44] != [0; 2] || bytes[52..CHAIN_AT] != [0; 4] {
+        if bytes[42..44] != [0; 2] {
             return Err(DecodeError::Reserved("entry reserved"));
         }
         Ok(Self {
@@ -59,6 +60,7 @@ impl EntryHeader {
             log_time: LogTime(LittleEndian::read_u64(&bytes[16..24])),
             session: SessionId(LittleEndian::read_u64(&bytes[24..32])),
             sequence: Sequence(LittleEndian::read_u64(&bytes[32..40])),
+            user: UserId(LittleEndian::read_u32(&bytes[52..CHAIN_AT])),
             kind,
             flags: bytes[41],
             body_len: LittleEndian::read_u32(&bytes[44..48]),

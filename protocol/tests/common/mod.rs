@@ -21,7 +21,9 @@ use raftkv_protocol::snapshot::{Chunk, Fetch, Gone, GoneReason, Transfer};
 use raftkv_protocol::transaction::{
     Action, Comparison, Condition, Decided, Ends, Fact, Lasts, Results, Step, StepResult, TransactionBuilder,
 };
+use raftkv_protocol::users::{Grant, Rights, User, UserList};
 use raftkv_protocol::watch::{Change, Events, Happened, Part, Start, Watch};
+use raftkv_protocol::UserId;
 use raftkv_protocol::*;
 
 mod changes;
@@ -74,6 +76,8 @@ pub enum OwnedRequest {
     Watch(Vec<u8>, Vec<u8>, Start, u64, bool),
     Unwatch(u64),
     Leases(u64),
+    Login(String, Vec<u8>),
+    Users,
     Scan {
         view: Option<ViewId>,
         from: Vec<u8>,
@@ -124,6 +128,7 @@ pub enum OwnedBody {
     Decided(bool, Option<Vec<u8>>),
     KeyEnd(KeyEnd),
     Leases(Vec<OpenLease>),
+    Users(UserList),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -214,6 +219,8 @@ impl Sample {
             | Kind::Get
             | Kind::GetEnd
             | Kind::Leases
+            | Kind::Login
+            | Kind::Users
             | Kind::Watch
             | Kind::Unwatch
             | Kind::Scan
@@ -288,6 +295,8 @@ impl OwnedRequest {
             }
             Self::Get(key) => Request::Get { key },
             Self::GetEnd(key) => Request::GetEnd { key },
+            Self::Login(user, password) => Request::Login { user, password },
+            Self::Users => Request::Users,
             Self::Leases(after) => Request::Leases { after: SessionId(*after) },
             Self::Command(encoded) => Request::Write(Command::decode(encoded).expect("it is a command")),
             Self::Watch(from, to, start, cluster, keys_only) => {
@@ -347,6 +356,8 @@ impl OwnedRequest {
                 Self::Command(encoded)
             }
             Request::GetEnd { key } => Self::GetEnd(key.to_vec()),
+            Request::Login { user, password } => Self::Login(user.to_owned(), password.to_vec()),
+            Request::Users => Self::Users,
             Request::Leases { after } => Self::Leases(after.0),
             Request::Watch(Watch { from, to, start, cluster, keys_only }) => {
                 Self::Watch(from.to_vec(), to.to_vec(), start, cluster.0, keys_only)
@@ -411,6 +422,7 @@ impl OwnedReply {
                 ReplyBody::Decided(Decided { held: *held, results })
             }
             OwnedBody::KeyEnd(end) => ReplyBody::KeyEnd(*end),
+            OwnedBody::Users(users) => ReplyBody::Users(users.clone()),
             OwnedBody::Leases(leases) => ReplyBody::Leases(leases.clone()),
         };
         let leader = self.leader.as_ref().map(|(node, address)| LeaderHint { node: *node, address });
@@ -444,6 +456,7 @@ impl OwnedReply {
                 OwnedBody::Decided(decided.held, decided.results.map(encoded))
             }
             ReplyBody::KeyEnd(end) => OwnedBody::KeyEnd(*end),
+            ReplyBody::Users(users) => OwnedBody::Users(users.clone()),
             ReplyBody::Leases(leases) => OwnedBody::Leases(leases.clone()),
             other => panic!("{other:?} has no sample"),
         };
@@ -575,6 +588,8 @@ fn request(kind: Kind) -> BoxedStrategy<OwnedRequest> {
         .boxed(),
         Kind::Get => key().prop_map(OwnedRequest::Get).boxed(),
         Kind::GetEnd => key().prop_map(OwnedRequest::GetEnd).boxed(),
+        Kind::Login => (".{0,9}", key()).prop_map(|(user, password)| OwnedRequest::Login(user, password)).boxed(),
+        Kind::Users => Just(OwnedRequest::Users).boxed(),
         Kind::Leases => any::<u64>().prop_map(OwnedRequest::Leases).boxed(),
         Kind::Watch => (key(), key(), start(), any::<(u64, bool)>())
             .prop_map(|(from, to, start, (cluster, keys_only))| {
@@ -749,6 +764,13 @@ fn body() -> impl Strategy<Value = OwnedBody> {
             .prop_map(|(held, results)| OwnedBody::Decided(held, results.map(|results| encoded_results(&results)))),
         any::<(u64, u64)>()
             .prop_map(|(time, left_ms)| OwnedBody::KeyEnd(KeyEnd { ends: Ends::At(LogTime(time)), left_ms })),
+        (any::<(u32, u32, bool)>(), "[a-z]{1,9}", any::<Vec<u8>>()).prop_map(
+            |((caller, id, has_password), name, prefix)| {
+                let user =
+                    User { id: UserId(id), name, has_password, grants: vec![Grant { prefix, rights: Rights::READ }] };
+                OwnedBody::Users(UserList { caller: UserId(caller), users: vec![user] })
+            }
+        ),
         proptest::collection::vec(any::<[u64; 4]>(), 0..4).prop_map(|leases| {
             let lease = |[id, ttl_ms, left_ms, keys]: [u64; 4]| OpenLease { id: SessionId(id), ttl_ms, left_ms, keys };
             OwnedBody::Leases(leases.into_iter().map(lease).collect())

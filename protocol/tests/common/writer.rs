@@ -36,6 +36,7 @@ pub fn chained(previous: EntryId, previous_chain: Chain, parts: Vec<(u64, Vec<u8
     for (term_step, body) in parts {
         id = EntryId { term: Term(id.term.0 + term_step), index: id.index.next() };
         let mut header = EntryHeader {
+            user: raftkv_protocol::UserId::ANONYMOUS,
             id,
             log_time: LogTime(1_700_000_000_000 + id.index.0),
             session: SessionId(term_step),

@@ -8,11 +8,12 @@
 //! | 4 | number of results |
 //! | 40 each | results, by sequence: sequence (8), revision (8), outcome (1), flag (1), position (1), why (1), reserved (4), number (8), revision found (8) |
 //!
-//! A lease, and a session that keeps what transactions brought, goes on (only in snapshots of version 3):
+//! A lease, a user's session, and one that keeps what transactions brought, goes on (from version 3):
 //!
 //! | size | field |
 //! |---|---|
-//! | 8 | milliseconds of a lease, or 0 |
+//! | 4 | milliseconds of a lease, or 0 |
+//! | 4 | user; 0 in version 3 |
 //! | 4 | number of transactions |
 //! | 12 + n each | in the order in which they came: sequence (8), bytes (4), results as in a reply |
 //!
@@ -20,11 +21,12 @@
 
 use std::fmt;
 
-use protocol::{Index, LogTime, Sequence, SessionId};
+use protocol::{Index, LogTime, Sequence, SessionId, UserId};
 
 use super::{Brought, Kept, Session, WINDOW};
 use crate::kv::digest;
 use crate::kv::outcome::{Executed, Outcome, Refusal};
+use crate::kv::UsersRefusal;
 use crate::limits;
 
 const HEAD_BYTES: usize = 28;
@@ -58,8 +60,8 @@ impl Session {
         HEAD_BYTES + self.kept_results().count() * RESULT_BYTES + more
     }
 
-    fn has_more(&self) -> bool {
-        self.is_lease() || !self.brought.results.is_empty()
+    pub(super) fn has_more(&self) -> bool {
+        self.is_lease() || self.user != UserId::ANONYMOUS || !self.brought.results.is_empty()
     }
 
     /// Appends the session.
@@ -73,7 +75,8 @@ impl Session {
             kept.encode(out);
         }
         if self.has_more() {
-            out.extend_from_slice(&self.lease_ms.to_le_bytes());
+            out.extend_from_slice(&u32::try_from(self.lease_ms).expect("a day at most").to_le_bytes());
+            out.extend_from_slice(&self.user.0.to_le_bytes());
             out.extend_from_slice(&(self.brought.results.len() as u32).to_le_bytes());
             for (sequence, results) in &self.brought.results {
                 out.extend_from_slice(&sequence.0.to_le_bytes());
@@ -90,6 +93,7 @@ impl Session {
         let count = u32::from_le_bytes(head[24..28].try_into().expect("four bytes")) as usize;
         let mut session = Session {
             id: SessionId(u64_at(head, 0)),
+            user: UserId::ANONYMOUS,
             last_use: LogTime(u64_at(head, 8)),
             highest: Sequence(0),
             results: Vec::new(),
@@ -127,7 +131,8 @@ impl Session {
     /// What stands behind the results; none: it is nothing that [`Session::encode`] writes.
     fn decode_more(&mut self, more: &[u8]) -> Option<()> {
         let (head, mut rest) = more.split_at_checked(MORE_BYTES)?;
-        self.lease_ms = u64_at(head, 0);
+        self.lease_ms = u32::from_le_bytes(head[..4].try_into().ok()?).into();
+        self.user = UserId(u32::from_le_bytes(head[4..8].try_into().ok()?));
         for _ in 0..u32::from_le_bytes(head[8..].try_into().ok()?) {
             let (head, after) = rest.split_at_checked(BROUGHT_BYTES)?;
             let (results, after) = after.split_at_checked(u32::from_le_bytes(head[8..].try_into().ok()?) as usize)?;
@@ -198,6 +203,8 @@ impl Kept {
                 let (code, _, found) = refused(10, 0, why);
                 (code, position.into(), found)
             }
+            Outcome::Denied => ([11, 0, 0, 0], 0, 0),
+            Outcome::UsersRefused(why) => ([12, 0, 0, why as u8], 0, 0),
             Outcome::SessionOpened
             | Outcome::SessionOffered
             | Outcome::LeaseOpened { .. }
@@ -237,6 +244,8 @@ impl Kept {
             8 => Outcome::Never,
             9 => Outcome::Decided { held: flag != 0 },
             10 => Outcome::TransactionRefused { position: u64_at(bytes, 24).try_into().ok()?, why: refusal()? },
+            11 => Outcome::Denied,
+            12 => Outcome::UsersRefused(UsersRefusal::ALL.into_iter().find(|refusal| *refusal as u8 == why)?),
             _ => return None,
         };
         let executed = Executed { outcome, revision: Index(u64_at(bytes, 8)) };

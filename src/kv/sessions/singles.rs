@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use protocol::{Index, LogTime, Sequence, SessionId};
+use protocol::{Index, LogTime, Sequence, SessionId, UserId};
 
 use super::{Kept, Origin, Session};
 use crate::kv::outcome::{Executed, Fate, Outcome};
@@ -82,6 +82,12 @@ impl Singles {
         }
     }
 
+    /// The user of a write that was executed. A mark "never" holds for every user.
+    pub(super) fn owner(&self, number: Number) -> Option<UserId> {
+        let session = self.kept.get(&number)?;
+        (session.results[0].executed.outcome != Outcome::Never).then_some(session.user)
+    }
+
     /// The first result of the write in the entry at `revision`, or its refusal. None: it is new.
     pub(super) fn known(&self, origin: Origin, revision: Index) -> Option<(Executed, Option<Results>)> {
         let Origin { session: id, sequence, .. } = origin;
@@ -96,7 +102,7 @@ impl Singles {
     /// Keeps the result of a new write. Clients that ask for no offer can fill the table: then the oldest results leave.
     pub(super) fn keep(&mut self, origin: Origin, executed: Executed, results: Option<Results>) {
         let kept = Kept { sequence: origin.sequence, executed };
-        let empty = Session::new(origin.session, origin.log_time);
+        let empty = Session { user: origin.user, ..Session::new(origin.session, origin.log_time) };
         let mut session = Session { highest: kept.sequence, results: vec![kept], digest: kept.hash(), ..empty };
         if let Some(results) = results {
             session.brought.keep(origin.sequence, results);

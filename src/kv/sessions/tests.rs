@@ -20,7 +20,7 @@ impl Log {
 
     fn entry(&mut self, session: SessionId, sequence: u64, command: Command<'_>) -> Reply {
         self.index = self.index.next();
-        let origin = Origin { session, sequence: Sequence(sequence), log_time: self.now };
+        let origin = Origin { session, sequence: Sequence(sequence), log_time: self.now, ..Origin::default() };
         let reply = self.store.execute(self.index, origin, &command);
         self.store.publish(self.index);
         reply
@@ -194,7 +194,7 @@ fn c22_what_was_captured_does_not_change_any_more() {
     assert_eq!(after[0].kept(Sequence(2)), Some(sum(2, 3)));
     // The schedule of C-22: restored from what was captured, the next entry is executed and not taken for a copy.
     let mut restored = Sessions::restore(vec![Session::clone(&before[0])]);
-    let origin = Origin { session, sequence: Sequence(2), log_time: log.now };
+    let origin = Origin { session, sequence: Sequence(2), log_time: log.now, ..Origin::default() };
     assert!(matches!(restored.meet(origin, Index(3)), Met::New(_)));
     assert!(matches!(Sessions::restore(vec![Session::clone(&after[0])]).meet(origin, Index(4)), Met::Known(..)));
 }

@@ -48,6 +48,7 @@ use super::digest;
 use super::fifo::Fifo;
 use super::operations::{Found, Write};
 use super::sync::{fence, Arc, Ordering, FINGER_HEIGHT, LEVELS};
+use super::users::Shelf;
 use super::view::{Purpose, ViewCounts, Views, ViewsFull};
 use crate::limits;
 use protocol::request::ViewId;
@@ -194,6 +195,11 @@ impl Writer {
 
     pub(super) fn set_view_bytes_max(&mut self, bytes: usize) {
         self.views.set_bytes_max(bytes);
+    }
+
+    /// Where readers find the users.
+    pub(super) fn users(&self) -> &Shelf {
+        &self.shared.users
     }
 
     pub(super) fn reader(&self) -> Option<Reader> {

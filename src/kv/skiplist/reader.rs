@@ -5,7 +5,7 @@ use super::node::{NodeRef, VersionRef, Wanted};
 use super::shared::Shared;
 use super::warm::{Lanes, LANES};
 use crate::kv::sync::{fence, Arc, Ordering};
-use crate::kv::{Found, Item, Versioned};
+use crate::kv::{Found, Item, Users, Versioned};
 use protocol::request::ViewId;
 use protocol::transaction::Ends;
 use protocol::Index;
@@ -14,13 +14,15 @@ use protocol::Index;
 pub struct Reader {
     shared: Arc<Shared>,
     slot: usize,
+    /// Of the last pinned revision.
+    users: std::sync::Arc<Users>,
 }
 
 impl Reader {
     /// None when all slots are taken.
     pub(super) fn new(shared: Arc<Shared>) -> Option<Self> {
         let slot = shared.take_slot()?;
-        Some(Self { shared, slot })
+        Some(Self { shared, slot, users: Default::default() })
     }
 
     /// Pins the newest published state, until the result is dropped. Keep it for one batch, not longer: what is
@@ -33,8 +35,15 @@ impl Reader {
         // Partner of the fence in `Writer::reclaim`: either the writer sees the slot, or this thread sees below all
         // that the writer had published and unlinked.
         fence(Ordering::SeqCst);
-        let list = self.shared.root();
-        let revision = list.applied();
+        let (list, revision) = loop {
+            let list = self.shared.root();
+            let revision = list.applied();
+            if !self.shared.users.is_newest(&self.users) {
+                let Some(users) = self.shared.users.at(Index(revision)) else { continue };
+                self.users = users;
+            }
+            break (list, revision);
+        };
         assert!(revision >= announced, "applied went back from {announced} to {revision}");
         // SAFETY: the pin has begun, and lasts as long as the reader is borrowed.
         let head = unsafe { list.head() };
@@ -89,6 +98,11 @@ impl Pinned<'_> {
     /// The revision that is seen. The permission test of C-18 is `applied() >= read index`, on this very pin.
     pub fn applied(&self) -> Index {
         Index(self.state.revision)
+    }
+
+    /// The users at this revision: they decide who may be shown it (C-59).
+    pub fn users(&self) -> &Users {
+        &self.reader.users
     }
 
     /// The value of `key`.

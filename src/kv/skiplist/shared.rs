@@ -5,6 +5,7 @@ use std::sync::Mutex;
 
 use super::list::{List, WholeList};
 use crate::kv::sync::{AtomicBool, AtomicPtr, AtomicU64, AtomicUsize, Ordering, READERS};
+use crate::kv::users::Shelf;
 use crate::kv::view::ViewTable;
 
 /// A slot that pins nothing.
@@ -18,6 +19,7 @@ pub(super) struct Shared {
     /// Slots that were ever taken: the writer looks at no others.
     slots_used: AtomicUsize,
     pub(super) views: ViewTable,
+    pub(super) users: Shelf,
     /// What the store leaves behind when it is dropped, and what is left of replaced lists: at least their headers, some
     /// thirty bytes each. Locked when one is added, never by a reader that reads.
     retired_lists: Mutex<Vec<WholeList>>,
@@ -40,6 +42,7 @@ impl Shared {
             slots: std::array::from_fn(slot),
             slots_used: AtomicUsize::new(0),
             views: ViewTable::new(),
+            users: Shelf::default(),
             retired_lists: Mutex::new(Vec::new()),
         }
     }

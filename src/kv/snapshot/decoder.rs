@@ -8,14 +8,16 @@ use byteorder::{ByteOrder, LittleEndian};
 use protocol::configuration::Configuration;
 use protocol::format::Format;
 use protocol::transaction::Ends;
+use protocol::users::UserTable;
 use protocol::{Chain, EntryId, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term};
 
 use super::{block_checksum, fold, header_checksum, Damaged, Footer, Header, Kind, Reason};
 use super::{
     BLOCK_BODY_BYTES_MAX, END_BYTES, END_MAGIC, END_SHIFT, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES,
     HEAD_BYTES, ITEM_HEAD_BYTES, MAGIC, VERSION, VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_ENDS,
+    VERSION_WITHOUT_USERS,
 };
-use crate::kv::{Item, Session, Versioned};
+use crate::kv::{Item, Session, Users, Versioned};
 use crate::limits;
 
 /// Decodes and checks one file. Give it [`Decoder::wants`] bytes, those that come next in the file, with each call of
@@ -30,6 +32,8 @@ pub struct Decoder {
     position: Position,
     /// Keys may end by themselves.
     has_ends: bool,
+    /// A header whose block of users is still to come.
+    header: Option<Header>,
     hash: u64,
     blocks: u64,
     keys: u64,
@@ -179,28 +183,43 @@ impl Decoder {
         }
         let [first, changed] = [80, 84].map(|at| LittleEndian::read_u32(&fixed[at..]) as usize);
         if first.checked_add(changed) != Some(format.len())
-            || (version < VERSION && (changed > 0) != (version == VERSION_WITHOUT_ENDS))
+            || (version < VERSION_WITHOUT_USERS && (changed > 0) != (version == VERSION_WITHOUT_ENDS))
         {
             return Err(Reason::Length("length of the Format"));
         }
         let (format, configuration) = format.split_at(first);
-        let header = Header { has_ends: version == VERSION, ..read_header(fixed, format, configuration)? };
+        let header =
+            Header { has_ends: version >= VERSION_WITHOUT_USERS, ..read_header(fixed, format, configuration)? };
         (self.position, self.hash, self.has_ends) = (header.position, fold(0, &whole), header.has_ends);
         self.next = Next::Head;
+        if version > VERSION_WITHOUT_USERS {
+            self.header = Some(header);
+            return Ok(Piece::Part);
+        }
         Ok(Piece::Header(header))
+    }
+
+    fn users<'a>(&mut self, count: u64, body: &[u8]) -> Result<Piece<'a>, Reason> {
+        let table = UserTable::decode(body).ok().filter(|table| count == 1 && table.revision <= self.position.id.index);
+        let users = table.and_then(|table| match table.revision {
+            Index(0) => Some(Users::default()).filter(|initial| *initial.table() == table),
+            _ => Users::of(table),
+        });
+        let users = Arc::new(users.ok_or(Reason::Field("users"))?);
+        Ok(Piece::Header(Header { users, ..self.header.take().expect("the head of the block was checked") }))
     }
 
     fn head<'a>(&mut self, bytes: &[u8]) -> Result<Piece<'a>, Reason> {
         let kind = Kind::of(&bytes[..4]).ok_or(Reason::Kind)?;
         let head = Head { kind, bytes: bytes.try_into().expect("as long as was wanted") };
         let bound = match kind {
-            Kind::Items | Kind::Sessions => 1..=BLOCK_BODY_BYTES_MAX,
+            Kind::Users | Kind::Items | Kind::Sessions => 1..=BLOCK_BODY_BYTES_MAX,
             Kind::Footer => FOOTER_BODY_BYTES..=FOOTER_BODY_BYTES,
         };
         if !bound.contains(&head.body_bytes()) {
             return Err(Reason::Length("length of a block"));
         }
-        if kind == Kind::Items && self.sessions > 0 {
+        if kind == Kind::Items && self.sessions > 0 || (kind == Kind::Users) != self.header.is_some() {
             return Err(Reason::Kind);
         }
         self.next = Next::Body(head);
@@ -212,6 +231,7 @@ impl Decoder {
             return Err(Reason::Checksum);
         }
         let piece = match head.kind {
+            Kind::Users => self.users(head.count(), body)?,
             Kind::Items => self.items(head.count(), body)?,
             Kind::Sessions => self.sessions(head.count(), body)?,
             Kind::Footer => return self.footer(body),
@@ -368,6 +388,7 @@ fn read_header(fixed: &[u8], format: &[u8], configuration: &[u8]) -> Result<Head
         format,
         configuration,
         has_ends: false,
+        users: Arc::default(),
     })
 }
 

@@ -4,11 +4,12 @@ use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
 use protocol::configuration::Configuration;
 use protocol::transaction::Ends;
+use protocol::users::{UserTable, USERS_LEVEL};
 
 use super::{block_checksum, fold, header_checksum, Footer, Header, Kind};
 use super::{
     END_MAGIC, END_SHIFT, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
-    VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_ENDS,
+    VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_ENDS, VERSION_WITHOUT_USERS,
 };
 use crate::kv::{Item, Session};
 use crate::limits;
@@ -29,8 +30,12 @@ impl Encoder {
         out.put_slice(MAGIC);
         let (format, configuration) = (header.format.encoded_len(), header.configuration.as_deref());
         let changed = configuration.map_or(0, Configuration::encoded_len);
+        // From that level on, sessions may keep results that earlier versions do not know.
+        let has_users =
+            !header.users.are_initial() || configuration.is_some_and(|members| members.level >= USERS_LEVEL);
         out.put_u32_le(match configuration {
-            _ if header.has_ends => VERSION,
+            _ if has_users => VERSION,
+            _ if header.has_ends => VERSION_WITHOUT_USERS,
             Some(_) => VERSION_WITHOUT_ENDS,
             None => VERSION_WITHOUT_CONFIGURATION,
         });
@@ -54,7 +59,11 @@ impl Encoder {
         let checksum = header_checksum(bytes);
         LittleEndian::write_u32(&mut bytes[16..], checksum);
         let footer = Footer { blocks: 0, keys: 0, sessions: 0, bytes: bytes.len() as u64, hash: fold(0, bytes) };
-        Self { checksum, footer }
+        let mut encoder = Self { checksum, footer };
+        if has_users {
+            encoder.block(Kind::Users, &mut [header.users.table()].into_iter(), out, UserTable::encode);
+        }
+        encoder
     }
 
     /// Appends a block with as many of the items as fit: [`limits::SNAPSHOT_BLOCK_KEYS`] and about

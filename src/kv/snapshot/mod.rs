@@ -1,12 +1,12 @@
 //! What is in a snapshot file, byte by byte. Pure: works on slices.
 //!
-//! A file is a header, then blocks: those of items, those of sessions, and the footer, which is the last.
+//! A file is a header, then blocks: in version 4 one of the users, then those of items, those of sessions, and the footer, which is the last.
 //!
 //! | offset | size | header |
 //! |---|---|---|
 //! | 0 | 8 | magic `RKVSNAP\n` |
-//! | 8 | 4 | version of the format: 3 if keys end by themselves or sessions have what earlier versions do not know; else 2 with a
-//! configuration, 1 without |
+//! | 8 | 4 | version of the format: 4 with users or from feature level 4; else 3 if keys end by themselves or sessions have what
+//! earlier versions do not know; else 2 with a configuration, 1 without |
 //! | 12 | 4 | bytes of the header, 88 + n + m |
 //! | 16 | 4 | CRC-32C of bytes 0-15 and of all header bytes behind this field |
 //! | 20 | 4 | id of the node that took it |
@@ -27,7 +27,7 @@
 //!
 //! | offset | size | head of a block |
 //! |---|---|---|
-//! | 0 | 4 | magic: `rkvI` items, `rkvN` sessions, `rkvF` footer |
+//! | 0 | 4 | magic: `rkvU` users (one record: [`protocol::users::UserTable::encode`]), `rkvI` items, `rkvN` sessions, `rkvF` footer |
 //! | 4 | 4 | bytes behind the head |
 //! | 8 | 4 | records in it; 0 for the footer |
 //! | 12 | 4 | CRC-32C of the header's checksum (4 bytes), the block's number from 0 (8), the 12 bytes before, and the records |
@@ -69,6 +69,7 @@ use protocol::configuration::Configuration;
 use protocol::format::{Format, Member};
 use protocol::{ClusterId, Incarnation, NodeId, Position};
 
+use crate::kv::Users;
 use crate::limits;
 
 pub use decoder::{Decoder, Items, Piece};
@@ -82,7 +83,9 @@ pub const FOOTER_BYTES: usize = HEAD_BYTES + FOOTER_BODY_BYTES;
 const MAGIC: &[u8; 8] = b"RKVSNAP\n";
 const END_MAGIC: &[u8; 8] = b"RKVSEND\n";
 /// Of the format, the newest.
-pub const VERSION: u32 = 3;
+pub const VERSION: u32 = 4;
+/// Of a snapshot without a block of users.
+const VERSION_WITHOUT_USERS: u32 = 3;
 /// Of a snapshot in which no key ends by itself.
 const VERSION_WITHOUT_ENDS: u32 = 2;
 /// Of a snapshot whose members are those of the Format: earlier versions of raftkv read it.
@@ -123,6 +126,8 @@ pub struct Header {
     pub configuration: Option<Arc<Configuration>>,
     /// Some keys end by themselves, or some sessions have what earlier versions do not know.
     pub has_ends: bool,
+    /// The users; in the file they are the first block.
+    pub users: Arc<Users>,
 }
 
 /// What a file says about itself at its end.
@@ -143,6 +148,7 @@ pub struct Footer {
 /// What a block holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
+    Users,
     Items,
     Sessions,
     Footer,
@@ -204,6 +210,7 @@ impl Header {
 impl Kind {
     fn magic(self) -> &'static [u8; 4] {
         match self {
+            Kind::Users => b"rkvU",
             Kind::Items => b"rkvI",
             Kind::Sessions => b"rkvN",
             Kind::Footer => b"rkvF",
@@ -211,7 +218,7 @@ impl Kind {
     }
 
     fn of(magic: &[u8]) -> Option<Kind> {
-        [Kind::Items, Kind::Sessions, Kind::Footer].into_iter().find(|kind| kind.magic() == magic)
+        [Kind::Users, Kind::Items, Kind::Sessions, Kind::Footer].into_iter().find(|kind| kind.magic() == magic)
     }
 }
 

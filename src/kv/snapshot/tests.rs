@@ -45,6 +45,7 @@ fn header() -> Header {
         format: Format { cluster: ClusterId(0xABCD), members: vec![member(0), member(3)] },
         configuration: None,
         has_ends: false,
+        users: Default::default(),
     }
 }
 

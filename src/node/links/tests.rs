@@ -33,8 +33,12 @@ impl Rig {
         let format = Format { cluster: ClusterId(7), members: (0..3).map(member).collect() };
         let settings = Settings { id: NodeId(1), incarnation: Incarnation(101), ..Settings::for_tests() };
         let log = raft::Recovered::empty(&format);
-        let replica =
-            Replica::new(Time(0), settings, Recovered { format: Some(format), log, snapshot: None }, Store::new());
+        let replica = Replica::new(
+            Time(0),
+            settings,
+            Recovered { format: Some(format), log, snapshot: None, user_changes: Vec::new() },
+            Store::new(),
+        );
         let mut links = Links::new(NodeId(1), Vec::new(), &["seed:2".to_owned()], 1);
         links.set_members(Time(0), &[member(0), member(1), member(2)]);
         Rig { now: Time(0), replica, links, next: 0 }

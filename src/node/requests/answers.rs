@@ -4,7 +4,7 @@ use protocol::reply::{OpenLease, Reason, ReplyBody};
 use protocol::request::ViewId;
 use protocol::{Index, NodeId, RequestId};
 
-use super::{Connection, Owed, Postponed, Read, RequestTable, Want};
+use super::{deny, Connection, Login, Needs, Owed, Postponed, Read, RequestTable, Want};
 use crate::kv::Pinned;
 use crate::limits;
 use crate::node::pages::PendingScan;
@@ -44,6 +44,9 @@ pub type SnapshotEnd = (RequestId, Result<SnapshotFile, Reason>);
 impl RequestTable {
     /// Takes a completion of the replica, and appends the answers that are due by it.
     pub fn complete(&mut self, completion: Completion, due: &mut Vec<Answer>) {
+        if !self.audited.is_empty() {
+            self.audit(&completion);
+        }
         match completion {
             Completion::Credit(credits) => self.credits += credits,
             Completion::Write { reply_to, result, credit } => {
@@ -179,12 +182,14 @@ impl RequestTable {
                     connection.owed.postponed.push_back(Postponed::Read(read));
                 }
             }
-            Due::Watch(id) if has_room => self.tell(id, connection, pinned),
+            Due::Watch(id) if has_room => self.tell(id, connection, pinned, batch),
             Due::Watch(id) => {
                 self.watches.postpone(id);
                 connection.owed.postponed.push_back(Postponed::Watch(id));
             }
-            Due::Progress(id) if has_room => self.watches.tell_progress(id, connection.out),
+            Due::Progress(id) if has_room && self.may_watch(id, connection, pinned, batch) => {
+                self.watches.tell_progress(id, connection.out)
+            }
             Due::Progress(_) => {}
             Due::Unwatched(id, reason) => {
                 if self.end_watch(id, batch) {
@@ -193,10 +198,15 @@ impl RequestTable {
             }
             // The state that it showed was replaced meanwhile, or it held too much. Nothing was sent of it: any other will do.
             Due::View(read, view) if pinned.at_view(view).is_none() => self.look_up(read, connection, pinned, batch),
-            Due::View(read, view) => {
-                if let Want::Scan(scan) = &read.want {
-                    self.answer_view(&read, scan, view, connection, pinned, batch);
+            // The view is newer than the state that permitted the scan, so its first page is authorised like any other.
+            Due::View(mut read, view) => {
+                if let Want::Scan(scan) = &mut read.want {
+                    scan.view = Some(view);
                 }
+                self.look_up(read, connection, pinned, batch);
+            }
+            Due::Refused(Read { want: Want::Login(login), .. }, ..) => {
+                self.logins.push(*login);
                 self.return_credit(connection.owed);
             }
             Due::Refused(read, reason, leader) => {
@@ -218,7 +228,7 @@ impl RequestTable {
             }
             match postponed.pop_front() {
                 Some(Postponed::Read(read)) => self.look_up(read, connection, pinned, batch),
-                Some(Postponed::Watch(id)) => self.tell(id, connection, pinned),
+                Some(Postponed::Watch(id)) => self.tell(id, connection, pinned, batch),
                 None => return,
             }
             if connection.out.len() >= limits::CLIENT_OUT_BYTES_MAX {
@@ -248,7 +258,17 @@ impl RequestTable {
         pinned: &Pinned<'_>,
         batch: &mut Vec<Request>,
     ) {
+        let users = sabotage!(ReadAuthorisedEarly, pinned.users(), &*self.known.users);
+        let user = connection.owed.caller.user(users);
         match &read.want {
+            want if !want.is_permitted(users, user) => deny(connection.out, read.request, users, user, Needs::Read),
+            Want::Users => {
+                // Who may see the others is administration: the newest table decides.
+                let users = &self.known_users().users;
+                let list = users.list(connection.owed.caller.user(users));
+                replies::body(connection.out, read.request, pinned.applied(), ReplyBody::Users(list));
+            }
+            Want::Login(login) => self.logins.push(Login { is_confirmed: true, ..Login::clone(login) }),
             Want::Get(key) => {
                 let receipt = self.receipt_of(self.reply_to(read.connection, read.request));
                 replies::value(connection.out, read.request, pinned.get(key), pinned.applied(), &receipt);
@@ -260,12 +280,15 @@ impl RequestTable {
                     self.progress.1 = Time(0);
                 }
                 self.watches.begin(id, range.clone(), *start, pinned.applied());
-                self.tell(id, connection, pinned);
+                self.tell(id, connection, pinned, batch);
             }
             Want::Leases(after) if self.lease_pages < limits::LEASE_PAGES_MAX => {
                 self.lease_pages += 1;
-                return batch
-                    .push(Request::Leases { reply_to: self.reply_to(read.connection, read.request), after: *after });
+                return batch.push(Request::Leases {
+                    reply_to: self.reply_to(read.connection, read.request),
+                    after: *after,
+                    user,
+                });
             }
             Want::Leases(_) => {
                 replies::read_refused(connection.out, read.request, Reason::Overload, None, &self.published)
@@ -290,10 +313,29 @@ impl RequestTable {
     }
 
     /// Writes the next frame of a watch; what comes behind waits until this one has left.
-    fn tell(&mut self, id: WatchId, connection: &mut Connection<'_>, pinned: &Pinned<'_>) {
-        if self.watches.write(id, connection.out, pinned) == Next::GoOn {
+    fn tell(&mut self, id: WatchId, connection: &mut Connection<'_>, pinned: &Pinned<'_>, batch: &mut Vec<Request>) {
+        if self.may_watch(id, connection, pinned, batch) && self.watches.write(id, connection.out, pinned) == Next::GoOn
+        {
             connection.owed.postponed.push_back(Postponed::Watch(id));
         }
+    }
+
+    /// Ends a watch that has lost its permission. The pinned state is as new as any change that is known, so none from behind the
+    /// revocation is told (C-59).
+    fn may_watch(
+        &mut self,
+        id: WatchId,
+        connection: &mut Connection<'_>,
+        pinned: &Pinned<'_>,
+        batch: &mut Vec<Request>,
+    ) -> bool {
+        let user = connection.owed.caller.user(pinned.users());
+        let is_denied = sabotage!(WatchOutlivesPermission, self.watches.is_denied(id, pinned.users(), user), false);
+        if is_denied {
+            self.end_watch(id, batch);
+            deny(connection.out, id.request(), pinned.users(), user, Needs::Read);
+        }
+        !is_denied
     }
 
     fn answer_view(

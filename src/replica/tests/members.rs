@@ -39,8 +39,12 @@ impl Rig {
             ..Settings::for_tests()
         };
         let empty = raft::Recovered::empty(&Format { cluster: ClusterId(0), members: Vec::new() });
-        let replica =
-            Replica::new(self.now, settings, Recovered { format: None, log: empty, snapshot: None }, Store::new());
+        let replica = Replica::new(
+            self.now,
+            settings,
+            Recovered { format: None, log: empty, snapshot: None, user_changes: Vec::new() },
+            Store::new(),
+        );
         match self.replicas.get_mut(id as usize) {
             Some(place) => *place = replica,
             None => self.replicas.push(replica),

@@ -57,7 +57,7 @@ fn restored(rig: &Rig, position: Position, last: u64) -> Box<Restored> {
     }
     let format = rig.replicas[0].formation.format().expect("formed").clone();
     let (configuration, built) = (None, builder.finish(position.id.index));
-    Box::new(Restored { position, format, configuration, sessions: Vec::new(), built })
+    Box::new(Restored { position, format, configuration, sessions: Vec::new(), users: Default::default(), built })
 }
 
 fn position_of(entry: &Entry) -> Position {

@@ -64,7 +64,14 @@ fn take(store: &mut Store, snapshots: &mut Snapshots, boot: u64) -> Summary {
     let position = Position { id: EntryId { term: Term(2), index }, chain: Chain(index.0 * 3), log_time: LogTime(5) };
     let format = Format { cluster: CLUSTER, members: Vec::new() };
     let view = store.open_snapshot_view(boot, false).expect("a free view");
-    let contents = Contents { position, format, configuration: None, sessions: Vec::new(), has_ends: false };
+    let contents = Contents {
+        position,
+        format,
+        configuration: None,
+        sessions: Vec::new(),
+        has_ends: false,
+        users: Default::default(),
+    };
     let taker = Taker { node: FROM, incarnation: Incarnation(3) };
     let mut reader = store.reader();
     let mut taking = snapshot::Taking::begin(snapshots, taker, contents, view).expect("a file");

@@ -2,11 +2,13 @@
 
 mod backlog;
 mod greeting;
+mod logins;
 #[cfg(test)]
 mod tests;
 
 use log::debug;
-use protocol::FrameError;
+use protocol::request::Request;
+use protocol::{FrameError, Kind};
 
 use super::{process, IoLoop};
 use crate::limits;
@@ -18,14 +20,17 @@ use crate::node::receipt::What;
 use crate::node::replies;
 use crate::node::requests::{self, Answer, Owed, Permitted, Taken};
 use crate::replica::{Completion, ConnectionId};
+use crate::server::passwords::caller_of;
 use crate::system;
 use crate::time::{Span, Time};
 pub(super) use backlog::Backlog;
+pub(super) use logins::Verdicts;
 
 /// One client.
 pub(super) struct Client {
     pub(super) connection: Connection,
     stage: Stage,
+    opened: Time,
     /// Its requests without a reply.
     pub(super) owed: Owed,
     /// It is in the list of readable connections.
@@ -57,7 +62,7 @@ enum Stage {
     Greeting,
     /// Requests are welcome.
     Open,
-    /// It wants a snapshot: the bulk worker takes the connection over.
+    /// It wants a snapshot: the bulk worker takes the connection over, after its login if it has one.
     Fetching,
     /// Nothing more is read; closed when everything is sent.
     Closing,
@@ -68,7 +73,7 @@ enum Stage {
 enum Stopped {
     /// All were.
     No,
-    /// It waits in the FIFO.
+    /// It waits in the FIFO, or for the verdict on its login.
     Paused,
     /// The others have their turn; it is in the list of readable connections.
     Turn,
@@ -85,9 +90,10 @@ impl Socket for Client {
 impl Client {
     pub(super) fn new(now: Time, stream: Stream) -> Client {
         Client {
+            owed: Owed::to(caller_of(&stream)),
             connection: Connection::new(stream),
             stage: Stage::Greeting,
-            owed: Owed::default(),
+            opened: now,
             is_readable: false,
             is_unsent: false,
             is_backlogged: false,
@@ -183,7 +189,8 @@ impl IoLoop {
                 return;
             }
             let Some(client) = self.clients.get_mut(key) else { return };
-            match client.connection.fill(&mut self.buffers, self.frame_bytes_max) {
+            let frame_bytes_max = client.frame_bytes_max_of(&self.table.known_users().users, self.frame_bytes_max);
+            match client.connection.fill(&mut self.buffers, frame_bytes_max) {
                 Ok(Filled::Some) => {}
                 Ok(Filled::SomeAndDrained) if client.ends => {}
                 Ok(Filled::SomeAndDrained) => {
@@ -233,6 +240,9 @@ impl IoLoop {
             if client.stage == Stage::Closing {
                 return Stopped::Ended;
             }
+            if client.owed.caller.is_logging_in {
+                return Stopped::Paused;
+            }
             if client.connection.incoming.untaken().is_empty() {
                 return Stopped::No;
             }
@@ -250,9 +260,15 @@ impl IoLoop {
                     Some(stopped) => return stopped,
                 }
             }
+            if client.stage == Stage::Fetching
+                && requests::kind_of(client.connection.incoming.untaken()) != Some(Ok(Kind::Login))
+            {
+                return self.admit_fetcher(key);
+            }
+            let frame_bytes_max = client.frame_bytes_max_of(&self.table.known_users().users, self.frame_bytes_max);
             let Client { connection: Connection { incoming, outgoing, .. }, owed, stage, .. } = client;
             let before = outgoing.unsent();
-            match incoming.next_frame(self.frame_bytes_max) {
+            match incoming.next_frame(frame_bytes_max) {
                 Ok(None) => return Stopped::No,
                 Err(error) => {
                     self.refuse_frame(key, &error);
@@ -289,7 +305,14 @@ impl IoLoop {
         self.recorder.count(Counter::ClientConnectionsRefused);
         let Some(client) = self.clients.get_mut(key) else { return };
         let Connection { incoming, outgoing, .. } = &mut client.connection;
-        replies::broken_frame(outgoing.out(), incoming.untaken(), error);
+        let users = &self.table.known_users().users;
+        match client.owed.caller.user(users) {
+            user if users.is_stranger(user) => {
+                let request = Request::id_of_prefix(incoming.untaken()).unwrap_or_default();
+                requests::deny(outgoing.out(), request, users, user, requests::Needs::User);
+            }
+            _ => replies::broken_frame(outgoing.out(), incoming.untaken(), error),
+        }
         client.stage = Stage::Closing;
         self.note_unsent(key);
     }
@@ -440,7 +463,7 @@ impl IoLoop {
         let others_wait = self.unsent.is_spent();
         let is_late = |(key, client): (Key, &mut Client)| client.is_late(now, others_wait).then_some(key);
         let late: Vec<Key> = self.clients.iter_mut().filter_map(is_late).collect();
-        for key in late {
+        for key in late.into_iter().chain(self.late_strangers(now)) {
             self.recorder.count(Counter::ClientConnectionsRefused);
             self.close(key);
         }

@@ -73,7 +73,7 @@ impl Rig {
     fn write(&mut self, command: Command<'_>) {
         let revision = self.store.applied().next();
         let session = if revision.0 > 3 { SessionId(1 + revision.0 % 3) } else { SessionId(0) };
-        let origin = Origin { session, sequence: Sequence(revision.0), log_time: LogTime(5) };
+        let origin = Origin { session, sequence: Sequence(revision.0), log_time: LogTime(5), ..Origin::default() };
         self.store.execute(revision, origin, &command);
         self.store.publish(revision);
     }
@@ -97,7 +97,14 @@ impl Rig {
 
     fn contents(&self) -> Contents {
         let (position, sessions) = (position(self.store.applied()), self.store.capture_sessions());
-        Contents { position, format: format(), configuration: None, sessions, has_ends: false }
+        Contents {
+            position,
+            format: format(),
+            configuration: None,
+            sessions,
+            has_ends: false,
+            users: Default::default(),
+        }
     }
 
     fn begin(&mut self, snapshots: &Snapshots) -> Result<Taking, SnapshotError> {

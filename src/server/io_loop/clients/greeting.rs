@@ -35,10 +35,6 @@ impl IoLoop {
             Some(hello) => greet(outgoing.out(), hello, self.process.published.cluster()),
             None => Stage::Closing,
         };
-        if client.stage == Stage::Fetching {
-            self.hand_over(key);
-            return Some(Stopped::Ended);
-        }
         if hello.is_some_and(|hello| hello.purpose == Purpose::Peer) {
             self.process.gauges.refusals.closed(now, Port::Clients, Cause::OtherPort, client.connection.stream());
         }

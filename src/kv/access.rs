@@ -1,0 +1,74 @@
+//! The store's side of permissions: entries are authorised when they are applied (C-59).
+
+use std::sync::Arc;
+
+use protocol::command::Command;
+use protocol::users::{UserAction, UserChange};
+use protocol::{Entry, Index, SessionId, UserId};
+
+use super::sessions::{Met, Origin};
+use super::{Executed, Outcome, Store, Users};
+
+impl Store {
+    /// The users after the last entry that was executed, published or not.
+    pub fn users(&self) -> &Arc<Users> {
+        &self.users
+    }
+
+    /// The users once these entries of the log are applied; none if they change nothing.
+    pub fn foresee_users(&self, entries: &[Entry]) -> Option<Users> {
+        self.users.foresee(entries.iter().filter(|entry| entry.header.id.index > self.applied()))
+    }
+
+    /// The result of a command that is refused for its user, or that changes users. None: it is executed as without users.
+    #[inline(never)]
+    pub(super) fn guard(&mut self, revision: Index, origin: Origin, command: &Command<'_>) -> Option<Executed> {
+        // To its client, another user's session is one that has ended: it opens its own.
+        if sabotage!(ForeignSessionUsed, self.sessions.is_foreign(origin), false) {
+            return Some(Executed { outcome: Outcome::SessionExpired, revision });
+        }
+        if sabotage!(WriteNotAuthorised, !self.users.permit(origin.user, command, &self.sessions), false) {
+            return Some(self.once(revision, origin, |_| Outcome::Denied));
+        }
+        let Command::ChangeUsers(change) = command else { return None };
+        Some(self.once(revision, origin, |users| change_users(users, revision, origin.user, change)))
+    }
+
+    /// Decides a request unless its session has a result: a copy gets the first one, whatever the permissions are by now (C-24).
+    fn once(&mut self, revision: Index, origin: Origin, decide: impl FnOnce(&mut Arc<Users>) -> Outcome) -> Executed {
+        let execute = || Executed { outcome: decide(&mut self.users), revision };
+        if origin.session == SessionId(0) {
+            return execute();
+        }
+        let executed;
+        if origin.session.is_single() {
+            (executed, self.results) = self.sessions.meet_single(origin, revision).unwrap_or_else(|| {
+                let executed = execute();
+                self.sessions.keep_single(origin, executed, None);
+                (executed, None)
+            });
+            return executed;
+        }
+        match self.sessions.meet(origin, revision) {
+            Met::Known(first, results) => (executed, self.results) = (first, results),
+            Met::New(session) => {
+                executed = execute();
+                let (grown, hash) = (session.keep(origin.sequence, executed), session.hash());
+                self.sessions.kept(grown, 0, hash, false);
+            }
+        }
+        executed
+    }
+}
+
+fn change_users(users: &mut Arc<Users>, revision: Index, by: UserId, change: &UserChange<'_>) -> Outcome {
+    match users.changed(revision, by, change) {
+        Ok(changed) => *users = Arc::new(changed),
+        Err(refusal) => return refusal,
+    }
+    match change.action {
+        UserAction::Add(_) => Outcome::Created,
+        UserAction::Remove => Outcome::Removed,
+        _ => Outcome::Updated,
+    }
+}

@@ -1,0 +1,244 @@
+//! The passwords thread: verifies one Argon2id hash at a time, so that logins cost one core and 64 MiB at most (C-62). A password that was
+//! right once is recognised by a keyed fast hash, on the thread that asks.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+
+use protocol::password::PasswordHash;
+use protocol::UserId;
+use ring::hmac;
+
+use super::process::Process;
+use crate::audit::Audited;
+use crate::limits;
+use crate::net::stream::{Origin, Remote, Stream};
+use crate::node::caller::Caller;
+use crate::replica::Published;
+use crate::system;
+use crate::time::{Span, Time};
+
+/// Shared by the passwords thread and those that ask it.
+pub(super) struct Passwords {
+    published: Arc<Published>,
+    /// Random, and never leaves the process.
+    key: hmac::Key,
+    /// By the stored hash, so that a changed password is not recognised.
+    recognised: Mutex<BTreeMap<PasswordHash, hmac::Tag>>,
+    queue: Mutex<Queue>,
+    has_work: Condvar,
+}
+
+/// The end of a login.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The connection is this user's; none for `default` without a password, which anybody is.
+    Accepted(Option<(UserId, String)>),
+    /// There is no such user with this password.
+    Wrong,
+    /// It was not verified: too many logins wait.
+    Busy,
+}
+
+/// A name and a password.
+pub(super) struct Attempt {
+    pub(super) name: String,
+    pub(super) password: Box<[u8]>,
+    pub(super) address: Option<SocketAddr>,
+}
+
+struct Waiting {
+    attempt: Attempt,
+    deadline: Time,
+    tell: Box<dyn FnOnce(Verdict) + Send>,
+}
+
+/// Hosts take turns, so that one which guesses passwords delays another by one hash.
+#[derive(Default)]
+struct Queue {
+    hosts: VecDeque<(Option<IpAddr>, VecDeque<Waiting>)>,
+    len: usize,
+}
+
+/// The credentials that a connection brings before any login.
+pub(super) fn caller_of(stream: &Stream) -> Caller {
+    match (stream.remote(), stream.origin()) {
+        (Remote::Local, _) => Caller::local(),
+        (Remote::At(address), Origin::Certified(names)) => Caller::remote(Some(address), names.to_vec()),
+        (Remote::At(address), _) => Caller::remote(Some(address), Vec::new()),
+    }
+}
+
+/// Starts the thread. Nobody waits for its end.
+pub(super) fn spawn(process: Arc<Process>) -> io::Result<()> {
+    let run = move || loop {
+        process.passwords.verify_next();
+    };
+    std::thread::Builder::new().name("passwords".to_owned()).spawn(run).map(drop)
+}
+
+impl Passwords {
+    pub(super) fn new(published: Arc<Published>) -> Passwords {
+        let key = hmac::Key::generate(hmac::HMAC_SHA256, &ring::rand::SystemRandom::new());
+        let key = key.expect("the system has given random numbers to this process before");
+        Passwords { published, key, recognised: Mutex::default(), queue: Mutex::default(), has_work: Condvar::new() }
+    }
+
+    /// The verdict if it needs no hashing. Otherwise `tell` is called with it, on any thread.
+    pub(super) fn verify(
+        &self,
+        now: Time,
+        attempt: Attempt,
+        tell: impl FnOnce(Verdict) + Send + 'static,
+    ) -> Option<Verdict> {
+        if let Some(verdict) = self.recognise(&attempt) {
+            return Some(verdict);
+        }
+        let deadline = now + Span::millis(limits::LOGIN_WAIT_MS);
+        let pushed_out = lock(&self.queue).push(Waiting { attempt, deadline, tell: Box::new(tell) });
+        self.has_work.notify_one();
+        if let Some(waiting) = pushed_out {
+            (waiting.tell)(Verdict::Busy);
+        }
+        None
+    }
+
+    /// Waits for a login, and ends it.
+    fn verify_next(&self) {
+        let queue = self.has_work.wait_while(lock(&self.queue), |queue| queue.len == 0);
+        let next = queue.unwrap_or_else(PoisonError::into_inner).pop();
+        let Some(Waiting { attempt, deadline, tell }) = next else { return };
+        // After a fail-over many wait with the same password.
+        let verdict = self.recognise(&attempt).or((deadline < system::now()).then_some(Verdict::Busy));
+        tell(verdict.unwrap_or_else(|| self.hash(&attempt)));
+    }
+
+    fn recognise(&self, attempt: &Attempt) -> Option<Verdict> {
+        let users = self.published.users.known().users;
+        let account = users.named(&attempt.name)?;
+        let Some(hash) = &account.password else {
+            return (account.user.id == UserId::DEFAULT).then_some(Verdict::Accepted(None));
+        };
+        let tag = *lock(&self.recognised).get(hash)?;
+        let is_same = hmac::verify(&self.key, &attempt.password, tag.as_ref()).is_ok();
+        sabotage!(AnyPasswordRecognised, is_same, true)
+            .then(|| Verdict::Accepted(Some((account.user.id, attempt.name.clone()))))
+    }
+
+    fn hash(&self, attempt: &Attempt) -> Verdict {
+        let users = self.published.users.known().users;
+        let account = users.named(&attempt.name);
+        let hash = account.and_then(|account| account.password).unwrap_or_else(PasswordHash::decoy);
+        if let (true, Some(account)) = (hash.verify(&attempt.password), account) {
+            let mut recognised = lock(&self.recognised);
+            if recognised.len() >= 2 * limits::USERS_MAX {
+                recognised.clear(); // most are of passwords that have changed
+            }
+            recognised.insert(hash, hmac::sign(&self.key, &attempt.password));
+            return Verdict::Accepted(Some((account.user.id, attempt.name.clone())));
+        }
+        // A name that is nobody's may be a password in the wrong field.
+        let name = if account.is_some() { &attempt.name } else { "(unknown)" };
+        Audited::begin(name, attempt.address, "login").end("refused", self.published.applied());
+        Verdict::Wrong
+    }
+}
+
+impl Queue {
+    /// Beyond the bound, returns the newest login of the host that has the most.
+    fn push(&mut self, waiting: Waiting) -> Option<Waiting> {
+        let host = waiting.attempt.address.map(|address| address.ip());
+        match self.hosts.iter_mut().find(|(other, _)| *other == host) {
+            Some((_, logins)) => logins.push_back(waiting),
+            None => self.hosts.push_back((host, [waiting].into())),
+        }
+        if self.len < limits::LOGINS_WAITING_MAX {
+            self.len += 1;
+            return None;
+        }
+        let pushed_out = self.hosts.iter_mut().max_by_key(|(_, logins)| logins.len())?.1.pop_back();
+        self.hosts.retain(|(_, logins)| !logins.is_empty());
+        pushed_out
+    }
+
+    fn pop(&mut self) -> Option<Waiting> {
+        let (host, mut logins) = self.hosts.pop_front()?;
+        let next = logins.pop_front();
+        if !logins.is_empty() {
+            self.hosts.push_back((host, logins));
+        }
+        self.len -= 1;
+        next
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{channel, Receiver};
+
+    use protocol::command::Command;
+    use protocol::users::{UserAction, UserChange};
+    use protocol::Index;
+
+    use super::*;
+    use crate::kv::Store;
+
+    /// `app` is the only user, and has this password.
+    fn set_password(passwords: &Passwords, password: &[u8]) {
+        let (mut store, hash) = (Store::new(), PasswordHash::new(password, [1; 16]));
+        let change = UserChange { name: "app", action: UserAction::Add(Some(hash.as_bytes())) };
+        store.execute(Index(1), Default::default(), &Command::ChangeUsers(change));
+        passwords.published.users.set(store.users().clone(), false);
+    }
+
+    /// Err: the login waits for the thread, for an hour at least.
+    fn ask(passwords: &Passwords, host: u8, name: &str, password: &[u8]) -> Result<Verdict, Receiver<Verdict>> {
+        let attempt =
+            Attempt { name: name.to_owned(), password: password.into(), address: Some(([127, 0, 0, host], 1).into()) };
+        let (tell, told) = channel();
+        passwords.verify(system::now() + Span::secs(3600), attempt, move |verdict| drop(tell.send(verdict))).ok_or(told)
+    }
+
+    #[test]
+    fn c62_only_the_current_password_is_recognised_without_hashing() {
+        let passwords = Passwords::new(Arc::new(Published::new(Time(0))));
+        let hashed = |name, password| {
+            let told = ask(&passwords, 1, name, password).expect_err("it needs a hash");
+            passwords.verify_next();
+            told.recv().expect("a verdict")
+        };
+        let accepted = Verdict::Accepted(Some((UserId(2), "app".to_owned())));
+        set_password(&passwords, b"old");
+        assert_eq!(hashed("app", b"old"), accepted);
+        assert_eq!(ask(&passwords, 1, "app", b"old").ok(), Some(accepted.clone()));
+        assert_eq!([hashed("app", b"new"), hashed("nobody", b"old")], [Verdict::Wrong, Verdict::Wrong]);
+        set_password(&passwords, b"new");
+        assert_eq!([hashed("app", b"old"), hashed("app", b"new")], [Verdict::Wrong, accepted]);
+        assert_eq!(ask(&passwords, 1, "default", b"any").ok(), Some(Verdict::Accepted(None)));
+    }
+
+    #[test]
+    fn c62_a_host_that_guesses_keeps_no_other_out() {
+        let passwords = Passwords::new(Arc::new(Published::new(Time(0))));
+        set_password(&passwords, b"right");
+        let guess = |_| ask(&passwords, 1, "app", b"guess").expect_err("it waits");
+        let guesses: Vec<_> = (0..limits::LOGINS_WAITING_MAX).map(guess).collect();
+        let honest = ask(&passwords, 2, "app", b"right").expect_err("it waits");
+        assert_eq!(guesses[guesses.len() - 1].try_recv(), Ok(Verdict::Busy));
+        passwords.verify_next();
+        passwords.verify_next();
+        assert!(matches!(honest.try_recv(), Ok(Verdict::Accepted(Some(_)))));
+    }
+
+    #[cfg(feature = "sabotage")]
+    #[test]
+    fn sabotage_of_passwords_is_noticed() {
+        use crate::sabotage::{must_fail, Bug};
+        must_fail(c62_only_the_current_password_is_recognised_without_hashing, Bug::AnyPasswordRecognised);
+    }
+}

@@ -1,0 +1,214 @@
+//! A client whose permissions change under load (C-59). By turns it is an administrator who grants, revokes, removes and adds, and the user
+//! `tenant`, who writes, reads and watches one key. All other clients of such a run are administrators.
+
+use client::machine::{ConnectionId, EndpointId, Time};
+use protocol::command::Command;
+use protocol::reply::{Effect, Reason, Reply, Status};
+use protocol::request::{ReadMode, Request, RequestHeader, Scan};
+use protocol::users::{Rights, UserAction, UserChange};
+use protocol::watch::{Events, Start, Watch};
+use protocol::{split, ClusterId, Kind, RequestId, UserId};
+use raftkv::kv::{self, Outcome};
+use raftkv::node::caller::Caller;
+
+use crate::clients::{Mood, Wire};
+use crate::connections::FRAME_BYTES_MAX;
+use crate::oracle::{violated, Oracle};
+use crate::profile::Profile;
+use crate::random::Random;
+
+/// Behind the keys of all other clients.
+pub const TENANT_KEY: &[u8] = b"~~t";
+const BEHIND: &[u8] = b"~~u";
+const NAME: &str = "tenant";
+/// No endpoint of the client machine has this number.
+const ENDPOINT: EndpointId = EndpointId(u32::MAX - 1);
+const PAUSE: u64 = 40_000_000;
+const REQUESTS_PER_CONNECTION: usize = 12;
+
+/// The changes that restrict `default`, in their order.
+const SETUP: [(&str, UserAction<'static>); 3] = [
+    ("root", UserAction::Add(None)),
+    ("root", UserAction::Grant(Rights::ADMIN, b"")),
+    ("default", UserAction::Revoke(Rights::ALL, b"")),
+];
+
+pub struct Tenant {
+    random: Random,
+    nodes: u32,
+    /// Where a redirect has pointed.
+    leader: Option<u32>,
+    /// Even lives are the administrator's.
+    connection: ConnectionId,
+    is_open: bool,
+    next: Time,
+    /// By request id: the kind, and the lowest revision that may answer.
+    asked: Vec<(Kind, u64)>,
+}
+
+/// The model of the permissions.
+#[derive(Default)]
+pub struct Permissions {
+    /// Steps of [`SETUP`] that are done.
+    setup: usize,
+    added: u32,
+    tenant: Option<(UserId, Rights)>,
+    /// The tenant's rights from each revision on; all before the first.
+    history: Vec<(u64, Rights)>,
+}
+
+impl Tenant {
+    pub fn new(profile: &Profile, client: u32) -> Self {
+        Self {
+            random: Random::of(profile.seed, &format!("tenant {client}")),
+            nodes: profile.nodes,
+            leader: None,
+            connection: ConnectionId { endpoint: ENDPOINT, life: client },
+            is_open: false,
+            next: Time(0),
+            asked: Vec::new(),
+        }
+    }
+
+    pub fn owns(connection: ConnectionId) -> bool {
+        connection.endpoint == ENDPOINT
+    }
+
+    /// The credentials of any client's connection.
+    pub fn caller(connection: ConnectionId) -> Caller {
+        match Self::owns(connection) && connection.life % 2 == 1 {
+            true => Caller::remote(None, vec![NAME.to_owned()]),
+            false => Caller::local(),
+        }
+    }
+
+    pub fn next_deadline(&self, mood: Mood) -> Option<Time> {
+        (mood != Mood::Done).then_some(self.next)
+    }
+
+    pub fn run(&mut self, now: Time, mood: Mood, oracle: &Oracle, wires: &mut Vec<Wire>) {
+        if self.next_deadline(mood).is_none_or(|next| now < next) {
+            return;
+        }
+        self.next = Time(now.0 + 1 + self.random.around(PAUSE));
+        if self.is_open && self.asked.len() < REQUESTS_PER_CONNECTION {
+            return self.ask(oracle, wires);
+        }
+        wires.push(Wire::Disconnect { connection: self.connection });
+        (self.connection.life, self.is_open, self.asked) = (self.connection.life + 1, false, Vec::new());
+        self.next = Time(now.0 + 10 * PAUSE);
+        let any = self.random.below(u64::from(self.nodes)) as u32;
+        let node = self.leader.filter(|_| self.random.chance(600)).unwrap_or(any);
+        wires.push(Wire::Connect { connection: self.connection, node });
+    }
+
+    pub fn set_open(&mut self, connection: ConnectionId, is_open: bool, wires: &mut Vec<Wire>) {
+        if connection == self.connection {
+            self.is_open = is_open;
+        } else if is_open {
+            wires.push(Wire::Disconnect { connection });
+        }
+    }
+
+    fn ask(&mut self, oracle: &Oracle, wires: &mut Vec<Wire>) {
+        let (key, from, to) = (TENANT_KEY, TENANT_KEY, BEHIND);
+        let request = match self.random.below(6) {
+            0 | 1 => Request::Write(Command::Update { key, value: b"" }),
+            _ if self.connection.life.is_multiple_of(2) => Request::Write(self.change(&oracle.model.permissions)),
+            2 | 3 => Request::Get { key },
+            4 => Request::Scan(Scan { view: None, from, to, limit: 0, keys_only: false, count_only: false }),
+            _ => Request::Watch(Watch { from, to, start: Start::Now, cluster: ClusterId(0), keys_only: false }),
+        };
+        let read_mode = if self.random.chance(200) { ReadMode::Local } else { ReadMode::Linearizable };
+        let id = RequestId(self.asked.len() as u64);
+        self.asked.push((request.kind(), if read_mode == ReadMode::Local { 0 } else { oracle.floor() }));
+        let mut frame = Vec::new();
+        request.encode(
+            &RequestHeader { request: id, deadline_ms: 500, read_mode, ..RequestHeader::default() },
+            &mut frame,
+        );
+        wires.push(Wire::Send { connection: self.connection, frame });
+    }
+
+    fn change(&mut self, permissions: &Permissions) -> Command<'static> {
+        let rights = self.random.pick(&[Rights::READ, Rights::WRITE]);
+        let action = match self.random.below(12) {
+            _ if permissions.tenant.is_none() => UserAction::Add(None),
+            0 => UserAction::Remove,
+            1..=4 => UserAction::Revoke(rights, TENANT_KEY),
+            _ => UserAction::Grant(rights, TENANT_KEY),
+        };
+        let (name, action) = SETUP.get(permissions.setup).copied().unwrap_or((NAME, action));
+        Command::ChangeUsers(UserChange { name, action })
+    }
+
+    pub fn receive(&mut self, connection: ConnectionId, bytes: &[u8], oracle: &Oracle) {
+        let (frame, _) = split(bytes, FRAME_BYTES_MAX).expect("undamaged").expect("whole");
+        let reply = Reply::decode(&frame);
+        self.leader = reply.as_ref().ok().and_then(|reply| reply.leader).map(|hint| hint.node.0).or(self.leader);
+        if connection != self.connection || connection.life.is_multiple_of(2) {
+            return;
+        }
+        let may_read = |revision| oracle.model.permissions.rights_at(revision).contains(Rights::READ);
+        let Ok(Reply { header, .. }) = reply else {
+            let events = Events::decode(&frame).expect("the client understands what the server sends");
+            if !(events.revision.0..=oracle.commit_index()).any(may_read) {
+                violated("C-59: a watch ends with its permission", u32::MAX, format!("{events:?}"));
+            }
+            return;
+        };
+        let (kind, floor) = self.asked[header.request.0 as usize];
+        let is_right = match kind {
+            Kind::Write if header.revision.0 > 0 => {
+                let reply = oracle.model.reply(header.revision.0);
+                let is_denied =
+                    matches!(reply, Some(kv::Reply::Executed(executed)) if executed.outcome == Outcome::Denied);
+                is_denied == (header.effect != Effect::Applied)
+            }
+            Kind::Write => true,
+            // A local read may be refused by a change that is not committed yet.
+            _ if header.reason == Reason::Denied => floor == 0 || !(floor..=oracle.commit_index()).all(may_read),
+            _ => !matches!(header.status, Status::Ok | Status::NotFound) || may_read(header.revision.0),
+        };
+        if !is_right {
+            violated("C-59: the users at its revision decide a request", u32::MAX, format!("{kind}: {header:?}"));
+        }
+    }
+}
+
+impl Permissions {
+    /// Whether the entry is denied.
+    pub fn deny(&self, user: UserId, command: &Command<'_>) -> bool {
+        let is_tenants = command.operation().is_some_and(|operation| operation.key() == TENANT_KEY);
+        let may_write = self.tenant.is_some_and(|(id, rights)| id == user && rights.contains(Rights::WRITE));
+        is_tenants && self.setup == SETUP.len() && user != UserId::LOCAL && !may_write
+    }
+
+    /// Takes a committed change. Those that are refused change nothing here either.
+    pub fn change(&mut self, revision: u64, user: UserId, change: &UserChange<'_>) {
+        if let Some(step) = SETUP.get(self.setup) {
+            // Root has no password: only the socket may leave the cluster to it.
+            let is_allowed = change.name != "default" || user == UserId::LOCAL;
+            self.setup += usize::from(*step == (change.name, change.action) && is_allowed);
+        } else if change.name == NAME && user == UserId::LOCAL {
+            self.tenant = match (change.action, self.tenant) {
+                (UserAction::Add(_), None) => {
+                    self.added += 1;
+                    Some((UserId(2 + self.added), Rights::NONE))
+                }
+                (UserAction::Remove, _) => None,
+                (UserAction::Grant(more, _), Some((id, rights))) => Some((id, rights.with(more))),
+                (UserAction::Revoke(less, _), Some((id, rights))) => Some((id, rights.without(less))),
+                (_, tenant) => tenant,
+            };
+        }
+        if self.setup == SETUP.len() {
+            self.history.push((revision, self.tenant.map_or(Rights::NONE, |(_, rights)| rights)));
+        }
+    }
+
+    fn rights_at(&self, revision: u64) -> Rights {
+        let after = self.history.partition_point(|(from, _)| *from <= revision);
+        self.history[..after].last().map_or(Rights::ALL, |(_, rights)| *rights)
+    }
+}
