@@ -114,6 +114,8 @@ pub struct Pipeline {
     access: Access,
     /// The last denial of each endpoint that has had one.
     denials: BTreeMap<EndpointId, Denied>,
+    /// Why the last attempt to log in at an endpoint got no decision.
+    undecided: BTreeMap<EndpointId, Reason>,
     machine: Machine,
     poll: Poll,
     events: Events,
@@ -185,6 +187,7 @@ impl Pipeline {
             settings,
             access,
             denials: BTreeMap::new(),
+            undecided: BTreeMap::new(),
             machine,
             poll: Poll::new()?,
             events: Events::with_capacity(EVENTS),
@@ -393,18 +396,24 @@ impl Pipeline {
                 self.links.insert(connection.endpoint, link);
             }
             Err(error) => {
-                self.note_denial(connection, error.into());
+                self.note_end(connection, error.into());
                 let now = self.now();
                 self.machine.step(now, Input::Closed { connection, sent: RequestId(0), incompatible: false });
             }
         }
     }
 
-    fn note_denial(&mut self, connection: ConnectionId, ended: Ended) {
-        let Ended::Denied(denied) = ended else { return };
-        if !denied.is_guess || self.cluster == ClusterId(0) {
-            self.machine.denied(self.now(), connection);
-            self.denials.insert(connection.endpoint, denied);
+    fn note_end(&mut self, connection: ConnectionId, ended: Ended) {
+        self.undecided.remove(&connection.endpoint);
+        match ended {
+            Ended::Denied(denied) if !denied.is_guess || self.cluster == ClusterId(0) => {
+                self.machine.denied(self.now(), connection);
+                self.denials.insert(connection.endpoint, denied);
+            }
+            Ended::Undecided(reason) => {
+                self.undecided.insert(connection.endpoint, reason);
+            }
+            Ended::Denied(_) | Ended::Lost | Ended::Incompatible => {}
         }
     }
 
@@ -461,7 +470,7 @@ impl Pipeline {
     fn close(&mut self, connection: ConnectionId, ended: Ended) {
         let Some(link) = self.links.remove(&connection.endpoint) else { return };
         let (sent, incompatible) = (link.sent(), matches!(ended, Ended::Incompatible));
-        self.note_denial(connection, ended);
+        self.note_end(connection, ended);
         let next = if incompatible { None } else { link.open_next(self.poll.registry()) };
         if let Some(next) = next {
             self.links.insert(connection.endpoint, next);
@@ -617,6 +626,10 @@ impl Pipeline {
     /// An operation whose last attempt found nobody, although a node has answered before: the node's reason is why it was not
     /// done, and "nobody could be reached" would be false.
     fn with_who_answered(&self, failure: Failure) -> Failure {
+        let undecided = failure.endpoint.and_then(|endpoint| self.undecided.get(&endpoint));
+        if let (Cause::Unreachable, Some(&reason)) = (failure.cause, undecided) {
+            return Failure { cause: Cause::Answered, reason, ..failure };
+        }
         match self.last_refusal {
             Some((endpoint, reason)) if failure.cause == Cause::Unreachable && reason == failure.reason => {
                 Failure { cause: Cause::Answered, endpoint: Some(endpoint), ..failure }

@@ -12,7 +12,7 @@ use mio::{Interest, Registry};
 use protocol::format::{negotiate, Hello, HelloReply};
 use protocol::frame;
 use protocol::kind::Kind;
-use protocol::reply::Reply;
+use protocol::reply::{Reason, Reply};
 use protocol::{ClusterId, RequestId};
 
 use crate::access::Access;
@@ -94,6 +94,8 @@ pub(crate) enum Ended {
     /// The other side does not speak raftkv, or no version that this one speaks.
     Incompatible,
     Denied(Denied),
+    /// The node cannot decide a login now.
+    Undecided(Reason),
 }
 
 const READ_BYTES: usize = 64 * 1024;
@@ -256,7 +258,9 @@ impl Link {
             Ok(Kind::Reply) => {
                 let Ok(reply) = Reply::decode(&frame) else { return wrong };
                 let Stage::Login(cluster) = self.stage else { return Ok(Arrived::Reply(reply)) };
-                check_login(&reply)?;
+                check_login(&reply).map_err(|error| {
+                    Denied::within(&error).cloned().map_or(Ended::Undecided(reply.header.reason), Ended::Denied)
+                })?;
                 self.stage = Stage::Open;
                 Ok(Arrived::Welcome(cluster))
             }

@@ -371,3 +371,28 @@ fn c53_a_node_that_knows_no_offers_is_asked_for_a_session() {
     assert_eq!(rig.machine.own_request(Own::OpenSession).0, Command::OpenSession);
     assert_eq!(one(&rig.opened(asked, 40)).number, number(40, 1));
 }
+
+#[test]
+fn a_denied_session_fails_its_writes_and_later_ones_ask_again() {
+    let mut rig = Rig::new();
+    for token in 1..=2 {
+        let asked = own(&rig.submit(token, Kind::Write), Own::OpenSession);
+        let actions = rig.reply(asked, Status::BadRequest, Reason::Denied);
+        let [Action::Done { end: End::Failed(failure), .. }] = actions[..] else { panic!("{actions:?}") };
+        assert_eq!(
+            (failure.status, failure.reason, failure.effect),
+            (Status::BadRequest, Reason::Denied, Effect::None)
+        );
+    }
+}
+
+#[test]
+fn c24_a_denial_is_final_and_says_nothing_of_an_earlier_copy() {
+    let (mut rig, sent) = Rig::open();
+    assert!(answered(&rig.reply(sent, Status::BadRequest, Reason::Denied)));
+    let lost = one(&rig.submit(2, Kind::Write));
+    let again = one(&rig.reconnect(lost.request));
+    let actions = rig.reply(again, Status::BadRequest, Reason::Denied);
+    let [Action::Done { end: End::Failed(failure), .. }] = actions[..] else { panic!("{actions:?}") };
+    assert_eq!((failure.effect, failure.number), (Effect::Unknown, lost.number));
+}
