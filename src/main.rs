@@ -240,8 +240,8 @@ fn main() -> ExitCode {
             Ok(text) => cli::print(&text),
             Err(error) => refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
         },
-        Command::Bench(args) => bench::run(args, &environment(&globals)),
-        Command::Flamegraph(args) => bench::flamegraph::run(&args, &environment(&globals)),
+        Command::Bench(args) => measure(&globals, |environment| bench::run(args, environment)),
+        Command::Flamegraph(args) => measure(&globals, |environment| bench::flamegraph::run(&args, environment)),
         Command::Snapshot(mut args) => {
             if let SnapshotVerb::Restore { node, .. } = &mut args.verb {
                 node.note_variables(last_command(&matches), &empty);
@@ -297,13 +297,18 @@ fn one_line(words: &str) -> String {
     }
 }
 
-fn environment(globals: &cli::Globals) -> bench::Environment {
-    bench::Environment {
+fn measure(globals: &cli::Globals, run: impl FnOnce(&bench::Environment) -> ExitCode) -> ExitCode {
+    let access = match cli::access(globals) {
+        Ok(access) => access,
+        Err(code) => return code,
+    };
+    run(&bench::Environment {
+        access,
         endpoints: cli::endpoints(globals),
         timeout: globals.timeout(),
         json: globals.output == cli::Output::Json,
         fail: cli::not_measured,
-    }
+    })
 }
 
 fn run_snapshot(verb: &SnapshotVerb, globals: &cli::Globals) -> ExitCode {

@@ -12,7 +12,7 @@ use serde_json::{json, Value};
 use crate::args::Width;
 use crate::child::Signal;
 use crate::distribution::{Distribution, Spread};
-use crate::driver::Share;
+use crate::driver::{Dialer, Share};
 use crate::figure::Figure;
 use crate::limits::beside;
 use crate::load::Load;
@@ -222,6 +222,7 @@ fn under_load<T>(
     addresses.swap(0, leader);
     let start = Instant::now();
     let share = Share {
+        dialer: Dialer::default(),
         addresses,
         connections: args.load.connections as usize,
         depth: args.load.depth as usize,

@@ -160,6 +160,8 @@ impl<A: clap::Args> Reported<A> {
 pub struct Environment {
     /// `host:port` of nodes.
     pub endpoints: Vec<String>,
+    /// TLS and login for those nodes; servers that a measurement starts itself have neither.
+    pub access: client::Access,
     /// Deadline of each request.
     pub timeout: Duration,
     /// One JSON object instead of a table.
@@ -201,7 +203,7 @@ fn answered(report: &Report) -> io::Result<()> {
 
 /// Runs a measurement and prints its report.
 pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
-    let Environment { endpoints, timeout, json, .. } = environment;
+    let Environment { endpoints, access, timeout, json, .. } = environment;
     let ended = |measured| environment.ended(measured);
     if let Some(Err(error)) = args.workload.page().map(html::check_writable) {
         return ended(Err(error));
@@ -221,7 +223,7 @@ pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
         ),
         Workload::Calibrate(args) => ended(calibrate::run(&args, *json, *timeout)),
         Workload::Sweep(args) => ended(
-            sweep::run(&args.args, endpoints, *timeout, *json)
+            sweep::run(&args.args, endpoints, access, *timeout, *json)
                 .and_then(|swept| args.write("raftkv under rising load", |page| page.sweep(&swept))),
         ),
         Workload::Edges(args) => ended(edges::run(&args, *json, *timeout)),
@@ -239,7 +241,7 @@ pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
 
 /// Loads the cluster of the command line.
 fn run_load_of<A: clap::Args>(args: &Reported<A>, load: Load, environment: &Environment) -> ExitCode {
-    match load::run(&load, &environment.endpoints, environment.timeout) {
+    match load::run(&load, &environment.endpoints, &environment.access, environment.timeout) {
         Ok(report) => {
             let text = || match environment.json {
                 true => report.json(),

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use client::{Client, Settings};
+use client::{Access, Client, Settings};
 use protocol::reply::Role;
 use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 
 use crate::dialect::{Dialect, Raftkv};
 use crate::distribution::{Distribution, Spread};
-use crate::driver::{drive, Share};
+use crate::driver::{drive, Dialer, Share};
 use crate::measured::Measured;
 use crate::process::{Counted, Used, Watched};
 use crate::progress::Progress;
@@ -85,6 +85,14 @@ pub(crate) struct Target {
     pub(crate) addresses: Vec<SocketAddr>,
     /// Its processes.
     pub(crate) watched: Watched,
+    pub(crate) dialer: Dialer,
+}
+
+impl Target {
+    /// Servers without TLS or users.
+    pub(crate) fn plain(addresses: Vec<SocketAddr>, watched: Watched) -> Self {
+        Self { addresses, watched, dialer: Dialer::default() }
+    }
 }
 
 /// Connections and depth with which a set of keys is written.
@@ -98,8 +106,8 @@ const FILLS_MAX: u32 = 7;
 const FILL_PAUSE: Duration = Duration::from_millis(500);
 
 /// Finds the leader, writes the set of keys if the load asks for it, loads and measures.
-pub fn run(load: &Load, endpoints: &[String], timeout: Duration) -> io::Result<Report> {
-    let target = leader_first(endpoints, timeout)?;
+pub fn run(load: &Load, endpoints: &[String], access: &Access, timeout: Duration) -> io::Result<Report> {
+    let target = leader_first_with(endpoints, access, timeout)?;
     if load.mix.needs_keys() {
         fill::<Raftkv>(load, &target, timeout)?;
     }
@@ -118,12 +126,23 @@ pub(crate) fn preload(load: &Load, endpoints: &[String], timeout: Duration) -> i
 
 /// The cluster's client addresses, the leader's first. Waits for a leader.
 pub(crate) fn leader_first(endpoints: &[String], timeout: Duration) -> io::Result<Target> {
+    leader_first_with(endpoints, &Access::default(), timeout)
+}
+
+/// The same with TLS or a login.
+pub(crate) fn leader_first_with(endpoints: &[String], access: &Access, timeout: Duration) -> io::Result<Target> {
+    if endpoints.iter().any(|endpoint| client::socket_path(endpoint).is_some()) {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "a load goes over TCP: name host:port, not a socket"));
+    }
     let wrong = endpoints.iter().find_map(|endpoint| client::check_address(endpoint).err());
     if let Some(wrong) = wrong {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, wrong));
     }
     let unreachable_patience = Some(UNREACHABLE_PATIENCE.min(timeout));
-    let mut client = Client::new(Settings { timeout, unreachable_patience, ..Settings::new(endpoints.to_vec()) })?;
+    let mut client = Client::with_access(
+        Settings { timeout, unreachable_patience, ..Settings::new(endpoints.to_vec()) },
+        access.clone(),
+    )?;
     // A linearizable read is answered when there is a leader.
     client.get(b"raftkv bench").map_err(io::Error::other)?;
     let statuses: Vec<_> =
@@ -136,7 +155,10 @@ pub(crate) fn leader_first(endpoints: &[String], timeout: Duration) -> io::Resul
         addresses.push(resolve(address)?);
     }
     let admin = addresses[0].port().checked_add(ADMIN_ABOVE).map(|port| SocketAddr::new(addresses[0].ip(), port));
-    Ok(Target { watched: Watched::listening(&addresses).with_stages_of(admin), addresses })
+    // The stages come from /metrics, which is read without TLS.
+    let admin = admin.filter(|_| access.tls().is_none());
+    let dialer = Dialer::new(access, statuses.iter().map(|(address, _)| address.as_str()));
+    Ok(Target { dialer, watched: Watched::listening(&addresses).with_stages_of(admin), addresses })
 }
 
 pub(crate) fn resolve(address: &str) -> io::Result<SocketAddr> {
@@ -245,6 +267,7 @@ fn share(load: &Load, target: &Target, timeout: Duration, start: Instant, (threa
     let own = connections / threads + usize::from(thread < connections % threads);
     Share {
         addresses: target.addresses.clone(),
+        dialer: target.dialer.clone(),
         connections: own,
         depth: load.depth as usize,
         rate: load.rate.map(|rate| rate * own as f64 / connections as f64),

@@ -11,7 +11,7 @@ use serde_json::{json, Value};
 use crate::args::ShapeArgs;
 use crate::dialect::Raftkv;
 use crate::limits::beside;
-use crate::load::{fill, leader_first, measure, Load};
+use crate::load::{fill, leader_first_with, measure, Load};
 use crate::report::{Report, Run};
 use crate::workload::{Kind, Mix};
 
@@ -72,14 +72,20 @@ fn keeps_up(step: &Report) -> bool {
 }
 
 /// Measures and prints.
-pub(crate) fn run(args: &Args, endpoints: &[String], timeout: Duration, in_json: bool) -> io::Result<Swept> {
+pub(crate) fn run(
+    args: &Args,
+    endpoints: &[String],
+    access: &client::Access,
+    timeout: Duration,
+    in_json: bool,
+) -> io::Result<Swept> {
     let (name, mix) = match args.what {
         What::Put => ("put", Mix::only(Kind::Create)),
         What::Update => ("update", Mix::only(Kind::Update)),
         What::Get => ("get", Mix::only(Kind::Read)),
     };
     let load = Load { connections: args.connections, depth: args.depth, ..args.shape.load(name, mix) };
-    let target = leader_first(endpoints, timeout)?;
+    let target = leader_first_with(endpoints, access, timeout)?;
     if load.mix.needs_keys() {
         fill::<Raftkv>(&load, &target, timeout)?;
     }

@@ -70,6 +70,11 @@ pub(crate) trait Dialect {
     /// What is said first.
     fn greet(&mut self, out: &mut Vec<u8>);
 
+    /// The same with the login of `access`, in a dialect that has one.
+    fn greet_as(&mut self, _access: &client::Access, out: &mut Vec<u8>) {
+        self.greet(out);
+    }
+
     /// Whether requests may be sent yet.
     fn is_ready(&self) -> bool;
 

@@ -18,21 +18,28 @@ const UNATTENDED: RequestId = RequestId(u64::MAX);
 /// See the module.
 pub(crate) struct Raftkv {
     welcome: bool,
+    /// LOGIN is not answered yet. Requests wait, so that their latency does not include it.
+    logs_in: bool,
 }
 
 impl Dialect for Raftkv {
     const VALUE_BYTES_MAX: u32 = 1024 * 1024;
 
     fn new() -> Self {
-        Self { welcome: false }
+        Self { welcome: false, logs_in: false }
     }
 
     fn greet(&mut self, out: &mut Vec<u8>) {
         Hello::client().encode(out);
     }
 
+    fn greet_as(&mut self, access: &client::Access, out: &mut Vec<u8>) {
+        access.greet(&Hello::client(), out);
+        self.logs_in = access.user().is_some();
+    }
+
     fn is_ready(&self) -> bool {
-        self.welcome
+        self.welcome && !self.logs_in
     }
 
     fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>) {
@@ -57,6 +64,13 @@ impl Dialect for Raftkv {
             return Ok(Step::Passed { bytes });
         }
         let reply = Reply::decode(&frame).map_err(|error| Broken(error.to_string()))?;
+        if self.logs_in {
+            if reply.header.status != Status::Ok {
+                return Err(Broken(what_was_said(&reply)));
+            }
+            self.logs_in = false;
+            return Ok(Step::Passed { bytes });
+        }
         match reply.header.request {
             UNATTENDED => Ok(Step::Passed { bytes }),
             RequestId(0) => Err(Broken(what_was_said(&reply))),

@@ -3,9 +3,11 @@
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 
+use client::Transport;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 
+use super::Dialer;
 use crate::dialect::{Answer, Broken, Dialect, Step};
 use crate::workload::Ask;
 
@@ -81,7 +83,7 @@ pub(super) enum Filled {
 
 /// See the module.
 pub(super) struct Connection<D> {
-    stream: TcpStream,
+    stream: Transport<TcpStream>,
     pub(super) dialect: D,
     pub(super) out: Vec<u8>,
     written: usize,
@@ -101,12 +103,18 @@ const REST_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 impl<D: Dialect> Connection<D> {
     /// Begins to connect.
-    pub(super) fn dial(address: SocketAddr, token: Token, registry: &Registry, now: u64) -> io::Result<Self> {
-        let mut stream = TcpStream::connect(address)?;
-        let _ = stream.set_nodelay(true); // a socket that refuses it is slower, not wrong
-        registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
+    pub(super) fn dial(
+        dialer: &Dialer,
+        address: SocketAddr,
+        token: Token,
+        registry: &Registry,
+        now: u64,
+    ) -> io::Result<Self> {
+        let mut stream = dialer.dial(address)?;
+        let _ = stream.socket().set_nodelay(true); // a socket that refuses it is slower, not wrong
+        registry.register(stream.socket(), token, Interest::READABLE | Interest::WRITABLE)?;
         let (mut dialect, mut out) = (D::new(), Vec::new());
-        dialect.greet(&mut out);
+        dialect.greet_as(&dialer.access, &mut out);
         let (slots, rest) = (Slots::default(), Vec::new());
         Ok(Self { stream, dialect, out, written: 0, rest, slots, leaving: None, dialled: now, has_begun: false })
     }
@@ -125,7 +133,7 @@ impl<D: Dialect> Connection<D> {
         buffer[..kept].copy_from_slice(&self.rest);
         match self.stream.read(&mut buffer[kept..]) {
             Ok(0) => (Filled::Ended("the connection ended".to_owned()), kept),
-            Ok(received) if kept + received == buffer.len() => (Filled::More, kept + received),
+            Ok(received) if !self.stream.is_drained() => (Filled::More, kept + received),
             Ok(received) => (Filled::Drained, kept + received),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => (Filled::More, kept),
             Err(error) if is_not_yet(&error) => (Filled::Drained, kept),
@@ -155,21 +163,22 @@ impl<D: Dialect> Connection<D> {
         Ok(())
     }
 
-    /// One write of what is queued. The next event tells when the socket takes more.
+    /// Writes what is queued, as far as the socket takes it. The next event tells when it takes more.
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        if self.written == self.out.len() {
-            return Ok(());
+        match self.write() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted || is_not_yet(&error) => Ok(()),
+            written => written,
         }
-        match self.stream.write(&self.out[self.written..]) {
-            Ok(bytes) => self.written += bytes,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted || is_not_yet(&error) => {}
-            Err(error) => return Err(error),
+    }
+
+    fn write(&mut self) -> io::Result<()> {
+        // TLS takes 64 KiB at a time, however much room the socket has.
+        while self.written < self.out.len() {
+            self.written += self.stream.write(&self.out[self.written..])?;
         }
-        if self.written == self.out.len() {
-            self.out.clear();
-            self.written = 0;
-        }
-        Ok(())
+        self.out.clear();
+        self.written = 0;
+        self.stream.flush()
     }
 }
 

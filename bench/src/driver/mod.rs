@@ -3,6 +3,7 @@
 //! Nothing is allocated for a request.
 
 mod connection;
+mod dialer;
 #[cfg(test)]
 mod tests;
 mod timer;
@@ -19,6 +20,7 @@ use crate::dialect::{Answer, Dialect, Request};
 use crate::measured::Measured;
 use crate::workload::{put_key, Ask, Generator, Kind};
 use connection::{Connection, Filled, Waiting};
+pub(crate) use dialer::Dialer;
 use timer::Timer;
 
 /// What one thread does.
@@ -26,6 +28,7 @@ use timer::Timer;
 pub(crate) struct Share {
     /// Addresses of the servers; all connections begin with the first one.
     pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) dialer: Dialer,
     pub(crate) connections: usize,
     /// Requests in flight per connection: a closed loop.
     pub(crate) depth: usize,
@@ -218,7 +221,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
             let Some((_, index)) = self.closed.pop_front() else { return };
             let line = &mut self.lines[index];
             let address = line.hint.take().unwrap_or(self.share.addresses[line.target % self.share.addresses.len()]);
-            match Connection::dial(address, Token(index), self.poll.registry(), self.now) {
+            match Connection::dial(&self.share.dialer, address, Token(index), self.poll.registry(), self.now) {
                 Ok(mut connection) => {
                     self.begin(&mut connection);
                     self.lines[index].open = Some(connection);

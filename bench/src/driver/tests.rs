@@ -81,6 +81,7 @@ fn echo(mut stream: TcpStream) {
 fn share(addresses: Vec<SocketAddr>) -> Share {
     let start = Instant::now();
     Share {
+        dialer: Dialer::default(),
         addresses,
         connections: 1,
         depth: 1,
@@ -170,7 +171,7 @@ fn what_is_answered_after_the_end_has_its_latency_and_is_no_throughput() {
 
 #[test]
 fn a_closed_loop_that_ends_before_its_first_answer_waits_for_it() {
-    let target = Target { addresses: vec![server(echo)], watched: Watched::default() };
+    let target = Target::plain(vec![server(echo)], Watched::default());
     let load = Load { connections: 2, depth: 3, duration: Duration::ZERO, warm_up: Duration::ZERO, ..Load::updates() };
     let run = load::measure_once::<Echo>(&load, &target, Duration::from_secs(60)).expect("it can wait for sockets");
     assert_eq!((run.measured.completed_in_time(), run.measured.failures()), (6, 0));
@@ -227,7 +228,7 @@ fn a_fill_that_is_refused_in_part_is_repeated_and_fails_in_the_end() {
             true => drop((&stream).read(&mut [0; 4])),
             false => echo(stream),
         });
-        let target = Target { addresses: vec![address], watched: Watched::default() };
+        let target = Target::plain(vec![address], Watched::default());
         let load = Load { keys: 1000, value_bytes: 1.into(), ..Load::updates() };
         load::fill::<Echo>(&load, &target, Duration::from_secs(10))
     };
@@ -239,7 +240,7 @@ fn a_fill_that_is_refused_in_part_is_repeated_and_fails_in_the_end() {
 #[test]
 fn a_fill_is_repeated_at_the_next_node() {
     let deposed = server(|mut stream| drop(stream.read(&mut [0; 4])));
-    let target = Target { addresses: vec![deposed, server(echo)], watched: Watched::default() };
+    let target = Target::plain(vec![deposed, server(echo)], Watched::default());
     let load = Load { keys: 1000, value_bytes: 1.into(), ..Load::updates() };
     load::fill::<Echo>(&load, &target, Duration::from_secs(10)).expect("the second node takes all");
 }

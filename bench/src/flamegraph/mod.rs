@@ -70,8 +70,9 @@ fn draw(args: &FlamegraphArgs, environment: &Environment) -> io::Result<(NodeId,
 
 /// The node to sample, and its process.
 fn process(wanted: Option<u32>, environment: &Environment) -> io::Result<(NodeId, u32)> {
-    let Environment { endpoints, timeout, .. } = environment;
-    let mut client = Client::new(Settings { timeout: *timeout, ..Settings::new(endpoints.clone()) })?;
+    let Environment { endpoints, access, timeout, .. } = environment;
+    let mut client =
+        Client::with_access(Settings { timeout: *timeout, ..Settings::new(endpoints.clone()) }, access.clone())?;
     let reports = client.status_all();
     if let Some(error) = nobody_answers(&reports) {
         return Err(io::Error::other(error));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::PUT_KEYS;
 use crate::dialect::{Etcd, EtcdKeeper, Raftkv, RaftkvKeeper};
-use crate::driver::{drive, Share};
+use crate::driver::{drive, Dialer, Share};
 use crate::peers::cluster::Drive;
 use crate::peers::{Peer, Running};
 use crate::report::Run;
@@ -45,7 +45,17 @@ impl<'a> Background<'a> {
         let Background { running, drive, rate, .. } = *self;
         let (connections, timeout) = (self.numbers.len().min(CONNECTIONS_MAX), self.timeout.max(PATIENCE));
         let (addresses, depth) = (vec![running.leader()], self.numbers.len() / connections);
-        let share = Share { addresses, connections, depth, rate, key_bytes: KEY_BYTES_MIN, timeout, start, end: None };
+        let share = Share {
+            addresses,
+            dialer: Dialer::default(),
+            connections,
+            depth,
+            rate,
+            key_bytes: KEY_BYTES_MIN,
+            timeout,
+            start,
+            end: None,
+        };
         let (stops, answered) = (Arc::new(AtomicBool::new(false)), AtomicU64::new(0));
         let generator = Generator::cycle(self.numbers.clone(), VALUE_BYTES.into(), stops.clone());
         let before = running.target.watched.count();

@@ -110,7 +110,7 @@ impl Cluster {
         let leader = self.level_leader()?;
         let mut addresses = self.addresses()?;
         addresses.swap(0, leader);
-        let target = Target { addresses, watched: Watched::default() };
+        let target = Target::plain(addresses, Watched::default());
         match self {
             Cluster::Raftkv(_) => fill::<dialect::Raftkv>(load, &target, timeout),
             Cluster::Etcd(_) => fill::<dialect::Etcd>(load, &target, timeout),

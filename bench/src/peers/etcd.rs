@@ -43,7 +43,7 @@ pub(super) fn start(dir: &Path, nodes: usize) -> io::Result<(Target, Nodes)> {
     })?;
     let others = clients.iter().copied().filter(|address| *address != leader);
     let addresses = std::iter::once(leader).chain(others).collect();
-    Ok((Target { addresses, watched: Watched::processes(children.pids()) }, cluster))
+    Ok((Target::plain(addresses, Watched::processes(children.pids())), cluster))
 }
 
 /// With the address of the node that leads now in front: the others take writes too, but send them on to it.

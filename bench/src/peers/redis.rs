@@ -61,5 +61,5 @@ pub(super) fn start(dir: &Path) -> io::Result<(Target, Children)> {
         (&answer == b"+PONG\r\n").then_some(())
     })?;
     let watched = Watched::processes(children.pids());
-    Ok((Target { addresses: vec![address], watched }, children))
+    Ok((Target::plain(vec![address], watched), children))
 }

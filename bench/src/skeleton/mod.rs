@@ -78,7 +78,7 @@ impl Skeleton {
         let (child, leader) = spawn(dir, 0, sync, &followers)?;
         children.push(child);
         let watched = Watched::processes(children.pids());
-        Ok(Skeleton { target: Target { addresses: vec![leader], watched }, _children: children })
+        Ok(Skeleton { target: Target::plain(vec![leader], watched), _children: children })
     }
 }
 

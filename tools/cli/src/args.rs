@@ -9,7 +9,10 @@ use clap::{Args, Subcommand, ValueEnum};
 use client::Number;
 use protocol::{Sequence, SessionId};
 
+use crate::access::AccessArgs;
+use crate::certificate::CertificateArgs;
 use crate::notation::{duration, existing_or_intended, items, plain, variable_or_flag};
+use crate::user::UserVerb;
 use crate::{examples, session};
 
 /// How keys and values may be typed.
@@ -24,7 +27,7 @@ const CLIENT_OPTIONS: &str = "Client options";
 /// Flags of every client command.
 #[derive(Args, Clone, Debug)]
 pub struct Globals {
-    /// Client addresses of nodes, host:port, separated by commas [default: the local cluster of `raftkv dev`]
+    /// Client addresses of nodes, host:port or unix:DATA-DIRECTORY, separated by commas [default: the local cluster of `raftkv dev`]
     #[arg(long, global = true, help_heading = CLIENT_OPTIONS, env = "RAFTKV_ENDPOINTS", value_parser = variable_or_flag(parse_endpoints), value_name = "HOST:PORT,...")]
     pub endpoints: Vec<Endpoints>,
     /// How long one operation may take [default: 5s; each record of an import 1m, so that it outlives elections]
@@ -36,6 +39,9 @@ pub struct Globals {
     /// Show a redirect (302 with the leader's address) instead of following it
     #[arg(long, global = true, help_heading = CLIENT_OPTIONS)]
     pub no_redirect: bool,
+    /// TLS and login
+    #[command(flatten)]
+    pub access: AccessArgs,
 }
 
 /// Addresses from one flag, or from the variable.
@@ -61,7 +67,7 @@ impl Globals {
             if addresses.is_empty() {
                 return Err(format!("{name}no endpoints; write HOST:PORT,... for example 127.0.0.1:7400"));
             }
-            let wrong = addresses.iter().find_map(|address| client::check_address(address).err());
+            let wrong = addresses.iter().find_map(|address| client::check_endpoint(address).err());
             if let Some(why) = wrong {
                 return Err(format!("{name}{why}"));
             }
@@ -222,6 +228,12 @@ pub enum ClientCommand {
     /// Show who is in the cluster, change that, or let another node lead
     #[command(before_help = examples::MEMBER)]
     Member(MemberArgs),
+    /// Show or change users and their permissions
+    #[command(subcommand, before_help = examples::USER)]
+    User(UserVerb),
+    /// Create an authority, and certificates for nodes and users
+    #[command(before_help = examples::CERTIFICATE)]
+    Certificate(CertificateArgs),
     /// Show or change what the nodes log
     #[command(before_help = examples::LOG)]
     Log(LogArgs),
@@ -576,6 +588,9 @@ pub struct DevArgs {
     /// Port of node 0 for clients; node i uses this + 10 i, its peers + 1 [default: 7400, or as the cluster was made]
     #[arg(long, global = true, value_name = "PORT")]
     pub base_port: Option<u16>,
+    /// Require TLS from now on, with certificates in DIR/tls
+    #[arg(long, global = true)]
+    pub tls: bool,
 }
 
 /// Verbs of `dev`.
@@ -628,7 +643,7 @@ fn parse_lease(text: &str) -> Result<u64, String> {
 }
 
 /// A directory, with the home directory for `~`: no shell replaces that in `--dir=~/kv`.
-fn directory() -> impl TypedValueParser<Value = PathBuf> {
+pub(crate) fn directory() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| existing_or_intended(&path, false))
 }
 

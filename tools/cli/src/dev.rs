@@ -2,6 +2,7 @@
 
 mod process;
 mod state;
+mod tls;
 
 use std::io::Write as _;
 use std::net::TcpListener;
@@ -13,6 +14,7 @@ use client::Client;
 use protocol::reply::{Effect, Role};
 use serde_json::{json, Value};
 
+use crate::access::AccessArgs;
 use crate::args::{DevArgs, DevVerb, Globals, Output};
 use crate::report::Report;
 use crate::signals;
@@ -97,7 +99,25 @@ fn open_or_make(arguments: &DevArgs) -> Result<Locked, Report> {
         report.hint = "leave --nodes and --base-port away, choose another --dir, or `raftkv dev wipe` it".to_owned();
         return Err(report);
     }
+    if arguments.tls && tls::authority(locked.dir()).is_none() {
+        if (0..made.nodes).any(|node| made.running(node).is_some()) {
+            let hint = format!("`raftkv dev stop{}` first; its data stays", dir_flag(&arguments.dir));
+            return Err(Report::usage("the cluster runs without TLS").hinting(&hint));
+        }
+        tls::create(locked.dir())?;
+    }
     Ok(locked)
+}
+
+/// A client that asks starting nodes, without the user's credentials.
+fn probe(globals: &Globals, dir: &Path, endpoints: Vec<String>) -> Result<Client, Report> {
+    let access = AccessArgs::anonymous(tls::authority(dir))?;
+    crate::client_of(&Globals { timeout: Some(Duration::from_millis(500)), access, ..globals.clone() }, endpoints)
+}
+
+/// The endpoint at which a node answers even when `default` is restricted.
+fn socket(dir: &Path, node: u32) -> String {
+    format!("unix:{}/node-{node}", dir.display())
 }
 
 /// Starts the nodes that do not run, and says which.
@@ -134,10 +154,10 @@ fn start_node(locked: &mut Locked, node: u32, outlives: Outlives) -> Result<Chil
 /// Waits until a leader serves. Fails early if a node has ended.
 fn wait_until_ready(globals: &Globals, state: &State, dir: &Path) -> Result<u32, Report> {
     let deadline = Instant::now() + READY_WITHIN;
-    let probe = Globals { timeout: Some(Duration::from_millis(500)), ..globals.clone() };
+    let endpoints: Vec<String> = (0..state.nodes).flat_map(|node| [state.endpoint(node), socket(dir, node)]).collect();
     loop {
         // A new client for each look: none of them remembers that a node was not there yet.
-        let mut client = crate::client_of(&probe, state.endpoints())?;
+        let mut client = probe(globals, dir, endpoints.clone())?;
         if let Some(leader) = leader(&mut client) {
             return Ok(leader);
         }
@@ -178,7 +198,7 @@ fn start(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
     );
     let fields = json!({
         "nodes": state.nodes, "started": started.len(), "leader": leader, "dir": arguments.dir,
-        "endpoints": state.endpoints(),
+        "endpoints": state.endpoints(), "tls_ca": tls::authority(locked.dir()),
     });
     done(globals, &text, fields)
 }
@@ -205,7 +225,8 @@ fn foreground(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report
     output::line(&format!("  clients  {}", ports.join("  ")))?;
     output::line(&format!("  leader   node {leader}"))?;
     output::line(&format!(
-        "  admin    http://127.0.0.1:{}/metrics, /status, /livez, /readyz",
+        "  admin    {}://127.0.0.1:{}/metrics, /status, /livez, /readyz",
+        if tls::authority(&arguments.dir).is_some() { "https" } else { "http" },
         state.client_port(leader) + 2
     ))?;
     output::line(&format!("  data     {} (kept between runs; logs beside it)", arguments.dir.display()))?;
@@ -288,6 +309,7 @@ fn wipe(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
         removed(std::fs::remove_dir_all(dir.join(format!("node-{node}"))))?;
         removed(std::fs::remove_file(process::log_path(&dir, node)))?;
     }
+    removed(tls::remove(&dir))?;
     locked.remove().map_err(|error| failed("the cluster's state cannot be removed", &error))?;
     let left = std::fs::remove_dir(&dir).is_err();
     let words = if left { " (other files are left in it)" } else { "" };
@@ -319,7 +341,8 @@ fn show(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
         output::line(table::render(&["node", "process", "pid", "port", "log"], &[0, 2, 3], &rows).trim_end())?;
         output::line("")?;
     }
-    let mut client = crate::client_of(globals, state.endpoints())?;
+    let access = globals.access.trusting(tls::authority(locked.dir()));
+    let mut client = crate::client_of(&Globals { access, ..globals.clone() }, state.endpoints())?;
     status::run(&mut client, globals, false)
 }
 
@@ -359,14 +382,13 @@ fn restart(arguments: &DevArgs, globals: &Globals, node: u32) -> Result<ExitCode
     }
     start_node(&mut locked, node, Outlives::Parent)?;
     let (state, address) = (locked.state(), locked.state().endpoint(node));
-    let probe = Globals { timeout: Some(Duration::from_millis(500)), ..globals.clone() };
     let deadline = Instant::now() + READY_WITHIN;
     // It belongs to the cluster again once it knows the leader; without a quorum there is none to wait for.
     let in_its_cluster = Instant::now() + LEADER_WITHIN;
     let quorum = (0..state.nodes).filter(|node| state.running(*node).is_some()).count() > state.nodes as usize / 2;
     loop {
-        let mut client = crate::client_of(&probe, vec![address.clone()])?;
-        if let Ok(status) = client.status_of(&address) {
+        let mut client = probe(globals, locked.dir(), vec![address.clone()])?;
+        if let Ok(status) = client.status_of(&address).or_else(|_| client.status_of(&socket(locked.dir(), node))) {
             if status.leader.is_some() || !quorum || Instant::now() >= in_its_cluster {
                 let text = format!("node {node} runs again at {address}");
                 return done(globals, &text, json!({ "node": node, "address": address }));
@@ -400,6 +422,9 @@ fn next_steps(state: &State, dir: &Path, leader: u32, background: bool) -> Strin
     let mut text = Vec::new();
     if state.base_port != crate::LOCAL_BASE_PORT {
         let _ = writeln!(text, "  export RAFTKV_ENDPOINTS={}", state.endpoints().join(","));
+    }
+    if let Some(authority) = tls::authority(dir) {
+        let _ = writeln!(text, "  export RAFTKV_TLS_CA='{}'", authority.to_string_lossy().replace('\'', r"'\''"));
     }
     let flag = dir_flag(dir);
     let more = if background { format!("\n  raftkv dev stop{flag}") } else { String::new() };

@@ -172,10 +172,41 @@ Examples:
   raftkv log level --reset                 back to what `log` says
 Changes last until the node restarts, or reads another `log` on SIGHUP.";
 
+pub(crate) const USER: &str = "\
+Examples:
+  raftkv user add app1               asks for its password
+  raftkv user grant app1 read,write app1/
+  raftkv --user app1 user whoami     what app1 may do
+  raftkv user list
+
+Every client has the permissions of `default`: at first, all. To end that:
+  raftkv user add root
+  raftkv user grant root admin ''
+  raftkv user revoke default read,write ''";
+
+pub(crate) const USER_PASSWORD: &str = "\
+Examples:
+  raftkv user add app1               asks for its password
+  raftkv user add app2 --new-password-file app2.password
+  raftkv user add app3 --no-password
+                                     it connects with a certificate
+  raftkv --endpoints unix:/var/lib/raftkv/node user password root
+                                     a lost password, on the leader's machine";
+
+pub(crate) const CERTIFICATE: &str = "\
+Examples:
+  raftkv certificate new-authority   ca.crt and ca.key
+  raftkv certificate new db1 --node --host 10.0.0.1
+                                     db1.crt and db1.key, for a node
+  raftkv certificate new app1        for the user app1
+  raftkv certificate new app1 --force --days 90
+                                     renew it";
+
 pub(crate) const DEV: &str = "\
 Examples:
   raftkv dev                         three nodes; Ctrl-C stops them
   raftkv dev start                   the same in the background
+  raftkv dev --tls                   encrypted, with certificates of its own
   raftkv dev kill 0                  kill -9 of a node
   raftkv dev restart 0               start it again
   raftkv dev wipe                    stop all and remove the data

@@ -16,6 +16,8 @@ pub(crate) const CONFLICT: u8 = 4;
 pub(crate) const NOT_APPLIED: u8 = 5;
 /// Outcome unknown.
 pub(crate) const UNKNOWN: u8 = 6;
+/// Access is denied: TLS, the login or a permission.
+pub(crate) const DENIED: u8 = 7;
 /// Too large, or overloaded, or out of space.
 pub(crate) const LIMIT: u8 = 8;
 /// A check found problems.
@@ -25,6 +27,7 @@ pub(crate) const PROBLEMS: u8 = 9;
 pub(crate) fn code(status: Status, reason: Reason) -> u8 {
     match status {
         Status::Ok | Status::Created => DONE,
+        Status::BadRequest if matches!(reason, Reason::Denied | Reason::LoginFailed) => DENIED,
         Status::BadRequest => USAGE,
         Status::NotFound => NOT_FOUND,
         Status::Exists | Status::ConditionFailed => CONFLICT,
@@ -48,6 +51,7 @@ mod tests {
             (Status::Created, Reason::None, 0),
             (Status::Redirect, Reason::NotLeader, 5),
             (Status::BadRequest, Reason::EmptyKey, 2),
+            (Status::BadRequest, Reason::Denied, 7),
             (Status::NotFound, Reason::None, 3),
             (Status::Exists, Reason::None, 4),
             (Status::ViewExpired, Reason::None, 1),

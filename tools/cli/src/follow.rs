@@ -35,9 +35,10 @@ pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, 
     };
     let mut options = WatchOptions::default();
     (options.from, options.to, options.start, options.keys_only) = (from, to, start, arguments.keys_only);
-    let watch = Watch::new(endpoints.clone(), options.clone());
+    let access = globals.access.load()?;
+    let watch = Watch::with_access(endpoints.clone(), options.clone(), access.clone());
     let mut events =
-        Events { watch, endpoints, options, heard: Instant::now(), is_told: false, has_begun: false, globals };
+        Events { watch, access, endpoints, options, heard: Instant::now(), is_told: false, has_begun: false, globals };
     if has_command {
         return run_each(&mut events, &arguments.command);
     }
@@ -58,6 +59,7 @@ pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, 
 /// Events without end; what comes in the way is said once.
 struct Events<'a> {
     watch: Watch,
+    access: client::Access,
     endpoints: Vec<String>,
     options: WatchOptions,
     /// When the last event came. Nodes send one a second.
@@ -98,7 +100,7 @@ impl Events<'_> {
     /// Begins anew, with all keys.
     fn renew(&mut self) {
         self.options.start = Start::State;
-        self.watch = Watch::new(self.endpoints.clone(), self.options.clone());
+        self.watch = Watch::with_access(self.endpoints.clone(), self.options.clone(), self.access.clone());
         self.heard = Instant::now();
     }
 }

@@ -7,8 +7,10 @@
 
 use std::process::ExitCode;
 
+mod access;
 mod args;
 mod batch;
+mod certificate;
 mod dashes;
 mod dev;
 mod digits;
@@ -29,6 +31,7 @@ pub mod notation;
 mod options;
 mod outcome;
 mod output;
+mod password;
 mod progress;
 mod records;
 mod report;
@@ -42,6 +45,7 @@ mod synonyms;
 mod table;
 mod text;
 mod transaction;
+mod user;
 mod verbs;
 mod verify;
 mod watch;
@@ -113,6 +117,7 @@ pub fn refuse(name: &str, exit: u8, what: String, hint: String, globals: &Global
 fn dispatch(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Command) -> Result<ExitCode, Report> {
     match command {
         ClientCommand::Dev(arguments) => return dev::run(&arguments, globals),
+        ClientCommand::Certificate(arguments) => return certificate::run(&arguments, globals),
         ClientCommand::Completion { shell } => {
             let mut whole = whole();
             let name = whole.get_name().to_owned();
@@ -130,13 +135,18 @@ fn dispatch(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Comm
     let mut settings = settings_of(globals, checked_endpoints(globals)?);
     // What is explained is sent once; the opening of a session would stand in its figures.
     settings.sessions = !matches!(command, ClientCommand::Explain(_));
-    let client = &mut client_with(settings)?;
+    let client = &mut client_with(globals, settings)?;
     if globals.endpoints.is_empty() {
         client.pipeline().stay_in_one_cluster();
     }
     if !matches!(command, ClientCommand::Import(_)) {
         client.pipeline().expect_single_write();
     }
+    ask(client, command, globals)
+}
+
+/// Runs a command that needs one client.
+fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result<ExitCode, Report> {
     match command {
         ClientCommand::Explain(arguments) => explain::run(client, globals, &arguments.verb),
         ClientCommand::Put { key, value, lasts } => {
@@ -168,7 +178,9 @@ fn dispatch(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Comm
         ClientCommand::Verify => verify::run(client, globals, globals.endpoints.is_empty()),
         ClientCommand::Log(arguments) => log_level::run(client, globals, &arguments.verb, globals.endpoints.is_empty()),
         ClientCommand::Member(arguments) => member::run(client, globals, &arguments.verb, globals.endpoints.is_empty()),
+        ClientCommand::User(verb) => user::run(client, globals, &verb),
         ClientCommand::Dev(_)
+        | ClientCommand::Certificate(_)
         | ClientCommand::Completion { .. }
         | ClientCommand::Man { .. }
         | ClientCommand::Watch(_)
@@ -187,6 +199,11 @@ pub fn endpoints(globals: &Globals) -> Vec<String> {
     (0..LOCAL_NODES).map(|node| format!("127.0.0.1:{}", LOCAL_BASE_PORT + 10 * node)).collect()
 }
 
+/// TLS and login as the flags say. Err: the exit code, after the cause has been shown.
+pub fn access(globals: &Globals) -> Result<client::Access, ExitCode> {
+    globals.access.load().map_err(|report| report.show(globals.output))
+}
+
 fn checked_endpoints(globals: &Globals) -> Result<Vec<String>, Report> {
     globals.check_endpoints().map_err(Report::usage)?;
     Ok(endpoints(globals))
@@ -197,7 +214,7 @@ fn endpoints_of_one_cluster(globals: &Globals) -> Result<Vec<String>, Report> {
     let mut endpoints = checked_endpoints(globals)?;
     if globals.endpoints.is_empty() {
         let settings = Settings { timeout: LOCAL_PATIENCE, ..Settings::new(endpoints.clone()) };
-        let reports = client_with(settings)?.status_all();
+        let reports = client_with(globals, settings)?.status_all();
         let answers = reports.iter().filter_map(|report| Some((&report.address, report.status.as_ref().ok()?.cluster)));
         let formed: Vec<_> = answers.filter(|(_, cluster)| cluster.0 != 0).collect();
         endpoints
@@ -211,11 +228,12 @@ fn connect(globals: &Globals) -> Result<Client, Report> {
 }
 
 fn client_of(globals: &Globals, endpoints: Vec<String>) -> Result<Client, Report> {
-    client_with(settings_of(globals, endpoints))
+    client_with(globals, settings_of(globals, endpoints))
 }
 
-fn client_with(settings: Settings) -> Result<Client, Report> {
-    Client::new(settings).map_err(|error| Report::local(format!("no socket can be had: {error}"), Effect::None))
+fn client_with(globals: &Globals, settings: Settings) -> Result<Client, Report> {
+    Client::with_access(settings, globals.access.load()?)
+        .map_err(|error| Report::local(format!("no socket can be had: {error}"), Effect::None))
 }
 
 fn settings_of(globals: &Globals, endpoints: Vec<String>) -> Settings {

@@ -32,8 +32,9 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
     let who = format!("process {} of {}", std::process::id(), host());
     let wanted = Wanted { name: &name, value: who.as_bytes(), ttl: arguments.ttl, wait: arguments.wait };
     let settings = settings_of(globals, endpoints_of_one_cluster(globals)?);
+    let access = globals.access.load()?;
     let signals = Signals::block();
-    match wanted.hold(&settings, &signals, |lock| run(&signals, lock, &arguments.command))? {
+    match wanted.hold(&settings, &access, &signals, |lock| run(&signals, lock, &arguments.command))? {
         Ok(code) => Ok(code),
         Err(GaveUp::Stopped) => Err(Report {
             name: "STOPPED".to_owned(),
@@ -60,8 +61,9 @@ pub(crate) fn elect(globals: &Globals, arguments: &ElectArgs) -> Result<ExitCode
     let value = text::parse(value).map_err(Report::usage)?;
     let wanted = Wanted { name: &name, value: &value, ttl: arguments.ttl, wait: None };
     let settings = settings_of(globals, endpoints_of_one_cluster(globals)?);
+    let access = globals.access.load()?;
     let signals = Signals::block();
-    let held = wanted.hold(&settings, &signals, |lock| match &arguments.command[..] {
+    let held = wanted.hold(&settings, &access, &signals, |lock| match &arguments.command[..] {
         [] => lead(globals, &signals, lock, &name),
         command => run(&signals, lock, command),
     })?;
@@ -109,6 +111,7 @@ impl Wanted<'_> {
     fn hold(
         &self,
         settings: &Settings,
+        access: &client::Access,
         signals: &Signals,
         job: impl FnOnce(&Lock<'_>) -> Result<ExitCode, Report>,
     ) -> Result<Result<ExitCode, GaveUp>, Report> {
@@ -124,9 +127,9 @@ impl Wanted<'_> {
                 }
                 gave_up.is_none()
             };
-            let session = match Session::open(settings.clone(), Duration::from_millis(self.ttl)) {
+            let session = match Session::open_with(settings.clone(), access.clone(), Duration::from_millis(self.ttl)) {
                 Ok(session) => session,
-                Err(_) if was_open && goes_on() => {
+                Err(error) if was_open && error.denial().is_none() && goes_on() => {
                     std::thread::sleep(LOOK);
                     continue;
                 }
@@ -147,6 +150,9 @@ impl Wanted<'_> {
     fn not_held(&self, error: &client::Error) -> Report {
         let report = Report::of(error, &text::name(self.name));
         let what = format!("`{}` was not taken, and nothing was run: {}", text::name(self.name), report.what);
+        if error.denial().is_some() {
+            return Report { what, ..report };
+        }
         let hint = "`raftkv status` shows how the cluster is; try again".to_owned();
         Report { what, hint, exit: exit::NOT_APPLIED, effect: Effect::None, ..report }
     }

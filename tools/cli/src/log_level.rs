@@ -66,8 +66,7 @@ fn rows(client: &mut Client, wanted: Option<u32>, only_known: bool) -> Result<Ve
     let reports = client.status_all();
     let mut rows = status::rows(&reports, only_known);
     if rows.iter().all(|row| row.status.is_none()) {
-        let error = reports.into_iter().find_map(|report| report.status.err()).expect("someone was asked");
-        return Err(of(&error));
+        return Err(Report::of_nobody(&reports, "log level"));
     }
     let Some(wanted) = wanted else { return Ok(rows) };
     rows.retain(|row| row.id == Some(wanted));

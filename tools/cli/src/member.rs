@@ -63,17 +63,19 @@ struct Cluster {
 
 fn look(client: &mut Client, only_known: bool) -> Result<Cluster, Report> {
     let reports = client.status_all();
-    if let (true, Some(Err(error))) =
-        (reports.iter().all(|report| report.status.is_err()), reports.first().map(|report| &report.status))
-    {
-        return Err(Report::of(error, "member"));
+    if reports.iter().all(|report| report.status.is_err()) {
+        return Err(Report::of_nobody(&reports, "member"));
     }
     let rows = status::rows(&reports, only_known);
     let mut members = Members::default();
     for report in &reports {
         let Ok(status) = &report.status else { continue };
         // Earlier versions do not know the question.
-        let Ok(said) = client.members(&report.address) else { continue };
+        let said = match client.members(&report.address) {
+            Ok(said) => said,
+            Err(error) if error.denial().is_some() => return Err(Report::of(&error, "member")),
+            Err(_) => continue,
+        };
         let waiting =
             said.waiting.iter().filter(|new| !members.waiting.iter().any(|old| old.member.id == new.member.id));
         let waiting: Vec<WaitingNode> = members.waiting.iter().chain(waiting).cloned().collect();

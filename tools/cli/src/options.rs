@@ -8,6 +8,9 @@ use crate::args::Globals;
 const APPLY: &[(&[&str], &[&str])] = &[
     (&["completion"], &[]),
     (&["man"], &[]),
+    (&["certificate"], &[OUTPUT]),
+    (&["recover"], &[OUTPUT]),
+    (&["bench", "calibrate"], &[TIMEOUT, OUTPUT]),
     (&["serve"], &[OUTPUT]),
     (&["config"], &[OUTPUT]),
     (&["snapshot", "take"], ASKS),
@@ -58,11 +61,15 @@ fn fit_one(command: Command, path: &[&str], common: &[Arg]) -> Command {
     let Some((_, apply)) = APPLY.iter().find(|(start, _)| path.starts_with(start)) else { return command };
     // A command's own argument stands in for the common one of the same id.
     let is_alone = !apply.contains(&ENDPOINTS);
-    command.args(common.iter().map(|option| {
+    // A node's own --tls-ca, --tls-cert and --tls-key stay as they are.
+    let is_own = |option: &Arg| command.get_arguments().any(|own| own.get_id() == option.get_id());
+    let common: Vec<&Arg> = common.iter().filter(|option| !is_own(option)).collect();
+    command.args(common.into_iter().map(|option| {
         let option = option.clone();
         match apply.contains(&option.get_id().as_str()) {
             true if is_alone => option.help_heading(None),
             true => option,
+            false if !is_alone && option.get_help_heading() == Some(crate::access::HEADING) => option,
             false => option.hide(true),
         }
     }))

@@ -3,13 +3,13 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use client::{Cause, Error, More};
+use client::{Cause, Denial, Error, More, NodeReport};
 use protocol::reply::{Effect, Reason, RefusedOperation, Status};
 use protocol::Index;
 use serde_json::json;
 
 use crate::args::Output;
-use crate::exit;
+use crate::{access, exit};
 
 /// Something went wrong, ready to be shown.
 #[derive(Debug)]
@@ -57,8 +57,31 @@ impl Report {
         Self { hint, ..Self::local(what, Effect::Applied) }
     }
 
+    /// The same with another hint.
+    pub(crate) fn hinting(self, hint: &str) -> Self {
+        Self { hint: hint.to_owned(), ..self }
+    }
+
+    /// Access was denied, and nothing was applied.
+    pub(crate) fn denied(denial: Denial, what: String) -> Self {
+        Self {
+            name: access::name(denial).to_owned(),
+            exit: exit::DENIED,
+            ..Self::usage(what).hinting(access::hint(denial))
+        }
+    }
+
+    /// No node has told its status. A denial says more than an endpoint where nobody listens.
+    pub(crate) fn of_nobody(reports: &[NodeReport], subject: &str) -> Self {
+        let errors = reports.iter().filter_map(|report| report.status.as_ref().err());
+        Self::of(errors.min_by_key(|error| error.denial().is_none()).expect("someone was asked"), subject)
+    }
+
     /// An operation on `subject` (a key, say) ended with an error.
     pub(crate) fn of(error: &Error, subject: &str) -> Self {
+        if let Some(denial) = error.denial() {
+            return Self { leader: error.leader.clone(), ..Self::denied(denial, no_access(error)) };
+        }
         let what = match (error.status, error.cause) {
             (Status::NotFound, _) => format!("there is no key `{subject}`"),
             (Status::Exists, _) => format!("the key `{subject}` exists"),
@@ -143,6 +166,12 @@ impl Report {
         json!({ "ok": false, "code": name, "exit": exit, "effect": effect, "message": what, "hint": hint, "leader": leader })
             .to_string()
     }
+}
+
+/// A denial without the library's remedy, which knows no flags.
+pub(crate) fn no_access(error: &Error) -> String {
+    let why = if error.message.is_empty() { error.reason.to_string() } else { error.message.clone() };
+    format!("no access at {}: {why}", error.endpoint.as_deref().unwrap_or("the cluster"))
 }
 
 fn name(error: &Error) -> String {

@@ -66,6 +66,12 @@ pub(crate) fn leader(reports: &[NodeReport]) -> Option<String> {
 
 fn address_of(client: &mut Client, node: u32) -> Result<String, Report> {
     let reports = client.status_all();
+    if reports.iter().all(|report| report.status.is_err()) {
+        let report = Report::of_nobody(&reports, "snapshot");
+        if report.exit == exit::DENIED {
+            return Err(report);
+        }
+    }
     let statuses = reports.iter().filter_map(|report| report.status.as_ref().ok());
     let member = statuses.flat_map(|status| &status.members).find(|member| member.id.0 == node);
     member.map(|member| member.client_address.clone()).ok_or_else(|| {

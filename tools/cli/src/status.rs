@@ -13,7 +13,7 @@ use protocol::reply::{NodeStatus, Role};
 use serde_json::{json, Value};
 
 use crate::args::{Globals, Output};
-use crate::report::Report;
+use crate::report::{no_access, Report};
 use crate::{exit, output};
 
 /// Which fields the JSON has, and what they mean. Fields may be added; the number rises when one leaves or changes its meaning.
@@ -26,6 +26,8 @@ pub(crate) struct Row {
     pub(crate) address: String,
     /// None: it does not answer.
     pub(crate) status: Option<NodeStatus>,
+    /// Why it gives this client no access.
+    pub(crate) denied: Option<String>,
 }
 
 impl Row {
@@ -52,7 +54,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, only_known: bool) -> R
 pub(crate) fn run_local(client: &mut Client, globals: &Globals) -> Result<ExitCode, Report> {
     let address = crate::endpoints(globals).swap_remove(0);
     let status = client.status_of(&address).map_err(|error| Report::of(&error, "status"))?;
-    let row = Row { id: Some(status.id.0), address, status: Some(status) };
+    let row = Row { id: Some(status.id.0), address, status: Some(status), denied: None };
     output::line(&match globals.output {
         Output::Json => row_as_json(&row).to_string(),
         Output::Text => view::of_one(&row),
@@ -64,8 +66,7 @@ pub(crate) fn run_local(client: &mut Client, globals: &Globals) -> Result<ExitCo
 pub(crate) fn look(client: &mut Client, globals: &Globals, only_known: bool) -> Result<Look, Report> {
     let reports = client.status_all();
     if reports.iter().all(|report| report.status.is_err()) {
-        let error = reports.into_iter().find_map(|report| report.status.err()).expect("someone was asked");
-        return Err(Report::of(&error, "status"));
+        return Err(Report::of_nobody(&reports, "status"));
     }
     let rows = rows(&reports, only_known);
     let text = match globals.output {
@@ -84,7 +85,8 @@ pub(crate) fn rows(reports: &[NodeReport], only_known: bool) -> Vec<Row> {
     let row = |report: &NodeReport| {
         let status = report.status.as_ref().ok().cloned();
         let id = status.as_ref().map(|status| status.id.0).or_else(|| named.get(&report.address).copied());
-        (id.is_some() || !only_known).then(|| Row { id, address: report.address.clone(), status })
+        let denied = report.status.as_ref().err().filter(|error| error.denial().is_some()).map(no_access);
+        (id.is_some() || !only_known).then(|| Row { id, address: report.address.clone(), status, denied })
     };
     let mut rows: Vec<Row> = reports.iter().filter_map(row).collect();
     // One node may be asked under two addresses.
@@ -107,7 +109,7 @@ fn role(row: &Row) -> &'static str {
 pub(crate) fn node_as_json(status: &NodeStatus) -> Value {
     let own = status.members.iter().find(|member| member.id == status.id);
     let address = own.map_or_else(String::new, |member| member.client_address.clone());
-    row_as_json(&Row { id: Some(status.id.0), address, status: Some(status.clone()) })
+    row_as_json(&Row { id: Some(status.id.0), address, status: Some(status.clone()), denied: None })
 }
 
 fn as_json(rows: &[Row]) -> Value {

@@ -24,6 +24,8 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("ttl", &["expire"]),
     ("session", &["lease"]),
     ("member", &["leader", "transfer", "promote"]),
+    ("user", &["acl", "auth", "role", "whoami", "passwd", "grant", "revoke"]),
+    ("certificate", &["cert", "certs", "tls"]),
     ("serve", &["server", "start", "run", "daemon", "node"]),
     ("dev", &["demo", "local", "up"]),
     ("bench", &["benchmark"]),

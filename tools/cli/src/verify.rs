@@ -56,8 +56,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, only_known: bool) -> R
     loop {
         let reports = client.status_all();
         if reports.iter().all(|report| report.status.is_err()) {
-            let error = reports.into_iter().find_map(|report| report.status.err()).expect("someone was asked");
-            return Err(Report::of(&error, "verify"));
+            return Err(Report::of_nobody(&reports, "verify"));
         }
         nodes = seen(nodes, status::rows(&reports, only_known));
         let compared = compare(&nodes);
@@ -198,7 +197,7 @@ mod tests {
             digests.chain([(HAS_DIGESTS.to_owned(), 0)]).collect()
         };
         let status = digests.map(|digests| NodeStatus { counters: counters(digests), ..NodeStatus::default() });
-        Row { id: Some(id), address: format!("h:{id}"), status }
+        Row { id: Some(id), address: format!("h:{id}"), status, denied: None }
     }
 
     fn rows(digests: &[Option<&[(u64, u64)]>]) -> Vec<Row> {

@@ -105,6 +105,7 @@ pub(super) fn spawn(dir: &Path, state: &State, node: u32, outlives: Outlives) ->
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["serve", "--id", &node.to_string(), "--peers", &state.peers(), "--data"]);
     command.arg(dir.join(format!("node-{node}")));
+    super::tls::configure(dir, &mut command);
     // A cluster for development is described by its directory alone.
     for (name, _) in std::env::vars_os() {
         let settings = name

@@ -18,7 +18,11 @@ pub fn forget_empty_variables() -> Vec<String> {
 
 /// Removes the variables that only clients read: a node starts whatever they say. Call it before there are threads.
 pub fn forget_variables_of_clients() {
-    ["RAFTKV_ENDPOINTS", "RAFTKV_TIMEOUT"].into_iter().for_each(forget);
+    for name in
+        ["ENDPOINTS", "TIMEOUT", "TLS_SERVER_NAME", "USER", "PASSWORD", "PASSWORD_FILE", "ALLOW_UNENCRYPTED_PASSWORD"]
+    {
+        forget(&format!("{PREFIX}{name}"));
+    }
 }
 
 fn forget(name: &str) {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use client::{Cause, Client, FetchError, ScanOptions, SnapshotFetch, SnapshotFile};
+use client::{Access, Cause, Client, FetchError, ScanOptions, SnapshotFetch, SnapshotFile};
 use protocol::reply::{Effect, NodeStatus, Reason, Role};
 use protocol::snapshot::GoneReason;
 use protocol::Index;
@@ -128,7 +128,7 @@ fn copy(
 ) -> Result<SnapshotFile, Report> {
     for _ in 0..BEGINNINGS_MAX {
         let (fetch, file) = newest_since(client, address, revision, progress)?;
-        match pull(fetch, address, &file, target, check(), progress)? {
+        match pull(fetch, address, client.pipeline().access(), &file, target, check(), progress)? {
             Pulled::Whole => return Ok(file),
             Pulled::Gone if target.restart()? => {}
             Pulled::Gone => return Err(failed(address, "newer snapshots have taken its place", exit::OTHER)),
@@ -146,7 +146,8 @@ fn newest_since(
     progress: &mut Progress,
 ) -> Result<(SnapshotFetch, SnapshotFile), Report> {
     loop {
-        let mut fetch = SnapshotFetch::open(address, SILENCE).map_err(|error| not_fetched(address, &error))?;
+        let mut fetch = SnapshotFetch::open_with(address, client.pipeline().access(), SILENCE)
+            .map_err(|error| not_fetched(address, &error))?;
         match fetch.describe(Index(0)) {
             Ok(file) if file.index >= revision => return Ok((fetch, file)),
             Ok(_) | Err(FetchError::Gone { reason: GoneReason::NotHere, .. }) => {}
@@ -172,6 +173,7 @@ enum Pulled {
 fn pull(
     fetch: SnapshotFetch,
     address: &str,
+    access: &Access,
     file: &SnapshotFile,
     target: &mut Target,
     mut check: SnapshotCheck,
@@ -181,7 +183,7 @@ fn pull(
     loop {
         let read = match &mut fetch {
             Some(fetch) => fetch.read(file, offset),
-            None => reopen(address, file).and_then(|opened| fetch.insert(opened).read(file, offset)),
+            None => reopen(address, access, file).and_then(|opened| fetch.insert(opened).read(file, offset)),
         };
         match read {
             Ok(bytes) if bytes.is_empty() => return Err(damaged(address, "it has no end")),
@@ -208,8 +210,8 @@ fn pull(
     }
 }
 
-fn reopen(address: &str, file: &SnapshotFile) -> Result<SnapshotFetch, FetchError> {
-    let mut fetch = SnapshotFetch::open(address, SILENCE)?;
+fn reopen(address: &str, access: &Access, file: &SnapshotFile) -> Result<SnapshotFetch, FetchError> {
+    let mut fetch = SnapshotFetch::open_with(address, access, SILENCE)?;
     if fetch.describe(file.index)? != *file {
         let text = "another file has taken its place".to_owned();
         return Err(FetchError::Gone { reason: GoneReason::NotHere, text });
@@ -262,6 +264,7 @@ fn damaged(address: &str, why: &str) -> Report {
 fn not_fetched(address: &str, error: &FetchError) -> Report {
     let report = |exit| failed(address, &error.to_string(), exit);
     match error {
+        FetchError::Denied(denial, why) => Report::denied(*denial, failed(address, why, exit::DENIED).what),
         FetchError::Unsupported => {
             let hint =
                 "upgrade that node; or let it take one with `raftkv snapshot take` and copy the file from its data \

@@ -79,9 +79,10 @@ fn silent(rows: &[Row], statuses: &[&NodeStatus]) -> Vec<String> {
     // Once all members have answered, an address that none of them has is left over, from a node that was removed or has moved.
     let answers = |member: &MemberStatus| statuses.iter().any(|status| status.id == member.id);
     let are_all_here = statuses.iter().any(|status| status.role == Role::Leader && status.members.iter().all(answers));
-    let is_missed = |row: &&Row| row.status.is_none() && (row.id.is_some() || !are_all_here);
+    let is_missed = |row: &&Row| row.status.is_none() && row.denied.is_none() && (row.id.is_some() || !are_all_here);
     let (unreached, down): (Vec<&Row>, Vec<&Row>) = rows.iter().filter(is_missed).partition(is_connected);
-    let mut problems = Vec::new();
+    let denied = |row: &Row| Some(format!("node {}: {}", row.name(), row.denied.as_ref()?));
+    let mut problems: Vec<String> = rows.iter().filter_map(denied).collect();
     if !down.is_empty() {
         let names: Vec<String> = down.iter().map(|row| row.name()).collect();
         problems.push(format!("down: {}", named(&names)));

@@ -140,7 +140,12 @@ mod tests {
     use super::*;
 
     fn row(id: u32, address: &str, status: NodeStatus) -> Row {
-        Row { id: Some(id), address: address.to_owned(), status: Some(NodeStatus { id: NodeId(id), ..status }) }
+        Row {
+            id: Some(id),
+            address: address.to_owned(),
+            status: Some(NodeStatus { id: NodeId(id), ..status }),
+            denied: None,
+        }
     }
 
     fn widest(text: &str) -> usize {

@@ -1,0 +1,194 @@
+//! The flags for TLS and logins, and the hints when access is denied.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::os::unix::ffi::OsStringExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use clap::Args;
+use client::{Access, Denial, Tls, TlsError};
+
+use crate::notation::{decode, existing_or_intended, plain, truth, variable_or_flag};
+use crate::password;
+use crate::report::Report;
+
+/// Where the help shows these flags.
+pub(crate) const HEADING: &str = "Access options";
+/// Bounds what is read of a PEM or password file; a system's whole bundle of authorities has a quarter of this.
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// Flags of every command that connects. The three PEM files share ids and types with the settings that stand in for them in `serve`.
+#[derive(Args, Clone, Debug, Default)]
+pub struct AccessArgs {
+    /// Use TLS, and trust the authorities in this PEM file
+    #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_TLS_CA", value_name = "FILE")]
+    tls_ca: Option<PathBuf>,
+    /// The client's certificate; it names the user
+    #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_TLS_CERT", hide_env_values = true, value_name = "FILE")]
+    tls_cert: Option<PathBuf>,
+    /// Its key [default: NAME.key beside NAME.crt, else in the certificate's file]
+    #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_TLS_KEY", hide_env_values = true, value_name = "FILE")]
+    tls_key: Option<PathBuf>,
+    /// The name in the nodes' certificates [default: the host that is dialled]
+    #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_TLS_SERVER_NAME", value_name = "NAME")]
+    tls_server_name: Option<String>,
+    /// Log in, with the password from --password-file, RAFTKV_PASSWORD or a prompt
+    #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_USER", value_name = "NAME")]
+    user: Option<String>,
+    /// File with the password of --user
+    #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_PASSWORD_FILE", hide_env_values = true, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Send the password without TLS beyond loopback
+    #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_ALLOW_UNENCRYPTED_PASSWORD", value_parser = variable_or_flag(parse_truth))]
+    allow_unencrypted_password: bool,
+    /// A command with several clients reads its files and prompts once.
+    #[arg(skip)]
+    loaded: OnceLock<Access>,
+}
+
+impl AccessArgs {
+    /// Reads the files and the password.
+    pub(crate) fn load(&self) -> Result<Access, Report> {
+        if let Some(access) = self.loaded.get() {
+            return Ok(access.clone());
+        }
+        let mut access = self.without_login()?;
+        if let Some((user, password)) = self.login()? {
+            access = access.with_login(&user, &password);
+        }
+        if self.allow_unencrypted_password {
+            access = access.allow_unencrypted_password();
+        }
+        Ok(self.loaded.get_or_init(|| access).clone())
+    }
+
+    /// No login, whatever the variables say.
+    pub(crate) fn anonymous(authority: Option<PathBuf>) -> Result<Self, Report> {
+        let flags = Self::default().trusting(authority);
+        Ok(Self { loaded: flags.without_login()?.into(), ..flags })
+    }
+
+    /// The same credentials for a cluster whose authority is known; none: it has no TLS.
+    pub(crate) fn trusting(&self, authority: Option<PathBuf>) -> Self {
+        let (tls_cert, tls_key) =
+            if authority.is_some() { (self.tls_cert.clone(), self.tls_key.clone()) } else { (None, None) };
+        Self { tls_ca: authority, tls_cert, tls_key, tls_server_name: None, loaded: OnceLock::new(), ..self.clone() }
+    }
+
+    fn without_login(&self) -> Result<Access, Report> {
+        Ok(self.tls()?.map_or_else(Access::default, |tls| Access::default().with_tls(tls)))
+    }
+
+    fn tls(&self) -> Result<Option<Tls>, Report> {
+        if self.tls_key.is_some() && self.tls_cert.is_none() {
+            return Err(Report::usage("--tls-key needs --tls-cert").hinting(hint(Denial::ClientCertificate)));
+        }
+        let Some(authority) = &self.tls_ca else {
+            if self.tls_cert.is_some() || self.tls_server_name.is_some() {
+                return Err(
+                    Report::usage("--tls-cert and --tls-server-name need --tls-ca").hinting(hint(Denial::TlsRequired))
+                );
+            }
+            return Ok(None);
+        };
+        let mut tls =
+            Tls::new(&read_pem("--tls-ca", authority)?).map_err(|error| unfit("--tls-ca", authority, error))?;
+        if let Some(certificate) = &self.tls_cert {
+            let chain = read_pem("--tls-cert", certificate)?;
+            let beside =
+                || existing_or_intended(&certificate.with_extension("key"), true).ok().filter(|key| key.exists());
+            let key = self.tls_key.clone().or_else(beside).unwrap_or_else(|| certificate.clone());
+            tls = tls.with_certificate(&chain, &read_pem("--tls-key", &key)?).map_err(|error| match error {
+                TlsError::Key(_) => unfit("--tls-key", &key, error),
+                _ => unfit("--tls-cert", certificate, error),
+            })?;
+        }
+        if let Some(name) = &self.tls_server_name {
+            tls = tls
+                .with_server_name(&plain(name))
+                .map_err(|error| Report::usage(format!("--tls-server-name: {error}")))?;
+        }
+        Ok(Some(tls))
+    }
+
+    fn login(&self) -> Result<Option<(String, Vec<u8>)>, Report> {
+        let variable = std::env::var_os("RAFTKV_PASSWORD");
+        let Some(user) = &self.user else {
+            if self.password_file.is_some() || variable.is_some() {
+                let hint =
+                    "--user or RAFTKV_USER says who logs in; `raftkv user` sets a password from --new-password-file";
+                return Err(Report::usage("--password-file and RAFTKV_PASSWORD need --user").hinting(hint));
+            }
+            return Ok(None);
+        };
+        let user = crate::user::parse_name(&plain(user)).map_err(|why| Report::usage(format!("--user: {why}")))?;
+        let password = match (&self.password_file, variable) {
+            (Some(file), _) => password::from_file("--password-file", file)?,
+            (None, Some(variable)) => password::from_line("RAFTKV_PASSWORD", &variable.into_vec())?,
+            (None, None) => {
+                password::prompt(&format!("Password of {user}: "), "give it with --password-file or RAFTKV_PASSWORD")?
+            }
+        };
+        Ok(Some((user, password)))
+    }
+}
+
+/// The bytes of the small file that `flag` names.
+pub(crate) fn read(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
+    if path.to_string_lossy().contains("-----BEGIN") {
+        return Err(Report::usage(format!("{flag} and its variable take the name of a file, not its contents")));
+    }
+    let path = existing_or_intended(path, true).map_err(|why| Report::usage(format!("{flag}: {why}")))?;
+    let mut bytes = Vec::new();
+    let read = File::open(&path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    match read.map_err(|error| unfit(flag, &path, error))? as u64 {
+        0..=FILE_BYTES_MAX => Ok(bytes),
+        _ => Err(unfit(flag, &path, "it is larger than 1 MiB")),
+    }
+}
+
+/// PEM text in UTF-8. A file that is no text stays as it is, for the parser to name.
+pub(crate) fn read_pem(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
+    let bytes = read(flag, path)?;
+    Ok(decode(&bytes).map(|text| text.as_bytes().to_vec()).unwrap_or(bytes))
+}
+
+fn unfit(flag: &str, path: &Path, why: impl std::fmt::Display) -> Report {
+    Report::usage(format!("{flag} {}: {why}", path.display()))
+        .hinting("mend that file, or name another; a RAFTKV_ variable may stand for the flag")
+}
+
+fn parse_truth(text: &str, _: bool) -> Result<bool, String> {
+    truth(&plain(text)).map_err(|_| format!("`{text}` is neither true nor false"))
+}
+
+/// The name of a denial for scripts.
+pub(crate) fn name(denial: Denial) -> &'static str {
+    match denial {
+        Denial::TlsRequired => "TLS_REQUIRED",
+        Denial::TlsUnavailable => "TLS_UNAVAILABLE",
+        Denial::NodeAuthority | Denial::NodeName | Denial::NodeCertificate => "NODE_CERTIFICATE",
+        Denial::ClientCertificate => "CLIENT_CERTIFICATE",
+        Denial::Handshake => "TLS_HANDSHAKE",
+        Denial::UnencryptedPassword => "UNENCRYPTED_PASSWORD",
+        Denial::Login => "LOGIN_FAILED",
+        _ => "DENIED",
+    }
+}
+
+/// The remedy of a denial in the command line's terms.
+pub(crate) fn hint(denial: Denial) -> &'static str {
+    match denial {
+        Denial::TlsRequired => "--tls-ca or RAFTKV_TLS_CA names the cluster's authority; that of `raftkv dev --tls` is raftkv-dev/tls/ca.crt",
+        Denial::TlsUnavailable => "leave --tls-ca and RAFTKV_TLS_CA away, or enable `tls` on the node",
+        Denial::NodeAuthority => "--tls-ca must hold the authority that has issued the node's certificate",
+        Denial::NodeName => "use one of the certificate's names in --endpoints, or as --tls-server-name",
+        Denial::ClientCertificate => "--tls-cert names a certificate from the cluster's authority; `raftkv certificate new NAME` issues one",
+        Denial::UnencryptedPassword => "use --tls-ca; on a network that encrypts by itself, --allow-unencrypted-password",
+        Denial::Login => "check --user and the password; an administrator sets a new one with `raftkv user password`",
+        Denial::Permission => "`raftkv user whoami` shows your permissions; --user or --tls-cert says who you are, `raftkv user grant` gives more",
+        Denial::BeyondSocket => "use --endpoints unix:DATA-DIRECTORY there, or add an administrator's credentials here",
+        other => other.remedy(),
+    }
+}

@@ -1,0 +1,93 @@
+//! The two files of a certificate.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use protocol::reply::Effect;
+
+use super::issue::{Authority, Issued};
+use crate::access::read_pem;
+use crate::exit;
+use crate::report::Report;
+
+/// The name of the authority's files.
+pub(super) const AUTHORITY: &str = "ca";
+
+/// NAME.crt and NAME.key.
+pub(crate) struct Pair {
+    dir: PathBuf,
+    pub(crate) certificate: PathBuf,
+    pub(crate) key: PathBuf,
+}
+
+/// What to do if a file exists.
+#[derive(Clone, Copy)]
+pub(crate) enum Existing {
+    /// Fail with this hint, and change nothing.
+    Refuse(&'static str),
+    Replace,
+}
+
+impl Pair {
+    pub(crate) fn of(dir: &Path, name: &str) -> Self {
+        let file = |extension| dir.join(format!("{}.{extension}", name.replace('/', "_")));
+        Self { dir: dir.to_owned(), certificate: file("crt"), key: file("key") }
+    }
+
+    pub(crate) fn authority(dir: &Path) -> Self {
+        Self::of(dir, AUTHORITY)
+    }
+
+    pub(crate) fn read_authority(&self) -> Result<Authority, Report> {
+        let hint = "`raftkv certificate new-authority` creates an authority; --dir says where it is";
+        let read = |path| read_pem("the authority", path).map_err(|report| report.hinting(hint));
+        Authority::parse(&read(&self.certificate)?, &read(&self.key)?).map_err(|why| {
+            Report::usage(format!("the authority in {} cannot sign: {why}", self.dir.display())).hinting(hint)
+        })
+    }
+
+    /// Writes both files durably. Only the owner can read the key, from its first byte on.
+    pub(crate) fn write(&self, issued: &Issued, existing: Existing) -> Result<(), Report> {
+        let written = fs::create_dir_all(&self.dir).and_then(|()| match existing {
+            Existing::Refuse(_) => self.create(issued),
+            Existing::Replace => self.replace(issued),
+        });
+        written.and_then(|()| File::open(&self.dir)?.sync_all()).map_err(|error| {
+            let files = format!("{} or {}", self.certificate.display(), self.key.display());
+            match existing {
+                Existing::Refuse(hint) if error.kind() == io::ErrorKind::AlreadyExists && self.dir.is_dir() => Report {
+                    name: "EXISTS".to_owned(),
+                    exit: exit::CONFLICT,
+                    ..Report::usage(format!("{files} exists")).hinting(hint)
+                },
+                _ => Report::local(format!("{files} cannot be written: {error}"), Effect::None),
+            }
+        })
+    }
+
+    /// Both files or neither.
+    fn create(&self, issued: &Issued) -> io::Result<()> {
+        create(&self.key, &issued.key, 0o600)?;
+        create(&self.certificate, &issued.certificate, 0o644).inspect_err(|_| discard(&self.key))
+    }
+
+    /// A node that watches the files never sees half of one.
+    fn replace(&self, issued: &Issued) -> io::Result<()> {
+        let new = Self::of(&self.dir, &format!(".new-{}", std::process::id()));
+        new.create(issued)?;
+        let moved = fs::rename(&new.key, &self.key).and_then(|()| fs::rename(&new.certificate, &self.certificate));
+        moved.inspect_err(|_| [&new.key, &new.certificate].into_iter().for_each(|path| discard(path)))
+    }
+}
+
+fn create(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
+    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).inspect_err(|_| discard(path))
+}
+
+/// Cleans up after an error, which is the one to report.
+fn discard(path: &Path) {
+    let _ = fs::remove_file(path);
+}

@@ -1,0 +1,51 @@
+//! The certificates of `dev --tls`. A local cluster uses TLS if its directory has them.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::certificate::files::{Existing, Pair};
+use crate::certificate::issue::{self, Holder};
+use crate::certificate::{AUTHORITY_DAYS, CLUSTER_NAME, LOOPBACK};
+use crate::report::Report;
+
+const DIR: &str = "tls";
+/// All nodes share one certificate. It is written last.
+const NODE: &str = "node";
+
+/// The authority's certificate, if the cluster in `dir` uses TLS.
+pub(super) fn authority(dir: &Path) -> Option<PathBuf> {
+    let (authority, node) = pairs(dir);
+    node.certificate.exists().then(|| authority.certificate.canonicalize().unwrap_or(authority.certificate))
+}
+
+/// Creates the nodes' certificate, and an authority unless there is one.
+pub(super) fn create(dir: &Path) -> Result<(), Report> {
+    let (authority, node) = pairs(dir);
+    let existing = Existing::Refuse("remove that file, or choose another --dir");
+    if !authority.certificate.exists() {
+        authority.write(&issue::authority(AUTHORITY_DAYS)?, existing)?;
+    }
+    let names: Vec<String> = LOOPBACK.into_iter().chain([CLUSTER_NAME]).map(str::to_owned).collect();
+    node.write(&authority.read_authority()?.issue(NODE, Holder::Node(&names), AUTHORITY_DAYS)?, existing)
+}
+
+/// Adds the settings for TLS to a node's command. Clients need the authority alone.
+pub(super) fn configure(dir: &Path, serve: &mut Command) {
+    let Some(authority) = authority(dir) else { return };
+    let (_, node) = pairs(dir);
+    serve.args(["--tls", "require", "--tls-client-certs", "optional", "--tls-cluster-name", CLUSTER_NAME]);
+    serve.arg("--tls-ca").arg(authority).arg("--tls-cert").arg(node.certificate).arg("--tls-key").arg(node.key);
+}
+
+/// Removes the files of [`create`]; certificates that were issued beside them stay.
+pub(super) fn remove(dir: &Path) -> io::Result<()> {
+    let (authority, node) = pairs(dir);
+    [node.certificate, node.key, authority.certificate, authority.key].iter().try_for_each(std::fs::remove_file)?;
+    let _ = std::fs::remove_dir(dir.join(DIR));
+    Ok(())
+}
+
+fn pairs(dir: &Path) -> (Pair, Pair) {
+    (Pair::authority(&dir.join(DIR)), Pair::of(&dir.join(DIR), NODE))
+}

@@ -1,0 +1,186 @@
+//! user: who may connect, and what each may do.
+
+mod view;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use client::{Client, Error, Reason, Rights, Status};
+use protocol::users::{is_name, NAME_BYTES_MAX};
+use serde_json::json;
+
+use crate::args::{Globals, Output};
+use crate::notation::items;
+use crate::report::Report;
+use crate::{examples, exit, output, password, text};
+
+/// Verbs of `user`.
+#[derive(Subcommand, Clone, Debug)]
+pub enum UserVerb {
+    /// Create a user, without permissions
+    #[command(before_help = examples::USER_PASSWORD)]
+    Add(Credentials),
+    /// Remove a user
+    #[command(before_help = examples::USER)]
+    Remove {
+        /// The user
+        #[arg(value_parser = parse_name)]
+        name: String,
+    },
+    /// Replace or remove a user's password
+    #[command(before_help = examples::USER_PASSWORD)]
+    Password(Credentials),
+    /// Give rights on the keys that begin with a prefix
+    #[command(before_help = examples::USER)]
+    Grant(Permission),
+    /// Take rights from a prefix and from all longer ones
+    #[command(before_help = examples::USER)]
+    Revoke(Permission),
+    /// Show the users and their permissions
+    #[command(before_help = examples::USER)]
+    List,
+    /// Show who the cluster takes this client for, and what it may do
+    #[command(before_help = examples::USER)]
+    Whoami,
+}
+
+/// Arguments of `user add` and `user password`.
+#[derive(Args, Clone, Debug)]
+pub struct Credentials {
+    /// The user
+    #[arg(value_parser = parse_name)]
+    name: String,
+    /// File with the user's new password; - = standard input [default: a prompt]
+    #[arg(long, value_name = "FILE")]
+    new_password_file: Option<PathBuf>,
+    /// No password: only a certificate identifies the user
+    #[arg(long, conflicts_with = "new_password_file")]
+    no_password: bool,
+    /// Takes a password that was typed behind the name, which clap's error would repeat.
+    #[arg(hide = true)]
+    stray: Option<String>,
+}
+
+/// Arguments of `user grant` and `user revoke`.
+#[derive(Args, Clone, Debug)]
+pub struct Permission {
+    /// The user
+    #[arg(value_parser = parse_name)]
+    name: String,
+    /// read, write, admin, separated by commas; admin includes the others
+    #[arg(value_parser = parse_rights)]
+    rights: Rights,
+    /// In any form of a key; '' = all keys
+    prefix: String,
+}
+
+pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UserVerb) -> Result<ExitCode, Report> {
+    let (name, did, what, written) = match verb {
+        UserVerb::List | UserVerb::Whoami => {
+            let list = client.users().map_err(|error| Report::of(&error, "user"))?;
+            let show = if matches!(verb, UserVerb::List) { view::list } else { view::caller };
+            return output::line(&show(&list, globals.output)).map(|()| ExitCode::from(exit::DONE));
+        }
+        UserVerb::Add(new) => {
+            (&new.name, "added", "the user".to_owned(), client.add_user(&new.name, new.password()?.as_deref()))
+        }
+        UserVerb::Remove { name } => (name, "removed", "the user".to_owned(), client.remove_user(name)),
+        UserVerb::Password(new) => {
+            let did = if new.no_password { "cleared" } else { "set" };
+            (&new.name, did, "the password of".to_owned(), client.set_password(&new.name, new.password()?.as_deref()))
+        }
+        UserVerb::Grant(Permission { name, rights, prefix }) => {
+            let prefix = parse_prefix(prefix)?;
+            (name, "granted", format!("{rights} on {} to", view::keys(&prefix)), client.grant(name, *rights, &prefix))
+        }
+        UserVerb::Revoke(Permission { name, rights, prefix }) => {
+            let prefix = parse_prefix(prefix)?;
+            (
+                name,
+                "revoked",
+                format!("{rights} on {} from", view::keys(&prefix)),
+                client.revoke(name, *rights, &prefix),
+            )
+        }
+    };
+    let revision = written.map_err(|error| refused(&error, name))?.revision;
+    // The change stands whether or not the notes can be had.
+    let notes = client.users().map(|list| view::notes(&list, Some(name))).unwrap_or_default();
+    output::applied(&match globals.output {
+        Output::Text => view::noted(&format!("{did} {what} {name} (revision {revision})"), &notes),
+        Output::Json => {
+            json!({ "ok": true, "did": did, "user": name, "revision": revision.0, "notes": notes }).to_string()
+        }
+    })?;
+    Ok(ExitCode::from(exit::DONE))
+}
+
+impl Credentials {
+    fn password(&self) -> Result<Option<Vec<u8>>, Report> {
+        let hint = "give it with --new-password-file FILE (- = standard input), or say --no-password";
+        if self.stray.is_some() {
+            return Err(
+                Report::usage("a password is not taken from the command line, where others can read it").hinting(hint)
+            );
+        }
+        match &self.new_password_file {
+            Some(file) if file.as_os_str() == "-" => password::from_input().map(Some),
+            Some(file) => password::from_file("--new-password-file", file).map(Some),
+            None if self.no_password => Ok(None),
+            None => {
+                let typed = password::prompt(&format!("New password of {}: ", self.name), hint)?;
+                if password::prompt("Once more: ", hint)? != typed {
+                    return Err(Report::usage("the two passwords differ").hinting("run it again"));
+                }
+                Ok(Some(typed))
+            }
+        }
+    }
+}
+
+fn refused(error: &Error, name: &str) -> Report {
+    let report = Report::of(error, name);
+    let (what, hint) = match (error.status, error.reason) {
+        (Status::NotFound, _) => {
+            (format!("there is no user `{name}`"), "`raftkv user list` shows the users, `raftkv user add` creates one")
+        }
+        (Status::Exists, _) => {
+            (format!("the user `{name}` exists"), "`raftkv user password` gives it another password")
+        }
+        (Status::ConditionFailed, reason) => {
+            let hint = match reason {
+                Reason::LastAdministrator => {
+                    "first `raftkv user add NAME` with a password, and `raftkv user grant NAME admin ''`"
+                }
+                Reason::BuiltIn => "`raftkv user revoke default read,write ''` takes its permissions",
+                _ => "`raftkv user list` shows the users and their permissions",
+            };
+            (format!("the user `{name}` was not changed: {reason}"), hint)
+        }
+        _ => return report,
+    };
+    Report { what, ..report.hinting(hint) }
+}
+
+pub(crate) fn parse_name(text: &str) -> Result<String, String> {
+    is_name(text)
+        .then(|| text.to_owned())
+        .ok_or_else(|| format!("a name has 1 to {NAME_BYTES_MAX} of A-Z a-z 0-9 . _ - @ : / +"))
+}
+
+fn parse_rights(text: &str) -> Result<Rights, String> {
+    let right =
+        |word: &str| Rights::NAMED.iter().find(|(_, name)| name.eq_ignore_ascii_case(word)).map(|named| named.0);
+    let rights = items(text).into_iter().try_fold(Rights::NONE, |all, word| Some(all.with(right(word)?)));
+    rights.filter(|rights| *rights != Rights::NONE).ok_or_else(|| "write read, write, read,write or admin".to_owned())
+}
+
+/// A pattern as Redis and shells write it would grant next to nothing, silently.
+fn parse_prefix(typed: &str) -> Result<Vec<u8>, Report> {
+    if let Some(meant) = typed.strip_suffix('*').filter(|_| !typed.starts_with("text:")) {
+        let hint = format!("write '{meant}'; 'text:{typed}' means keys with a star there");
+        return Err(Report::usage("a prefix is no pattern, and needs no star").hinting(&hint));
+    }
+    Ok(text::parse_key(typed).map_err(Report::usage)?.bytes)
+}
