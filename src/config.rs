@@ -13,6 +13,7 @@ mod paths;
 mod settings;
 mod source;
 mod template;
+mod tls;
 mod value;
 
 use std::fmt;
@@ -28,6 +29,7 @@ pub use identity::{identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
 pub use settings::Settings;
 pub use source::{Origin, ServeArgs};
+pub use tls::{ClientCerts, TlsVersion};
 pub use value::{Addresses, ClusterLevel, Listen, Patience};
 
 use crate::exit;
@@ -118,7 +120,7 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
     let settings = &typed.settings;
     let mut warnings = typed.warnings.clone();
     let Identity { id, data, members } = Identity::of(typed, &mut warnings)?;
-    let listen::Places { client, peer, admin } = listen::places(typed, id, &members, &mut warnings)?;
+    let listen::Places { client, peer, admin, probes } = listen::places(typed, id, &members, &mut warnings)?;
     let (election_timeout_min, heartbeat) = timeouts(typed, &mut warnings)?;
     let key_bytes_max = size(typed, "key-bytes-max", settings.key_bytes_max, limits::KEY_BYTES)?;
     let value_bytes_max = size(typed, "value-bytes-max", settings.value_bytes_max, limits::VALUE_BYTES)?;
@@ -132,6 +134,8 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
         listen_client: client,
         listen_peer: peer,
         listen_admin: admin,
+        listen_probes: probes,
+        tls: tls::load(typed, id, &members, &mut warnings)?,
         io_threads: bounded(typed, "io-threads", io_threads, io_threads.into())?,
         election_timeout_min,
         heartbeat,

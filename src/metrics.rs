@@ -70,6 +70,12 @@ measured! {
         ClientConnections = "client_connections",
         /// Client connections closed because of what they sent or did not read.
         ClientConnectionsRefused = "client_connections_refused",
+        /// Client connections accepted over TCP without TLS.
+        ClientConnectionsPlain = "client_connections_plain",
+        /// TLS handshakes completed, at all ports and with dialled peers.
+        TlsHandshakes = "tls_handshakes",
+        /// Accepted connections whose TLS handshake failed or took too long.
+        TlsHandshakesFailed = "tls_handshakes_failed",
         /// Requests decoded.
         Requests = "requests",
         /// Linearizable reads that the leader's lease permitted on arrival (C-14).

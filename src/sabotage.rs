@@ -178,6 +178,13 @@ mod switch {
         ConflictSurvivesInstall, "conflict-survives-install", "a log that differs from an installed snapshot is kept (C-5)";
         ConflictSurvivesStart, "conflict-survives-start", "a log that differs from the snapshot is kept at a start (C-5)";
         ReplaySkipsCovered, "replay-skips-covered", "a replay skips what the snapshot covers, and what it replaces stays (C-5)";
+        // TLS
+        FirstByteMeansTls, "first-byte-means-tls", "a HELLO whose length ends in 0x16 is taken for TLS (C-54)";
+        DecryptedIsForgotten, "decrypted-is-forgotten", "a short read counts as the last although decrypted bytes are left (C-55)";
+        HandshakeUnbounded, "handshake-unbounded", "a stranger may send a handshake of any length (C-56)";
+        AnyCertificateIsNode, "any-certificate-is-node", "every certificate of the authority opens the port for peers (C-57)";
+        FormerAuthorityDropped, "former-authority-dropped", "a renewed node refuses those that are not renewed yet (C-58)";
+        ProbesNeedCertificate, "probes-need-certificate", "probes are refused like other pages (C-63)";
         // formation
         FormedByMajority, "formed-by-majority", "a cluster is formed before all its members have met (C-17)";
         FormatLeavesEarly, "format-leaves-early", "a Format is given before it is durable (C-17)";

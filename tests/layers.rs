@@ -29,7 +29,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("raft", &["protocol", "time", "limits", "random"]),
     ("kv", &["protocol", "pool", "limits"]),
     ("wal", &["protocol", "disk", "limits", "random", "exit"]),
-    ("net", &["protocol", "pool", "limits", "time", "exit", "logging"]),
+    ("net", &["protocol", "pool", "mailbox", "limits", "time", "exit", "logging"]),
     ("space", &["protocol", "disk", "limits"]),
     ("replica", &["raft", "kv", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),

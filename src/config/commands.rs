@@ -79,7 +79,11 @@ fn verdict(config: &Config) -> String {
     let sum = mib(holders.iter().map(|holder| holder.bytes).sum());
     let memory = format!("\nmemory beside the state, if clients do their worst: {sum:.1} MiB");
     let state = format!("\nthe state may have {} MiB (state-bytes-max)", config.state_bytes_max >> 20);
-    warnings.chain([verdict, state, memory]).chain(lines).collect()
+    let probes = config.listen_probes.as_ref().map(|at| format!("\n  probes   {at}"));
+    let tls = config.tls.as_ref().map(|tls| {
+        format!("\n  tls      {}, valid until {}", config.tls_mode().show(), tls.credentials.material.validity.end())
+    });
+    warnings.chain([verdict]).chain(probes).chain(tls).chain([state, memory]).chain(lines).collect()
 }
 
 fn verdict_as_json(config: &Config) -> Value {
@@ -89,6 +93,8 @@ fn verdict_as_json(config: &Config) -> Value {
         "ok": true,
         "id": config.id.0,
         "warnings": config.warnings,
+        "tls": config.tls_mode().show(),
+        "tls_expiry": config.tls.as_ref().map(|tls| tls.credentials.material.validity.ends),
         "state_bytes_max": config.state_bytes_max,
         "memory_bytes_max": holders.iter().map(|holder| holder.bytes).sum::<u64>(),
         "memory_bytes_max_by_holder": by_holder.collect::<Vec<_>>(),
@@ -118,6 +124,7 @@ fn effective(typed: &Typed, config: &Config) -> Vec<Effective> {
             "listen-admin" => {
                 Some(config.listen_admin.as_ref().map_or_else(|| "off".to_owned(), |admin| admin.at.name.clone()))
             }
+            "tls" => Some(config.tls_mode().show()),
             "advertise-client" => Some(own.client_address.clone()),
             "advertise-peer" => Some(own.peer_address.clone()),
             "state-bytes-max" => Some(Size(config.state_bytes_max).show()),

@@ -9,16 +9,18 @@ use protocol::{Incarnation, NodeId};
 
 use super::machine::{is_local, look_up, way_to, Way};
 use super::source::Typed;
-use super::{refuse, ConfigError, Listen, Settings};
+use super::{refuse, tls, ConfigError, Listen, Settings};
 use crate::limits;
 use crate::net::listen::{joined, ListenAt};
+use crate::net::port::Port;
 use crate::server::AdminListen;
 
-/// The three places where a node listens.
+/// The places where a node listens.
 pub(super) struct Places {
     pub(super) client: ListenAt,
     pub(super) peer: ListenAt,
     pub(super) admin: Option<AdminListen>,
+    pub(super) probes: Option<ListenAt>,
 }
 
 /// Decides them for the node `id` of `members`.
@@ -32,14 +34,18 @@ pub(super) fn places(
     let own = members.iter().find(|member| member.id == id).expect("the members were checked");
     let others: Vec<&str> =
         members.iter().filter(|member| member.id != id).map(|member| member.peer_address.as_str()).collect();
-    let mut place = |key: &str, given: &Option<String>, listed: &str| match given {
-        Some(text) => place(typed, key, text, &others, warnings),
-        None => place(typed, origin_of(settings, key), listed, &others, warnings),
+    let mut listed = |kind, key: &str, given: &Option<String>, listed: &str| match given {
+        Some(text) => place(typed, kind, key, text, &others, warnings),
+        None => place(typed, kind, origin_of(settings, key), listed, &others, warnings),
     };
-    let client = place("listen-client", &settings.listen_client, &own.client_address)?;
-    let peer = place("listen-peer", &settings.listen_peer, &own.peer_address)?;
+    let client = listed(Port::Clients, "listen-client", &settings.listen_client, &own.client_address)?;
+    let peer = listed(Port::Peers, "listen-peer", &settings.listen_peer, &own.peer_address)?;
     let admin = admin(typed, &client, members, warnings)?;
-    Ok(Places { client, peer, admin })
+    let probes = match &settings.listen_probes {
+        Some(Listen::At(text)) => Some(place(typed, Port::Probes, "listen-probes", text, &[], warnings)?),
+        Some(Listen::Off) | None => None,
+    };
+    Ok(Places { client, peer, admin, probes })
 }
 
 /// The setting that says where a node listens if `key`, one of its two addresses to listen on, does not.
@@ -58,6 +64,7 @@ fn origin_of<'a>(settings: &Settings, key: &'a str) -> &'a str {
 /// The addresses that `text` means on this machine. `others`: the ports for peers of the other members.
 fn place(
     typed: &Typed,
+    kind: Port,
     key: &str,
     text: &str,
     others: &[&str],
@@ -97,9 +104,11 @@ fn place(
         }
         _ => {}
     }
-    if addresses.as_ref().is_ok_and(|addresses| are_exposed(addresses)) && typed.settings.insecure != Some(true) {
+    let needs_guard =
+        addresses.as_ref().is_ok_and(|addresses| are_exposed(addresses)) && typed.settings.insecure != Some(true);
+    if let Some(why) = tls::why_unguarded(&typed.settings, kind).filter(|_| needs_guard) {
         return refuse(format!(
-            "{exposed} is reachable from other machines, and nothing is encrypted or authenticated yet; \
+            "{exposed} is reachable from other machines, and {why}; \
              if that network is trusted, add --insecure, or `insecure = true` to the file"
         ));
     }
@@ -165,7 +174,7 @@ fn admin(
     match &typed.settings.listen_admin {
         Some(Listen::Off) => return Ok(None),
         Some(Listen::At(text)) => {
-            let at = place(typed, "listen-admin", text, &[], warnings)?;
+            let at = place(typed, Port::Admin, "listen-admin", text, &[], warnings)?;
             return Ok(Some(AdminListen { at, is_asked_for: true }));
         }
         None => {}

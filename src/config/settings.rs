@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use cli::notation::{Millis, Notation, Peers, Size};
 
 use super::logging::LogSinks;
+use super::tls::{ClientCerts, TlsVersion};
 use super::value::{read, reader, Addresses, ClusterLevel, Listen, Patience};
+use crate::net::tls::Mode;
 use crate::server::ReadsBy;
 
 /// Declares the settings, and the operations that need to name them all.
@@ -88,6 +90,9 @@ settings! {
     /// Where to serve /metrics, /livez, /readyz and /status over HTTP, or `off` [default: 127.0.0.1, two above the port for clients]
     #[arg(long, env = "RAFTKV_LISTEN_ADMIN", value_parser = reader::<Listen>("listen-admin"), value_name = "HOST:PORT")]
     listen_admin: Listen,
+    /// Where to serve only /livez and /readyz, to anybody, or `off` [default: off]
+    #[arg(long, env = "RAFTKV_LISTEN_PROBES", value_parser = reader::<Listen>("listen-probes"), value_name = "HOST:PORT")]
+    listen_probes: Listen,
     /// Address for clients that the cluster tells others [default: this node's entry in --peers]
     #[arg(long, env = "RAFTKV_ADVERTISE_CLIENT", value_name = "HOST:PORT")]
     advertise_client: String,
@@ -106,9 +111,36 @@ settings! {
     /// `round`: a leader asks a majority before it reads; `lease`: it reads alone, and relies on the clocks' rates; `auto`: leases if the cluster was formed with them or has used them [default: auto]
     #[arg(long, env = "RAFTKV_READS", value_parser = reader::<ReadsBy>("reads"), value_name = "MODE")]
     reads: ReadsBy,
-    /// Listen on other than loopback addresses although nothing is encrypted or authenticated [default: false]
+    /// Listen on other than loopback addresses although anybody who connects is let in [default: false]
     #[arg(long, env = "RAFTKV_INSECURE", value_parser = reader::<bool>("insecure"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     insecure: bool,
+    /// `off`; `accept` TLS beside plain connections; `prefer`: also dial peers with it; `require` it [default: require with --tls-cert, else off]
+    #[arg(long, env = "RAFTKV_TLS", value_parser = reader::<Mode>("tls"), value_name = "MODE")]
+    tls: Mode,
+    /// This node's certificate, then its intermediates, in PEM. {id} stands for the node's number
+    #[arg(long, env = "RAFTKV_TLS_CERT", value_name = "FILE")]
+    tls_cert: PathBuf,
+    /// The private key of that certificate
+    #[arg(long, env = "RAFTKV_TLS_KEY", value_name = "FILE")]
+    tls_key: PathBuf,
+    /// The authorities that issue the nodes' certificates
+    #[arg(long, env = "RAFTKV_TLS_CA", value_name = "FILE")]
+    tls_ca: PathBuf,
+    /// The DNS name that every node's certificate has, and no other certificate [default: raftkv]
+    #[arg(long, env = "RAFTKV_TLS_CLUSTER_NAME", value_name = "NAME")]
+    tls_cluster_name: String,
+    /// Whether a certificate is `required` of clients that speak TLS, or `optional` [default: required]
+    #[arg(long, env = "RAFTKV_TLS_CLIENT_CERTS", value_parser = reader::<ClientCerts>("tls-client-certs"), value_name = "MODE")]
+    tls_client_certs: ClientCerts,
+    /// The authorities that issue the clients' certificates [default: those of --tls-ca]
+    #[arg(long, env = "RAFTKV_TLS_CLIENT_CA", value_name = "FILE")]
+    tls_client_ca: PathBuf,
+    /// Revocation lists for the certificates of nodes and clients
+    #[arg(long, env = "RAFTKV_TLS_CRL", value_name = "FILE")]
+    tls_crl: PathBuf,
+    /// Oldest TLS that clients may speak, 1.2 or 1.3; nodes speak 1.3 [default: 1.3]
+    #[arg(long, env = "RAFTKV_TLS_VERSION_MIN", value_parser = reader::<TlsVersion>("tls-version-min"), value_name = "VERSION")]
+    tls_version_min: TlsVersion,
     /// What to log: error, warn, info, debug, trace, or a filter such as `info,raft=debug` [default: info]
     #[arg(long, env = "RAFTKV_LOG", value_name = "FILTER")]
     log: String,

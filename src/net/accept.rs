@@ -1,7 +1,10 @@
 //! Accepting, some at a time: who connects faster than sockets are accepted must not keep a thread from its other work.
 
+use std::collections::VecDeque;
+use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use mio::net::TcpListener;
 use mio::{Interest, Registry, Token};
@@ -10,6 +13,7 @@ use super::local::LocalListener;
 use super::port::Port;
 use super::stream::Stream;
 use crate::limits;
+use crate::mailbox::Receiver;
 use crate::time::{Span, Time};
 
 /// Errors of accept(2) that concern only the connection that was to be accepted, which has ended meanwhile ("Error handling").
@@ -26,11 +30,24 @@ const OF_ONE: [i32; 9] = [
 ];
 
 /// The sockets at which one thread accepts: one for each address of each of its ports.
-#[derive(Debug)]
 pub struct Listeners {
     sockets: Vec<Listener>,
     /// When somebody may wait to be accepted: the poll has said so, or it is tried again.
     due: Time,
+    /// From the thread that accepts in this one's place; see [`Listeners::divert`].
+    link: Option<Receiver<Vec<(Stream, Seat)>>>,
+    /// Taken from the link, and left for the next turn.
+    arrived: VecDeque<(Stream, Seat)>,
+}
+
+/// Counts the connections that one thread has accepted and the next has not taken yet, wherever they are.
+#[derive(Debug, Default)]
+pub struct Seats(Arc<()>);
+
+/// One of [`Seats`], until it is dropped.
+#[derive(Debug)]
+pub struct Seat {
+    _counted: Arc<()>,
 }
 
 #[derive(Debug)]
@@ -58,13 +75,26 @@ impl Listeners {
     }
 
     fn of(sockets: Vec<Listener>) -> Listeners {
-        Listeners { due: if sockets.is_empty() { Time::NEVER } else { Time(0) }, sockets }
+        let due = if sockets.is_empty() { Time::NEVER } else { Time(0) };
+        Listeners { sockets, due, link: None, arrived: VecDeque::new() }
     }
 
     /// Adds the sockets of another port. Call it before [`Listeners::register`].
     pub fn extend(&mut self, other: Listeners) {
         self.sockets.extend(other.sockets);
         self.due = self.due.min(other.due);
+    }
+
+    /// Gives the TCP sockets away, for another thread; what that sends over `link` is accepted here instead. Call it before
+    /// [`Listeners::register`].
+    pub fn divert(&mut self, link: Receiver<Vec<(Stream, Seat)>>) -> Listeners {
+        self.link = Some(link);
+        Listeners::of(self.sockets.extract_if(.., |listener| matches!(listener, Listener::Tcp(..))).collect())
+    }
+
+    /// Whether another thread has sent connections: one of the things to look at before sleeping.
+    pub fn has_arrivals(&self) -> bool {
+        !self.arrived.is_empty() || self.link.as_ref().is_some_and(|link| !link.is_empty())
     }
 
     /// Lets events with this token tell that any of them has something to accept.
@@ -88,6 +118,14 @@ impl Listeners {
     /// Takes waiting sockets, at most `at_most` from each listener. Err: of those who wait, none can be accepted now; most likely,
     /// too many files are open. No event tells when that has passed: it is tried again after a while.
     pub fn accept(&mut self, now: Time, at_most: usize, mut take: impl FnMut(Stream)) -> io::Result<()> {
+        if let Some(link) = &mut self.link {
+            while let Some(mut batch) = link.take() {
+                self.arrived.extend(batch.drain(..));
+            }
+            for (stream, _seat) in self.arrived.drain(..at_most.min(self.arrived.len())) {
+                take(stream);
+            }
+        }
         if now < self.due {
             return Ok(());
         }
@@ -106,6 +144,27 @@ impl Listeners {
         failed
     }
 
+    /// Takes one waiting socket, from each listener in turn. Err: as for [`Listeners::accept`].
+    pub fn accept_one(&mut self, now: Time) -> io::Result<Option<Stream>> {
+        if now < self.due {
+            return Ok(None);
+        }
+        for _ in 0..self.sockets.len() {
+            self.sockets.rotate_left(1);
+            let mut taken = None;
+            match accept(&self.sockets[0], 1, |stream| taken = Some(stream)) {
+                Ok(Accepted::All) => {}
+                Ok(Accepted::More) => return Ok(taken),
+                Err(error) => {
+                    self.due = now + Span::millis(limits::ACCEPT_RETRY_MS);
+                    return Err(error);
+                }
+            }
+        }
+        self.due = Time::NEVER;
+        Ok(None)
+    }
+
     /// The TCP addresses of a port.
     pub fn addresses(&self, port: Port) -> io::Result<Vec<SocketAddr>> {
         let address = |listener: &Listener| match listener {
@@ -113,6 +172,24 @@ impl Listeners {
             _ => None,
         };
         self.sockets.iter().filter_map(address).collect()
+    }
+}
+
+impl fmt::Debug for Listeners {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.sockets.fmt(f)
+    }
+}
+
+impl Seats {
+    /// One more.
+    pub fn take(&self) -> Seat {
+        Seat { _counted: self.0.clone() }
+    }
+
+    /// How many exist.
+    pub fn taken(&self) -> usize {
+        Arc::strong_count(&self.0) - 1
     }
 }
 

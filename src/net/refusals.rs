@@ -1,10 +1,13 @@
 //! Connections that end for a reason that an operator can mend: counted by port and cause, and told with the remedy.
 
 use std::fmt::Display;
+use std::io::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Mutex;
 
 use log::warn;
+use protocol::format::{HelloReply, Refusal};
+use protocol::reply::Reason;
 
 use super::port::Port;
 use super::stream::Stream;
@@ -18,12 +21,16 @@ pub enum Cause {
     Limit,
     /// HTTP was spoken.
     Http,
-    /// TLS was spoken.
+    /// TLS was spoken under `tls = off`.
     Tls,
     /// Neither of these, nor raftkv's.
     OtherProtocol,
     /// A node at the port for clients, or a client at the one for peers.
     OtherPort,
+    /// No TLS was spoken under `tls = require`.
+    Plain,
+    /// The TLS handshake failed.
+    Handshake,
 }
 
 /// Shared by all threads that have sockets; none waits for another.
@@ -41,7 +48,8 @@ struct Refused {
 
 impl Cause {
     /// All of them, in their order.
-    pub const ALL: [Cause; 5] = [Cause::Limit, Cause::Http, Cause::Tls, Cause::OtherProtocol, Cause::OtherPort];
+    pub const ALL: [Cause; 7] =
+        [Cause::Limit, Cause::Http, Cause::Tls, Cause::OtherProtocol, Cause::OtherPort, Cause::Plain, Cause::Handshake];
 
     /// The protocol of somebody whose first bytes are no HELLO.
     pub fn of(first_bytes: &[u8]) -> Cause {
@@ -62,6 +70,8 @@ impl Cause {
             Cause::Tls => "tls",
             Cause::OtherProtocol => "other_protocol",
             Cause::OtherPort => "other_port",
+            Cause::Plain => "plain",
+            Cause::Handshake => "handshake",
         }
     }
 
@@ -73,7 +83,10 @@ impl Cause {
                  for clients that leave connections behind"
             }
             (Cause::Http, _) => "HTTP was spoken; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`)",
-            (Cause::Tls, _) => "TLS was spoken, which raftkv does not; turn it off there, or put a tunnel between the machines",
+            (Cause::Tls, _) => "TLS was spoken, and this node has `tls = off`; give it a certificate, or turn TLS off there",
+            (Cause::Plain, Port::Peers) => "no TLS was spoken; all nodes need `tls = prefer` before one has `require`",
+            (Cause::Plain, _) => "no TLS was spoken, and this node has `tls = require`; turn TLS on in that client",
+            (Cause::Handshake, _) => "the TLS handshake failed; `raftkv log-level debug` shows the cause of each",
             (Cause::OtherProtocol, Port::Peers) => {
                 "another protocol than raftkv's was spoken; only nodes connect here, so look for what else knows this port"
             }
@@ -90,6 +103,14 @@ impl Refusals {
     /// One connection that was open.
     pub fn closed(&self, now: Time, port: Port, cause: Cause, stream: &Stream) {
         self.refused(now, port, cause, 1, || format!("closed a connection from {}", stream.remote()));
+    }
+
+    /// One connection whose first bytes are no HELLO. TLS gets a plain answer, by which it tells this from a node that is stopping.
+    pub fn stranger(&self, now: Time, cause: Cause, stream: &mut Stream) {
+        if cause == Cause::Tls {
+            tell(stream, Reason::Malformed, "the node has `tls = off`");
+        }
+        self.closed(now, stream.port(), cause, stream);
     }
 
     /// So many connections; `what` says what was done to the last of them.
@@ -118,6 +139,13 @@ impl Refusals {
     }
 }
 
+/// Refuses a HELLO that was not read, on a stream that has sent nothing yet.
+pub fn tell(stream: &mut Stream, reason: Reason, text: &str) {
+    let mut frame = Vec::new();
+    HelloReply::Refused(Refusal::new(reason, text)).encode(&mut frame);
+    let _ = stream.write(&frame); // a new socket has room, and a broken one is closed anyway
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -142,6 +170,9 @@ mod tests {
         refusals.refused(Time(0), Port::Clients, Cause::Http, 4, || -> &str { panic!("it was said just now") });
         refusals.refused(Time(0), Port::Peers, Cause::Limit, 1, || "closed");
         let counts = |port| refusals.counts(port).map(|(_, count)| count).collect::<Vec<_>>();
-        assert_eq!((counts(Port::Clients), counts(Port::Peers)), (vec![0, 7, 0, 0, 0], vec![1, 0, 0, 0, 0]));
+        assert_eq!(
+            (counts(Port::Clients), counts(Port::Peers)),
+            (vec![0, 7, 0, 0, 0, 0, 0], vec![1, 0, 0, 0, 0, 0, 0])
+        );
     }
 }

@@ -12,7 +12,9 @@ use log::{info, warn};
 use mio::{Events, Poll};
 use protocol::reply::NodeStatus;
 
+use super::handshakes;
 use super::process::Process;
+use super::threads::Place;
 use crate::limits;
 use crate::logging::complaints::Complaints;
 use crate::metrics::{Counter, Recorder};
@@ -27,21 +29,28 @@ use pages::Pages;
 
 /// Starts the thread. Nobody waits for its end: it has nothing to finish.
 pub(super) fn spawn(
-    listeners: Listeners,
+    mut listeners: Listeners,
     process: Arc<Process>,
     status_as_json: fn(&NodeStatus) -> String,
 ) -> io::Result<()> {
-    let addresses = joined(&listeners.addresses(Port::Admin)?);
-    let recorder = process.recorder();
-    let admin = AdminLoop::new(listeners, Pages { process, status_as_json }, recorder)?;
+    let (addresses, probes) = (listeners.addresses(Port::Admin)?, listeners.addresses(Port::Probes)?);
+    let scheme = if process.certificates.is_some() { "https" } else { "http" };
+    let (place, recorder) = (Place::in_poll()?, process.recorder());
+    handshakes::put_before(&place, Port::Admin, &mut listeners, &process)?;
+    let admin = AdminLoop::new(place, listeners, Pages { process, status_as_json }, recorder)?;
     std::thread::Builder::new().name("admin".to_owned()).spawn(move || admin.run())?;
-    info!("admin endpoints on http://{addresses}: /metrics, /livez, /readyz, /status");
+    if !addresses.is_empty() {
+        info!("admin endpoints on {scheme}://{}: /metrics, /livez, /readyz, /status", joined(&addresses));
+    }
+    if !probes.is_empty() {
+        info!("probes on http://{}: /livez, /readyz", joined(&probes));
+    }
     Ok(())
 }
 
 /// What the thread is made of.
 struct AdminLoop {
-    poll: Poll,
+    place: Place<Poll>,
     connections: Sockets<Connection>,
     /// Connections that may have something to do.
     ready: Vec<Key>,
@@ -51,10 +60,9 @@ struct AdminLoop {
 }
 
 impl AdminLoop {
-    fn new(listeners: Listeners, pages: Pages, recorder: Recorder) -> io::Result<AdminLoop> {
-        let poll = Poll::new()?;
-        let connections = Sockets::new(poll.registry().try_clone()?, listeners)?;
-        Ok(AdminLoop { poll, connections, ready: Vec::new(), pages, complaints: Complaints::default(), recorder })
+    fn new(place: Place<Poll>, listeners: Listeners, pages: Pages, recorder: Recorder) -> io::Result<AdminLoop> {
+        let connections = Sockets::new(place.wait.registry().try_clone()?, listeners)?;
+        Ok(AdminLoop { place, connections, ready: Vec::new(), pages, complaints: Complaints::default(), recorder })
     }
 
     /// For as long as the process lives.
@@ -78,18 +86,20 @@ impl AdminLoop {
 
     fn sleep(&mut self, events: &mut Events) {
         let deadlines = self.connections.iter().map(|(_, connection)| connection.deadline());
+        let is_idle = || !self.connections.listeners.has_arrivals();
         let timeout = match deadlines.fold(self.connections.listeners.due(), Time::min) {
-            _ if !self.ready.is_empty() => Some(Duration::ZERO),
+            _ if !self.ready.is_empty() || !self.place.parking.may_sleep(is_idle) => Some(Duration::ZERO),
             Time::NEVER => None,
             Time(0) => Some(Duration::ZERO),
             deadline => Some(Duration::from(deadline.since(system::now())).max(Duration::from_millis(1))),
         };
-        if let Err(error) = self.poll.poll(events, timeout) {
+        if let Err(error) = self.place.wait.poll(events, timeout) {
             if error.kind() != io::ErrorKind::Interrupted {
                 panic!("the admin thread cannot poll: {error}");
             }
             events.clear();
         }
+        self.place.parking.awake();
     }
 
     fn note_ready(&mut self, key: Key) {
@@ -131,9 +141,9 @@ impl AdminLoop {
     fn turn(&mut self, now: Time, key: Key) {
         let Some(connection) = self.connections.get_mut(key) else { return };
         let (pages, recorder) = (&mut self.pages, &mut self.recorder);
-        let turn = connection.turn(now, |request, _| {
+        let turn = connection.turn(now, |request, stream| {
             recorder.count(Counter::AdminRequests);
-            pages.answer(now, &request.path)
+            pages.answer(now, request, stream)
         });
         match turn {
             Turn::Waits => {}

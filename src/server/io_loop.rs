@@ -34,7 +34,7 @@ use crate::net::peer::PeerConnection;
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::sockets::{Key, Ready, Sockets, WAKER};
-use crate::net::stream::Stream;
+use crate::net::stream::{Origin, Stream};
 use crate::node::checks::SizeLimits;
 use crate::node::receipt::What;
 use crate::node::requests::{Answer, ExplainedRead, RequestTable};
@@ -263,7 +263,9 @@ impl IoLoop {
     fn may_sleep(&self) -> bool {
         self.place.parking.may_sleep(|| {
             let handed_over = match &self.source {
-                Source::Accepts(others) => others.iter().any(Sender::can_flush),
+                Source::Accepts(others) => {
+                    others.iter().any(Sender::can_flush) || self.clients.listeners.has_arrivals()
+                }
                 Source::HandedOver(sockets) => !sockets.is_empty(),
             };
             let can_flush = self.links.requests.can_flush() || self.links.fetchers.can_flush();
@@ -326,6 +328,7 @@ impl IoLoop {
             return;
         }
         self.recorder.count(Counter::ClientConnections);
+        self.recorder.add(Counter::ClientConnectionsPlain, (stream.origin() == Origin::Plain).into());
         match self.clients.insert(Some(Patience::CLIENT), Client::new(now, stream)) {
             Ok(key) => self.note_readable(key),
             Err((error, _)) => {

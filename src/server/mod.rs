@@ -10,6 +10,8 @@
 //! memory           (pool)        what the state grows into next    whatever waits for the system's memory
 //! log              (logging)     the text log
 //! admin            admin         /metrics, /status and the like    reads what the others publish
+//! tls-*            handshakes    connections until they are open   whatever signs and verifies
+//! certificates     certificates  the TLS files                     reloads them
 //! main             this file     waits for a signal
 //! ```
 //!
@@ -25,7 +27,9 @@ mod admin;
 mod boot;
 mod build;
 mod bulk_worker;
+mod certificates;
 mod gauges;
+mod handshakes;
 mod io_loop;
 mod names;
 mod numbers;
@@ -68,7 +72,7 @@ use peers::Peers;
 use process::Process;
 use raft_loop::RaftLoop;
 use running::Server;
-pub use settings::{AdminListen, Config, RELOADABLE};
+pub use settings::{AdminListen, Config, TlsConfig, RELOADABLE};
 use threads::Place;
 use wal_loop::WalLoop;
 
@@ -109,7 +113,7 @@ fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Se
     let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, .. } = storage;
     let for_clients = listen_clients(&config)?;
     let for_peers = listen(Port::Peers, &config.listen_peer)?;
-    let for_admin = listen_admin(&config)?;
+    let for_admin = listen_http(&config)?;
     // Not before: a node that cannot listen is started again and again.
     starts
         .begin(system::random().map_err(cannot_start)?, system::wall_clock_ms() / 1000)
@@ -158,7 +162,7 @@ fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Se
             names: wanted,
             found: found_in,
         };
-        let peers = Peers::new(for_peers, raft.wait.registry().try_clone()?, system::random()?, process.clone())?;
+        let peers = Peers::new(for_peers, &raft, system::random()?, process.clone())?;
         let raft = RaftLoop::new(raft, replica, peers, links, process.clone(), supervisor.watchdog(), tell)
             .with_data_set_aside(former.map(|former| former.cluster))
             .with_torn_tail(is_torn);
@@ -172,6 +176,7 @@ fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Se
         let threads = vec![io_loop::spawn_all(io.loops)?, vec![raft.spawn()?], vec![wal.spawn()?]];
         passwords::spawn(process.clone())?;
         bulk.spawn()?;
+        certificates::spawn(process.clone())?;
         Names { place: lookups, wanted: wanted_in, found }.spawn()?;
         let [for_clients, for_peers] = addresses.map(|all| all.map(|all| joined(&all)));
         info!("node {} listens for clients on {}, for peers on {}", process.config.id, for_clients?, for_peers?);
@@ -208,6 +213,16 @@ fn listen_clients(config: &Config) -> Result<Listeners, StartError> {
     match LocalListener::bind(&config.data) {
         Ok(listener) => listeners.extend(Listeners::local(listener)),
         Err(error) => warn!("cannot listen on {}: {error}; going on without", config.data.join(local::NAME).display()),
+    }
+    Ok(listeners)
+}
+
+/// The sockets that the admin thread serves, if any.
+fn listen_http(config: &Config) -> Result<Option<Listeners>, StartError> {
+    let probes = config.listen_probes.as_ref().map(|at| listen(Port::Probes, at)).transpose()?;
+    let mut listeners = listen_admin(config)?;
+    if let Some(probes) = probes {
+        listeners.get_or_insert_default().extend(probes);
     }
     Ok(listeners)
 }

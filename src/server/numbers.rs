@@ -3,6 +3,7 @@
 
 use protocol::reply::Role;
 
+use super::certificates::State;
 use super::process::Process;
 use crate::background::Task;
 use crate::logging;
@@ -118,6 +119,25 @@ pub(super) const TABLE: &[Row] = &[
         "Connections at the port for peers that ended for a cause to be mended.",
         |process, _| by_cause(&process.gauges.refusals, Port::Peers),
     ),
+    gauge(
+        "tls_expiry_timestamp_seconds",
+        "When the node's certificate or its issuer expires; 0 = TLS is off.",
+        |process, _| of_tls(process, |state| state.credentials.material.validity.ends.max(1) as u64),
+    )
+    .in_status("tls_expiry"),
+    counter("tls_reloads", "Times that changed TLS files were loaded.", |process, _| {
+        of_tls(process, |state| state.reloads)
+    })
+    .in_status("tls_reloads"),
+    gauge("tls_reload_failing", "1 = the TLS files have changed and cannot be used; status says why.", |process, _| {
+        of_tls(process, |state| state.failure.is_some().into())
+    }),
+    gauge(
+        "tls_former_authorities",
+        "Authorities that have left tls-ca and are trusted until all members are renewed.",
+        |process, _| of_tls(process, |state| state.credentials.former_authorities() as u64),
+    )
+    .in_status("tls_former_authorities"),
     gauge("credits_free", "Requests that this io thread may still take.", |process, _| {
         let free = process.gauges.credits().enumerate();
         Value::By("thread", free.map(|(number, free)| (format!("io-{number}"), free)).collect())
@@ -244,6 +264,10 @@ pub(super) fn in_status(process: &Process, now: Time) -> impl Iterator<Item = (S
 
 fn is(condition: bool) -> Value {
     Value::Number(condition.into())
+}
+
+fn of_tls(process: &Process, read: impl Fn(State) -> u64) -> Value {
+    Value::Number(process.certificates.as_ref().map_or(0, |certificates| read(certificates.state())))
 }
 
 fn by_peer(process: &Process, read: impl Fn(&super::gauges::PeerLevel) -> Option<u64>) -> Value {

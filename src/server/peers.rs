@@ -11,13 +11,15 @@ use std::sync::Arc;
 
 use log::{debug, info, warn};
 use mio::event::Event;
-use mio::Registry;
+use mio::Poll;
 use protocol::format::{Member, Refusal};
 use protocol::message::Envelope;
 use protocol::{FrameError, NodeId};
 
+use super::handshakes::{self, Dialler};
 use super::names::{self, LookUp};
 use super::process::Process;
+use super::threads::Place;
 use crate::limits;
 use crate::logging::complaints::Complaints;
 use crate::metrics::{Counter, Recorder};
@@ -28,6 +30,7 @@ use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::sockets::{Key, Ready, Socket, Sockets};
 use crate::net::stream::Stream;
+use crate::net::tls::{self, Mode};
 use crate::node::arena::Arena;
 use crate::node::dial::Attempt;
 use crate::node::links::{Call, Links, Stage, Target, Verdict};
@@ -42,6 +45,8 @@ use watch::Watch;
 pub(super) struct Peers {
     connections: Sockets<Connection>,
     links: Links<Key>,
+    /// Dials in this thread's place, if that takes a handshake.
+    dialler: Option<Dialler>,
     /// Of each node that was connected.
     watches: BTreeMap<NodeId, Watch>,
     /// Connections that may have something to read.
@@ -94,10 +99,17 @@ enum Wrong {
 
 impl Peers {
     /// Registers the listeners.
-    pub(super) fn new(listeners: Listeners, registry: Registry, seed: u64, process: Arc<Process>) -> io::Result<Peers> {
+    pub(super) fn new(
+        mut listeners: Listeners,
+        place: &Place<Poll>,
+        seed: u64,
+        process: Arc<Process>,
+    ) -> io::Result<Peers> {
         let own = process.config.id;
+        let dialler = handshakes::put_before(place, Port::Peers, &mut listeners, &process)?;
         Ok(Peers {
-            connections: Sockets::new(registry, listeners)?,
+            connections: Sockets::new(place.wait.registry().try_clone()?, listeners)?,
+            dialler: dialler.filter(|_| process.config.tls_mode() >= Mode::Prefer),
             links: Links::new(own, process.config.members.clone(), &process.config.join, seed),
             watches: BTreeMap::new(),
             readable: Vec::new(),
@@ -139,9 +151,16 @@ impl Peers {
         self.connections.listeners.due() == Time(0) || !self.readable.is_empty()
     }
 
+    /// Whether something waits on the links with the handshake thread.
+    pub(super) fn has_mail(&self) -> bool {
+        let has_calls = |dialler: &Dialler| dialler.calls.can_flush() || !dialler.called.is_empty();
+        self.connections.listeners.has_arrivals() || self.dialler.as_ref().is_some_and(has_calls)
+    }
+
     /// Accepts, and reads one turn of every readable connection; what is understood goes into the replica.
     pub(super) fn read(&mut self, now: Time, replica: &mut Replica) {
         self.accept(now);
+        self.take_called(now);
         self.finish_dials(now, replica);
         let mut readable = std::mem::replace(&mut self.readable, std::mem::take(&mut self.spare));
         for key in readable.drain(..) {
@@ -185,6 +204,9 @@ impl Peers {
             }
         }
         self.spare = unsent;
+        if let Some(dialler) = &mut self.dialler {
+            dialler.calls.flush();
+        }
     }
 
     /// Dials what is due, gives up what took too long, and gives back memory that was not used.
@@ -256,6 +278,7 @@ impl Peers {
             }
             if let Some(key) = self.add(now, stream) {
                 self.links.accepted(now, key);
+                note(&mut self.readable, key); // its HELLO may have been decrypted with the end of the handshake
             }
         }
         if let Err(error) = accepted {
@@ -265,11 +288,38 @@ impl Peers {
     }
 
     fn connect(&mut self, now: Time, target: Target, address: SocketAddr) {
+        if let Some(dialler) = &mut self.dialler {
+            return dialler.calls.batch().push((target, address));
+        }
         let stream = Stream::dial(address);
         if let Err(error) = &stream {
             self.complain(now, format!("cannot connect to {target} at {address}: {error}"));
         }
-        match stream.ok().and_then(|stream| self.add(now, stream)) {
+        self.dialled(now, target, stream.ok());
+    }
+
+    /// Connections that the handshake thread has dialled.
+    fn take_called(&mut self, now: Time) {
+        let Some(dialler) = &mut self.dialler else { return };
+        let called = dialler.called.take().map(|mut batch| std::mem::take(&mut *batch));
+        for (target, stream) in called.unwrap_or_default() {
+            if let Err(error) = &stream {
+                debug!("no connection with {target}: {error}");
+                self.complain_of_tls(now, target, error);
+            }
+            self.dialled(now, target, stream.ok());
+        }
+    }
+
+    /// A node that is down is no news; one with which TLS fails needs an operator.
+    fn complain_of_tls(&mut self, now: Time, target: Target, error: &io::Error) {
+        if error.kind() == io::ErrorKind::InvalidData {
+            self.complain(now, format!("no TLS connection with {target}: {}", tls::explain(error)));
+        }
+    }
+
+    fn dialled(&mut self, now: Time, target: Target, stream: Option<Stream>) {
+        match stream.and_then(|stream| self.add(now, stream)) {
             Some(key) => self.links.dialled(now, key, target),
             None => self.links.dial_failed(now, target),
         }
@@ -315,7 +365,13 @@ impl Peers {
         let filled = if connection.ends { socket.fill() } else { socket.fill_of_open_stream() };
         let turn = match filled {
             Ok(turn) => turn,
-            Err(error) => return self.close(now, key, replica, &error.to_string()),
+            Err(error) => {
+                // In TLS 1.3 the side that dials learns only now that its certificate is refused.
+                if let Some(Stage::Asked(target)) = self.links.stage(key) {
+                    self.complain_of_tls(now, target, &error);
+                }
+                return self.close(now, key, replica, &error.to_string());
+            }
         };
         match self.take_frames(now, key, replica) {
             Ok(()) => {}

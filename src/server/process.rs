@@ -5,6 +5,7 @@ use std::sync::Arc;
 use protocol::members::Members;
 use protocol::reply::NodeStatus;
 
+use super::certificates::Certificates;
 use super::gauges::Gauges;
 use super::numbers;
 use super::passwords::Passwords;
@@ -30,6 +31,8 @@ pub(super) struct Process {
     pub(super) background: Background,
     /// Of the clients' read buffers.
     pub(super) pool: Pool,
+    /// None: TLS is off.
+    pub(super) certificates: Option<Arc<Certificates>>,
     /// When it was started.
     pub(super) started: Time,
     /// Clients that may be connected, over all io threads.
@@ -40,7 +43,8 @@ impl Process {
     /// `files`: how many it may open.
     pub(super) fn new(config: Config, started: Time, published: Arc<Published>, files: usize) -> Process {
         // Clients must not take the files that the log and the peers need.
-        let kept = limits::OPEN_FILES_KEPT + 2 * usize::from(config.io_threads);
+        let for_tls = if config.tls.is_some() { limits::tls::OPEN_FILES_KEPT } else { 0 };
+        let kept = limits::OPEN_FILES_KEPT + for_tls + 2 * usize::from(config.io_threads);
         Process {
             live: Live::new(&config),
             passwords: Passwords::new(published.clone()),
@@ -49,6 +53,7 @@ impl Process {
             gauges: Gauges::new(started, config.io_threads, config.credits),
             background: logging::background(),
             pool: Pool::new(config.pool_bytes),
+            certificates: config.tls.as_ref().map(Certificates::new).map(Arc::new),
             started,
             clients_max: files.saturating_sub(kept).max(1),
             config,
@@ -70,6 +75,7 @@ impl Process {
             .extend(published.digests.own().map(|(index, digest)| (format!("state_digest_at_{}", index.0), digest)));
         let mut notes = published.notes(now);
         notes.extend(Task::ALL.into_iter().filter_map(|task| self.failure(task)));
+        notes.extend(self.certificates.iter().flat_map(|certificates| certificates.notes()));
         NodeStatus {
             id: self.config.id,
             name: self.config.name.clone(),

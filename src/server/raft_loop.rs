@@ -256,6 +256,7 @@ impl RaftLoop {
                 && self.links.persisted.is_empty()
                 && self.links.done.is_empty()
                 && self.links.found.is_empty()
+                && !self.peers.has_mail()
                 && !self.links.appends.can_flush()
                 && !self.links.jobs.can_flush()
                 && !self.links.names.can_flush()

@@ -53,6 +53,9 @@ impl Server {
             logging::set_filter(new.logging.filter.clone());
         }
         self.process.live.set(&new);
+        if let Some(certificates) = &self.process.certificates {
+            certificates.reload(new.tls.as_ref().map(|tls| &tls.files));
+        }
         new.warnings.iter().for_each(|warning| warn!("{warning}"));
         let list = |keys: &[&str]| if keys.is_empty() { "nothing".to_owned() } else { keys.join(", ") };
         info!("SIGHUP: reloaded: {}; needs a restart: {}", list(&reloaded), list(&restart));

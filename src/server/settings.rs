@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicU8, AtomicUsize, Ordering};
+use std::sync::Arc;
 
 use protocol::format::{Format, Life, Member};
 use protocol::{ClusterId, Incarnation, NodeId};
@@ -10,6 +11,7 @@ use protocol::{ClusterId, Incarnation, NodeId};
 use crate::limits;
 use crate::logging;
 use crate::net::listen::ListenAt;
+use crate::net::tls::{Credentials, Files, Mode};
 use crate::node::starts::Starts;
 use crate::raft::Tuning;
 use crate::replica::{self, ReadsBy};
@@ -41,6 +43,10 @@ pub struct Config {
     pub listen_peer: ListenAt,
     /// Where `/metrics`, `/livez`, `/readyz` and `/status` are; none = nowhere.
     pub listen_admin: Option<AdminListen>,
+    /// Where only `/livez` and `/readyz` are; none = nowhere.
+    pub listen_probes: Option<ListenAt>,
+    /// None: `tls` is `off`.
+    pub tls: Option<TlsConfig>,
     /// Threads for clients; at least 1.
     pub io_threads: u16,
     /// The smallest election timeout.
@@ -70,14 +76,30 @@ pub struct Config {
 }
 
 /// The settings that SIGHUP reloads; for all others a server says that it needs a restart.
-pub const RELOADABLE: &[&str] =
-    &["cluster-level", "reads", "log", "key-bytes-max", "value-bytes-max", "state-bytes-max"];
+pub const RELOADABLE: &[&str] = &[
+    "cluster-level",
+    "reads",
+    "log",
+    "key-bytes-max",
+    "value-bytes-max",
+    "state-bytes-max",
+    "tls-cert",
+    "tls-key",
+    "tls-ca",
+    "tls-client-ca",
+    "tls-crl",
+];
 
 impl Config {
+    /// The setting `tls`.
+    pub fn tls_mode(&self) -> Mode {
+        self.tls.as_ref().map_or(Mode::Off, |tls| tls.credentials.policy.mode)
+    }
+
     /// Why this node cannot listen yet, if a name of its own has no address.
     pub fn unknown_name(&self) -> Option<&str> {
         let admin = self.listen_admin.as_ref().map(|admin| &admin.at);
-        let places = [Some(&self.listen_client), Some(&self.listen_peer), admin];
+        let places = [Some(&self.listen_client), Some(&self.listen_peer), admin, self.listen_probes.as_ref()];
         places.into_iter().flatten().find_map(|place| place.addresses.as_ref().err()).map(String::as_str)
     }
 
@@ -121,6 +143,7 @@ impl Config {
     /// The keys whose values differ. Where a default follows from another key, only that one is named.
     pub(super) fn differences(&self, new: &Config) -> Vec<&'static str> {
         let admin = |config: &Config| config.listen_admin.as_ref().map(|admin| admin.at.name.clone());
+        let probes = |config: &Config| config.listen_probes.as_ref().map(|at| at.name.clone());
         let differs = [
             ("id", self.id != new.id),
             ("name", self.name != new.name),
@@ -133,6 +156,8 @@ impl Config {
             ("listen-client", self.listen_client.name != new.listen_client.name),
             ("listen-peer", self.listen_peer.name != new.listen_peer.name),
             ("listen-admin", admin(self) != admin(new)),
+            ("listen-probes", probes(self) != probes(new)),
+            ("tls", self.tls_mode() != new.tls_mode()),
             ("io-threads", self.io_threads != new.io_threads),
             ("election-timeout", self.election_timeout_min != new.election_timeout_min),
             ("heartbeat", self.heartbeat != new.heartbeat),
@@ -149,7 +174,33 @@ impl Config {
             ("snapshot-log-bytes", self.snapshot_log_bytes != new.snapshot_log_bytes),
             ("snapshot-bytes-per-second", self.snapshot_bytes_per_second != new.snapshot_bytes_per_second),
         ];
-        differs.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key).collect()
+        let of_tls = self.tls.iter().zip(&new.tls).flat_map(|(old, new)| old.differences(new));
+        differs.into_iter().chain(of_tls).filter(|(_, differs)| *differs).map(|(key, _)| key).collect()
+    }
+}
+
+/// TLS as the settings and their files were when they were read.
+#[derive(Clone, Debug)]
+pub struct TlsConfig {
+    /// Where the files are.
+    pub files: Files,
+    /// Made of them.
+    pub credentials: Arc<Credentials>,
+}
+
+impl TlsConfig {
+    fn differences(&self, new: &TlsConfig) -> [(&'static str, bool); 8] {
+        let (policy, new_policy) = (&self.credentials.policy, &new.credentials.policy);
+        [
+            ("tls-cert", self.files.cert != new.files.cert),
+            ("tls-key", self.files.key != new.files.key),
+            ("tls-ca", self.files.ca != new.files.ca),
+            ("tls-client-ca", self.files.client_ca != new.files.client_ca),
+            ("tls-crl", self.files.crl != new.files.crl),
+            ("tls-cluster-name", policy.cluster_name != new_policy.cluster_name),
+            ("tls-client-certs", policy.requires_client_certs != new_policy.requires_client_certs),
+            ("tls-version-min", policy.allows_tls12 != new_policy.allows_tls12),
+        ]
     }
 }
 

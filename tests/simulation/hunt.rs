@@ -82,6 +82,12 @@ const ELSEWHERE: &[(Bug, &str)] = &[
         "a second Format only exists where another rule was broken before; \
          `c17_a_format_is_taken_only_from_a_current_connection_*`",
     ),
+    (Bug::FirstByteMeansTls, "the simulator has no TLS; `c54_*`"),
+    (Bug::DecryptedIsForgotten, "the simulator has no TLS; `c55_*`"),
+    (Bug::HandshakeUnbounded, "the simulator has no TLS; `c56_*`"),
+    (Bug::AnyCertificateIsNode, "the simulator has no TLS; `c57_*`"),
+    (Bug::FormerAuthorityDropped, "the simulator has no TLS; `c58_*`"),
+    (Bug::ProbesNeedCertificate, "the simulator has no TLS; `c63_*`"),
     (Bug::IncarnationIgnored, "a disk must be replaced; `a_replaced_disk_is_refused_until_a_membership_change`"),
 ];
 

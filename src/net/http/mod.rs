@@ -38,6 +38,8 @@ pub enum Status {
     Ok,
     /// 400.
     BadRequest,
+    /// 403.
+    Forbidden,
     /// 404.
     NotFound,
     /// 405.
@@ -176,6 +178,7 @@ impl Status {
         match self {
             Status::Ok => "200 OK",
             Status::BadRequest => "400 Bad Request",
+            Status::Forbidden => "403 Forbidden",
             Status::NotFound => "404 Not Found",
             Status::MethodNotAllowed => "405 Method Not Allowed",
             Status::ContentTooLarge => "413 Content Too Large",
@@ -188,6 +191,7 @@ impl Status {
     /// What a person should know about a refusal.
     fn words(self) -> &'static str {
         match self {
+            Status::Forbidden => "this page is not open to everybody",
             Status::NotFound => "there is no such page",
             Status::MethodNotAllowed => "GET and HEAD are answered here",
             Status::ContentTooLarge => "a request here has no body",

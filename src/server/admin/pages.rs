@@ -8,7 +8,10 @@ use super::super::gauges::Gauges;
 use super::super::process::Process;
 use super::metrics;
 use crate::limits;
-use crate::net::http::{Answer, Status};
+use crate::net::http::{Answer, Request, Status};
+use crate::net::port::Port;
+use crate::net::stream::{Origin, Stream};
+use crate::net::tls::{Mode, Policy};
 use crate::time::{Span, Time};
 
 /// Everything the pages read.
@@ -19,7 +22,12 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    pub(super) fn answer(&self, now: Time, path: &str) -> Answer {
+    pub(super) fn answer(&self, now: Time, request: &Request, stream: &Stream) -> Answer {
+        let (path, policy) =
+            (request.path.as_str(), self.process.config.tls.as_ref().map(|tls| &tls.credentials.policy));
+        if let Some(refusal) = refusal(path, stream.port(), stream.origin(), policy) {
+            return refusal;
+        }
         match path {
             "/metrics" => {
                 let content_type = "text/plain; version=0.0.4; charset=utf-8";
@@ -34,6 +42,18 @@ impl Pages {
             _ => Answer::text(Status::NotFound, "there are /metrics, /livez, /readyz and /status\n".to_owned()),
         }
     }
+}
+
+/// Probes are open to all. The other pages ask of the transport what the port for clients asks (C-63).
+fn refusal(path: &str, port: Port, origin: Origin<'_>, policy: Option<&Policy>) -> Option<Answer> {
+    let (status, why) = match origin {
+        _ if sabotage!(ProbesNeedCertificate, matches!(path, "/livez" | "/readyz"), false) => return None,
+        _ if port == Port::Probes => (Status::NotFound, "there are /livez and /readyz"),
+        Origin::Plain if policy?.mode == Mode::Require => (Status::Forbidden, "this page needs https"),
+        Origin::Tls if policy?.requires_client_certs => (Status::Forbidden, "this page needs a client certificate"),
+        _ => return None,
+    };
+    Some(Answer::text(status, format!("{why}\n")))
 }
 
 fn verdict(verdict: Result<(), String>) -> Answer {
@@ -65,6 +85,33 @@ mod tests {
         assert!(why.starts_with("the raft thread has not turned for "), "{why}");
         gauges.set_raft_turned(silent);
         assert_eq!(live(&gauges, silent + Span::millis(1)), Ok(()));
+    }
+
+    #[test]
+    fn c63_probes_are_open_and_other_pages_follow_the_port_for_clients() {
+        let origins = [Origin::Plain, Origin::Tls, Origin::Certified(&[])];
+        for (mode, requires_client_certs, shown) in [
+            (Mode::Prefer, true, [true, false, true]),
+            (Mode::Require, false, [false, true, true]),
+            (Mode::Require, true, [false, false, true]),
+        ] {
+            let cluster_name = "raftkv".try_into().expect("a name");
+            let policy = Policy { mode, cluster_name, requires_client_certs, allows_tls12: false };
+            let answered = |path, port| origins.map(|origin| refusal(path, port, origin, Some(&policy)).is_none());
+            for path in ["/metrics", "/status"] {
+                assert_eq!((answered(path, Port::Admin), answered(path, Port::Probes)), (shown, [false; 3]));
+            }
+            for path in ["/livez", "/readyz"] {
+                assert_eq!((answered(path, Port::Admin), answered(path, Port::Probes)), ([true; 3], [true; 3]));
+            }
+        }
+    }
+
+    #[cfg(feature = "sabotage")]
+    #[test]
+    fn sabotage_of_probes_is_noticed() {
+        use crate::sabotage::{must_fail, Bug};
+        must_fail(c63_probes_are_open_and_other_pages_follow_the_port_for_clients, Bug::ProbesNeedCertificate);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The connection over which this node fetches a snapshot.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use log::{debug, Level};
 use mio::event::Event;
@@ -10,8 +11,10 @@ use crate::logging::complaints::Complaints;
 use crate::net::patience::Patience;
 use crate::net::peer::{PeerConnection, Turn};
 use crate::net::stream::Stream;
+use crate::net::tls;
 use crate::node::fetch::Wanted;
 use crate::node::snapshots::SnapshotWorker;
+use crate::server::certificates::Certificates;
 use crate::time::Time;
 
 /// Readiness of the connection; token 1 is the thread's waker, the connections of those that fetch here lie above.
@@ -27,6 +30,8 @@ pub(crate) struct Fetch {
 /// At most one connection.
 pub(crate) struct Fetching {
     registry: Registry,
+    /// None: TLS is off. This thread may take long, so it does its own handshake.
+    certificates: Option<Arc<Certificates>>,
     link: Option<Holder>,
     /// An offer that cannot be fetched is tried again every other second.
     attempts: Complaints,
@@ -34,15 +39,15 @@ pub(crate) struct Fetching {
 
 struct Holder {
     socket: PeerConnection,
-    /// TCP has answered.
+    /// TCP has answered, and the handshake, if any, is complete.
     is_connected: bool,
     /// The poll has said something, or there is more than one turn took.
     ready: bool,
 }
 
 impl Fetching {
-    pub(crate) fn new(registry: Registry) -> Fetching {
-        Fetching { registry, link: None, attempts: Complaints::default() }
+    pub(super) fn new(registry: Registry, certificates: Option<Arc<Certificates>>) -> Fetching {
+        Fetching { registry, certificates, link: None, attempts: Complaints::default() }
     }
 
     /// Begins; one that is under way is given up for it.
@@ -77,7 +82,10 @@ impl Fetching {
     }
 
     fn connect(&self, address: SocketAddr) -> std::io::Result<PeerConnection> {
-        let mut socket = PeerConnection::new(Stream::dial(address)?);
+        let mut socket = PeerConnection::new(match &self.certificates {
+            Some(certificates) => certificates.dial(address)?,
+            None => Stream::dial(address)?,
+        });
         Patience::SNAPSHOT.apply(socket.stream())?;
         self.registry.register(socket.stream().source(), TOKEN, Interest::READABLE | Interest::WRITABLE)?;
         Ok(socket)
@@ -96,14 +104,14 @@ impl Holder {
     fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Result<(), String> {
         let SnapshotWorker { fetcher, shared, .. } = snapshots;
         if self.ready && !self.is_connected {
-            self.is_connected = self.socket.stream().establish().map_err(text)?;
+            self.is_connected = self.socket.stream().establish().map_err(|error| tls::explain(&error))?;
             if self.is_connected {
                 fetcher.connected();
             }
             self.ready = self.is_connected;
         }
         self.socket.send_frames(fetcher.take_output());
-        if !self.ready && !self.socket.wants_flush() {
+        if !self.is_connected || !self.ready && !self.socket.wants_flush() {
             return Ok(());
         }
         self.socket.flush().map_err(text)?;

@@ -98,7 +98,7 @@ impl BulkWorker {
             starts,
             room: Rooms::new(space, process.clone(), wal.preparer()),
             serving: Serving::new(registry()?)?,
-            fetching: Fetching::new(registry()?),
+            fetching: Fetching::new(registry()?, process.certificates.clone()),
             links,
             place,
             process,

@@ -110,7 +110,7 @@ impl Rig {
             sender: worker(files, &store, &metrics, FAST),
             serving: Serving::new(registry(&polls[0])).expect("no listener"),
             receiver: worker(directory(&receiver_disk), &store, &metrics, FAST),
-            fetching: Fetching::new(registry(&polls[1])),
+            fetching: Fetching::new(registry(&polls[1]), None),
             listener: TcpListener::bind("127.0.0.1:0").expect("a free port"),
             metrics,
             store,
@@ -171,7 +171,7 @@ impl Rig {
 
     /// Another process of the receiver, with what the last one has left.
     fn restart_receiver(&mut self) {
-        self.fetching = Fetching::new(registry(&self.polls[1]));
+        self.fetching = Fetching::new(registry(&self.polls[1]), None);
         self.receiver = worker(directory(&self.receiver_disk), &self.store, &self.metrics, FAST);
     }
 

@@ -10,7 +10,9 @@ use crate::kv::Reader;
 use crate::mailbox::Receiver;
 use crate::net::accept::Listeners;
 use crate::net::peer::PeerConnection;
+use crate::net::port::Port;
 use crate::net::stream::Stream;
+use crate::server::handshakes;
 use crate::server::process::Process;
 use crate::server::raft_loop::{Completions, IoLink, Requests};
 use crate::server::threads::{spawn, Place, Running};
@@ -28,7 +30,7 @@ impl IoThreads {
     /// One for each of `readers`; the first one accepts.
     pub(in crate::server) fn new(
         readers: Vec<Reader>,
-        listeners: Listeners,
+        mut listeners: Listeners,
         raft: &Place<Poll>,
         bulk: &Place<Poll>,
         process: &Arc<Process>,
@@ -36,6 +38,7 @@ impl IoThreads {
         let places = readers.iter().map(|_| Place::in_poll()).collect::<io::Result<Vec<_>>>()?;
         let (others, handed_over): (Vec<_>, Vec<_>) =
             places[1..].iter().map(|place| places[0].link_to::<Vec<Stream>, _>(place)).unzip();
+        handshakes::put_before(&places[0], Port::Clients, &mut listeners, process)?;
         let first = (listeners, Source::Accepts(others));
         let given = handed_over.into_iter().map(|sockets| (Listeners::default(), Source::HandedOver(sockets)));
         let sources = std::iter::once(first).chain(given);

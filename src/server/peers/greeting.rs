@@ -60,7 +60,7 @@ impl Peers {
         match self.links.stage(key) {
             Some(Stage::Accepted) => {
                 let cause = Cause::of(connection.socket.untaken());
-                self.process.gauges.refusals.closed(now, Port::Peers, cause, connection.socket.stream());
+                self.process.gauges.refusals.stranger(now, cause, connection.socket.stream());
             }
             Some(Stage::Asked(target)) => {
                 self.complain(now, format!("what answers at {target}'s address is no peer: {why}"))

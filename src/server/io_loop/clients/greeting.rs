@@ -48,7 +48,7 @@ impl IoLoop {
         self.recorder.count(Counter::ClientConnectionsRefused);
         if let Some(client) = self.clients.get_mut(key) {
             let cause = Cause::of(client.connection.incoming.untaken());
-            self.process.gauges.refusals.closed(now, Port::Clients, cause, client.connection.stream());
+            self.process.gauges.refusals.stranger(now, cause, client.connection.stream());
         }
         self.close(key);
     }

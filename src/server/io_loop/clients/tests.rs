@@ -156,6 +156,8 @@ fn settings() -> Config {
         listen_client: nowhere.clone(),
         listen_peer: nowhere,
         listen_admin: None,
+        listen_probes: None,
+        tls: None,
         io_threads: 1,
         election_timeout_min: Span::millis(limits::ELECTION_TIMEOUT_MIN_MS),
         heartbeat: Span::millis(limits::HEARTBEAT_MS),

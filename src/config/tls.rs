@@ -1,0 +1,164 @@
+//! The settings of TLS, and which ports they guard.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use cli::notation::{plain, truth, Misread, Notation};
+use client::Address;
+use protocol::format::Member;
+use protocol::NodeId;
+use rustls::pki_types::{DnsName, UnixTime};
+
+use super::source::Typed;
+use super::{absent, paths, ConfigError, Settings};
+use crate::net::port::Port;
+use crate::net::tls::{Contents, Credentials, FileError, Files, Material, Mode, Policy};
+use crate::server::TlsConfig;
+
+/// Whether a client that speaks TLS must present a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientCerts {
+    /// It must.
+    Required,
+    /// It may.
+    Optional,
+}
+
+/// A version of TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsVersion {
+    /// 1.2.
+    V12,
+    /// 1.3.
+    V13,
+}
+
+/// `tls`, or its default. An authority alone does not turn it on: shells have RAFTKV_TLS_CA for the client commands.
+fn mode(settings: &Settings) -> Mode {
+    let has_files = settings.tls_cert.is_some() || settings.tls_key.is_some();
+    settings.tls.unwrap_or(if has_files { Mode::Require } else { Mode::Off })
+}
+
+/// Why anybody who reaches the port can use it. None: it takes a certificate, or gives nothing away.
+pub(super) fn why_unguarded(settings: &Settings, port: Port) -> Option<&'static str> {
+    match (port, mode(settings)) {
+        (Port::Probes, _) | (Port::Peers, Mode::Require) => None,
+        (_, Mode::Off) => Some("nothing is encrypted or authenticated without --tls-cert"),
+        (_, Mode::Accept | Mode::Prefer) => Some("plain connections are let in until --tls is `require`"),
+        (_, Mode::Require) => (settings.tls_client_certs == Some(ClientCerts::Optional))
+            .then_some("clients need no certificate while --tls-client-certs is `optional`"),
+    }
+}
+
+/// Reads and checks the files of the node `id` of `members`. None: TLS is off.
+pub(super) fn load(
+    typed: &Typed,
+    id: NodeId,
+    members: &[Member],
+    warnings: &mut Vec<String>,
+) -> Result<Option<TlsConfig>, ConfigError> {
+    let settings = &typed.settings;
+    if mode(settings) == Mode::Off {
+        return Ok(None);
+    }
+    let policy = Policy {
+        mode: mode(settings),
+        cluster_name: cluster_name(typed)?,
+        requires_client_certs: settings.tls_client_certs != Some(ClientCerts::Optional),
+        allows_tls12: settings.tls_version_min == Some(TlsVersion::V12),
+    };
+    let files = files(typed, id, warnings)?;
+    let refused =
+        |FileError { key, path, why }| ConfigError::Refused(format!("{} {}: {why}", typed.name(key), path.display()));
+    let material = Contents::read(&files).and_then(|contents| contents.check(&policy.cluster_name)).map_err(refused)?;
+    warnings.extend(material.validity.warning(UnixTime::now().as_secs() as i64));
+    warnings.extend(members.iter().find(|member| member.id == id).and_then(|own| missing_host(&material, own)));
+    if files.key.metadata().is_ok_and(|key| key.permissions().mode() & 0o004 != 0) {
+        warnings.push(format!(
+            "{} {} can be read by every user: `chmod o-r` it",
+            typed.name("tls-key"),
+            files.key.display()
+        ));
+    }
+    Ok(Some(TlsConfig { files, credentials: Arc::new(Credentials::new(policy, material)) }))
+}
+
+fn cluster_name(typed: &Typed) -> Result<DnsName<'static>, ConfigError> {
+    let name = plain(typed.settings.tls_cluster_name.as_deref().unwrap_or("raftkv"));
+    DnsName::try_from(name.to_string()).map_err(|_| {
+        let setting = typed.name("tls-cluster-name");
+        ConfigError::Refused(format!("{setting}: `{}` is not a DNS name, such as kv.example.org", name.escape_debug()))
+    })
+}
+
+fn files(typed: &Typed, id: NodeId, warnings: &mut Vec<String>) -> Result<Files, ConfigError> {
+    let settings = &typed.settings;
+    let mut path = |key, given: &Option<PathBuf>| {
+        given.as_ref().map(|given| paths::path(typed, key, given, id, Path::exists, warnings)).transpose()
+    };
+    let mut needed = |key, given, what| path(key, given)?.ok_or_else(|| absent(typed, key, what));
+    Ok(Files {
+        cert: needed("tls-cert", &settings.tls_cert, "this node's certificate, which TLS needs")?,
+        key: needed("tls-key", &settings.tls_key, "the private key of this node's certificate")?,
+        ca: needed("tls-ca", &settings.tls_ca, "the authority that issues the nodes' certificates")?,
+        client_ca: path("tls-client-ca", &settings.tls_client_ca)?,
+        crl: path("tls-crl", &settings.tls_crl)?,
+    })
+}
+
+/// Clients are sent to the leader's own address, and verify that host.
+fn missing_host(material: &Material, own: &Member) -> Option<String> {
+    let address = Address::parse(&own.client_address).ok()?;
+    let host = address.ip().map_or_else(|| address.host.to_owned(), |ip| ip.to_string());
+    (!material.is_valid_for(&host)).then(|| {
+        format!("the TLS certificate does not name {host}: clients that dial {} refuse it", own.client_address)
+    })
+}
+
+impl Notation for Mode {
+    fn read(text: &str) -> Result<Self, Misread> {
+        match (plain(text).to_ascii_lowercase().as_str(), truth(text)) {
+            (_, Ok(false)) => Ok(Mode::Off),
+            ("accept", _) => Ok(Mode::Accept),
+            ("prefer", _) => Ok(Mode::Prefer),
+            ("require" | "required", _) | (_, Ok(true)) => Ok(Mode::Require),
+            (other, _) => Err(Misread::Shape(format!("`{other}` is none of `off`, `accept`, `prefer` and `require`"))),
+        }
+    }
+
+    fn show(&self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+impl Notation for ClientCerts {
+    fn read(text: &str) -> Result<Self, Misread> {
+        match plain(text).to_ascii_lowercase().as_str() {
+            "required" | "require" => Ok(ClientCerts::Required),
+            "optional" => Ok(ClientCerts::Optional),
+            other => Err(Misread::Shape(format!("`{other}` is neither `required` nor `optional`"))),
+        }
+    }
+
+    fn show(&self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+impl Notation for TlsVersion {
+    fn read(text: &str) -> Result<Self, Misread> {
+        match plain(text).to_ascii_lowercase().trim_start_matches("tls").trim_start_matches(['v', ' ']) {
+            "1.2" => Ok(TlsVersion::V12),
+            "1.3" => Ok(TlsVersion::V13),
+            _ => Err(Misread::Shape(format!("`{}` is neither `1.2` nor `1.3`", plain(text)))),
+        }
+    }
+
+    fn show(&self) -> String {
+        match self {
+            TlsVersion::V12 => "1.2".to_owned(),
+            TlsVersion::V13 => "1.3".to_owned(),
+        }
+    }
+}

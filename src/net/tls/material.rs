@@ -1,0 +1,140 @@
+//! A node's certificate files, checked against each other: the other nodes would accept what passes (C-58).
+
+use std::path::PathBuf;
+use std::slice;
+use std::sync::Arc;
+
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, DnsName, PrivateKeyDer, UnixTime};
+use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, Error, RootCertStore};
+
+use super::certificate::{self, Validity};
+use super::pem::{FileError, PemFile};
+use super::revocations::Revocations;
+use super::verifier::{verify_issued, Authority, NodeVerifier, Trust, PROVIDER};
+use super::{words, Files};
+use crate::limits::tls::{AUTHORITIES_MAX, CHAIN_BYTES_MAX};
+
+/// The bytes of all files. Comparing them finds every change: in place, by a rename, or behind a link.
+#[derive(PartialEq, Eq)]
+pub struct Contents {
+    cert: PemFile,
+    key: PemFile,
+    ca: PemFile,
+    client_ca: Option<PemFile>,
+    crl: Option<PemFile>,
+}
+
+/// Files that match each other.
+pub struct Material {
+    /// What it was made of.
+    pub contents: Contents,
+    /// Of the certificate that ends first: the node's, an intermediate, or their authority's.
+    pub validity: Validity,
+    pub(super) identity: Identity,
+    pub(super) trust: Trust,
+    pub(super) client_authorities: Option<Vec<Authority>>,
+}
+
+/// A node's chain and key.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// What is presented.
+    pub key: Arc<CertifiedKey>,
+    /// Whoever trusts one of these accepts it.
+    pub issuers: Vec<Authority>,
+}
+
+impl Contents {
+    /// Reads the files.
+    pub fn read(files: &Files) -> Result<Contents, FileError> {
+        let optional = |key, path: &Option<PathBuf>| path.as_ref().map(|path| PemFile::read(key, path)).transpose();
+        Ok(Contents {
+            cert: PemFile::read("tls-cert", &files.cert)?,
+            key: PemFile::read("tls-key", &files.key)?,
+            ca: PemFile::read("tls-ca", &files.ca)?,
+            client_ca: optional("tls-client-ca", &files.client_ca)?,
+            crl: optional("tls-crl", &files.crl)?,
+        })
+    }
+
+    /// Checks that they make a node of this cluster now.
+    pub fn check(self, cluster_name: &DnsName<'static>) -> Result<Material, FileError> {
+        let now = UnixTime::now();
+        let (authorities, validities) = read_authorities(&self.ca)?;
+        let revocations = self.crl.as_ref().map(read_revocations).transpose()?.unwrap_or_default();
+        let client_authorities = self.client_ca.as_ref().map(read_authorities).transpose()?.map(|(all, _)| all);
+        let trust = Trust { authorities, revocations };
+        let key = self.certified_key()?;
+        let (own, intermediates) = key.cert.split_first().expect("a file without a certificate is refused");
+        let verified = NodeVerifier::new(trust.clone(), cluster_name.clone()).verify(own, intermediates, now);
+        verified.map_err(|error| self.cert.error(why_no_node(&error, own, cluster_name.as_ref())))?;
+        let (issuers, validities): (Vec<_>, Vec<_>) = std::iter::zip(trust.authorities.clone(), validities)
+            .filter(|(authority, _)| verify_issued(slice::from_ref(authority), own, intermediates, now).is_ok())
+            .unzip();
+        let of_issuer = validities.into_iter().max_by_key(|validity| validity.ends);
+        let of_all = key.cert.iter().filter_map(|der| Validity::of(der)).chain(of_issuer);
+        let validity = of_all.min_by_key(|validity| validity.ends).expect("the verifier has parsed the chain");
+        let identity = Identity { key: Arc::new(key), issuers };
+        Ok(Material { contents: self, validity, identity, trust, client_authorities })
+    }
+
+    fn certified_key(&self) -> Result<CertifiedKey, FileError> {
+        let chain = self.cert.sections::<CertificateDer<'static>>("certificate")?;
+        if chain.iter().map(|der| der.len()).sum::<usize>() > CHAIN_BYTES_MAX {
+            let why = format!(
+                "the chain has more than {CHAIN_BYTES_MAX} bytes; keep only the node's certificate and its issuers"
+            );
+            return Err(self.cert.error(why));
+        }
+        let key = self.key.sections::<PrivateKeyDer<'static>>("private key")?.remove(0);
+        CertifiedKey::from_der(chain, key, &PROVIDER).map_err(|error| match error {
+            Error::InconsistentKeys(_) => self.key.error("it is not the key of the first certificate in tls-cert"),
+            Error::InvalidCertificate(error) => self.cert.error(format!("the certificate {}", words::flaw(&error))),
+            _ => self.key.error("the key must be RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519"),
+        })
+    }
+}
+
+impl Material {
+    /// Whether a client that dials `host` accepts the node's certificate.
+    pub fn is_valid_for(&self, host: &str) -> bool {
+        let (Ok(own), Ok(name)) = ((&self.identity.key.cert[0]).try_into(), host.try_into()) else { return false };
+        rustls::client::verify_server_name(&own, &name).is_ok()
+    }
+}
+
+fn why_no_node(error: &Error, own: &[u8], cluster_name: &str) -> String {
+    match error {
+        Error::InvalidCertificate(CertificateError::NotValidForName) => format!(
+            "the certificate lacks `{cluster_name}` (tls-cluster-name) among its DNS alternative names; its names are {:?}",
+            certificate::names(own)
+        ),
+        Error::InvalidCertificate(error) => format!("the certificate {}", words::flaw(error)),
+        other => other.to_string(),
+    }
+}
+
+fn read_authorities(file: &PemFile) -> Result<(Vec<Authority>, Vec<Validity>), FileError> {
+    let certificates = file.sections::<CertificateDer<'static>>("certificate")?;
+    if certificates.len() > AUTHORITIES_MAX {
+        return Err(file
+            .error(format!("it has more than {AUTHORITIES_MAX} authorities; name your own, not the system's bundle")));
+    }
+    let (mut store, mut validities) = (RootCertStore::empty(), Vec::new());
+    for (number, der) in (1..).zip(certificates) {
+        let malformed = || file.error(format!("certificate {number} is malformed"));
+        validities.push(Validity::of(&der).ok_or_else(malformed)?);
+        store.add(der).map_err(|_| malformed())?;
+    }
+    Ok((store.roots, validities))
+}
+
+fn read_revocations(file: &PemFile) -> Result<Vec<Arc<Revocations>>, FileError> {
+    let lists = file.sections::<CertificateRevocationListDer<'static>>("revocation list")?;
+    let malformed = |number| file.error(format!("revocation list {number} is malformed"));
+    (1..)
+        .zip(lists)
+        .map(|(number, der)| Revocations::parse(&der).map(Arc::new).ok_or_else(|| malformed(number)))
+        .collect()
+}

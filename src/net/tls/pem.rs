@@ -1,0 +1,82 @@
+//! One file of certificates, keys or revocation lists.
+
+use std::fmt;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use rustls::pki_types::pem::PemObject;
+
+use crate::limits::tls::FILE_BYTES_MAX;
+
+/// Why a file cannot be used. It never quotes the contents, which may be a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileError {
+    /// The setting that names the file.
+    pub key: &'static str,
+    /// The file.
+    pub path: PathBuf,
+    /// Cause and remedy.
+    pub why: String,
+}
+
+/// A file's bytes, and where they are from.
+#[derive(PartialEq, Eq)]
+pub struct PemFile {
+    key: &'static str,
+    path: PathBuf,
+    bytes: Vec<u8>,
+}
+
+impl PemFile {
+    /// Reads the file of the setting `key`.
+    pub fn read(key: &'static str, path: &Path) -> Result<PemFile, FileError> {
+        let file = PemFile { key, path: path.to_owned(), bytes: Vec::new() };
+        let bytes = read_bounded(path).map_err(|error| file.error(format!("cannot read it: {error}")))?;
+        Ok(PemFile { bytes, ..file })
+    }
+
+    /// All sections of one kind, at least one. `what` names the kind.
+    pub fn sections<T: PemObject>(&self, what: &str) -> Result<Vec<T>, FileError> {
+        if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, _, 0, ..] | [0, _, 0, ..] = self.bytes[..] {
+            return Err(self.error("it is UTF-16 or UTF-32; save it as UTF-8"));
+        }
+        if let [0x30, ..] = self.bytes[..] {
+            if std::str::from_utf8(&self.bytes).is_err() {
+                return Err(self.error("it is DER or PKCS#12; convert it to PEM"));
+            }
+        }
+        // Joined files have byte order marks inside or lack a line end between them; pasted ones are indented.
+        let text = String::from_utf8_lossy(&self.bytes).replace('\u{feff}', "").replace("----------", "-----\n-----");
+        let text: String = text.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect();
+        match T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<T>, _>>() {
+            Ok(sections) if !sections.is_empty() => Ok(sections),
+            _ if text.contains("ENCRYPTED") => Err(self.error("it has a passphrase; remove that with `openssl pkey`")),
+            Ok(_) => Err(self.error(format!("it contains no {what} in PEM"))),
+            Err(_) => Err(self.error("a PEM section is cut off or damaged; copy the file again")),
+        }
+    }
+
+    /// An error about this file.
+    pub fn error(&self, why: impl Into<String>) -> FileError {
+        FileError { key: self.key, path: self.path.clone(), why: why.into() }
+    }
+}
+
+impl fmt::Display for FileError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}: {}", self.key, self.path.display(), self.why)
+    }
+}
+
+fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
+    // A pipe would block, and could not be read a second time.
+    if !fs::metadata(path)?.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20)));
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,48 @@
+//! Revoked certificates.
+//!
+//! The lists are the operator's own file, trusted like `tls-ca`, and can only take trust away: their signatures and dates are not
+//! checked. All lists count. (webpki takes the first one with the issuer's name, and two authorities share a name during a rotation.)
+
+use std::collections::BTreeSet;
+
+use x509_parser::prelude::{CertificateRevocationList, FromDer as _, ParsedExtension, X509Certificate, X509Extension};
+
+/// One revocation list.
+#[derive(Debug)]
+pub struct Revocations {
+    issuer: Vec<u8>,
+    issuer_key: Option<Vec<u8>>,
+    serials: BTreeSet<Vec<u8>>,
+}
+
+impl Revocations {
+    /// None: it is malformed.
+    pub fn parse(der: &[u8]) -> Option<Revocations> {
+        let (_, list) = CertificateRevocationList::from_der(der).ok()?;
+        Some(Revocations {
+            issuer: list.issuer().as_raw().to_vec(),
+            issuer_key: issuer_key(list.extensions()).map(<[u8]>::to_vec),
+            serials: list.iter_revoked_certificates().map(|revoked| revoked.serial().to_bytes_be()).collect(),
+        })
+    }
+
+    /// Whether both lists come from one authority.
+    pub fn has_issuer_of(&self, other: &Revocations) -> bool {
+        (&self.issuer, &self.issuer_key) == (&other.issuer, &other.issuer_key)
+    }
+
+    /// Whether the list revokes the certificate.
+    pub fn contains(&self, certificate: &X509Certificate<'_>) -> bool {
+        let keys = self.issuer_key.as_deref().zip(issuer_key(certificate.extensions()));
+        self.issuer == certificate.issuer().as_raw()
+            && keys.is_none_or(|(of_list, of_certificate)| of_list == of_certificate)
+            && self.serials.contains(&certificate.serial.to_bytes_be())
+    }
+}
+
+fn issuer_key<'a>(extensions: &'a [X509Extension<'a>]) -> Option<&'a [u8]> {
+    extensions.iter().find_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::AuthorityKeyIdentifier(authority) => Some(authority.key_identifier.as_ref()?.0),
+        _ => None,
+    })
+}

@@ -1,0 +1,47 @@
+//! Failures of TLS in an operator's words.
+
+use std::io;
+
+use rustls::{CertificateError, Error, InvalidMessage};
+
+use super::certificate::date;
+
+/// Why a connection failed; "it" is the other side. The same cause gives the same words, so that repeats can be counted.
+pub fn explain(error: &io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
+        Some(Error::InvalidCertificate(error)) => format!("its certificate {}", flaw(error)),
+        Some(Error::NoCertificatesPresented) => "it presented no certificate".to_owned(),
+        Some(Error::AlertReceived(alert)) => format!("it refuses this node with the TLS alert {alert:?}"),
+        Some(Error::PeerIncompatible(what)) => {
+            format!("it shares no TLS version or algorithm with this port ({what:?})")
+        }
+        Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            "it does not speak TLS; all nodes need `tls = accept` before one has `prefer`".to_owned()
+        }
+        _ => error.to_string(),
+    }
+}
+
+/// The end of the sentence "the certificate ...".
+pub fn flaw(error: &CertificateError) -> String {
+    use CertificateError::*;
+    match error {
+        ExpiredContext { not_after, .. } => format!("or its issuer expired on {}", date(not_after.as_secs() as i64)),
+        NotValidYetContext { not_before, .. } => {
+            format!("is not valid before {}; check the clocks", date(not_before.as_secs() as i64))
+        }
+        Revoked => "is revoked (tls-crl)".to_owned(),
+        UnknownIssuer => "is not from a trusted authority, or its intermediates are missing".to_owned(),
+        BadSignature => {
+            "has a signature that does not verify: another authority of the same name, or a wrong or weak key"
+                .to_owned()
+        }
+        NotValidForName => "lacks the cluster's name (tls-cluster-name)".to_owned(),
+        InvalidPurpose | InvalidPurposeContext { .. } => {
+            "has the wrong extended key usage: nodes need serverAuth, clients clientAuth".to_owned()
+        }
+        BadEncoding => "is malformed".to_owned(),
+        Other(cause) => format!("cannot be used ({cause}); it must be X.509 version 3, and not an authority's own"),
+        other => format!("cannot be used: {other}"),
+    }
+}

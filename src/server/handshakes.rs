@@ -1,0 +1,314 @@
+//! The handshake threads (C-56): one in front of each thread that listens, so that a crowd at one port delays no other. Each accepts
+//! in the other thread's place, tells TLS from plain, and hands over connections that are ready for their protocol. The one for peers
+//! also dials. Under `tls = off` there are none.
+
+use std::io::{self, ErrorKind, Write as _};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use log::debug;
+use mio::{Events, Poll};
+use protocol::reply::Reason;
+
+use super::certificates::Certificates;
+use super::process::Process;
+use super::threads::{spawn, Place};
+use crate::limits::{self, tls as bounds};
+use crate::mailbox::{Receiver, Sender};
+use crate::metrics::{Counter, Recorder};
+use crate::net::accept::{Listeners, Seat, Seats};
+use crate::net::patience::Patience;
+use crate::net::port::{Port, Speech};
+use crate::net::refusals::{self, Cause};
+use crate::net::sockets::{Key, Ready, Socket, Sockets};
+use crate::net::stream::{read_once, Received, Stream};
+use crate::net::tls::{self, Mode};
+use crate::node::links::Target;
+use crate::system;
+use crate::time::{Span, Time};
+
+/// A node to connect to.
+type Call = (Target, SocketAddr);
+/// The open connection, or why there is none.
+type Called = (Target, io::Result<Stream>);
+
+/// The raft thread's way to dial with TLS. Every call is answered once.
+pub(super) struct Dialler {
+    pub(super) calls: Sender<Vec<Call>>,
+    pub(super) called: Receiver<Vec<Called>>,
+}
+
+struct HandshakeLoop {
+    /// The first of its ports.
+    port: Port,
+    place: Place<Poll>,
+    pending: Sockets<Pending>,
+    seats: Seats,
+    opened: Sender<Vec<(Stream, Seat)>>,
+    calls: Receiver<Vec<Call>>,
+    called: Sender<Vec<Called>>,
+    certificates: Arc<Certificates>,
+    process: Arc<Process>,
+    recorder: Recorder,
+}
+
+/// A connection that is not authenticated yet.
+struct Pending {
+    stream: Stream,
+    stage: Stage,
+    deadline: Time,
+    seat: Seat,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Accepted; too few bytes have come to tell the protocol.
+    Silent,
+    /// Accepted, and in the handshake.
+    Accepting,
+    /// Dialled by this node, and in the handshake.
+    Dialling(Target),
+    /// Told why it ends; input is thrown away until the other side closes.
+    Refused,
+}
+
+/// If TLS is on, starts a thread that takes the TCP sockets of `listeners`, which from then on yield what has passed it. `owner` is
+/// their thread, `port` the first of their ports. Nobody waits for the new thread's end.
+pub(super) fn put_before(
+    owner: &Place<Poll>,
+    port: Port,
+    listeners: &mut Listeners,
+    process: &Arc<Process>,
+) -> io::Result<Option<Dialler>> {
+    let Some(certificates) = process.certificates.clone() else { return Ok(None) };
+    let place = Place::in_poll()?;
+    let (opened, opened_in) = place.link_to(owner);
+    let (calls_out, calls) = owner.link_to(&place);
+    let (called, called_in) = place.link_to(owner);
+    let pending = Sockets::new(place.wait.registry().try_clone()?, listeners.divert(opened_in))?;
+    let (seats, recorder, process) = (Seats::default(), process.recorder(), process.clone());
+    let thread = HandshakeLoop { port, place, pending, seats, opened, calls, called, certificates, process, recorder };
+    spawn(&format!("tls-{port:?}").to_lowercase(), thread.place.stop.clone(), move || thread.run())?;
+    Ok(Some(Dialler { calls: calls_out, called: called_in }))
+}
+
+impl Socket for Pending {
+    fn stream(&mut self) -> &mut Stream {
+        &mut self.stream
+    }
+}
+
+impl HandshakeLoop {
+    fn run(mut self) {
+        let mut events = Events::with_capacity(4 * bounds::ACCEPTS_PER_TURN);
+        loop {
+            self.sleep(&mut events);
+            for event in &events {
+                if let Some(ready) = self.pending.ready(event) {
+                    self.advance(ready);
+                }
+            }
+            let now = system::now();
+            self.end_late(now);
+            self.dial(now);
+            self.accept(now);
+            self.opened.flush();
+            self.called.flush();
+        }
+    }
+
+    fn sleep(&mut self, events: &mut Events) {
+        let now = system::now();
+        let room = if self.room() == 0 { now + Span::millis(bounds::ROOM_LOOK_MS) } else { now };
+        let accepts = self.pending.listeners.due().max(room);
+        let next = self.pending.iter().map(|(_, pending)| pending.deadline).fold(accepts, Time::min);
+        let is_idle = || self.calls.is_empty() && !self.opened.can_flush() && !self.called.can_flush();
+        let timeout = match next {
+            _ if !self.place.parking.may_sleep(is_idle) => Some(Duration::ZERO),
+            Time::NEVER => None,
+            next => Some(next.since(now).into()),
+        };
+        if let Err(error) = self.place.wait.poll(events, timeout) {
+            assert!(error.kind() == ErrorKind::Interrupted, "a handshake thread cannot poll: {error}");
+            events.clear();
+        }
+        self.place.parking.awake();
+    }
+
+    /// Connections that may be here or on their way to the owner.
+    fn share(&self) -> usize {
+        match self.port {
+            Port::Peers => bounds::PEER_HANDSHAKES_MAX,
+            Port::Admin => bounds::ADMIN_HANDSHAKES_MAX,
+            _ => {
+                let files = self.process.clients_max.saturating_sub(self.process.gauges.clients_open());
+                bounds::CLIENT_HANDSHAKES_MAX.min(files + bounds::SURPLUS_HANDSHAKES_MAX)
+            }
+        }
+    }
+
+    /// Connections that give way to new ones, so that silence keeps no peer and no probe out. Clients wait in the backlog instead:
+    /// they come in crowds after a failover, and would push each other out.
+    fn yielding(&self) -> impl Iterator<Item = (Key, &Pending)> {
+        let all = (self.port != Port::Clients).then(|| self.pending.iter());
+        all.into_iter().flatten().filter(|(_, pending)| !matches!(pending.stage, Stage::Dialling(_)))
+    }
+
+    fn room(&self) -> usize {
+        (self.share() + self.yielding().count()).saturating_sub(self.seats.taken())
+    }
+
+    fn accept(&mut self, now: Time) {
+        for _ in 0..self.room().min(bounds::ACCEPTS_PER_TURN) {
+            let stream = match self.pending.listeners.accept_one(now) {
+                Ok(Some(stream)) => stream,
+                Ok(None) => return,
+                Err(error) => {
+                    let what = || format!("cannot accept a connection ({error})");
+                    return self.process.gauges.refusals.refused(now, self.port, Cause::Limit, 1, what);
+                }
+            };
+            if self.seats.taken() >= self.share() {
+                if let Some((oldest, _)) = self.yielding().min_by_key(|(_, pending)| pending.deadline) {
+                    self.close(oldest);
+                }
+            }
+            let deadline = now + Span::millis(bounds::HANDSHAKE_MS);
+            self.insert(Pending { stream, stage: Stage::Silent, deadline, seat: self.seats.take() });
+        }
+    }
+
+    fn dial(&mut self, now: Time) {
+        let deadline = now + Span::millis(limits::PEER_GREETING_MS);
+        let calls = self.calls.take().map(|mut batch| std::mem::take(&mut *batch));
+        for (target, address) in calls.unwrap_or_default() {
+            match self.certificates.dial(address) {
+                Ok(stream) => {
+                    self.insert(Pending { stream, stage: Stage::Dialling(target), deadline, seat: self.seats.take() })
+                }
+                Err(error) => self.called.batch().push((target, Err(error))),
+            }
+        }
+    }
+
+    /// The first event follows as soon as the socket is connected, since it is writable.
+    fn insert(&mut self, pending: Pending) {
+        let patience = (pending.stage != Stage::Silent).then_some(Patience::CLIENT);
+        match self.pending.insert(patience, pending) {
+            Ok(_) => {}
+            Err((error, Pending { stage: Stage::Dialling(target), .. })) => {
+                self.called.batch().push((target, Err(error)))
+            }
+            Err((error, _)) => debug!("cannot use a new connection: {error}"),
+        }
+    }
+
+    fn advance(&mut self, Ready { key, ends, .. }: Ready) {
+        let Pending { stream, stage, .. } = &mut self.pending[key];
+        match stage {
+            Stage::Silent => match is_tls(stream) {
+                Some(true) => self.begin_handshake(key),
+                Some(false) => self.admit_plain(key),
+                None if ends => self.close(key), // a health check
+                None => {}
+            },
+            Stage::Accepting | Stage::Dialling(_) => match stream.establish() {
+                Ok(false) => {}
+                Ok(true) => {
+                    self.recorder.count(Counter::TlsHandshakes);
+                    self.hand_over(key);
+                }
+                Err(error) => self.fail(key, error),
+            },
+            Stage::Refused => self.discard_input(key),
+        }
+    }
+
+    fn begin_handshake(&mut self, key: Key) {
+        let Some((pending, _)) = self.pending.take(key) else { return };
+        match self.certificates.credentials().accept(pending.stream) {
+            Ok(stream) => self.insert(Pending { stream, stage: Stage::Accepting, ..pending }),
+            Err(error) => debug!("cannot begin a handshake: {error}"),
+        }
+    }
+
+    fn admit_plain(&mut self, key: Key) {
+        let stream = &mut self.pending[key].stream;
+        match stream.port().speech() {
+            _ if self.process.config.tls_mode() < Mode::Require => return self.hand_over(key),
+            Speech::Text { refusal: None } => return self.hand_over(key),
+            Speech::Text { refusal: Some(text) } => drop(stream.write(text.as_bytes())),
+            Speech::Frames => refusals::tell(stream, Reason::TlsRequired, "the node takes only TLS (`tls = require`)"),
+        }
+        self.process.gauges.refusals.closed(system::now(), stream.port(), Cause::Plain, stream);
+        self.linger(key);
+    }
+
+    /// At once, not at the end of the turn: the next handshake may take milliseconds.
+    fn hand_over(&mut self, key: Key) {
+        let Some((Pending { stream, stage, seat, .. }, taken_out)) = self.pending.take(key) else { return };
+        if let Stage::Dialling(target) = stage {
+            self.called.batch().push((target, taken_out.map(|()| stream)));
+            self.called.flush();
+        } else if taken_out.is_ok() {
+            self.opened.batch().push((stream, seat));
+            self.opened.flush();
+        }
+    }
+
+    fn fail(&mut self, key: Key, error: io::Error) {
+        let Pending { stream, stage, .. } = &self.pending[key];
+        if let Stage::Dialling(target) = *stage {
+            self.called.batch().push((target, Err(error)));
+            return self.close(key);
+        }
+        let what = || format!("closed a connection from {} ({})", stream.remote(), tls::explain(&error));
+        debug!("{}", what());
+        self.recorder.count(Counter::TlsHandshakesFailed);
+        self.process.gauges.refusals.refused(system::now(), stream.port(), Cause::Handshake, 1, what);
+        self.linger(key);
+    }
+
+    fn linger(&mut self, key: Key) {
+        let pending = &mut self.pending[key];
+        pending.stage = Stage::Refused;
+        pending.deadline = pending.deadline.min(system::now() + Span::millis(bounds::LINGER_MS));
+        match pending.stream.finish() {
+            Ok(()) => self.discard_input(key),
+            Err(_) => self.close(key),
+        }
+    }
+
+    fn discard_input(&mut self, key: Key) {
+        let Some(socket) = self.pending[key].stream.tcp() else { return };
+        let mut input = [0; bounds::HANDSHAKE_BYTES_MAX];
+        // The second read finds an end that came with the input.
+        if (0..2).any(|_| matches!(read_once(socket, &mut input), Ok(Received::End) | Err(_))) {
+            self.close(key);
+        }
+    }
+
+    fn end_late(&mut self, now: Time) {
+        let late = self.pending.iter().filter(|(_, pending)| pending.deadline <= now);
+        for (key, stage) in late.map(|(key, pending)| (key, pending.stage)).collect::<Vec<_>>() {
+            match stage {
+                // A plain client may connect long before it speaks.
+                Stage::Silent if self.process.config.tls_mode() < Mode::Require => self.hand_over(key),
+                Stage::Refused => self.close(key),
+                _ => self.fail(key, io::Error::new(ErrorKind::TimedOut, "no handshake in time")),
+            }
+        }
+    }
+
+    fn close(&mut self, key: Key) {
+        drop(self.pending.take(key));
+    }
+}
+
+/// Looks at the first bytes and leaves them in the socket. None: there are too few.
+fn is_tls(stream: &Stream) -> Option<bool> {
+    let mut first = [0; 3];
+    let n = stream.tcp()?.peek(&mut first).ok()?;
+    tls::begins(stream.port().speech(), &first[..n])
+}
