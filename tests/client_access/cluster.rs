@@ -109,6 +109,10 @@ fn users_are_managed_and_every_command_acts_as_one() {
     ] {
         shell.run(&format!("{who} {line}"), exit, words);
     }
+    // Nodes that deny the client are not reported as lost.
+    let status = shell.run("--endpoints unix:raftkv-dev/node-1 status", 9, " 0  denied");
+    assert!(!status.contains("no leader") && !status.contains("down"));
+    assert!(!shell.run("--endpoints unix:raftkv-dev/node-0 member list", 0, "denies access").contains("no majority"));
 }
 
 #[test]

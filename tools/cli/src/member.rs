@@ -103,7 +103,12 @@ impl Cluster {
         // Earlier versions do not say who votes: all members do.
         let is_old = self.members.members.is_empty();
         let votes = |id: &u32| self.state(*id).map_or(is_old, |state| state.vote == Vote::Has);
-        self.rows.iter().filter_map(|row| Some((row.id.filter(votes)?, serves(row)))).collect()
+        // Of a node that denies this client access, the others' word counts.
+        let is_up = |row: &Row| {
+            serves(row)
+                || row.denied.is_some() && row.id.and_then(|id| self.state(id)).is_some_and(|state| state.is_connected)
+        };
+        self.rows.iter().filter_map(|row| Some((row.id.filter(votes)?, is_up(row)))).collect()
     }
 
     /// The node answers from a disk that has no data of the cluster.
@@ -177,6 +182,7 @@ fn list(client: &mut Client, globals: &Globals, only_known: bool) -> Result<(), 
         Output::Text => {
             let cells = |row: &Row| {
                 let role = match &row.status {
+                    None if row.denied.is_some() => "denies access",
                     None => "does not answer",
                     Some(_) if !serves(row) => "waits",
                     Some(status) => role(status.role),

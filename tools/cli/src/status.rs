@@ -97,6 +97,7 @@ pub(crate) fn rows(reports: &[NodeReport], only_known: bool) -> Vec<Row> {
 
 fn role(row: &Row) -> &'static str {
     match row.status.as_ref().map(|status| status.role) {
+        None if row.denied.is_some() => "denied",
         None => "down",
         Some(Role::Leader) => "leader",
         Some(Role::Follower) => "follower",

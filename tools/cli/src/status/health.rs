@@ -10,7 +10,13 @@ const BEHIND_MAX: u64 = 10_000;
 /// All problems, the gravest first; none = all is well.
 pub(super) fn problems(rows: &[Row]) -> Vec<String> {
     let statuses: Vec<&NodeStatus> = rows.iter().filter_map(|row| row.status.as_ref()).collect();
-    let mut problems: Vec<String> = leaderless(&statuses).into_iter().chain(silent(rows, &statuses)).collect();
+    // A leader that denies this client access leads all the same.
+    let is_led = rows.iter().any(|row| {
+        row.denied.is_some()
+            && statuses.iter().filter_map(|status| status.leader).any(|leader| Some(leader.0) == row.id)
+    });
+    let mut problems: Vec<String> =
+        leaderless(&statuses).filter(|_| !is_led).into_iter().chain(silent(rows, &statuses)).collect();
     let committed = committed(rows);
     for status in &statuses {
         let behind = committed.saturating_sub(status.applied_index.0);
