@@ -308,11 +308,13 @@ impl Machine {
             Status::NotExecuted if reason == Reason::Never => {
                 self.answered(now, operation, connection.endpoint, answer)
             }
-            // Final, and silent about earlier attempts: their connections may have been another user's.
-            _ if Denial::of(reason).is_some() && operation.uncertain && matches!(operation.what, What::Caller(_)) => {
-                self.fail(operation)
+            // The session keeps a denial as the number's result, so it holds for earlier attempts too.
+            Status::BadRequest
+                if reason == Reason::Denied
+                    && (operation.number.is_some() || matches!(operation.what, What::Own(_))) =>
+            {
+                self.answered(now, operation, connection.endpoint, answer)
             }
-            _ if Denial::of(reason).is_some() => self.answered(now, operation, connection.endpoint, answer),
             Status::NotExecuted if operation.number.is_some() && is_session_lost(reason) => {
                 self.session_lost(operation);
             }

@@ -387,12 +387,13 @@ fn a_denied_session_fails_its_writes_and_later_ones_ask_again() {
 }
 
 #[test]
-fn c24_a_denial_is_final_and_says_nothing_of_an_earlier_copy() {
-    let (mut rig, sent) = Rig::open();
-    assert!(answered(&rig.reply(sent, Status::BadRequest, Reason::Denied)));
-    let lost = one(&rig.submit(2, Kind::Write));
+fn c24_a_denial_settles_an_earlier_copy_only_of_a_numbered_write() {
+    let (mut rig, lost) = Rig::open();
+    let again = one(&rig.reconnect(lost.request));
+    assert!(answered(&rig.reply(again, Status::BadRequest, Reason::Denied)));
+    let lost = one(&rig.submit(2, Kind::Repeatable));
     let again = one(&rig.reconnect(lost.request));
     let actions = rig.reply(again, Status::BadRequest, Reason::Denied);
     let [Action::Done { end: End::Failed(failure), .. }] = actions[..] else { panic!("{actions:?}") };
-    assert_eq!((failure.effect, failure.number), (Effect::Unknown, lost.number));
+    assert_eq!(failure.effect, Effect::Unknown);
 }
