@@ -135,6 +135,7 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
         listen_peer: peer,
         listen_admin: admin,
         listen_probes: probes,
+        is_insecure: typed.settings.insecure == Some(true),
         tls: tls::load(typed, id, &members, &mut warnings)?,
         io_threads: bounded(typed, "io-threads", io_threads, io_threads.into())?,
         election_timeout_min,

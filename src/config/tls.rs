@@ -40,14 +40,13 @@ fn mode(settings: &Settings) -> Mode {
     settings.tls.unwrap_or(if has_files { Mode::Require } else { Mode::Off })
 }
 
-/// Why anybody who reaches the port can use it. None: it takes a certificate, or gives nothing away.
+/// Why anybody who reaches the port can use it. None: it gives nothing away, or takes a certificate while `default` is
+/// unrestricted, which the running node enforces.
 pub(super) fn why_unguarded(settings: &Settings, port: Port) -> Option<&'static str> {
     match (port, mode(settings)) {
-        (Port::Probes, _) | (Port::Peers, Mode::Require) => None,
+        (Port::Probes, _) | (_, Mode::Require) => None,
         (_, Mode::Off) => Some("nothing is encrypted or authenticated without --tls-cert"),
         (_, Mode::Accept | Mode::Prefer) => Some("plain connections are let in until --tls is `require`"),
-        (_, Mode::Require) => (settings.tls_client_certs == Some(ClientCerts::Optional))
-            .then_some("clients need no certificate while --tls-client-certs is `optional`"),
     }
 }
 

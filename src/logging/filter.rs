@@ -42,6 +42,10 @@ impl Filter {
     pub(super) fn build(&self) -> env_logger::Builder {
         let mut builder = env_logger::Builder::new();
         builder.filter_level(LevelFilter::Off);
+        // The audit log is not silenced by accident: only `off` does it, or a directive of its own (C-64).
+        if self.levels.get("") != Some(&LevelFilter::Off) {
+            builder.filter_module(&format!("{OWN}::audit"), LevelFilter::Info);
+        }
         for (name, level) in &self.levels {
             if name.is_empty() {
                 builder.filter_level(*level);

@@ -103,3 +103,39 @@ impl Replica {
         self.raft().and_then(|raft| raft.leads_from()).is_some_and(|first| self.store.applied() >= first)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use protocol::format::Format;
+    use protocol::users::{UserAction, UserChange};
+    use protocol::{ClusterId, Entry, EntryKind, Position, Term};
+
+    use super::*;
+    use crate::kv::Store;
+    use crate::raft::{self, TermRun};
+    use crate::replica::{Recovered, Settings};
+    use crate::time::Time;
+
+    #[test]
+    fn c59_a_node_that_restarts_knows_the_users_in_its_log() {
+        let format = Format { cluster: ClusterId(1), members: Vec::new() };
+        let (mut log, mut body) = (raft::Recovered::empty(&format), Vec::new());
+        Command::ChangeUsers(UserChange { name: "app", action: UserAction::Add(None) }).encode(&mut body);
+        let entry = Entry::after(&Position::origin(format.cluster), Term(1), EntryKind::Command, body);
+        (log.last, log.hard_state.term) = (entry.header.position(), Term(1));
+        log.runs.push(TermRun { term: Term(1), first: Index(1) });
+        let recovered = Recovered { format: Some(format), log, snapshot: None, user_changes: vec![entry] };
+        let replica = Replica::new(Time(0), Settings::for_tests(), recovered, Store::new());
+        let known = replica.published.users.known();
+        assert!(known.are_foreseen && known.users.named("app").is_some() && replica.store.users().are_initial());
+    }
+
+    #[cfg(feature = "sabotage")]
+    #[test]
+    fn sabotage_of_the_users_at_a_start_is_noticed() {
+        crate::sabotage::must_fail(
+            c59_a_node_that_restarts_knows_the_users_in_its_log,
+            crate::sabotage::Bug::StartForgetsUsers,
+        );
+    }
+}

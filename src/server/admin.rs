@@ -1,6 +1,7 @@
 //! The admin thread: `/metrics`, `/livez`, `/readyz` and `/status` over HTTP, on a port of their own. It reads numbers that
 //! the other threads publish, and none of them ever waits for it; whatever happens at its port costs this thread only.
 
+mod logins;
 mod metrics;
 mod pages;
 
@@ -25,6 +26,7 @@ use crate::net::port::Port;
 use crate::net::sockets::{Key, Sockets};
 use crate::system;
 use crate::time::Time;
+use logins::Logins;
 use pages::Pages;
 
 /// Starts the thread. Nobody waits for its end: it has nothing to finish.
@@ -55,6 +57,7 @@ struct AdminLoop {
     /// Connections that may have something to do.
     ready: Vec<Key>,
     pages: Pages,
+    logins: Logins,
     complaints: Complaints,
     recorder: Recorder,
 }
@@ -62,7 +65,16 @@ struct AdminLoop {
 impl AdminLoop {
     fn new(place: Place<Poll>, listeners: Listeners, pages: Pages, recorder: Recorder) -> io::Result<AdminLoop> {
         let connections = Sockets::new(place.wait.registry().try_clone()?, listeners)?;
-        Ok(AdminLoop { place, connections, ready: Vec::new(), pages, complaints: Complaints::default(), recorder })
+        let logins = Logins::new(place.parking.clone());
+        Ok(AdminLoop {
+            logins,
+            place,
+            connections,
+            ready: Vec::new(),
+            pages,
+            complaints: Complaints::default(),
+            recorder,
+        })
     }
 
     /// For as long as the process lives.
@@ -77,6 +89,9 @@ impl AdminLoop {
                 }
             }
             self.accept(now);
+            for key in self.logins.decided().collect::<Vec<_>>() {
+                self.note_ready(key);
+            }
             for key in std::mem::take(&mut self.ready) {
                 self.turn(now, key);
             }
@@ -86,7 +101,7 @@ impl AdminLoop {
 
     fn sleep(&mut self, events: &mut Events) {
         let deadlines = self.connections.iter().map(|(_, connection)| connection.deadline());
-        let is_idle = || !self.connections.listeners.has_arrivals();
+        let is_idle = || !self.connections.listeners.has_arrivals() && self.logins.decided().next().is_none();
         let timeout = match deadlines.fold(self.connections.listeners.due(), Time::min) {
             _ if !self.ready.is_empty() || !self.place.parking.may_sleep(is_idle) => Some(Duration::ZERO),
             Time::NEVER => None,
@@ -142,8 +157,8 @@ impl AdminLoop {
         let Some(connection) = self.connections.get_mut(key) else { return };
         let (pages, recorder) = (&mut self.pages, &mut self.recorder);
         let turn = connection.turn(now, |request, stream| {
-            recorder.count(Counter::AdminRequests);
-            pages.answer(now, request, stream)
+            let admit = || self.logins.admit(now, key, request, stream, &pages.process);
+            pages.answer(now, request, stream, admit).inspect(|_| recorder.count(Counter::AdminRequests))
         });
         match turn {
             Turn::Waits => {}
@@ -161,6 +176,7 @@ impl AdminLoop {
     }
 
     fn close(&mut self, key: Key) {
+        self.logins.forget(key);
         drop(self.connections.take(key));
     }
 }

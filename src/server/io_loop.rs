@@ -35,6 +35,7 @@ use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::sockets::{Key, Ready, Sockets, WAKER};
 use crate::net::stream::{Origin, Stream};
+use crate::node::caller::Caller;
 use crate::node::checks::SizeLimits;
 use crate::node::receipt::What;
 use crate::node::requests::{Answer, ExplainedRead, RequestTable};
@@ -58,7 +59,7 @@ struct Links {
     requests: Sender<Requests>,
     completions: Receiver<Completions>,
     /// To the bulk worker: connections of clients that save a snapshot.
-    fetchers: Sender<Vec<PeerConnection>>,
+    fetchers: Sender<Vec<(PeerConnection, Caller)>>,
 }
 
 /// What an io thread is made of.
@@ -360,7 +361,7 @@ impl IoLoop {
     fn hand_over(&mut self, key: Key) {
         let Some(client) = self.take_out(key) else { return };
         if self.links.fetchers.batch().len() < limits::BACKUPS_WAITING_MAX {
-            self.links.fetchers.batch().push(client.connection.hand_over());
+            self.links.fetchers.batch().push((client.connection.hand_over(), client.owed.caller));
         }
     }
 

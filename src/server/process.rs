@@ -11,12 +11,18 @@ use super::numbers;
 use super::passwords::Passwords;
 use super::settings::{Config, Live};
 use crate::background::{Background, Task};
+use crate::kv::Users;
 use crate::limits;
 use crate::logging;
 use crate::metrics::{Metrics, Recorder};
+use crate::net::stream::{Origin, Remote, Stream};
 use crate::pool::Pool;
 use crate::replica::Published;
 use crate::time::Time;
+
+/// Why [`Process::is_barred`] holds, for the client.
+pub(super) const BARRED: &str =
+    "`default` is unrestricted, so other machines need a client certificate: restrict it first, on the node's machine";
 
 /// Each thread has a reference to it.
 pub(super) struct Process {
@@ -58,6 +64,12 @@ impl Process {
             clients_max: files.saturating_sub(kept).max(1),
             config,
         }
+    }
+
+    /// Whether a client is kept out because anybody who reaches the port could do everything (C-60).
+    pub(super) fn is_barred(&self, stream: &Stream, users: &Users) -> bool {
+        let is_remote = matches!(stream.remote(), Remote::At(address) if !address.ip().to_canonical().is_loopback());
+        is_remote && stream.origin() == Origin::Tls && !self.config.is_insecure && !users.is_restricted()
     }
 
     /// A thread's own counters.

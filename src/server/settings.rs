@@ -45,6 +45,8 @@ pub struct Config {
     pub listen_admin: Option<AdminListen>,
     /// Where only `/livez` and `/readyz` are; none = nowhere.
     pub listen_probes: Option<ListenAt>,
+    /// The network is trusted.
+    pub is_insecure: bool,
     /// None: `tls` is `off`.
     pub tls: Option<TlsConfig>,
     /// Threads for clients; at least 1.
@@ -158,6 +160,7 @@ impl Config {
             ("listen-admin", admin(self) != admin(new)),
             ("listen-probes", probes(self) != probes(new)),
             ("tls", self.tls_mode() != new.tls_mode()),
+            ("insecure", self.is_insecure != new.is_insecure),
             ("io-threads", self.io_threads != new.io_threads),
             ("election-timeout", self.election_timeout_min != new.election_timeout_min),
             ("heartbeat", self.heartbeat != new.heartbeat),

@@ -330,3 +330,19 @@ fn a_decoder_goes_back_to_what_was_whole() {
     }
     assert_eq!(whole.len(), 5, "the start, header, items, sessions, footer: {whole:?}");
 }
+
+#[test]
+fn users_are_the_first_block_of_version_4_and_no_damage_of_them_passes() {
+    use protocol::users::{UserAction, UserChange};
+    let (mut store, hash) = (Store::new(), protocol::password::PasswordHash::decoy());
+    let change = UserChange { name: "app", action: UserAction::Add(Some(hash.as_bytes())) };
+    store.execute(Index(1), Origin::default(), &Command::ChangeUsers(change));
+    let (header, mut bytes) = (Header { users: store.users().clone(), has_ends: true, ..header() }, Vec::new());
+    Encoder::begin(&header, &mut bytes).finish(&mut bytes);
+    assert_eq!((bytes[8], decode(&bytes).expect("it is whole").header), (4, header));
+    for at in 0..bytes.len() {
+        let mut flipped = bytes.clone();
+        flipped[at] ^= 1;
+        assert!(decode(&flipped).is_err() && decode(&bytes[..at]).is_err(), "{at}");
+    }
+}

@@ -72,19 +72,21 @@ impl Connection {
         self.deadline
     }
 
-    /// Goes on as far as the socket allows, through one request at most; `answer` is given it and its stream.
-    pub fn turn(&mut self, now: Time, answer: impl FnOnce(&Request, &Stream) -> Answer) -> Turn {
+    /// Goes on as far as the socket allows, through one request at most; `answer` is given it and its stream. Without an answer
+    /// the request is offered again in the next turn.
+    pub fn turn(&mut self, now: Time, answer: impl FnOnce(&Request, &Stream) -> Option<Answer>) -> Turn {
         self.try_turn(now, answer).unwrap_or(Turn::Over)
     }
 
-    fn try_turn(&mut self, now: Time, answer: impl FnOnce(&Request, &Stream) -> Answer) -> io::Result<Turn> {
+    fn try_turn(&mut self, now: Time, answer: impl FnOnce(&Request, &Stream) -> Option<Answer>) -> io::Result<Turn> {
         if self.stage == Stage::Open {
             let Some(parsed) = self.read_head(now)? else { return Ok(Turn::More) };
             match parsed {
                 Parsed::Incomplete => return Ok(Turn::Waits),
                 Parsed::Request(request) => {
+                    let Some(answer) = answer(&request, &self.stream) else { return Ok(Turn::Waits) };
                     self.input.drain(..request.len);
-                    self.begin_answer(now, &answer(&request, &self.stream), request.is_head, !request.keep_alive);
+                    self.begin_answer(now, &answer, request.is_head, !request.keep_alive);
                 }
                 Parsed::Refused(status) => self.begin_answer(now, &Answer::refusal(status), false, true),
             }

@@ -2,6 +2,9 @@
 
 mod connection;
 
+use std::fmt;
+
+use base64::prelude::{Engine as _, BASE64_STANDARD};
 use httparse::Header;
 
 use crate::limits;
@@ -29,6 +32,17 @@ pub struct Request {
     pub keep_alive: bool,
     /// Bytes of its head.
     pub len: usize,
+    /// Of its `Authorization` field.
+    pub login: Option<Basic>,
+}
+
+/// Credentials of Basic authentication (RFC 7617).
+#[derive(Clone, PartialEq, Eq)]
+pub struct Basic {
+    /// The user's.
+    pub name: String,
+    /// Never shown.
+    pub password: Box<[u8]>,
 }
 
 /// What an answer says first.
@@ -38,6 +52,8 @@ pub enum Status {
     Ok,
     /// 400.
     BadRequest,
+    /// 401.
+    Unauthorized,
     /// 403.
     Forbidden,
     /// 404.
@@ -102,7 +118,13 @@ fn understand(head: &httparse::Request<'_, '_>, len: usize) -> Parsed {
         |word: &str| elements(head.headers, "connection").any(|element| element.eq_ignore_ascii_case(word.as_bytes()));
     let keep_alive = !says("close") && (is_1_1 || says("keep-alive"));
     let path = path.split('?').next().unwrap_or_default().to_owned();
-    Parsed::Request(Request { path, is_head, keep_alive, len })
+    Parsed::Request(Request {
+        path,
+        is_head,
+        keep_alive,
+        len,
+        login: values(head.headers, "authorization").find_map(Basic::parse),
+    })
 }
 
 /// Whether a request has a body; the server reads none.
@@ -172,6 +194,21 @@ fn path(target: &str) -> Option<&str> {
     (scheme.eq_ignore_ascii_case(SCHEME) && is_authority(authority.as_bytes())).then_some(path)
 }
 
+impl Basic {
+    fn parse(field: &[u8]) -> Option<Basic> {
+        let (_, encoded) = field.split_at_checked(6).filter(|(scheme, _)| scheme.eq_ignore_ascii_case(b"basic "))?;
+        let decoded = BASE64_STANDARD.decode(encoded.trim_ascii()).ok()?;
+        let (name, password) = decoded.split_at(decoded.iter().position(|byte| *byte == b':')?);
+        Some(Basic { name: String::from_utf8_lossy(name).into_owned(), password: password[1..].into() })
+    }
+}
+
+impl fmt::Debug for Basic {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Basic").finish_non_exhaustive()
+    }
+}
+
 impl Status {
     /// Number and words of the first line.
     fn line(self) -> &'static str {
@@ -179,6 +216,7 @@ impl Status {
             Status::Ok => "200 OK",
             Status::BadRequest => "400 Bad Request",
             Status::Forbidden => "403 Forbidden",
+            Status::Unauthorized => "401 Unauthorized",
             Status::NotFound => "404 Not Found",
             Status::MethodNotAllowed => "405 Method Not Allowed",
             Status::ContentTooLarge => "413 Content Too Large",
@@ -191,7 +229,7 @@ impl Status {
     /// What a person should know about a refusal.
     fn words(self) -> &'static str {
         match self {
-            Status::Forbidden => "this page is not open to everybody",
+            Status::Unauthorized | Status::Forbidden => "this page is not open to everybody",
             Status::NotFound => "there is no such page",
             Status::MethodNotAllowed => "GET and HEAD are answered here",
             Status::ContentTooLarge => "a request here has no body",
@@ -217,9 +255,13 @@ impl Answer {
     pub fn write(&self, is_head: bool, keep_alive: bool, out: &mut Vec<u8>) {
         let Answer { status, content_type, body } = self;
         let connection = if keep_alive { "keep-alive" } else { "close" };
-        let allow = if *status == Status::MethodNotAllowed { "Allow: GET, HEAD\r\n" } else { "" };
+        let field = match status {
+            Status::MethodNotAllowed => "Allow: GET, HEAD\r\n",
+            Status::Unauthorized => "WWW-Authenticate: Basic realm=\"raftkv\"\r\n",
+            _ => "",
+        };
         let head = format!(
-            "HTTP/1.1 {}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\nCache-Control: no-store\r\n{allow}\
+            "HTTP/1.1 {}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\nCache-Control: no-store\r\n{field}\
              Connection: {connection}\r\n\r\n",
             status.line(),
             body.len()
@@ -248,7 +290,8 @@ mod tests {
         for end in 0..text.len() {
             assert_eq!(parse(&text.as_bytes()[..end]), Parsed::Incomplete, "{end}");
         }
-        let request = Request { path: "/metrics".to_owned(), is_head: false, keep_alive: true, len: text.len() };
+        let request =
+            Request { path: "/metrics".to_owned(), is_head: false, keep_alive: true, len: text.len(), login: None };
         assert_eq!(parse(text.as_bytes()), Parsed::Request(request.clone()));
         assert_eq!(
             parse(format!("{text}GET /").as_bytes()),

@@ -1,5 +1,7 @@
 //! One connection's requests, with the test in the replica's place.
 
+mod access;
+
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, Reply, ReplyBody};
 use protocol::request::{Scan, ViewId};

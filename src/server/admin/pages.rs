@@ -22,12 +22,24 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    pub(super) fn answer(&self, now: Time, request: &Request, stream: &Stream) -> Answer {
+    /// `admit` judges the user of a page that needs one; none, as from this function: it cannot tell yet.
+    pub(super) fn answer(
+        &self,
+        now: Time,
+        request: &Request,
+        stream: &Stream,
+        admit: impl FnOnce() -> Option<Result<(), Answer>>,
+    ) -> Option<Answer> {
         let (path, policy) =
             (request.path.as_str(), self.process.config.tls.as_ref().map(|tls| &tls.credentials.policy));
         if let Some(refusal) = refusal(path, stream.port(), stream.origin(), policy) {
-            return refusal;
+            return Some(refusal);
         }
+        let admitted = if matches!(path, "/livez" | "/readyz") { Ok(()) } else { admit()? };
+        Some(admitted.err().unwrap_or_else(|| self.page(now, path)))
+    }
+
+    fn page(&self, now: Time, path: &str) -> Answer {
         match path {
             "/metrics" => {
                 let content_type = "text/plain; version=0.0.4; charset=utf-8";

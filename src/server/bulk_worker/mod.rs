@@ -20,6 +20,7 @@ use crate::mailbox::{Receiver, Sender};
 use crate::metrics::Counter;
 use crate::net::peer::PeerConnection;
 use crate::net::sockets::WAKER;
+use crate::node::caller::Caller;
 use crate::node::old_entries;
 use crate::node::snapshots::SnapshotWorker;
 use crate::node::starts::Starts;
@@ -35,7 +36,7 @@ use fetching::Fetching;
 use log::warn;
 use mio::{Events, Poll};
 use rooms::Rooms;
-use serving::Serving;
+use serving::{Asker, Serving};
 
 /// What the raft thread wants done.
 pub(super) enum Job {
@@ -75,7 +76,7 @@ pub(super) struct BulkWorker {
 pub(super) struct Links {
     pub(super) jobs: Receiver<Vec<Job>>,
     /// From each io thread: connections of clients that save a snapshot.
-    pub(super) clients: Vec<Receiver<Vec<PeerConnection>>>,
+    pub(super) clients: Vec<Receiver<Vec<(PeerConnection, Caller)>>>,
     /// For the replica.
     pub(super) done: Sender<Vec<Input>>,
 }
@@ -155,7 +156,10 @@ impl BulkWorker {
     fn take_clients(&mut self, now: Time) {
         for clients in &mut self.links.clients {
             while let Some(mut batch) = clients.take() {
-                batch.drain(..).for_each(|socket| self.serving.add(now, None, socket, &mut self.snapshots));
+                for (socket, caller) in batch.drain(..) {
+                    let client = Asker::Client(caller, self.process.published.clone());
+                    self.serving.add(now, client, socket, &mut self.snapshots);
+                }
             }
         }
     }
@@ -181,7 +185,7 @@ impl BulkWorker {
                     Job::Fetch(wanted) => self.fetching.begin(now, *wanted, snapshots),
                     Job::Serve(fetcher) => {
                         let Fetcher { node, socket } = *fetcher;
-                        self.serving.add(now, Some(node), socket, snapshots);
+                        self.serving.add(now, Asker::Node(node), socket, snapshots);
                     }
                     Job::Free(state) => snapshots.free(state),
                     Job::Drop(state) => drop(state),

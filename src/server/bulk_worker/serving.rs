@@ -1,6 +1,7 @@
 //! The connections over which other nodes, and clients that make a backup, fetch this node's snapshots.
 
 use std::io;
+use std::sync::Arc;
 
 use log::{warn, Level};
 use mio::event::Event;
@@ -14,8 +15,10 @@ use crate::net::patience::Patience;
 use crate::net::peer::{PeerConnection, Turn};
 use crate::net::sockets::{Key, Socket, Sockets};
 use crate::net::stream::Stream;
+use crate::node::caller::Caller;
 use crate::node::serve;
 use crate::node::snapshots::SnapshotWorker;
+use crate::replica::Published;
 use crate::time::Time;
 
 /// All of them.
@@ -25,7 +28,16 @@ pub(crate) struct Serving {
     ends: Complaints,
 }
 
+/// Who fetches.
+pub(super) enum Asker {
+    /// A member that was admitted.
+    Node(NodeId),
+    /// An administrator, and where to see whether it still is one.
+    Client(Caller, Arc<Published>),
+}
+
 struct Served {
+    asker: Asker,
     /// "node 1", or "a client".
     name: String,
     socket: PeerConnection,
@@ -45,19 +57,14 @@ impl Serving {
         Ok(Serving { links: Sockets::new(registry, Listeners::default())?, ends: Complaints::default() })
     }
 
-    /// A member that was admitted, or a client (none), wants a snapshot.
-    pub(super) fn add(
-        &mut self,
-        now: Time,
-        peer: Option<NodeId>,
-        mut socket: PeerConnection,
-        snapshots: &mut SnapshotWorker,
-    ) {
+    /// A member or a client wants a snapshot.
+    pub(super) fn add(&mut self, now: Time, asker: Asker, mut socket: PeerConnection, snapshots: &mut SnapshotWorker) {
+        let peer = if let Asker::Node(node) = asker { Some(node) } else { None };
         let name = peer.map_or_else(|| "a client".to_owned(), |node| format!("node {node}"));
         let mut output = Vec::new();
         let connection = snapshots.server.open(now, peer, &mut output);
         socket.send_frames(output);
-        let link = Served { name, socket, connection, ready: true };
+        let link = Served { asker, name, socket, connection, ready: true };
         if let Err((error, Served { name, connection, .. })) = self.links.insert(Some(Patience::SNAPSHOT), link) {
             warn!("cannot serve a snapshot to {name}: {error}");
             snapshots.server.close(connection);
@@ -89,6 +96,19 @@ impl Serving {
     }
 }
 
+impl Asker {
+    /// Each request for bytes is authorised (C-59).
+    fn check(&mut self) -> Result<(), &'static str> {
+        let Asker::Client(caller, published) = self else { return Ok(()) };
+        // A new node has the leader's snapshot before it has the users in it.
+        let (is_catching_up, users) = (published.needs_snapshot(), published.users.known().users);
+        if is_catching_up && users.are_initial() {
+            return Err("this node is fetching one itself");
+        }
+        users.is_admin(caller.user(&users)).then_some(()).ok_or("it is no administrator any more")
+    }
+}
+
 impl Served {
     /// What was queued goes out, then one frame is answered. Err: the connection is to be closed, and why.
     fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Result<Time, String> {
@@ -101,6 +121,7 @@ impl Served {
         let mut turn = None;
         loop {
             if let Some(frame) = self.socket.next_frame(limits::SNAPSHOT_FRAME_BYTES_MAX).map_err(text)? {
+                self.asker.check()?;
                 let mut output = Vec::new();
                 server.answer(now, &mut self.connection, &frame, shared, &mut output)?;
                 self.socket.send_frames(output);

@@ -144,7 +144,7 @@ impl Rig {
         while self.metrics.total(Counter::SnapshotBytesReceived) - before < bytes_max {
             let now = system::now();
             if let Some(socket) = stranger.take_if(greeted) {
-                self.serving.add(now, Some(NodeId(1)), socket, &mut self.sender);
+                self.serving.add(now, Asker::Node(NodeId(1)), socket, &mut self.sender);
                 let socket = same_socket.take().expect("one is served");
                 let silence = socket2::SockRef::from(&socket).tcp_user_timeout().expect("an option");
                 assert_eq!(silence, Some(Duration::from_secs(30)), "a receiver may have to sync a slow disk");
@@ -193,7 +193,8 @@ impl Rig {
                     strangers.push(PeerConnection::new(Stream::from_std(stream)));
                 }
                 for socket in strangers.extract_if(.., greeted) {
-                    self.serving.add(system::now(), None, socket, &mut self.sender);
+                    let client = Asker::Client(Default::default(), crate::replica::Published::new(Time(0)).into());
+                    self.serving.add(system::now(), client, socket, &mut self.sender);
                 }
                 self.polls[0].poll(&mut events, Some(Duration::from_millis(1))).expect("it polls");
                 events.iter().for_each(|event| self.serving.ready(event));

@@ -12,6 +12,7 @@ use crate::net::accept::Listeners;
 use crate::net::peer::PeerConnection;
 use crate::net::port::Port;
 use crate::net::stream::Stream;
+use crate::node::caller::Caller;
 use crate::server::handshakes;
 use crate::server::process::Process;
 use crate::server::raft_loop::{Completions, IoLink, Requests};
@@ -23,7 +24,7 @@ pub(in crate::server) struct IoThreads {
     /// The raft thread's.
     pub(in crate::server) links: Vec<IoLink>,
     /// The bulk worker's.
-    pub(in crate::server) fetchers: Vec<Receiver<Vec<PeerConnection>>>,
+    pub(in crate::server) fetchers: Vec<Receiver<Vec<(PeerConnection, Caller)>>>,
 }
 
 impl IoThreads {
@@ -47,7 +48,7 @@ impl IoThreads {
         {
             let (requests, requests_in) = place.link_to::<Requests, _>(raft);
             let (completions, completions_in) = raft.link_to::<Completions, _>(&place);
-            let (fetchers, fetchers_in) = place.link_to::<Vec<PeerConnection>, _>(bulk);
+            let (fetchers, fetchers_in) = place.link_to::<Vec<(PeerConnection, Caller)>, _>(bulk);
             threads.links.push(IoLink { requests: requests_in, completions });
             threads.fetchers.push(fetchers_in);
             let links = super::Links { requests, completions: completions_in, fetchers };

@@ -1,6 +1,7 @@
 //! The first frame of a client: who is welcome, and who has come to the wrong port.
 
-use protocol::format::{Hello, HelloReply, Purpose};
+use protocol::format::{Hello, HelloReply, Purpose, Refusal};
+use protocol::reply::Reason;
 use protocol::ClusterId;
 
 use super::{Stage, Stopped};
@@ -11,12 +12,14 @@ use crate::net::refusals::Cause;
 use crate::net::sockets::Key;
 use crate::node::greeting::greet_client;
 use crate::server::io_loop::IoLoop;
+use crate::server::process::BARRED;
 use crate::time::Time;
 
 impl IoLoop {
     /// The first frame, which must be a HELLO. None: it is answered, and more may follow.
     pub(super) fn take_hello(&mut self, now: Time, key: Key) -> Option<Stopped> {
         let client = self.clients.get_mut(key)?;
+        let is_barred = self.process.is_barred(client.connection.stream(), &self.table.known_users().users);
         let Connection { incoming, outgoing, .. } = &mut client.connection;
         if Hello::recognise(incoming.untaken()).is_err() {
             self.refuse_stranger(now, key);
@@ -32,6 +35,10 @@ impl IoLoop {
         };
         client.patience_end = Time::NEVER;
         client.stage = match &hello {
+            Some(_) if is_barred => {
+                HelloReply::Refused(Refusal::new(Reason::Denied, BARRED)).encode(outgoing.out());
+                Stage::Closing
+            }
             Some(hello) => greet(outgoing.out(), hello, self.process.published.cluster()),
             None => Stage::Closing,
         };

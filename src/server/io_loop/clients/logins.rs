@@ -131,7 +131,7 @@ impl IoLoop {
         Stopped::Ended
     }
 
-    /// The connections that had to log in and have not in time, and the oldest of the others if they are too many.
+    /// The connections that had to log in and have not in time, the oldest of the others if they are too many, and those that are barred by now.
     pub(super) fn late_strangers(&mut self, now: Time) -> Vec<Key> {
         let users = &self.table.known_users().users;
         let stranger = |(key, client): (Key, &mut Client)| client.is_stranger(users).then_some((client.opened, key));
@@ -139,6 +139,11 @@ impl IoLoop {
         strangers.sort_unstable_by_key(|(opened, _)| *opened);
         let late = strangers.partition_point(|(opened, _)| *opened + Span::millis(limits::STRANGER_PATIENCE_MS) <= now);
         let beyond = strangers.len().saturating_sub(limits::STRANGERS_MAX);
-        strangers.into_iter().take(late.max(beyond)).map(|(_, key)| key).collect()
+        let barred = |(key, client): (Key, &mut Client)| {
+            (client.stage != Stage::Greeting && self.process.is_barred(client.connection.stream(), users))
+                .then_some(key)
+        };
+        let barred = self.clients.iter_mut().filter_map(barred);
+        strangers.into_iter().take(late.max(beyond)).map(|(_, key)| key).chain(barred).collect()
     }
 }

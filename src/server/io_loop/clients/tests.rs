@@ -157,6 +157,7 @@ fn settings() -> Config {
         listen_peer: nowhere,
         listen_admin: None,
         listen_probes: None,
+        is_insecure: false,
         tls: None,
         io_threads: 1,
         election_timeout_min: Span::millis(limits::ELECTION_TIMEOUT_MIN_MS),

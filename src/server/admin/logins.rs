@@ -1,0 +1,81 @@
+//! Who may see `/metrics` and `/status` once `default` is restricted: any user, by certificate or by Basic authentication (C-63).
+
+use std::sync::{Arc, OnceLock};
+
+use protocol::UserId;
+
+use crate::mailbox::Parking;
+use crate::net::http::{Answer, Basic, Request, Status};
+use crate::net::sockets::Key;
+use crate::net::stream::Stream;
+use crate::server::passwords::{caller_of, Attempt, Verdict};
+use crate::server::process::{Process, BARRED};
+use crate::time::Time;
+
+/// The admin port's requests that wait for the passwords thread; probes are answered meanwhile.
+pub(super) struct Logins {
+    waiting: Vec<(Key, Arc<OnceLock<Verdict>>)>,
+    parking: Arc<Parking>,
+}
+
+impl Logins {
+    /// `parking` wakes the admin thread.
+    pub(super) fn new(parking: Arc<Parking>) -> Logins {
+        Logins { waiting: Vec::new(), parking }
+    }
+
+    /// The connections whose verdict is there.
+    pub(super) fn decided(&self) -> impl Iterator<Item = Key> + '_ {
+        self.waiting.iter().filter(|(_, verdict)| verdict.get().is_some()).map(|(key, _)| *key)
+    }
+
+    pub(super) fn forget(&mut self, key: Key) {
+        self.waiting.retain(|(other, _)| *other != key);
+    }
+
+    /// Whether the request may be answered, or its refusal. None: ask again when the connection is among [`Logins::decided`].
+    pub(super) fn admit(
+        &mut self,
+        now: Time,
+        key: Key,
+        request: &Request,
+        stream: &Stream,
+        process: &Process,
+    ) -> Option<Result<(), Answer>> {
+        if let Some((_, verdict)) = self.waiting.iter().find(|(other, _)| *other == key) {
+            let result = judged(verdict.get()?);
+            self.forget(key);
+            return Some(result);
+        }
+        let (users, mut caller) = (process.published.users.known().users, caller_of(stream));
+        if process.is_barred(stream, &users) {
+            return Some(Err(Answer::text(Status::Forbidden, format!("{BARRED}\n"))));
+        }
+        if !users.is_restricted() || caller.user(&users) != UserId::ANONYMOUS {
+            return Some(Ok(()));
+        }
+        let Some(Basic { name, password }) = request.login.clone() else { return Some(judged(&Verdict::Wrong)) };
+        let slot = Arc::new(OnceLock::new());
+        let (filled, parking) = (Arc::clone(&slot), Arc::clone(&self.parking));
+        let tell = move |verdict| {
+            filled.get_or_init(|| verdict);
+            parking.notify();
+        };
+        let verdict = process.passwords.verify(now, Attempt { name, password, address: caller.address }, tell);
+        if verdict.is_none() {
+            self.waiting.push((key, slot));
+        }
+        verdict.as_ref().map(judged)
+    }
+}
+
+fn judged(verdict: &Verdict) -> Result<(), Answer> {
+    let (status, why) = match verdict {
+        Verdict::Accepted(Some(_)) => return Ok(()),
+        Verdict::Accepted(None) | Verdict::Wrong => {
+            (Status::Unauthorized, "this page needs the name and password, or the certificate, of a user")
+        }
+        Verdict::Busy => (Status::Unavailable, "too many logins wait: try again in a moment"),
+    };
+    Err(Answer::text(status, format!("{why}\n")))
+}
