@@ -167,6 +167,7 @@ mod switch {
         LastAdministratorGoes, "last-administrator-goes", "a change of users leaves no administrator (C-60)";
         RangeCheckedAtItsStart, "range-checked-at-its-start", "a range needs a permission only for its first key (C-61)";
         AnyPasswordRecognised, "any-password-recognised", "after one login of a user any password will do (C-62)";
+        AuditNeedsItsClient, "audit-needs-its-client", "an administrator who hangs up before the answer leaves no line (C-64)";
         // snapshots
         SnapshotShowsNewest, "snapshot-shows-newest", "a snapshot's keys are those of the moment, not of its position (C-22)";
         SnapshotWithoutSessions, "snapshot-without-sessions", "a snapshot has no sessions (C-22)";

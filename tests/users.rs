@@ -243,7 +243,7 @@ fn c63_c64_pages_need_a_user_actions_are_audited_and_no_secret_shows() {
         ("none", r#""login" result=refused"#),
         ("read", r#""user remove write" result=denied"#),
         ("read", r#""snapshot take" result=denied"#),
-        ("admin", r#""log-level error""#),
+        ("admin", r#""log level error""#),
         ("admin", &format!(r#"n'" result=done revision={revision}"#)),
         ("admin", r#""snapshot take" result=done"#),
     ] {

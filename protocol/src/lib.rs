@@ -59,5 +59,5 @@ pub const VERSION_MIN: u16 = 1;
 /// Newest protocol version that this code speaks.
 pub const VERSION_MAX: u16 = 1;
 /// Optional features that this code knows. 1: TIMEOUT_NOW lets a member campaign (C-39). 2: members change (C-28 to C-36). 3: keys
-/// end by themselves, transactions, single-write sessions (C-44 to C-53).
+/// end by themselves, transactions, single-write sessions (C-44 to C-53). 4: read leases, users, commands of the Redis port.
 pub const FEATURE_LEVEL: u32 = 4;

@@ -394,6 +394,7 @@ impl RequestTable {
 
     /// A connection is closed. Answers to it may still come; they are for [`RequestTable::discard`].
     pub fn closed(&mut self, connection: ConnectionId, owed: &Owed, batch: &mut Vec<Request>) {
+        sabotage!(AuditNeedsItsClient: { self.audited.clear() });
         let reads = owed.postponed.iter().filter(|postponed| matches!(postponed, Postponed::Read(_)));
         self.credits += reads.count() as u32;
         for id in self.watches.of(connection) {

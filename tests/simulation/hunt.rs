@@ -23,6 +23,7 @@ const HEAD: &str =
 
 /// Why the simulator does not find a bug, and what does.
 const ELSEWHERE: &[(Bug, &str)] = &[
+(Bug::AuditNeedsItsClient, "nothing reads the text log; `c64_an_action_is_audited_*`"),
 (Bug::ForeignSessionUsed, "clients keep to their sessions; `c59_a_session_belongs_to_its_user`"),
 (Bug::StartForgetsUsers, "no tenant administers; `c59_a_node_that_restarts_*`"),
 (Bug::LastAdministratorGoes, "administrators stay; `c60_adding_users_changes_nothing_*`"),

@@ -189,11 +189,11 @@ fn every_flipped_bit_is_refused() {
 #[test]
 fn a_later_version_is_told_by_its_number() {
     let mut bytes = small();
-    bytes[8] = 4;
+    bytes[8] = 5;
     let length = u32::from_le_bytes(bytes[12..16].try_into().expect("four")) as usize;
     let checksum = super::header_checksum(&bytes[..length]);
     bytes[16..20].copy_from_slice(&checksum.to_le_bytes());
-    assert_eq!(decode(&bytes).expect_err("another version").reason, Reason::Version(4));
+    assert_eq!(decode(&bytes).expect_err("another version").reason, Reason::Version(5));
 }
 
 /// Earlier versions read what they know, and refuse what would count other members (C-36).

@@ -236,8 +236,8 @@ fn audited_action(request: &Wire<'_>) -> Option<String> {
     Some(match request {
         Wire::Write(Command::ChangeUsers(change)) => change.to_string(),
         Wire::TakeSnapshot => "snapshot take".to_owned(),
-        Wire::LogLevel(LogLevel::Change(filter)) => format!("log-level {filter:.200}"),
-        Wire::LogLevel(LogLevel::Reset) => "log-level reset".to_owned(),
+        Wire::LogLevel(LogLevel::Change(filter)) => format!("log level {filter:.200}"),
+        Wire::LogLevel(LogLevel::Reset) => "log level reset".to_owned(),
         Wire::Lead(Some(member)) => format!("member lead {member}"),
         Wire::Lead(None) => "member lead".to_owned(),
         Wire::ChangeMembers(change) if !change.is_rehearsal => {

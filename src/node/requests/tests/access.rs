@@ -80,10 +80,23 @@ fn c59_a_watch_is_told_nothing_from_behind_its_revocation() {
     assert!(rig.table.watches.is_empty());
 }
 
+#[test]
+fn c64_an_action_is_audited_when_it_ends_also_without_its_client() {
+    let mut rig = Rig::new();
+    rig.ask(1, 0, Wire::Write(Command::ChangeUsers(UserChange { name: "app", action: UserAction::Add(None) })));
+    let Some(Request::Propose { reply_to, .. }) = rig.batch.pop() else { panic!("a write is proposed") };
+    rig.table.closed(ID, &rig.owed, &mut rig.batch);
+    assert_eq!(rig.table.audited.len(), 1);
+    let result = WriteResult::Unknown { reason: Reason::Deadline };
+    rig.table.complete(Completion::Write { reply_to, result, credit: true }, &mut Vec::new());
+    assert!(rig.table.audited.is_empty());
+}
+
 #[cfg(feature = "sabotage")]
 #[test]
-fn sabotage_of_reads_permissions_is_noticed() {
+fn sabotage_of_access_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
     must_fail(c59_a_read_is_authorised_by_the_state_that_it_returns, Bug::ReadAuthorisedEarly);
     must_fail(c59_a_watch_is_told_nothing_from_behind_its_revocation, Bug::WatchOutlivesPermission);
+    must_fail(c64_an_action_is_audited_when_it_ends_also_without_its_client, Bug::AuditNeedsItsClient);
 }
