@@ -134,6 +134,7 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
         listen_client: client,
         listen_peer: peer,
         listen_admin: admin,
+        redis: listen::redis(typed, &mut warnings)?,
         listen_probes: probes,
         is_insecure: typed.settings.insecure == Some(true),
         tls: tls::load(typed, id, &members, &mut warnings)?,

@@ -28,6 +28,7 @@ pub mod raft;
 pub mod random;
 pub mod recover;
 pub mod replica;
+pub mod resp;
 pub mod restore;
 pub mod seccomp;
 pub mod server;

@@ -1,6 +1,7 @@
 //! Every bound in one place: unit and reason; [`memory`] sums them with one line per holder.
 
 pub mod memory;
+pub mod redis;
 pub mod tls;
 
 /// Longest key, in bytes. A key is copied into every node of the skip list; beyond this it is a value.

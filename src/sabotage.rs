@@ -186,6 +186,18 @@ mod switch {
         AnyCertificateIsNode, "any-certificate-is-node", "every certificate of the authority opens the port for peers (C-57)";
         FormerAuthorityDropped, "former-authority-dropped", "a renewed node refuses those that are not renewed yet (C-58)";
         ProbesNeedCertificate, "probes-need-certificate", "probes are refused like other pages (C-63)";
+        // the Redis ports
+        ReadOvertakesWrite, "read-overtakes-write", "a Redis read does not wait for its connection's writes (C-65)";
+        PermitOutlivesPacket, "permit-outlives-packet", "a read permission covers commands that arrive after it (C-65)";
+        ProgramTestHolds, "program-test-holds", "a program's tests are not evaluated when it is applied (C-66)";
+        UnknownIsLoading, "unknown-is-loading", "an unknown outcome gets the error after which clients repeat (C-67)";
+        LeaderNotAwaited, "leader-not-awaited", "a relayed write is refused at once without a leader (C-68)";
+        ForwardedTwice, "forwarded-twice", "a forwarded write without a verdict is sent again (C-69)";
+        SelectIgnored, "select-ignored", "all databases are database 0 (C-70)";
+        AnyScriptRuns, "any-script-runs", "an unknown script is run as a known one (C-71)";
+        WallTimeKept, "wall-time-kept", "a wall-clock deadline is not made relative (C-72)";
+        CursorLeavesRange, "cursor-leaves-range", "a cursor leads a scan out of its range (C-73)";
+        LengthNotChecked, "length-not-checked", "an oversized value is awaited before it is refused (C-74)";
         // formation
         FormedByMajority, "formed-by-majority", "a cluster is formed before all its members have met (C-17)";
         FormatLeavesEarly, "format-leaves-early", "a Format is given before it is durable (C-17)";

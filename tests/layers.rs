@@ -30,6 +30,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("kv", &["protocol", "pool", "limits"]),
     ("wal", &["protocol", "disk", "limits", "random", "exit"]),
     ("net", &["protocol", "pool", "mailbox", "limits", "time", "exit", "logging"]),
+    ("resp", &["limits"]),
     ("space", &["protocol", "disk", "limits"]),
     ("replica", &["raft", "kv", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),
@@ -38,8 +39,8 @@ const ROOMS: &[(&str, &[&str])] = &[
     (
         "node",
         &[
-            "audit", "protocol", "limits", "time", "random", "exit", "disk", "metrics", "raft", "kv", "wal", "space",
-            "replica", "snapshot",
+            "resp", "audit", "protocol", "limits", "time", "random", "exit", "disk", "metrics", "raft", "kv", "wal",
+            "space", "replica", "snapshot",
         ],
     ),
     (
@@ -89,7 +90,7 @@ const MEMBERS: &[(&str, &str)] =
     &[("protocol", "protocol/src"), ("client", "tools/client/src"), ("cli", "tools/cli/src"), ("bench", "bench/src")];
 
 /// Rooms without a thread, clock, socket or file of their own, and what they may not name.
-const PURE: &[&str] = &["protocol", "raft", "replica", "kv", "limits", "random", "node"];
+const PURE: &[&str] = &["protocol", "raft", "replica", "kv", "limits", "random", "node", "resp"];
 const IMPURE: &[&str] =
     &["std::fs", "std::net", "std::time::Instant", "std::time::SystemTime", "std::thread", "std::env", "mio::"];
 

@@ -3,6 +3,7 @@
 
 use crate::error::DecodeError;
 use crate::ids::{Index, Sequence, SessionId};
+use crate::program::{Program, PROGRAM_LEVEL};
 use crate::transaction::Transaction;
 use crate::users::{UserChange, USERS_LEVEL};
 
@@ -95,6 +96,8 @@ pub enum Command<'a> {
     OfferSession,
     /// Changes a user or its permissions (C-59).
     ChangeUsers(UserChange<'a>),
+    /// String operations at one revision (C-66). Only servers write it.
+    Program(Program<'a>),
 }
 
 /// What changes one key: a command, or a part of a batch. Each is the [`Command`] of the same name.
@@ -195,6 +198,7 @@ impl<'a> Command<'a> {
             Self::KeepLeases(_) | Self::CloseLease { .. } => KEEP_LEASES_LEVEL,
             Self::OfferSession => SINGLE_WRITE_LEVEL,
             Self::ChangeUsers(_) => USERS_LEVEL,
+            Self::Program(_) => PROGRAM_LEVEL,
             _ => 0,
         }
     }

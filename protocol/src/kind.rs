@@ -132,6 +132,10 @@ kinds! {
     Format = 0xd0, "FORMAT";
     /// [`crate::message::Message::Watched`].
     Watched = 0xd1, "WATCHED";
+    /// [`crate::message::Message::Forward`].
+    Forward = 0xd2, "FORWARD";
+    /// [`crate::message::Message::ForwardReply`].
+    ForwardReply = 0xd3, "FORWARD_REPLY";
     /// [`crate::snapshot::Transfer::Fetch`].
     SnapshotFetch = 0xe0, "SNAPSHOT_FETCH";
     /// [`crate::snapshot::Transfer::Chunk`].

@@ -2,6 +2,7 @@
 
 use crate::entry::{Chain, Entry, EntryId};
 use crate::format::Format;
+use crate::forward::{Verdict, Write};
 use crate::ids::{ClusterId, Incarnation, Index, NodeId, Round, Term};
 use crate::kind::Kind;
 
@@ -83,6 +84,20 @@ pub enum Message {
     Format(Format),
     /// Clients watch at the sender, and may go on at the receiver: it is to record changes (C-45). Not part of Raft.
     Watched,
+    /// A client's write, for the leader of the envelope's term (C-69). Not part of Raft.
+    Forward {
+        /// Chosen by the sender; unique among its writes.
+        number: u64,
+        /// The write.
+        write: Write,
+    },
+    /// Answer to [`Message::Forward`].
+    ForwardReply {
+        /// The write's number.
+        number: u64,
+        /// Its end.
+        verdict: Verdict,
+    },
 }
 
 /// A durable snapshot that its holder can serve.
@@ -194,6 +209,8 @@ impl Message {
             Self::TimeoutNow => Kind::TimeoutNow,
             Self::Format(_) => Kind::Format,
             Self::Watched => Kind::Watched,
+            Self::Forward { .. } => Kind::Forward,
+            Self::ForwardReply { .. } => Kind::ForwardReply,
         }
     }
 }

@@ -11,10 +11,12 @@ use common::writer::chained;
 use common::{OwnedBody, OwnedEvents, OwnedReply, OwnedRequest, OwnedTransfer, OwnedVersioned, Sample};
 use raftkv_protocol::command::{BatchBuilder, Command, Leases, Operation};
 use raftkv_protocol::format::{Format, Hello, HelloReply, Life, Member, Purpose, Refusal};
+use raftkv_protocol::forward::{Verdict, Write};
 use raftkv_protocol::kind::Kind;
 use raftkv_protocol::members::{MemberState, Members, Vote, WaitingNode};
 use raftkv_protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
 use raftkv_protocol::password::PasswordHash;
+use raftkv_protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When};
 use raftkv_protocol::receipt::{MemberTimes, Receipt, Stage};
 use raftkv_protocol::reply::{
     Answer, Build, Detail, Effect, Fate, KeyEnd, MemberStatus, NodeStatus, OpenLease, Reason, RefusedOperation,
@@ -613,6 +615,26 @@ fn peer_messages() -> Vec<(&'static str, &'static str, Sample)> {
         ("timeout_now", "Campaign now.", message(Message::TimeoutNow)),
         ("watched", "Clients watch at the sender.", message(Message::Watched)),
         (
+            "forward",
+            "Write 7, of user 2: open a session.",
+            message(Message::Forward {
+                number: 7,
+                write: Write {
+                    user: UserId(2),
+                    body: vec![7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0].into(),
+                    ..Write::default()
+                },
+            }),
+        ),
+        (
+            "forward_reply",
+            "Write 7 brought the number 42.",
+            message(Message::ForwardReply {
+                number: 7,
+                verdict: Verdict::One(StepResult::Number { sum: 42, created: true }),
+            }),
+        ),
+        (
             "format",
             "The cluster's birth certificate: three members with their incarnations.",
             message(Message::Format(format)),
@@ -672,6 +694,7 @@ fn commands_are_encoded_as_committed() {
     let query = Command::QueryOutcome { session: SessionId(42), sequence: Sequence(7) };
     let hash = PasswordHash::new(b"secret", [b's'; 16]);
     let of_app = |action| Command::ChangeUsers(UserChange { name: "app", action });
+    let program = every_operation();
     let commands = [
         ("put", "put hello = raftkv", Command::Put { key: b"hello", value: b"raftkv" }),
         ("update", "update hello = an empty value", Command::Update { key: b"hello", value: b"" }),
@@ -697,6 +720,7 @@ fn commands_are_encoded_as_committed() {
         ("keep_leases", "lease 42 is used", Command::KeepLeases(Leases::one(&[42, 0, 0, 0, 0, 0, 0, 0]))),
         ("close_lease", "end lease 42", Command::CloseLease { lease: SessionId(42) }),
         ("offer_session", "ask for the id of a single-write session", Command::OfferSession),
+        ("program", "operations 1 to 20 on k, with v and 7 as operands", Command::Program(program.program().unwrap())),
         (
             "add_user",
             "add app with the password secret; the salt is sixteen times s",
@@ -790,4 +814,27 @@ fn entries_are_encoded_as_committed() {
         assert_eq!((entry.verify_body(), entry.verify_chain(chain)), (Ok(()), Ok(())));
         chain = entry.header.chain;
     }
+}
+
+/// The conditions take turns, and every second instruction reports.
+fn every_operation() -> ProgramBuilder {
+    let tests = [
+        Test::Exists,
+        Test::ValueIs(b"v"),
+        Test::RevisionIs(7),
+        Test::Expires,
+        Test::EndsBefore(7),
+        Test::EndsAfter(7),
+    ];
+    let reads = [Property::Value, Property::Length, Property::TimeLeft, Property::Revision].map(Op::Get);
+    let values = [Op::Set(b"v", 7), Op::Replace(b"v"), Op::Remove, Op::Add(7), Op::AddFraction(b"v")];
+    let others = [Op::Append(b"v", 7), Op::Expire(7), Op::Extend(7), Op::Rename(b"v")];
+    let ops = [&tests.map(Op::Test)[..], &[Op::Stop], &reads, &values, &others].concat();
+    let mut program = ProgramBuilder::default();
+    for (at, op) in ops.iter().enumerate() {
+        let when = [When::Always, When::Held, When::Failed][at % 3];
+        program.push(Instruction { key: if at == 0 { b"k" } else { b"" }, op: *op, when, reports: at % 2 == 1 });
+    }
+    assert!(program.instructions().map(|one| one.op).eq(ops));
+    program
 }

@@ -2,18 +2,19 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use cli::notation::plain;
+use cli::notation::{plain, Millis};
 use client::Address;
 use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
 
 use super::machine::{is_local, look_up, way_to, Way};
 use super::source::Typed;
-use super::{refuse, tls, ConfigError, Listen, Settings};
+use super::{bounded, refuse, tls, ConfigError, Listen, Settings};
 use crate::limits;
 use crate::net::listen::{joined, ListenAt};
 use crate::net::port::Port;
-use crate::server::AdminListen;
+use crate::server::{AdminListen, RedisConfig};
+use crate::time::Span;
 
 /// The places where a node listens.
 pub(super) struct Places {
@@ -190,6 +191,24 @@ fn admin(
         let address = SocketAddr::from(([127, 0, 0, 1], port));
         AdminListen { at: ListenAt { name: address.to_string(), addresses: Ok(vec![address]) }, is_asked_for: false }
     }))
+}
+
+/// The Redis ports, which are off unless they are asked for, and their settings.
+pub(super) fn redis(typed: &Typed, warnings: &mut Vec<String>) -> Result<RedisConfig, ConfigError> {
+    let settings = &typed.settings;
+    let mut at = |port, key, given: &Option<Listen>| match given {
+        Some(Listen::At(text)) => place(typed, port, key, text, &[], warnings).map(Some),
+        Some(Listen::Off) | None => Ok(None),
+    };
+    let wait = settings.redis_leader_wait.unwrap_or(Millis(limits::redis::LEADER_WAIT_MS));
+    Ok(RedisConfig {
+        listen: [
+            at(Port::Redis, "listen-redis", &settings.listen_redis)?,
+            at(Port::RedisCluster, "listen-redis-cluster", &settings.listen_redis_cluster)?,
+        ],
+        leader_wait: Span::millis(bounded(typed, "redis-leader-wait", wait, wait.0)?.0),
+        may_flush_db0: settings.redis_flush_db0 == Some(true),
+    })
 }
 
 /// The only member of a cluster without `--peers`.

@@ -93,6 +93,18 @@ settings! {
     /// Where to serve only /livez and /readyz, to anybody, or `off` [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_PROBES", value_parser = reader::<Listen>("listen-probes"), value_name = "HOST:PORT")]
     listen_probes: Listen,
+    /// Where to listen for plain and Sentinel clients of Redis; by convention three above the port for clients [default: off]
+    #[arg(long, env = "RAFTKV_LISTEN_REDIS", value_parser = reader::<Listen>("listen-redis"), value_name = "HOST:PORT")]
+    listen_redis: Listen,
+    /// Where to listen for clients of Redis Cluster; by convention four above the port for clients [default: off]
+    #[arg(long, env = "RAFTKV_LISTEN_REDIS_CLUSTER", value_parser = reader::<Listen>("listen-redis-cluster"), value_name = "HOST:PORT")]
+    listen_redis_cluster: Listen,
+    /// How long a Redis command waits for a leader before it gets LOADING [default: 1500ms]
+    #[arg(long, env = "RAFTKV_REDIS_LEADER_WAIT", value_parser = reader::<Millis>("redis-leader-wait"), value_name = "TIME")]
+    redis_leader_wait: Millis,
+    /// Let FLUSHDB empty database 0, which also holds the keys of all other clients [default: false]
+    #[arg(long, env = "RAFTKV_REDIS_FLUSH_DB0", value_parser = reader::<bool>("redis-flush-db0"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    redis_flush_db0: bool,
     /// Address for clients that the cluster tells others [default: this node's entry in --peers]
     #[arg(long, env = "RAFTKV_ADVERTISE_CLIENT", value_name = "HOST:PORT")]
     advertise_client: String,

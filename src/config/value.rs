@@ -46,6 +46,8 @@ impl Bounds {
             "election-timeout" | "heartbeat" => {
                 Some(Bounds { min: 1, max: limits::ELECTION_TIMEOUT_MS_MAX, unit: Unit::Millis })
             }
+            // Reads wait for their permission as long, also while there is a leader.
+            "redis-leader-wait" => Some(Bounds { min: 100, max: limits::REQUEST_DEADLINE_MS_MAX, unit: Unit::Millis }),
             "replace-lost-disk" => Some(Bounds {
                 min: limits::REPLACE_LOST_DISK_MS_MIN,
                 max: limits::REPLACE_LOST_DISK_MS_MAX,

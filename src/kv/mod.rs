@@ -22,8 +22,10 @@ mod fifo;
 mod loom_tests;
 #[cfg(all(test, not(loom)))]
 mod model_tests;
+mod numbers;
 mod operations;
 mod outcome;
+mod program;
 #[cfg(all(test, not(loom)))]
 mod replace_tests;
 mod restored;
@@ -54,8 +56,10 @@ use sessions::{Met, Origin, Sessions};
 use view::Purpose;
 
 pub use changes::{Changes, Noted};
+pub use numbers::integer;
 pub use operations::Found;
 pub use outcome::{Executed, Fate, Outcome, Refusal, Reply};
+pub use program::property;
 pub use restored::{Contents, Restored};
 pub use sessions::{Session, SessionError};
 pub use skiplist::{Builder, Built, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired, ViewPinned, WithEnds};

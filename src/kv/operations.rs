@@ -82,6 +82,7 @@ impl<'s> Applying<'s> {
     pub(super) fn execute(&mut self, command: &Command<'_>) -> (Outcome, Option<Results>) {
         match command {
             Command::Transaction(transaction) => self.transaction(transaction),
+            Command::Program(program) => self.program(program),
             _ => (self.apply(command), None),
         }
     }
@@ -316,7 +317,7 @@ impl<'a> Draft<'a> {
 }
 
 impl Decimal {
-    fn new(number: i64) -> Self {
+    pub(super) fn new(number: i64) -> Self {
         let mut text = [0; 20];
         let mut start = text.len();
         let mut rest = number.unsigned_abs();

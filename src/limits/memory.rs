@@ -67,6 +67,12 @@ pub fn holders(shape: &Shape) -> Vec<Holder> {
         line_of("blocks for small commands", (io_threads + 1) * bytes(ARENA_BLOCKS_MAX * ARENA_BYTES)),
         line_of("newest changes, for those who watch", bytes(WATCH_HISTORY_BYTES) + GROWN * batch),
         line_of("ranges that clients watch", io_threads * 2 * bytes(WATCHED_KEY_BYTES_MAX + WATCHES_MAX * 256)),
+        line_of(
+            "transactions, cursors and forwarded writes of Redis clients",
+            io_threads * GROWN * bytes(redis::HELD_BYTES_MAX + redis::REPLY_BYTES_MAX)
+                + bytes(redis::CURSOR_BYTES_MAX + redis::RELAYED_BYTES_MAX)
+                + peers * bytes(redis::FORWARDED_BYTES_MAX + redis::VERDICT_BYTES_MAX),
+        ),
         line_of("recent entries", ENTRIES_TAKE * bytes(RAFT_TAIL_BYTES_MAX)),
         line_of("writes that are not committed", ENTRIES_TAKE * uncommitted),
         line_of("what is written to the log at a time", GROWN * uncommitted),

@@ -91,7 +91,14 @@ impl Connection {
 
     /// Reads once. Take all frames after it. `frame_bytes_max` bounds what a buffer is taken for.
     pub fn fill(&mut self, buffers: &mut Buffers, frame_bytes_max: usize) -> io::Result<Filled> {
-        let Some(buffer) = self.incoming.room(buffers, frame_bytes_max) else {
+        // A wrong length is reported by `next_frame`; here it only must not take a buffer.
+        let needed = frame::needed(self.incoming.untaken(), frame_bytes_max).unwrap_or(frame::HEADER_BYTES);
+        self.fill_up_to(buffers, needed)
+    }
+
+    /// Reads once, into a buffer that holds at least `needed` bytes: more than are untaken.
+    pub fn fill_up_to(&mut self, buffers: &mut Buffers, needed: usize) -> io::Result<Filled> {
+        let Some(buffer) = self.incoming.room(buffers, needed) else {
             return Ok(Filled::NoBuffer);
         };
         let (n, filled) = match self.stream.receive(buffer.spare_mut())? {
@@ -144,6 +151,11 @@ impl Incoming {
         }
     }
 
+    /// Counts so many of the untaken bytes as taken.
+    pub fn take(&mut self, bytes: usize) {
+        self.taken += bytes;
+    }
+
     /// The bytes that no frame was made of yet.
     pub fn untaken(&self) -> &[u8] {
         self.buffer.as_ref().map_or(&[], |buffer| &buffer[self.taken..])
@@ -160,10 +172,8 @@ impl Incoming {
     }
 
     /// A buffer with room for the rest of the frame that has begun.
-    fn room(&mut self, buffers: &mut Buffers, frame_bytes_max: usize) -> Option<&mut Buffer> {
+    fn room(&mut self, buffers: &mut Buffers, needed: usize) -> Option<&mut Buffer> {
         self.release(buffers);
-        // A wrong length is reported by `next_frame`; here it only must not take a buffer.
-        let needed = frame::needed(self.untaken(), frame_bytes_max).unwrap_or(frame::HEADER_BYTES);
         match &mut self.buffer {
             Some(buffer) if buffer.capacity() >= needed => buffer.consume(self.taken),
             _ => {

@@ -10,8 +10,9 @@ use std::io::{self, ErrorKind, IoSlice, Write};
 use bytes::Bytes;
 use protocol::format::{Hello, HelloReply};
 use protocol::frame::{self, Frame, FrameError};
-use protocol::message::Envelope;
+use protocol::message::{Envelope, Message};
 
+use crate::limits::redis::VERDICT_BYTES_MAX;
 use crate::limits::tls::RECORD_BYTES_MAX;
 use crate::limits::{
     PEER_BODY_BY_REFERENCE_BYTES_MIN, PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX, PEER_READ_BUFFER_BYTES,
@@ -148,7 +149,9 @@ impl PeerConnection {
     /// Queues a message. False: too much is queued already, and the message is dropped, which Raft survives.
     #[must_use]
     pub fn send(&mut self, envelope: &Envelope) -> bool {
-        if self.outgoing.queued + envelope.encoded_len() > PEER_QUEUE_BYTES_MAX {
+        // Nobody repeats a verdict: without it, the outcome of its write is unknown.
+        let more = if matches!(envelope.message, Message::ForwardReply { .. }) { VERDICT_BYTES_MAX } else { 0 };
+        if self.outgoing.queued + envelope.encoded_len() > PEER_QUEUE_BYTES_MAX + more {
             return false;
         }
         self.outgoing.copy(|out| envelope.encode_head(out));
@@ -295,7 +298,7 @@ impl Outgoing {
 mod tests {
     use std::net::{TcpListener, TcpStream as StdStream};
 
-    use protocol::message::{AppendEntries, Message};
+    use protocol::message::AppendEntries;
     use protocol::{Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Term};
 
     use super::*;

@@ -11,6 +11,10 @@ pub enum Port {
     Admin,
     /// The port that has only `/livez` and `/readyz`.
     Probes,
+    /// The port for plain and Sentinel clients of Redis.
+    Redis,
+    /// The port for clients of Redis Cluster.
+    RedisCluster,
 }
 
 /// The protocol that a port speaks inside TLS, or without it.
@@ -25,9 +29,11 @@ pub enum Speech {
     },
 }
 
+const RESP: Speech = Speech::Text { refusal: Some("-ERR this port needs TLS: use rediss:// or redis-cli --tls\r\n") };
+
 impl Port {
     /// All ports, in the order of their declaration.
-    pub const ALL: &[Port] = &[Port::Clients, Port::Peers, Port::Admin, Port::Probes];
+    pub const ALL: &[Port] = &[Port::Clients, Port::Peers, Port::Admin, Port::Probes, Port::Redis, Port::RedisCluster];
 
     fn row(self) -> (&'static str, Speech) {
         match self {
@@ -35,6 +41,8 @@ impl Port {
             Port::Peers => ("peers", Speech::Frames),
             Port::Admin => ("admin requests", Speech::Text { refusal: None }),
             Port::Probes => ("probes", Speech::Text { refusal: None }),
+            Port::Redis => ("Redis clients", RESP),
+            Port::RedisCluster => ("Redis Cluster clients", RESP),
         }
     }
 

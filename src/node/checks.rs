@@ -113,7 +113,9 @@ fn check_session(header: &RequestHeader, request: &Request<'_>) -> Result<(), Re
 /// What only leaders write, and times that no lease has.
 fn check_command(command: &Command<'_>) -> Result<(), Refused> {
     match command {
-        Command::RemoveEnded => Err((Status::BadRequest, Reason::UnknownKind, "clients do not send this command")),
+        Command::RemoveEnded | Command::Program(_) => {
+            Err((Status::BadRequest, Reason::UnknownKind, "clients do not send this command"))
+        }
         Command::OpenLease { ttl_ms } if !limits::LEASE_MS.contains(ttl_ms) => Err((
             Status::BadRequest,
             Reason::Malformed,

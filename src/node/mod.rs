@@ -15,6 +15,7 @@ pub mod old_entries;
 pub mod pages;
 mod rate;
 pub mod receipt;
+pub mod redis;
 pub mod replies;
 pub mod requests;
 pub mod room;

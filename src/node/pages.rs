@@ -46,6 +46,10 @@ impl Pages {
         self.looked < limits::SCANNED_KEYS_PER_TURN
     }
 
+    pub(super) fn charge(&mut self, keys: u64) {
+        self.looked += keys;
+    }
+
     pub(super) fn end_turn(&mut self) {
         self.looked = 0;
     }

@@ -146,7 +146,8 @@ impl Trace {
                 Completion::Read { token, .. } => what == What::Read(*token) && io_loop == reply_to.io_loop,
                 // Its steps' results cost more than their way.
                 Completion::Decided { .. } | Completion::Changes(_) | Completion::History(_) => false,
-                Completion::Credit(_)
+                Completion::Relayed { .. }
+                | Completion::Credit(_)
                 | Completion::View { .. }
                 | Completion::Snapshot { .. }
                 | Completion::Changed { .. }

@@ -13,6 +13,7 @@
 mod access;
 mod answers;
 mod read_lease;
+mod relayed;
 #[cfg(test)]
 mod tests;
 
@@ -40,6 +41,7 @@ use crate::time::{Span, Time};
 pub use access::{deny, Login, Needs};
 pub use answers::{Answer, SnapshotEnd};
 pub use read_lease::Permitted;
+pub use relayed::Heard;
 
 /// Position of the kind in a frame.
 const KIND_AT: usize = 12;
@@ -173,6 +175,8 @@ enum Want {
     Users,
     /// It waits for the current users as a read does.
     Login(Box<Login>),
+    /// The permission alone: a Redis connection looks its keys up itself.
+    Permit,
 }
 
 /// The kind of the frame that begins here; none if too little of it has come.
@@ -228,7 +232,7 @@ impl RequestTable {
     /// costs nothing that lasts.
     pub fn may_take(&self, frame: &[u8]) -> bool {
         match kind_of(frame) {
-            Some(Ok(Kind::Write)) => self.credits > 0 && !self.published.paused() && !self.is_batch_full(),
+            Some(Ok(Kind::Write)) => self.may_write(),
             Some(Ok(Kind::Get | Kind::GetEnd | Kind::Watch | Kind::SnapshotTake | Kind::Lead | Kind::MemberChange)) => {
                 self.credits > 0
             }

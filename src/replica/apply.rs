@@ -50,8 +50,7 @@ impl Replica {
         for some in entries.chunks(limits::WARM_KEYS) {
             let commands: [Option<Command<'_>>; limits::WARM_KEYS] =
                 std::array::from_fn(|position| some.get(position).and_then(command));
-            let operations = commands.iter().flatten().filter_map(Command::operation);
-            self.store.warm(operations.map(|operation| operation.key()));
+            self.store.warm(commands.iter().flatten().filter_map(first_key));
             for (entry, command) in some.iter().zip(&commands) {
                 if effects.stop.is_some() {
                     return; // the process ends: nothing is published, and nobody is answered
@@ -156,6 +155,14 @@ pub fn replay(store: &mut Store, entries: &[Entry]) -> Result<(), String> {
         store.publish(index);
     }
     Ok(())
+}
+
+/// The key that a command of one operation, or a program, looks for first.
+fn first_key<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
+    match command {
+        Command::Program(program) => program.instructions().next().map(|first| first.key),
+        _ => command.operation().map(|operation| operation.key()),
+    }
 }
 
 /// The entry's command, if it is one.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::format::{Format, Hello, Life, Member, Start};
+use protocol::forward::{Verdict, Write};
 use protocol::members::MemberAction;
 use protocol::message::{Envelope, Room};
 use protocol::reply::{OpenLease, Reason};
@@ -125,6 +126,17 @@ pub enum Request {
         /// The user who asks.
         user: UserId,
         /// When the client stops waiting; never [`Time::NEVER`].
+        deadline: Time,
+    },
+    /// A write that is taken to the leader, wherever that is (C-69). Such writes are executed and answered in the order in which they come.
+    Relay {
+        /// Who waits for it.
+        reply_to: ReplyTo,
+        /// The write.
+        write: Write,
+        /// CRC-32C of its body.
+        body_checksum: u32,
+        /// The end of its wait for a leader.
         deadline: Time,
     },
     /// Permission for all linearizable reads of one io-loop iteration (C-18).
@@ -433,6 +445,13 @@ pub enum Completion {
         revision: Index,
         /// What its steps brought, encoded as in the reply.
         results: Arc<[u8]>,
+    },
+    /// The end of a [`Request::Relay`], whose credit its loop returns as it answers.
+    Relayed {
+        /// Who waits for it.
+        reply_to: ReplyTo,
+        /// What became of it.
+        verdict: Verdict,
     },
     /// Entries were applied; all that they did to keys.
     Changes(Arc<Changes>),

@@ -39,6 +39,7 @@ mod read_lease;
 mod reads;
 mod reclaim;
 mod refusal;
+mod relay;
 mod requests;
 mod room;
 mod snapshots;
@@ -81,6 +82,7 @@ use pending::{End, Pending};
 pub(crate) use published::{Names, Numbers};
 use reads::Reads;
 use reclaim::Reclaim;
+use relay::Relay;
 use room::OwnRoom;
 use snapshots::Snapshots;
 use transfer::Transfer;
@@ -103,6 +105,7 @@ pub struct Replica {
     store: Store,
     pending: Pending,
     waiting: WaitingWrites,
+    relay: Relay,
     /// The last write that was proposed, of those that are no group yet.
     proposed: Option<Index>,
     reads: Reads,
@@ -174,6 +177,7 @@ impl Replica {
             store,
             pending: Pending::new(),
             waiting: WaitingWrites::default(),
+            relay: Relay::new(settings.boot),
             proposed: None,
             reads: Reads::default(),
             reads_by: ReadsBy::Round,
@@ -314,6 +318,7 @@ impl Replica {
     pub fn effects(&mut self, now: Time, effects: &mut Effects) {
         effects.clear();
         self.keep_gathered(now);
+        self.send_relayed(now);
         std::mem::swap(effects, &mut self.outbox);
         if matches!(self.phase, Phase::Forming) {
             self.try_to_form(now, effects);
@@ -332,6 +337,7 @@ impl Replica {
             self.answer_reads(effects);
             self.announce_watches(effects);
         }
+        self.answer_relayed(now, effects);
         self.reclaim.look(now, &mut self.store);
         self.formation.give(now, &mut effects.messages);
         effects.seen = self.formation.take_seen();
@@ -367,6 +373,7 @@ impl Replica {
             self.formation.next_deadline(),
             self.pending.next_deadline(),
             self.waiting.next_deadline(),
+            self.relay.next_deadline(),
             self.reads.next_deadline(),
             self.views.next_deadline(),
             self.snapshots.next_deadline(),
@@ -425,6 +432,8 @@ impl Replica {
         match envelope.message {
             Message::Format(_) => {}
             Message::Watched => self.record(),
+            Message::Forward { number, write } => self.forwarded(now, envelope.from, envelope.term, number, write),
+            Message::ForwardReply { number, verdict } => self.relay.judge(now, envelope.from, number, verdict),
             Message::TimeoutNow if self.is_stopping => {}
             _ => raft.step(now, raft::Input::Message(envelope)),
         }
@@ -447,6 +456,7 @@ impl Replica {
 
     fn disconnected(&mut self, now: Time, node: NodeId) {
         self.watching.told.remove(&node);
+        self.relay.disconnected(node);
         let was_member = self.formation.has_member(node);
         if !self.formation.disconnected(node) {
             return;
@@ -555,11 +565,13 @@ impl Replica {
                 room: raft.room(),
                 is_state_full: self.room.is_state_full(),
                 refused: self.room.refused(),
-                paused: self.waiting.is_blocked() || self.snapshot_holds_writes_back(),
+                paused: self.waiting.is_blocked() || self.relay.is_full() || self.snapshot_holds_writes_back(),
             };
             self.published.set_numbers(now, &numbers);
             self.published.set_log_time(now, raft.log_time(now), self.snapshots.log_time());
             self.publish_digest(raft);
+        } else {
+            self.published.set_paused(self.relay.is_full());
         }
         if self.names_changed {
             let cluster = if matches!(self.phase, Phase::Member(_)) { self.formation.cluster() } else { ClusterId(0) };

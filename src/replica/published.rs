@@ -124,7 +124,8 @@ pub struct StateSize {
 }
 
 impl Published {
-    pub(crate) fn new(now: Time) -> Self {
+    /// Of a node that knows nothing yet.
+    pub fn new(now: Time) -> Self {
         Self {
             role: AtomicU8::new(Role::Follower as u8),
             standing: AtomicU8::new(Standing::Follows as u8),
@@ -437,6 +438,11 @@ impl Published {
             Err(TryLockError::WouldBlock) => return false,
         }
         true
+    }
+
+    /// While the cluster forms, and there are no other numbers.
+    pub(super) fn set_paused(&self, is_paused: bool) {
+        self.paused.store(is_paused, Ordering::Relaxed);
     }
 
     pub(super) fn count_refused_message(&self) {

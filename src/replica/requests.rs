@@ -10,6 +10,7 @@ use super::effects::{Completion, Effects, ReplyTo, Request, WriteResult};
 use super::level::Raised;
 use super::pending::End;
 use super::reads::Reader;
+use super::relay::RELAY;
 use super::waiting::Waiting;
 use super::{Phase, Replica};
 use crate::raft::{self, Proposal, ProposeError, Raft};
@@ -26,6 +27,9 @@ impl Replica {
             Request::Propose { reply_to, body, body_checksum, session, sequence, user, deadline } => {
                 let proposal = Proposal { kind: EntryKind::Command, session, sequence, user, body, body_checksum };
                 self.write(now, Waiting { reply_to, proposal, deadline });
+            }
+            Request::Relay { reply_to, write, body_checksum, deadline } => {
+                self.relay.push(reply_to, write, body_checksum, deadline)
             }
             Request::Read { io_loop, token, deadline } => self.read(now, Reader { io_loop, token }, deadline),
             Request::OpenView { io_loop, token } => {
@@ -133,6 +137,7 @@ impl Replica {
             End::Answer(reply_to) => {
                 effects.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
             }
+            End::Credit(RELAY) => {}
             End::Credit(io_loop) => {
                 let io_loop = usize::from(io_loop);
                 if self.scratch.credits.len() <= io_loop {

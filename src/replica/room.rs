@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use protocol::command::{Command, Operation};
 use protocol::message::Room;
+use protocol::program::{Instruction, Op};
 use protocol::transaction::{Action, Step};
 
 use super::{Phase, Replica};
@@ -88,6 +89,9 @@ impl Replica {
 }
 
 fn fits(room: Room, command: &Command<'_>, store: &Store) -> bool {
+    if let Command::Program(program) = command {
+        return program.instructions().all(|one| instruction_fits(room, &one, store));
+    }
     if let Command::Transaction(transaction) = command {
         return match room {
             Room::Enough => true,
@@ -107,6 +111,21 @@ fn fits(room: Room, command: &Command<'_>, store: &Store) -> bool {
         Room::NoGrowth => operations.map(|operation| growth(&operation, store)).sum::<i64>() <= 0,
         Room::Removals => operations.all(|operation| matches!(operation, Operation::Remove { .. })),
         Room::None => false,
+    }
+}
+
+/// Each on its own: a removal that could make up for another instruction may be skipped.
+fn instruction_fits(room: Room, Instruction { key, op, .. }: &Instruction<'_>, store: &Store) -> bool {
+    match (room, *op) {
+        (Room::None, _) => false,
+        (Room::Removals, op) => op == Op::Remove || !op.writes(),
+        (Room::NoGrowth, Op::Set(value, _) | Op::Replace(value)) => {
+            growth(&Operation::Update { key, value }, store) <= 0
+        }
+        (Room::NoGrowth, Op::Add(_) | Op::AddFraction(_)) => store.get(key).is_some(),
+        (Room::NoGrowth, Op::Append(..)) => false,
+        (Room::NoGrowth, Op::Rename(to)) => to.len() <= key.len(),
+        (Room::NoGrowth | Room::Enough, _) => true,
     }
 }
 
@@ -180,6 +199,28 @@ mod tests {
         for (command, refused_from) in table {
             for room in [Room::Enough, Room::NoGrowth, Room::Removals, Room::None] {
                 assert_eq!(fits(room, &command, &store), room < refused_from, "{command:?} with {room:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn c41_a_program_is_taken_if_none_of_its_instructions_adds_too_much() {
+        let table = [
+            (Op::Remove, Room::None),
+            (Op::Test(protocol::program::Test::Exists), Room::None),
+            (Op::Set(b"54321", 0), Room::Removals),
+            (Op::Add(1), Room::Removals),
+            (Op::Expire(1), Room::Removals),
+            (Op::Set(b"654321", 0), Room::NoGrowth),
+            (Op::Append(b"6", 9), Room::NoGrowth),
+            (Op::Rename(b"longer"), Room::NoGrowth),
+        ];
+        for (op, refused_from) in table {
+            let mut builder = protocol::program::ProgramBuilder::default();
+            builder.push(Instruction { key: b"here", op, when: protocol::program::When::Always, reports: true });
+            let command = Command::Program(builder.program().expect("one"));
+            for room in [Room::Enough, Room::NoGrowth, Room::Removals, Room::None] {
+                assert_eq!(fits(room, &command, &store()), room < refused_from, "{op:?} with {room:?}");
             }
         }
     }

@@ -38,6 +38,7 @@ use crate::net::stream::{Origin, Stream};
 use crate::node::caller::Caller;
 use crate::node::checks::SizeLimits;
 use crate::node::receipt::What;
+use crate::node::redis::FrontEnd;
 use crate::node::requests::{Answer, ExplainedRead, RequestTable};
 use crate::pool::Buffers;
 use crate::system;
@@ -77,6 +78,7 @@ pub(super) struct IoLoop {
     clients: Sockets<Client>,
     /// Checks, admits and answers the clients' requests.
     table: RequestTable,
+    redis: FrontEnd,
     process: Arc<Process>,
     recorder: Recorder,
     /// Connections that may have something to read.
@@ -119,6 +121,7 @@ impl IoLoop {
             buffers: pool.buffers(),
             frame_bytes_max: live.frame_bytes_max(),
             table: RequestTable::new(number, published.clone(), config.credits, size_limits(live)),
+            redis: FrontEnd::new(process.redis.clone(), system::random()?),
             recorder: process.recorder(),
             process,
             readable: Vec::new(),
@@ -147,6 +150,7 @@ impl IoLoop {
         let now = system::now();
         events.iter().filter(|event| event.token() != WAKER).for_each(|event| self.ready(event));
         self.take_completions();
+        self.announce_leader();
         self.adopt(now);
         self.frame_bytes_max = self.process.live.frame_bytes_max();
         self.table.set_sizes(size_limits(&self.process.live));
@@ -282,6 +286,7 @@ impl IoLoop {
         let Some(Ready { key, readable, writable, ends }) = self.clients.ready(event) else { return };
         self.clients[key].ends |= ends;
         if readable {
+            self.clients[key].is_drained = false;
             self.note_readable(key);
         }
         if writable {
@@ -331,7 +336,10 @@ impl IoLoop {
         self.recorder.count(Counter::ClientConnections);
         self.recorder.add(Counter::ClientConnectionsPlain, (stream.origin() == Origin::Plain).into());
         match self.clients.insert(Some(Patience::CLIENT), Client::new(now, stream)) {
-            Ok(key) => self.note_readable(key),
+            Ok(key) => {
+                self.open_redis(now, key);
+                self.note_readable(key);
+            }
             Err((error, _)) => {
                 warn!("cannot use a client's connection: {error}");
                 self.process.gauges.clients[usize::from(self.number)].fetch_sub(1, Ordering::Relaxed);
@@ -369,6 +377,9 @@ impl IoLoop {
     fn take_out(&mut self, key: Key) -> Option<Client> {
         let (client, _) = self.clients.take(key)?;
         self.table.closed(id_of(key), &client.owed, self.links.requests.batch().requests());
+        if let Some(redis) = &client.redis {
+            self.redis.close(redis);
+        }
         self.unsent.forget(&client);
         self.process.gauges.clients[usize::from(self.number)].fetch_sub(1, Ordering::Relaxed);
         Some(client)

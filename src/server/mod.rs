@@ -72,7 +72,7 @@ use peers::Peers;
 use process::Process;
 use raft_loop::RaftLoop;
 use running::Server;
-pub use settings::{AdminListen, Config, TlsConfig, RELOADABLE};
+pub use settings::{AdminListen, Config, RedisConfig, TlsConfig, RELOADABLE};
 use threads::Place;
 use wal_loop::WalLoop;
 
@@ -210,6 +210,11 @@ fn start_logging(config: &Config) -> Result<(), StartError> {
 /// The sockets that the io threads serve. A server goes on without the one in its data directory: not every file system has sockets.
 fn listen_clients(config: &Config) -> Result<Listeners, StartError> {
     let mut listeners = listen(Port::Clients, &config.listen_client)?;
+    for (port, at) in [Port::Redis, Port::RedisCluster].into_iter().zip(&config.redis.listen) {
+        let Some(at) = at else { continue };
+        listeners.extend(listen(port, at)?);
+        info!("the port for {} is {at}", port.whom());
+    }
     match LocalListener::bind(&config.data) {
         Ok(listener) => listeners.extend(Listeners::local(listener)),
         Err(error) => warn!("cannot listen on {}: {error}; going on without", config.data.join(local::NAME).display()),

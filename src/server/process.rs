@@ -16,7 +16,9 @@ use crate::limits;
 use crate::logging;
 use crate::metrics::{Metrics, Recorder};
 use crate::net::stream::{Origin, Remote, Stream};
+use crate::node::redis;
 use crate::pool::Pool;
+use crate::random::SplitMix64;
 use crate::replica::Published;
 use crate::time::Time;
 
@@ -32,6 +34,7 @@ pub(super) struct Process {
     pub(super) live: Live,
     pub(super) published: Arc<Published>,
     pub(super) metrics: Metrics,
+    pub(super) redis: Arc<redis::Shared>,
     pub(super) passwords: Passwords,
     pub(super) gauges: Gauges,
     pub(super) background: Background,
@@ -53,6 +56,7 @@ impl Process {
         let kept = limits::OPEN_FILES_KEPT + for_tls + 2 * usize::from(config.io_threads);
         Process {
             live: Live::new(&config),
+            redis: Arc::new(redis::Shared::new(config.of_redis(), started, SplitMix64::new(started.0).draw())),
             passwords: Passwords::new(published.clone()),
             published,
             metrics: Metrics::default(),

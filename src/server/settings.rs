@@ -12,6 +12,7 @@ use crate::limits;
 use crate::logging;
 use crate::net::listen::ListenAt;
 use crate::net::tls::{Credentials, Files, Mode};
+use crate::node::redis;
 use crate::node::starts::Starts;
 use crate::raft::Tuning;
 use crate::replica::{self, ReadsBy};
@@ -43,6 +44,8 @@ pub struct Config {
     pub listen_peer: ListenAt,
     /// Where `/metrics`, `/livez`, `/readyz` and `/status` are; none = nowhere.
     pub listen_admin: Option<AdminListen>,
+    /// The Redis ports.
+    pub redis: RedisConfig,
     /// Where only `/livez` and `/readyz` are; none = nowhere.
     pub listen_probes: Option<ListenAt>,
     /// The network is trusted.
@@ -102,7 +105,12 @@ impl Config {
     pub fn unknown_name(&self) -> Option<&str> {
         let admin = self.listen_admin.as_ref().map(|admin| &admin.at);
         let places = [Some(&self.listen_client), Some(&self.listen_peer), admin, self.listen_probes.as_ref()];
-        places.into_iter().flatten().find_map(|place| place.addresses.as_ref().err()).map(String::as_str)
+        places
+            .into_iter()
+            .flatten()
+            .chain(self.redis.listen.iter().flatten())
+            .find_map(|place| place.addresses.as_ref().err())
+            .map(String::as_str)
     }
 
     /// For the replica. `formation`: what a restored node forms; others form a random cluster of the settings' members, and a node
@@ -142,10 +150,20 @@ impl Config {
         })
     }
 
+    /// For the Redis front end.
+    pub(super) fn of_redis(&self) -> redis::Settings {
+        let port = |at: &ListenAt| Some(i32::from(at.addresses.as_ref().ok()?.first()?.port()));
+        let offset = |at: &Option<ListenAt>| Some(port(at.as_ref()?)? - port(&self.listen_client)?);
+        let RedisConfig { ref listen, leader_wait, may_flush_db0 } = self.redis;
+        let port_offsets = listen.each_ref().map(|at| offset(at).unwrap_or(0));
+        redis::Settings { id: self.id, leader_wait, may_flush_db0, port_offsets }
+    }
+
     /// The keys whose values differ. Where a default follows from another key, only that one is named.
     pub(super) fn differences(&self, new: &Config) -> Vec<&'static str> {
         let admin = |config: &Config| config.listen_admin.as_ref().map(|admin| admin.at.name.clone());
         let probes = |config: &Config| config.listen_probes.as_ref().map(|at| at.name.clone());
+        let redis = |config: &Config, port: usize| config.redis.listen[port].as_ref().map(|at| at.name.clone());
         let differs = [
             ("id", self.id != new.id),
             ("name", self.name != new.name),
@@ -158,6 +176,10 @@ impl Config {
             ("listen-client", self.listen_client.name != new.listen_client.name),
             ("listen-peer", self.listen_peer.name != new.listen_peer.name),
             ("listen-admin", admin(self) != admin(new)),
+            ("listen-redis", redis(self, 0) != redis(new, 0)),
+            ("listen-redis-cluster", redis(self, 1) != redis(new, 1)),
+            ("redis-leader-wait", self.redis.leader_wait != new.redis.leader_wait),
+            ("redis-flush-db0", self.redis.may_flush_db0 != new.redis.may_flush_db0),
             ("listen-probes", probes(self) != probes(new)),
             ("tls", self.tls_mode() != new.tls_mode()),
             ("insecure", self.is_insecure != new.is_insecure),
@@ -271,6 +293,17 @@ impl Live {
         self.is_level_held.store(new.is_level_held, Ordering::Relaxed);
         self.reads_by.store(new.reads_by as u8, Ordering::Relaxed);
     }
+}
+
+/// The settings for Redis clients.
+#[derive(Clone, Debug, Default)]
+pub struct RedisConfig {
+    /// The plain port and the cluster port; none = off.
+    pub listen: [Option<ListenAt>; 2],
+    /// How long a command waits for a leader.
+    pub leader_wait: Span,
+    /// Whether FLUSHDB may empty database 0.
+    pub may_flush_db0: bool,
 }
 
 /// Where the admin endpoints are.

@@ -20,6 +20,7 @@ use crate::command::{
 };
 use crate::error::DecodeError;
 use crate::ids::{Sequence, SessionId};
+use crate::program::Program;
 use crate::transaction::Transaction;
 use crate::users::UserChange;
 use crate::wire::{put_count, Fields};
@@ -46,12 +47,14 @@ const KEEP_LEASES: u8 = 14;
 const CLOSE_LEASE: u8 = 15;
 pub(crate) const OFFER_SESSION: u8 = 16;
 const CHANGE_USERS: u8 = 17;
+const PROGRAM: u8 = 20;
 
 impl<'a> Command<'a> {
     /// Bytes that [`Command::encode`] appends.
     pub fn encoded_len(&self) -> usize {
         match self {
             Self::Batch(batch) => COMMAND_HEADER_BYTES + batch.encoded.len(),
+            Self::Program(program) => COMMAND_HEADER_BYTES + program.encoded.len(),
             Self::OpenSession | Self::OfferSession | Self::CloseSession | Self::KeepAlive | Self::RemoveEnded => {
                 COMMAND_HEADER_BYTES
             }
@@ -70,6 +73,10 @@ impl<'a> Command<'a> {
             Self::Batch(batch) => {
                 put_head(out, BATCH, batch.count as usize, 0);
                 out.put_slice(batch.encoded);
+            }
+            Self::Program(program) => {
+                put_head(out, PROGRAM, program.count as usize, 0);
+                out.put_slice(program.encoded);
             }
             Self::OpenSession => put_head(out, OPEN_SESSION, 0, 0),
             Self::OfferSession => put_head(out, OFFER_SESSION, 0, 0),
@@ -134,7 +141,7 @@ impl<'a> Command<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
         let kind = fields.u8("command kind")?;
-        if !(PUT..=CHANGE_USERS).contains(&kind) {
+        if !(PUT..=CHANGE_USERS).contains(&kind) && kind != PROGRAM {
             return Err(DecodeError::UnknownCommand(kind));
         }
         if (PUT..=INCREMENT).contains(&kind) {
@@ -147,6 +154,9 @@ impl<'a> Command<'a> {
         fields.zeroes(4, "command reserved")?;
         if kind == BATCH {
             return Batch::decode(count, fields).map(Self::Batch);
+        }
+        if kind == PROGRAM {
+            return Program::decode(count, fields).map(Self::Program);
         }
         if kind == TRANSACTION {
             return Transaction::decode(count, fields).map(Self::Transaction);

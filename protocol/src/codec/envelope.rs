@@ -6,6 +6,7 @@ use super::entry::verify_body;
 use crate::entry::{Chain, Entry, EntryHeader, EntryId};
 use crate::error::{ChainError, DecodeError};
 use crate::format::Format;
+use crate::forward::{Verdict, Write};
 use crate::frame::{self, Frame, Out, HEADER_BYTES};
 use crate::ids::{ClusterId, Incarnation, Index, NodeId, Round, Term};
 use crate::kind::{Group, Kind};
@@ -111,6 +112,8 @@ impl Message {
             Self::AppendReply(_) => 80,
             Self::InstallSnapshot(_) => 32,
             Self::TimeoutNow | Self::Watched => 0,
+            Self::Forward { write, .. } => 8 + write.encoded_len(),
+            Self::ForwardReply { verdict, .. } => 8 + verdict.encoded_len(),
             Self::Format(format) => format.encoded_len(),
         }
     }
@@ -137,6 +140,14 @@ impl Message {
                 out.put_u64_le(offer.bytes);
             }
             Self::TimeoutNow | Self::Watched => {}
+            Self::Forward { number, write } => {
+                out.put_u64_le(*number);
+                write.encode(out);
+            }
+            Self::ForwardReply { number, verdict } => {
+                out.put_u64_le(*number);
+                verdict.encode(out);
+            }
             Self::Format(format) => format.encode(out),
         }
     }
@@ -164,6 +175,10 @@ impl Message {
             Kind::InstallSnapshot => Self::InstallSnapshot(SnapshotOffer::decode(term, fields)?),
             Kind::TimeoutNow => Self::TimeoutNow,
             Kind::Watched => Self::Watched,
+            Kind::Forward => Self::Forward { number: fields.u64("number")?, write: Write::decode(fields, keep)? },
+            Kind::ForwardReply => {
+                Self::ForwardReply { number: fields.u64("number")?, verdict: Verdict::decode(fields, keep)? }
+            }
             Kind::Format => {
                 let format = Format::decode(fields.rest())?;
                 fields.take(fields.rest().len(), "format")?;

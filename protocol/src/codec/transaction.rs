@@ -304,7 +304,7 @@ impl<'a> StepResult<'a> {
         }
     }
 
-    fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
+    pub(super) fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
         let (kind, flag) = (fields.u8("result")?, fields.u8("result flag")?);
         fields.zeroes(2, "result reserved")?;
         if flag != 0 && ![4, 5].contains(&kind) {

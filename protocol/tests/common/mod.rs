@@ -246,6 +246,8 @@ impl Sample {
             | Kind::InstallSnapshot
             | Kind::TimeoutNow
             | Kind::Watched
+            | Kind::Forward
+            | Kind::ForwardReply
             | Kind::Format => envelope(kind).prop_map(Self::Envelope).boxed(),
             Kind::SnapshotFetch | Kind::SnapshotChunk | Kind::SnapshotGone => {
                 transfer(kind).prop_map(Self::Transfer).boxed()

@@ -1,6 +1,10 @@
 //! Samples of what nodes tell each other.
 
 use super::*;
+use raftkv_protocol::forward::{Verdict, Write};
+use raftkv_protocol::reply::Reason;
+use raftkv_protocol::transaction::StepResult;
+use raftkv_protocol::{Sequence, SessionId, UserId};
 
 prop_compose! {
     fn append_entries()(
@@ -67,11 +71,33 @@ fn message(kind: Kind) -> BoxedStrategy<Message> {
             .boxed(),
         Kind::TimeoutNow => Just(Message::TimeoutNow).boxed(),
         Kind::Watched => Just(Message::Watched).boxed(),
+        Kind::Forward => (any::<(u64, u32, u64, u64)>(), value())
+            .prop_map(|((number, user, session, sequence), body)| {
+                let (user, session, sequence) = (UserId(user), SessionId(session), Sequence(sequence));
+                Message::Forward { number, write: Write { user, session, sequence, body: body.into() } }
+            })
+            .boxed(),
+        Kind::ForwardReply => {
+            (any::<u64>(), verdict()).prop_map(|(number, verdict)| Message::ForwardReply { number, verdict }).boxed()
+        }
         Kind::Format => (any::<u64>(), vec(member(), 0..5))
             .prop_map(|(cluster, members)| Message::Format(Format { cluster: ClusterId(cluster), members }))
             .boxed(),
         other => panic!("{other} is not a peer message"),
     }
+}
+
+fn verdict() -> impl Strategy<Value = Verdict> {
+    prop::sample::select(vec![
+        Verdict::One(StepResult::Created),
+        Verdict::One(StepResult::Number { sum: -1, created: true }),
+        Verdict::One(StepResult::Mismatch(Index(0))),
+        Verdict::Many(vec![3, 0, 0, 0, 6, 0, 0, 0].into()),
+        Verdict::Stopped,
+        Verdict::ResultsGone,
+        Verdict::NotExecuted(Reason::NotLeader),
+        Verdict::Unknown(Reason::Deadline),
+    ])
 }
 
 pub(super) fn transfer(kind: Kind) -> BoxedStrategy<OwnedTransfer> {

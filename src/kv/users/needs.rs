@@ -22,6 +22,10 @@ impl Users {
                 transaction.conditions().all(|condition| self.may(user, Rights::READ, condition.key))
                     && transaction.steps().all(|step| self.permit_step(user, &step, sessions))
             }
+            Command::Program(program) => program.keys().all(|(key, op)| {
+                (!op.reads() || self.may(user, Rights::READ, key))
+                    && (!op.writes() || self.may(user, Rights::WRITE, key))
+            }),
             // A transaction that only reads is numbered too.
             Command::OpenSession | Command::OfferSession => self.may_somewhere(user, Rights::ALL),
             Command::OpenLease { .. } => self.may_somewhere(user, Rights::WRITE),

@@ -60,6 +60,7 @@ impl Needs {
             HelloReply | Refusal | Reply | Events | SnapshotChunk | SnapshotGone => return None,
             PreVote | PreVoteReply | RequestVote | RequestVoteReply | AppendEntries | AppendReply => return None,
             ReadIndex | ReadIndexReply | TimeoutNow | InstallSnapshot | Format | Watched => return None,
+            Forward | ForwardReply => return None,
         })
     }
 }
@@ -199,7 +200,7 @@ impl Want {
             Want::Get(key) | Want::End(key) => users.may(user, Rights::READ, key),
             Want::Scan(scan) => users.may_range(user, Rights::READ, &scan.from, &scan.to),
             Want::Watch(watch) => watch.0.is_permitted(users, user),
-            Want::Leases(_) | Want::Users | Want::Login(_) => true,
+            Want::Leases(_) | Want::Users | Want::Login(_) | Want::Permit => true,
         }
     }
 }

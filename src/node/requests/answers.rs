@@ -1,5 +1,6 @@
 //! Answers that are due: what the replica has completed, written as replies or postponed.
 
+use protocol::forward::Verdict;
 use protocol::reply::{OpenLease, Reason, ReplyBody};
 use protocol::request::ViewId;
 use protocol::{Index, NodeId, RequestId};
@@ -15,10 +16,12 @@ use crate::time::Time;
 
 /// An answer that is due to a connection.
 #[derive(Debug)]
-pub struct Answer(Due);
+pub struct Answer(pub(super) Due);
 
 #[derive(Debug)]
-enum Due {
+pub(super) enum Due {
+    /// It still holds its credit.
+    Relayed(ReplyTo, Verdict),
     Write(ReplyTo, WriteResult),
     Decided(ReplyTo, Transacted),
     Snapshot(ReplyTo, Result<SnapshotFile, Reason>),
@@ -49,6 +52,7 @@ impl RequestTable {
         }
         match completion {
             Completion::Credit(credits) => self.credits += credits,
+            Completion::Relayed { reply_to, verdict } => due.push(Answer(Due::Relayed(reply_to, verdict))),
             Completion::Write { reply_to, result, credit } => {
                 self.credits += u32::from(credit);
                 due.push(Answer(Due::Write(reply_to, result)));
@@ -147,6 +151,7 @@ impl RequestTable {
         batch: &mut Vec<Request>,
     ) -> Option<SnapshotEnd> {
         match answer.0 {
+            Due::Relayed(..) => unreachable!("answers to Redis connections go through `hear`"),
             Due::Write(reply_to, result) => {
                 connection.owed.replies -= 1;
                 let receipt = self.receipt_of(reply_to);
@@ -243,6 +248,7 @@ impl RequestTable {
             Due::Write(..) | Due::Decided(..) | Due::Snapshot(..) | Due::Led(..) | Due::Changed(..) => {}
             Due::Watch(_) | Due::Progress(_) | Due::Unwatched(..) => {}
             Due::Read(..) | Due::Refused(..) | Due::Leases(..) => self.credits += sabotage!(CreditLost, 1, 0),
+            Due::Relayed(..) => self.credits += 1,
             Due::View(_, view) => {
                 self.credits += 1;
                 self.push_uncredited(Request::CloseView { view }, batch);
@@ -293,6 +299,7 @@ impl RequestTable {
             Want::Leases(_) => {
                 replies::read_refused(connection.out, read.request, Reason::Overload, None, &self.published)
             }
+            Want::Permit => unreachable!("answers to Redis connections go through `hear`"),
             Want::End(key) => {
                 let ends = pinned.found(key).map(|found| found.ends);
                 let log_time = self.published.log_time(self.now);
@@ -353,7 +360,7 @@ impl RequestTable {
     }
 
     /// Of a read that is answered.
-    fn return_credit(&mut self, owed: &mut Owed) {
+    pub(super) fn return_credit(&mut self, owed: &mut Owed) {
         self.credits += 1;
         owed.replies -= 1;
     }
@@ -375,6 +382,7 @@ impl Answer {
         match &self.0 {
             Due::Write(reply_to, _) | Due::Decided(reply_to, _) | Due::Snapshot(reply_to, _) => reply_to.connection,
             Due::Led(reply_to, _) | Due::Changed(reply_to, _) | Due::Leases(reply_to, ..) => reply_to.connection,
+            Due::Relayed(reply_to, _) => reply_to.connection,
             Due::Read(read, _) | Due::View(read, _) | Due::Refused(read, ..) => read.connection,
             Due::Watch(id) | Due::Progress(id) | Due::Unwatched(id, _) => id.connection(),
         }

@@ -3,6 +3,7 @@
 mod backlog;
 mod greeting;
 mod logins;
+mod redis;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +31,10 @@ pub(super) use logins::Verdicts;
 pub(super) struct Client {
     pub(super) connection: Connection,
     stage: Stage,
+    /// Of a connection at a Redis port.
+    pub(super) redis: Option<Box<crate::node::redis::Client>>,
+    /// A Redis client's socket was found empty, and no event has come since: a command that goes on after its wait need not read it.
+    pub(super) is_drained: bool,
     opened: Time,
     /// Its requests without a reply.
     pub(super) owed: Owed,
@@ -93,6 +98,8 @@ impl Client {
             owed: Owed::to(caller_of(&stream)),
             connection: Connection::new(stream),
             stage: Stage::Greeting,
+            redis: None,
+            is_drained: false,
             opened: now,
             is_readable: false,
             is_unsent: false,
@@ -183,6 +190,9 @@ impl IoLoop {
 
     /// Takes frames and reads the socket, in turns with the others.
     fn read_client(&mut self, now: Time, key: Key) {
+        if self.clients[key].redis.is_some() {
+            return self.read_redis(now, key);
+        }
         let mut left = limits::CLIENT_FRAMES_PER_TURN;
         for _ in 0..limits::CLIENT_READS_PER_TURN {
             if self.take_frames(now, key, &mut left) != Stopped::No {
@@ -370,7 +380,7 @@ impl IoLoop {
         if self.due.is_empty() {
             return;
         }
-        let IoLoop { reader, clients, table, links, unsent, due, process, .. } = self;
+        let IoLoop { reader, clients, table, links, unsent, due, readable, process, .. } = self;
         let batch = links.requests.batch().requests();
         let pinned = reader.pin();
         pinned.warm(due.iter().filter_map(Answer::key));
@@ -382,10 +392,16 @@ impl IoLoop {
             };
             let before = client.connection.outgoing.unsent();
             let has_room = client.has_room(unsent.is_spent());
-            if let Some(end) = table.answer(answer, &mut client.asks_as(key), has_room, &pinned, batch) {
+            if let Some(redis) = &mut client.redis {
+                let heard = table.hear(answer, &mut client.owed);
+                let goes_on = heard.is_some_and(|heard| redis.hear(heard, client.connection.outgoing.out()));
+                if goes_on && !std::mem::replace(&mut client.is_readable, true) {
+                    readable.push(key);
+                }
+            } else if let Some(end) = table.answer(answer, &mut client.asks_as(key), has_room, &pinned, batch) {
                 process::snapshot(client.connection.outgoing.out(), end, process);
             }
-            if client.connection.outgoing.unsent() > before || client.waits_for_others() {
+            if client.connection.outgoing.unsent() > before || client.waits_for_others() || client.is_done() {
                 unsent.note(key, client);
             }
         }

@@ -1,6 +1,7 @@
 //! Which connections of a loop have replies to send, and what all of them owe together.
 
 use super::clients::Client;
+use crate::limits;
 use crate::net::sockets::Key;
 
 /// Counted whenever a connection's replies grow, are sent, or are given up with it.
@@ -20,6 +21,15 @@ impl Unsent {
     /// The loop's clients have left so much untaken that nobody's further requests are taken.
     pub(super) fn is_spent(&self) -> bool {
         self.bytes >= self.bytes_max
+    }
+
+    /// The unsent bytes at which a Redis client's commands wait. Only half of the loop's budget is for long pipelines.
+    pub(super) fn pipeline_bytes_max(&self) -> usize {
+        match self.bytes {
+            _ if self.is_spent() => 0,
+            bytes if bytes >= self.bytes_max / 2 => limits::CLIENT_OUT_BYTES_MAX,
+            _ => limits::redis::OUT_BYTES_MAX,
+        }
     }
 
     /// A connection has, or may have, something to send.

@@ -125,7 +125,7 @@ fn start_missing(locked: &mut Locked, outlives: Outlives) -> Result<Vec<(u32, Ch
     let missing: Vec<u32> = (0..locked.state().nodes).filter(|node| locked.state().running(*node).is_none()).collect();
     for node in &missing {
         let first = locked.state().client_port(*node);
-        for port in [first, first + 1, first + 2] {
+        for port in first..first + 5 {
             if TcpListener::bind(("127.0.0.1", port)).is_err() {
                 let mut report = Report::local(format!("port {port}, wanted by node {node}, is taken"), Effect::None);
                 report.exit = BUSY;
@@ -229,6 +229,8 @@ fn foreground(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report
         if tls::authority(&arguments.dir).is_some() { "https" } else { "http" },
         state.client_port(leader) + 2
     ))?;
+    let redis = state.client_port(leader) + 3;
+    output::line(&format!("  redis    127.0.0.1:{redis} (cluster clients: {})", redis + 1))?;
     output::line(&format!("  data     {} (kept between runs; logs beside it)", arguments.dir.display()))?;
     if ran > 0 {
         output::line(&format!("  note     {ran} of the nodes ran already; Ctrl-C stops them too"))?;

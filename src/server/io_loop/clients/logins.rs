@@ -10,7 +10,7 @@ use crate::kv::Users;
 use crate::limits;
 use crate::net::sockets::Key;
 use crate::node::replies;
-use crate::node::requests::{deny, kind_of, Login, Needs};
+use crate::node::requests::{deny, kind_of, Heard, Login, Needs};
 use crate::server::passwords::{Attempt, Verdict};
 use crate::time::{Span, Time};
 
@@ -102,6 +102,10 @@ impl IoLoop {
             ),
             Verdict::Busy => (Status::NotExecuted, Reason::Overload, "too many logins wait: try again in a moment"),
         };
+        if let Some(redis) = &mut client.redis {
+            redis.hear(Heard::Login(if status == Status::Ok { Ok(()) } else { Err(reason) }), out);
+            return;
+        }
         replies::refused(out, request, status, reason, text);
         if status != Status::Ok {
             client.stage = Stage::Closing;

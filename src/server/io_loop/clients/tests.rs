@@ -156,6 +156,7 @@ fn settings() -> Config {
         listen_client: nowhere.clone(),
         listen_peer: nowhere,
         listen_admin: None,
+        redis: Default::default(),
         listen_probes: None,
         is_insecure: false,
         tls: None,

@@ -106,6 +106,9 @@ pub(super) fn spawn(dir: &Path, state: &State, node: u32, outlives: Outlives) ->
     command.args(["serve", "--id", &node.to_string(), "--peers", &state.peers(), "--data"]);
     command.arg(dir.join(format!("node-{node}")));
     super::tls::configure(dir, &mut command);
+    for (flag, offset) in [("--listen-redis", 3), ("--listen-redis-cluster", 4)] {
+        command.args([flag, &format!("127.0.0.1:{}", state.client_port(node) + offset)]);
+    }
     // A cluster for development is described by its directory alone.
     for (name, _) in std::env::vars_os() {
         let settings = name

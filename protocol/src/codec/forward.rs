@@ -1,0 +1,94 @@
+//! The payloads of FORWARD and FORWARD_REPLY behind the write's number.
+
+use bytes::{BufMut, Bytes};
+
+use crate::error::DecodeError;
+use crate::forward::{Verdict, Write};
+use crate::ids::{Sequence, SessionId, UserId};
+use crate::reply::Reason;
+use crate::transaction::{Results, StepResult};
+use crate::wire::{bytes_len, put_bytes, Fields};
+
+impl Write {
+    pub(super) fn encoded_len(&self) -> usize {
+        20 + bytes_len(&self.body)
+    }
+
+    pub(super) fn encode(&self, out: &mut impl BufMut) {
+        out.put_u64_le(self.session.0);
+        out.put_u64_le(self.sequence.0);
+        out.put_u32_le(self.user.0);
+        put_bytes(out, &self.body);
+    }
+
+    pub(super) fn decode(fields: &mut Fields<'_>, keep: impl FnOnce(&[u8]) -> Bytes) -> Result<Self, DecodeError> {
+        Ok(Self {
+            session: SessionId(fields.u64("session")?),
+            sequence: Sequence(fields.u64("sequence")?),
+            user: UserId(fields.u32("user")?),
+            body: keep(fields.bytes("command")?),
+        })
+    }
+}
+
+impl Verdict {
+    pub(super) fn encoded_len(&self) -> usize {
+        1 + match self {
+            Self::One(StepResult::Number { .. } | StepResult::Mismatch(_)) => 12,
+            Self::One(_) => 4,
+            Self::Many(results) => bytes_len(results),
+            Self::Stopped | Self::ResultsGone => 0,
+            Self::NotExecuted(_) | Self::Unknown(_) => 2,
+        }
+    }
+
+    pub(super) fn encode(&self, out: &mut impl BufMut) {
+        match self {
+            Self::One(result) => {
+                out.put_u8(1);
+                result.encode(out);
+            }
+            Self::Many(results) => {
+                out.put_u8(2);
+                put_bytes(out, results);
+            }
+            Self::Stopped => out.put_u8(3),
+            Self::ResultsGone => out.put_u8(4),
+            Self::NotExecuted(reason) => {
+                out.put_u8(5);
+                out.put_u16_le(*reason as u16);
+            }
+            Self::Unknown(reason) => {
+                out.put_u8(6);
+                out.put_u16_le(*reason as u16);
+            }
+        }
+    }
+
+    pub(super) fn decode(fields: &mut Fields<'_>, keep: impl FnOnce(&[u8]) -> Bytes) -> Result<Self, DecodeError> {
+        Ok(match fields.u8("verdict")? {
+            1 => Self::One(without_value(StepResult::decode(fields)?)?),
+            2 => Self::Many(keep(Results::decode(fields.bytes("results")?)?.encoded)),
+            3 => Self::Stopped,
+            4 => Self::ResultsGone,
+            5 => Self::NotExecuted(Reason::from_wire(fields.u16("reason")?)),
+            6 => Self::Unknown(Reason::from_wire(fields.u16("reason")?)),
+            other => return Err(DecodeError::Value { field: "verdict", value: other.into() }),
+        })
+    }
+}
+
+fn without_value(result: StepResult<'_>) -> Result<StepResult<'static>, DecodeError> {
+    Ok(match result {
+        StepResult::Created => StepResult::Created,
+        StepResult::Updated => StepResult::Updated,
+        StepResult::Removed => StepResult::Removed,
+        StepResult::Number { sum, created } => StepResult::Number { sum, created },
+        StepResult::Missing => StepResult::Missing,
+        StepResult::Exists => StepResult::Exists,
+        StepResult::Mismatch(revision) => StepResult::Mismatch(revision),
+        StepResult::NotANumber => StepResult::NotANumber,
+        StepResult::Overflow => StepResult::Overflow,
+        StepResult::Found { .. } => return Err(DecodeError::Reserved("value of a single result")),
+    })
+}

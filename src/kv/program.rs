@@ -1,0 +1,245 @@
+//! Programs (C-66). Their outcomes and results are those of operations and transactions, so sessions and snapshots keep them as they are.
+
+use std::collections::BTreeMap;
+
+use protocol::command::Operation;
+use protocol::forward::Verdict;
+use protocol::program::{Instruction, Op, Program, Property, Test, When};
+use protocol::reply::Effect;
+use protocol::transaction::{Ends, Lasts, StepResult};
+use protocol::{Index, LogTime};
+
+use super::numbers::{integer, Fraction};
+use super::operations::{Applying, Decimal, Found, Write, Written};
+use super::outcome::{Executed, Outcome, Refusal};
+use super::transaction::Results;
+use crate::limits::redis::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX, PROGRAM_READ_BYTES_MAX};
+use crate::limits::VALUE_BYTES_MAX;
+
+/// The outcome of a skipped instruction and of a failed test.
+const SKIPPED: Outcome = Outcome::Mismatch(Index(0));
+
+/// The result of [`Op::Get`] for a key that is `found` at `log_time`.
+#[inline]
+pub fn property(property: Property, found: Option<Found<'_>>, log_time: LogTime) -> StepResult<'_> {
+    let sum = match (property, found) {
+        (Property::Value | Property::Length, None) => return StepResult::Missing,
+        (Property::Value, Some(Found { versioned, ends })) => return StepResult::Found { versioned, ends },
+        (Property::Length, Some(found)) => found.versioned.value.len() as i64,
+        (Property::TimeLeft, found) => found.map_or(-2, |found| time_left(&found, log_time).unwrap_or(-1)),
+        (Property::Revision, found) => found.map_or(0, |found| found.versioned.revision.0.cast_signed()),
+    };
+    StepResult::Number { sum, created: false }
+}
+
+impl Executed {
+    /// The verdict on a committed write that brought no list of results.
+    pub fn verdict(self) -> Verdict {
+        match (self.outcome, self.outcome.as_result()) {
+            (_, Some(result)) => Verdict::One(result),
+            (Outcome::SessionOpened, _) => {
+                Verdict::One(StepResult::Number { sum: self.revision.0.cast_signed(), created: true })
+            }
+            (Outcome::SessionClosed, _) => Verdict::One(StepResult::Removed),
+            (Outcome::Decided { held: false }, _) => Verdict::Stopped,
+            _ if self.answer().effect == Effect::Applied => Verdict::ResultsGone,
+            _ => Verdict::NotExecuted(self.answer().reason),
+        }
+    }
+}
+
+impl Outcome {
+    /// The outcome of a single operation as a result; none for any other.
+    fn as_result(self) -> Option<StepResult<'static>> {
+        Some(match self {
+            Self::Created => StepResult::Created,
+            Self::Updated => StepResult::Updated,
+            Self::Removed => StepResult::Removed,
+            Self::Number { sum, created } => StepResult::Number { sum, created },
+            Self::Exists => StepResult::Exists,
+            Self::NotFound => StepResult::Missing,
+            Self::Mismatch(revision) => StepResult::Mismatch(revision),
+            Self::NotANumber => StepResult::NotANumber,
+            Self::Overflow => StepResult::Overflow,
+            _ => return None,
+        })
+    }
+}
+
+/// The results so far. A single outcome stands for itself, so that SET, INCR and DEL allocate nothing.
+#[derive(Default)]
+struct Reported {
+    only: Option<Outcome>,
+    encoded: Vec<u8>,
+}
+
+impl Reported {
+    fn outcome(&mut self, outcome: Outcome) {
+        if self.only.is_none() && self.encoded.is_empty() {
+            self.only = Some(outcome);
+        } else {
+            self.result(outcome.as_result().expect("an instruction is a single operation"));
+        }
+    }
+
+    fn result(&mut self, result: StepResult<'_>) {
+        let first = self.only.take().and_then(Outcome::as_result);
+        first.into_iter().chain([result]).for_each(|result| result.encode(&mut self.encoded));
+    }
+}
+
+impl Applying<'_> {
+    /// Executes a program: all of it, or nothing if it could exceed its bounds.
+    #[inline(never)]
+    pub(super) fn program(&mut self, program: &Program<'_>) -> (Outcome, Option<Results>) {
+        self.end_keys_of(|| program.keys().map(|(key, _)| key));
+        if !self.is_bounded(program) {
+            return (Outcome::TransactionRefused { position: 0, why: Refusal::ResultsTooLarge }, None);
+        }
+        let (mut held, mut reported) = (true, Reported::default());
+        for Instruction { key, op, when, reports } in program.instructions() {
+            let outcome = match op {
+                _ if when != When::Always && held != (when == When::Held) => SKIPPED,
+                Op::Stop => return (Outcome::Decided { held: false }, None),
+                Op::Test(test) => {
+                    held = sabotage!(ProgramTestHolds, holds(test, self.list.found(key), self.log_time), true);
+                    if held {
+                        Outcome::Exists
+                    } else {
+                        SKIPPED
+                    }
+                }
+                Op::Get(_) => Outcome::Exists,
+                Op::Add(_) => {
+                    let sum = self.edit(key, op);
+                    held = sum.is_ok();
+                    sum.unwrap_or_else(Outcome::from)
+                }
+                _ => self.edit(key, op).unwrap_or_else(Outcome::from),
+            };
+            let read = |wanted| property(wanted, self.list.found(key), self.log_time);
+            match (op, outcome) {
+                _ if !reports => {}
+                (Op::Get(wanted), Outcome::Exists) => reported.result(read(wanted)),
+                (Op::AddFraction(_), Outcome::Created | Outcome::Updated) => reported.result(read(Property::Value)),
+                _ => reported.outcome(outcome),
+            }
+        }
+        match reported.only {
+            Some(outcome) => (outcome, None),
+            None => (Outcome::Decided { held: true }, Some(reported.encoded.into())),
+        }
+    }
+
+    /// Whether the values that it returns and copies stay within their bounds, whichever way its tests go.
+    fn is_bounded(&self, program: &Program<'_>) -> bool {
+        let reads = |op: Op<'_>| matches!(op, Op::Get(Property::Value) | Op::AddFraction(_));
+        let copies = |op: Op<'_>| matches!(op, Op::Append(..) | Op::Expire(_) | Op::Extend(_) | Op::Rename(_));
+        if program.instructions().filter(|one| reads(one.op) || copies(one.op)).count() <= 1 {
+            return true;
+        }
+        let stored = |key| self.list.found(key).map_or(0, |found| found.versioned.value.len());
+        let mut longest: BTreeMap<&[u8], usize> = BTreeMap::new();
+        let (mut read, mut copied) = (0, 0);
+        for Instruction { key, op, .. } in program.instructions() {
+            let before = *longest.entry(key).or_insert_with(|| stored(key));
+            let (written, bytes) = match op {
+                Op::Set(value, _) | Op::Replace(value) => (key, value.len()),
+                Op::Add(_) | Op::AddFraction(_) => (key, FRACTION_BYTES_MAX),
+                Op::Append(value, _) => (key, before + value.len()),
+                Op::Rename(to) => (to, before),
+                _ => (key, before),
+            };
+            let after = longest.entry(written).or_insert_with(|| stored(written));
+            *after = bytes.max(*after);
+            read += if reads(op) { bytes } else { 0 };
+            copied += if copies(op) { bytes } else { 0 };
+            if read > PROGRAM_READ_BYTES_MAX || copied > PROGRAM_COPIED_BYTES_MAX {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// An operation that writes.
+    fn edit(&mut self, key: &[u8], op: Op<'_>) -> Result<Outcome, Refusal> {
+        let lasts = |ms| if ms == 0 { Lasts::Forever } else { Lasts::For(ms) };
+        match op {
+            Op::Set(value, ms) => self.change(&Operation::Update { key, value }, lasts(ms)),
+            Op::Replace(value) => self.change(&Operation::Update { key, value }, Lasts::AsBefore),
+            Op::Remove => self.change(&Operation::Remove { key }, Lasts::AsBefore),
+            Op::Add(by) => self.add(key, by),
+            Op::AddFraction(by) => {
+                let before = self.list.found(key).map_or(&b"0"[..], |found| found.versioned.value);
+                let (before, by) = Fraction::parse(before).zip(Fraction::parse(by)).ok_or(Refusal::NotANumber)?;
+                self.edit(key, Op::Replace(before.checked_add(by).ok_or(Refusal::Overflow)?.to_string().as_bytes()))
+            }
+            Op::Append(more, bytes_max) => {
+                let before = self.list.found(key).map_or(&[][..], |found| found.versioned.value);
+                if (before.len() + more.len()) as u64 > bytes_max.min(VALUE_BYTES_MAX as u64) {
+                    return Err(Refusal::Overflow);
+                }
+                let value = [before, more].concat();
+                let created = self.edit(key, Op::Replace(&value))? == Outcome::Created;
+                Ok(Outcome::Number { sum: value.len() as i64, created })
+            }
+            Op::Expire(ms) => {
+                let log_time = self.log_time;
+                self.write(key, |found| {
+                    let found = found.ok_or(Refusal::NotFound)?;
+                    Ok((Outcome::Updated, Write::lasting(Written::Same, lasts(ms), log_time, Some(&found))))
+                })
+            }
+            Op::Extend(ms) => {
+                let left = self.list.found(key).and_then(|found| time_left(&found, self.log_time));
+                self.edit(key, Op::Expire(left.ok_or(Refusal::NotFound)?.cast_unsigned().saturating_add(ms)))
+            }
+            Op::Rename(to) => self.rename(key, to),
+            Op::Test(_) | Op::Stop | Op::Get(_) => unreachable!("{op:?} does not write"),
+        }
+    }
+
+    fn add(&mut self, key: &[u8], by: i64) -> Result<Outcome, Refusal> {
+        let log_time = self.log_time;
+        let (sum, created) = self.write(key, |found| {
+            let before = found.map_or(Some(0), |found| integer(found.versioned.value)).ok_or(Refusal::NotANumber)?;
+            let sum = before.checked_add(by).ok_or(Refusal::Overflow)?;
+            let write = Write::lasting(Written::Number(Decimal::new(sum)), Lasts::AsBefore, log_time, found.as_ref());
+            Ok(((sum, found.is_none()), write))
+        })?;
+        self.keys += i64::from(created);
+        Ok(Outcome::Number { sum, created })
+    }
+
+    fn rename(&mut self, key: &[u8], to: &[u8]) -> Result<Outcome, Refusal> {
+        let Found { versioned, ends } = self.list.found(key).ok_or(Refusal::NotFound)?;
+        if key != to {
+            let value = versioned.value.to_vec();
+            self.edit(key, Op::Remove)?;
+            // A session owns only the keys that its own user has given it (C-59).
+            let ends = if matches!(ends, Ends::With(_)) { Ends::Never } else { ends };
+            let write = Write { value: Written::Value(&value), ends, is_anew: true };
+            let created = self.write(to, |found| Ok((found.is_none(), write)))?;
+            self.keys += i64::from(created);
+        }
+        Ok(Outcome::Updated)
+    }
+}
+
+fn holds(test: Test<'_>, found: Option<Found<'_>>, log_time: LogTime) -> bool {
+    let Some(found) = found else { return test == Test::RevisionIs(0) };
+    match test {
+        Test::Exists => true,
+        Test::ValueIs(value) => found.versioned.value == value,
+        Test::RevisionIs(revision) => found.versioned.revision.0 == revision,
+        Test::Expires => time_left(&found, log_time).is_some(),
+        Test::EndsBefore(ms) => time_left(&found, log_time).is_some_and(|left| left < ms),
+        Test::EndsAfter(ms) => time_left(&found, log_time).is_none_or(|left| left > ms),
+    }
+}
+
+/// Milliseconds until the key's deadline, if it has one.
+fn time_left(found: &Found<'_>, log_time: LogTime) -> Option<i64> {
+    let Ends::At(time) = found.ends else { return None };
+    Some(i64::try_from(time.0.saturating_sub(log_time.0)).unwrap_or(i64::MAX))
+}

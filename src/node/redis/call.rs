@@ -1,0 +1,229 @@
+//! One attempt at one command: in which order it is checked, when it has to wait, and how its program is read or proposed.
+
+use protocol::command::Command;
+use protocol::program::{Instruction, Op, Property, When, INSTRUCTIONS_MAX};
+use protocol::{Sequence, SessionId};
+
+use super::compiler::Compiler;
+use super::errors::{self, Done, Halt};
+use super::shape::Shape;
+use super::table::{self, Compile, Run};
+use super::{Awaited, Client, Permit, Scratch, Shared, Step, Turn};
+use crate::kv;
+use crate::limits::{self, redis};
+use crate::resp::{Arguments, Bounds, Malformed, Writer};
+
+/// A session and a sequence in it; zeroes for an ordinary write.
+pub(super) type Numbered = (SessionId, Sequence);
+
+/// Everything that a command can use. A command that halts with a [`Step`] is run again, and must have changed nothing until then.
+pub(super) struct Call<'c, 't> {
+    pub(super) shared: &'c Shared,
+    pub(super) scratch: &'c mut Scratch,
+    pub(super) client: &'c mut Client,
+    pub(super) turn: &'c mut Turn<'t>,
+}
+
+impl Call<'_, '_> {
+    /// None if the command is taken.
+    pub(super) fn run(&mut self, mut arguments: Arguments<'_>) -> Option<Step> {
+        let (name, before) = (arguments.next()?, self.turn.connection.out.len());
+        match self.dispatch(name, arguments) {
+            Ok(()) => {}
+            Err(Halt::Step(step)) => return Some(step),
+            Err(_) if self.after_writes().is_err() => return Some(Step::Waits),
+            Err(halt) => {
+                self.turn.connection.out.truncate(before);
+                self.fail(&halt);
+            }
+        }
+        if self.client.choices.muted > 0 {
+            self.client.choices.muted -= 1;
+            self.turn.connection.out.truncate(before);
+        }
+        None
+    }
+
+    pub(super) fn refuse_stream(&mut self, malformed: Malformed) -> Step {
+        if self.after_writes().is_err() {
+            return Step::Waits;
+        }
+        self.out().error(&format!("ERR Protocol error: {malformed}"));
+        Step::Close
+    }
+
+    pub(super) fn bounds(&mut self) -> Bounds {
+        let argument_bytes = self.turn.table.sizes().value_bytes_max.max(redis::SCRIPT_BYTES_MAX);
+        let command_bytes = if self.must_log_in() { redis::SHORT_COMMAND_BYTES_MAX } else { redis::COMMAND_BYTES_MAX };
+        Bounds { argument_bytes: sabotage!(LengthNotChecked, argument_bytes, command_bytes), command_bytes }
+    }
+
+    pub(super) fn out(&mut self) -> Writer<'_> {
+        Writer::new(self.turn.connection.out, self.client.choices.version)
+    }
+
+    pub(super) fn ok(&mut self) -> Done {
+        self.out().status("OK");
+        Ok(())
+    }
+
+    /// Halts until the connection has a read permission.
+    pub(super) fn permitted(&mut self) -> Done {
+        sabotage!(ReadOvertakesWrite, self.after_writes(), Done::Ok(()))?;
+        match self.client.permit {
+            Permit::Granted => Ok(()),
+            Permit::Refused(reason) => Err(errors::unread(reason)),
+            _ if self.turn.table.credits() == 0 => Err(Halt::Step(Step::Paused)),
+            _ => {
+                let Turn { now, table, connection, .. } = self.turn;
+                table.ask_permit(*now, *now + self.shared.settings.leader_wait, connection);
+                self.client.permit = Permit::Asked;
+                Err(Halt::Step(Step::Waits))
+            }
+        }
+    }
+
+    /// Builds a command's program in the scratch.
+    pub(super) fn compile(&mut self, name: &'static str, compile: Compile, arguments: Arguments<'_>) -> Done<Shape> {
+        let mut compiler = Compiler::new(name, self);
+        let shape = compile(&mut compiler, arguments)?;
+        compiler.finish()?;
+        Ok(shape)
+    }
+
+    /// Reads or proposes the program in the scratch. `shape` is taken unless the command halts.
+    pub(super) fn execute(&mut self, shape: &mut Shape) -> Done {
+        if self.only_reads() {
+            self.read(shape)
+        } else {
+            self.propose_program(shape, Numbered::default())
+        }
+    }
+
+    pub(super) fn only_reads(&self) -> bool {
+        let is_look_up = |one: Instruction<'_>| matches!(one.op, Op::Get(_)) && one.when == When::Always;
+        self.scratch.program.instructions().all(is_look_up)
+    }
+
+    pub(super) fn propose_program(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
+        self.check_size(self.scratch.program.count(), self.scratch.program.bytes())?;
+        let brings_value = |one: Instruction<'_>| one.op == Op::Get(Property::Value);
+        if self.client.writes.len() >= redis::VALUE_WRITES_MAX && self.scratch.program.instructions().any(brings_value)
+        {
+            self.after_writes()?;
+        }
+        let Scratch { program, bytes, .. } = self.scratch;
+        bytes.clear();
+        Command::Program(program.program().expect("a command names a key")).encode(bytes);
+        self.propose(shape, numbered)
+    }
+
+    /// Proposes the encoded command in the scratch.
+    pub(super) fn propose(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
+        // One wait for a leader stands for all commands that have arrived (C-68).
+        if let Permit::Refused(reason) = self.client.permit {
+            return Err(errors::unread(reason));
+        }
+        let user = self.writer()?;
+        let Turn { now, table, connection, batch, .. } = self.turn;
+        if !table.may_write() {
+            return Err(Halt::Step(Step::Paused));
+        }
+        table.relay(&self.scratch.bytes, user, numbered, *now + self.shared.settings.leader_wait, connection, batch);
+        let is_muted = self.client.choices.muted > 0;
+        self.client.writes.push_back(Awaited { shape: std::mem::take(shape), is_muted, selects: None });
+        self.client.permit = Permit::None;
+        Ok(())
+    }
+
+    /// The size of the largest native command, for which segments and peers' frames have room.
+    pub(super) fn program_bytes_max(&self) -> usize {
+        protocol::frame::client_frame_bytes_max(limits::KEY_BYTES_MAX, self.turn.table.sizes().value_bytes_max)
+    }
+
+    pub(super) fn check_size(&self, instructions: usize, bytes: usize) -> Done {
+        let bytes_max = self.program_bytes_max();
+        if instructions <= INSTRUCTIONS_MAX && bytes <= bytes_max {
+            return Ok(());
+        }
+        Err(Halt::refused(format!(
+            "ERR one transaction holds at most {INSTRUCTIONS_MAX} operations and {bytes_max} bytes; split it, or use a pipeline without MULTI"
+        )))
+    }
+
+    /// Refuses to keep more for a connection once all of them keep too much.
+    pub(super) fn check_held(&self) -> Done {
+        if self.scratch.held < redis::HELD_BYTES_MAX {
+            return Ok(());
+        }
+        Err(Halt::refused("OOM too many transactions are open on this node; not executed, try again"))
+    }
+
+    fn dispatch(&mut self, name: &[u8], arguments: Arguments<'_>) -> Done {
+        let command = table::find(name, &arguments)?;
+        self.check_login(command)?;
+        self.check_subscribed(command)?;
+        let is_queued = self.client.transaction.is_some();
+        match command.run {
+            Run::Read(compile) | Run::Write(compile) => {
+                let compiled = self.compile(command.name, compile, arguments);
+                let compiled = compiled.and_then(|shape| self.check_route().map(|()| shape));
+                if is_queued {
+                    self.queue(compiled)
+                } else {
+                    self.execute(&mut compiled?)
+                }
+            }
+            Run::Local(run) if is_queued => self.queue_reply(|call| run(call, arguments)),
+            Run::Alone(_) | Run::Pipelined(_) if is_queued => Err(errors::IN_TRANSACTION),
+            Run::Pipelined(run) => run(self, arguments),
+            Run::Local(run) | Run::Alone(run) | Run::Control(run) => {
+                self.after_writes()?;
+                run(self, arguments)
+            }
+        }
+    }
+
+    /// Halts until the connection's writes are answered (C-65).
+    fn after_writes(&mut self) -> Done {
+        self.client.drains = !self.client.writes.is_empty();
+        if self.client.drains {
+            return Err(Halt::Step(Step::Waits));
+        }
+        Ok(())
+    }
+
+    fn fail(&mut self, halt: &Halt) {
+        self.out().error(halt.text());
+        self.client.walk = None;
+        if let (Some(transaction), Halt::Refused(_)) = (&mut self.client.transaction, halt) {
+            transaction.doom();
+        }
+    }
+
+    /// Answers a program of look-ups, all at one revision.
+    fn read(&mut self, shape: &Shape) -> Done {
+        self.permitted()?;
+        self.check_reads()?;
+        let Turn { now, table, pinned, connection, .. } = self.turn;
+        let (program, log_time) = (&self.scratch.program, table.published().log_time(*now));
+        if program.count() > 1 {
+            if !table.may_scan() {
+                return Err(Halt::Step(Step::Again));
+            }
+            table.scanned(program.count() as u64);
+            pinned.warm(program.instructions().map(|one| one.key));
+        }
+        let mut bytes = 0;
+        let mut results = program.instructions().map_while(|Instruction { key, op, .. }| {
+            let (Op::Get(wanted), found) = (op, pinned.found(key)) else { return None };
+            bytes += found.filter(|_| wanted == Property::Value).map_or(0, |found| found.versioned.value.len());
+            (bytes <= redis::REPLY_BYTES_MAX).then(|| kv::property(wanted, found, log_time))
+        });
+        shape.write(&mut results, &mut Writer::new(connection.out, self.client.choices.version));
+        if bytes > redis::REPLY_BYTES_MAX {
+            return Err(errors::too_long("ask for fewer keys at a time"));
+        }
+        Ok(())
+    }
+}

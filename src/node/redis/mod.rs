@@ -1,0 +1,298 @@
+//! Redis commands above the [`RequestTable`]: the same credits, batches, read permissions and state machine (C-65 to C-74).
+//!
+//! ```text
+//! bytes --resp::Parser--> table --strings, keys, scripts--> program + shape
+//!                                 it only reads:  permission --> evaluated here, at a pinned state --> shape --> reply
+//!                                 it writes:      Request::Relay --> evaluated at apply --> verdict --> shape --> reply
+//! ```
+//!
+//! Only writes are ever under way. Every other command stays in the read buffer until it can be answered, and holds up those behind it:
+//! that keeps replies in order, and a read from seeing later writes, without a copy or a queue of replies (C-65).
+
+mod access;
+mod call;
+mod cards;
+mod compiler;
+mod connection;
+mod cursors;
+mod errors;
+mod info;
+mod keys;
+mod scripts;
+mod shape;
+mod strings;
+mod subscriptions;
+mod table;
+mod topology;
+mod transaction;
+mod walk;
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use protocol::forward::Verdict;
+use protocol::program::ProgramBuilder;
+use protocol::reply::Reason;
+use protocol::NodeId;
+
+use super::requests::{Connection, Heard, RequestTable};
+use crate::kv::Pinned;
+use crate::limits::redis::WRITES_KEPT;
+use crate::random::SplitMix64;
+use crate::replica::Request;
+use crate::resp::{Parsed, Parser, Version, Writer};
+use crate::time::{Span, Time};
+use call::Call;
+use shape::Shape;
+pub use subscriptions::Switch;
+
+/// How a port leads its clients to the leader (C-69).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Writes are forwarded; Sentinel's commands name the leader.
+    Plain,
+    /// Followers answer MOVED.
+    Cluster,
+}
+
+/// A node's settings for Redis clients.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Settings {
+    /// This node.
+    pub id: NodeId,
+    /// How long a command waits for a leader (C-68).
+    pub leader_wait: Span,
+    /// Whether FLUSHDB may empty database 0, which holds the keys of native clients too (C-70).
+    pub may_flush_db0: bool,
+    /// By [`Mode`]: the distance of its port from the port for clients, which is taken to be the same on all nodes.
+    pub port_offsets: [i32; 2],
+}
+
+/// State that all io threads of a node share. Commands about keys do not touch its locks.
+#[derive(Debug)]
+pub struct Shared {
+    settings: Settings,
+    started: Time,
+    cursors: Mutex<cursors::Cursors>,
+    scripts: scripts::Loaded,
+    cards: Mutex<cards::Cards>,
+}
+
+/// One io thread's front end.
+#[derive(Debug)]
+pub struct FrontEnd {
+    shared: Arc<Shared>,
+    /// The words of an inline command.
+    line: Vec<u8>,
+    scratch: Scratch,
+    /// The leader that subscribers were last told.
+    leader: Option<NodeId>,
+}
+
+/// The part of a front end that commands work with.
+#[derive(Debug)]
+struct Scratch {
+    program: ProgramBuilder,
+    /// Keys with their database's prefix, then the encoded command.
+    bytes: Vec<u8>,
+    /// The sum of [`Client::held`].
+    held: usize,
+    random: SplitMix64,
+}
+
+/// The state of one connection.
+#[derive(Debug)]
+pub struct Client {
+    id: u64,
+    mode: Mode,
+    parser: Parser,
+    choices: Choices,
+    permit: Permit,
+    login: access::Login,
+    /// Writes under way, the oldest first.
+    writes: VecDeque<Awaited>,
+    /// Nothing is taken until all of them are answered.
+    drains: bool,
+    transaction: Option<transaction::Transaction>,
+    /// The conditions of the next EXEC.
+    watched: ProgramBuilder,
+    /// The progress of a command that takes several turns.
+    walk: Option<walk::Walk>,
+    subscriptions: Vec<subscriptions::Subscription>,
+    /// Bytes of `transaction`, `watched` and `walk`, as last counted.
+    held: usize,
+}
+
+/// The settings of a connection that RESET takes back.
+#[derive(Clone, Copy, Debug, Default)]
+struct Choices {
+    version: Version,
+    database: u8,
+    /// Commands that get no reply, from the current one on (CLIENT REPLY).
+    muted: u64,
+    /// READONLY: a follower's cluster port answers reads.
+    reads_anywhere: bool,
+}
+
+/// The read permission of a connection (C-18). It covers the commands that had arrived when it was asked for, up to the next write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Permit {
+    None,
+    Asked,
+    Granted,
+    Refused(Reason),
+}
+
+/// A write without a verdict.
+#[derive(Debug)]
+struct Awaited {
+    shape: Shape,
+    is_muted: bool,
+    /// The database that a transaction selects if it is executed.
+    selects: Option<u8>,
+}
+
+/// The parts of an io loop that commands use during one connection's turn.
+pub struct Turn<'a> {
+    /// The time of the turn.
+    pub now: Time,
+    /// Reads the wall clock, in milliseconds since 1970.
+    pub wall_clock: fn() -> u64,
+    /// The loop's requests and credits.
+    pub table: &'a mut RequestTable,
+    /// The batch for the replica.
+    pub batch: &'a mut Vec<Request>,
+    /// Pinned after the last [`Client::hear`].
+    pub pinned: &'a Pinned<'a>,
+    /// The connection.
+    pub connection: Connection<'a>,
+}
+
+/// The result of [`FrontEnd::take`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// A command of so many bytes is answered or under way.
+    Taken(usize),
+    /// Read on, into a buffer of at least so many bytes.
+    Needs(usize),
+    /// Try again once [`Client::hear`] says so.
+    Waits,
+    /// Try again when there may be a credit, or room in the batch.
+    Paused,
+    /// Try again in the next turn.
+    Again,
+    /// Close the connection once its replies are sent.
+    Close,
+}
+
+impl Shared {
+    /// `random` keeps cursors of other nodes and of earlier processes from being taken for this one's.
+    pub fn new(settings: Settings, started: Time, random: u64) -> Shared {
+        let cursors = Mutex::new(cursors::Cursors::new(random));
+        Shared { settings, started, cursors, scripts: scripts::Loaded::default(), cards: Mutex::default() }
+    }
+}
+
+impl FrontEnd {
+    /// A front end without connections.
+    pub fn new(shared: Arc<Shared>, seed: u64) -> FrontEnd {
+        let scratch =
+            Scratch { program: ProgramBuilder::default(), bytes: Vec::new(), held: 0, random: SplitMix64::new(seed) };
+        FrontEnd { shared, line: Vec::new(), scratch, leader: None }
+    }
+
+    /// A client has connected from `address`.
+    pub fn open(&self, now: Time, mode: Mode, address: String) -> Client {
+        Client {
+            id: locked(&self.shared.cards).add(now, address),
+            mode,
+            parser: Parser::default(),
+            choices: Choices::default(),
+            permit: Permit::None,
+            login: access::Login::None,
+            writes: VecDeque::new(),
+            drains: false,
+            transaction: None,
+            watched: ProgramBuilder::default(),
+            walk: None,
+            subscriptions: Vec::new(),
+            held: 0,
+        }
+    }
+
+    /// Its connection is closed.
+    pub fn close(&mut self, client: &Client) {
+        self.scratch.held -= client.held;
+        locked(&self.shared.cards).remove(client.id);
+    }
+
+    /// Looks at the command that `bytes` begin with. Unless it is [`Step::Taken`], the next call must begin with the same bytes.
+    pub fn take(&mut self, client: &mut Client, bytes: &[u8], turn: &mut Turn<'_>) -> Step {
+        if client.waits() {
+            return Step::Waits;
+        }
+        if bytes.is_empty() {
+            return Step::Needs(1);
+        }
+        let mut call = Call { shared: &self.shared, scratch: &mut self.scratch, client, turn };
+        let bounds = call.bounds();
+        let step = match call.client.parser.parse(bytes, bounds, &mut self.line) {
+            Ok(Parsed::Needs(len)) => return Step::Needs(len),
+            Ok(Parsed::Command(arguments, len)) => call.run(arguments).unwrap_or(Step::Taken(len)),
+            Err(malformed) => call.refuse_stream(malformed),
+        };
+        let held = client.watched.bytes()
+            + client.transaction.as_ref().map_or(0, transaction::Transaction::bytes)
+            + client.walk.as_ref().map_or(0, walk::Walk::bytes);
+        self.scratch.held = self.scratch.held + held - std::mem::replace(&mut client.held, held);
+        step
+    }
+}
+
+impl Client {
+    /// More bytes have arrived, after [`Step::Needs`]. The permission is older than they are.
+    pub fn received(&mut self) {
+        self.permit = sabotage!(PermitOutlivesPacket, Permit::None, self.permit);
+    }
+
+    /// Takes an answer of the table. True if that ends [`Step::Waits`].
+    pub fn hear(&mut self, heard: Heard, out: &mut Vec<u8>) -> bool {
+        let waited = self.waits();
+        match heard {
+            Heard::Permit(result) => self.permit = result.map_or_else(Permit::Refused, |()| Permit::Granted),
+            Heard::Login(result) => self.login = access::Login::Ended(result),
+            Heard::Verdict(verdict) => self.answer(&verdict, out),
+        }
+        waited && !self.waits()
+    }
+
+    fn waits(&self) -> bool {
+        self.drains || self.permit == Permit::Asked || self.login == access::Login::Asked
+    }
+
+    /// Each write gets a reply of its own, whatever became of it (C-67).
+    fn answer(&mut self, verdict: &Verdict, out: &mut Vec<u8>) {
+        let Awaited { shape, is_muted, selects } = self.writes.pop_front().expect("each write has one verdict");
+        if self.writes.is_empty() {
+            self.drains = false;
+            self.writes.shrink_to(WRITES_KEPT);
+        }
+        if matches!(verdict, Verdict::NotExecuted(Reason::NoLeader)) {
+            self.permit = Permit::Refused(Reason::NoLeader);
+        }
+        if let Some(walk) = &mut self.walk {
+            return walk.removed(verdict);
+        }
+        if let (Some(database), Verdict::One(_) | Verdict::Many(_)) = (selects, verdict) {
+            self.choices.database = database;
+        }
+        if !is_muted {
+            shape.write_verdict(verdict, &mut Writer::new(out, self.choices.version));
+        }
+    }
+}
+
+/// A panic ends the process, so nobody sees what it left under a lock.
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

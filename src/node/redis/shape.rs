@@ -1,0 +1,124 @@
+//! How the results of a program become the reply of its command.
+
+use protocol::forward::Verdict;
+use protocol::transaction::{Results, StepResult};
+
+use super::errors;
+use crate::resp::Writer;
+
+/// A reply. Each takes one result, unless it says otherwise.
+#[derive(Clone, Debug, Default)]
+pub(super) enum Shape {
+    /// OK; null if the write was skipped.
+    #[default]
+    Ok,
+    /// OK; an error for a missing key.
+    Renamed,
+    /// The value, or null.
+    Value,
+    /// These positions of the value, both included.
+    Range(i64, i64),
+    /// `string` or `none`.
+    Type,
+    /// The number; 0 for a missing key, null if skipped.
+    Integer,
+    /// The length after APPEND.
+    Appended,
+    /// The time left, after `since`, in units of so many milliseconds.
+    Time { since: i64, unit: i64 },
+    /// This number if the instruction took effect, else 0.
+    Flag(usize),
+    /// How many of so many results found their key and were not skipped.
+    Count(usize),
+    /// The same, less one.
+    CountFromMinusOne(usize),
+    /// An array of so many values.
+    Values(usize),
+    /// An array of a counter and its time left, from two results.
+    Window,
+    /// An array of replies.
+    List(Vec<Shape>),
+    /// A reply that is known already, and takes no result.
+    Literal(Vec<u8>),
+}
+
+impl Shape {
+    pub(super) fn write_verdict(&self, verdict: &Verdict, out: &mut Writer<'_>) {
+        match verdict {
+            Verdict::One(result) => self.write(&mut std::iter::once(*result), out),
+            Verdict::Many(results) => {
+                self.write(&mut Results::decode(results).expect("a verdict's results are checked"), out);
+            }
+            Verdict::Stopped => _ = out.null_array(),
+            Verdict::ResultsGone => _ = out.error("ERR executed before; the session no longer keeps the result"),
+            Verdict::NotExecuted(reason) => _ = out.error(errors::not_executed(*reason).text()),
+            Verdict::Unknown(reason) => _ = out.error(errors::unknown(*reason).text()),
+        }
+    }
+
+    /// Writes exactly one reply, whatever the results are: a session may bring those of another command.
+    pub(super) fn write<'r>(&self, results: &mut impl Iterator<Item = StepResult<'r>>, out: &mut Writer<'_>) {
+        let mut next = || results.next().unwrap_or(StepResult::Missing);
+        match self {
+            Self::Count(of) | Self::CountFromMinusOne(of) => {
+                let count = (0..*of).filter(|_| took_effect(next())).count() as i64;
+                out.integer(count - i64::from(matches!(self, Self::CountFromMinusOne(_))));
+            }
+            Self::Values(count) => {
+                out.array(*count);
+                (0..*count).for_each(|_| Self::Value.write_one(next(), out));
+            }
+            Self::Window => match [next(), next()] {
+                [error @ (StepResult::NotANumber | StepResult::Overflow), _] => Self::Integer.write_one(error, out),
+                both => {
+                    out.array(2);
+                    both.into_iter().for_each(|result| Self::Integer.write_one(result, out));
+                }
+            },
+            Self::List(shapes) => {
+                out.array(shapes.len());
+                shapes.iter().for_each(|shape| shape.write(results, out));
+            }
+            Self::Literal(reply) => out.bytes.extend_from_slice(reply),
+            _ => self.write_one(next(), out),
+        }
+    }
+
+    fn write_one(&self, result: StepResult<'_>, out: &mut Writer<'_>) {
+        use StepResult::{Found, Mismatch, Missing, NotANumber, Number, Overflow};
+        match (self, result) {
+            (Self::Value, Found { versioned, .. }) => out.bulk(versioned.value),
+            (Self::Value, NotANumber) => out.error("ERR value is not a valid float"),
+            (Self::Value, Overflow) => out.error("ERR increment would produce a number beyond 1.7e21"),
+            (Self::Value, _) | (Self::Ok | Self::Integer, Mismatch(_)) => out.null(),
+            (Self::Renamed, Missing) => out.error("ERR no such key"),
+            (Self::Ok | Self::Renamed, _) => out.status("OK"),
+            (Self::Range(from, to), Found { versioned, .. }) => out.bulk(range(versioned.value, *from, *to)),
+            (Self::Range(..), _) => out.bulk(""),
+            (Self::Type, _) => out.status(if result == Missing { "none" } else { "string" }),
+            (Self::Flag(number), _) => out.integer(if took_effect(result) { *number as i64 } else { 0 }),
+            (Self::Time { since, unit }, Number { sum: left @ 0.., .. }) => {
+                out.integer(left.saturating_add(since + unit / 2) / unit)
+            }
+            (_, Number { sum, .. }) => out.integer(sum),
+            (Self::Appended, Overflow) => out.error("ERR string exceeds maximum allowed size (value-bytes-max)"),
+            (_, Overflow) => out.error("ERR increment or decrement would overflow"),
+            (_, NotANumber) => out.error(errors::NO_INTEGER.text()),
+            _ => out.integer(0),
+        };
+    }
+}
+
+fn took_effect(result: StepResult<'_>) -> bool {
+    !matches!(result, StepResult::Missing | StepResult::Mismatch(_))
+}
+
+/// Negative positions count from the end.
+fn range(value: &[u8], from: i64, to: i64) -> &[u8] {
+    if from < 0 && from > to {
+        return &[];
+    }
+    let len = value.len() as i64;
+    let position = |at: i64| (if at < 0 { at + len } else { at }).clamp(0, len) as usize;
+    value.get(position(from)..value.len().min(position(to) + 1)).unwrap_or_default()
+}

@@ -1,0 +1,201 @@
+//! Every command in one table, and COMMAND, which shows it.
+
+use protocol::program::Property;
+
+use super::call::Call;
+use super::compiler::Unit::{Millis, Seconds, UnixMillis, UnixSeconds};
+use super::compiler::{Compiler, Keyword};
+use super::errors::{self, Done, Halt};
+use super::shape::Shape;
+use super::strings::look;
+use super::subscriptions::Kind::{Channel, Pattern};
+use super::{
+    access, cards, connection, info, keys, scripts, strings, subscriptions, topology, transaction, walk, Step,
+};
+use crate::resp::{Arguments, Writer};
+use Run::{Alone, Control, Local, Pipelined, Read, Write};
+
+pub(super) type Compile = fn(&mut Compiler<'_>, Arguments<'_>) -> Done<Shape>;
+type Handler = fn(&mut Call<'_, '_>, Arguments<'_>) -> Done;
+
+pub(super) struct Command {
+    pub(super) name: &'static str,
+    /// [`packed`] of the name.
+    id: u128,
+    /// Words, the name among them; negative: at least so many.
+    arity: i8,
+    /// Positions of the first and the last key, and the step between keys: cluster clients route by them.
+    keys: [i8; 3],
+    pub(super) run: Run,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Run {
+    /// A program of look-ups.
+    Read(Compile),
+    /// A program that may write.
+    Write(Compile),
+    /// Answered by this node at once; inside MULTI, the reply is kept for EXEC.
+    Local(Handler),
+    /// Refused inside MULTI.
+    Alone(Handler),
+    /// The same, but a write: it need not wait for earlier ones.
+    Pipelined(Handler),
+    /// Never queued.
+    Control(Handler),
+}
+
+const NONE: [i8; 3] = [0, 0, 0];
+const ONE: [i8; 3] = [1, 1, 1];
+const ALL: [i8; 3] = [1, -1, 1];
+const PAIRS: [i8; 3] = [1, -1, 2];
+
+const fn row(name: &'static str, arity: i8, keys: [i8; 3], run: Run) -> Command {
+    Command { name, id: packed(name.as_bytes()), arity, keys, run }
+}
+
+/// Searched from the top: the frequent ones come first.
+pub(super) static COMMANDS: &[Command] = &[
+    row("get", 2, ONE, Read(|p, a| look(p, a, Property::Value, Shape::Value))),
+    row("set", -3, ONE, Write(strings::set)),
+    row("ping", -1, NONE, Local(connection::ping)),
+    row("incr", 2, ONE, Write(|p, a| strings::add(p, a, 1))),
+    row("incrby", 3, ONE, Write(|p, a| strings::add(p, a, 1))),
+    row("del", -2, ALL, Write(keys::del)),
+    row("mget", -2, ALL, Read(strings::mget)),
+    row("mset", -3, PAIRS, Write(strings::mset)),
+    row("exists", -2, ALL, Read(keys::exists)),
+    row("setex", 4, ONE, Write(|p, a| strings::setex(p, a, Seconds))),
+    row("psetex", 4, ONE, Write(|p, a| strings::setex(p, a, Millis))),
+    row("setnx", 3, ONE, Write(strings::msetnx)),
+    row("msetnx", -3, PAIRS, Write(strings::msetnx)),
+    row("getset", 3, ONE, Write(strings::getset)),
+    row("getdel", 2, ONE, Write(strings::getdel)),
+    row("getex", -2, ONE, Write(strings::getex)),
+    row("getrange", 4, ONE, Read(strings::getrange)),
+    row("strlen", 2, ONE, Read(|p, a| look(p, a, Property::Length, Shape::Integer))),
+    row("append", 3, ONE, Write(strings::append)),
+    row("decr", 2, ONE, Write(|p, a| strings::add(p, a, -1))),
+    row("decrby", 3, ONE, Write(|p, a| strings::add(p, a, -1))),
+    row("incrbyfloat", 3, ONE, Write(strings::incrbyfloat)),
+    row("unlink", -2, ALL, Write(keys::del)),
+    row("delex", -2, ONE, Write(keys::delex)),
+    row("delifeq", 3, ONE, Write(keys::delifeq)),
+    row("touch", -2, ALL, Read(keys::exists)),
+    row("type", 2, ONE, Read(|p, a| look(p, a, Property::Length, Shape::Type))),
+    row("rename", 3, [1, 2, 1], Write(keys::rename)),
+    row("expire", -3, ONE, Write(|p, a| keys::expire(p, a, Seconds))),
+    row("pexpire", -3, ONE, Write(|p, a| keys::expire(p, a, Millis))),
+    row("expireat", -3, ONE, Write(|p, a| keys::expire(p, a, UnixSeconds))),
+    row("pexpireat", -3, ONE, Write(|p, a| keys::expire(p, a, UnixMillis))),
+    row("persist", 2, ONE, Write(keys::persist)),
+    row("ttl", 2, ONE, Read(|p, a| keys::ttl(p, a, Seconds))),
+    row("pttl", 2, ONE, Read(|p, a| keys::ttl(p, a, Millis))),
+    row("expiretime", 2, ONE, Read(|p, a| keys::ttl(p, a, UnixSeconds))),
+    row("pexpiretime", 2, ONE, Read(|p, a| keys::ttl(p, a, UnixMillis))),
+    row("evalsha", -3, NONE, Write(scripts::evalsha)),
+    row("eval", -3, NONE, Write(scripts::eval)),
+    row("script", -2, NONE, Local(scripts::script)),
+    row("multi", 1, NONE, Control(transaction::multi)),
+    row("exec", 1, NONE, Control(transaction::exec)),
+    row("discard", 1, NONE, Control(transaction::discard)),
+    row("watch", -2, ALL, Control(transaction::watch)),
+    row("unwatch", 1, NONE, Local(transaction::unwatch)),
+    row("scan", -2, NONE, Alone(walk::scan)),
+    row("keys", 2, NONE, Alone(walk::keys)),
+    row("dbsize", 1, NONE, Alone(walk::dbsize)),
+    row("randomkey", 1, NONE, Alone(walk::randomkey)),
+    row("flushdb", -1, NONE, Alone(walk::flushdb)),
+    row("kv.rev", 2, ONE, Read(|p, a| look(p, a, Property::Revision, Shape::Integer))),
+    row("kv.cas", 4, ONE, Write(strings::compare_and_set)),
+    row("kv.range", -3, NONE, Alone(walk::range)),
+    row("kv.session", -2, NONE, Pipelined(transaction::session)),
+    row("kv.status", 1, NONE, Local(info::status)),
+    row("hello", -1, NONE, Alone(connection::hello)),
+    row("auth", -2, NONE, Alone(access::auth)),
+    row("select", 2, NONE, Local(connection::select)),
+    row("echo", 2, NONE, Local(connection::echo)),
+    row("quit", -1, NONE, Control(connection::quit)),
+    row("reset", 1, NONE, Control(connection::reset)),
+    row("client", -2, NONE, Local(cards::client)),
+    row("command", -1, NONE, Local(command)),
+    row("info", -1, NONE, Local(info::info)),
+    row("config", -2, NONE, Local(info::config)),
+    row("time", 1, NONE, Local(info::time)),
+    row("role", 1, NONE, Alone(topology::role)),
+    row("cluster", -2, NONE, Alone(topology::cluster)),
+    row("readonly", 1, NONE, Local(|call, _| topology::read_anywhere(call, true))),
+    row("readwrite", 1, NONE, Local(|call, _| topology::read_anywhere(call, false))),
+    row("sentinel", -2, NONE, Alone(topology::sentinel)),
+    row("subscribe", -2, NONE, Alone(|call, a| subscriptions::subscribe(call, a, Channel))),
+    row("psubscribe", -2, NONE, Alone(|call, a| subscriptions::subscribe(call, a, Pattern))),
+    row("unsubscribe", -1, NONE, Alone(|call, a| subscriptions::unsubscribe(call, a, Channel))),
+    row("punsubscribe", -1, NONE, Alone(|call, a| subscriptions::unsubscribe(call, a, Pattern))),
+];
+
+/// The command of this name, if it takes so many arguments.
+#[inline]
+pub(super) fn find(name: &[u8], arguments: &Arguments<'_>) -> Done<&'static Command> {
+    let Some(command) = named(name) else {
+        // A web page can make a browser post to this port; the lines of its body must not run as inline commands.
+        let is_http = matches!(Keyword::of(name).bytes(), b"post" | b"host:");
+        return Err(if is_http { Halt::Step(Step::Close) } else { errors::unknown_command(name, arguments.clone()) });
+    };
+    let (words, arity) = (arguments.len() + 1, usize::from(command.arity.unsigned_abs()));
+    if words < arity || (words > arity && command.arity > 0) {
+        return Err(Halt::refused(errors::arity(command.name)));
+    }
+    Ok(command)
+}
+
+fn named(name: &[u8]) -> Option<&'static Command> {
+    let id = (name.len() < size_of::<u128>()).then(|| packed(name))?;
+    COMMANDS.iter().find(|command| command.id == id)
+}
+
+/// A short name in lower case as one number.
+const fn packed(mut name: &[u8]) -> u128 {
+    let mut id = 1;
+    while let [byte, rest @ ..] = name {
+        id = id << 8 | byte.to_ascii_lowercase() as u128;
+        name = rest;
+    }
+    id
+}
+
+fn command(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
+    let (subcommand, mut out) = (arguments.next().unwrap_or(b"info"), call.out());
+    match (Keyword::of(subcommand).bytes(), arguments.len()) {
+        (b"count", 0) => out.integer(COMMANDS.len() as i64),
+        (b"list", 0) => COMMANDS.iter().fold(out.array(COMMANDS.len()), |out, command| out.bulk(command.name)),
+        (b"info", 0) => COMMANDS.iter().map(Some).fold(out.array(COMMANDS.len()), describe),
+        (b"info", count) => arguments.map(named).fold(out.array(count), describe),
+        (b"docs", count) => {
+            let asked: Vec<_> =
+                if count == 0 { COMMANDS.iter().collect() } else { arguments.filter_map(named).collect() };
+            asked.iter().fold(out.map(asked.len()), |out, command| {
+                let group = if command.keys == NONE { "server" } else { "string" };
+                out.bulk(command.name).fields(&[
+                    ("summary", "See docs/redis.md."),
+                    ("since", "7.0.0"),
+                    ("group", group),
+                ])
+            })
+        }
+        _ => return Err(errors::unknown_subcommand(subcommand, "COMMAND COUNT, LIST, INFO and DOCS")),
+    };
+    Ok(())
+}
+
+fn describe<'w, 'o>(out: &'w mut Writer<'o>, command: Option<&Command>) -> &'w mut Writer<'o> {
+    let Some(command) = command else { return out.null() };
+    out.array(10).bulk(command.name).integer(command.arity.into());
+    match command.run {
+        Read(_) => out.array(1).status("readonly"),
+        Write(_) => out.array(1).status("write"),
+        _ => out.array(0),
+    };
+    let out = command.keys.into_iter().fold(out, |out, position| out.integer(position.into()));
+    // Categories, tips, key specifications, subcommands.
+    out.array(0).array(0).array(0).array(0)
+}

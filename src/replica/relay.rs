@@ -1,0 +1,147 @@
+//! Writes of clients that cannot be redirected: they wait for a leader and are taken there (C-68, C-69).
+//!
+//! ```text
+//! Request::Relay --> queue --FORWARD, or a call--> the leader's ordinary write path, for the pseudo io loop RELAY
+//! Completion::Relayed <-- queue <--FORWARD_REPLY, or a call-- its completion
+//! ```
+
+mod queue;
+
+use bytes::Bytes;
+use protocol::command::Command;
+use protocol::forward::{Verdict, Write, FORWARD_LEVEL};
+use protocol::message::{Envelope, Message};
+use protocol::reply::Reason;
+use protocol::{Entry, NodeId, RequestId, Term};
+
+use super::{Completion, ConnectionId, Effects, Replica, ReplyTo, Request, WriteResult};
+use crate::kv::Executed;
+use crate::limits::redis::WRITE_MS;
+use crate::time::{Span, Time};
+use queue::{Queue, Route};
+
+/// The io loop in the [`ReplyTo`] of a relayed write. The connection's slot is the node that relays it, the request its number there.
+pub(super) const RELAY: u16 = u16::MAX;
+
+#[derive(Debug)]
+pub(super) struct Relay {
+    queue: Queue,
+    /// Relayed writes, of any node, that are in this node's write path.
+    proposed: usize,
+}
+
+impl Relay {
+    pub(super) fn new(random: u64) -> Relay {
+        Relay { queue: Queue::new(random), proposed: 0 }
+    }
+
+    pub(super) fn push(&mut self, reply_to: ReplyTo, write: Write, body_checksum: u32, deadline: Time) {
+        self.queue.push(reply_to, write, body_checksum, deadline);
+    }
+
+    pub(super) fn judge(&mut self, now: Time, from: NodeId, number: u64, verdict: Verdict) {
+        self.queue.judge(now, from, number, verdict);
+    }
+
+    pub(super) fn disconnected(&mut self, node: NodeId) {
+        self.queue.disconnected(node);
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.queue.is_full()
+    }
+
+    pub(super) fn next_deadline(&self) -> Time {
+        self.queue.next_deadline()
+    }
+}
+
+impl Replica {
+    /// Takes the waiting writes to the leader, if there is one.
+    pub(super) fn send_relayed(&mut self, now: Time) {
+        if self.relay.queue.is_empty() {
+            return;
+        }
+        let route = self.route();
+        let (true, Some(Route { leader, term })) = (self.relay.queue.tend(now, route), route) else { return };
+        while let Some((number, slot)) = self.relay.queue.send() {
+            let (write, body_checksum) = (slot.write.clone(), slot.body_checksum);
+            if leader == self.settings.id {
+                self.propose_relayed(now, leader, number, write, body_checksum);
+            } else if self.formation.knows_level(leader, FORWARD_LEVEL) {
+                let envelope = self.formation.envelope(leader, Message::Forward { number, write });
+                self.outbox.messages.push(Envelope { term, ..envelope });
+            } else {
+                self.relay.judge(now, leader, number, Verdict::NotExecuted(Reason::Version));
+            }
+        }
+    }
+
+    /// Another node forwards a write to the leader of `term`. A later term must not take it: the write before it may have been refused.
+    pub(super) fn forwarded(&mut self, now: Time, from: NodeId, term: Term, number: u64, write: Write) {
+        let reason = match Command::decode(&write.body) {
+            _ if self.route() != Some(Route { leader: self.settings.id, term }) => Reason::NotLeader,
+            Ok(Command::Program(_) | Command::OpenSession | Command::CloseSession) => {
+                let body_checksum = Entry::checksum(&write.body);
+                return self.propose_relayed(now, from, number, write, body_checksum);
+            }
+            _ => Reason::UnknownKind,
+        };
+        let reply = Message::ForwardReply { number, verdict: Verdict::NotExecuted(reason) };
+        self.outbox.messages.push(self.formation.envelope(from, reply));
+    }
+
+    /// Turns the completions for [`RELAY`] into verdicts, and answers this node's own relayed writes.
+    pub(super) fn answer_relayed(&mut self, now: Time, effects: &mut Effects) {
+        if self.relay.proposed > 0 {
+            for (_, completion) in effects.completions.extract_if(.., |(io_loop, _)| *io_loop == RELAY) {
+                self.relay.proposed -= 1;
+                let (ReplyTo { connection, request: RequestId(number), .. }, verdict) = verdict_of(completion);
+                let node = NodeId(connection.slot);
+                if node == self.settings.id {
+                    self.relay.judge(now, node, number, verdict);
+                } else if self.formation.knows_level(node, FORWARD_LEVEL) {
+                    effects.messages.push(self.formation.envelope(node, Message::ForwardReply { number, verdict }));
+                }
+            }
+        }
+        if self.relay.queue.is_empty() {
+            return;
+        }
+        while let Some((reply_to, verdict)) = self.relay.queue.pop(now) {
+            effects.completions.push((reply_to.io_loop, Completion::Relayed { reply_to, verdict }));
+        }
+        let route = self.route();
+        effects.more |= self.relay.queue.tend(now, route);
+    }
+
+    fn route(&self) -> Option<Route> {
+        let raft = self.raft().filter(|_| !self.formation.is_shadow())?;
+        let leader =
+            raft.leader().filter(|leader| *leader == self.settings.id || self.formation.has_member(*leader))?;
+        Some(Route { leader, term: raft.term() })
+    }
+
+    fn propose_relayed(&mut self, now: Time, from: NodeId, number: u64, write: Write, body_checksum: u32) {
+        let connection = ConnectionId { slot: from.0, generation: 0 };
+        let reply_to = ReplyTo { io_loop: RELAY, connection, request: RequestId(number) };
+        let (Write { user, session, sequence, body }, deadline) = (write, now + Span::millis(WRITE_MS));
+        self.relay.proposed += 1;
+        self.request(now, Request::Propose { reply_to, body, body_checksum, user, session, sequence, deadline });
+    }
+}
+
+fn verdict_of(completion: Completion) -> (ReplyTo, Verdict) {
+    let (reply_to, result) = match completion {
+        Completion::Decided { reply_to, results, .. } => return (reply_to, Verdict::Many(Bytes::from_owner(results))),
+        Completion::Write { reply_to, result, .. } => (reply_to, result),
+        other => unreachable!("{other:?} is not the end of a write"),
+    };
+    let verdict = match result {
+        WriteResult::Done(outcome, revision) => Executed { outcome, revision }.verdict(),
+        WriteResult::NotExecuted { reason, .. } => Verdict::NotExecuted(reason),
+        WriteResult::Unknown { reason } => Verdict::Unknown(reason),
+        WriteResult::Fate(..) => unreachable!("queries are not relayed"),
+    };
+    (reply_to, verdict)
+}

@@ -1,0 +1,295 @@
+//! The relayed writes of one node, in the order in which they came (C-65, C-68, C-69).
+//!
+//! A write is sent again only after the verdict that it was not executed. All writes without a verdict are with one leader of one term,
+//! and nothing goes to another before they have ended: so a write that is sent again is overtaken by none.
+
+use std::collections::VecDeque;
+
+use protocol::forward::{Verdict, Write};
+use protocol::reply::Reason;
+use protocol::{NodeId, Term};
+
+use crate::limits::redis as limits;
+use crate::replica::ReplyTo;
+use crate::time::{Span, Time};
+
+/// A leader that can be reached; it may be this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Route {
+    pub(super) leader: NodeId,
+    pub(super) term: Term,
+}
+
+#[derive(Debug)]
+pub(super) struct Queue {
+    slots: VecDeque<Slot>,
+    /// The number of the first slot.
+    first: u64,
+    /// No slot before this position waits to be sent.
+    next: usize,
+    /// The leader of the writes that are sent.
+    route: Option<Route>,
+    /// Whether the last [`Queue::tend`] knew a leader.
+    has_leader: bool,
+    /// The route has refused a write, and is not used before this time.
+    paused_until: Option<Time>,
+    /// Another leader is known; missing verdicts are awaited until this time.
+    given_up_at: Option<Time>,
+    bytes: usize,
+    sent_bytes: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Slot {
+    pub(super) write: Write,
+    pub(super) body_checksum: u32,
+    reply_to: ReplyTo,
+    /// The end of the wait for a leader.
+    deadline: Time,
+    state: State,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum State {
+    Waiting,
+    Sent,
+    Ended(Verdict),
+}
+
+impl Queue {
+    /// Numbers begin at a random place, so that a verdict for an earlier process of this node finds no write.
+    pub(super) fn new(random: u64) -> Queue {
+        Queue {
+            slots: VecDeque::new(),
+            first: random >> 1,
+            next: 0,
+            route: None,
+            has_leader: false,
+            paused_until: None,
+            given_up_at: None,
+            bytes: 0,
+            sent_bytes: 0,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes >= limits::RELAYED_BYTES_MAX
+    }
+
+    pub(super) fn push(&mut self, reply_to: ReplyTo, write: Write, body_checksum: u32, deadline: Time) {
+        let slot = Slot { write, body_checksum, reply_to, deadline, state: State::Waiting };
+        self.bytes += slot.bytes();
+        self.slots.push_back(slot);
+    }
+
+    /// Takes note of the current leader. True if [`Queue::send`] may have a write for it.
+    pub(super) fn tend(&mut self, now: Time, route: Option<Route>) -> bool {
+        self.has_leader = route.is_some();
+        if route.is_none() || route == self.route {
+            self.given_up_at = None;
+        } else if now >= *self.given_up_at.get_or_insert(now + Span::millis(limits::VERDICT_GRACE_MS))
+            || self.sent_bytes == 0
+        {
+            self.give_up();
+            (self.route, self.paused_until, self.given_up_at) = (route, None, None);
+        }
+        self.paused_until.take_if(|until| now >= *until && self.sent_bytes == 0);
+        self.has_leader && route == self.route && self.paused_until.is_none() && self.has_more()
+    }
+
+    /// The next write for the leader, with its number.
+    pub(super) fn send(&mut self) -> Option<(u64, &Slot)> {
+        while self.has_more() {
+            let position = self.next;
+            self.next += 1;
+            if self.slots[position].state == State::Waiting {
+                let slot = &mut self.slots[position];
+                slot.state = State::Sent;
+                self.sent_bytes += slot.bytes();
+                return Some((self.first + position as u64, slot));
+            }
+        }
+        None
+    }
+
+    /// A leader's verdict. One for a write that was given up is ignored.
+    pub(super) fn judge(&mut self, now: Time, from: NodeId, number: u64, verdict: Verdict) {
+        let Ok(position) = usize::try_from(number.wrapping_sub(self.first)) else { return };
+        let is_awaited = self.leads(from);
+        let Some(slot) = self.slots.get_mut(position).filter(|slot| is_awaited && slot.state == State::Sent) else {
+            return;
+        };
+        self.sent_bytes -= slot.bytes();
+        slot.state = match verdict {
+            Verdict::NotExecuted(Reason::NotLeader | Reason::NoLeader | Reason::Replaced) => {
+                self.next = self.next.min(position);
+                self.paused_until = Some(now + Span::millis(limits::FORWARD_RETRY_MS));
+                State::Waiting
+            }
+            verdict => State::Ended(verdict),
+        };
+    }
+
+    /// The connection with a node is lost, and with it the verdicts that it owes.
+    pub(super) fn disconnected(&mut self, node: NodeId) {
+        if self.leads(node) {
+            self.give_up();
+        }
+    }
+
+    /// Takes out the oldest write if it has ended, or its time has.
+    pub(super) fn pop(&mut self, now: Time) -> Option<(ReplyTo, Verdict)> {
+        if now < self.end_of(self.slots.front()?) {
+            return None;
+        }
+        let slot = self.slots.pop_front()?;
+        let bytes = slot.bytes();
+        (self.first, self.next, self.bytes) = (self.first + 1, self.next.saturating_sub(1), self.bytes - bytes);
+        let verdict = match slot.state {
+            State::Ended(verdict) => verdict,
+            State::Waiting if self.is_leaderless() => Verdict::NotExecuted(Reason::NoLeader),
+            State::Waiting => Verdict::NotExecuted(Reason::Overload),
+            State::Sent => {
+                self.sent_bytes -= bytes;
+                Verdict::Unknown(Reason::Deadline)
+            }
+        };
+        Some((slot.reply_to, verdict))
+    }
+
+    pub(super) fn next_deadline(&self) -> Time {
+        let Some(oldest) = self.slots.front() else { return Time::NEVER };
+        let timer = if self.sent_bytes == 0 { self.paused_until } else { self.given_up_at };
+        self.end_of(oldest).min(timer.unwrap_or(Time::NEVER))
+    }
+
+    fn end_of(&self, slot: &Slot) -> Time {
+        match slot.state {
+            State::Ended(_) => Time(0),
+            _ if self.is_leaderless() => sabotage!(LeaderNotAwaited, slot.deadline, Time(0)),
+            _ => slot.deadline + Span::millis(limits::WRITE_MS),
+        }
+    }
+
+    fn is_leaderless(&self) -> bool {
+        !self.has_leader || self.paused_until.is_some()
+    }
+
+    fn has_more(&self) -> bool {
+        self.next < self.slots.len() && self.sent_bytes < limits::FORWARDED_BYTES_MAX
+    }
+
+    fn leads(&self, node: NodeId) -> bool {
+        self.route.is_some_and(|route| route.leader == node)
+    }
+
+    fn give_up(&mut self) {
+        for slot in self.slots.iter_mut().filter(|slot| slot.state == State::Sent) {
+            let unknown = State::Ended(Verdict::Unknown(Reason::LeaderChanged));
+            slot.state = sabotage!(ForwardedTwice, unknown, State::Waiting);
+        }
+        (self.next, self.sent_bytes) = (0, 0);
+    }
+}
+
+impl Slot {
+    fn bytes(&self) -> usize {
+        self.write.body.len() + limits::FORWARD_OVERHEAD_BYTES
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OLD: Route = Route { leader: NodeId(1), term: Term(1) };
+    const NEW: Route = Route { leader: NodeId(2), term: Term(2) };
+    const DEADLINE: Time = Time(1_500_000_000);
+    const UNKNOWN: Verdict = Verdict::Unknown(Reason::LeaderChanged);
+
+    fn push(queue: &mut Queue) {
+        queue.push(ReplyTo::default(), Write::default(), 0, DEADLINE);
+    }
+
+    fn sent(queue: &mut Queue, now: Time, route: Route) -> Vec<u64> {
+        let may_send = queue.tend(now, Some(route));
+        std::iter::from_fn(|| may_send.then(|| queue.send().map(|(number, _)| number))?).collect()
+    }
+
+    fn ended(queue: &mut Queue, now: Time) -> Vec<Verdict> {
+        std::iter::from_fn(|| queue.pop(now)).map(|(_, verdict)| verdict).collect()
+    }
+
+    /// Writes 0 and 1 are with the old leader, write 2 waits.
+    fn under_way() -> Queue {
+        let mut queue = Queue::new(0);
+        (0..2).for_each(|_| push(&mut queue));
+        assert_eq!(sent(&mut queue, Time(0), OLD), [0, 1]);
+        push(&mut queue);
+        queue
+    }
+
+    #[test]
+    fn c65_refused_writes_reach_the_next_leader_before_later_ones() {
+        let mut queue = under_way();
+        for number in [1, 0] {
+            assert!(sent(&mut queue, Time(0), NEW).is_empty());
+            queue.judge(Time(0), OLD.leader, number, Verdict::NotExecuted(Reason::NotLeader));
+        }
+        assert_eq!(sent(&mut queue, Time(0), NEW), [0, 1, 2]);
+        queue.judge(Time(0), NEW.leader, 1, Verdict::Stopped);
+        queue.judge(Time(0), OLD.leader, 0, Verdict::Stopped);
+        assert_eq!(ended(&mut queue, Time(0)), [], "verdicts leave in order, and the old leader's no longer count");
+        queue.judge(Time(0), NEW.leader, 0, Verdict::ResultsGone);
+        assert_eq!(ended(&mut queue, Time(0)), [Verdict::ResultsGone, Verdict::Stopped]);
+    }
+
+    #[test]
+    fn c69_writes_without_a_verdict_are_never_sent_again() {
+        let mut queue = under_way();
+        queue.disconnected(OLD.leader);
+        assert_eq!(sent(&mut queue, Time(0), OLD), [2]);
+        assert_eq!(ended(&mut queue, Time(0)), [UNKNOWN; 2]);
+
+        let mut queue = under_way();
+        assert!(sent(&mut queue, Time(0), NEW).is_empty());
+        let later = queue.next_deadline();
+        assert_eq!(later, Time(0) + Span::millis(limits::VERDICT_GRACE_MS));
+        assert_eq!(sent(&mut queue, later, NEW), [2]);
+        assert_eq!(ended(&mut queue, later), [UNKNOWN; 2]);
+    }
+
+    #[test]
+    fn c68_only_a_write_that_was_not_sent_is_certainly_not_executed() {
+        let mut queue = under_way();
+        assert_eq!(ended(&mut queue, DEADLINE), [], "a leader has more time");
+        assert!(!queue.tend(Time(0), None));
+        assert_eq!((ended(&mut queue, Time(0)), queue.next_deadline()), (vec![], DEADLINE));
+        let unknown = Verdict::Unknown(Reason::Deadline);
+        assert_eq!(ended(&mut queue, DEADLINE), [unknown.clone(), unknown, Verdict::NotExecuted(Reason::NoLeader)]);
+        assert_eq!((queue.bytes, queue.sent_bytes, queue.next_deadline()), (0, 0, Time::NEVER));
+    }
+
+    #[test]
+    #[cfg(feature = "sabotage")]
+    fn sabotage_of_forwarding_is_noticed() {
+        use crate::sabotage::{must_fail, Bug};
+        must_fail(c69_writes_without_a_verdict_are_never_sent_again, Bug::ForwardedTwice);
+        must_fail(c68_only_a_write_that_was_not_sent_is_certainly_not_executed, Bug::LeaderNotAwaited);
+    }
+
+    #[test]
+    fn a_silent_leader_is_sent_one_window() {
+        let (mut queue, window) = (Queue::new(0), limits::FORWARDED_BYTES_MAX / limits::FORWARD_OVERHEAD_BYTES);
+        while !queue.is_full() {
+            push(&mut queue);
+        }
+        assert_eq!(sent(&mut queue, Time(0), OLD).len(), window);
+        queue.judge(Time(0), OLD.leader, 0, Verdict::Stopped);
+        assert_eq!(sent(&mut queue, Time(0), OLD), [window as u64]);
+    }
+}
