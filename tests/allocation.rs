@@ -15,6 +15,7 @@ use protocol::command::Command;
 use protocol::reply::NodeStatus;
 use protocol::request::Request;
 use raftkv::limits::RAFT_TAIL_BYTES_MAX;
+use support::resp::Resp;
 use support::{wait_for, Ports};
 
 #[global_allocator]
@@ -51,14 +52,32 @@ fn main() {
     run_all(&mut connections, 0, FILL, fill);
     for (name, request) in [("update", update as Make), ("get", get), ("insert", insert)] {
         run_all(&mut connections, 0, WARM_UP, request);
-        let before = cluster.seen(&mut probe);
-        run_all(&mut connections, WARM_UP, OPERATIONS, request);
-        let calls = cluster.calls(); // first, because a status costs calls
-        let after = cluster.seen(&mut probe);
-        let seen = |node: usize| Seen { calls: calls[node], ..after[node] }.since(&before[node]);
-        (0..NODES).for_each(|node| seen(node).show(name, node));
-        (0..NODES).for_each(|node| seen(node).check(name, node));
+        count(name, &cluster, &mut probe, || run_all(&mut connections, WARM_UP, OPERATIONS, request));
     }
+    // At every node, so that two thirds of the writes are forwarded.
+    let mut connections: Vec<_> = (0..NODES).map(|node| Resp::connect(cluster.ports.redis(node))).collect();
+    run_redis(&mut connections, WARM_UP);
+    count("redis", &cluster, &mut probe, || run_redis(&mut connections, OPERATIONS));
+}
+
+fn run_redis(connections: &mut [Resp], operations: u64) {
+    let packet = ["SET k v", "SET k v NX", "INCR n", "MSET a 1 b 2", "DEL a", "GET k", "MGET k n", "PING"]
+        .map(|command| [command; 64])
+        .concat();
+    for round in 0..operations as usize / packet.len() {
+        let replies = connections[round % NODES].pipeline(&packet);
+        assert!(replies.iter().all(|reply| !reply.starts_with('-')), "{replies:?}");
+    }
+}
+
+fn count(name: &str, cluster: &Cluster, probe: &mut Client, work: impl FnOnce()) {
+    let before = cluster.seen(probe);
+    work();
+    let calls = cluster.calls(); // first, because a status costs calls
+    let after = cluster.seen(probe);
+    let seen = |node: usize| Seen { calls: calls[node], ..after[node] }.since(&before[node]);
+    (0..NODES).for_each(|node| seen(node).show(name, node));
+    (0..NODES).for_each(|node| seen(node).check(name, node));
 }
 
 /// What a node has counted.
@@ -157,6 +176,7 @@ impl Cluster {
             let counts = Counts::create(&path);
             let child = Process::new(std::env::current_exe().expect("this binary"))
                 .args(["--id", &node.to_string(), "--peers", &peers.join(","), "--log", "warn"])
+                .args(["--listen-redis", &format!("127.0.0.1:{}", ports.redis(node)), "--redis-leader-wait", "20s"])
                 .args(["--snapshot-log-bytes", "1GiB", "--data"]) // none is taken meanwhile
                 .arg(directory.path().join(format!("node-{node}")))
                 .env(COUNTS, path)

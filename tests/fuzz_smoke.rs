@@ -51,4 +51,6 @@ smoke! {
     meta: 300,
     snapshot: 20_000,
     raft_step: 20_000,
+    resp_parser: 20_000,
+    redis_commands: 500,
 }

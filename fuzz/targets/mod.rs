@@ -4,10 +4,12 @@
 mod disk;
 mod frames;
 mod raft;
+mod redis;
 
 pub use disk::{log_recovery, meta, snapshot};
 pub use frames::{client_frame, peer_frame};
 pub use raft::raft_step;
+pub use redis::{redis_commands, resp_parser};
 
 /// Bytes of the input, taken one after the other; zeroes behind its end.
 struct Input<'a>(&'a [u8]);

@@ -3,6 +3,7 @@
 
 pub mod load;
 pub mod raw;
+pub mod resp;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
@@ -35,7 +36,7 @@ impl Ports {
             let taken = flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok();
             let base = 20_000 + slot * 100;
             let free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-            if taken && (0..9).all(|node| (0..3).all(|kind| free(base + node * 10 + kind))) {
+            if taken && (0..9).all(|node| (0..5).all(|kind| free(base + node * 10 + kind))) {
                 return Ports { base, _lock: file };
             }
         }
@@ -48,6 +49,11 @@ impl Ports {
 
     pub fn peer(&self, node: usize) -> String {
         format!("127.0.0.1:{}", self.base + 10 * u16::try_from(node).expect("a small cluster") + 1)
+    }
+
+    /// The plain Redis port; the one for cluster clients is the next.
+    pub fn redis(&self, node: usize) -> u16 {
+        self.base + 10 * u16::try_from(node).expect("a small cluster") + 3
     }
 
     pub fn admin(&self, node: usize) -> String {

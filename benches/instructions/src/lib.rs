@@ -2,6 +2,9 @@
 //! checks), and to be timed (`cargo bench --package raftkv-instructions`).
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark wires threads' parts by hand")]
 
+#[path = "../../../tests/redis/rig.rs"]
+mod rig;
+
 use std::hint::black_box;
 use std::path::Path;
 use std::sync::Arc;
@@ -22,6 +25,7 @@ use raftkv::mailbox::{link, Parking, ThreadPark};
 use raftkv::metrics::{Measure, Metrics};
 use raftkv::pool::Pool;
 use raftkv::random::SplitMix64;
+use raftkv::resp::{Bounds, Parsed, Parser};
 use raftkv::wal::{Options, Wal};
 
 /// Commands of one entry's batch, items of a mailbox's batch, entries of a group.
@@ -47,7 +51,7 @@ pub struct Case {
 }
 
 /// All parts.
-pub const CASES: [Case; 13] = [
+pub const CASES: [Case; 16] = [
     Case { name: "decode-request", ready: decode_request, times: [1_000, 3_000] },
     Case { name: "encode-reply", ready: encode_reply, times: [1_000, 5_000] },
     Case { name: "entry-header", ready: entry_header, times: [1_000, 5_000] },
@@ -61,6 +65,9 @@ pub const CASES: [Case; 13] = [
     Case { name: "wal-append", ready: wal_append, times: [1_600, 3_200] },
     Case { name: "wal-group-of-1", ready: wal_group_of_1, times: [200, 1_000] },
     Case { name: "recover-entry", ready: recover_entry, times: [2_000, 6_000] },
+    Case { name: "resp-parse", ready: resp_parse, times: [1_000, 5_000] },
+    Case { name: "redis-get", ready: || redis(&[b"GET", &key(7)]), times: [1_600, 4_800] },
+    Case { name: "redis-set", ready: || redis(&[b"SET", &key(7), &VALUE]), times: [1_600, 4_800] },
 ];
 
 // --- codec ---
@@ -112,6 +119,29 @@ fn entry_header() -> Run {
             chain = decoded.chain;
         }
     })
+}
+
+// --- Redis ---
+
+/// A SET cut out of its packet, and its arguments.
+fn resp_parse() -> Run {
+    let (bytes, mut parser, mut scratch) = (rig::encode(&[b"SET", &key(7), &VALUE]), Parser::default(), Vec::new());
+    let bounds = Bounds { argument_bytes: 1 << 20, command_bytes: 1 << 20 };
+    Box::new(move |times| {
+        for _ in 0..times {
+            let Ok(Parsed::Command(arguments, _)) = parser.parse(black_box(&bytes), bounds, &mut scratch) else {
+                panic!("a whole command")
+            };
+            arguments.for_each(|argument| _ = black_box(argument));
+        }
+    })
+}
+
+/// From the packet to the reply, sixteen in a packet, with a store of one key in the replica's place.
+fn redis(command: &[&[u8]]) -> Run {
+    let (mut rig, packet) = (rig::Rig::new(), rig::encode(command).repeat(BATCH as usize));
+    rig.send(0, &rig::encode(&[b"SET", &key(7), &VALUE]));
+    Box::new(move |times| (0..times / BATCH).for_each(|_| _ = black_box(rig.send(0, &packet))))
 }
 
 // --- memory, mailbox, metrics ---

@@ -1,0 +1,246 @@
+//! The rules, in virtual time.
+
+use protocol::forward::Verdict;
+use protocol::reply::Reason;
+use protocol::{Index, LogTime};
+use raftkv::node::checks::SizeLimits;
+
+use crate::assert_replies;
+use crate::rig::{encode, replies, Rig, WALL_CLOCK_MS};
+
+impl Rig {
+    #[track_caller]
+    fn check(&mut self, commands: &str, expected: &str) {
+        assert_replies(&self.ask(0, commands), expected);
+    }
+
+    fn fill(&mut self, prefix: &str, thousands: usize) {
+        for thousand in 0..thousands {
+            let pairs: String = (0..1000).map(|n| format!(" {prefix}{thousand:02}{n:03} v")).collect();
+            self.check(&format!("MSET{pairs}"), "+OK");
+        }
+    }
+
+    fn scan(&mut self, who: usize, arguments: &str) -> (String, Vec<String>) {
+        let reply = self.ask(who, &format!("SCAN {arguments}")).replace(['[', ']'], "");
+        let mut words = reply.split_whitespace().map(str::to_owned);
+        (words.next().expect("a cursor"), words.collect())
+    }
+}
+
+#[test]
+fn c65_a_read_sees_the_writes_before_it_and_none_behind() {
+    let mut rig = Rig::new();
+    rig.check(
+        "SET x 1; GET x; DEL x; GET x; INCR x; PING; INCR x; NO; GET x",
+        "+OK; 1; :1; nil; :1; +PONG; :2; -ERR...; 2",
+    );
+    let counted: Vec<_> = (1..=100).map(|n| format!(":{n}")).collect();
+    rig.check(&["INCR more-than-credits"; 100].join("; "), &counted.join("; "));
+    rig.check(
+        "CLIENT REPLY SKIP; INCR x; INCR x; CLIENT REPLY OFF; INCR x; GET x; CLIENT REPLY ON; GET x",
+        ":4; +OK; 5",
+    );
+    assert_replies(&replies(rig.send(0, b"INCR x\r\n*x\r\n")).join("; "), ":6; -ERR Protocol error...");
+}
+
+#[test]
+fn c65_each_packet_needs_its_own_permission() {
+    let mut rig = Rig::new();
+    rig.check("GET x", "nil");
+    rig.refusal = Some(Reason::NoLeader);
+    rig.check("GET x; PING; DBSIZE", "-LOADING...; +PONG; -LOADING...");
+}
+
+#[test]
+fn c66_conditions_and_sums_are_evaluated_at_apply() {
+    let mut rig = Rig::new();
+    rig.refusal = Some(Reason::NoLeader);
+    rig.check("SET k a XX; SETNX k a; SETNX k b; SET k c NX GET; APPEND k b; GETSET k 9", "nil; :1; :0; a; :2; ab");
+    rig.check(
+        "INCR k; INCRBYFLOAT k 0.25; DECR k; SET k 1 IFEQ 2; SET k 1 IFEQ 10.25",
+        ":10; 10.25; -ERR...; nil; +OK",
+    );
+    rig.check("MSETNX a 1 k 2; MSETNX a 1 b 2; RENAME a k; RENAME a k; DEL a b b", ":0; :1; +OK; -ERR no such key; :1");
+    rig.check("DELIFEQ k 2; DELEX k IFNE 1; INCRBY k 9223372036854775807; GETDEL k", ":0; :0; -ERR...overflow; 1");
+    assert_eq!(rig.store.keys(), 0);
+}
+
+#[test]
+fn c66_a_transaction_is_one_entry_and_a_refusal_is_a_result() {
+    let mut rig = Rig::new();
+    let commands = "MULTI; SET k x; SET k 0 NX; INCR k; SET k 1 EX no; PING; MGET k j; EXEC";
+    rig.check(commands, "...+QUEUED; [+OK nil -ERR...range -ERR...range +PONG [x nil]]");
+    rig.check(&format!("MULTI; {}EXEC", "INCR n; ".repeat(10_000)), "... :9999 :10000]");
+    rig.check("MULTI; DEL k; GET; DEL k; EXEC; MULTI; DEL k; DISCARD; GET k", "...-EXECABORT...+OK; x");
+    assert_eq!(rig.store.applied(), Index(2));
+}
+
+#[test]
+fn c66_watch_compares_revisions() {
+    let mut rig = Rig::new();
+    for (meanwhile, expected) in [("SET k v", "nil"), ("SET k v PX 5", "nil"), ("SETNX k w", "[:1]")] {
+        rig.check("WATCH j k", "+OK");
+        rig.ask(1, meanwhile);
+        rig.check("MULTI; INCR n; EXEC", &format!("+OK; +QUEUED; {expected}"));
+    }
+    rig.check("WATCH k", "+OK");
+    rig.log_time = LogTime(5);
+    rig.check("MULTI; SELECT 1; EXEC; GET n", "+OK; +QUEUED; nil; 1");
+}
+
+#[test]
+fn c66_a_transaction_beyond_its_bounds_writes_nothing() {
+    let mut rig = Rig::new();
+    rig.check(&format!("SET big {}", "v".repeat(600_000)), "+OK");
+    rig.check("MULTI; SET k v; RENAME big b; GET b; GET b; EXEC", "...-ERR...not executed, split it");
+    rig.check(&format!("MULTI; SET k v; {}EXEC", "APPEND big v; ".repeat(14)), "...-ERR...not executed, split it");
+    rig.check(&format!("MULTI; {}EXEC", "INCR k; ".repeat(16_385)), "...-EXECABORT...");
+    rig.check(&format!("MGET{}; EXISTS k b; STRLEN big", " big".repeat(30)), "-ERR the reply...; :0; :600000");
+}
+
+#[test]
+fn c67_each_write_gets_its_own_error_and_the_connection_stays() {
+    let mut rig = Rig::new();
+    rig.verdict = Some(Verdict::Unknown(Reason::LeaderChanged));
+    rig.check(&format!("{}PING", "INCR n; ".repeat(8)), &format!("{}+PONG", "-ERR outcome unknown...; ".repeat(8)));
+    assert!(!rig.is_closed);
+}
+
+#[test]
+fn c68_one_wait_stands_for_a_packet_and_a_failed_watch_stops_its_transaction() {
+    let mut rig = Rig::new();
+    rig.refusal = Some(Reason::NoLeader);
+    rig.check("WATCH k; INCR k", "-LOADING...; -LOADING...");
+    rig.refusal = None;
+    rig.check("MULTI; INCR k; EXEC; MULTI; INCR k; EXEC", "+OK; +QUEUED; nil; +OK; +QUEUED; [:1]");
+}
+
+#[test]
+fn c70_databases_are_prefixes() {
+    let mut rig = Rig::new();
+    rig.check("MSET k 0 @db16/k 0; SELECT 10; SET k 10; MULTI; SELECT 1; SET k 1; EXEC; GET k", "...[+OK +OK]; 1");
+    assert_eq!(rig.store.get(b"@db1/k").map(|found| found.value), Some(&b"1"[..]));
+    rig.fill("many", 20);
+    rig.check("DBSIZE; KEYS *19999; SELECT 16", ":20001; [many19999]; -ERR...");
+    assert_replies(&rig.ask(1, "DBSIZE; SCAN 0; FLUSHDB"), ":2; [0 [@db16/k k]]; -ERR...redis-flush-db0");
+    rig.verdict = Some(Verdict::Unknown(Reason::Deadline));
+    rig.check("FLUSHDB", "-ERR outcome unknown...");
+    rig.verdict = None;
+    rig.check("SET z 1; FLUSHDB; RANDOMKEY; SELECT 10; RANDOMKEY; RESET; GET k", "+OK; +OK; nil; +OK; k; +RESET; 0");
+    assert_eq!(rig.store.keys(), 3);
+}
+
+#[test]
+fn c71_scripts_are_known_by_their_normalised_text() {
+    let mut rig = Rig::new();
+    let text = "--\tunlock\nif\tredis.call('GET',KEYS[1])==ARGV[1]\tthen\r\nreturn\tredis.call(\"Del\",KEYS[1]);end\treturn\t0";
+    let sha = rig.ask(1, &format!("SCRIPT LOAD {text}"));
+    rig.check(&format!("SET k me; EVAL {text} 1 k you; EVALSHA {sha} 1 k me; GET k"), "+OK; :0; :1; nil");
+    for other in [text.replace("==", "~="), format!("--[[]]error()\n{text}"), text.replace("GET", "G\tET")] {
+        rig.check(&format!("EVAL {other} 1 k me"), "-ERR...DELEX...transactions...");
+    }
+    rig.check("MULTI; SET k 1; EVAL unknown 1 k; EXEC; GET k", "...-EXECABORT...; nil");
+    rig.check(&format!("SCRIPT FLUSH; SCRIPT EXISTS {sha}; EVALSHA {sha} 1 k me"), "+OK; [:0]; -NOSCRIPT...");
+}
+
+#[test]
+fn c72_wall_clock_times_become_relative() {
+    let (mut rig, at) = (Rig::new(), WALL_CLOCK_MS / 1000 + 60);
+    rig.check(&format!("SET k 1 EXAT {at}; PTTL k; EXPIRETIME k"), &format!("+OK; :60000; :{at}"));
+    rig.check(
+        "EXPIRE k 9 NX; EXPIRE k 9 GT; EXPIRE k 9 XX LT; INCR k; SET k 5 KEEPTTL; TTL k",
+        ":0; :0; :1; :2; +OK; :9",
+    );
+    rig.log_time = LogTime(9_000);
+    rig.check("INCR k; TTL k; GETEX k EX 5; PERSIST k; PERSIST k; EXPIREAT k 1; TTL k", ":1; :-1; 1; :1; :0; :1; :-2");
+}
+
+#[test]
+fn c73_a_cursor_serves_every_connection_and_stays_in_its_range() {
+    let mut rig = Rig::new();
+    rig.fill("a/", 17);
+    rig.fill("b/", 1);
+    let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
+    for who in [0, 1].repeat(5) {
+        let (next, page) = rig.scan(who, &format!("{cursor} MATCH b/* COUNT 100"));
+        rig.check(&format!("DEL {}", page[0]), ":1");
+        keys.extend(page);
+        cursor = next;
+    }
+    assert_eq!((&*cursor, keys), ("0", (0..1000).map(|n| format!("b/{n:05}")).collect()));
+    let (foreign, _) = rig.scan(0, "0 MATCH a/*");
+    assert_eq!(rig.scan(1, &format!("{foreign} MATCH b/* COUNT 1")).1, ["b/00001"]);
+    rig.check("SCAN 999999", "-ERR invalid cursor...");
+}
+
+#[test]
+fn c74_refusals_have_the_words_that_clients_look_for() {
+    let mut rig = Rig::new();
+    rig.check("HELLO 4; LPUSH k\r\n v; CLUSTER NODES", "-NOPROTO...; -ERR unknown command...; -ERR...support disabled");
+    for promise in
+        ["CLIENT TRACKING ON", "CLIENT MAINT_NOTIFICATIONS ON", "CONFIG SET notify-keyspace-events A", "SUBSCRIBE jobs"]
+    {
+        rig.check(promise, "-ERR ...");
+    }
+    rig.check("HELLO 3; GET k; CONFIG GET appendonly", "{server redis...proto :3...}; _; {appendonly yes}");
+    assert!(rig
+        .send(0, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048577\r\n")
+        .starts_with(b"-ERR Protocol error: invalid bulk length"));
+    assert!(rig.is_closed);
+    assert!(rig.send(1, b"POST / HTTP/1.1\r\n\r\nSET k v\r\n").is_empty() && rig.is_closed);
+}
+
+#[test]
+fn c74_the_operators_limits_hold() {
+    let mut rig = Rig::new();
+    let (key, value) = (vec![b'k'; 4096], vec![b'v'; 1 << 20]);
+    assert_eq!(rig.send(0, &encode(&[b"SET", &key, &value, b"NX", b"GET"])), b"$-1\r\n");
+    assert!(rig.send(0, &encode(&[b"GETEX", &key, b"EX", b"5"])).starts_with(b"$1048576\r\n"));
+    rig.table.set_sizes(SizeLimits { key_bytes_max: 2, value_bytes_max: 2 });
+    rig.check("SET k 12", "+OK");
+    for beyond in ["SET k 123", "APPEND k 3", "INCR key", "RENAME k key", "SET  v", "RENAME k "] {
+        rig.check(&format!("{beyond}; GET k"), "-ERR...; 12");
+    }
+    assert_eq!(rig.send(0, &encode(&[b"DEL", &key])), b":1\r\n");
+}
+
+#[test]
+fn own_commands_show_revisions_and_execute_once() {
+    let mut rig = Rig::new();
+    rig.check(
+        "KV.SESSION OPEN; KV.CAS a 0 x; KV.CAS a 0 y; KV.CAS a 2 z; KV.REV a; KV.REV b",
+        ":1; :2; nil; :4; :4; :0",
+    );
+    for who in [0, 1] {
+        assert_eq!(rig.ask(who, "KV.SESSION 1 1 INCR n; KV.SESSION 1 2 GETSET n 7"), ":1; 1");
+    }
+    rig.check("KV.RANGE a z LIMIT 1; KV.RANGE n ", "[n [[a z :4]]]; [nil [[n 7 :6]]]");
+    rig.check(
+        "KV.SESSION CLOSE 1; KV.SESSION 1 3 INCR n; KV.SESSION 0 1 INCR n",
+        "+OK; -ERR session expired...; -ERR use...",
+    );
+}
+
+#[test]
+fn every_command_is_documented() {
+    let words: Vec<_> = include_str!("../../docs/redis.md").split([' ', ',', '`', '\n']).collect();
+    for name in Rig::new().ask(0, "COMMAND LIST").to_uppercase().trim_matches(['[', ']']).split(' ') {
+        assert!(words.contains(&name), "{name}");
+    }
+}
+
+#[test]
+#[cfg(feature = "sabotage")]
+fn sabotage_of_each_rule_is_noticed() {
+    use raftkv::sabotage::{must_fail, Bug};
+    must_fail(c65_a_read_sees_the_writes_before_it_and_none_behind, Bug::ReadOvertakesWrite);
+    must_fail(c65_each_packet_needs_its_own_permission, Bug::PermitOutlivesPacket);
+    must_fail(c66_watch_compares_revisions, Bug::ProgramTestHolds);
+    must_fail(c67_each_write_gets_its_own_error_and_the_connection_stays, Bug::UnknownIsLoading);
+    must_fail(c70_databases_are_prefixes, Bug::SelectIgnored);
+    must_fail(c71_scripts_are_known_by_their_normalised_text, Bug::AnyScriptRuns);
+    must_fail(c72_wall_clock_times_become_relative, Bug::WallTimeKept);
+    must_fail(c73_a_cursor_serves_every_connection_and_stays_in_its_range, Bug::CursorLeavesRange);
+    must_fail(c74_refusals_have_the_words_that_clients_look_for, Bug::LengthNotChecked);
+}
