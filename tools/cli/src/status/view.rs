@@ -17,13 +17,24 @@ pub(super) fn text(rows: &[Row], colour: bool) -> String {
         [] => paint("all is well", "32", colour),
         problems => paint(&problems.iter().map(|problem| wrap(problem)).collect::<Vec<_>>().join("\n"), "33", colour),
     };
-    format!("{headline}\n{}", nodes(rows).trim_end())
+    format!("{headline}\n{}{}", nodes(rows).trim_end(), first_expiry(rows).unwrap_or_default())
 }
 
 /// One node, with what it says is not as it should be.
 pub(super) fn of_one(row: &Row) -> String {
     let notes = row.status.iter().flat_map(|status| &status.notes).map(|note| wrap(note) + "\n");
     format!("{}{}", notes.collect::<String>(), nodes(std::slice::from_ref(row)).trim_end())
+}
+
+/// A last line with the day on which the first TLS certificate ends, if any node has one.
+fn first_expiry(rows: &[Row]) -> Option<String> {
+    let expiry = |status: &NodeStatus| {
+        let (_, second) = status.counters.iter().find(|(name, second)| name == "tls_expiry" && *second > 0)?;
+        Some((*second, status.id))
+    };
+    let (second, node) = rows.iter().filter_map(|row| expiry(row.status.as_ref()?)).min()?;
+    let day = jiff::Timestamp::from_second(second.try_into().ok()?).ok()?.strftime("%Y-%m-%d");
+    Some(format!("\n\nTLS: the first certificate expires on {day} (node {node})"))
 }
 
 fn paint(text: &str, code: &str, colour: bool) -> String {
