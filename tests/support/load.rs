@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use client::{Completion, Pipeline, Settings, Submission, Token};
+use client::{Access, Completion, Pipeline, Settings, Submission, Token};
 use protocol::command::Command;
 use protocol::reply::Effect;
 use protocol::request::Request;
@@ -38,12 +38,17 @@ pub struct Load {
 impl Load {
     /// Starts writing `PREFIX/NUMBER` with `depth` requests in flight, until it is stopped or `count` were acknowledged.
     pub fn start(cluster: &Cluster, prefix: &str, depth: usize, count: u64) -> Load {
+        Load::start_with(cluster, Access::default(), prefix, depth, count)
+    }
+
+    /// The same, with TLS or a login.
+    pub fn start_with(cluster: &Cluster, access: Access, prefix: &str, depth: usize, count: u64) -> Load {
         let endpoints = (0..cluster.size).map(|node| cluster.ports.client(node)).collect();
         let prefix = prefix.to_owned();
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicU64::new(0));
         let (stopped, counter) = (Arc::clone(&stop), Arc::clone(&acknowledged));
-        let thread = std::thread::spawn(move || write(endpoints, &prefix, depth, count, &stopped, &counter));
+        let thread = std::thread::spawn(move || write(endpoints, access, &prefix, depth, count, &stopped, &counter));
         Load { stop, acknowledged, thread }
     }
 
@@ -70,6 +75,7 @@ impl Load {
 
 fn write(
     endpoints: Vec<String>,
+    access: Access,
     prefix: &str,
     depth: usize,
     count: u64,
@@ -77,7 +83,7 @@ fn write(
     acknowledged: &AtomicU64,
 ) -> Ledger {
     let settings = Settings { timeout: Duration::from_secs(10), ..Settings::new(endpoints) };
-    let mut pipeline = Pipeline::new(settings).expect("a client");
+    let mut pipeline = Pipeline::with_access(settings, access).expect("a client");
     let mut ledger = Ledger::default();
     let (mut next, mut told) = (0_u64, 0_u64);
     loop {

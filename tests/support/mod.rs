@@ -78,6 +78,8 @@ pub struct Cluster {
     pub founders: usize,
     pub dir: PathBuf,
     pub ports: Ports,
+    /// Flags of every client command.
+    pub client_flags: Vec<String>,
     setup: Setup,
     children: Vec<Option<Child>>,
 }
@@ -88,7 +90,15 @@ impl Cluster {
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir).expect("a directory for the cluster");
-        Cluster { size, founders: size, dir, ports: Ports::take(), setup, children: (0..size).map(|_| None).collect() }
+        Cluster {
+            size,
+            founders: size,
+            dir,
+            ports: Ports::take(),
+            client_flags: Vec::new(),
+            setup,
+            children: (0..size).map(|_| None).collect(),
+        }
     }
 
     /// Only the first `founders` run, and have a leader.
@@ -211,6 +221,7 @@ impl Cluster {
     pub fn cli_at(&self, endpoints: &str, arguments: &[&str]) -> Output {
         Command::new(raftkv())
             .args(["--endpoints", endpoints])
+            .args(&self.client_flags)
             .args(arguments)
             .stdin(Stdio::null())
             .env_remove("RAFTKV_ENDPOINTS")
