@@ -127,7 +127,9 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
     let io_threads = settings.io_threads.unwrap_or(1);
     let credits = settings.credits.unwrap_or(limits::CREDITS);
     let pool_bytes = size(typed, "pool-bytes", settings.pool_bytes, limits::POOL_BYTES)?;
-    let shape = limits::memory::Shape { io_threads, members: members.len(), credits, pool_bytes };
+    let tls = tls::load(typed, id, &members, &mut warnings)?;
+    let shape =
+        limits::memory::Shape { io_threads, members: members.len(), credits, pool_bytes, has_tls: tls.is_some() };
     Ok(Config {
         id,
         data,
@@ -137,7 +139,7 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
         redis: listen::redis(typed, &mut warnings)?,
         listen_probes: probes,
         is_insecure: typed.settings.insecure == Some(true),
-        tls: tls::load(typed, id, &members, &mut warnings)?,
+        tls,
         io_threads: bounded(typed, "io-threads", io_threads, io_threads.into())?,
         election_timeout_min,
         heartbeat,

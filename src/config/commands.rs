@@ -108,6 +108,7 @@ fn memory(config: &Config) -> Vec<Holder> {
         members: config.members.len(),
         credits: config.credits,
         pool_bytes: config.pool_bytes as u64,
+        has_tls: config.tls.is_some(),
     })
 }
 

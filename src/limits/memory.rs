@@ -13,6 +13,8 @@ pub struct Shape {
     pub credits: u32,
     /// Memory for read buffers of clients, in bytes.
     pub pool_bytes: u64,
+    /// Connections may have TLS.
+    pub has_tls: bool,
 }
 
 /// A holder of memory.
@@ -89,11 +91,18 @@ pub fn holders(shape: &Shape) -> Vec<Holder> {
                 + GROWN * snapshot_block,
         ),
         line_of("what is touched ahead for a state that grows", bytes(AHEAD_BYTES_MAX)),
+        line_of("TLS records and handshakes", if shape.has_tls { tls_bytes(io_threads) } else { 0 }),
         line_of("lines of the text log", LOG_LINES_QUEUED_MAX as u64 * (bytes(LOG_SHORT_LINE_BYTES) + line)),
     ];
     holders.retain(|holder| holder.bytes > 0);
     holders.sort_by_key(|holder| std::cmp::Reverse(holder.bytes));
     holders
+}
+
+/// A record's worth of input for each client, an encrypted copy of unsent replies, and both sides' part of each handshake.
+fn tls_bytes(io_threads: u64) -> u64 {
+    let of_thread = CLIENT_CONNECTIONS_MAX * tls::RECORD_BYTES_MAX + IO_UNSENT_BYTES_MAX;
+    io_threads * of_thread as u64 + (tls::HANDSHAKES_MAX * 2 * tls::HANDSHAKE_BYTES_MAX) as u64
 }
 
 /// Bytes that the state may have where there is so much memory, if nothing else is said: what is left beside all that is
@@ -108,7 +117,8 @@ pub fn state_bytes(memory: u64, shape: &Shape) -> u64 {
 mod tests {
     use super::*;
 
-    const USUAL: Shape = Shape { io_threads: 1, members: 3, credits: CREDITS, pool_bytes: POOL_BYTES.default };
+    const USUAL: Shape =
+        Shape { io_threads: 1, members: 3, credits: CREDITS, pool_bytes: POOL_BYTES.default, has_tls: false };
 
     fn sum(shape: &Shape) -> u64 {
         holders(shape).iter().map(|holder| holder.bytes).sum()
