@@ -86,7 +86,7 @@ impl Cause {
             (Cause::Tls, _) => "TLS was spoken, and this node has `tls = off`; give it a certificate, or turn TLS off there",
             (Cause::Plain, Port::Peers) => "no TLS was spoken; all nodes need `tls = prefer` before one has `require`",
             (Cause::Plain, _) => "no TLS was spoken, and this node has `tls = require`; turn TLS on in that client",
-            (Cause::Handshake, _) => "the TLS handshake failed; `raftkv log-level debug` shows the cause of each",
+            (Cause::Handshake, _) => "the TLS handshake failed; `raftkv log level debug` shows the cause of each",
             (Cause::OtherProtocol, Port::Peers) => {
                 "another protocol than raftkv's was spoken; only nodes connect here, so look for what else knows this port"
             }

@@ -84,7 +84,7 @@ fn config_check_reads_the_files_and_knows_which_ports_they_guard() {
         ("--tls-client-ca=.", 78, "not a regular file"),
         ("--listen-client=127.0.0.2:7400", 0, "does not name 127.0.0.2"),
         ("--listen-client=0.0.0.0:7400 --listen-peer=0.0.0.0:7401 --listen-admin=0.0.0.0:7402", 0, "all is well"),
-        ("--listen-peer=0.0.0.0:7401 --tls-client-certs=optional", 0, "all is well"),
+        ("--listen-client=0.0.0.0:7400 --listen-peer=0.0.0.0:7401 --tls-client-certs=optional", 0, "all is well"),
         ("--listen-peer=0.0.0.0:7401 --tls=prefer", 78, "plain connections are let in"),
         ("--listen-peer=0.0.0.0:7401 --tls=prefer --insecure", 0, "all is well"),
         ("--listen-client=0.0.0.0:7400 --tls=off", 78, "nothing is encrypted"),

@@ -6,17 +6,19 @@ mod files;
 mod layer;
 mod pki;
 mod ports;
+mod remote;
 mod running;
 #[path = "../support/mod.rs"]
 mod support;
 mod tools;
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead as _, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 use pki::Holder;
-use protocol::format::Hello;
+use protocol::format::{Hello, HelloReply};
+use protocol::reply::Reason;
 use rustls::{ClientConnection, StreamOwned};
 use support::{wait_for, Cluster, Setup};
 
@@ -102,6 +104,21 @@ fn read_frame(stream: &mut impl Read) -> io::Result<Vec<u8>> {
 fn greet(mut stream: impl Read + Write) -> io::Result<Vec<u8>> {
     stream.write_all(&hello())?;
     read_frame(&mut stream)
+}
+
+fn refusal(answer: &[u8]) -> Option<Reason> {
+    let (frame, _) = protocol::split(answer, answer.len()).expect("a frame").expect("all of it");
+    match HelloReply::decode(&frame).expect("an answer to HELLO") {
+        HelloReply::Accepted(_) => None,
+        HelloReply::Refused(refusal) => Some(refusal.reason),
+    }
+}
+
+/// The line that answers a Redis client's PING.
+fn ping(mut stream: impl Read + Write) -> io::Result<String> {
+    stream.write_all(b"*1\r\n$4\r\nPING\r\n")?;
+    let mut line = String::new();
+    io::BufReader::new(stream).read_line(&mut line).map(|_| line)
 }
 
 /// A whole HTTP answer. Over TLS it fails without `close_notify`.

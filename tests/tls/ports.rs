@@ -4,7 +4,6 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 
-use protocol::format::HelloReply;
 use protocol::reply::Reason;
 use protocol::request::Request;
 use raftkv::limits::tls::{CLIENT_HANDSHAKES_MAX, PEER_HANDSHAKES_MAX};
@@ -12,22 +11,16 @@ use raftkv::limits::tls::{CLIENT_HANDSHAKES_MAX, PEER_HANDSHAKES_MAX};
 use crate::pki::{of_node, Holder};
 use crate::support::raw::encoded;
 use crate::{
-    assert_alert, bad, cli, counter, get, greet, hello, log, plain, prepare, read_frame, secure, set_flags, start,
-    until,
+    assert_alert, bad, cli, counter, get, greet, hello, log, ping, plain, prepare, read_frame, refusal, secure,
+    set_flags, start, until,
 };
-
-fn refusal(answer: &[u8]) -> Option<Reason> {
-    let (frame, _) = protocol::split(answer, answer.len()).expect("a frame").expect("all of it");
-    match HelloReply::decode(&frame).expect("an answer to HELLO") {
-        HelloReply::Accepted(_) => None,
-        HelloReply::Refused(refusal) => Some(refusal.reason),
-    }
-}
 
 #[test]
 fn c57_bad_certificates_are_refused_at_every_port() {
     let authority = Holder::authority();
-    let cluster = prepare("tls-bad", 1, &authority, &["--tls-crl=DIR/crl"]);
+    let mut cluster = prepare("tls-bad", 1, &authority, &[]);
+    let redis = [cluster.ports.client(1), cluster.ports.client(2)];
+    set_flags(&mut cluster, &["--tls-crl=DIR/crl", "--listen-redis", &redis[0], "--listen-redis-cluster", &redis[1]]);
     fs::write(cluster.dir.join("crl"), authority.revoke(&bad::REVOKED)).expect("a file");
     let cluster = start(cluster);
     let client = |own: Option<&Holder>| greet(secure(&cluster.ports.client(0), &authority, own));
@@ -37,6 +30,7 @@ fn c57_bad_certificates_are_refused_at_every_port() {
         assert_alert(client(Some(&own)), what);
         assert_alert(peer(Some(&own)), what);
         assert_alert(admin(Some(&own)), what);
+        redis.iter().for_each(|address| assert_alert(ping(secure(address, &authority, Some(&own))), what));
     }
     for (what, own) in bad::for_peers(&authority) {
         assert_alert(peer(Some(&own)), what);
@@ -45,12 +39,17 @@ fn c57_bad_certificates_are_refused_at_every_port() {
     assert_alert(client(None), "none");
     assert_alert(peer(None), "none");
     assert!(admin(None).expect("an answer").starts_with("HTTP/1.1 403"));
+    for address in &redis {
+        assert_alert(ping(secure(address, &authority, None)), "none");
+        assert!(ping(plain(address)).expect("an answer").contains("TLS"));
+        assert_eq!(ping(secure(address, &authority, Some(&authority.client()))).expect("an answer"), "+PONG\r\n");
+    }
     for good in [authority.node(), bad::below_rsa(&authority, 2048, "sha256")] {
         assert_eq!(refusal(&client(Some(&good)).expect("an answer")), None);
         peer(Some(&good)).expect("an answer");
         assert!(admin(Some(&good)).expect("an answer").starts_with("HTTP/1.1 200"));
     }
-    assert!(counter(&cluster, 0, "tls_handshakes_failed") >= 14 * 3 + 3 + 2);
+    assert!(counter(&cluster, 0, "tls_handshakes_failed") >= 14 * 5 + 3 + 4);
     until("the log has the cause", || log(&cluster, 0).contains("(its certificate is not from a trusted authority"));
 }
 
