@@ -58,6 +58,14 @@ impl Endings {
         self.deadlines.first().map(|(time, key)| (*time, &**key))
     }
 
+    /// Forgets the first key whose deadline has passed; the caller removes it.
+    pub(super) fn pop_expired(&mut self, log_time: LogTime) -> Option<Box<[u8]>> {
+        self.first().filter(|(time, _)| *time <= log_time)?;
+        let (_, key) = self.deadlines.pop_first()?;
+        self.key_bytes -= PLACE_BYTES + key.len();
+        Some(key)
+    }
+
     /// About as many bytes as it takes.
     pub(super) fn bytes(&self) -> u64 {
         self.key_bytes as u64

@@ -242,13 +242,8 @@ impl Store {
 
     /// Removes what has come to its end, in order, as much as one entry may (C-50).
     fn remove_ended(&mut self, revision: Index, log_time: LogTime) -> Outcome {
-        let mut left = crate::limits::KEYS_ENDED_PER_ENTRY;
         let mut applying = Applying::new(&mut self.list, &mut self.endings, revision, log_time);
-        while left > 0 {
-            let Some(key) = applying.first_ended() else { break };
-            applying.remove(&key, Cause::Expired);
-            left -= 1;
-        }
+        let mut left = crate::limits::KEYS_ENDED_PER_ENTRY - applying.remove_expired();
         let keys = applying.keys;
         self.count(keys);
         while let Some(lease) = self.sessions.overdue_lease(log_time) {

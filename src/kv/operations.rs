@@ -87,9 +87,22 @@ impl<'s> Applying<'s> {
         }
     }
 
-    /// The first key whose deadline has passed.
-    pub(super) fn first_ended(&self) -> Option<Box<[u8]>> {
-        self.endings.first().filter(|(time, _)| *time <= self.log_time).map(|(_, key)| key.into())
+    /// Removes the first keys whose deadline has passed, as many as one entry may. Returns their number.
+    pub(super) fn remove_expired(&mut self) -> usize {
+        let expired = std::iter::from_fn(|| self.endings.pop_expired(self.log_time));
+        let expired: Vec<Box<[u8]>> = expired.take(limits::KEYS_ENDED_PER_ENTRY).collect();
+        self.list.set_cause(Cause::Expired);
+        for keys in expired.chunks(limits::WARM_KEYS) {
+            self.list.warm(keys.iter().map(|key| &**key));
+            for key in keys {
+                let was_there =
+                    self.list.change(self.revision.0, key, |found| (found.is_some(), Some(Write::TOMBSTONE)));
+                assert!(was_there, "only keys that exist have a deadline");
+            }
+        }
+        self.list.set_cause(Cause::Asked);
+        self.keys -= expired.len() as i64;
+        expired.len()
     }
 
     /// Applies a command's operations. Commands about sessions have none.
