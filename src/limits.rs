@@ -28,6 +28,8 @@ pub const LOGIN_CONFIRMATION_MS: u64 = 300;
 pub const LOGINS_WAITING_MAX: usize = 1000;
 /// How long one of them waits, in milliseconds; then it is told to try again.
 pub const LOGIN_WAIT_MS: u64 = 3_000;
+/// For so many milliseconds after a wrong password, each login of that host as that user costs a hash.
+pub const LOGIN_SUSPECT_MS: u64 = 1_000;
 /// Longest request of a connection that has to log in and has not, in bytes.
 pub const STRANGER_BYTES_MAX: usize = 16 * 1024;
 /// How long such a connection stays open, in milliseconds.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use protocol::command::Command;
-use protocol::users::{UserAction, UserChange};
+use protocol::users::{Rights, UserAction, UserChange};
 use protocol::{Entry, Index, SessionId, UserId};
 
 use super::sessions::{Met, Origin};
@@ -24,7 +24,7 @@ impl Store {
     #[inline(never)]
     pub(super) fn guard(&mut self, revision: Index, origin: Origin, command: &Command<'_>) -> Option<Executed> {
         // To its client, another user's session is one that has ended: it opens its own.
-        if sabotage!(ForeignSessionUsed, self.sessions.is_foreign(origin), false) {
+        if sabotage!(ForeignSessionUsed, self.sessions.is_foreign(origin), false) || !self.may_use_session(origin) {
             return Some(Executed { outcome: Outcome::SessionExpired, revision });
         }
         if sabotage!(WriteNotAuthorised, !self.users.permit(origin.user, command, &self.sessions), false) {
@@ -32,6 +32,13 @@ impl Store {
         }
         let Command::ChangeUsers(change) = command else { return None };
         Some(self.once(revision, origin, |users| change_users(users, revision, origin.user, change)))
+    }
+
+    /// Every use renews a session. Strangers share their id with the sessions from before the restriction, and a lease holds locks.
+    fn may_use_session(&self, Origin { session, user, .. }: Origin) -> bool {
+        session == SessionId(0)
+            || self.users.may_somewhere(user, Rights::WRITE)
+            || !self.users.is_stranger(user) && self.endings.owned_by(session).is_none()
     }
 
     /// Decides a request unless its session has a result: a copy gets the first one, whatever the permissions are by now (C-24).

@@ -58,7 +58,9 @@ impl Caller {
         let user = match &self.login {
             // Without users the log stays readable for earlier versions.
             _ if users.are_initial() => None,
-            Some((user, name)) => id_of(name).filter(|id| id == user),
+            Some((user, name)) => {
+                users.named(name).filter(|account| account.user.id == *user && account.user.has_password).map(|_| *user)
+            }
             None if self.is_local => Some(UserId::LOCAL),
             None => self.names.iter().find_map(id_of),
         };

@@ -7,10 +7,11 @@ use protocol::password::PASSWORD_BYTES_MAX;
 use protocol::reply::{Reason, Status};
 use protocol::request::{Request, RequestHeader, Scan};
 use protocol::transaction::{Action, Fact, Step};
-use protocol::users::NAME_BYTES_MAX;
+use protocol::users::{Rights, NAME_BYTES_MAX};
 use protocol::watch::Watch;
 use protocol::Incarnation;
 
+use super::caller::Caller;
 use crate::kv::Reader;
 use crate::limits;
 use crate::replica::{Published, Standing};
@@ -35,13 +36,14 @@ pub(super) fn check(
     header: &RequestHeader,
     request: &Request<'_>,
     reader: &mut Reader,
+    caller: &mut Caller,
 ) -> Result<(), Refused> {
     check_session(header, request)?;
     match request {
         Request::Write(command) => {
             check_command(command)?;
             check_sizes(sizes, command)?;
-            check_new_keys(sizes, published, command, reader)
+            check_new_keys(sizes, published, command, reader, caller)
         }
         Request::Get { key } | Request::GetEnd { key } => check_key(key),
         Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. })
@@ -179,6 +181,7 @@ fn check_new_keys(
     published: &Published,
     command: &Command<'_>,
     reader: &mut Reader,
+    caller: &mut Caller,
 ) -> Result<(), Refused> {
     let key_bytes_max = sizes.key_bytes_max;
     let is_long = |operation: &Operation<'_>| {
@@ -189,7 +192,11 @@ fn check_new_keys(
     }
     let standing = published.standing();
     let pinned = reader.pin();
-    let exists = |operation: Operation<'_>| pinned.get(operation.key()).is_some();
+    // Nobody learns here of a key that it may not write.
+    let user = caller.user(pinned.users());
+    let exists = |operation: Operation<'_>| {
+        pinned.users().may(user, Rights::WRITE, operation.key()) && pinned.get(operation.key()).is_some()
+    };
     if standing == Standing::Follows || operations(command).filter(is_long).all(exists) {
         return Ok(());
     }

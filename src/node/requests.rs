@@ -38,7 +38,7 @@ use crate::kv::Reader;
 use crate::limits;
 use crate::replica::{Change, ConnectionId, KnownUsers, Published, ReplyTo, Request};
 use crate::time::{Span, Time};
-pub use access::{deny, Login, Needs};
+pub use access::{deny, deny_unread, Login, Needs};
 pub use answers::{Answer, SnapshotEnd};
 pub use read_lease::Permitted;
 pub use relayed::Heard;
@@ -87,8 +87,8 @@ pub struct RequestTable {
     known: KnownUsers,
     /// Logins that are ready to be verified.
     logins: Vec<Login>,
-    /// Administrative requests without a result; each holds a credit.
-    audited: Vec<(ReplyTo, Audited)>,
+    /// Administrative requests without a result, by their alias; each holds a credit.
+    audited: BTreeMap<RequestId, (ReplyTo, Audited)>,
     /// The permission that says up to where the watches are complete, and when it is asked for next.
     progress: (Option<u64>, Time),
 }
@@ -212,7 +212,7 @@ impl RequestTable {
             watches: Watches::default(),
             known: KnownUsers::default(),
             logins: Vec::new(),
-            audited: Vec::new(),
+            audited: BTreeMap::new(),
             progress: (None, Time::NEVER),
         }
     }
@@ -261,14 +261,16 @@ impl RequestTable {
                 return Taken::Undecodable { ends: request.is_none() || frame.number() == Kind::Login as u8 };
             }
         };
-        if let Err((status, reason, text)) = checks::check(&self.sizes, &self.published, &header, &request, reader) {
+        if let Err((status, reason, text)) =
+            checks::check(&self.sizes, &self.published, &header, &request, reader, &mut connection.owed.caller)
+        {
             replies::refused(connection.out, header.request, status, reason, text);
             return if reason == Reason::LoginFailed { Taken::Undecodable { ends: true } } else { Taken::Done };
         }
-        let Some(user) = self.admit(&header, &request, connection) else { return Taken::Done };
+        let mut reply_to = self.reply_to(connection.id, header.request);
+        let Some(user) = self.admit(&header, &request, connection, &mut reply_to) else { return Taken::Done };
         self.now = now;
         let deadline = checks::deadline(now, &header);
-        let reply_to = self.reply_to(connection.id, header.request);
         let want = match request {
             Wire::Write(written) => {
                 let body = self.commands.keep(command);
@@ -278,7 +280,8 @@ impl RequestTable {
                 batch.push(Request::Propose { reply_to, body, body_checksum, session, sequence, user, deadline });
                 self.lend_credit(connection.owed);
                 // Receipts are for commands that a person follows one by one.
-                let explain = explain && !matches!(written, Command::Transaction(_) | Command::OfferSession);
+                let explain = explain
+                    && !matches!(written, Command::Transaction(_) | Command::OfferSession | Command::ChangeUsers(_));
                 return if explain { Taken::Explain(reply_to) } else { Taken::Done };
             }
             Wire::TakeSnapshot => {

@@ -82,11 +82,13 @@ impl Replica {
         if self.store.users().may_somewhere(user, Rights::ALL) || !self.has_applied_its_term() {
             return None;
         }
-        let outcome = if session != SessionId(0) {
-            (self.store.sessions().owner(session, sequence) != Some(user)).then_some(Outcome::SessionExpired)
-        } else {
-            let is_query = matches!(Command::decode(&proposal.body), Ok(Command::QueryOutcome { .. }));
-            (!is_query || user == UserId::ANONYMOUS).then_some(Outcome::Denied)
+        let is_own = |session, sequence| {
+            user != UserId::ANONYMOUS && self.store.sessions().owner(session, sequence) == Some(user)
+        };
+        let outcome = match Command::decode(&proposal.body) {
+            _ if session != SessionId(0) => (!is_own(session, sequence)).then_some(Outcome::SessionExpired),
+            Ok(Command::QueryOutcome { session, sequence }) if is_own(session, sequence) => None,
+            _ => Some(Outcome::Denied),
         };
         outcome.map(|outcome| WriteResult::Done(outcome, Index(0)))
     }

@@ -292,6 +292,11 @@ impl Published {
         }
     }
 
+    /// Whether the node has no vote yet and is catching up: its state may be from any time in the cluster's past.
+    pub fn is_joining(&self) -> bool {
+        self.role() == Role::Learner && self.leader().is_some() && self.ready().is_err()
+    }
+
     /// Entries that the leader has committed and this node has not applied; 0 while that is not known.
     pub fn behind(&self) -> u64 {
         self.leader_commit().map_or(0, |index| index.0.saturating_sub(self.applied().0))

@@ -26,6 +26,8 @@ pub(super) struct Passwords {
     key: hmac::Key,
     /// By the stored hash, so that a changed password is not recognised.
     recognised: Mutex<BTreeMap<PasswordHash, hmac::Tag>>,
+    /// Until when a host that was wrong about a user is not served by `recognised`, at whose speed it could guess.
+    suspects: Mutex<BTreeMap<(Option<IpAddr>, UserId), Time>>,
     queue: Mutex<Queue>,
     has_work: Condvar,
 }
@@ -82,7 +84,14 @@ impl Passwords {
     pub(super) fn new(published: Arc<Published>) -> Passwords {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &ring::rand::SystemRandom::new());
         let key = key.expect("the system has given random numbers to this process before");
-        Passwords { published, key, recognised: Mutex::default(), queue: Mutex::default(), has_work: Condvar::new() }
+        Passwords {
+            published,
+            key,
+            recognised: Mutex::default(),
+            suspects: Mutex::default(),
+            queue: Mutex::default(),
+            has_work: Condvar::new(),
+        }
     }
 
     /// The verdict if it needs no hashing. Otherwise `tell` is called with it, on any thread.
@@ -92,7 +101,7 @@ impl Passwords {
         attempt: Attempt,
         tell: impl FnOnce(Verdict) + Send + 'static,
     ) -> Option<Verdict> {
-        if let Some(verdict) = self.recognise(&attempt) {
+        if let Some(verdict) = self.recognise(now, &attempt) {
             return Some(verdict);
         }
         let deadline = now + Span::millis(limits::LOGIN_WAIT_MS);
@@ -110,18 +119,28 @@ impl Passwords {
         let next = queue.unwrap_or_else(PoisonError::into_inner).pop();
         let Some(Waiting { attempt, deadline, tell }) = next else { return };
         // After a fail-over many wait with the same password.
-        let verdict = self.recognise(&attempt).or((deadline < system::now()).then_some(Verdict::Busy));
+        let now = system::now();
+        let verdict = self.recognise(now, &attempt).or((deadline < now).then_some(Verdict::Busy));
         tell(verdict.unwrap_or_else(|| self.hash(&attempt)));
     }
 
-    fn recognise(&self, attempt: &Attempt) -> Option<Verdict> {
+    fn recognise(&self, now: Time, attempt: &Attempt) -> Option<Verdict> {
         let users = self.published.users.known().users;
         let account = users.named(&attempt.name)?;
         let Some(hash) = &account.password else {
             return (account.user.id == UserId::DEFAULT).then_some(Verdict::Accepted(None));
         };
         let tag = *lock(&self.recognised).get(hash)?;
+        let (mut suspects, asker) =
+            (lock(&self.suspects), (attempt.address.map(|address| address.ip()), account.user.id));
+        suspects.retain(|_, until| now < *until);
+        if suspects.contains_key(&asker) || suspects.len() >= limits::LOGINS_WAITING_MAX {
+            return None;
+        }
         let is_same = hmac::verify(&self.key, &attempt.password, tag.as_ref()).is_ok();
+        if !is_same {
+            suspects.insert(asker, now + Span::millis(limits::LOGIN_SUSPECT_MS));
+        }
         sabotage!(AnyPasswordRecognised, is_same, true)
             .then(|| Verdict::Accepted(Some((account.user.id, attempt.name.clone()))))
     }
@@ -196,12 +215,12 @@ mod tests {
         passwords.published.users.set(store.users().clone(), false);
     }
 
-    /// Err: the login waits for the thread, for an hour at least.
+    /// Err: the login waits for the thread. Time stands still.
     fn ask(passwords: &Passwords, host: u8, name: &str, password: &[u8]) -> Result<Verdict, Receiver<Verdict>> {
         let attempt =
             Attempt { name: name.to_owned(), password: password.into(), address: Some(([127, 0, 0, host], 1).into()) };
         let (tell, told) = channel();
-        passwords.verify(system::now() + Span::secs(3600), attempt, move |verdict| drop(tell.send(verdict))).ok_or(told)
+        passwords.verify(Time(u64::MAX / 2), attempt, move |verdict| drop(tell.send(verdict))).ok_or(told)
     }
 
     #[test]
@@ -217,6 +236,8 @@ mod tests {
         assert_eq!(hashed("app", b"old"), accepted);
         assert_eq!(ask(&passwords, 1, "app", b"old").ok(), Some(accepted.clone()));
         assert_eq!([hashed("app", b"new"), hashed("nobody", b"old")], [Verdict::Wrong, Verdict::Wrong]);
+        assert_eq!(hashed("app", b"old"), accepted, "a host that has guessed pays for a hash");
+        assert_eq!(ask(&passwords, 2, "app", b"old").ok(), Some(accepted.clone()));
         set_password(&passwords, b"new");
         assert_eq!([hashed("app", b"old"), hashed("app", b"new")], [Verdict::Wrong, accepted]);
         assert_eq!(ask(&passwords, 1, "default", b"any").ok(), Some(Verdict::Accepted(None)));

@@ -33,7 +33,8 @@ impl Users {
                 self.may_somewhere(user, Rights::WRITE) && sessions.is_open_to(user, *lease, Sequence(0))
             }
             Command::QueryOutcome { session, sequence } => {
-                !self.is_stranger(user) && sessions.is_open_to(user, *session, *sequence)
+                let is_own = user != UserId::ANONYMOUS && sessions.owner(*session, *sequence) == Some(user);
+                is_own || self.may_somewhere(user, Rights::WRITE) && sessions.is_open_to(user, *session, *sequence)
             }
             // The session in the header is checked for every command.
             Command::CloseSession | Command::KeepAlive => true,

@@ -112,6 +112,26 @@ fn c59_a_session_belongs_to_its_user() {
 }
 
 #[test]
+fn c59_sessions_are_of_no_use_without_a_permission() {
+    let mut log = Log::restricted();
+    log.change(ROOT, "default", Grant(BOTH, b"old/"));
+    let leases = [UserId::ANONYMOUS, ANN].map(|user| (user, log.open(user, &Command::OpenLease { ttl_ms: 9_000 })));
+    log.change(ROOT, "default", Revoke(BOTH, b""));
+    log.change(ROOT, "ann", Revoke(BOTH, b""));
+    let before = log.0.digest();
+    for (user, lease) in leases {
+        for (sequence, command) in [(1, update(b"a/1").into()), (0, Command::KeepAlive), (0, Command::CloseSession)] {
+            assert_eq!(log.numbered(user, lease, sequence, &command), Outcome::SessionExpired);
+        }
+        assert_eq!(
+            log.ask(user, &Command::QueryOutcome { session: leases[0].1, sequence: Sequence(1) }),
+            Outcome::Denied
+        );
+    }
+    assert_eq!(log.0.digest(), before);
+}
+
+#[test]
 fn c59_an_id_is_never_reused() {
     let mut log = Log::restricted();
     assert_eq!(

@@ -14,8 +14,11 @@ use crate::audit::Audited;
 use crate::kv::{Executed, Outcome, Users};
 use crate::limits;
 use crate::node::replies;
-use crate::replica::{Completion, ConnectionId, KnownUsers, NotChanged, NotLed, Standing, WriteResult};
+use crate::replica::{Completion, ConnectionId, KnownUsers, NotChanged, NotLed, ReplyTo, Standing, WriteResult};
 use crate::time::{Span, Time};
+
+/// No connection has this name.
+const AUDITED: ConnectionId = ConnectionId { slot: u32::MAX, generation: 0 };
 
 /// The permission that a kind of request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,24 +110,33 @@ impl RequestTable {
         self.collected.push(Read { connection: connection.id, request, want: Want::Login(Box::new(login)), deadline });
     }
 
+    /// Whether [`RequestTable::take_logins`] has any.
+    pub fn has_logins(&self) -> bool {
+        !self.logins.is_empty()
+    }
+
     /// The logins that are ready to be verified.
     pub fn take_logins(&mut self) -> Vec<Login> {
         std::mem::take(&mut self.logins)
     }
 
     /// Decides what can be decided when a request arrives. Returns the connection's user; none if the request is answered.
+    /// An audited request gets another `reply_to`, because a client may give two requests the same id.
     #[inline]
     pub(super) fn admit(
         &mut self,
         header: &RequestHeader,
         request: &Wire<'_>,
         connection: &mut Connection<'_>,
+        reply_to: &mut ReplyTo,
     ) -> Option<UserId> {
         let is_data = match request {
             Wire::Write(command) => !matches!(command, Command::ChangeUsers(_)),
-            _ => matches!(request, Wire::Get { .. }),
+            _ => matches!(request, Wire::Get { .. }) && header.read_mode == ReadMode::Linearizable,
         };
-        self.writer(connection.owed).filter(|_| is_data).or_else(|| self.admit_other(header, request, connection))
+        self.writer(connection.owed)
+            .filter(|_| is_data)
+            .or_else(|| self.admit_other(header, request, connection, reply_to))
     }
 
     fn admit_other(
@@ -132,6 +144,7 @@ impl RequestTable {
         header: &RequestHeader,
         request: &Wire<'_>,
         connection: &mut Connection<'_>,
+        reply_to: &mut ReplyTo,
     ) -> Option<UserId> {
         let may_write = self.writer(connection.owed).is_some();
         let KnownUsers { users, are_foreseen, .. } = &self.known;
@@ -146,8 +159,18 @@ impl RequestTable {
             replies::not_executed(connection.out, header.request, reason, leader, &self.published);
             return None;
         }
+        let is_unconfirmed =
+            header.read_mode == ReadMode::Local || matches!(request, Wire::Scan(scan) if scan.view.is_some());
+        if (needs == Needs::Admin || needs == Needs::Read && header.read_mode == ReadMode::Local)
+            && !users.is_restricted()
+            && self.published.is_joining()
+        {
+            let text = "this node is new, and does not know the cluster's users before it has caught up";
+            replies::refused(connection.out, header.request, Status::NotExecuted, Reason::Forming, text);
+            return None;
+        }
         let is_permitted = match needs {
-            Needs::Read if *are_foreseen && header.read_mode == ReadMode::Local => may_read(users, user, request),
+            Needs::Read if *are_foreseen && is_unconfirmed => may_read(users, user, request),
             Needs::Nothing | Needs::Command | Needs::Read => true,
             Needs::User => !users.is_stranger(user),
             Needs::Admin => users.is_admin(user),
@@ -159,7 +182,11 @@ impl RequestTable {
                 _ if !is_permitted => audited.end("denied", self.published.applied()),
                 // Before the filter changes.
                 Wire::LogLevel(_) => audited.end("permitted", self.published.applied()),
-                _ => self.audited.push((self.reply_to(connection.id, header.request), audited)),
+                _ => {
+                    self.next_token += 1;
+                    let alias = self.reply_to(AUDITED, RequestId(self.next_token));
+                    self.audited.insert(alias.request, (std::mem::replace(reply_to, alias), audited));
+                }
             }
         }
         if !is_permitted {
@@ -168,9 +195,10 @@ impl RequestTable {
         is_permitted.then_some(user)
     }
 
-    /// Writes the line of an audited request that has ended, also if its connection is closed. A redirect is no action.
+    /// Writes the line of an audited request that has ended, also if its connection is closed, and gives it its own `reply_to` back.
+    /// A redirect is no action.
     #[cold]
-    pub(super) fn audit(&mut self, completion: &Completion) {
+    pub(super) fn audit(&mut self, completion: &mut Completion) {
         let applied = self.published.applied();
         let of = |is_done| Some((if is_done { "done" } else { "refused" }, applied));
         let (reply_to, end) = match completion {
@@ -184,8 +212,11 @@ impl RequestTable {
             Completion::Snapshot { reply_to, result } => (reply_to, of(result.is_ok())),
             _ => return,
         };
-        let Some(place) = self.audited.iter().position(|(of, _)| of == reply_to) else { return };
-        let (_, audited) = self.audited.remove(place);
+        if reply_to.connection != AUDITED {
+            return;
+        }
+        let Some((own, audited)) = self.audited.remove(&reply_to.request) else { return };
+        *reply_to = own;
         if let Some((result, revision)) = end {
             audited.end(result, revision);
         }
@@ -221,6 +252,17 @@ pub fn deny(out: &mut Vec<u8>, request: RequestId, users: &Users, user: UserId, 
         _ => format!("this needs admin on all keys, which user {name} lacks"),
     };
     replies::refused(out, request, Status::BadRequest, Reason::Denied, &text);
+}
+
+/// Refuses a stranger's frame of which only `received` is read. A numbered write may be the copy of one that was executed, and a
+/// denial would pass for its result (C-59).
+pub fn deny_unread(out: &mut Vec<u8>, received: &[u8], users: &Users) {
+    const SESSION_AT: usize = protocol::frame::HEADER_BYTES + 8;
+    let request = Wire::id_of_prefix(received).unwrap_or_default();
+    if received.get(SESSION_AT..SESSION_AT + 8) == Some(&[0; 8]) {
+        return deny(out, request, users, UserId::ANONYMOUS, Needs::User);
+    }
+    replies::refused(out, request, Status::NotExecuted, Reason::SessionExpired, "this cluster needs a login");
 }
 
 fn may_read(users: &Users, user: UserId, request: &Wire<'_>) -> bool {

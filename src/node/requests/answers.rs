@@ -46,9 +46,9 @@ pub type SnapshotEnd = (RequestId, Result<SnapshotFile, Reason>);
 
 impl RequestTable {
     /// Takes a completion of the replica, and appends the answers that are due by it.
-    pub fn complete(&mut self, completion: Completion, due: &mut Vec<Answer>) {
+    pub fn complete(&mut self, mut completion: Completion, due: &mut Vec<Answer>) {
         if !self.audited.is_empty() {
-            self.audit(&completion);
+            self.audit(&mut completion);
         }
         match completion {
             Completion::Credit(credits) => self.credits += credits,
@@ -205,6 +205,9 @@ impl RequestTable {
             Due::View(read, view) if pinned.at_view(view).is_none() => self.look_up(read, connection, pinned, batch),
             // The view is newer than the state that permitted the scan, so its first page is authorised like any other.
             Due::View(mut read, view) => {
+                if !read.want.is_permitted(pinned.users(), connection.owed.caller.user(pinned.users())) {
+                    self.push_uncredited(Request::CloseView { view }, batch);
+                }
                 if let Want::Scan(scan) = &mut read.want {
                     scan.view = Some(view);
                 }

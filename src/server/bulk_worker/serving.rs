@@ -101,9 +101,10 @@ impl Asker {
     fn check(&mut self) -> Result<(), &'static str> {
         let Asker::Client(caller, published) = self else { return Ok(()) };
         // A new node has the leader's snapshot before it has the users in it.
-        let (is_catching_up, users) = (published.needs_snapshot(), published.users.known().users);
-        if is_catching_up && users.are_initial() {
-            return Err("this node is fetching one itself");
+        let (is_catching_up, users) =
+            (published.needs_snapshot() || published.is_joining(), published.users.known().users);
+        if is_catching_up && !users.is_restricted() {
+            return Err("this node is catching up");
         }
         users.is_admin(caller.user(&users)).then_some(()).ok_or("it is no administrator any more")
     }

@@ -8,7 +8,6 @@ mod redis;
 mod tests;
 
 use log::debug;
-use protocol::request::Request;
 use protocol::{FrameError, Kind};
 
 use super::{process, IoLoop};
@@ -317,10 +316,7 @@ impl IoLoop {
         let Connection { incoming, outgoing, .. } = &mut client.connection;
         let users = &self.table.known_users().users;
         match client.owed.caller.user(users) {
-            user if users.is_stranger(user) => {
-                let request = Request::id_of_prefix(incoming.untaken()).unwrap_or_default();
-                requests::deny(outgoing.out(), request, users, user, requests::Needs::User);
-            }
+            user if users.is_stranger(user) => requests::deny_unread(outgoing.out(), incoming.untaken(), users),
             _ => replies::broken_frame(outgoing.out(), incoming.untaken(), error),
         }
         client.stage = Stage::Closing;

@@ -37,6 +37,8 @@ enum Finding {
     Alone,
     /// The node does not answer.
     Silent,
+    /// The node gives this client no access.
+    Denied,
     /// The node's version has no digests.
     Old,
     /// The node has shown no digest of the index in time.
@@ -100,6 +102,7 @@ fn compare(nodes: &[Node]) -> Comparison {
         count > nodes.len() / 2 || count == digests.len()
     };
     let finding = |node: &Node| match (&node.row.status, digest(node)) {
+        (None, _) if node.row.denied.is_some() => Finding::Denied,
         (None, _) => Finding::Silent,
         (_, Some(_)) if digests.len() == 1 && nodes.len() > 1 => Finding::Alone,
         (_, Some(digest)) if is_right(digest) => Finding::Equal,
@@ -140,6 +143,7 @@ impl Finding {
             Self::Differs => "differs",
             Self::Alone => "alone",
             Self::Silent => "no_answer",
+            Self::Denied => "denied",
             Self::Old => "no_digests",
             Self::Late => "late",
         }
@@ -151,6 +155,7 @@ impl Finding {
             Self::Differs => "differs",
             Self::Alone => "no other node to compare it with",
             Self::Silent => "does not answer",
+            Self::Denied => "denies access",
             Self::Old => "an older version, which has no digests",
             Self::Late => "has shown no digest to compare yet",
         }

@@ -81,13 +81,34 @@ fn c59_a_watch_is_told_nothing_from_behind_its_revocation() {
 }
 
 #[test]
+fn c59_after_a_start_no_view_shows_what_the_log_forbids() {
+    let (mut rig, mut later) = (Rig::new(), Rig::new());
+    later.restrict();
+    rig.table.published.users.set(later.store.users().clone(), true);
+    let view = rig.store.open_view(1).expect("the first view");
+    rig.ask(1, 0, scan(Some(view), b"a"));
+    rig.assert_denied();
+}
+
+#[test]
+fn c59_a_numbered_write_that_is_not_read_is_not_called_denied() {
+    let (mut rig, mut frame) = (Rig::new(), Vec::new());
+    let header = RequestHeader { session: SessionId(1 << 56), ..RequestHeader::default() };
+    Wire::Write(Command::Remove { key: b"a" }).encode(&header, &mut frame);
+    deny_unread(&mut rig.out, &frame, rig.store.users());
+    rig.reply(|reply| assert_eq!(reply.header.reason, Reason::SessionExpired));
+}
+
+#[test]
 fn c64_an_action_is_audited_when_it_ends_also_without_its_client() {
     let mut rig = Rig::new();
     rig.ask(1, 0, Wire::Write(Command::ChangeUsers(UserChange { name: "app", action: UserAction::Add(None) })));
     let Some(Request::Propose { reply_to, .. }) = rig.batch.pop() else { panic!("a write is proposed") };
     rig.table.closed(ID, &rig.owed, &mut rig.batch);
-    assert_eq!(rig.table.audited.len(), 1);
     let result = WriteResult::Unknown { reason: Reason::Deadline };
+    let namesake = rig.table.reply_to(ID, RequestId(1));
+    rig.table.complete(Completion::Write { reply_to: namesake, result, credit: false }, &mut Vec::new());
+    assert_eq!(rig.table.audited.len(), 1, "another request with its id does not end it");
     rig.table.complete(Completion::Write { reply_to, result, credit: true }, &mut Vec::new());
     assert!(rig.table.audited.is_empty());
 }
