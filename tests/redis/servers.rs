@@ -65,6 +65,39 @@ fn c69_both_ports_lead_to_the_leader() {
 }
 
 #[test]
+fn c65_pipelined_writes_keep_their_order_while_the_leader_changes() {
+    let cluster = start("redis-order", 3, CALM);
+    let (mut client, mut last, mut unknown) = (Resp::connect(cluster.ports.redis(0)), 0, 0);
+    std::thread::scope(|scope| {
+        let changes = scope.spawn(|| [1, 2, 0, 1, 0].into_iter().for_each(|node| lead(&cluster, node)));
+        client.send(&["INCR n"; 100]).expect("it is open");
+        while !changes.is_finished() || last == 0 {
+            client.send(&["INCR n"]).expect("it is open");
+            match client.reply().expect("a reply") {
+                reply if reply.starts_with("-ERR outcome unknown") => unknown += 1,
+                reply => {
+                    let sum: u64 = reply[1..].parse().expect(&reply);
+                    assert!(sum > last && sum <= last + 1 + unknown, "{sum} after {last} and {unknown} unknown");
+                    (last, unknown) = (sum, unknown - (sum - last - 1));
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn c69_verdicts_with_large_values_reach_a_follower() {
+    let cluster = start("redis-verdicts", 3, CALM);
+    let (port, value) = (cluster.ports.redis((cluster.wait_for_leader() + 1) % 3), "v".repeat(1 << 20));
+    let mut clients = [port; 5].map(Resp::connect);
+    clients[0].check(&format!("SET big {value}"), "+OK");
+    clients.iter_mut().for_each(|client| client.send(&["GETEX big PERSIST"; 8]).expect("it is open"));
+    for client in &mut clients {
+        assert!((0..8).all(|_| client.reply().expect("a reply") == value));
+    }
+}
+
+#[test]
 fn c68_commands_wait_for_a_leader_and_then_say_loading() {
     let mut cluster = start("redis-leaderless", 3, CALM);
     (0..3).for_each(|node| cluster.kill(node));
