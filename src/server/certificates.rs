@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use log::info;
 use mio::{Events, Interest, Poll, Token};
-use protocol::NodeId;
+use protocol::{ClusterId, NodeId};
 
 use super::process::Process;
 use super::settings::TlsConfig;
@@ -81,7 +81,9 @@ impl Certificates {
         let notes = [
             credentials.material.validity.warning((system::wall_clock_ms() / 1000) as i64),
             failure.map(|error| format!("the TLS files have changed and are not loaded: {error}")),
-            awaited.map(|node| format!("a former TLS authority stays trusted until node {node} has a new certificate")),
+            awaited.map(|node| {
+                format!("a former TLS authority stays trusted until node {node} has shown a new certificate")
+            }),
         ];
         notes.into_iter().flatten().collect()
     }
@@ -93,6 +95,12 @@ impl Certificates {
             files.clone_from(named);
         }
         let renewed = renew(&self.credentials(), &files);
+        if !matches!(renewed, Ok(Some(_))) {
+            let lists = files.crl.as_deref().filter(|_| renewed.is_err());
+            if let Some(credentials) = self.credentials().with_newer_lists(lists) {
+                lock(&self.state).credentials = Arc::new(credentials);
+            }
+        }
         lock(&self.state).failure = renewed.as_ref().err().cloned();
         if let Ok(Some(credentials)) = renewed {
             info!("reloaded the TLS files; the certificate is valid until {}", credentials.material.validity.end());
@@ -105,7 +113,8 @@ impl Certificates {
     /// Open connections show no new certificate, so each member is asked for a handshake.
     fn retire_former(&self, process: &Process) {
         let credentials = self.credentials();
-        if credentials.former_authorities() == 0 {
+        // A node that waits to join does not know the members yet.
+        if credentials.former_authorities() == 0 || process.published.cluster() == ClusterId(0) {
             return;
         }
         let members = process.published.members();

@@ -2,6 +2,7 @@
 //! in the other thread's place, tells TLS from plain, and hands over connections that are ready for their protocol. The one for peers
 //! also dials. Under `tls = off` there are none.
 
+use std::cmp::Reverse;
 use std::io::{self, ErrorKind, Write as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::net::patience::Patience;
 use crate::net::port::{Port, Speech};
 use crate::net::refusals::{self, Cause};
 use crate::net::sockets::{Key, Ready, Socket, Sockets};
-use crate::net::stream::{read_once, Received, Stream};
+use crate::net::stream::{read_once, Received, Remote, Stream};
 use crate::net::tls::{self, Mode};
 use crate::node::links::Target;
 use crate::system;
@@ -155,6 +156,20 @@ impl HandshakeLoop {
         all.into_iter().flatten().filter(|(_, pending)| !matches!(pending.stage, Stage::Dialling(_)))
     }
 
+    /// The oldest of the largest crowd, by host and then by stage: a flood pushes out its own connections.
+    fn most_dispensable(&self) -> Option<Key> {
+        let host = |pending: &Pending| match pending.stream.remote() {
+            Remote::At(address) => Some(address.ip()),
+            Remote::Local => None,
+        };
+        let rank = |(_, one): &(Key, &Pending)| {
+            let of_host = self.yielding().filter(|(_, other)| host(other) == host(one)).count();
+            let of_stage = self.yielding().filter(|(_, other)| other.stage == one.stage).count();
+            (of_host, of_stage, Reverse(one.deadline))
+        };
+        self.yielding().max_by_key(rank).map(|(key, _)| key)
+    }
+
     fn room(&self) -> usize {
         (self.share() + self.yielding().count()).saturating_sub(self.seats.taken())
     }
@@ -170,8 +185,8 @@ impl HandshakeLoop {
                 }
             };
             if self.seats.taken() >= self.share() {
-                if let Some((oldest, _)) = self.yielding().min_by_key(|(_, pending)| pending.deadline) {
-                    self.close(oldest);
+                if let Some(key) = self.most_dispensable() {
+                    self.close(key);
                 }
             }
             let deadline = now + Span::millis(bounds::HANDSHAKE_MS);

@@ -9,7 +9,7 @@ use raftkv::net::stream::{Origin, Received, Stream};
 use raftkv::net::tls::{self, Credentials, Session};
 use rcgen::SanType;
 
-use crate::pki::{client_config, of_node, params, server_config, Holder};
+use crate::pki::{client_config, of_authority, of_node, openssl, params, server_config, Holder};
 use crate::support::wait_for;
 use crate::{bad, until, LONG};
 
@@ -189,6 +189,34 @@ fn c58_a_renewed_node_works_with_both_authorities_until_the_former_is_retired() 
     assert_eq!(both_ways(&retired, &renewed), [true; 2]);
     assert_eq!(both_ways(&retired, &behind), [false; 2]);
     assert_eq!(both_ways(&renewed, &revoked(&old).credentials(&old, None)), [false; 2], "it stays revoked");
+}
+
+/// `openssl ca` writes lists of version 1, which name their authority and not its key.
+#[test]
+fn c58_the_list_of_a_successor_with_the_same_name_undoes_no_revocation() {
+    let list = |authority: &Holder, index: &str| {
+        let dir = tempfile::tempdir().expect("a directory");
+        authority.install(dir.path(), "own", "");
+        std::fs::write(dir.path().join("config"), "[own]\ndatabase = index\n").expect("a file");
+        std::fs::write(dir.path().join("index"), index).expect("a file");
+        openssl(dir.path(), "ca -config config -name own -gencrl -crldays 1 -md sha256 -cert own.cert -keyfile own.key")
+    };
+    let (old, new) = (Holder::authority(), Holder::authority());
+    let node =
+        old.node().credentials(&old, Some(&list(&old, "R\t491231000000Z\t200101000000Z\t07\tunknown\t/CN=node\n")));
+    let node = node.renewed(new.node().material(&new, Some(&list(&new, ""))));
+    let other = |serial: u64| old.issue(of_node(), |params| params.serial_number = Some(serial.into()));
+    assert_eq!([7, 8].map(|serial| nodes(&other(serial).credentials(&old, None), &node).is_ok()), [false, true]);
+}
+
+#[test]
+fn a_revoked_intermediate_is_no_authority() {
+    let root = Holder::authority();
+    let between = root.issue(of_authority("between"), |params| params.serial_number = Some(7.into()));
+    let both = Holder { pem: format!("{}{}", root.pem, between.pem), ..root.clone() };
+    let other = Holder { is_root: true, ..between }.node().credentials(&both, None);
+    let node = |serial| root.node().credentials(&both, Some(&root.revoke(&[serial])));
+    assert_eq!([7, 8].map(|serial| nodes(&other, &node(serial)).is_ok()), [false, true]);
 }
 
 #[cfg(feature = "sabotage")]

@@ -144,3 +144,42 @@ fn c56_stalled_handshakes_are_bounded_and_end_and_keep_no_peer_out() {
     assert_ne!(late, "0", "it was let in before another had run out of time");
     clients.iter_mut().for_each(|socket| assert_eq!(socket.read(&mut [0]).expect("an end"), 0));
 }
+
+#[test]
+fn c56_silent_connections_push_out_no_peer_in_its_handshake() {
+    let authority = Holder::authority();
+    let (cluster, own) = (start(prepare("tls-pushed", 1, &authority, &[])), authority.node());
+    let mut peer = secure(&cluster.ports.peer(0), &authority, Some(&own));
+    peer.conn.write_tls(&mut peer.sock).expect("a ClientHello");
+    peer.sock.peek(&mut [0]).expect("its answer");
+    let _silent: Vec<_> = (0..2 * PEER_HANDSHAKES_MAX).map(|_| plain(&cluster.ports.peer(0))).collect();
+    greet(secure(&cluster.ports.peer(0), &authority, Some(&own))).expect("all before it were accepted");
+    greet(peer).expect("it has kept its place");
+}
+
+#[test]
+fn c58_a_list_that_revokes_the_node_s_own_certificate_counts() {
+    let authority = Holder::authority();
+    let leaked = authority.issue(of_node(), |params| params.serial_number = Some(7.into()));
+    let cluster = prepare("tls-leaked", 1, &authority, &["--tls-crl=DIR/crl"]);
+    leaked.install(&cluster.dir, 0, &authority.pem);
+    fs::write(cluster.dir.join("crl"), authority.revoke(&[])).expect("a file");
+    let cluster = start(cluster);
+    let connect = || greet(secure(&cluster.ports.peer(0), &authority, Some(&leaked)));
+    connect().expect("not revoked yet");
+    fs::write(cluster.dir.join("crl"), authority.revoke(&[7])).expect("a file");
+    until("the node has read the list", || log(&cluster, 0).contains("the certificate is revoked"));
+    assert_alert(connect(), "revoked");
+}
+
+#[test]
+fn a_damaged_record_behind_the_last_answer_harms_nobody() {
+    let authority = Holder::authority();
+    let cluster = start(prepare("tls-drained", 1, &authority, &[]));
+    for _ in 0..2 {
+        let mut stream = secure(&cluster.ports.admin(0), &authority, None);
+        get(&mut stream, "/livez").expect("an answer");
+        stream.sock.write_all(&[&[0x17, 3, 3, 0, 32][..], &[0; 32]].concat()).expect("a write");
+    }
+    cli(&cluster, &["put", "key", "value"]);
+}

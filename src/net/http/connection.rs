@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use super::{parse, Answer, Parsed, Request};
 use crate::limits;
 use crate::net::sockets::Socket;
-use crate::net::stream::{Received, Stream};
+use crate::net::stream::{read_once, Received, Stream};
 use crate::time::{Span, Time};
 
 /// A connection.
@@ -171,14 +171,14 @@ impl Connection {
         Ok(())
     }
 
-    /// Throws away what comes, a bounded amount per turn.
+    /// Throws away what comes, a bounded amount per turn. Nothing is decrypted: after `close_notify` TLS could send no alert.
     fn drain(&mut self) -> io::Result<Turn> {
+        let Some(socket) = self.stream.tcp() else { return Ok(Turn::Over) };
         for _ in 0..limits::ADMIN_READS_PER_TURN {
-            self.input.clear();
-            match self.fill()? {
-                Filled::Some => {}
-                Filled::Nothing => return Ok(Turn::Waits),
-                Filled::End => return Ok(Turn::Over),
+            match read_once(socket, &mut [0; 1024])? {
+                Received::More(_) | Received::All(_) => {}
+                Received::Nothing => return Ok(Turn::Waits),
+                Received::End => return Ok(Turn::Over),
             }
         }
         Ok(Turn::More)

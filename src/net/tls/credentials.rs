@@ -3,6 +3,7 @@
 //! Trusting the former authority is half of it: a node that has not got the new files yet refuses the new certificate. So nodes
 //! name the authorities that they trust in each handshake, and each presents its newest certificate from one of those.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -13,7 +14,9 @@ use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion};
 
-use super::material::{Identity, Material};
+use super::material::{read_revocations, Identity, Material};
+use super::pem::PemFile;
+use super::revocations::Revocations;
 use super::verifier::{hint, verify_issued, Authority, ClientVerifier, NodeVerifier, Trust, PROVIDER};
 use super::{Policy, Session};
 use crate::limits::tls::AUTHORITIES_MAX;
@@ -30,6 +33,8 @@ pub struct Credentials {
     pub material: Arc<Material>,
     /// The material's, then the former ones.
     trust: Trust,
+    /// The lists of newer files that do not match; see [`Credentials::with_newer_lists`].
+    newer_lists: Vec<Arc<Revocations>>,
     identities: Arc<Identities>,
     for_clients: Arc<ServerConfig>,
     for_admin: Arc<ServerConfig>,
@@ -44,7 +49,7 @@ struct Identities(Vec<Identity>);
 impl Credentials {
     /// Those of a start.
     pub fn new(policy: Policy, material: Material) -> Credentials {
-        Credentials::build(policy, material.trust.clone(), Arc::new(material), &[])
+        Credentials::build(policy, material.trust.clone(), Vec::new(), Arc::new(material), &[])
     }
 
     /// With new files. Authorities that they no longer name stay trusted, with their revocations.
@@ -53,17 +58,25 @@ impl Credentials {
         let former = self.trust.authorities.iter().filter(|authority| !new.authorities.contains(authority));
         trust.authorities.extend(former.take(sabotage!(FormerAuthorityDropped, AUTHORITIES_MAX, 0)).cloned());
         if trust.authorities.len() > new.authorities.len() {
-            let lists = self.trust.revocations.iter();
+            let lists = self.trust.revocations.iter().chain(&self.newer_lists);
             trust
                 .revocations
-                .extend(lists.filter(|old| !new.revocations.iter().any(|list| list.has_issuer_of(old))).cloned());
+                .extend(lists.filter(|old| !new.revocations.iter().any(|list| list.supersedes(old))).cloned());
         }
-        Credentials::build(self.policy.clone(), trust, Arc::new(material), &self.identities.0)
+        Credentials::build(self.policy.clone(), trust, Vec::new(), Arc::new(material), &self.identities.0)
     }
 
     /// Trusting only what the files name.
     pub fn without_former(&self) -> Credentials {
-        Credentials::build(self.policy.clone(), self.material.trust.clone(), self.material.clone(), &self.identities.0)
+        self.trusting(self.material.trust.clone(), self.newer_lists.clone())
+    }
+
+    /// With the revocation lists in `file` too: they only take trust away, so they need not wait until the other files match.
+    /// None: that changes nothing, or they cannot be read.
+    pub fn with_newer_lists(&self, file: Option<&Path>) -> Option<Credentials> {
+        let lists =
+            file.map(|path| read_revocations(&PemFile::read("tls-crl", path)?)).transpose().ok()?.unwrap_or_default();
+        (lists != self.newer_lists).then(|| self.trusting(self.trust.clone(), lists))
     }
 
     /// How many authorities are trusted although the files no longer name them.
@@ -93,9 +106,22 @@ impl Credentials {
         stream.secure(|socket| Session::dial(socket, self.for_dials.clone(), name))
     }
 
-    fn build(policy: Policy, trust: Trust, material: Arc<Material>, earlier: &[Identity]) -> Credentials {
+    fn trusting(&self, trust: Trust, newer_lists: Vec<Arc<Revocations>>) -> Credentials {
+        Credentials::build(self.policy.clone(), trust, newer_lists, self.material.clone(), &self.identities.0)
+    }
+
+    fn build(
+        policy: Policy,
+        trust: Trust,
+        newer_lists: Vec<Arc<Revocations>>,
+        material: Arc<Material>,
+        earlier: &[Identity],
+    ) -> Credentials {
         let identities = Arc::new(Identities::new(&material.identity, earlier, &trust.authorities));
-        let nodes = Arc::new(NodeVerifier::new(trust.clone(), policy.cluster_name.clone()));
+        let revocations = [&trust.revocations[..], &newer_lists].concat();
+        let trust_in =
+            |authorities: &[Authority]| Trust { authorities: authorities.to_vec(), revocations: revocations.clone() };
+        let nodes = Arc::new(NodeVerifier::new(trust_in(&trust.authorities), policy.cluster_name.clone()));
         let mut for_dials = ClientConfig::builder_with_provider(PROVIDER.clone())
             .with_protocol_versions(ONLY_TLS13)
             .expect("the provider has TLS 1.3")
@@ -104,8 +130,8 @@ impl Credentials {
             .with_client_cert_resolver(identities.clone());
         for_dials.resumption = Resumption::disabled();
         let for_others = |is_mandatory| {
-            let authorities = material.client_authorities.as_ref().unwrap_or(&trust.authorities).clone();
-            let clients = ClientVerifier::new(Trust { authorities, ..trust.clone() }, is_mandatory);
+            let authorities = material.client_authorities.as_ref().unwrap_or(&trust.authorities);
+            let clients = ClientVerifier::new(trust_in(authorities), is_mandatory);
             let versions = if policy.allows_tls12 { rustls::ALL_VERSIONS } else { ONLY_TLS13 };
             server(versions, Arc::new(clients), Arc::new(SingleCertAndKey::from(material.identity.key.clone())))
         };
@@ -117,6 +143,7 @@ impl Credentials {
             policy,
             material,
             trust,
+            newer_lists,
             identities,
         }
     }

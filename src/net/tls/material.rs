@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, DnsName, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, Error, RootCertStore};
+use rustls::{CertificateError, Error};
 
 use super::certificate::{self, Validity};
 use super::pem::{FileError, PemFile};
@@ -121,16 +121,16 @@ fn read_authorities(file: &PemFile) -> Result<(Vec<Authority>, Vec<Validity>), F
         return Err(file
             .error(format!("it has more than {AUTHORITIES_MAX} authorities; name your own, not the system's bundle")));
     }
-    let (mut store, mut validities) = (RootCertStore::empty(), Vec::new());
+    let (mut authorities, mut validities) = (Vec::new(), Vec::new());
     for (number, der) in (1..).zip(certificates) {
         let malformed = || file.error(format!("certificate {number} is malformed"));
         validities.push(Validity::of(&der).ok_or_else(malformed)?);
-        store.add(der).map_err(|_| malformed())?;
+        authorities.push(Authority::new(der).ok_or_else(malformed)?);
     }
-    Ok((store.roots, validities))
+    Ok((authorities, validities))
 }
 
-fn read_revocations(file: &PemFile) -> Result<Vec<Arc<Revocations>>, FileError> {
+pub(super) fn read_revocations(file: &PemFile) -> Result<Vec<Arc<Revocations>>, FileError> {
     let lists = file.sections::<CertificateRevocationListDer<'static>>("revocation list")?;
     let malformed = |number| file.error(format!("revocation list {number} is malformed"));
     (1..)

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, ParsedExtension, X509Certificate, X509Extension};
 
 /// One revocation list.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub struct Revocations {
     issuer: Vec<u8>,
     issuer_key: Option<Vec<u8>>,
@@ -26,9 +26,10 @@ impl Revocations {
         })
     }
 
-    /// Whether both lists come from one authority.
-    pub fn has_issuer_of(&self, other: &Revocations) -> bool {
-        (&self.issuer, &self.issuer_key) == (&other.issuer, &other.issuer_key)
+    /// Whether this list makes `old` needless. Without key identifiers they may come from two authorities of one name.
+    pub fn supersedes(&self, old: &Revocations) -> bool {
+        (&self.issuer, &self.issuer_key) == (&old.issuer, &old.issuer_key)
+            && (self.issuer_key.is_some() || self.serials.is_superset(&old.serials))
     }
 
     /// Whether the list revokes the certificate.

@@ -24,8 +24,12 @@ pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     Arc::new(provider)
 });
 
-/// An authority's name and key.
-pub type Authority = TrustAnchor<'static>;
+/// A root or intermediate at which chains end. Equal ones have the same name and key, and may differ in their dates.
+#[derive(Clone, Debug)]
+pub struct Authority {
+    anchor: TrustAnchor<'static>,
+    certificate: CertificateDer<'static>,
+}
 
 /// Authorities, and what they have taken back.
 #[derive(Clone, Debug, Default)]
@@ -48,7 +52,8 @@ pub struct NodeVerifier {
 #[derive(Debug)]
 pub struct ClientVerifier {
     trust: Trust,
-    chains: Arc<dyn ClientCertVerifier>,
+    /// None: all authorities are revoked.
+    chains: Option<Arc<dyn ClientCertVerifier>>,
     is_mandatory: bool,
 }
 
@@ -57,7 +62,7 @@ pub struct ClientVerifier {
 pub fn hint(authority: &Authority) -> DistinguishedName {
     /// SET { SEQUENCE { commonName, UTF8String of 32 bytes } }, up to those bytes.
     const HEAD: [u8; 11] = [0x31, 41, 0x30, 39, 0x06, 3, 0x55, 4, 3, 0x0c, 32];
-    let hash = digest(&SHA256, &[&*authority.subject, &*authority.subject_public_key_info].concat());
+    let hash = digest(&SHA256, &[&*authority.anchor.subject, &*authority.anchor.subject_public_key_info].concat());
     let hex: String = hash.as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
     DistinguishedName::in_sequence(&[&HEAD, hex.as_bytes()].concat())
 }
@@ -69,8 +74,7 @@ pub fn verify_issued(
     intermediates: &[CertificateDer<'_>],
     now: UnixTime,
 ) -> Result<(), Error> {
-    let (roots, algorithms) =
-        (RootCertStore { roots: authorities.to_vec() }, PROVIDER.signature_verification_algorithms.all);
+    let (roots, algorithms) = (roots(authorities), PROVIDER.signature_verification_algorithms.all);
     verify_server_cert_signed_by_trust_anchor(
         &ParsedCertificate::try_from(own)?,
         &roots,
@@ -80,7 +84,33 @@ pub fn verify_issued(
     )
 }
 
+fn roots(authorities: &[Authority]) -> RootCertStore {
+    authorities.iter().map(|authority| authority.anchor.clone()).collect()
+}
+
+impl Authority {
+    /// None: it is malformed.
+    pub fn new(certificate: CertificateDer<'static>) -> Option<Authority> {
+        let mut store = RootCertStore::empty();
+        store.add(certificate.clone()).ok()?;
+        Some(Authority { anchor: store.roots.pop()?, certificate })
+    }
+}
+
+impl PartialEq for Authority {
+    fn eq(&self, other: &Authority) -> bool {
+        self.anchor == other.anchor
+    }
+}
+
 impl Trust {
+    /// An intermediate that is an authority itself appears in no chain, so its revocation has to count here.
+    fn without_revoked(self) -> Trust {
+        let unrevoked =
+            self.authorities.iter().filter(|authority| self.refuse_revoked(&authority.certificate, &[]).is_ok());
+        Trust { authorities: unrevoked.cloned().collect(), ..self }
+    }
+
     fn refuse_revoked(&self, own: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
         for der in intermediates.iter().chain([own]) {
             let certificate = certificate::parse(der).ok_or(CertificateError::BadEncoding)?;
@@ -95,6 +125,7 @@ impl Trust {
 impl NodeVerifier {
     /// For certificates with `cluster_name`.
     pub fn new(trust: Trust, cluster_name: DnsName<'static>) -> NodeVerifier {
+        let trust = trust.without_revoked();
         NodeVerifier { hints: trust.authorities.iter().map(hint).collect(), trust, cluster_name }
     }
 
@@ -116,9 +147,10 @@ impl NodeVerifier {
 impl ClientVerifier {
     /// `is_mandatory`: a client without a certificate is refused. One with a bad certificate always is.
     pub fn new(trust: Trust, is_mandatory: bool) -> ClientVerifier {
-        let roots = Arc::new(RootCertStore { roots: trust.authorities.clone() });
+        let trust = trust.without_revoked();
+        let roots = Arc::new(roots(&trust.authorities));
         let chains = WebPkiClientVerifier::builder_with_provider(roots, PROVIDER.clone()).build();
-        ClientVerifier { trust, chains: chains.expect("a file without an authority is refused"), is_mandatory }
+        ClientVerifier { trust, chains: chains.ok(), is_mandatory }
     }
 }
 
@@ -187,7 +219,8 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.chains.verify_client_cert(own, intermediates, now)?;
+        let verified =
+            self.chains.as_ref().ok_or(CertificateError::Revoked)?.verify_client_cert(own, intermediates, now)?;
         self.trust.refuse_revoked(own, intermediates).map(|()| verified)
     }
 
@@ -196,7 +229,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.chains.root_hint_subjects()
+        self.chains.as_ref().map_or(&[], |chains| chains.root_hint_subjects())
     }
 
     signature_checks!();
