@@ -54,18 +54,21 @@ fn main() {
         run_all(&mut connections, 0, WARM_UP, request);
         count(name, &cluster, &mut probe, || run_all(&mut connections, WARM_UP, OPERATIONS, request));
     }
-    // At every node, so that two thirds of the writes are forwarded.
-    let mut connections: Vec<_> = (0..NODES).map(|node| Resp::connect(cluster.ports.redis(node))).collect();
-    run_redis(&mut connections, WARM_UP);
-    count("redis", &cluster, &mut probe, || run_redis(&mut connections, OPERATIONS));
+    // Writes at every node, so that two thirds are forwarded. Reads at the leader, as above: a follower allocates for each read index.
+    let mut all: Vec<_> = (0..NODES).map(|node| Resp::connect(cluster.ports.redis(node))).collect();
+    let leader = all.iter_mut().position(|node| node.ask("ROLE").starts_with("[master")).expect("a leader");
+    let writes = ["SET k v", "SET k v NX", "INCR n", "MSET a 1 b 2", "DEL a"];
+    let reads = ["GET k", "MGET k n", "EXISTS a", "TTL k", "PING"];
+    for (name, nodes, commands) in [("SET", 0..NODES, writes), ("GET", leader..leader + 1, reads)] {
+        let (connections, packet) = (&mut all[nodes], commands.repeat(50));
+        run_redis(connections, WARM_UP, &packet);
+        count(name, &cluster, &mut probe, || run_redis(connections, OPERATIONS, &packet));
+    }
 }
 
-fn run_redis(connections: &mut [Resp], operations: u64) {
-    let packet = ["SET k v", "SET k v NX", "INCR n", "MSET a 1 b 2", "DEL a", "GET k", "MGET k n", "PING"]
-        .map(|command| [command; 64])
-        .concat();
+fn run_redis(connections: &mut [Resp], operations: u64, packet: &[&str]) {
     for round in 0..operations as usize / packet.len() {
-        let replies = connections[round % NODES].pipeline(&packet);
+        let replies = connections[round % connections.len()].pipeline(packet);
         assert!(replies.iter().all(|reply| !reply.starts_with('-')), "{replies:?}");
     }
 }
