@@ -428,6 +428,9 @@ pub const RAFT_TAIL_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const RAFT_UNCOMMITTED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes after which no more appends join a group: a sync that takes long looks like a disk that hangs (C-13).
 pub const WAL_GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Bytes of new versions and of results at which applied entries are published, and the others wait: some milliseconds. Nothing is freed
+/// before that, and an entry of a few bytes may copy the largest value.
+pub const APPLIED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Times that effects are derived before sockets are looked at again: applying a long log must not silence a leader.
 pub const EFFECT_ROUNDS_MAX: usize = 8;
 /// Kept in reserve on the disk for the log: what is under way when the disk fills ([`RAFT_UNCOMMITTED_BYTES_MAX`] and a

@@ -312,6 +312,20 @@ impl Raft {
         self.applied = index;
     }
 
+    /// Takes back the committed entries of the last `ready` that were not applied; the next one hands them out again.
+    pub fn postpone(&mut self, unapplied: &[Entry]) {
+        for entry in unapplied.iter().rev() {
+            assert!(
+                entry.header.id.index == self.delivered && self.delivered > self.applied,
+                "they are the last that were handed out"
+            );
+            if self.log.entry(self.delivered).is_none() {
+                self.fetched.push_front(entry.clone());
+            }
+            self.delivered = self.delivered.previous();
+        }
+    }
+
     /// The wall clock, in milliseconds since the Unix epoch; only log time looks at it (C-25).
     pub fn set_wall_clock(&mut self, wall_clock: LogTime) {
         self.wall_clock = wall_clock;

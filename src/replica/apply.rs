@@ -38,43 +38,51 @@ impl Replica {
             self.reads.answered(now, state.token, state.result.ok());
         }
         effects.more |= !ready.committed.is_empty();
-        self.apply_all(&ready.committed, effects);
+        let unapplied = self.apply_all(&ready.committed, effects);
+        if let Phase::Member(raft) = &mut self.phase {
+            raft.postpone(unapplied);
+        }
         ready.committed.clear();
         self.ready = ready;
     }
 
     /// Applies committed entries and publishes them together (C-19). Their answers are among the effects, so nobody hears
-    /// one before that.
-    fn apply_all(&mut self, entries: &[Entry], effects: &mut Effects) {
+    /// one before that. Returns the entries that are left once [`limits::APPLIED_BYTES_MAX`] is reached.
+    fn apply_all<'e>(&mut self, entries: &'e [Entry], effects: &mut Effects) -> &'e [Entry] {
+        let (bytes_max, mut result_bytes, mut count) = (self.store.bytes() + limits::APPLIED_BYTES_MAX, 0, 0);
         let mut applied = self.store.applied();
-        for some in entries.chunks(limits::WARM_KEYS) {
+        'batch: for some in entries.chunks(limits::WARM_KEYS) {
             let commands: [Option<Command<'_>>; limits::WARM_KEYS] =
                 std::array::from_fn(|position| some.get(position).and_then(command));
             self.store.warm(commands.iter().flatten().filter_map(first_key));
             for (entry, command) in some.iter().zip(&commands) {
                 if effects.stop.is_some() {
-                    return; // the process ends: nothing is published, and nobody is answered
+                    return &[]; // the process ends: nothing is published, and nobody is answered
                 }
                 let id = entry.header.id;
                 assert_eq!(id.index, applied.next(), "entries are applied in order, each once");
-                self.apply(entry, command.as_ref(), effects);
-                applied = id.index;
+                result_bytes += self.apply(entry, command.as_ref(), effects) as u64;
+                (applied, count) = (id.index, count + 1);
+                if self.store.bytes() + result_bytes >= bytes_max {
+                    break 'batch;
+                }
             }
         }
         if effects.stop.is_none() && applied > self.store.applied() {
             self.store.publish(applied);
             self.note_changes(effects);
         }
+        &entries[count..]
     }
 
-    /// Applies one committed entry, and says how whoever waited for its index is answered.
-    fn apply(&mut self, entry: &Entry, command: Option<&Command<'_>>, effects: &mut Effects) {
+    /// Applies one committed entry, and says how whoever waited for its index is answered. Returns the bytes of its results.
+    fn apply(&mut self, entry: &Entry, command: Option<&Command<'_>>, effects: &mut Effects) -> usize {
         let id = entry.header.id;
         let reply = match self.execute(entry, command) {
             Ok(reply) => reply,
             Err(text) => {
                 effects.stop = Some(Stop { exit_code: exit::IMPOSSIBLE, text, mark: None });
-                return;
+                return 0;
             }
         };
         self.note_applied(entry);
@@ -86,6 +94,7 @@ impl Replica {
         let replaced = WriteResult::NotExecuted { reason: Reason::Replaced, leader };
         let executed = reply.map(|reply| result(reply, id.index));
         let results = self.store.take_results();
+        let result_bytes = results.as_ref().map_or(0, |results| results.len());
         self.kept(id, results.as_deref());
         match (self.pending.pop(id), executed) {
             (
@@ -102,6 +111,7 @@ impl Replica {
             }
             (None, _) => {}
         }
+        result_bytes
     }
 
     fn execute(&mut self, entry: &Entry, command: Option<&Command<'_>>) -> Result<Option<Reply>, String> {
