@@ -164,6 +164,11 @@ fn write(entry: &Entry) -> Option<(Index, String)> {
                 })?;
                 format!("a transaction: {first}{}", if transaction.steps().count() > 1 { ", ..." } else { "" })
             }
+            Command::Program(program) => {
+                let mut written = program.keys().filter(|(_, op)| op.writes());
+                let first = with_key("a Redis write of", written.next()?.0);
+                format!("{first}{}", if written.next().is_some() { ", ..." } else { "" })
+            }
             Command::CloseLease { lease } => format!("close session {lease}, with its keys"),
             _ => return None,
         },
