@@ -21,6 +21,8 @@ pub const WRITE_MS: u64 = 10_000;
 pub const FORWARDED_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Bytes of verdicts that a peer connection queues beyond its bound: a small write may bring the largest value.
 pub const VERDICT_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Bytes of [`FORWARDED_BYTES_MAX`] which a write takes if it returns values: so few are under way that their verdicts always fit.
+pub const VALUE_WRITE_BYTES: usize = FORWARDED_BYTES_MAX / (VERDICT_BYTES_MAX / (2 * PROGRAM_READ_BYTES_MAX));
 /// Bytes that a write counts for besides its command: its frame, and its place in queues.
 pub const FORWARD_OVERHEAD_BYTES: usize = 256;
 /// Bytes of writes that wait for a leader or a verdict, at which clients' further writes stay in their sockets.

@@ -61,6 +61,8 @@ struct Outgoing {
     first_sent: usize,
     /// Bytes not sent.
     queued: usize,
+    /// At most so many of them are verdicts, which take no room from Raft's messages.
+    verdicts: usize,
 }
 
 #[derive(Debug)]
@@ -150,8 +152,10 @@ impl PeerConnection {
     #[must_use]
     pub fn send(&mut self, envelope: &Envelope) -> bool {
         // Nobody repeats a verdict: without it, the outcome of its write is unknown.
-        let more = if matches!(envelope.message, Message::ForwardReply { .. }) { VERDICT_BYTES_MAX } else { 0 };
-        if self.outgoing.queued + envelope.encoded_len() > PEER_QUEUE_BYTES_MAX + more {
+        let Outgoing { queued, verdicts, .. } = &mut self.outgoing;
+        let more = if matches!(envelope.message, Message::ForwardReply { .. }) { envelope.encoded_len() } else { 0 };
+        *verdicts = VERDICT_BYTES_MAX.min(more + (*verdicts).min(*queued));
+        if *queued + envelope.encoded_len() > PEER_QUEUE_BYTES_MAX + *verdicts {
             return false;
         }
         self.outgoing.copy(|out| envelope.encode_head(out));

@@ -205,6 +205,10 @@ impl Replica {
             self.outbox.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
             return None;
         }
+        // Pausing this node's io loops does not stop the clients of other nodes (C-21).
+        if write.reply_to.io_loop == RELAY && self.snapshot_holds_writes_back() {
+            return Some(write);
+        }
         if !self.has_room_for(&write.proposal.body) {
             self.not_executed(write.reply_to, Reason::NoSpace, None);
             return None;

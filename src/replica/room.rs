@@ -123,8 +123,8 @@ fn instruction_fits(room: Room, Instruction { key, op, .. }: &Instruction<'_>, s
             growth(&Operation::Update { key, value }, store) <= 0
         }
         (Room::NoGrowth, Op::Add(_) | Op::AddFraction(_)) => store.get(key).is_some(),
-        (Room::NoGrowth, Op::Append(..)) => false,
-        (Room::NoGrowth, Op::Rename(to)) => to.len() <= key.len(),
+        // A write of the renamed key that follows would be judged by the value that has moved.
+        (Room::NoGrowth, Op::Append(..) | Op::Rename(_)) => false,
         (Room::NoGrowth | Room::Enough, _) => true,
     }
 }
@@ -213,7 +213,7 @@ mod tests {
             (Op::Expire(1), Room::Removals),
             (Op::Set(b"654321", 0), Room::NoGrowth),
             (Op::Append(b"6", 9), Room::NoGrowth),
-            (Op::Rename(b"longer"), Room::NoGrowth),
+            (Op::Rename(b"k"), Room::NoGrowth),
         ];
         for (op, refused_from) in table {
             let mut builder = protocol::program::ProgramBuilder::default();

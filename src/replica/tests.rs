@@ -17,6 +17,7 @@ mod changes;
 mod lasting;
 mod members;
 mod read_lease;
+mod relay;
 mod snapshots;
 mod transfer;
 

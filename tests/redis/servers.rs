@@ -89,7 +89,7 @@ fn c65_pipelined_writes_keep_their_order_while_the_leader_changes() {
 fn c69_verdicts_with_large_values_reach_a_follower() {
     let cluster = start("redis-verdicts", 3, CALM);
     let (port, value) = (cluster.ports.redis((cluster.wait_for_leader() + 1) % 3), "v".repeat(1 << 20));
-    let mut clients = [port; 5].map(Resp::connect);
+    let mut clients = [port; 12].map(Resp::connect);
     clients[0].check(&format!("SET big {value}"), "+OK");
     clients.iter_mut().for_each(|client| client.send(&["GETEX big PERSIST"; 8]).expect("it is open"));
     for client in &mut clients {

@@ -20,7 +20,7 @@ use crate::command::{
 };
 use crate::error::DecodeError;
 use crate::ids::{Sequence, SessionId};
-use crate::program::Program;
+use crate::program::{Op, Program, Property};
 use crate::transaction::Transaction;
 use crate::users::UserChange;
 use crate::wire::{put_count, Fields};
@@ -119,6 +119,12 @@ impl<'a> Command<'a> {
     /// Whether this encoded command is [`Command::KeepLeases`].
     pub fn keeps_leases(encoded: &[u8]) -> bool {
         encoded.first() == Some(&KEEP_LEASES)
+    }
+
+    /// Whether this encoded command is a program with stored values among its results.
+    pub fn returns_values(encoded: &[u8]) -> bool {
+        let Ok(Command::Program(program)) = Command::decode(encoded) else { return false };
+        program.instructions().any(|one| one.op == Op::Get(Property::Value))
     }
 
     /// Whether this encoded command is [`Command::OfferSession`].

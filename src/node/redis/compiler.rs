@@ -31,7 +31,7 @@ pub(super) struct Compiler<'c> {
     pub(super) name: &'static str,
     pub(super) sizes: SizeLimits,
     pub(super) scripts: &'c Loaded,
-    wall_clock: fn() -> u64,
+    pub(super) wall_clock: fn() -> u64,
     prefix: &'static [u8],
     program: &'c mut ProgramBuilder,
     /// The key of the following instructions, with its prefix.
@@ -115,15 +115,10 @@ impl<'c> Compiler<'c> {
         self.report(When::Always, Op::Rename(&to));
     }
 
-    /// Milliseconds since 1970.
-    pub(super) fn wall_clock(&self) -> i64 {
-        (self.wall_clock)().cast_signed()
-    }
-
     /// Milliseconds from now until the stated time; 0 or less if it has passed.
     pub(super) fn time(&self, text: &[u8], unit: Unit) -> Done<i64> {
         let factor = if matches!(unit, Unit::Seconds | Unit::UnixSeconds) { 1000 } else { 1 };
-        let (ms, now) = (integer(text)?.checked_mul(factor), self.wall_clock());
+        let (ms, now) = (integer(text)?.checked_mul(factor), (self.wall_clock)().cast_signed());
         let left = match unit {
             Unit::Seconds | Unit::Millis => ms.filter(|ms| ms.checked_add(now).is_some()),
             Unit::UnixSeconds | Unit::UnixMillis => ms.map(|at| at.saturating_sub(sabotage!(WallTimeKept, now, 0))),

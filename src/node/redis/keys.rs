@@ -86,11 +86,11 @@ pub(super) fn persist(program: &mut Compiler<'_>, mut arguments: Arguments<'_>) 
 
 /// TTL, PTTL, EXPIRETIME and PEXPIRETIME.
 pub(super) fn ttl(program: &mut Compiler<'_>, key: Arguments<'_>, unit: Unit) -> Done<Shape> {
-    let (since, unit) = match unit {
-        Unit::Seconds => (0, 1000),
-        Unit::Millis => (0, 1),
-        Unit::UnixSeconds => (program.wall_clock(), 1000),
-        Unit::UnixMillis => (program.wall_clock(), 1),
+    let (since, unit): (fn() -> u64, _) = match unit {
+        Unit::Seconds => (|| 0, 1000),
+        Unit::Millis => (|| 0, 1),
+        Unit::UnixSeconds => (program.wall_clock, 1000),
+        Unit::UnixMillis => (program.wall_clock, 1),
     };
     look(program, key, Property::TimeLeft, Shape::Time { since, unit })
 }

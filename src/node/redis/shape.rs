@@ -24,8 +24,8 @@ pub(super) enum Shape {
     Integer,
     /// The length after APPEND.
     Appended,
-    /// The time left, after `since`, in units of so many milliseconds.
-    Time { since: i64, unit: i64 },
+    /// The time left, after the time that `since` tells, in units of so many milliseconds.
+    Time { since: fn() -> u64, unit: i64 },
     /// This number if the instruction took effect, else 0.
     Flag(usize),
     /// How many of so many results found their key and were not skipped.
@@ -98,7 +98,7 @@ impl Shape {
             (Self::Type, _) => out.status(if result == Missing { "none" } else { "string" }),
             (Self::Flag(number), _) => out.integer(if took_effect(result) { *number as i64 } else { 0 }),
             (Self::Time { since, unit }, Number { sum: left @ 0.., .. }) => {
-                out.integer(left.saturating_add(since + unit / 2) / unit)
+                out.integer(left.saturating_add(since().cast_signed() + unit / 2) / unit)
             }
             (_, Number { sum, .. }) => out.integer(sum),
             (Self::Appended, Overflow) => out.error("ERR string exceeds maximum allowed size (value-bytes-max)"),

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use protocol::command::Command;
 use protocol::forward::{Verdict, Write};
 use protocol::reply::Reason;
 use protocol::{NodeId, Term};
@@ -47,6 +48,8 @@ pub(super) struct Slot {
     /// The end of the wait for a leader.
     deadline: Time,
     state: State,
+    /// Its share of the window while it is sent.
+    weight: usize,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -81,7 +84,9 @@ impl Queue {
     }
 
     pub(super) fn push(&mut self, reply_to: ReplyTo, write: Write, body_checksum: u32, deadline: Time) {
-        let slot = Slot { write, body_checksum, reply_to, deadline, state: State::Waiting };
+        let results = if Command::returns_values(&write.body) { limits::VALUE_WRITE_BYTES } else { 0 };
+        let weight = write.body.len() + limits::FORWARD_OVERHEAD_BYTES + results;
+        let slot = Slot { weight, write, body_checksum, reply_to, deadline, state: State::Waiting };
         self.bytes += slot.bytes();
         self.slots.push_back(slot);
     }
@@ -109,7 +114,7 @@ impl Queue {
             if self.slots[position].state == State::Waiting {
                 let slot = &mut self.slots[position];
                 slot.state = State::Sent;
-                self.sent_bytes += slot.bytes();
+                self.sent_bytes += slot.weight;
                 return Some((self.first + position as u64, slot));
             }
         }
@@ -123,7 +128,7 @@ impl Queue {
         let Some(slot) = self.slots.get_mut(position).filter(|slot| is_awaited && slot.state == State::Sent) else {
             return;
         };
-        self.sent_bytes -= slot.bytes();
+        self.sent_bytes -= slot.weight;
         slot.state = match verdict {
             Verdict::NotExecuted(Reason::NotLeader | Reason::NoLeader | Reason::Replaced) => {
                 self.next = self.next.min(position);
@@ -154,7 +159,7 @@ impl Queue {
             State::Waiting if self.is_leaderless() => Verdict::NotExecuted(Reason::NoLeader),
             State::Waiting => Verdict::NotExecuted(Reason::Overload),
             State::Sent => {
-                self.sent_bytes -= bytes;
+                self.sent_bytes -= slot.weight;
                 Verdict::Unknown(Reason::Deadline)
             }
         };

@@ -1,0 +1,101 @@
+//! Relayed writes and programs between replicas (C-66, C-69).
+
+use protocol::forward::{Verdict, Write};
+use protocol::program::{Instruction, Op, ProgramBuilder, When};
+use protocol::transaction::StepResult;
+
+use super::*;
+
+fn program(op: Op<'_>) -> Write {
+    let (mut builder, mut body) = (ProgramBuilder::default(), Vec::new());
+    builder.push(Instruction { key: b"k", op, when: When::Always, reports: true });
+    Command::Program(builder.program().expect("one instruction")).encode(&mut body);
+    Write { body: body.into(), ..Write::default() }
+}
+
+impl Rig {
+    fn relay(&mut self, node: usize, op: Op<'_>) {
+        let (write, deadline) = (program(op), self.now + PATIENCE);
+        let request =
+            Request::Relay { reply_to: reply_to(0), body_checksum: Entry::checksum(&write.body), write, deadline };
+        self.replicas[node].step(self.now, Input::Request(request));
+    }
+
+    fn settled(&mut self) -> Vec<Completion> {
+        self.settle();
+        self.take_done()
+    }
+}
+
+fn relayed(result: StepResult<'static>) -> Completion {
+    Completion::Relayed { reply_to: reply_to(0), verdict: Verdict::One(result) }
+}
+
+#[test]
+fn c66_small_entries_that_copy_large_values_are_applied_in_bounded_batches() {
+    // Also when the entries that have to wait are no longer in the tail of the log.
+    for tail_bytes_max in [1 << 20, 0] {
+        let mut rig = Rig::unformed_with(1, |settings| {
+            settings.tuning.uncommitted_bytes_max = 4 << 20;
+            settings.tuning.tail_bytes_max = tail_bytes_max;
+        });
+        rig.lead();
+        rig.relay(0, Op::Set(&vec![7; 1_000_000], 0));
+        assert_eq!(rig.settled(), [relayed(StepResult::Created)]);
+        (0..30).for_each(|_| rig.relay(0, Op::Append(b"v", u64::MAX)));
+        let (replica, mut effects, mut answered) = (&mut rig.replicas[0], Effects::default(), Vec::new());
+        replica.effects(rig.now, &mut effects);
+        let sequence = effects.append.take().expect("one group").sequence;
+        replica.step(rig.now, Input::Persisted { sequence, queue_us: 0, sync_us: 0 });
+        while answered.len() < 30 {
+            replica.effects(rig.now, &mut effects);
+            assert!((1..=9).contains(&effects.completions.len()) && effects.more, "{}", effects.completions.len());
+            assert!(replica.store().bytes() < 3 * limits::APPLIED_BYTES_MAX);
+            answered.extend(effects.completions.drain(..).map(|(_, completion)| completion));
+        }
+        assert!(answered
+            .into_iter()
+            .eq((1_000_001..=1_000_030).map(|sum| relayed(StepResult::Number { sum, created: false }))));
+    }
+}
+
+#[test]
+fn c69_a_leader_takes_only_programs_and_only_for_its_term() {
+    let mut rig = Rig::led(3);
+    let (term, mut effects) = (rig.replicas[0].published().term(), Effects::default());
+    for (term, write, reason) in [
+        (protocol::Term(term.0 - 1), program(Op::Add(1)), Reason::NotLeader),
+        (term, Write::default(), Reason::UnknownKind),
+    ] {
+        let envelope = rig.replicas[1].formation.envelope(NodeId(0), Message::Forward { number: 7, write });
+        rig.replicas[0].step(rig.now, Input::Peer(Envelope { term, ..envelope }));
+        rig.replicas[0].effects(rig.now, &mut effects);
+        assert_eq!(
+            effects.messages[0].message,
+            Message::ForwardReply { number: 7, verdict: Verdict::NotExecuted(reason) }
+        );
+        assert!(effects.append.is_none());
+    }
+}
+
+#[test]
+fn c69_a_patient_snapshot_holds_forwarded_writes_back() {
+    let mut rig = Rig::unformed_with(3, |settings| {
+        (settings.snapshot_log_bytes_min, settings.snapshot_held_bytes_max) = (1, 100);
+    });
+    rig.lead();
+    let abandon = |rig: &mut Rig| rig.replicas[0].step(rig.now, Input::SnapshotTaken(Err(NotTaken::Abandoned)));
+    for attempt in 0..3 {
+        rig.relay(1, Op::Set(&[7; 1_000], 0));
+        assert_eq!(rig.settled().len(), 1);
+        if attempt < 2 {
+            abandon(&mut rig);
+            rig.pass(Span::millis(limits::SNAPSHOT_VIEW_RETRY_MS));
+        }
+    }
+    assert!(rig.replicas[0].snapshot_holds_writes_back());
+    rig.relay(1, Op::Remove);
+    assert_eq!(rig.settled(), []);
+    abandon(&mut rig);
+    assert_eq!(rig.settled(), [relayed(StepResult::Removed)]);
+}
