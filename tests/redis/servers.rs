@@ -54,6 +54,8 @@ fn c69_both_ports_lead_to_the_leader() {
     plain.check("SENTINEL GET-MASTER-ADDR-BY-NAME raftkv", &format!("[127.0.0.1 {old}]"));
     let moved = format!("-MOVED 12182 127.0.0.1:{}", old + 1);
     sharded.check("GET foo; READONLY; GET foo; DEL foo", &format!("{moved}; +OK; 3; {moved}"));
+    sharded.check("KV.SESSION OPEN; SET foo 3", ":...; +OK");
+    sharded.check("DEL foo", &moved);
     sharded.check("CLUSTER SLOTS", &format!("[[:0 :16383 [127.0.0.1 :{} ...", old + 1));
     subscriber.check("SUBSCRIBE +switch-master; GET foo", "[subscribe +switch-master :1]; -ERR...");
     lead(&cluster, (leader + 1) % 3);

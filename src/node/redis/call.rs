@@ -132,7 +132,7 @@ impl Call<'_, '_> {
         table.relay(&self.scratch.bytes, user, numbered, *now + self.shared.settings.leader_wait, connection, batch);
         let is_muted = self.client.choices.muted > 0;
         self.client.writes.push_back(Awaited { shape: std::mem::take(shape), is_muted, selects: None });
-        self.client.permit = Permit::None;
+        (self.client.permit, self.client.has_written) = (Permit::None, true);
         Ok(())
     }
 

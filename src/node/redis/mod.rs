@@ -113,6 +113,8 @@ pub struct Client {
     writes: VecDeque<Awaited>,
     /// Nothing is taken until all of them are answered.
     drains: bool,
+    /// A write was taken since bytes last arrived.
+    has_written: bool,
     transaction: Option<transaction::Transaction>,
     /// The conditions of the next EXEC.
     watched: ProgramBuilder,
@@ -212,6 +214,7 @@ impl FrontEnd {
             login: access::Login::None,
             writes: VecDeque::new(),
             drains: false,
+            has_written: false,
             transaction: None,
             watched: ProgramBuilder::default(),
             walk: None,
@@ -252,6 +255,7 @@ impl FrontEnd {
 impl Client {
     /// More bytes have arrived, after [`Step::Needs`]. The permission is older than they are.
     pub fn received(&mut self) {
+        self.has_written = false;
         self.permit = sabotage!(PermitOutlivesPacket, Permit::None, self.permit);
     }
 

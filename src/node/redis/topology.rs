@@ -68,7 +68,8 @@ impl Call<'_, '_> {
     /// MOVED, if the program in the scratch belongs to another node. While no leader can be reached, it waits as on the plain port.
     #[inline]
     pub(super) fn check_route(&self) -> Done {
-        if self.takes_writes() || (self.client.choices.reads_anywhere && self.only_reads()) {
+        // Some clients repeat a whole pipeline after MOVED: a packet that has begun to write is finished here.
+        if self.takes_writes() || self.client.has_written || (self.client.choices.reads_anywhere && self.only_reads()) {
             return Ok(());
         }
         let (Some(topology), Some(first)) = (self.known_topology(), self.scratch.program.instructions().next()) else {
