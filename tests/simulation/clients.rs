@@ -225,7 +225,11 @@ impl Client {
             };
             Operation::new(Ask::Keys(action), oracle.floor(), kind)
         };
-        self.start(now, mood, operation, None, oracle);
+        // Clients stay with a leader for as long as it answers. A stale lease shows only beside answers of other nodes.
+        let may_roam = self.profile.read_leases && mood == Mood::Drawn && operation.kind == Kind::Read;
+        let node = (may_roam && self.random.chance(300)).then(|| self.random.below(self.profile.nodes.into()) as u32);
+        let only = node.and_then(|node| self.machine.endpoint(&client_address(node)));
+        self.start(now, mood, operation, only, oracle);
     }
 
     fn start(

@@ -105,7 +105,7 @@ fn c14_clocks_beyond_the_margin_make_a_read_stale() {
     let fails = |profile: Profile| runs::run(profile.clone()).err().map(|line| (profile, line));
     let (profile, line) = (0..1_000).map(Profile::bad_clocks).find_map(fails).expect("a seed finds one");
     println!("{line}");
-    assert!(line.contains("invariant=\"linearizable"), "{line}");
+    assert!(line.contains("invariant=\"real-time order"), "{line}");
     runs::run(Profile { read_leases: false, ..profile }).expect("rounds need no clocks");
 }
 
