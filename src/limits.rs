@@ -456,6 +456,10 @@ pub const PROPOSALS_WAIT_US: u64 = 2_000;
 pub const PROPOSALS_WAITING_MAX: usize = 512;
 /// See [`PROPOSALS_WAITING_MAX`].
 pub const PROPOSALS_WAITING_BYTES_MAX: usize = 256 * 1024;
+/// A batch of fewer writes, and fewer bytes, does not wake a raft thread that would only let them wait.
+pub const PROPOSALS_DEFERRED_MAX: usize = PROPOSALS_WAITING_MAX / 4;
+/// See [`PROPOSALS_DEFERRED_MAX`].
+pub const PROPOSALS_DEFERRED_BYTES_MAX: usize = PROPOSALS_WAITING_BYTES_MAX / 4;
 /// The pieces in which a segment is filled with zeroes, and so the page cache's: what is charged for a sync ends at one.
 pub const SEGMENT_FILL_BYTES: u64 = 16 << 10;
 /// What a sync costs the disk besides the appended bytes: the piece that it began in, and the one that it ends in.

@@ -13,6 +13,9 @@
 //! once more at all its links, and only then sleeps; whoever sends to it pushes first and then wakes it only if it had
 //! said so. A `SeqCst` fence stands between the two steps on both sides: at least one of them sees the other.
 //! The same protocol wakes a sender that was [`Flush::Busy`] when a batch comes back.
+//!
+//! A consumer that will wake soon anyway, and has no use for a link's batches before, may say so ([`Receiver::set_deferring`]):
+//! then [`Sender::flush_deferrable`] lets it sleep.
 
 mod park;
 mod ring;
@@ -65,6 +68,8 @@ struct Rings<B> {
     back: Ring<B>,
     /// The sender holds something to send and found no free batch. Written by the sender alone.
     starved: AtomicBool,
+    /// The receiver will look by itself. Written by the receiver alone.
+    deferring: AtomicBool,
     consumer: Arc<Parking>,
     producer: Arc<Parking>,
 }
@@ -93,6 +98,7 @@ pub fn link<B: Batch>(consumer: Arc<Parking>, producer: Arc<Parking>) -> (Sender
         forward: Ring::new(),
         back: Ring::new(),
         starved: AtomicBool::new(false),
+        deferring: AtomicBool::new(false),
         consumer,
         producer,
     });
@@ -110,6 +116,12 @@ impl<B: Batch> Sender<B> {
 
     /// Sends what was filled, and wakes the consumer if it sleeps.
     pub fn flush(&mut self) -> Flush {
+        self.flush_deferrable(|_| false)
+    }
+
+    /// As [`Sender::flush`], but a consumer that defers is not woken for a batch that `may_wait`. The last batch that can travel always
+    /// wakes it, so nothing urgent is ever stuck behind those that wait.
+    pub fn flush_deferrable(&mut self, may_wait: impl FnOnce(&B) -> bool) -> Flush {
         if self.filling.is_empty() {
             return Flush::Empty;
         }
@@ -117,8 +129,13 @@ impl<B: Batch> Sender<B> {
             return Flush::Busy;
         };
         let full = std::mem::replace(&mut self.filling, fresh);
+        let may_wait = may_wait(&full) && !self.link.back.is_empty();
         self.link.forward.push(full);
-        self.link.consumer.notify();
+        // Between the push and the two flags; partner: the fence in `Parking::may_sleep`.
+        fence(Ordering::SeqCst);
+        if !(may_wait && self.link.deferring.load(Ordering::Relaxed)) {
+            self.link.consumer.notify_after_fence();
+        }
         Flush::Sent
     }
 
@@ -141,6 +158,12 @@ impl<B: Batch> Receiver<B> {
     pub fn take(&mut self) -> Option<Taken<'_, B>> {
         let batch = self.link.forward.pop()?;
         Some(Taken { link: &self.link, batch: Some(batch) })
+    }
+
+    /// Whether batches that may wait are left lying during the next sleep, which then needs a timeout. Call it before
+    /// [`Parking::may_sleep`].
+    pub fn set_deferring(&self, is_deferring: bool) {
+        self.link.deferring.store(is_deferring, Ordering::Relaxed);
     }
 
     /// Nothing has arrived: one of the things to look at before sleeping (see [`Parking::may_sleep`]).

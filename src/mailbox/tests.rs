@@ -11,6 +11,31 @@ mod threads {
     }
 
     #[test]
+    fn a_consumer_that_defers_sleeps_through_one_batch_that_may_wait() {
+        struct Woken(AtomicBool);
+        impl Wake for Woken {
+            fn wake(&self) {
+                self.0.store(true, Ordering::Relaxed);
+            }
+        }
+        for (is_deferring, may_wait, batches, wakes) in
+            [(true, true, 1, false), (true, true, 2, true), (true, false, 1, true), (false, true, 1, true)]
+        {
+            let woken = Arc::new(Woken(AtomicBool::new(false)));
+            let consumer = Parking::new(woken.clone());
+            let (mut sender, receiver) =
+                link::<Vec<u32>>(consumer.clone(), Parking::new(Arc::new(ThreadPark::default())));
+            receiver.set_deferring(is_deferring);
+            assert!(consumer.may_sleep(|| receiver.is_empty()));
+            for n in 0..batches {
+                sender.batch().push(n);
+                assert_eq!(sender.flush_deferrable(|_| may_wait), Flush::Sent);
+            }
+            assert_eq!(woken.0.load(Ordering::Relaxed), wakes, "{is_deferring} {may_wait} {batches}");
+        }
+    }
+
+    #[test]
     fn two_batches_travel_and_the_third_is_filled() {
         let (mut sender, mut receiver) = link::<Vec<u32>>(parking().1, parking().1);
         assert_eq!(sender.flush(), Flush::Empty);
@@ -132,6 +157,25 @@ mod loom_models {
                 consumer.awake();
             }
             assert_eq!(seen, [0, 1]);
+            thread.join().expect("no panic");
+        });
+    }
+
+    #[test]
+    fn loom_a_receiver_that_defers_no_longer_is_woken() {
+        loom::model(|| {
+            let (sleep, consumer) = parking();
+            let (_, producer) = parking();
+            let (mut sender, receiver) = link::<Vec<u32>>(consumer.clone(), producer);
+            receiver.set_deferring(true);
+            let thread = loom::thread::spawn(move || {
+                sender.batch().push(0);
+                assert_eq!(sender.flush_deferrable(|_| true), Flush::Sent);
+            });
+            receiver.set_deferring(false);
+            if consumer.may_sleep(|| receiver.is_empty()) {
+                sleep.0.wait();
+            }
             thread.join().expect("no panic");
         });
     }

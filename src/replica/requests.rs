@@ -88,6 +88,11 @@ impl Replica {
         }
     }
 
+    /// Until when at most a write that came now would only wait for the group under way; none = it would be proposed.
+    pub fn holds_writes_until(&self, now: Time) -> Option<Time> {
+        self.waiting.are_held(now).then(|| self.waiting.held_until())
+    }
+
     /// What was proposed since this was called last makes a group.
     pub(super) fn end_group(&mut self, now: Time) {
         let Some(last) = self.proposed.take() else { return };

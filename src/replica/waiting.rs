@@ -134,7 +134,7 @@ impl WaitingWrites {
         }
     }
 
-    fn held_until(&self) -> Time {
+    pub(super) fn held_until(&self) -> Time {
         self.proposed + Span::micros(limits::PROPOSALS_WAIT_US)
     }
 }

@@ -106,6 +106,18 @@ impl Requests {
         self.explained.get_or_insert(Explained { reply_to, what, position, woken, decoded });
     }
 
+    /// Whether it has only writes, and too few to be proposed while a group is under way.
+    pub(super) fn may_wait(&self) -> bool {
+        let bytes = |request: &Request| match request {
+            Request::Propose { body, .. } => Some(body.len()),
+            _ => None,
+        };
+        let is_small = |bytes| bytes < limits::PROPOSALS_DEFERRED_BYTES_MAX;
+        self.explained.is_none()
+            && self.requests.len() < limits::PROPOSALS_DEFERRED_MAX
+            && self.requests.iter().map(bytes).sum::<Option<usize>>().is_some_and(is_small)
+    }
+
     /// It is about to be sent, for the first time or again.
     pub(super) fn note_turn(&mut self, now: Time) {
         self.at.get_or_insert(now);
@@ -234,12 +246,15 @@ impl RaftLoop {
 
     /// Waits for readiness, a wake or a deadline; not at all if something is there already.
     fn sleep(&mut self, events: &mut Events, busy: bool) {
+        let now = system::now();
+        let held_until = self.replica.holds_writes_until(now);
+        self.links.io.iter().for_each(|io| io.requests.set_deferring(held_until.is_some()));
         let timeout = if busy || self.peers.wants_turn() || !self.may_sleep() {
             Duration::ZERO
         } else {
-            let timers = [self.peers.next_deadline(), self.watchdog.deadline()];
+            let timers = [self.peers.next_deadline(), self.watchdog.deadline(), held_until.unwrap_or(Time::NEVER)];
             let deadline = timers.into_iter().fold(self.replica.next_deadline(), Time::min);
-            Duration::from(deadline.since(system::now())).min(Duration::from_millis(limits::RAFT_SLEEP_MS_MAX))
+            Duration::from(deadline.since(now)).min(Duration::from_millis(limits::RAFT_SLEEP_MS_MAX))
         };
         if let Err(error) = self.place.wait.poll(events, Some(timeout)) {
             if error.kind() != std::io::ErrorKind::Interrupted {
