@@ -98,6 +98,11 @@ impl Trace {
         is_free
     }
 
+    /// Whether a request is followed: its receipt needs each event's own time.
+    pub fn is_following(&self) -> bool {
+        self.followed.is_some()
+    }
+
     /// The followed write stands in the log as this entry; none: it does not, and is followed no longer.
     pub fn proposed(&mut self, entry: Option<EntryId>) {
         match (&mut self.followed, entry) {

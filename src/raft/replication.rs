@@ -311,6 +311,13 @@ impl Raft {
         self.commit_up_to(held);
     }
 
+    /// Leader: its own sync would commit nothing before another follower has answered.
+    pub fn waits_for_followers(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let last = self.log.last().index;
+        last > self.commit && quorum::committed_with(last, leader.voters().map(|peer| peer.matched)) <= self.commit
+    }
+
     /// Everything up to `index` is committed. A leader's room for proposals grows by it.
     pub(super) fn commit_up_to(&mut self, index: Index) {
         if index > self.log.durable() {

@@ -27,6 +27,7 @@ use crate::mailbox::{Batch, Receiver, Sender};
 use crate::metrics::{Counter, Measure, Recorder};
 use crate::net::sockets::WAKER;
 use crate::node::receipt::{Explained, OpenReceipt, Trace, What};
+use crate::raft::Raft;
 use crate::replica::{Completion, Effects, FetchSnapshot, Input, Mark, Published, Replica, ReplyTo, Request, Stop};
 use crate::restore;
 use crate::supervisor::Watchdog;
@@ -249,6 +250,8 @@ impl RaftLoop {
         let now = system::now();
         let held_until = self.replica.holds_writes_until(now);
         self.links.io.iter().for_each(|io| io.requests.set_deferring(held_until.is_some()));
+        let waits_for_followers = held_until.is_some() && self.replica.raft().is_some_and(Raft::waits_for_followers);
+        self.links.persisted.set_deferring(waits_for_followers && !self.peers.trace.is_following());
         let timeout = if busy || self.peers.wants_turn() || !self.may_sleep() {
             Duration::ZERO
         } else {

@@ -158,7 +158,7 @@ impl WalLoop {
             self.recorder.measure(Measure::QueueUs, u64::from(queue_us));
             self.persisted.batch().push(Persisted { sequence, waiting, entries, queue_us, sync_us });
         }
-        self.persisted.flush();
+        self.persisted.flush_deferrable(|batch| batch.iter().all(|persisted| persisted.waiting.is_empty()));
         self.shorten();
         Some(end)
     }

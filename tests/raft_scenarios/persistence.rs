@@ -327,3 +327,17 @@ fn c13_a_hung_follower_forgets_a_leader_that_fell_silent() {
     assert!(net.answer(2, token).expect("answered").result.is_err());
     assert_eq!(net.node(2).durable.last(), id(1, 1));
 }
+
+#[test]
+fn a_leader_knows_whether_its_own_sync_would_commit() {
+    for (n, needed) in [(1, 0), (3, 1), (5, 2)] {
+        let mut net = Net::lone_leader(n, Image::default(), |_| {});
+        net.node_mut(0).disk_held = true;
+        net.propose(0, "one").expect("it leads");
+        for puppet in 1..=needed {
+            assert!(net.raft(0).waits_for_followers());
+            net.say(puppet, 0, net.term(0), reply(1, 2));
+        }
+        assert!(net.commit(0) < 2 && !net.raft(0).waits_for_followers(), "{n}");
+    }
+}
