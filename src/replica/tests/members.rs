@@ -85,6 +85,19 @@ fn done(result: Result<(), NotChanged>) -> [Completion; 1] {
 }
 
 #[test]
+fn c14_a_new_member_learns_without_a_read_whether_its_cluster_uses_leases() {
+    for (leader, uses_leases) in [(ReadsBy::Auto, false), (ReadsBy::Lease, true)] {
+        let mut rig = Rig::led(3);
+        rig.waiting(3, 103);
+        rig.replicas[0].set_reads_by(leader);
+        rig.replicas[3].set_reads_by(ReadsBy::Auto);
+        assert_eq!(rig.change(0, MemberChange::Admit { member: member(3, 103), is_to_vote: true }), done(Ok(())));
+        rig.connect(0, 3).expect("it is a member");
+        assert_eq!(rig.replicas[3].raft().expect("admitted").hard_state().lease_span_us > 0, uses_leases);
+    }
+}
+
+#[test]
 fn c32_a_node_waits_is_admitted_catches_up_and_votes() {
     let mut rig = Rig::led(3);
     rig.write(0, 1, PATIENCE);
