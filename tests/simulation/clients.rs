@@ -226,7 +226,9 @@ impl Client {
             Operation::new(Ask::Keys(action), oracle.floor(), kind)
         };
         // Clients stay with a leader for as long as it answers. A stale lease shows only beside answers of other nodes.
-        let may_roam = self.profile.read_leases && mood == Mood::Drawn && operation.kind == Kind::Read;
+        // Only in short seeds: reads that wait for a dead node would cost long ones their dose.
+        let may_roam =
+            self.profile.read_leases && self.profile.is_short && mood == Mood::Drawn && operation.kind == Kind::Read;
         let node = (may_roam && self.random.chance(300)).then(|| self.random.below(self.profile.nodes.into()) as u32);
         let only = node.and_then(|node| self.machine.endpoint(&client_address(node)));
         self.start(now, mood, operation, only, oracle);

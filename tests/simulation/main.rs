@@ -103,9 +103,11 @@ fn beyond_the_promise_no_answer_is_wrong() {
 #[test]
 fn c14_clocks_beyond_the_margin_make_a_read_stale() {
     let fails = |profile: Profile| runs::run(profile.clone()).err().map(|line| (profile, line));
-    let (profile, line) = (0..1_000).map(Profile::bad_clocks).find_map(fails).expect("a seed finds one");
+    let (profile, line) = (0..200).map(Profile::bad_clocks).find_map(fails).expect("a seed finds one");
     println!("{line}");
     assert!(line.contains("invariant=\"real-time order"), "{line}");
+    let within = Profile { clock_stall: profile::STALL_WITHIN_MARGIN, drift_ppm: 50_000, ..profile.clone() };
+    runs::run(within).expect("the margin covers these clocks");
     runs::run(Profile { read_leases: false, ..profile }).expect("rounds need no clocks");
 }
 

@@ -94,7 +94,7 @@ pub struct Profile {
 /// A seed in which a client sleeps takes so much longer.
 const SLEEPER: Span = Span::secs(480);
 /// The longest stall that the lease's margin covers, with clocks that are also 5 % wrong (docs/guarantees.md).
-const STALL_WITHIN_MARGIN: Span = Span::millis(6);
+pub const STALL_WITHIN_MARGIN: Span = Span::millis(6);
 
 impl Profile {
     /// The same in a tenth of the time: for the tests of every build.
@@ -131,9 +131,40 @@ impl Profile {
 
     /// A short seed whose clocks stall for longer than the lease's margin: some read is to be stale.
     pub fn bad_clocks(seed: u64) -> Self {
-        let (clock_stall, delay) = (Span::millis(200), Span::micros(100));
-        let busy = Self { delay, keys: 1, resets: true, fault_every: Span::millis(200), ..Self::short(seed) };
-        Self { read_leases: true, drift_ppm: 0, clock_stall, ..busy }
+        Self {
+            read_leases: true,
+            clock_stall: Span::millis(200),
+            drift_ppm: 0,
+            // That takes a leader that is cut off in a stall, a quick election, and clients that ask both sides meanwhile.
+            nodes: 3,
+            founders: 3,
+            clients: 8,
+            keys: 1,
+            think: Span::millis(30),
+            patience: Span::millis(100),
+            delay: Span::micros(100),
+            sync: Span::micros(50),
+            fault_every: Span::millis(150),
+            resets: true,
+            partitions: true,
+            // All else only keeps the cluster from serving.
+            loss: 0,
+            stragglers: 0,
+            changes: false,
+            kills: false,
+            power_cuts: false,
+            all_at_once: false,
+            pauses: false,
+            chases: false,
+            failed_syncs: false,
+            hung_disks: false,
+            full_disks: false,
+            rot: false,
+            misdirected: false,
+            wipes: false,
+            old_disks: false,
+            ..Self::short(seed)
+        }
     }
 
     pub fn has_bad_clocks(&self) -> bool {
