@@ -73,6 +73,12 @@ const ELSEWHERE: &[(Bug, &str)] = &[
          `c5_a_log_that_conflicts_or_ends_earlier_is_dropped_*`",
     ),
     (Bug::LogTimeWithoutMajority, "the checks take log time from the entries; `c51_time_counts_only_while_a_majority_gets_on`"),
+    (Bug::PromiseAllowsDowngrade, "all nodes have one version; `c14_versions_that_keep_no_promises_*`"),
+    (Bug::OldVersionPromises, "all nodes have one version; `c14_the_echo_of_an_older_version_is_no_promise`"),
+    (Bug::LeaseByEarlyClock, "a turn takes no time; `c18_the_lease_is_checked_by_a_clock_*`"),
+    (Bug::LeaseByUnechoedRound, "an election must follow a late echo at once; `c14_a_lease_counts_from_*`"),
+    (Bug::LeaseWithoutMargin, "an election must take less than the clocks differ; `c14_a_lease_counts_from_*`"),
+    (Bug::LeaseByLearners, "a leader must be cut off with its learners; `c14_only_promises_of_the_voters_*`"),
     (Bug::ReadByOldRound, "one read per lost leader is wrong; `t69_rounds_of_an_earlier_term_do_not_confirm`"),
     (
         Bug::ReplyByIndexOnly,

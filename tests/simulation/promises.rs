@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use protocol::message::{Envelope, Message};
-use protocol::{LogTime, NodeId};
+use protocol::{Incarnation, LogTime, NodeId};
 use raftkv::limits;
 use raftkv::raft;
 use raftkv::replica::Seen;
-use raftkv::time::Time;
+use raftkv::time::{Span, Time};
 
 use crate::network::ConnectionNumber;
 use crate::node::ELECTION_TIMEOUT_MIN;
@@ -29,6 +29,8 @@ const EVENTS_MAX: u64 = 200_000;
 pub struct Watch {
     /// When a node last took an answer of a peer, in this life of both.
     heard: BTreeMap<(u32, u32), Time>,
+    /// Until when, by its own clock, a disk of a node has promised not to vote.
+    promised: BTreeMap<(NodeId, Incarnation), Time>,
     /// Since when a node leads, and in which term.
     leads: BTreeMap<u32, (u64, Time)>,
     /// Since when the log of a node has been writing what it writes.
@@ -135,6 +137,28 @@ impl World {
         let writes = self.watch.writes.get(&id).filter(|began| now.since((**began).max(since)) > patience);
         if let Some(began) = writes {
             violated("C-13: nobody leads on a hung disk", id, format!("term {term}, it has hung since {began:?}"));
+        }
+    }
+
+    /// C-14, node by node: it takes a majority that breaks its promises to make a lease wrong, so one alone would go unseen.
+    pub fn check_lease_promise(&mut self, envelope: &Envelope) {
+        let (node, disk) = (&self.nodes[envelope.from.0 as usize], (envelope.from, envelope.incarnation));
+        let Some(process) = node.process.as_ref().filter(|_| self.profile.read_leases) else { return };
+        let (now, stored_us) = (node.local(self.queue.now()), process.writer.wal().meta().hard_state.lease_span_us);
+        let holds = match &envelope.message {
+            Message::AppendReply(reply) if reply.lease_span_us > 0 => {
+                self.watch.promised.insert(disk, now + Span::micros(reply.lease_span_us));
+                reply.lease_span_us <= stored_us
+            }
+            // A disk from a backup may know of no span (C-38).
+            Message::PreVote { .. } | Message::PreVoteReply { granted: true } => {
+                stored_us == 0 || self.watch.promised.get(&disk).is_none_or(|until| now >= *until)
+            }
+            Message::TimeoutNow => !process.replica.published().read_lease.permits(now),
+            _ => true,
+        };
+        if !holds {
+            violated("C-14: promises are durable, and kept or waived", node.id, format!("{envelope:?} at {now:?}"));
         }
     }
 

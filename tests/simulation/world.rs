@@ -645,6 +645,7 @@ impl World {
         }
         self.oracle.sent(&envelope);
         self.check_promise(&envelope);
+        self.check_lease_promise(&envelope);
         if self.random.chance(PROMISES_ON_DISK) {
             self.check_promise_on_disk(&envelope);
         }
