@@ -187,7 +187,7 @@ impl Executed {
                 ttl_ms,
                 window: u32::try_from(limits::SESSION_WINDOW).expect("a window is small"),
             }),
-            (Outcome::Denied, _) => ReplyBody::Message("the user lacks a permission that this request needs"),
+            (Outcome::Denied, _) => ReplyBody::Message("the user lacks a permission for one of its keys or for administration, or the session is another user's"),
             (_, Detail::Held(held)) => ReplyBody::Decided(Decided { held, results: None }),
             (_, Detail::Nothing) => ReplyBody::Empty,
             (_, Detail::Number(number)) => ReplyBody::Number(number),

@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::args::{ExportArgs, Globals, Output};
 use crate::progress::Progress;
 use crate::report::Report;
-use crate::scan::range;
+use crate::scan::{note_pattern, range};
 use crate::{exit, json, output, text};
 
 const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
@@ -32,6 +32,9 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
         options.only = Some(address);
     }
     let (count, revision) = write_all(client, options)?;
+    if count == 0 {
+        note_pattern(globals, arguments.prefix.as_deref());
+    }
     let Some(status) = before else { return Ok(ExitCode::from(exit::DONE)) };
     if let Some(why) = doubt(&status, revision) {
         return Err(Report {

@@ -27,6 +27,13 @@ pub(crate) fn range(prefix: &[u8], from: Option<Vec<u8>>, to: Option<Vec<u8>>) -
     (from, to)
 }
 
+/// Explains an empty result for a prefix that was typed like a pattern.
+pub(crate) fn note_pattern(globals: &Globals, typed: Option<&str>) {
+    if let (Some(meant), Output::Text) = (typed.and_then(|typed| typed.strip_suffix('*')), globals.output) {
+        eprintln!("note: no key begins like this. A prefix is no pattern, and needs no star: '{meant}'");
+    }
+}
+
 /// The bounds of a scan as they were typed.
 fn options(arguments: &ScanArgs) -> Result<ScanOptions, Report> {
     let part = |typed: &Option<String>| typed.as_deref().map(text::parse_key).transpose().map_err(Report::usage);
@@ -61,7 +68,11 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
     }
     let keys_only = options.keys_only;
     let mut out = BufWriter::new(std::io::stdout().lock());
-    for item in client.scan(options).map_err(|error| Report::of(&error, "scan"))? {
+    let mut items = client.scan(options).map_err(|error| Report::of(&error, "scan"))?.peekable();
+    if items.peek().is_none() {
+        note_pattern(globals, arguments.prefix.as_deref());
+    }
+    for item in items {
         let item = match item {
             Ok(item) => item,
             Err(error) => {

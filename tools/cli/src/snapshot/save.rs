@@ -54,7 +54,10 @@ pub(crate) fn save(
     let mut progress = Progress::new();
     let revision = match &before {
         Some(status) => Ok(status.applied_index),
-        None => read_index(client, &address),
+        None => read_index(client, &address).map_err(|report| match report.exit {
+            exit::DENIED => Report { what: format!("{}; a backup needs admin on all keys", report.what), ..report },
+            _ => report,
+        }),
     };
     let saved = revision
         .and_then(|revision| copy(client, &address, revision, &mut target, check, &mut progress))
