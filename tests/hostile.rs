@@ -689,7 +689,9 @@ fn c27_replication_goes_on_while_the_clients_pools_are_drained() {
 /// One permission stands for all reads of an iteration; each keeps its own deadline (C-26).
 #[test]
 fn c26_a_short_deadline_beside_a_long_one_is_kept() {
-    let mut cluster = Cluster::start("read-deadlines", 3);
+    let mut cluster = Cluster::prepare("read-deadlines", 3, Setup::default());
+    cluster.set_flags(&["--reads", "round"]); // a lease would outlast the followers, and answer both
+    cluster.start_all();
     cluster.wait_caught_up();
     let leader = cluster.wait_for_leader();
     for node in (0..3).filter(|node| *node != leader) {

@@ -91,7 +91,7 @@ fn c45_each_watcher_is_told_every_change_once_whatever_is_killed() {
         })
         .collect();
     let events: u64 = std::env::var("RAFTKV_WATCHED").map_or(10_000, |events| events.parse().expect("a number"));
-    let load = Load::start(&cluster, "k", 16, events);
+    let load = Load::start(&cluster, "k", 16, u64::MAX);
     for round in 0..3 {
         load.wait_for_more(events / 10, LONG);
         let node = if round == 1 { (cluster.wait_for_leader() + 1) % 3 } else { cluster.wait_for_leader() };
@@ -100,7 +100,7 @@ fn c45_each_watcher_is_told_every_change_once_whatever_is_killed() {
         cluster.start_node(node);
         cluster.wait_caught_up();
     }
-    wait_for(10 * LONG, "the load", || load.is_finished().then_some(()));
+    wait_for(10 * LONG, "the load", || (load.acknowledged() >= events).then_some(()));
     let ledger = load.finish();
     // An entry behind all of them.
     let mut client = Client::new(Settings::new(endpoints(&cluster, 0))).expect("a client");
