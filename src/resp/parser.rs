@@ -137,6 +137,17 @@ fn length(line: &[u8], max: usize, wrong: Malformed) -> Result<Option<(usize, us
     }
 }
 
+/// Takes a whole GET from the front of `bytes` and returns its key. A look ahead, which need not find every spelling.
+pub fn take_get<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    const HEAD: &[u8] = b"*2\r\n$3\r\nGET\r\n$";
+    let (_, rest) = bytes.split_at_checked(HEAD.len()).filter(|(head, _)| head.eq_ignore_ascii_case(HEAD))?;
+    let digits = rest.iter().take(4).take_while(|byte| byte.is_ascii_digit()).count();
+    let len = rest[..digits].iter().fold(0, |len, digit| 10 * len + usize::from(digit - b'0'));
+    let (key, rest) = rest.get(digits + 2..)?.split_at_checked(len)?;
+    *bytes = rest.strip_prefix(b"\r\n")?;
+    Some(key)
+}
+
 impl<'a> Arguments<'a> {
     /// Takes the first `count` arguments off; none if there are fewer.
     pub fn split_off(&mut self, count: usize) -> Option<Arguments<'a>> {

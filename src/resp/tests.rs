@@ -42,3 +42,12 @@ fn a_slot_is_the_checksum_of_the_tag() {
     assert_eq!([&b"123456789"[..], b"a{123456789}{b}"].map(slot), [0x31c3; 2], "the check value of CRC-16/XMODEM");
     assert_ne!(slot(b"{}{123456789}"), 0x31c3);
 }
+
+#[test]
+fn the_look_ahead_finds_whole_gets_and_stops_at_anything_else() {
+    let get = b"*2\r\n$3\r\nget\r\n$10\r\n0123456789\r\n";
+    assert!((0..get.len()).all(|end| super::take_get(&mut &get[..end]).is_none()));
+    let pipeline = [&get[..], get, b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n", get].concat();
+    let mut bytes = &pipeline[..];
+    assert_eq!(std::iter::from_fn(|| super::take_get(&mut bytes)).collect::<Vec<_>>(), [b"0123456789"; 2]);
+}

@@ -37,10 +37,11 @@ use protocol::NodeId;
 
 use super::requests::{Connection, Heard, RequestTable};
 use crate::kv::Pinned;
+use crate::limits;
 use crate::limits::redis::WRITES_KEPT;
 use crate::random::SplitMix64;
 use crate::replica::Request;
-use crate::resp::{Parsed, Parser, Version, Writer};
+use crate::resp::{self, Parsed, Parser, Version, Writer};
 use crate::time::{Span, Time};
 use call::Call;
 use shape::Shape;
@@ -227,6 +228,14 @@ impl FrontEnd {
     pub fn close(&mut self, client: &Client) {
         self.scratch.held -= client.held;
         locked(&self.shared.cards).remove(client.id);
+    }
+
+    /// Fetches the keys of the pipelined GETs that `bytes` begin with beside each other ([`Pinned::warm`]), if they are about to be answered.
+    pub fn warm(&self, client: &Client, mut bytes: &[u8], pinned: &Pinned<'_>) {
+        if client.permit == Permit::Granted && client.choices.database == 0 {
+            let keys = std::iter::from_fn(|| resp::take_get(&mut bytes));
+            pinned.warm(keys.take(limits::CLIENT_FRAMES_PER_TURN as usize));
+        }
     }
 
     /// Looks at the command that `bytes` begin with. Unless it is [`Step::Taken`], the next call must begin with the same bytes.

@@ -96,6 +96,7 @@ impl IoLoop {
             return Step::Paused;
         }
         let (before, pinned) = (outgoing.out().len(), self.reader.pin());
+        self.redis.warm(redis, incoming.untaken(), &pinned);
         let mut turn = Turn {
             now,
             wall_clock: system::wall_clock_ms,
