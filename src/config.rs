@@ -128,15 +128,22 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
     let credits = settings.credits.unwrap_or(limits::CREDITS);
     let pool_bytes = size(typed, "pool-bytes", settings.pool_bytes, limits::POOL_BYTES)?;
     let tls = tls::load(typed, id, &members, &mut warnings)?;
-    let shape =
-        limits::memory::Shape { io_threads, members: members.len(), credits, pool_bytes, has_tls: tls.is_some() };
+    let redis = listen::redis(typed, &mut warnings)?;
+    let shape = limits::memory::Shape {
+        io_threads,
+        members: members.len(),
+        credits,
+        pool_bytes,
+        has_tls: tls.is_some(),
+        has_redis: redis.is_on(),
+    };
     Ok(Config {
         id,
         data,
         listen_client: client,
         listen_peer: peer,
         listen_admin: admin,
-        redis: listen::redis(typed, &mut warnings)?,
+        redis,
         listen_probes: probes,
         is_insecure: typed.settings.insecure == Some(true),
         tls,

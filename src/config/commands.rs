@@ -109,6 +109,7 @@ fn memory(config: &Config) -> Vec<Holder> {
         credits: config.credits,
         pool_bytes: config.pool_bytes as u64,
         has_tls: config.tls.is_some(),
+        has_redis: config.redis.is_on(),
     })
 }
 

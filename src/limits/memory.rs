@@ -15,6 +15,8 @@ pub struct Shape {
     pub pool_bytes: u64,
     /// Connections may have TLS.
     pub has_tls: bool,
+    /// A Redis port is on.
+    pub has_redis: bool,
 }
 
 /// A holder of memory.
@@ -71,9 +73,7 @@ pub fn holders(shape: &Shape) -> Vec<Holder> {
         line_of("ranges that clients watch", io_threads * 2 * bytes(WATCHED_KEY_BYTES_MAX + WATCHES_MAX * 256)),
         line_of(
             "transactions, cursors and forwarded writes of Redis clients",
-            io_threads * GROWN * bytes(redis::HELD_BYTES_MAX + redis::REPLY_BYTES_MAX)
-                + bytes(redis::CURSOR_BYTES_MAX + redis::RELAYED_BYTES_MAX)
-                + peers * bytes(redis::FORWARDED_BYTES_MAX + redis::VERDICT_BYTES_MAX),
+            if shape.has_redis { redis_bytes(io_threads, peers) } else { 0 },
         ),
         line_of("recent entries", ENTRIES_TAKE * bytes(RAFT_TAIL_BYTES_MAX)),
         line_of("writes that are not committed", ENTRIES_TAKE * uncommitted),
@@ -99,6 +99,12 @@ pub fn holders(shape: &Shape) -> Vec<Holder> {
     holders
 }
 
+fn redis_bytes(io_threads: u64, peers: u64) -> u64 {
+    io_threads * GROWN * (redis::HELD_BYTES_MAX + redis::REPLY_BYTES_MAX) as u64
+        + (redis::CURSOR_BYTES_MAX + redis::RELAYED_BYTES_MAX) as u64
+        + peers * (redis::FORWARDED_BYTES_MAX + redis::VERDICT_BYTES_MAX) as u64
+}
+
 /// A record's worth of input for each client, an encrypted copy of unsent replies, and both sides' part of each handshake.
 fn tls_bytes(io_threads: u64) -> u64 {
     let of_thread = CLIENT_CONNECTIONS_MAX * tls::RECORD_BYTES_MAX + IO_UNSENT_BYTES_MAX;
@@ -117,8 +123,14 @@ pub fn state_bytes(memory: u64, shape: &Shape) -> u64 {
 mod tests {
     use super::*;
 
-    const USUAL: Shape =
-        Shape { io_threads: 1, members: 3, credits: CREDITS, pool_bytes: POOL_BYTES.default, has_tls: false };
+    const USUAL: Shape = Shape {
+        io_threads: 1,
+        members: 3,
+        credits: CREDITS,
+        pool_bytes: POOL_BYTES.default,
+        has_tls: false,
+        has_redis: false,
+    };
 
     fn sum(shape: &Shape) -> u64 {
         holders(shape).iter().map(|holder| holder.bytes).sum()

@@ -306,6 +306,13 @@ pub struct RedisConfig {
     pub may_flush_db0: bool,
 }
 
+impl RedisConfig {
+    /// Whether either port is on.
+    pub fn is_on(&self) -> bool {
+        self.listen.iter().any(Option::is_some)
+    }
+}
+
 /// Where the admin endpoints are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminListen {
