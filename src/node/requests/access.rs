@@ -4,7 +4,7 @@ use std::fmt;
 
 use protocol::command::Command;
 use protocol::members::MemberAction;
-use protocol::reply::{Effect, Reason, Status};
+use protocol::reply::{Effect, Reason, Role, Status};
 use protocol::request::{LogLevel, ReadMode, Request as Wire, RequestHeader};
 use protocol::users::Rights;
 use protocol::{Index, Kind, RequestId, UserId};
@@ -81,10 +81,10 @@ impl RequestTable {
     pub fn writer(&mut self, owed: &mut Owed) -> Option<UserId> {
         let known = self.known_users();
         let user = (!known.are_foreseen).then(|| owed.caller.user(&known.users))?;
-        // A new leader may not have applied the entry that adds the certificate's user.
+        // A new leader, which a candidate can be when the write reaches it, may not have applied the entry that adds the certificate's user.
         let is_unsure = user == UserId::ANONYMOUS
             && owed.caller.has_credentials()
-            && self.published.standing() == Standing::CatchesUp;
+            && (self.published.standing() == Standing::CatchesUp || self.published.role() == Role::Candidate);
         (!is_unsure).then_some(user)
     }
 
