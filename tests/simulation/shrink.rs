@@ -98,7 +98,8 @@ impl Shrinking {
                 return;
             }
             self.runs += 1;
-            let profile = Profile { nodes, seed, ..scenario.profile.clone() };
+            let profile =
+                Profile { nodes, seed, founders: scenario.profile.founders.min(nodes), ..scenario.profile.clone() };
             match run_scheduled(profile.clone(), None) {
                 (Err(line), schedule) if invariant(&line) == self.invariant => {
                     (scenario.profile, scenario.schedule, self.line) = (profile, schedule, line);
