@@ -448,17 +448,13 @@ pub const SPACE_LOOK_MS: u64 = 500;
 pub const NO_SPACE_RETRY_MS: u64 = 100;
 /// Nothing appended for so long, in milliseconds: the empty Batch is due (C-3).
 pub const WAL_QUIET_MS: u64 = 10;
-/// While so many groups of writes are under way, a leader lets the next ones wait for them to be committed.
-pub const PROPOSED_GROUPS_MAX: usize = 1;
-/// For so long at most, in microseconds.
+/// The longest wait of writes for the group under way, and again for more writes after its commit, in microseconds.
 pub const PROPOSALS_WAIT_US: u64 = 2_000;
 /// Once so many wait, or their commands have so many bytes, they are proposed: a group that large gains little by more.
 pub const PROPOSALS_WAITING_MAX: usize = 512;
 /// See [`PROPOSALS_WAITING_MAX`].
 pub const PROPOSALS_WAITING_BYTES_MAX: usize = 256 * 1024;
-/// A batch of fewer writes, and fewer bytes, does not wake a raft thread that would only let them wait.
-pub const PROPOSALS_DEFERRED_MAX: usize = PROPOSALS_WAITING_MAX / 4;
-/// See [`PROPOSALS_DEFERRED_MAX`].
+/// A batch of writes with fewer bytes does not wake a raft thread that would only let them wait.
 pub const PROPOSALS_DEFERRED_BYTES_MAX: usize = PROPOSALS_WAITING_BYTES_MAX / 4;
 /// The pieces in which a segment is filled with zeroes, and so the page cache's: what is charged for a sync ends at one.
 pub const SEGMENT_FILL_BYTES: u64 = 16 << 10;

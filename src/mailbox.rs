@@ -14,7 +14,7 @@
 //! said so. A `SeqCst` fence stands between the two steps on both sides: at least one of them sees the other.
 //! The same protocol wakes a sender that was [`Flush::Busy`] when a batch comes back.
 //!
-//! A consumer that will wake soon anyway, and has no use for a link's batches before, may say so ([`Receiver::set_deferring`]):
+//! A consumer that will wake soon anyway, and has no use for a link's batches before, may say so ([`Receiver::defer_below`]):
 //! then [`Sender::flush_deferrable`] lets it sleep.
 
 mod park;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 pub use park::{Parking, ThreadPark, Wake};
 use ring::Ring;
-use sync::{fence, AtomicBool, Ordering};
+use sync::{fence, AtomicBool, AtomicUsize, Ordering};
 
 /// Batches that exist per link: one filling, at most two travelling.
 const BATCHES: usize = 3;
@@ -68,8 +68,8 @@ struct Rings<B> {
     back: Ring<B>,
     /// The sender holds something to send and found no free batch. Written by the sender alone.
     starved: AtomicBool,
-    /// The receiver will look by itself. Written by the receiver alone.
-    deferring: AtomicBool,
+    /// The least weight of a batch that wakes the receiver. Written by the receiver alone.
+    threshold: AtomicUsize,
     consumer: Arc<Parking>,
     producer: Arc<Parking>,
 }
@@ -98,7 +98,7 @@ pub fn link<B: Batch>(consumer: Arc<Parking>, producer: Arc<Parking>) -> (Sender
         forward: Ring::new(),
         back: Ring::new(),
         starved: AtomicBool::new(false),
-        deferring: AtomicBool::new(false),
+        threshold: AtomicUsize::new(0),
         consumer,
         producer,
     });
@@ -116,12 +116,12 @@ impl<B: Batch> Sender<B> {
 
     /// Sends what was filled, and wakes the consumer if it sleeps.
     pub fn flush(&mut self) -> Flush {
-        self.flush_deferrable(|_| false)
+        self.flush_deferrable(|_| None)
     }
 
-    /// As [`Sender::flush`], but a consumer that defers is not woken for a batch that `may_wait`. The last batch that can travel always
-    /// wakes it, so nothing urgent is ever stuck behind those that wait.
-    pub fn flush_deferrable(&mut self, may_wait: impl FnOnce(&B) -> bool) -> Flush {
+    /// As [`Sender::flush`], but the consumer is not woken for a batch whose `weight` is below its threshold; a batch without a weight is
+    /// urgent. The last batch that can travel always wakes it, so nothing urgent is ever stuck behind those that wait.
+    pub fn flush_deferrable(&mut self, weight: impl FnOnce(&B) -> Option<usize>) -> Flush {
         if self.filling.is_empty() {
             return Flush::Empty;
         }
@@ -129,11 +129,11 @@ impl<B: Batch> Sender<B> {
             return Flush::Busy;
         };
         let full = std::mem::replace(&mut self.filling, fresh);
-        let may_wait = may_wait(&full) && !self.link.back.is_empty();
+        let weight = weight(&full).filter(|_| !self.link.back.is_empty());
         self.link.forward.push(full);
         // Between the push and the two flags; partner: the fence in `Parking::may_sleep`.
         fence(Ordering::SeqCst);
-        if !(may_wait && self.link.deferring.load(Ordering::Relaxed)) {
+        if weight.is_none_or(|weight| weight >= self.link.threshold.load(Ordering::Relaxed)) {
             self.link.consumer.notify_after_fence();
         }
         Flush::Sent
@@ -160,10 +160,10 @@ impl<B: Batch> Receiver<B> {
         Some(Taken { link: &self.link, batch: Some(batch) })
     }
 
-    /// Whether batches that may wait are left lying during the next sleep, which then needs a timeout. Call it before
+    /// A batch of less weight is left lying during the next sleep, which then needs a timeout. Call it before
     /// [`Parking::may_sleep`].
-    pub fn set_deferring(&self, is_deferring: bool) {
-        self.link.deferring.store(is_deferring, Ordering::Relaxed);
+    pub fn defer_below(&self, threshold: usize) {
+        self.link.threshold.store(threshold, Ordering::Relaxed);
     }
 
     /// Nothing has arrived: one of the things to look at before sleeping (see [`Parking::may_sleep`]).

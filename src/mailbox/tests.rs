@@ -18,20 +18,24 @@ mod threads {
                 self.0.store(true, Ordering::Relaxed);
             }
         }
-        for (is_deferring, may_wait, batches, wakes) in
-            [(true, true, 1, false), (true, true, 2, true), (true, false, 1, true), (false, true, 1, true)]
-        {
+        for (threshold, weight, batches, wakes) in [
+            (9, Some(8), 1, false),
+            (9, Some(9), 1, true),
+            (9, Some(1), 2, true),
+            (9, None, 1, true),
+            (0, Some(0), 1, true),
+        ] {
             let woken = Arc::new(Woken(AtomicBool::new(false)));
             let consumer = Parking::new(woken.clone());
             let (mut sender, receiver) =
                 link::<Vec<u32>>(consumer.clone(), Parking::new(Arc::new(ThreadPark::default())));
-            receiver.set_deferring(is_deferring);
+            receiver.defer_below(threshold);
             assert!(consumer.may_sleep(|| receiver.is_empty()));
             for n in 0..batches {
                 sender.batch().push(n);
-                assert_eq!(sender.flush_deferrable(|_| may_wait), Flush::Sent);
+                assert_eq!(sender.flush_deferrable(|_| weight), Flush::Sent);
             }
-            assert_eq!(woken.0.load(Ordering::Relaxed), wakes, "{is_deferring} {may_wait} {batches}");
+            assert_eq!(woken.0.load(Ordering::Relaxed), wakes, "{threshold} {weight:?} {batches}");
         }
     }
 
@@ -167,12 +171,12 @@ mod loom_models {
             let (sleep, consumer) = parking();
             let (_, producer) = parking();
             let (mut sender, receiver) = link::<Vec<u32>>(consumer.clone(), producer);
-            receiver.set_deferring(true);
+            receiver.defer_below(2);
             let thread = loom::thread::spawn(move || {
                 sender.batch().push(0);
-                assert_eq!(sender.flush_deferrable(|_| true), Flush::Sent);
+                assert_eq!(sender.flush_deferrable(|_| Some(1)), Flush::Sent);
             });
-            receiver.set_deferring(false);
+            receiver.defer_below(0);
             if consumer.may_sleep(|| receiver.is_empty()) {
                 sleep.0.wait();
             }

@@ -15,7 +15,7 @@
 //! Credits and the bound of uncommitted bytes (C-26): a write that raft has no room for waits outside the log, with its credit out
 //! and its deadline running; [`Published::paused`] tells the io loops to stop reading clients at once, and without that they would
 //! stop when their credits are all out. It is proposed as soon as something commits, and answered "not executed" at its deadline or
-//! when this node is no longer leader. Others wait for a moment, to be proposed together (`waiting.rs`).
+//! when this node is no longer leader. Others wait for a moment, to be proposed together (`groups.rs`).
 #![forbid(unsafe_code)]
 
 mod access;
@@ -27,6 +27,7 @@ mod digests;
 mod effects;
 mod ending;
 mod formation;
+mod groups;
 mod history;
 mod keeping;
 mod level;
@@ -52,7 +53,7 @@ use std::sync::Arc;
 use protocol::configuration::Configuration;
 use protocol::format::{Format, Hello};
 use protocol::message::{Envelope, Message};
-use protocol::{ClusterId, Entry, Incarnation, Index, LogTime, NodeId};
+use protocol::{ClusterId, Entry, Incarnation, LogTime, NodeId};
 
 pub use access::KnownUsers;
 pub use apply::replay;
@@ -75,6 +76,7 @@ use crate::time::Time;
 use ballots::Ballots;
 use ending::Ending;
 use formation::{Formation, Sender};
+pub use groups::Hold;
 use history::Watching;
 use keeping::Keeping;
 use members::Changing;
@@ -106,8 +108,6 @@ pub struct Replica {
     pending: Pending,
     waiting: WaitingWrites,
     relay: Relay,
-    /// The last write that was proposed, of those that are no group yet.
-    proposed: Option<Index>,
     reads: Reads,
     reads_by: ReadsBy,
     views: Views,
@@ -178,7 +178,6 @@ impl Replica {
             pending: Pending::new(),
             waiting: WaitingWrites::default(),
             relay: Relay::new(settings.boot),
-            proposed: None,
             reads: Reads::default(),
             reads_by: ReadsBy::Round,
             views: Views::default(),
@@ -324,7 +323,7 @@ impl Replica {
             self.try_to_form(now, effects);
         } else {
             self.propose_waiting(now);
-            self.end_group(now);
+            self.waiting.groups.close(now);
             self.look_at_room();
             self.ask_reads(now);
             self.renew_read_lease();

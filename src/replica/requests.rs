@@ -12,7 +12,7 @@ use super::pending::End;
 use super::reads::Reader;
 use super::relay::RELAY;
 use super::waiting::Waiting;
-use super::{Phase, Replica};
+use super::{Hold, Phase, Replica};
 use crate::raft::{self, Proposal, ProposeError, Raft};
 use crate::time::Time;
 
@@ -70,8 +70,8 @@ impl Replica {
     /// Proposes the writes that wait, unless they wait for company. Returns whether none are left.
     pub fn propose_waiting(&mut self, now: Time) -> bool {
         let commit = self.leading().map(Raft::commit_index);
-        self.waiting.note_commit(commit);
-        if self.waiting.is_blocked() || !self.waiting.are_held(now) {
+        self.waiting.note_commit(now, commit);
+        if self.waiting.is_blocked() || self.waiting.hold(now).is_none() {
             self.propose_all(now);
         }
         self.waiting.is_empty()
@@ -88,17 +88,9 @@ impl Replica {
         }
     }
 
-    /// Until when at most a write that came now would only wait for the group under way; none = it would be proposed.
-    pub fn holds_writes_until(&self, now: Time) -> Option<Time> {
-        self.waiting.are_held(now).then(|| self.waiting.held_until())
-    }
-
-    /// What was proposed since this was called last makes a group.
-    pub(super) fn end_group(&mut self, now: Time) {
-        let Some(last) = self.proposed.take() else { return };
-        if self.leading().is_some() {
-            self.waiting.note_group(now, last);
-        }
+    /// What a write that came now would wait for; none: it would be proposed.
+    pub fn hold(&self, now: Time) -> Option<Hold> {
+        self.leading().and_then(|_| self.waiting.hold(now))
     }
 
     /// After the entries of this batch are applied: whoever waits for an index that a former leadership of this node left
@@ -189,9 +181,7 @@ impl Replica {
         if self.formation.is_shadow() {
             return self.not_executed(write.reply_to, Reason::Forming, None);
         }
-        let commit = self.leading().map(Raft::commit_index);
-        self.waiting.note_commit(commit);
-        if !self.waiting.is_empty() || self.waiting.are_held(now) {
+        if !self.waiting.is_empty() || self.hold(now).is_some() {
             return self.waiting.push(write);
         }
         if let Some(write) = self.propose(now, write) {
@@ -240,7 +230,7 @@ impl Replica {
         };
         match raft.propose(now, write.proposal.clone()) {
             Ok(id) => {
-                self.proposed = Some(id.index);
+                self.waiting.groups.add(id.index);
                 self.pending.push(id, write.reply_to, write.deadline);
             }
             Err(ProposeError::Full) => return Some(write),

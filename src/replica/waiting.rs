@@ -1,9 +1,6 @@
 //! Writes that are not in the log yet, in order, with their credits out and their deadlines running.
 //!
-//! Each group of writes that is proposed costs a sync on every node, two messages for every follower and a turn of every
-//! thread on the way. Under many clients with one write each, whose answers come a few at a time, and so their next writes,
-//! the groups would stay as small as these. So while a group is under way what comes waits for it to be committed, and makes
-//! one group then; but not for long, and not once it is many. A write that comes alone waits for nothing.
+//! They wait for company, to be proposed as one group (`groups.rs`).
 //!
 //! While the leader's uncommitted bytes are at their bound Raft takes none (C-26): then they wait until something commits, and
 //! soon no client of any loop is read. Nothing is refused for lack of space, and the queue is bounded by the credits there are.
@@ -13,9 +10,10 @@ use std::collections::VecDeque;
 use protocol::Index;
 
 use super::effects::ReplyTo;
+use super::groups::{Groups, Hold};
 use crate::limits;
 use crate::raft::Proposal;
-use crate::time::{Span, Time};
+use crate::time::Time;
 
 /// A write that was not proposed yet.
 #[derive(Debug)]
@@ -35,45 +33,34 @@ pub(super) struct WaitingWrites {
     next_deadline: Time,
     /// Raft has no room for the first of them.
     is_blocked: bool,
-    /// The last entry of each group that is not committed.
-    groups: VecDeque<Index>,
-    /// When the last group was proposed.
-    proposed: Time,
+    pub(super) groups: Groups,
 }
 
 impl Default for WaitingWrites {
     fn default() -> Self {
-        let (queue, groups) = (VecDeque::new(), VecDeque::new());
-        Self { queue, bytes: 0, next_deadline: Time::NEVER, is_blocked: false, groups, proposed: Time(0) }
+        Self {
+            queue: VecDeque::new(),
+            bytes: 0,
+            next_deadline: Time::NEVER,
+            is_blocked: false,
+            groups: Groups::default(),
+        }
     }
 }
 
 impl WaitingWrites {
-    /// `commit`: a leader's; none if this node does not lead, and nothing waits for company.
-    #[inline]
-    pub(super) fn note_commit(&mut self, commit: Option<Index>) {
+    /// `commit`: a leader's; none if this node does not lead.
+    pub(super) fn note_commit(&mut self, now: Time, commit: Option<Index>) {
         match commit {
-            Some(commit) => {
-                while self.groups.front().is_some_and(|last| *last <= commit) {
-                    self.groups.pop_front();
-                }
-            }
+            Some(commit) => self.groups.look(now, commit, self.queue.len()),
             None => self.groups.clear(),
         }
     }
 
-    /// A group that ends at this entry was proposed.
-    pub(super) fn note_group(&mut self, now: Time, last: Index) {
-        self.groups.push_back(last);
-        self.proposed = now;
-    }
-
-    /// Whether writes that come now wait for the group that is under way.
+    /// What these writes, and those that come now, wait for; none: they are due.
     #[inline]
-    pub(super) fn are_held(&self, now: Time) -> bool {
-        let are_many =
-            self.queue.len() >= limits::PROPOSALS_WAITING_MAX || self.bytes >= limits::PROPOSALS_WAITING_BYTES_MAX;
-        self.groups.len() >= limits::PROPOSED_GROUPS_MAX && now < self.held_until() && !are_many
+    pub(super) fn hold(&self, now: Time) -> Option<Hold> {
+        self.groups.hold(now, self.queue.len()).filter(|_| self.bytes < limits::PROPOSALS_WAITING_BYTES_MAX)
     }
 
     pub(super) fn push(&mut self, write: Waiting) {
@@ -130,12 +117,8 @@ impl WaitingWrites {
         match (self.queue.is_empty(), self.is_blocked) {
             (true, _) => Time::NEVER,
             (false, true) => self.next_deadline,
-            (false, false) => self.next_deadline.min(self.held_until()),
+            (false, false) => self.next_deadline.min(self.groups.held_until()),
         }
-    }
-
-    pub(super) fn held_until(&self) -> Time {
-        self.proposed + Span::micros(limits::PROPOSALS_WAIT_US)
     }
 }
 
@@ -144,6 +127,7 @@ mod tests {
     use protocol::{EntryKind, RequestId, Sequence, SessionId};
 
     use super::*;
+    use crate::time::Span;
 
     const AT: Time = Time(1_000_000_000);
 
@@ -163,62 +147,30 @@ mod tests {
     /// With a group up to entry 5 under way, and two writes that wait.
     fn waiting() -> WaitingWrites {
         let mut writes = WaitingWrites::default();
-        writes.note_commit(Some(Index(3)));
-        assert!(!writes.are_held(AT), "nothing is under way");
-        writes.note_group(AT, Index(5));
-        for request in [1, 2] {
-            assert!(writes.are_held(AT));
-            writes.push(write(request, 0));
-        }
+        writes.groups.add(Index(5));
+        writes.groups.close(AT);
+        [1, 2].into_iter().for_each(|request| writes.push(write(request, 0)));
         writes
     }
 
     #[test]
-    fn what_comes_while_a_group_is_under_way_goes_when_it_is_committed() {
+    fn writes_leave_in_order_and_have_a_deadline_until_then() {
         let mut writes = waiting();
-        writes.note_commit(Some(Index(4)));
-        assert!(writes.are_held(AT), "a part of the group is not the group");
-        writes.note_commit(Some(Index(5)));
-        assert!(!writes.are_held(AT));
+        assert_eq!(writes.next_deadline(), AT + Span::micros(limits::PROPOSALS_WAIT_US));
         let order = std::iter::from_fn(|| writes.pop()).map(|write| write.reply_to.request.0);
         assert_eq!(order.collect::<Vec<_>>(), [1, 2]);
         assert_eq!(writes.next_deadline(), Time::NEVER);
     }
 
     #[test]
-    fn nobody_waits_long() {
-        let writes = waiting();
-        let latest = AT + Span::micros(limits::PROPOSALS_WAIT_US);
-        assert_eq!(writes.next_deadline(), latest);
-        assert!(!writes.are_held(latest));
-    }
-
-    #[test]
-    fn enough_do_not_wait() {
-        let mut writes = waiting();
-        (2..limits::PROPOSALS_WAITING_MAX as u64).for_each(|request| {
-            assert!(writes.are_held(AT), "{request} wait");
-            writes.push(write(request, 0));
-        });
-        assert!(!writes.are_held(AT));
+    fn large_writes_are_many_sooner() {
         let mut writes = waiting();
         writes.push(write(3, limits::PROPOSALS_WAITING_BYTES_MAX - 1));
-        assert!(writes.are_held(AT));
+        assert!(writes.hold(AT).is_some());
         writes.push(write(4, 1));
-        assert!(!writes.are_held(AT), "large ones are many sooner");
+        assert_eq!(writes.hold(AT), None);
         assert_eq!(std::iter::from_fn(|| writes.pop()).count(), 4);
-        assert!(writes.are_held(AT), "and none are left");
-    }
-
-    /// What waits is answered by where the leader is, at once.
-    #[test]
-    fn nothing_waits_for_a_leader_that_is_none_any_more() {
-        let mut writes = waiting();
-        writes.note_commit(None);
-        assert!(!writes.are_held(AT));
-        // Nor do the groups of its last term count when it leads again.
-        writes.note_commit(Some(Index(3)));
-        assert!(!writes.are_held(AT));
+        assert!(writes.hold(AT).is_some(), "none are left");
     }
 
     #[test]

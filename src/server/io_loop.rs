@@ -178,7 +178,7 @@ impl IoLoop {
         if !batch.is_empty() {
             batch.note_turn(now);
         }
-        if self.links.requests.flush_deferrable(Requests::may_wait) != Flush::Busy {
+        if self.links.requests.flush_deferrable(Requests::deferrable_writes) != Flush::Busy {
             self.table.batch_sent();
         }
         self.resumable |= was_full && !self.table.is_full() && !self.paused.is_empty();

@@ -107,16 +107,15 @@ impl Requests {
         self.explained.get_or_insert(Explained { reply_to, what, position, woken, decoded });
     }
 
-    /// Whether it has only writes, and too few to be proposed while a group is under way.
-    pub(super) fn may_wait(&self) -> bool {
+    /// The number of its writes; none if it has other requests, or too many bytes to wait for company.
+    pub(super) fn deferrable_writes(&self) -> Option<usize> {
         let bytes = |request: &Request| match request {
             Request::Propose { body, .. } => Some(body.len()),
+            Request::Relay { write, .. } => Some(write.body.len()),
             _ => None,
         };
-        let is_small = |bytes| bytes < limits::PROPOSALS_DEFERRED_BYTES_MAX;
-        self.explained.is_none()
-            && self.requests.len() < limits::PROPOSALS_DEFERRED_MAX
-            && self.requests.iter().map(bytes).sum::<Option<usize>>().is_some_and(is_small)
+        let bytes = self.requests.iter().map(bytes).sum::<Option<usize>>()?;
+        (self.explained.is_none() && bytes < limits::PROPOSALS_DEFERRED_BYTES_MAX).then_some(self.requests.len())
     }
 
     /// It is about to be sent, for the first time or again.
@@ -248,14 +247,17 @@ impl RaftLoop {
     /// Waits for readiness, a wake or a deadline; not at all if something is there already.
     fn sleep(&mut self, events: &mut Events, busy: bool) {
         let now = system::now();
-        let held_until = self.replica.holds_writes_until(now);
-        self.links.io.iter().for_each(|io| io.requests.set_deferring(held_until.is_some()));
-        let waits_for_followers = held_until.is_some() && self.replica.raft().is_some_and(Raft::waits_for_followers);
-        self.links.persisted.set_deferring(waits_for_followers && !self.peers.trace.is_following());
+        let hold = self.replica.hold(now);
+        // One batch of each io thread may be left lying: together they must be fewer than the missing writes.
+        let share = hold.map_or(0, |hold| hold.missing.div_ceil(self.links.io.len()));
+        self.links.io.iter().for_each(|io| io.requests.defer_below(share));
+        let waits_for_followers = hold.is_some() && self.replica.raft().is_some_and(Raft::waits_for_followers);
+        self.links.persisted.defer_below((waits_for_followers && !self.peers.trace.is_following()).into());
         let timeout = if busy || self.peers.wants_turn() || !self.may_sleep() {
             Duration::ZERO
         } else {
-            let timers = [self.peers.next_deadline(), self.watchdog.deadline(), held_until.unwrap_or(Time::NEVER)];
+            let timers =
+                [self.peers.next_deadline(), self.watchdog.deadline(), hold.map_or(Time::NEVER, |hold| hold.until)];
             let deadline = timers.into_iter().fold(self.replica.next_deadline(), Time::min);
             Duration::from(deadline.since(now)).min(Duration::from_millis(limits::RAFT_SLEEP_MS_MAX))
         };
@@ -286,7 +288,6 @@ impl RaftLoop {
     /// Reads are asked for at once, writes when it is their turn.
     fn take_requests(&mut self, now: Time) {
         let mut begun = None;
-        self.propose_waiting(now, &mut begun);
         let Self { links, replica, peers, recorder, waiting_since, .. } = self;
         for io in &mut links.io {
             while let Some(mut batch) = io.requests.take() {
@@ -305,7 +306,7 @@ impl RaftLoop {
                 }
             }
         }
-        self.propose_waiting(now, &mut begun); // they may have become many
+        self.propose_waiting(now, &mut begun);
         if let Some(begun) = begun {
             self.recorder.measure(Measure::ProposeUs, system::now().since(begun).as_micros());
         }

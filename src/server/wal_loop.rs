@@ -158,7 +158,8 @@ impl WalLoop {
             self.recorder.measure(Measure::QueueUs, u64::from(queue_us));
             self.persisted.batch().push(Persisted { sequence, waiting, entries, queue_us, sync_us });
         }
-        self.persisted.flush_deferrable(|batch| batch.iter().all(|persisted| persisted.waiting.is_empty()));
+        self.persisted
+            .flush_deferrable(|batch| batch.iter().all(|persisted| persisted.waiting.is_empty()).then_some(0));
         self.shorten();
         Some(end)
     }
