@@ -160,8 +160,10 @@ fn main() -> ExitCode {
     let totals =
         run_all(Plan { first, seeds: args.seeds, end, increments: args.increments, jobs: args.jobs.max(1), profile });
     print!("{totals}");
-    let gaps = totals.gaps();
+    let gaps = if profile(first).is_short { Vec::new() } else { totals.gaps() };
     gaps.iter().for_each(|gap| println!("SIM GAP {gap}"));
+    // Once more, and last: of a long output only the end may be kept.
+    totals.failures.iter().for_each(|line| println!("{line}"));
     if totals.failures.is_empty() && gaps.is_empty() {
         ExitCode::SUCCESS
     } else {
