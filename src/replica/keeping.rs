@@ -70,6 +70,10 @@ impl Replica {
         deadline: Time,
         leases: Leases<'_>,
     ) {
+        // Before the permission: a follower's io threads may have named the user by an older table than the state's.
+        if let Some(result) = self.refusal_to_keep() {
+            return self.answer_keeper(&Asker { reply_to, deadline, leases: 0 }, result);
+        }
         if !self.may_keep(user, leases) {
             let result = WriteResult::Done(Outcome::Denied, Index(0));
             return self.answer_keeper(&Asker { reply_to, deadline, leases: 0 }, result);
@@ -92,6 +96,18 @@ impl Replica {
         while self.keep_some(now) {}
     }
 
+    /// Why this node keeps nobody's leases now.
+    fn refusal_to_keep(&self) -> Option<WriteResult> {
+        let (reason, leader) = match &self.phase {
+            Phase::Forming => (Reason::Forming, None),
+            Phase::Member(raft) if raft.leader().is_none() => (Reason::NoLeader, None),
+            Phase::Member(raft) if !raft.is_leader() => (Reason::NotLeader, raft.leader()),
+            Phase::Member(raft) if raft.room() == Room::None => (Reason::NoSpace, None),
+            Phase::Member(_) => return None,
+        };
+        Some(WriteResult::NotExecuted { reason, leader })
+    }
+
     /// One entry's worth. False: there is nothing more to do now.
     fn keep_some(&mut self, now: Time) -> bool {
         let leads = matches!(&self.phase, Phase::Member(raft) if raft.is_leader());
@@ -99,17 +115,8 @@ impl Replica {
         if self.keeping.gathered.is_empty() || waits {
             return false;
         }
-        let refusal = match &self.phase {
-            Phase::Forming => Some((Reason::Forming, None)),
-            Phase::Member(raft) if !raft.is_leader() => {
-                let leader = raft.leader();
-                Some((if leader.is_some() { Reason::NotLeader } else { Reason::NoLeader }, leader))
-            }
-            Phase::Member(raft) if raft.room() == Room::None => Some((Reason::NoSpace, None)),
-            Phase::Member(_) => None,
-        };
-        if let Some((reason, leader)) = refusal {
-            self.keep_none(WriteResult::NotExecuted { reason, leader });
+        if let Some(result) = self.refusal_to_keep() {
+            self.keep_none(result);
             return false;
         }
         match self.raise_level(now, protocol::command::KEEP_LEASES_LEVEL) {

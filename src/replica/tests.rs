@@ -39,6 +39,8 @@ struct Rig {
     /// States that were fetched and not needed.
     discarded: usize,
     warnings: Vec<String>,
+    /// Of the writes that are proposed.
+    user: protocol::UserId,
 }
 
 impl Rig {
@@ -95,6 +97,7 @@ impl Rig {
             retired: Vec::new(),
             discarded: 0,
             warnings: Vec::new(),
+            user: protocol::UserId::ANONYMOUS,
         };
         for from in 0..n as usize {
             let hello = rig.replicas[from].hello();
@@ -177,7 +180,7 @@ impl Rig {
         let mut body = Vec::new();
         command.encode(&mut body);
         let request = Request::Propose {
-            user: protocol::UserId::ANONYMOUS,
+            user: self.user,
             reply_to: reply_to(request),
             body_checksum: Entry::checksum(&body),
             body: body.into(),

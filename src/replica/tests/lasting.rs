@@ -2,6 +2,8 @@
 
 use protocol::command::{Leases, Operation, KEEP_LEASES_LEVEL};
 use protocol::transaction::{Lasts, Step, TransactionBuilder};
+use protocol::users::{UserAction, UserChange};
+use protocol::UserId;
 
 use super::*;
 
@@ -220,4 +222,19 @@ fn c45_all_nodes_record_changes_once_one_has_a_watcher() {
     let [Completion::History(history)] = &rig.take_done()[..] else { panic!("no history") };
     assert!(history.goes_back_to(watched) && history.up_to() > watched, "the watcher goes on without a reset");
     assert!(!history.goes_back_to(unwatched), "nothing is recorded without watchers");
+}
+
+/// The schedule: a follower's io thread takes the owner for nobody, and its raft thread then applies the user and the lease.
+#[test]
+fn c59_only_the_leader_denies_a_keep_alive() {
+    let mut rig = Rig::led(3);
+    rig.command(0, 1, &Command::ChangeUsers(UserChange { name: "app", action: UserAction::Add(None) }));
+    rig.user = UserId::LOCAL;
+    let lease = rig.open_lease(2).0.to_le_bytes();
+    rig.wait(Span::millis(200));
+    rig.user = UserId::ANONYMOUS;
+    let keep = Command::KeepLeases(Leases::one(&lease));
+    let redirect = WriteResult::NotExecuted { reason: Reason::NotLeader, leader: Some(NodeId(0)) };
+    assert_eq!(rig.command(1, 3, &keep), [write(3, redirect, true)]);
+    assert_eq!(rig.command(0, 4, &keep), [write(4, WriteResult::Done(Outcome::Denied, Index(0)), true)]);
 }
