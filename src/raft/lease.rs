@@ -87,10 +87,16 @@ impl Raft {
         quorum::committed_with(Some(Time::NEVER), voters.map(|peer| peer.promised_until))
     }
 
-    /// Follower: puts the span into the hard state. Promises are given once that is durable.
+    /// Follower: puts the span into the hard state. Promises are given once that is durable. The hard state of other roles does not change.
     pub fn store_lease_span(&mut self) {
-        assert!(matches!(self.role, Role::Follower(_)), "the hard state of a candidate or leader does not change");
-        self.hard_state.lease_span_us = self.hard_state.lease_span_us.max(self.lease_span().as_micros());
+        if matches!(self.role, Role::Follower(_)) {
+            self.hard_state.lease_span_us = self.hard_state.lease_span_us.max(self.lease_span().as_micros());
+        }
+    }
+
+    /// Whether this node leads, and has no lease for the rest of its term (C-39).
+    pub fn has_renounced_lease(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.lease.is_renounced)
     }
 
     /// The span that this node asks for, and the longest that it promises.

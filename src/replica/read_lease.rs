@@ -9,9 +9,6 @@ use super::effects::Effects;
 use super::{formation, Phase, Replica};
 use crate::time::Time;
 
-/// Whether `reads = auto` means leases in a cluster that this version forms.
-pub(super) const NEW_CLUSTERS_USE_LEASES: bool = true;
-
 /// How a leader permits linearizable reads: the setting `reads`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadsBy {
@@ -21,6 +18,15 @@ pub enum ReadsBy {
     Round,
     /// A lease while one runs; else a round trip.
     Lease,
+}
+
+/// Whether this process has founded its cluster together with versions that all know leases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Founded {
+    No,
+    /// Only the creator of the Format is sure to have met all founders.
+    Unsure,
+    WithLeases,
 }
 
 /// The lease as the raft thread and the io threads share it.
@@ -65,14 +71,30 @@ impl Replica {
         self.reads_by = reads_by;
     }
 
-    /// Marks a founder's disk for leases, unless an older version is among the founders.
+    /// This node has just stored the Format.
     pub(super) fn found_with_leases(&mut self, format: &Format) {
-        let is_founder = formation::names(format, self.settings.id, self.settings.incarnation);
-        let are_all_new = self.formation.connected_ids().all(|id| self.formation.knows_level(id, READ_LEASE_LEVEL));
-        let marks = NEW_CLUSTERS_USE_LEASES && is_founder && are_all_new && self.may_promise();
-        if let (true, Phase::Member(raft)) = (marks, &mut self.phase) {
+        if formation::names(format, self.settings.id, self.settings.incarnation) && self.may_promise() {
+            self.founded = Founded::Unsure;
+            self.meet_founders();
+        }
+    }
+
+    /// Marks a founder's disk for leases once it has met all others, unless an older version is among them.
+    fn meet_founders(&mut self) {
+        if self.has_older_peer() || !self.may_promise() {
+            self.founded = Founded::No;
+            return;
+        }
+        let Phase::Member(raft) = &mut self.phase else { return };
+        if raft.configuration().members().all(|member| member.id == self.settings.id || self.formation.is_here(member))
+        {
+            self.founded = Founded::WithLeases;
             raft.store_lease_span();
         }
+    }
+
+    fn has_older_peer(&self) -> bool {
+        self.formation.connected_ids().any(|id| !self.formation.knows_level(id, READ_LEASE_LEVEL))
     }
 
     /// Strikes out a request for a promise that this node does not give, and the echo of an older version, which promises nothing.
@@ -87,6 +109,9 @@ impl Replica {
 
     /// Passes the io threads' wish on to raft.
     pub(super) fn renew_read_lease(&mut self) {
+        if self.founded == Founded::Unsure {
+            self.meet_founders();
+        }
         let is_wanted = self.uses_leases() && self.published.read_lease.take_wanted();
         if let (true, Phase::Member(raft)) = (is_wanted, &mut self.phase) {
             raft.want_lease();
@@ -104,8 +129,10 @@ impl Replica {
         self.published.read_lease.set(until);
     }
 
-    fn uses_leases(&self) -> bool {
-        self.may_promise() && (self.reads_by == ReadsBy::Lease || self.has_lease_span())
+    /// The first promise closes a disk to older versions, so none is asked for beside one of these (C-36).
+    pub(super) fn uses_leases(&self) -> bool {
+        let is_wished = self.reads_by == ReadsBy::Lease || self.founded == Founded::WithLeases;
+        self.may_promise() && (self.has_lease_span() || is_wished && !self.has_older_peer())
     }
 
     /// Older versions refuse a disk with a lease span, so a held level keeps the first one out (C-36).

@@ -84,6 +84,12 @@ impl Replica {
         let (Some(transfer), Phase::Member(raft)) = (self.transfer, &self.phase) else { return };
         let is_there = self.formation.has_member(transfer.to);
         let Some(result) = transfer.outcome(now, raft, is_there) else { return };
+        if raft.has_renounced_lease() && self.uses_leases() {
+            effects.warnings.push(format!(
+                "node {} did not take the lead: reads take a round trip until the leader changes; run `raftkv member lead` again",
+                transfer.to
+            ));
+        }
         self.transfer = None;
         if let Some(asker) = transfer.asker {
             self.answer_lead(asker, result);

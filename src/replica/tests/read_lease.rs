@@ -38,7 +38,7 @@ fn c14_a_new_cluster_uses_leases() {
     let mut rig = Rig::unformed(3);
     rig.set_reads_by(ReadsBy::Auto);
     rig.lead();
-    assert_eq!(rig.gets_lease(), crate::replica::read_lease::NEW_CLUSTERS_USE_LEASES);
+    assert!(rig.gets_lease());
     assert!(!rig.has_lease(1) && !rig.has_lease(2));
 }
 
@@ -50,6 +50,29 @@ fn c14_an_older_founder_keeps_a_new_cluster_at_rounds() {
         rig.meet_older(node, 2);
     }
     rig.lead();
+    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
+}
+
+#[test]
+fn c36_a_founder_marks_its_disk_only_when_it_has_met_all_others() {
+    for is_older in [false, true] {
+        let mut rig = Rig::unformed(3);
+        rig.replicas[1].set_reads_by(ReadsBy::Auto);
+        rig.replicas[1].step(rig.now, Input::Disconnected(NodeId(2)));
+        rig.lead();
+        assert_eq!(rig.disks_with_span(), 0);
+        let hello = Hello { feature_level: READ_LEASE_LEVEL - u32::from(is_older), ..rig.replicas[2].hello() };
+        rig.replicas[1].step(rig.now, Input::Connected(hello));
+        rig.settle();
+        assert_eq!(rig.disks_with_span(), usize::from(!is_older));
+    }
+}
+
+#[test]
+fn c36_no_first_promise_is_asked_for_beside_an_older_member() {
+    let mut rig = Rig::led(3);
+    rig.set_reads_by(ReadsBy::Lease);
+    rig.meet_older(0, 2);
     assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
 }
 
@@ -78,8 +101,9 @@ fn c14_a_held_level_or_the_setting_keeps_a_follower_from_promising() {
 
 #[test]
 fn c14_the_echo_of_an_older_version_is_no_promise() {
-    let mut rig = Rig::led(3);
+    let mut rig = Rig::unformed(3);
     rig.set_reads_by(ReadsBy::Lease);
+    rig.lead();
     rig.meet_older(0, 1);
     assert!(rig.gets_lease(), "by node 2");
     rig.meet_older(0, 2);
@@ -117,6 +141,9 @@ fn c39_the_lease_is_withdrawn_before_timeout_now_leaves() {
     rig.replicas[0].effects(rig.now, &mut effects);
     assert!(effects.messages.iter().any(|envelope| envelope.message == Message::TimeoutNow));
     assert!(!rig.has_lease(0));
+    rig.cut.insert(1);
+    assert!((0..20).all(|_| !rig.gets_lease()) && rig.leads(0), "the transfer has failed");
+    assert!(rig.warnings.iter().any(|warning| warning.contains("did not take the lead")), "{:?}", rig.warnings);
 }
 
 #[cfg(feature = "sabotage")]
