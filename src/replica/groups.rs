@@ -23,7 +23,7 @@ const WAIT_MAX: Span = Span::micros(limits::PROPOSALS_WAIT_US);
 /// A gathering lasts at most so many times as long as the commit before it.
 const COMMITS_WAITED: u64 = 2;
 /// One of so many answered clients is not waited for: the slowest would set the pace.
-const STRAGGLERS: usize = 8;
+const STRAGGLERS: usize = 32;
 /// A gathering pays if writes arrive so many times as fast as during the commit before it.
 const RUSH: u64 = 2;
 /// Gatherings in a row that may fail after a pause: crowds take a few to merge.
