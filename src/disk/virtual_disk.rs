@@ -330,14 +330,16 @@ impl Handle {
         let free = state.free();
         let State { inodes, generation, .. } = &mut *state;
         let inode = self.find(inodes, *generation)?;
-        let end = offset as usize + bytes.len();
-        if end.saturating_sub(inode.size) as u64 > free {
-            return Err(io::Error::from_raw_os_error(libc::ENOSPC));
+        let (start, wanted) = (offset as usize, offset as usize + bytes.len());
+        let fits = wanted.saturating_sub(inode.size) as u64 <= free;
+        // As on real disks, the pages that fit are written.
+        let end = if fits { wanted } else { (inode.size + free as usize) / PAGE * PAGE };
+        if fits || end > start {
+            inode.grow(end);
+            inode.memory.write(start, &bytes[..end - start]);
+            inode.dirty.extend(start / PAGE..end.div_ceil(PAGE));
         }
-        inode.grow(end);
-        inode.memory.write(offset as usize, bytes);
-        inode.dirty.extend(offset as usize / PAGE..end.div_ceil(PAGE));
-        Ok(())
+        fits.then_some(()).ok_or_else(|| io::Error::from_raw_os_error(libc::ENOSPC))
     }
 
     pub(super) fn allocate(&self, bytes: u64) -> io::Result<()> {

@@ -113,6 +113,10 @@ impl Unfinished {
         while !self.is_filled() {
             self.fill(FILL_SYNC_BYTES)?;
         }
+        // A write that found no space may have left a part of itself behind the end.
+        if self.file.size().map_err(WalError::io("read", &self.path))? > self.header.bytes {
+            self.file.truncate(self.header.bytes).map_err(WalError::io("shorten", &self.path))?;
+        }
         let path = dir.join(file_name(self.header.sequence));
         self.file.write_at(0, &self.header.encode()).map_err(WalError::io("write", &self.path))?;
         self.sync()?;
@@ -184,12 +188,13 @@ impl Segment {
         let damaged = |reason: &str| WalError::Damaged { path: path.clone(), offset: 0, reason: reason.into() };
         // SAFETY: nobody writes to this file any more: the directory is locked, and a start never writes to the
         // segments it finds.
-        let header = SegmentHeader::decode(unsafe { map.slice(0..map.size().min(record::RECORDS_AT)) });
-        let header = header.map_err(|error| match error.0 {
+        let bytes = unsafe { map.slice(0..map.size()) };
+        let header = SegmentHeader::decode(bytes).map_err(|error| match error.0 {
             record::OTHER_VERSION => WalError::refused(format!("{}: {}: start that one", path.display(), error.0)),
             reason => damaged(reason),
         })?;
-        if map.size() != header.bytes {
+        // Older versions leave zeroes behind a segment that they have made on a full disk.
+        if !bytes.get(header.bytes as usize..).is_some_and(|behind| behind.iter().all(|byte| *byte == 0)) {
             return Err(damaged("the file has not the length that its header says"));
         }
         Ok(Segment::new(header, path, map, header.bytes))

@@ -14,6 +14,7 @@ mod crash;
 mod log_rules;
 mod meta_rules;
 mod model;
+mod preparation;
 mod real_disk;
 mod torn;
 

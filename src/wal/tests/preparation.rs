@@ -1,0 +1,50 @@
+//! The next segment, at sizes at which it is made in many steps.
+
+use super::*;
+
+const MIB: u64 = 1 << 20;
+
+/// Its first segment has 1 MiB, later ones 4.
+fn large() -> Rig {
+    let mut rig = Rig::new();
+    rig.options.segment_bytes = 4 * MIB;
+    rig.reopen();
+    rig
+}
+
+fn segment(rig: &Rig, sequence: u64) -> disk::File {
+    Disk::virtual_(rig.disk.clone()).open(&Path::new(DIR).join(segment::file_name(sequence))).unwrap()
+}
+
+/// The schedule: the disk fills up in the middle of a piece, and the log takes the segment as far as it has come.
+#[test]
+fn c41_a_segment_that_a_full_disk_has_cut_short_opens_again() {
+    for group_bytes in [100, 100_000] {
+        let mut rig = large();
+        (0..9).for_each(|_| rig.append(1, &vec![7; group_bytes]));
+        rig.disk.set_free_space(Some(2 * MIB + 4096));
+        assert!(rig.wal().preparer().prepare().is_err_and(|error| error.is_no_space()));
+        (0..12).for_each(|_| rig.append(1, &[7; 100_000]));
+        rig.disk.set_free_space(None);
+        let (file, mut header) = (segment(&rig, 3), [0; 64]);
+        file.read_at(0, &mut header).unwrap();
+        assert_eq!(
+            file.size().unwrap(),
+            record::SegmentHeader::decode(&header).unwrap().bytes,
+            "as older versions demand"
+        );
+        rig.reopen();
+    }
+}
+
+#[test]
+fn c2_only_zeroes_may_lie_behind_a_segment_s_end() {
+    let mut rig = Rig::new();
+    rig.append(1, b"kept");
+    rig.wal = None;
+    segment(&rig, 1).write_at(SEGMENT, &[0; 4096]).unwrap();
+    rig.reopen();
+    rig.wal = None;
+    segment(&rig, 1).write_at(SEGMENT + 9, &[1]).unwrap();
+    assert!(matches!(rig.open(), Err(WalError::Damaged { .. })));
+}
