@@ -4,6 +4,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::sync::OnceLock;
 
@@ -20,6 +21,12 @@ pub(super) fn uncache(file: &File) {
     if let Err(error) = fadvise(file, 0, None, Advice::DontNeed) {
         log::debug!("the file system takes no advice on its cache: {error}");
     }
+}
+
+/// Without a flag to wait, the call consumes no error of an earlier write (C-6). systemd's filters allow it together with `fdatasync`.
+pub(super) fn start_writeback(file: &File) -> bool {
+    // SAFETY: a call on a descriptor that `file` keeps open; it touches no memory of this process.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) == 0 }
 }
 
 /// `file` has just been synced.

@@ -347,6 +347,15 @@ impl File {
         }
     }
 
+    /// Lets the kernel begin to write what is not on the disk yet. Nothing becomes durable, and the next [`File::sync`] tells of
+    /// errors. False: the system does not offer that.
+    pub fn start_writeback(&self) -> bool {
+        match &self.inner {
+            FileInner::Real(file) => cache::start_writeback(file),
+            FileInner::Virtual(_) => true,
+        }
+    }
+
     /// Syncs, then makes sure that what is read from now on is what the disk holds, not what the page cache believes
     /// (C-6): drops the cache and, where that does not work, compares it with the disk. An error of kind `InvalidData`
     /// if they differ. To be called before the file is mapped.

@@ -1,8 +1,8 @@
 //! The next segment, made before it is needed (C-2): by the bulk worker when it is asked in time, else by the writer.
 //!
-//! It is filled with zeroes at the pace of the log: half as much again as the log has used of its own segment. Filled in one go
-//! it was some hundred milliseconds in which each sync of each log on that disk waited for the zeroes, and 99 of 100 writes
-//! waited for one sync or the other.
+//! It grows at the pace of the log, by half as much again as the log has used of its own segment, so that no sync on the disk waits long
+//! behind its zeroes. Zeroes spare each sync an update of the file's extents. Large groups gain less by that than the zeroes cost, so
+//! ahead of those the blocks are only allocated (D-2).
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -32,6 +32,8 @@ struct Workshop {
     /// Bytes of the next segment that should be filled, and those that are. Hints that are looked at without the lock.
     wanted: AtomicU64,
     filled: AtomicU64,
+    /// A running mean of the bytes of the log's writes; a hint too. Only the log's writer stores.
+    group_bytes: AtomicU64,
     /// There was no space; nothing more is made before the log needs it, or there may be some again.
     given_up: AtomicBool,
 }
@@ -49,7 +51,7 @@ struct Next {
     full: Option<File>,
 }
 
-/// What is filled at a time, at least: each step costs a sync. An eighth of a small segment.
+/// What is filled at a time, at least: each step costs a wake and a request to the disk. An eighth of a small segment.
 const STEP_BYTES: u64 = 128 * 1024;
 /// And at most, when the log has run ahead.
 const STEP_BYTES_MAX: u64 = 1024 * 1024;
@@ -72,6 +74,7 @@ impl Preparer {
             next,
             wanted: AtomicU64::new(0),
             filled: AtomicU64::new(0),
+            group_bytes: AtomicU64::new(0),
             given_up: AtomicBool::new(false),
         };
         Preparer { workshop: Arc::new(workshop) }
@@ -84,7 +87,7 @@ impl Preparer {
         filled.load(Ordering::Relaxed) < wanted.load(Ordering::Relaxed) && !given_up.load(Ordering::Relaxed)
     }
 
-    /// Uncaches a full segment, if there is one; then one step towards the next segment, synced. Without space it is not
+    /// Uncaches a full segment, if there is one; then one step towards the next segment. Without space it is not
     /// needed any more before [`Preparer::try_again`], or before the log has made one itself. After any other error end the
     /// process (C-6).
     pub fn step(&self) -> Result<(), WalError> {
@@ -117,7 +120,8 @@ impl Preparer {
         };
         let behind = self.workshop.wanted.load(Ordering::Relaxed).saturating_sub(making.filled());
         let step = behind.max(self.step_bytes()).min(STEP_BYTES_MAX).next_multiple_of(PAGE_BYTES);
-        if let Err(error) = making.fill(step) {
+        let are_groups_large = self.workshop.group_bytes.load(Ordering::Relaxed) >= self.step_bytes() / 2;
+        if let Err(error) = if are_groups_large { making.allocate(step) } else { making.fill(step) } {
             keep_if_usable(next, making, &error);
             return Err(error);
         }
@@ -143,9 +147,12 @@ impl Preparer {
         Ok(())
     }
 
-    /// The log has used so many bytes of its segment.
-    pub(super) fn keep_pace(&self, used: u64, of: u64) {
-        let Workshop { segment_bytes, wanted, .. } = &*self.workshop;
+    /// The log has just written so many bytes, and has used so many of its segment.
+    pub(super) fn keep_pace(&self, written: u64, used: u64, of: u64) {
+        let Workshop { segment_bytes, wanted, group_bytes, .. } = &*self.workshop;
+        // One huge group among small ones does not tip the mean.
+        let mean = (7 * group_bytes.load(Ordering::Relaxed) + written.min(2 * self.step_bytes())) / 8;
+        group_bytes.store(mean, Ordering::Relaxed);
         let share = u128::from(*segment_bytes) * u128::from(used) * 3 / 2 / u128::from(of);
         let bytes = u64::try_from(share).unwrap_or(u64::MAX).min(*segment_bytes);
         let steps = if bytes < *segment_bytes { bytes - bytes % self.step_bytes() } else { bytes };

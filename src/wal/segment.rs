@@ -15,7 +15,7 @@ use super::WalError;
 const UNFINISHED_NAME: &str = "log-next.tmp";
 /// The operation after whose failure an unfinished segment is not used any more.
 pub(super) const SYNC_NEW: &str = "sync the new file";
-/// How often the zeroes of a segment that is waited for are synced, in bytes: other logs' syncs must not wait long behind them.
+/// How often the zeroes of a new segment are synced, in bytes: other logs' syncs must not wait long behind them.
 const FILL_SYNC_BYTES: u64 = 1024 * 1024;
 
 /// A segment that can be read. Shared by the writer and the readers; the file is unmapped when the last one lets go.
@@ -87,18 +87,30 @@ impl Unfinished {
         self.header.bytes - record::RECORDS_AT
     }
 
-    /// At most so many bytes of zeroes more, synced unless they are the last.
+    /// At most so many bytes of zeroes more. Unless they are the last, they are on their way to the disk when this returns.
     pub(super) fn fill(&mut self, bytes: u64) -> Result<(), WalError> {
         let zeroes = [0; limits::SEGMENT_FILL_BYTES as usize];
         let end = self.header.bytes.min(self.filled + bytes);
+        let is_sync_due = end / FILL_SYNC_BYTES > self.filled / FILL_SYNC_BYTES;
         while self.filled < end {
             let piece = limits::SEGMENT_FILL_BYTES.min(end - self.filled);
             self.file.write_at(self.filled, &zeroes[..piece as usize]).map_err(WalError::io("fill", &self.path))?;
             self.filled += piece;
         }
-        if !self.is_filled() {
+        if !self.is_filled() && (is_sync_due || !self.file.start_writeback()) {
             self.sync()?;
         }
+        Ok(())
+    }
+
+    /// As [`Unfinished::fill`], with blocks that read as zeroes and are not written. Where these are not to be had, zeroes are
+    /// written, which draws on the reserve (C-41).
+    pub(super) fn allocate(&mut self, bytes: u64) -> Result<(), WalError> {
+        let end = self.header.bytes.min(self.filled + bytes);
+        if self.file.allocate(end).is_err() {
+            return self.fill(bytes);
+        }
+        self.filled = end;
         Ok(())
     }
 

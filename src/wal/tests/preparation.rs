@@ -48,3 +48,19 @@ fn c2_only_zeroes_may_lie_behind_a_segment_s_end() {
     segment(&rig, 1).write_at(SEGMENT + 9, &[1]).unwrap();
     assert!(matches!(rig.open(), Err(WalError::Damaged { .. })));
 }
+
+#[test]
+fn zeroes_are_written_only_ahead_of_small_groups() {
+    let mut rig = large();
+    for (group_bytes, groups, is_filled) in [(100_000, 20, false), (1_000, 40, true)] {
+        (0..groups).for_each(|_| rig.append(1, &vec![7; group_bytes]));
+        let before = rig.wal().disk.counters();
+        (0..16).for_each(|_| rig.wal().preparer().step().unwrap());
+        let after = rig.wal().disk.counters();
+        assert_eq!(after.bytes_written - before.bytes_written > MIB, is_filled, "{before:?} {after:?}");
+        assert!(after.syncs - before.syncs <= 6, "not one for each step: {before:?} {after:?}");
+        rig.wal().preparer().prepare().unwrap();
+        (0..20).for_each(|_| rig.append(1, &[7; 100_000]));
+        rig.reopen();
+    }
+}
