@@ -92,7 +92,7 @@ pub const KEYS_ENDED_PER_ENTRY: usize = 1024;
 /// Bytes of the results of transactions that a session keeps for copies; a lock takes some ten.
 pub const SESSION_RESULTS_BYTES_MAX: usize = 16 * 1024;
 /// How long a leader waits for more keys to come to their end before it removes some, in milliseconds.
-pub const KEYS_ENDED_WAIT_MS: u64 = 50;
+pub const KEYS_ENDED_WAIT_MS: u64 = 10;
 
 /// While keys or leases wait for their end, an entry says what time it is at least so often, in milliseconds: the next leader goes on
 /// from there (C-51).

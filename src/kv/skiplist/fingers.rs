@@ -6,6 +6,7 @@
 //! at the last tall node before a key, and only the levels below are walked. Readers know nothing of it.
 
 use std::alloc::Layout;
+use std::cell::Cell;
 use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 
@@ -27,6 +28,8 @@ pub(super) struct Fingers {
     chunks: Vec<Owned>,
     /// Where chunks lie: in huge pages once they are many, as the nodes.
     blocks: Blocks,
+    /// The last results of [`count_before`] among equal prefixes: for chunks, and within one.
+    guesses: [Cell<usize>; 2],
 }
 
 // SAFETY: it is read by whoever owns the list, and nothing in it is bound to a thread.
@@ -74,7 +77,7 @@ impl Fingers {
             if let Some(chunk) = chunks.checked_sub(1) {
                 let chunk = &self.chunks[chunk];
                 // Its first one comes before the key, so there is one.
-                let before = chunk.nodes[chunk.count_before(wanted) - 1];
+                let before = chunk.nodes[chunk.count_before(wanted, &self.guesses[1]) - 1];
                 // SAFETY: a finger is of a linked node (`Fingers::insert`), and the head vouches for those.
                 *node = unsafe { NodeRef::new(before) };
             }
@@ -198,14 +201,14 @@ impl Fingers {
         let chunk = chunks.saturating_sub(1);
         let at = match chunks {
             0 => 0,
-            _ => self.chunks[chunk].count_before(wanted),
+            _ => self.chunks[chunk].count_before(wanted, &self.guesses[1]),
         };
         Place { chunk, at }
     }
 
     /// Chunks whose first key comes before the wanted one.
     fn count_chunks_before(&self, wanted: &Wanted<'_>) -> usize {
-        count_before(&self.firsts, |chunk| self.chunks[chunk].node(0), wanted)
+        count_before(&self.firsts, |chunk| self.chunks[chunk].node(0), wanted, &self.guesses[0])
     }
 
     #[cfg(test)]
@@ -245,8 +248,8 @@ impl Chunk {
         });
     }
 
-    fn count_before(&self, wanted: &Wanted<'_>) -> usize {
-        count_before(&self.prefixes[..self.len], |at| self.node(at), wanted)
+    fn count_before(&self, wanted: &Wanted<'_>, guess: &Cell<usize>) -> usize {
+        count_before(&self.prefixes[..self.len], |at| self.node(at), wanted, guess)
     }
 
     fn insert(&mut self, at: usize, prefix: u64, node: NodeRef<'_>) {
@@ -286,7 +289,7 @@ impl Chunk {
 
 impl Default for Fingers {
     fn default() -> Self {
-        Self { firsts: Vec::new(), chunks: Vec::new(), blocks: Blocks::new() }
+        Self { firsts: Vec::new(), chunks: Vec::new(), blocks: Blocks::new(), guesses: Default::default() }
     }
 }
 
@@ -316,20 +319,30 @@ impl DerefMut for Owned {
 }
 
 /// How many keys come before the wanted one: their prefixes are there, in order, and a key is looked at only where those are
-/// equal.
-fn count_before<'a>(prefixes: &[u64], node: impl Fn(usize) -> NodeRef<'a>, wanted: &Wanted<'_>) -> usize {
+/// equal. There the last result is tried first: keys that begin alike often come in order, as in an import or when they expire.
+fn count_before<'a>(
+    prefixes: &[u64],
+    node: impl Fn(usize) -> NodeRef<'a>,
+    wanted: &Wanted<'_>,
+    guess: &Cell<usize>,
+) -> usize {
     let below = prefixes.partition_point(|prefix| *prefix < wanted.prefix());
     if prefixes.get(below) != Some(&wanted.prefix()) {
         return below;
     }
     let (mut from, mut to) = (below, prefixes.partition_point(|prefix| *prefix <= wanted.prefix()));
+    let (is_before, last) = (|at| node(at).key() < wanted.key(), guess.get());
+    if (from..=to).contains(&last) && (last == from || is_before(last - 1)) && (last == to || !is_before(last)) {
+        return last;
+    }
     while from < to {
         let middle = from.midpoint(to);
-        if node(middle).key() < wanted.key() {
+        if is_before(middle) {
             from = middle + 1;
         } else {
             to = middle;
         }
     }
+    guess.set(from);
     from
 }
