@@ -117,6 +117,8 @@ pub const WATCHED_KEY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of changes at which a frame of events ends with the current revision. Small, so that thousands of watches that are behind each
 /// get a frame several times a second.
 pub const WATCH_FRAME_BYTES: usize = 32 * 1024;
+/// Bytes of changes from which on the checksum of a shared frame is derived for each watch: fewer are summed as fast.
+pub const WATCH_REPEATED_BYTES_MIN: usize = 1024;
 /// Bytes of events after which an io thread turns to requests again: about a tenth of a millisecond. Postponed answers have the same
 /// budget once more.
 pub const WATCH_BYTES_PER_TURN: usize = 256 * 1024;

@@ -41,6 +41,7 @@ pub mod message;
 pub mod password;
 pub mod program;
 pub mod receipt;
+pub mod repeated;
 pub mod reply;
 pub mod request;
 pub mod snapshot;

@@ -11,6 +11,7 @@ mod by_range;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use protocol::repeated::RepeatedEvents;
 use protocol::reply::Item;
 use protocol::users::Rights;
 use protocol::watch::{self, Change, Events, Happened, Part, Start};
@@ -303,7 +304,7 @@ impl Watch {
             return Next::Wait; // the state is ahead of what was told of it
         }
         shared.gather(self, history);
-        shared.frame.send(id, Part::Changes, shared.up_to, out);
+        shared.send(id, out);
         self.told = shared.up_to;
         if self.told < history.up_to() {
             self.stage = Stage::Behind;
@@ -376,6 +377,8 @@ struct Frame {
 #[derive(Debug, Default)]
 struct SharedFrame {
     frame: Frame,
+    /// The frame with its checksum, from its second use on.
+    repeated: RepeatedEvents,
     /// Its range, and the revision after which it begins.
     of: Option<(Arc<WatchedRange>, Index)>,
     /// The revision up to which it is complete.
@@ -389,8 +392,12 @@ impl SharedFrame {
     fn gather(&mut self, watch: &Watch, history: &History) {
         let is_alike = self.of.as_ref().is_some_and(|(range, after)| *after == watch.told && *range == watch.range);
         if is_alike && (self.is_full || self.up_to == history.up_to()) {
+            if self.repeated.is_empty() && self.frame.encoded.len() >= limits::WATCH_REPEATED_BYTES_MIN {
+                self.repeated.set(self.up_to, Part::Changes, self.frame.count, &self.frame.encoded);
+            }
             return;
         }
+        self.repeated.clear(limits::WATCH_FRAME_BYTES * 2);
         self.frame.clear();
         let full_at = match watch.stage {
             Stage::Live { hit: Some(Hit { block, first, last }) } => {
@@ -401,6 +408,13 @@ impl SharedFrame {
         };
         self.of = Some((Arc::clone(&watch.range), watch.told));
         (self.up_to, self.is_full) = (full_at.unwrap_or(history.up_to()), full_at.is_some());
+    }
+
+    fn send(&self, id: WatchId, out: &mut Vec<u8>) {
+        match self.repeated.is_empty() {
+            true => self.frame.send(id, Part::Changes, self.up_to, out),
+            false => self.repeated.encode(id.request, out),
+        }
     }
 }
 

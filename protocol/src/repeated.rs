@@ -1,0 +1,96 @@
+//! One frame for many requests: the events that all watches of a range are sent differ only in the request id.
+//!
+//! A CRC is linear. The checksum of a copy is that of the frame with id 0, plus the id's own remainder multiplied by x^n for the n bits
+//! behind it. So a copy costs one multiplication, however long the frame is.
+
+use byteorder::{ByteOrder, LittleEndian};
+
+use crate::frame::HEADER_BYTES;
+use crate::watch::{Events, Part};
+use crate::{Index, RequestId};
+
+/// CRC-32C's polynomial. The highest bit is the coefficient of x^0.
+const POLYNOMIAL: u32 = 0x82f6_3b78;
+/// The polynomial 1.
+const ONE: u32 = 1 << 31;
+const CHECKSUM_AT: usize = 4;
+const BEHIND_ID: usize = HEADER_BYTES + 8;
+
+/// An encoded frame of events that is sent to any number of watches.
+#[derive(Debug, Default)]
+pub struct RepeatedEvents {
+    /// With request id 0; empty if there is none.
+    frame: Vec<u8>,
+    /// x^n modulo the polynomial.
+    shift: u32,
+}
+
+impl RepeatedEvents {
+    /// Whether it holds no frame.
+    pub fn is_empty(&self) -> bool {
+        self.frame.is_empty()
+    }
+
+    /// Forgets the frame, and keeps at most so many bytes of its memory.
+    pub fn clear(&mut self, capacity: usize) {
+        self.frame.clear();
+        self.frame.shrink_to(capacity);
+    }
+
+    /// Takes a frame in place of the last one. The arguments are those of [`Events::encode_changes`].
+    pub fn set(&mut self, revision: Index, part: Part, count: usize, encoded: &[u8]) {
+        self.frame.clear();
+        Events::encode_changes(RequestId(0), revision, part, count, encoded, &mut self.frame);
+        self.shift = power_of_x(8 * (self.frame.len() - BEHIND_ID));
+    }
+
+    /// Appends the frame for this request. Panics if it holds none.
+    pub fn encode(&self, request: RequestId, out: &mut Vec<u8>) {
+        let (start, id) = (out.len(), request.0.to_le_bytes());
+        let remainder = !crc32c::crc32c_append(!0, &id);
+        let checksum = LittleEndian::read_u32(&self.frame[CHECKSUM_AT..]) ^ multiply(remainder, self.shift);
+        out.extend_from_slice(&self.frame);
+        out[start + HEADER_BYTES..start + BEHIND_ID].copy_from_slice(&id);
+        LittleEndian::write_u32(&mut out[start + CHECKSUM_AT..], checksum);
+    }
+}
+
+fn times_x(a: u32) -> u32 {
+    (a >> 1) ^ (POLYNOMIAL * (a & 1))
+}
+
+/// Horner's rule, from the coefficient of x^31 down.
+fn multiply(a: u32, b: u32) -> u32 {
+    (0..32).fold(0, |product, bit| times_x(product) ^ (b * ((a >> bit) & 1)))
+}
+
+fn power_of_x(exponent: usize) -> u32 {
+    (0..usize::BITS - exponent.leading_zeros()).rev().fold(ONE, |power, bit| {
+        let square = multiply(power, power);
+        if (exponent >> bit) & 1 == 1 {
+            times_x(square)
+        } else {
+            square
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_equals_the_frame_that_is_encoded_for_its_request() {
+        let mut repeated = RepeatedEvents::default();
+        for len in (0..300).chain([32_768, 1_000_003]) {
+            let changes: Vec<u8> = (0..len).map(|n| (n % 251) as u8).collect();
+            repeated.set(Index(7), Part::Changes, 3, &changes);
+            let (mut copies, mut encoded) = (Vec::new(), Vec::new());
+            for request in [0, 1, len, 0x0123_4567_89ab_cdef, u64::MAX].map(RequestId) {
+                repeated.encode(request, &mut copies);
+                Events::encode_changes(request, Index(7), Part::Changes, 3, &changes, &mut encoded);
+            }
+            assert!(copies == encoded, "{len} bytes");
+        }
+    }
+}
