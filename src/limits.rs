@@ -122,6 +122,8 @@ pub const WATCH_REPEATED_BYTES_MIN: usize = 1024;
 /// Bytes of events after which an io thread turns to requests again: about a tenth of a millisecond. Postponed answers have the same
 /// budget once more.
 pub const WATCH_BYTES_PER_TURN: usize = 256 * 1024;
+/// An io thread with a backlog leaves its core to other threads at most so many times as long as it keeps it.
+pub const WATCH_YIELDED_PER_KEPT: u64 = 4;
 /// The least that a write to a socket takes of that budget, in bytes: a system call has its price however short it is.
 pub const WATCH_WRITE_BYTES_MIN: usize = 2 * 1024;
 /// A turn's budget for events grows by so many times the changes that it took in: a few watches of all keys keep up with any

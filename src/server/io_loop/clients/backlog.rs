@@ -11,7 +11,8 @@ use crate::limits;
 use crate::net::sockets::Key;
 use crate::node::requests::{Answer, Connection, RequestTable};
 use crate::replica::Completion;
-use crate::time::Time;
+use crate::system;
+use crate::time::{Span, Time};
 
 /// Watches and connections that wait for their turn. It holds no changes: those stay in the history until they are written (C-47).
 #[derive(Default)]
@@ -25,6 +26,8 @@ pub(in crate::server::io_loop) struct Backlog {
     /// One connection's frames on their way to its socket. A connection's own buffer shrinks whenever it is empty, and would have its
     /// pages mapped anew for each write.
     staged: Vec<u8>,
+    /// The thread does not give way again before this.
+    next_yield: Time,
 }
 
 impl Backlog {
@@ -39,6 +42,17 @@ impl Backlog {
         table.complete(Completion::Changes(changes), &mut due);
         due.sort_by_key(|answer| answer.connection().slot);
         self.watches.extend(due);
+    }
+
+    /// A thread with a backlog never sleeps, and the kernel would let a commit's threads wait for the end of its time slice, at each of
+    /// their wakes. Where it loses the core for long, to a busy neighbour, it takes its share before it gives way again.
+    fn give_way(&mut self) {
+        let begun = system::now();
+        if begun >= self.next_yield {
+            std::thread::yield_now();
+            let now = system::now();
+            self.next_yield = now + Span(now.since(begun).0 / limits::WATCH_YIELDED_PER_KEPT);
+        }
     }
 
     pub(super) fn note_postponed(&mut self, key: Key, client: &mut Client) {
@@ -66,6 +80,9 @@ impl IoLoop {
             self.stage_postponed(key);
             sent += self.send_staged(now, key);
             waiting -= 1;
+        }
+        if !self.backlog.is_empty() {
+            self.backlog.give_way();
         }
     }
 
