@@ -143,7 +143,9 @@ mod tests {
         assert_eq!(reserve.bytes(), 0);
         let other = disk.open(path).expect("the same file");
         space.set_free_space(Some(0));
-        assert!(is_full(&other.write_at(20_000, &[4; 1]).expect_err("this handle draws on nothing")));
+        assert!(is_full(
+            &other.write_at(other.size().expect("a size"), &[4; 1]).expect_err("this handle draws on nothing")
+        ));
     }
 
     #[test]
