@@ -58,6 +58,11 @@ impl Endings {
         self.deadlines.first().map(|(time, key)| (*time, &**key))
     }
 
+    /// All deadlines, the earliest first.
+    pub(super) fn deadlines(&self) -> impl Iterator<Item = LogTime> + '_ {
+        self.deadlines.iter().map(|(time, _)| *time)
+    }
+
     /// Forgets the first key whose deadline has passed; the caller removes it.
     pub(super) fn pop_expired(&mut self, log_time: LogTime) -> Option<Box<[u8]>> {
         self.first().filter(|(time, _)| *time <= log_time)?;

@@ -235,6 +235,11 @@ impl Store {
         [first, self.sessions.first_lease_ends()].into_iter().flatten().min()
     }
 
+    /// Whether more keys are past their deadline than one entry removes.
+    pub fn has_expiry_backlog(&self, log_time: LogTime) -> bool {
+        self.endings.deadlines().take_while(|time| *time <= log_time).nth(crate::limits::KEYS_ENDED_PER_ENTRY).is_some()
+    }
+
     /// Whether there is a key or a session that earlier versions of raftkv cannot read.
     pub fn has_ends(&self) -> bool {
         !self.endings.is_empty() || self.sessions.has_transacted() || self.sessions.has_singles()

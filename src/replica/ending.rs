@@ -13,15 +13,15 @@ use crate::time::{Span, Time};
 /// Removals that the leader appends.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ending {
-    /// The last one. No other follows before it is applied, or another leader's entry is in its place.
-    under_way: Option<EntryId>,
+    /// The last two, the newest first. Each is under way until it is applied, or another leader's entry is in its place.
+    last: [Option<EntryId>; 2],
     /// When to look again.
     pub(super) next: Time,
 }
 
 impl Default for Ending {
     fn default() -> Self {
-        Self { under_way: None, next: Time::NEVER }
+        Self { last: [None; 2], next: Time::NEVER }
     }
 }
 
@@ -31,7 +31,14 @@ impl Replica {
         self.ending.next = Time::NEVER;
         let (Phase::Member(raft), Some(end)) = (&self.phase, self.store.next_end()) else { return false };
         let Some(log_time) = raft.log_time(now) else { return false };
-        if self.ending.under_way.is_some_and(|id| id.term == raft.term() && id.index > self.store.applied()) {
+        let is_under_way = |id: &EntryId| id.term == raft.term() && id.index > self.store.applied();
+        let may_append = match self.ending.last.map(|id| id.filter(is_under_way)) {
+            [None, _] => true,
+            // A second one, a sync apart, lets the leader apply one while its followers apply the other.
+            [Some(id), None] => id.index <= raft.durable_index() && self.store.has_expiry_backlog(log_time),
+            [Some(_), Some(_)] => false,
+        };
+        if !may_append {
             return false;
         }
         // A few that end together go together.
@@ -58,7 +65,8 @@ impl Replica {
         let mut body = Vec::with_capacity(command.encoded_len());
         command.encode(&mut body);
         let Phase::Member(raft) = &mut self.phase else { return false };
-        self.ending.under_way = raft.propose(now, Proposal::own(EntryKind::Command, body)).ok();
-        self.ending.under_way.is_some()
+        let Ok(id) = raft.propose(now, Proposal::own(EntryKind::Command, body)) else { return false };
+        self.ending.last = [Some(id), self.ending.last[0]];
+        true
     }
 }

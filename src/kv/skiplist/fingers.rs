@@ -326,18 +326,21 @@ fn count_before<'a>(
     wanted: &Wanted<'_>,
     guess: &Cell<usize>,
 ) -> usize {
+    let is_before =
+        |at: usize| prefixes[at].cmp(&wanted.prefix()).then_with(|| node(at).key().cmp(wanted.key())).is_lt();
+    let last = guess.get();
+    let is_alike = last > 0 && prefixes.get(last - 1) == Some(&wanted.prefix());
+    if is_alike && is_before(last - 1) && (last == prefixes.len() || !is_before(last)) {
+        return last;
+    }
     let below = prefixes.partition_point(|prefix| *prefix < wanted.prefix());
     if prefixes.get(below) != Some(&wanted.prefix()) {
         return below;
     }
     let (mut from, mut to) = (below, prefixes.partition_point(|prefix| *prefix <= wanted.prefix()));
-    let (is_before, last) = (|at| node(at).key() < wanted.key(), guess.get());
-    if (from..=to).contains(&last) && (last == from || is_before(last - 1)) && (last == to || !is_before(last)) {
-        return last;
-    }
     while from < to {
         let middle = from.midpoint(to);
-        if is_before(middle) {
+        if node(middle).key() < wanted.key() {
             from = middle + 1;
         } else {
             to = middle;

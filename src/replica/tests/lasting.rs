@@ -119,7 +119,7 @@ fn c44_who_does_not_lead_keeps_nobody_waiting() {
 fn c50_keys_that_end_together_go_by_one_entry() {
     let mut rig = Rig::led(3);
     rig.write_lasting(b"a", 1_000);
-    rig.write_lasting(b"b", 1_020);
+    rig.write_lasting(b"b", 1_000 + limits::KEYS_ENDED_WAIT_MS / 2);
     let written = rig.applied();
     rig.wait(Span::millis(900));
     assert!(rig.replicas.iter().all(|replica| replica.store().keys() == 2));
@@ -129,6 +129,21 @@ fn c50_keys_that_end_together_go_by_one_entry() {
     assert_eq!(rig.applied(), written.next(), "one entry");
     rig.wait(Span::secs(120));
     assert_eq!(rig.applied(), written.next(), "nothing waits for its end any more");
+}
+
+#[test]
+fn c50_a_second_removal_is_under_way_only_for_a_backlog_and_never_a_third() {
+    for (entries, under_way) in [(1, 1), (3, 2)] {
+        let mut rig = Rig::led(3);
+        (0..entries * limits::KEYS_ENDED_PER_ENTRY).for_each(|key| rig.write_lasting(&key.to_be_bytes(), 50));
+        let written = rig.applied().0;
+        rig.cut.insert(0);
+        rig.wait(Span::millis(150));
+        assert_eq!(rig.replicas[0].raft().expect("formed").last().index.0, written + under_way);
+        rig.cut.clear();
+        rig.wait(Span::millis(500));
+        assert_eq!((rig.replicas[0].store().keys(), rig.applied().0), (0, written + entries as u64));
+    }
 }
 
 #[test]
