@@ -154,6 +154,8 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
         key_bytes_max: key_bytes_max as usize,
         value_bytes_max: value_bytes_max as usize,
         credits: bounded(typed, "credits", credits, credits.into())?,
+        clients_per_address: settings.clients_per_address.unwrap_or(0),
+        may_dump_core: settings.core_dumps.unwrap_or(true),
         pool_bytes: pool_bytes as usize,
         state_bytes_max: state_bytes_max(typed, &shape)?,
         snapshot_log_bytes: size(typed, "snapshot-log-bytes", settings.snapshot_log_bytes, limits::SNAPSHOT_LOG_BYTES)?,

@@ -39,6 +39,11 @@ pub fn random() -> io::Result<u64> {
     Ok(u64::from_ne_bytes(bytes))
 }
 
+/// Keeps the memory of the process out of core dumps, also those that are piped to a collector, and from debuggers of the same user.
+pub fn forbid_core_dumps() -> std::io::Result<()> {
+    Ok(rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?)
+}
+
 /// Lets the process open as many files as it may, since each client is one; tells how many that is.
 pub fn raise_file_limit() -> usize {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };

@@ -155,3 +155,26 @@ fn a_node_on_localhost_is_there_at_each_of_its_addresses() {
         }
     }
 }
+
+/// Whether a node with these flags dumps its core when it aborts.
+fn dumps_core(flags: &[&str]) -> bool {
+    use rustix::process::{getrlimit, kill_process, prlimit, Pid, Resource, Rlimit, Signal};
+    use std::os::unix::process::ExitStatusExt as _;
+
+    let cluster = support::Cluster::prepare("core-dumps", 1, support::Setup::default());
+    let mut node =
+        cluster.command(0).args(flags).current_dir(&cluster.dir).stderr(Stdio::null()).spawn().expect("it runs");
+    let (pid, maximum) = (Pid::from_child(&node), getrlimit(Resource::Core).maximum);
+    prlimit(Some(pid), Resource::Core, Rlimit { current: maximum, maximum }).expect("a child of this process");
+    wait_for(Duration::from_secs(60), "it listens", || support::listens(&cluster.ports.client(0)).then_some(()));
+    kill_process(pid, Signal::ABORT).expect("a child of this process");
+    node.wait().expect("it ends").core_dumped()
+}
+
+#[test]
+fn core_dumps_can_be_forbidden() {
+    if !dumps_core(&[]) {
+        return println!("SKIPPED: this system writes no core dumps");
+    }
+    assert!(!dumps_core(&["--core-dumps=false"]));
+}

@@ -180,6 +180,12 @@ settings! {
     /// Requests in progress per io thread; beyond, sockets wait [default: 16384]
     #[arg(long, env = "RAFTKV_CREDITS", value_parser = reader::<u32>("credits"), value_name = "N")]
     credits: u32,
+    /// Connections that one IP address may have at the ports for clients, handshakes included; 0: no bound [default: 0]
+    #[arg(long, env = "RAFTKV_CLIENTS_PER_ADDRESS", value_parser = reader::<u32>("clients-per-address"), value_name = "N")]
+    clients_per_address: u32,
+    /// `false`: a crash leaves no core dump, and only root can attach a debugger or profiler [default: true]
+    #[arg(long, env = "RAFTKV_CORE_DUMPS", value_parser = reader::<bool>("core-dumps"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    core_dumps: bool,
     /// Memory for the clients' read buffers, all io threads together [default: 64MiB]
     #[arg(long, env = "RAFTKV_POOL_BYTES", value_parser = reader::<Size>("pool-bytes"), value_name = "SIZE")]
     pool_bytes: Size,

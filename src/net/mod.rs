@@ -3,6 +3,7 @@
 
 pub mod accept;
 pub mod connection;
+pub mod hosts;
 pub mod http;
 pub mod listen;
 pub mod local;

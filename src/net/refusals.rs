@@ -31,6 +31,8 @@ pub enum Cause {
     Plain,
     /// The TLS handshake failed.
     Handshake,
+    /// Its address has `clients-per-address` connections.
+    Address,
 }
 
 /// Shared by all threads that have sockets; none waits for another.
@@ -48,8 +50,16 @@ struct Refused {
 
 impl Cause {
     /// All of them, in their order.
-    pub const ALL: [Cause; 7] =
-        [Cause::Limit, Cause::Http, Cause::Tls, Cause::OtherProtocol, Cause::OtherPort, Cause::Plain, Cause::Handshake];
+    pub const ALL: [Cause; 8] = [
+        Cause::Limit,
+        Cause::Http,
+        Cause::Tls,
+        Cause::OtherProtocol,
+        Cause::OtherPort,
+        Cause::Plain,
+        Cause::Handshake,
+        Cause::Address,
+    ];
 
     /// The protocol of somebody whose first bytes are no HELLO.
     pub fn of(first_bytes: &[u8]) -> Cause {
@@ -72,6 +82,7 @@ impl Cause {
             Cause::OtherPort => "other_port",
             Cause::Plain => "plain",
             Cause::Handshake => "handshake",
+            Cause::Address => "address",
         }
     }
 
@@ -82,6 +93,7 @@ impl Cause {
                 "no more can be open; raise the limit of open files (`ulimit -n`, LimitNOFILE= in a systemd unit), or look \
                  for clients that leave connections behind"
             }
+            (Cause::Address, _) => "its address has all the connections that it may; look at that host, or raise `clients-per-address`",
             (Cause::Http, _) => "HTTP was spoken; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`)",
             (Cause::Tls, _) => "TLS was spoken, and this node has `tls = off`; give it a certificate, or turn TLS off there",
             (Cause::Plain, Port::Peers) => "no TLS was spoken; all nodes need `tls = prefer` before one has `require`",

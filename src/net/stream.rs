@@ -7,6 +7,7 @@ use std::net::{Shutdown, SocketAddr};
 use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
 
+use super::hosts::{Hosts, Stay};
 use super::port::Port;
 use super::tls::Session;
 
@@ -19,6 +20,7 @@ pub struct Stream {
     transport: Transport,
     port: Port,
     remote: Remote,
+    stay: Option<Stay>,
 }
 
 #[derive(Debug)]
@@ -67,12 +69,12 @@ pub enum Received {
 impl Stream {
     /// A TCP connection with `remote`.
     pub fn plain(socket: TcpStream, port: Port, remote: SocketAddr) -> Stream {
-        Stream { transport: Transport::Plain(socket), port, remote: Remote::At(remote) }
+        Stream { transport: Transport::Plain(socket), port, remote: Remote::At(remote), stay: None }
     }
 
     /// A client's connection to the socket in the data directory.
     pub fn local(socket: UnixStream) -> Stream {
-        Stream { transport: Transport::Local(socket), port: Port::Clients, remote: Remote::Local }
+        Stream { transport: Transport::Local(socket), port: Port::Clients, remote: Remote::Local, stay: None }
     }
 
     /// Begins to connect to another node; see [`Stream::establish`].
@@ -103,6 +105,13 @@ impl Stream {
     /// The other side's address.
     pub fn remote(&self) -> Remote {
         self.remote
+    }
+
+    /// Counts a TCP connection among those of its address, once. False: these are too many.
+    pub fn count_among(&mut self, hosts: &Hosts) -> bool {
+        let (Remote::At(address), None) = (self.remote, &self.stay) else { return true };
+        self.stay = hosts.admit(address.ip());
+        self.stay.is_some()
     }
 
     /// What is proved about the other side.

@@ -176,7 +176,7 @@ impl HandshakeLoop {
 
     fn accept(&mut self, now: Time) {
         for _ in 0..self.room().min(bounds::ACCEPTS_PER_TURN) {
-            let stream = match self.pending.listeners.accept_one(now) {
+            let mut stream = match self.pending.listeners.accept_one(now) {
                 Ok(Some(stream)) => stream,
                 Ok(None) => return,
                 Err(error) => {
@@ -184,6 +184,9 @@ impl HandshakeLoop {
                     return self.process.gauges.refusals.refused(now, self.port, Cause::Limit, 1, what);
                 }
             };
+            if self.port == Port::Clients && !self.process.admits(now, &mut stream) {
+                continue;
+            }
             if self.seats.taken() >= self.share() {
                 if let Some(key) = self.most_dispensable() {
                     self.close(key);

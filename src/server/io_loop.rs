@@ -399,7 +399,10 @@ fn hand_out(
     adopted: &mut Vec<Stream>,
 ) -> (u64, io::Result<()>) {
     let (counts, mut refused) = (&process.gauges.clients, 0);
-    let accepted = listeners.accept(now, limits::CLIENT_ACCEPTS_PER_TURN, |stream| {
+    let accepted = listeners.accept(now, limits::CLIENT_ACCEPTS_PER_TURN, |mut stream| {
+        if !process.admits(now, &mut stream) {
+            return;
+        }
         if process.gauges.clients_open() >= process.clients_max {
             refused += 1;
             return;

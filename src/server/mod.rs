@@ -105,6 +105,10 @@ pub fn serve(config: Config, mut hooks: Hooks) -> Result<(), StartError> {
 /// Reads the node's files, listens, and starts the threads with the links between them.
 fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Server, StartError> {
     start_logging(&config)?;
+    if !config.may_dump_core {
+        let refused = |error| io::Error::other(format!("the system refuses `core-dumps = false`: {error}"));
+        system::forbid_core_dumps().map_err(refused).map_err(cannot_start)?;
+    }
     let files = system::raise_file_limit();
     #[cfg(feature = "sabotage")]
     arm_sabotage();

@@ -15,6 +15,8 @@ use crate::kv::Users;
 use crate::limits;
 use crate::logging;
 use crate::metrics::{Metrics, Recorder};
+use crate::net::hosts::Hosts;
+use crate::net::refusals::Cause;
 use crate::net::stream::{Origin, Remote, Stream};
 use crate::node::redis;
 use crate::pool::Pool;
@@ -46,6 +48,8 @@ pub(super) struct Process {
     pub(super) started: Time,
     /// Clients that may be connected, over all io threads.
     pub(super) clients_max: usize,
+    /// None: one address may have all of them.
+    hosts: Option<Hosts>,
 }
 
 impl Process {
@@ -65,9 +69,19 @@ impl Process {
             pool: Pool::new(config.pool_bytes),
             certificates: config.tls.as_ref().map(Certificates::new).map(Arc::new),
             started,
+            hosts: Hosts::bounded(config.clients_per_address),
             clients_max: files.saturating_sub(kept).max(1),
             config,
         }
+    }
+
+    /// Counts a new client for its address. False: it is one too many, and is to be closed.
+    pub(super) fn admits(&self, now: Time, stream: &mut Stream) -> bool {
+        let is_admitted = self.hosts.as_ref().is_none_or(|hosts| stream.count_among(hosts));
+        if !is_admitted {
+            self.gauges.refusals.closed(now, stream.port(), Cause::Address, stream);
+        }
+        is_admitted
     }
 
     /// Whether a client is kept out because anybody who reaches the port could do everything (C-60).

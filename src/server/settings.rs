@@ -68,6 +68,10 @@ pub struct Config {
     pub value_bytes_max: usize,
     /// Requests in progress per io thread (C-26).
     pub credits: u32,
+    /// Connections of clients from one IP address; 0 = no bound.
+    pub clients_per_address: u32,
+    /// The system may write the memory of the process to a file.
+    pub may_dump_core: bool,
     /// Memory for read buffers of clients.
     pub pool_bytes: usize,
     /// Bytes of the state beyond which it does not grow.
@@ -194,6 +198,8 @@ impl Config {
             ("key-bytes-max", self.key_bytes_max != new.key_bytes_max),
             ("value-bytes-max", self.value_bytes_max != new.value_bytes_max),
             ("credits", self.credits != new.credits),
+            ("clients-per-address", self.clients_per_address != new.clients_per_address),
+            ("core-dumps", self.may_dump_core != new.may_dump_core),
             ("pool-bytes", self.pool_bytes != new.pool_bytes),
             ("state-bytes-max", self.state_bytes_max != new.state_bytes_max),
             ("snapshot-log-bytes", self.snapshot_log_bytes != new.snapshot_log_bytes),

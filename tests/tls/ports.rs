@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 
 use protocol::reply::Reason;
@@ -143,6 +144,36 @@ fn c56_stalled_handshakes_are_bounded_and_end_and_keep_no_peer_out() {
     let late = metrics.lines().find_map(|line| line.strip_prefix(name)).expect("a sample");
     assert_ne!(late, "0", "it was let in before another had run out of time");
     clients.iter_mut().for_each(|socket| assert_eq!(socket.read(&mut [0]).expect("an end"), 0));
+}
+
+/// A connection from another address of loopback than the usual one.
+fn from_elsewhere(address: &str) -> TcpStream {
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
+    socket.bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into()).expect("loopback");
+    socket.connect(&address.parse::<SocketAddr>().expect("an address").into()).expect("it listens");
+    socket.set_read_timeout(Some(crate::LONG)).expect("an option");
+    socket.into()
+}
+
+#[test]
+fn c56_an_address_has_a_bound_with_and_without_tls() {
+    const BOUND: &str = "--clients-per-address=8";
+    for has_tls in [false, true] {
+        let mut cluster = prepare("tls-address", 1, &Holder::authority(), &["--tls=prefer", BOUND]);
+        if !has_tls {
+            cluster.set_flags(&[BOUND]);
+            cluster.client_flags.clear();
+        }
+        let cluster = start(cluster);
+        let connect = || from_elsewhere(&cluster.ports.client(0));
+        let mut open: Vec<_> = (0..8).map(|_| connect()).collect();
+        open.iter_mut().for_each(|socket| drop(greet(socket).expect("within the bound")));
+        greet(connect()).expect_err("one too many");
+        until("the log names the remedy", || log(&cluster, 0).contains("raise `clients-per-address`"));
+        cli(&cluster, &["put", "another", "address"]);
+        open.pop();
+        until("its place is free", || greet(connect()).is_ok());
+    }
 }
 
 #[test]
