@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use client::{Access, Client, Command, LogLevel, Reason, Reply, Request, Settings, SnapshotFetch, Start, Status};
 use protocol::members::{MemberAction, MemberChange};
+use protocol::password::Password;
 use protocol::request::{Scan, ViewId};
 use protocol::users::Rights;
 use protocol::watch::Watch;
@@ -61,7 +62,7 @@ fn answer(stream: &mut TcpStream) -> Option<(Status, Reason)> {
 /// Sends the request in one packet with the user's login.
 fn is_permitted(address: &str, user: Option<&str>, request: &Request<'_>) -> bool {
     let mut stream = greeted(address);
-    let login = user.map(|user| encoded(1, &Request::Login { user, password: PASSWORD.as_bytes() }));
+    let login = user.map(|user| encoded(1, &Request::Login { user, password: Password(PASSWORD.as_bytes()) }));
     stream.write_all(&[login.unwrap_or_default(), encoded(2, request)].concat()).expect("the server reads");
     if user.is_some() {
         assert_eq!(answer(&mut stream), Some((Status::Ok, Reason::None)));
@@ -89,7 +90,7 @@ fn sample(kind: Kind) -> (Request<'static>, &'static str) {
         Kind::Leases => (Request::Leases { after: SessionId(0) }, "-++++"),
         Kind::Unwatch => (Request::Unwatch(RequestId(1)), "+++++"),
         Kind::Users => (Request::Users, "+++++"),
-        Kind::Login => (Request::Login { user: "none", password: PASSWORD.as_bytes() }, "+++++"),
+        Kind::Login => (Request::Login { user: "none", password: Password(PASSWORD.as_bytes()) }, "+++++"),
         Kind::SnapshotTake => (Request::TakeSnapshot, "----+"),
         Kind::LogLevel => (Request::LogLevel(LogLevel::Reset), "----+"),
         Kind::Lead => (Request::Lead(Some(node)), "----+"),
@@ -144,7 +145,7 @@ fn c62_nothing_behind_a_refused_login_is_executed() {
         let mut stream = greeted(&cluster.ports.client(0));
         let put = encoded(2, &Request::Write(Command::Put { key: b"k", value: b"v" }));
         stream
-            .write_all(&[encoded(1, &Request::Login { user: "app", password }), put].concat())
+            .write_all(&[encoded(1, &Request::Login { user: "app", password: Password(password) }), put].concat())
             .expect("the server reads");
         assert_ne!(answer(&mut stream).expect("an answer").0, Status::Ok);
         assert_eq!(answer(&mut stream), None);

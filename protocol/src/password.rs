@@ -18,6 +18,16 @@ const TAG_AT: usize = 24;
 const MEMORY_KIB: RangeInclusive<u32> = 19 * 1024..=64 * 1024;
 const PASSES: RangeInclusive<u32> = 2..=4;
 
+/// A password as it was typed. `Debug` does not show it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Password<'a>(pub &'a [u8]);
+
+impl fmt::Debug for Password<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Password(..)")
+    }
+}
+
 /// A salted hash with its cost.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PasswordHash([u8; PASSWORD_HASH_BYTES]);

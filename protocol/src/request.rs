@@ -3,6 +3,7 @@
 use crate::command::Command;
 use crate::ids::{Index, NodeId, RequestId, Sequence, SessionId};
 use crate::members::MemberChange;
+use crate::password::Password;
 use crate::watch::Watch;
 
 /// Bytes of the request header, with which the payload of every request begins.
@@ -98,7 +99,7 @@ pub enum Request<'a> {
         /// The user's name.
         user: &'a str,
         /// At most [`crate::password::PASSWORD_BYTES_MAX`].
-        password: &'a [u8],
+        password: Password<'a>,
     },
     /// A read of the users: [`crate::users::UserList`].
     Users,

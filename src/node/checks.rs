@@ -54,7 +54,7 @@ pub(super) fn check(
         Request::Watch(_) | Request::Unwatch(_) => Ok(()),
         Request::Scan(_) | Request::CloseView(_) | Request::Status => Ok(()),
         Request::TakeSnapshot | Request::LogLevel(_) | Request::Lead(_) => Ok(()),
-        Request::Login { user, password } if user.len() > NAME_BYTES_MAX || password.len() > PASSWORD_BYTES_MAX => {
+        Request::Login { user, password } if user.len() > NAME_BYTES_MAX || password.0.len() > PASSWORD_BYTES_MAX => {
             Err((Status::BadRequest, Reason::LoginFailed, "no user has so long a name or password"))
         }
         Request::Members | Request::Leases { .. } | Request::Login { .. } | Request::Users => Ok(()),

@@ -331,7 +331,7 @@ impl RequestTable {
             Wire::Status => return Taken::Status(header.request),
             Wire::Members => return Taken::Members(header.request),
             Wire::Login { user, password } => {
-                self.log_in(now, connection, header.request, user, password);
+                self.log_in(now, connection, header.request, user, password.0);
                 return Taken::Done;
             }
             Wire::Users => Want::Users,

@@ -98,7 +98,7 @@ fn answer<'a>(script: &Script, request: Request<'a>) -> (Status, Reason, ReplyBo
     let body = match (script, request) {
         (Script::Refuses(status, reason), _) => return (*status, *reason, ReplyBody::Empty),
         (Script::Follows(_), _) => return (Status::Redirect, Reason::NotLeader, ReplyBody::Empty),
-        (_, Request::Login { password, .. }) if password != SECRET.as_bytes() => {
+        (_, Request::Login { password, .. }) if password.0 != SECRET.as_bytes() => {
             return (Status::BadRequest, Reason::LoginFailed, ReplyBody::Empty);
         }
         (_, Request::Write(Command::OpenSession | Command::OfferSession)) => {

@@ -10,6 +10,7 @@ use crate::frame::{self, Frame, Out, HEADER_BYTES};
 use crate::ids::{Index, NodeId, RequestId, Sequence, SessionId};
 use crate::kind::{Group, Kind};
 use crate::members::MemberChange;
+use crate::password::Password;
 use crate::request::{
     Incoming, LogLevel, ReadMode, Request, RequestHeader, Scan, ViewId, REQUEST_HEADER_BYTES, WRITE_HEAD_BYTES,
 };
@@ -108,7 +109,7 @@ impl<'a> Request<'a> {
                 Self::Unwatch(watch) => out.put_u64_le(watch.0),
                 Self::Leases { after } => out.put_u64_le(after.0),
                 Self::Status | Self::TakeSnapshot | Self::Members | Self::Users => {}
-                Self::Login { user, password } => {
+                Self::Login { user, password: Password(password) } => {
                     put_bytes(out, user.as_bytes());
                     put_bytes(out, password);
                 }
@@ -143,7 +144,9 @@ impl<'a> Request<'a> {
             Kind::LogLevel => Self::LogLevel(LogLevel::decode(&mut fields)?),
             Kind::Lead => Self::Lead(Some(fields.u32("member")?).filter(|member| *member != ANYBODY).map(NodeId)),
             Kind::Members => Self::Members,
-            Kind::Login => Self::Login { user: fields.text("user name")?, password: fields.bytes("password")? },
+            Kind::Login => {
+                Self::Login { user: fields.text("user name")?, password: Password(fields.bytes("password")?) }
+            }
             Kind::Users => Self::Users,
             Kind::Leases => Self::Leases { after: SessionId(fields.u64("last lease")?) },
             Kind::MemberChange => Self::ChangeMembers(MemberChange::decode(&mut fields)?),
@@ -178,7 +181,9 @@ impl<'a> Request<'a> {
             Self::Unwatch(_) | Self::Leases { .. } => REQUEST_HEADER_BYTES + 8,
             Self::Status | Self::TakeSnapshot | Self::Members | Self::Users => REQUEST_HEADER_BYTES,
             Self::ChangeMembers(change) => REQUEST_HEADER_BYTES + change.encoded_len(),
-            Self::Login { user, password } => REQUEST_HEADER_BYTES + bytes_len(user) + bytes_len(password),
+            Self::Login { user, password: Password(password) } => {
+                REQUEST_HEADER_BYTES + bytes_len(user) + bytes_len(password)
+            }
             Self::Lead(_) => REQUEST_HEADER_BYTES + 4,
             Self::LogLevel(wanted) => REQUEST_HEADER_BYTES + LOG_LEVEL_FIXED_BYTES + bytes_len(wanted.parts().1),
         }

@@ -12,6 +12,7 @@ use raftkv_protocol::frame::{split, Frame};
 use raftkv_protocol::kind::{Group, Kind};
 use raftkv_protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
 use raftkv_protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
+use raftkv_protocol::password::Password;
 use raftkv_protocol::reply::{
     Answer, Build, Detail, Effect, Fate, Item, KeyEnd, LeaderHint, MemberStatus, NodeStatus, OpenLease, Page, Reason,
     RefusedOperation, Reply, ReplyBody, ReplyHeader, Role, SessionTerms, Status, TakenSnapshot, Versioned,
@@ -297,7 +298,7 @@ impl OwnedRequest {
             }
             Self::Get(key) => Request::Get { key },
             Self::GetEnd(key) => Request::GetEnd { key },
-            Self::Login(user, password) => Request::Login { user, password },
+            Self::Login(user, password) => Request::Login { user, password: Password(password) },
             Self::Users => Request::Users,
             Self::Leases(after) => Request::Leases { after: SessionId(*after) },
             Self::Command(encoded) => Request::Write(Command::decode(encoded).expect("it is a command")),
@@ -358,7 +359,7 @@ impl OwnedRequest {
                 Self::Command(encoded)
             }
             Request::GetEnd { key } => Self::GetEnd(key.to_vec()),
-            Request::Login { user, password } => Self::Login(user.to_owned(), password.to_vec()),
+            Request::Login { user, password: Password(password) } => Self::Login(user.to_owned(), password.to_vec()),
             Request::Users => Self::Users,
             Request::Leases { after } => Self::Leases(after.0),
             Request::Watch(Watch { from, to, start, cluster, keys_only }) => {

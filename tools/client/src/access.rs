@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::format::Hello;
+use protocol::password::Password;
 use protocol::request::{Request, RequestHeader};
 use protocol::RequestId;
 
@@ -80,7 +81,7 @@ impl Access {
         hello.encode(out);
         if let Some(login) = &self.login {
             let header = RequestHeader { request: LOGIN, ..RequestHeader::default() };
-            Request::Login { user: &login.user, password: &login.password }.encode(&header, out);
+            Request::Login { user: &login.user, password: Password(&login.password) }.encode(&header, out);
         }
     }
 
