@@ -1,7 +1,7 @@
 //! The operating system's files.
 
 use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Read as _};
+use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -123,11 +123,11 @@ pub(super) fn lock_dir(dir: &Path) -> Result<fs::File, LockError> {
 /// Bytes that the calling thread made the kernel write to disk since it was started, page cache included;
 /// `None` where the kernel does not tell.
 pub fn thread_bytes_written() -> Option<u64> {
-    let mut text = [0; 512]; // seven lines of a name and a number; no allocation, the log's thread asks under load
-    let len = fs::File::open("/proc/thread-self/io").and_then(|mut file| file.read(&mut text)).ok()?;
-    let text = std::str::from_utf8(&text[..len]).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("write_bytes:"))?;
-    line.trim().parse().ok()
+    // Not from /proc, which is closed to a process with `core-dumps = false`.
+    let mut usage = std::mem::MaybeUninit::<libc::rusage>::zeroed();
+    // SAFETY: the call writes to one valid rusage, of which zeroes are a value too.
+    let (result, usage) = unsafe { (libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr()), usage.assume_init()) };
+    u64::try_from(usage.ru_oublock).ok().filter(|_| result == 0).map(|blocks| blocks * 512)
 }
 
 #[cfg(test)]

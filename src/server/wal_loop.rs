@@ -236,7 +236,7 @@ impl WriteAmplification {
         WriteAmplification { counted: stats, looked: Time(0), warned: false }
     }
 
-    /// Counts what was written since the last look, a few times a second at most (it reads a file of /proc).
+    /// Counts what was written since the last look, a few times a second at most (it takes a system call).
     fn look(&mut self, recorder: &mut Recorder, writer: &LogWriter, now: Time, quiet: bool) {
         if !quiet && now - self.looked < Span::millis(500) {
             return;

@@ -168,6 +168,8 @@ fn settings() -> Config {
         key_bytes_max: limits::KEY_BYTES_MAX,
         value_bytes_max: limits::VALUE_BYTES_MAX,
         credits: limits::CREDITS,
+        clients_per_address: 0,
+        may_dump_core: true,
         pool_bytes: limits::POOL_BYTES.default as usize,
         state_bytes_max: u64::MAX,
         snapshot_log_bytes: limits::SNAPSHOT_LOG_BYTES.default,
