@@ -321,6 +321,16 @@ impl File {
         }
     }
 
+    /// As [`File::allocate`] for a file that has blocks up to `from`, and only where the file system can do it without writing.
+    pub fn allocate_unwritten(&self, from: u64, to: u64) -> io::Result<()> {
+        match &self.inner {
+            FileInner::Real(file) => {
+                Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), from, to - from)?)
+            }
+            FileInner::Virtual(handle) => handle.allocate(to),
+        }
+    }
+
     /// Makes the file shorter and frees its blocks behind. Never of a file that is mapped.
     pub fn truncate(&self, bytes: u64) -> io::Result<()> {
         match &self.inner {

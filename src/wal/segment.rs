@@ -50,7 +50,7 @@ pub(super) fn is_segment(name: &Path) -> bool {
     digits.is_some_and(|digits| digits.len() == 16 && digits.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// A new segment on its way: a file that is filled with zeroes, under a name that is no segment's.
+/// A new segment on its way: a file that is given its blocks, all of which read as zeroes, under a name that is no segment's.
 ///
 /// The zeroes are written in small pieces ([`limits::SEGMENT_FILL_BYTES`]), because the page cache keeps the pieces in which
 /// a file was written: a file filled by large writes is cached in large folios, and what is charged for a small append is a
@@ -107,7 +107,7 @@ impl Unfinished {
     /// written, which draws on the reserve (C-41).
     pub(super) fn allocate(&mut self, bytes: u64) -> Result<(), WalError> {
         let end = self.header.bytes.min(self.filled + bytes);
-        if self.file.allocate(end).is_err() {
+        if self.file.allocate_unwritten(self.filled, end).is_err() {
             return self.fill(bytes);
         }
         self.filled = end;
