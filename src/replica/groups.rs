@@ -20,16 +20,18 @@ use crate::limits;
 use crate::time::{Span, Time};
 
 const WAIT_MAX: Span = Span::micros(limits::PROPOSALS_WAIT_US);
-/// A gathering lasts at most so many times as long as the commit before it.
+/// A gathering lasts at most so many times as long as the commit before it. The thread's timer rounds that up to milliseconds.
 const COMMITS_WAITED: u64 = 2;
 /// One of so many answered clients is not waited for: the slowest would set the pace.
 const STRAGGLERS: usize = 32;
 /// A gathering pays if writes arrive so many times as fast as during the commit before it.
 const RUSH: u64 = 2;
-/// Gatherings in a row that may fail after a pause: crowds take a few to merge.
-const TRUST_MIN: u32 = 3;
-/// The same after many that paid: a stall of the clients is no reason for a pause.
-const TRUST_MAX: u32 = 16;
+/// Writers are expected only if they were there at each of so many commits: an occasional one does not come back.
+const COMMITS_REMEMBERED: usize = 4;
+/// Trust after a pause: crowds take a few gatherings to merge.
+const TRUST_MIN: u64 = 4;
+/// Trust after many gatherings that paid: one stall of the clients is no reason for a pause.
+const TRUST_MAX: u64 = 32;
 /// Commits without a gathering in the first pause. Each further pause is twice as long.
 const PAUSE_MIN: u32 = 32;
 /// In the longest pause, so that trials delay fewer than one group in a hundred.
@@ -52,6 +54,8 @@ pub(super) struct Groups {
     under_way: VecDeque<Group>,
     /// Only while no group is under way.
     gathering: Option<Gathering>,
+    /// Writes that were answered or waited at each of the last commits, the newest first.
+    writers: [usize; COMMITS_REMEMBERED],
     trust: Trust,
 }
 
@@ -76,8 +80,8 @@ struct Gathering {
 /// Whether gathering is worth a try.
 #[derive(Debug)]
 struct Trust {
-    /// Failures until the next pause; at least one.
-    left: u32,
+    /// Rises by one with each gathering that pays, and falls by the loss of any other. At 0 a pause begins.
+    left: u64,
     /// Commits until the pause is over.
     pause: u32,
     next_pause: u32,
@@ -108,16 +112,21 @@ impl Groups {
     pub(super) fn look(&mut self, now: Time, commit: Index, waiting: usize) {
         let ended = self.gathering.take_if(|gathering| now >= gathering.until() || waiting >= gathering.expected);
         if let Some(gathering) = ended.filter(|_| waiting > 0) {
-            self.trust.judge(gathering.has_paid(now, waiting));
+            self.trust.judge(gathering.loss(now, waiting));
         }
         let (mut answered, mut took) = (0, Span::ZERO);
         while let Some(group) = self.under_way.front().filter(|group| group.last <= commit) {
             (answered, took) = (answered + group.writes, now.since(group.proposed));
             self.under_way.pop_front();
         }
-        let expected = waiting + answered - answered / STRAGGLERS;
-        let is_idle = answered > 0 && self.under_way.is_empty();
-        if is_idle && self.trust.allows() && (2..limits::PROPOSALS_WAITING_MAX).contains(&expected) {
+        if answered == 0 || !self.under_way.is_empty() {
+            return;
+        }
+        self.writers.rotate_right(1);
+        self.writers[0] = waiting + answered;
+        let steady = self.writers.into_iter().min().unwrap_or(0);
+        let expected = steady - steady / STRAGGLERS;
+        if self.trust.allows() && expected > waiting.max(1) && expected < limits::PROPOSALS_WAITING_MAX {
             self.gathering = Some(Gathering { begun: now, commit: took, early: waiting, expected });
         }
     }
@@ -146,10 +155,12 @@ impl Gathering {
         self.begun + self.commit.times(COMMITS_WAITED).min(WAIT_MAX)
     }
 
-    /// The writes came in time, and in a rush: as an effect of the answers.
-    fn has_paid(&self, now: Time, waiting: usize) -> bool {
-        let (early, late) = (self.early as u64, waiting.saturating_sub(self.early) as u64);
-        now < self.until() && self.commit.times(late) >= now.since(self.begun).times(RUSH * early)
+    /// The wait, in commits; none if it has paid: the writes came in time, and in a rush, as an effect of the answers.
+    fn loss(&self, now: Time, waiting: usize) -> Option<u64> {
+        let (early, late, waited) =
+            (self.early as u64, waiting.saturating_sub(self.early) as u64, now.since(self.begun));
+        let has_paid = now < self.until() && self.commit.times(late) >= waited.times(RUSH * early);
+        (!has_paid).then(|| waited.0.div_ceil(self.commit.0.max(1)))
     }
 }
 
@@ -167,8 +178,8 @@ impl Trust {
         is_over
     }
 
-    fn judge(&mut self, has_paid: bool) {
-        self.left = if has_paid { TRUST_MAX.min(self.left + 1) } else { self.left - 1 };
+    fn judge(&mut self, loss: Option<u64>) {
+        self.left = loss.map_or(TRUST_MAX.min(self.left + 1), |loss| self.left.saturating_sub(loss));
         match self.left {
             0 => {
                 *self = Self { left: TRUST_MIN, pause: self.next_pause, next_pause: PAUSE_MAX.min(2 * self.next_pause) }

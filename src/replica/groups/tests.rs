@@ -7,7 +7,6 @@ use super::*;
 use crate::random::SplitMix64;
 
 const COMMIT_US: u64 = 500;
-const STEP_US: u64 = 5;
 
 fn at(us: u64) -> Time {
     Time(0) + Span::micros(us)
@@ -30,31 +29,47 @@ struct Tally {
 }
 
 impl Leader {
-    /// Serves writes that arrive at `first` for ten seconds. `again`: how long after a commit the client of its nth answer writes again.
-    fn serve(&mut self, first: impl Iterator<Item = u64>, mut again: impl FnMut(u64) -> Option<u64>) -> Tally {
-        let mut arrivals: BinaryHeap<_> = first.map(|us| Reverse(self.now_us + us)).collect();
-        let (mut tally, mut waiting, mut is_delayed) = (Tally::default(), 0, false);
-        let (mut commit, mut commits_at) = (self.last, 0);
-        for _ in 0..10_000_000 / STEP_US {
-            self.now_us += STEP_US;
+    fn without_gathering() -> Leader {
+        let mut leader = Leader::default();
+        leader.groups.trust.pause = u32::MAX;
+        leader
+    }
+
+    /// Ten seconds of `clients` with one write each, so far away, and of so many other writes a second at random moments.
+    fn serve(&mut self, clients: u64, round_trip_us: u64, per_second: u64) -> Tally {
+        let mut random = SplitMix64::new(per_second);
+        let once = (0..10 * per_second).map(|_| (random.below(10_000_000), false));
+        let first = (0..clients).map(|client| (client * 137, true)).chain(once);
+        let mut arrivals: BinaryHeap<_> = first.map(|(us, returns)| Reverse((self.now_us + us, returns))).collect();
+        let (mut tally, mut waiting, mut group, mut is_delayed) = (Tally::default(), Vec::new(), Vec::new(), false);
+        let (end, mut commits_at, mut timer) = (self.now_us + 10_000_000, u64::MAX, u64::MAX);
+        while self.now_us < end {
+            self.now_us = arrivals.peek().map_or(end, |Reverse((us, _))| *us).min(commits_at).min(timer);
             let now = at(self.now_us);
-            while arrivals.peek().is_some_and(|Reverse(us)| *us <= self.now_us) {
-                arrivals.pop();
-                waiting += 1;
+            while arrivals.peek().is_some_and(|Reverse((us, _))| *us <= self.now_us) {
+                waiting.extend(arrivals.pop().map(|Reverse((_, returns))| returns));
             }
             if self.now_us == commits_at {
-                arrivals.extend((0..self.last - commit).filter_map(&mut again).map(|us| Reverse(commits_at + us)));
-                tally.writes += self.last - commit;
-                commit = self.last;
+                tally.writes += group.len() as u64;
+                let returning = group.drain(..).filter(|returns| *returns).count() as u64;
+                arrivals.extend((0..returning).map(|nth| Reverse((commits_at + round_trip_us + 3 * nth, true))));
+                commits_at = u64::MAX;
             }
-            self.groups.look(now, Index(commit), waiting);
-            if waiting == 0 || self.groups.hold(now, waiting).is_some() {
-                is_delayed |= waiting > 0 && commit == self.last;
+            self.groups.look(now, Index(self.last - group.len() as u64), waiting.len());
+            let hold = self.groups.hold(now, waiting.len());
+            // As epoll's.
+            timer =
+                hold.map_or(u64::MAX, |hold| self.now_us + hold.until.since(now).as_micros().next_multiple_of(1_000));
+            if waiting.is_empty() || hold.is_some() {
+                is_delayed |= !waiting.is_empty() && group.is_empty();
                 continue;
             }
-            assert_eq!(commit, self.last, "one group at a time");
-            self.last += std::mem::take(&mut waiting) as u64;
-            (commit + 1..=self.last).for_each(|index| self.groups.add(Index(index)));
+            assert!(group.is_empty(), "one group at a time");
+            for returns in waiting.drain(..) {
+                self.last += 1;
+                self.groups.add(Index(self.last));
+                group.push(returns);
+            }
             self.groups.close(now);
             commits_at = self.now_us + COMMIT_US;
             tally.groups += 1;
@@ -63,15 +78,12 @@ impl Leader {
         tally
     }
 
-    /// Clients with one write each, so far away.
     fn closed_loop(&mut self, clients: u64, round_trip_us: u64) -> Tally {
-        self.serve((0..clients).map(|client| client * 137), |nth| Some(round_trip_us + 3 * nth))
+        self.serve(clients, round_trip_us, 0)
     }
 
-    /// Writes at random moments.
     fn open_loop(&mut self, per_second: u64) -> Tally {
-        let mut random = SplitMix64::new(per_second);
-        self.serve((0..10 * per_second).map(|_| random.draw() % 10_000_000), |_| None)
+        self.serve(0, 0, per_second)
     }
 }
 
@@ -102,13 +114,21 @@ fn writes_at_their_own_pace_are_hardly_ever_delayed() {
 }
 
 #[test]
-fn distant_clients_lose_nothing() {
-    for round_trip_us in [400, 700, 900, 1_500, 5_000] {
-        let mut without = Leader::default();
-        without.groups.trust.pause = u32::MAX;
-        let [with, without] = [Leader::default(), without].map(|mut leader| leader.closed_loop(32, round_trip_us));
-        assert!(with.writes * 100 >= without.writes * 95, "{round_trip_us}: {with:?}, {without:?}");
+fn no_mix_of_near_distant_and_occasional_writers_loses_much() {
+    let mut losers = Vec::new();
+    for clients in [1, 2, 8, 32, 200] {
+        for round_trip_us in [50, 400, 700, 900, 1_500, 5_000] {
+            for per_second in [0, 30, 300, 3_000] {
+                let serve = |mut leader: Leader| leader.serve(clients, round_trip_us, per_second).writes;
+                let percent = 100 * serve(Leader::default()) / serve(Leader::without_gathering());
+                // The price that D-42 names: where groups cost no processor time, a wait of about a commit or more is a loss.
+                let least =
+                    if (COMMIT_US * 9 / 10..=2 * COMMIT_US).contains(&(round_trip_us + 3 * clients)) { 85 } else { 90 };
+                losers.extend((percent < least).then_some((clients, round_trip_us, per_second, percent)));
+            }
+        }
     }
+    assert_eq!(losers, []);
 }
 
 #[test]
@@ -122,7 +142,7 @@ fn the_leader_follows_a_change_of_the_load() {
 
 /// Entries 1 to 4, proposed at the start.
 fn under_way() -> Groups {
-    let mut groups = Groups::default();
+    let mut groups = Groups { writers: [5; COMMITS_REMEMBERED], ..Groups::default() };
     (1..=4).for_each(|index| groups.add(Index(index)));
     assert_eq!(groups.hold(at(0), 0), None, "the writes of one turn go together");
     groups.close(at(0));
