@@ -10,11 +10,13 @@ use protocol::Index;
 
 type Model = BTreeMap<Vec<u8>, u64>;
 
-/// Keys of three kinds: any bytes, those that begin alike, and short ones.
+/// Keys of any bytes, those that begin alike for less or more than a sequel, those that end in zeroes, and short ones.
 fn key(number: u64) -> Vec<u8> {
-    match number % 3 {
+    match number % 5 {
         0 => number.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_be_bytes().repeat(2),
         1 => format!("customers/{number:08}").into_bytes(),
+        2 => format!("customers/of/the/year/{number:06}").into_bytes(),
+        3 => [format!("zeroes/{}", number / 100).into_bytes(), vec![0; number as usize % 100 / 5]].concat(),
         _ => format!("{number:x}").into_bytes(),
     }
 }

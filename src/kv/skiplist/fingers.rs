@@ -24,23 +24,45 @@ const CACHE_LINE: usize = 64;
 pub(super) struct Fingers {
     /// [`Wanted::prefix`] of each chunk's first key.
     firsts: Vec<u64>,
+    /// The sequels of these.
+    sequels: Vec<Sequel>,
     /// None is empty.
     chunks: Vec<Owned>,
     /// Where chunks lie: in huge pages once they are many, as the nodes.
     blocks: Blocks,
-    /// The last results of [`count_before`] among equal prefixes: for chunks, and within one.
+    /// The last results of [`count_before`] that sequels have decided: among chunks, and within one.
     guesses: [Cell<usize>; 2],
 }
 
 // SAFETY: it is read by whoever owns the list, and nothing in it is bound to a thread.
 unsafe impl Send for Fingers {}
 
+/// Bytes 8 to 23 of a key, filled up with zeroes. They order keys with equal prefixes, such as `sessions/...`, without a
+/// look at their nodes, and lie apart from the prefixes, so that other keys do not fetch them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Sequel([u8; 16]);
+
+impl Sequel {
+    fn of(key: &[u8]) -> Self {
+        let (mut sequel, rest) = (Self::default(), key.get(size_of::<u64>()..).unwrap_or_default());
+        let len = rest.len().min(sequel.0.len());
+        sequel.0[..len].copy_from_slice(&rest[..len]);
+        sequel
+    }
+
+    fn number(self) -> u128 {
+        u128::from_be_bytes(self.0)
+    }
+}
+
+#[repr(C)]
 struct Chunk {
     len: usize,
     /// [`Wanted::prefix`] of the keys.
     prefixes: [u64; CHUNK],
     nodes: [NonNull<Node>; CHUNK],
     heights: [u8; CHUNK],
+    sequels: [Sequel; CHUNK],
 }
 
 /// A chunk, initialised, in a block of its [`Fingers`], which alone have it.
@@ -70,7 +92,7 @@ impl Fingers {
         for (chunks, wanted) in chunks.iter_mut().zip(wanted) {
             *chunks = self.count_chunks_before(wanted);
             if let Some(chunk) = chunks.checked_sub(1) {
-                self.chunks[chunk].prefetch();
+                self.chunks[chunk].prefetch(self.firsts[chunk] == wanted.prefix());
             }
         }
         for ((node, wanted), chunks) in heads.iter_mut().zip(wanted).zip(chunks) {
@@ -96,8 +118,7 @@ impl Fingers {
         let mut place = self.place(&wanted);
         if self.chunks.is_empty() {
             let chunk = self.new_chunk(node.pointer());
-            self.chunks.push(chunk);
-            self.firsts.push(wanted.prefix());
+            self.insert_chunk(0, chunk);
         }
         if self.chunks[place.chunk].len == CHUNK {
             // Keys that come in ascending order leave full chunks behind them.
@@ -105,14 +126,13 @@ impl Fingers {
             let kept = if is_last { CHUNK } else { CHUNK / 2 };
             let mut rest = self.new_chunk(node.pointer());
             self.chunks[place.chunk].split_off(kept, &mut rest);
-            self.firsts.insert(place.chunk + 1, rest.prefixes[0]);
-            self.chunks.insert(place.chunk + 1, rest);
+            self.insert_chunk(place.chunk + 1, rest);
             if place.at > kept || is_last {
                 place = Place { chunk: place.chunk + 1, at: place.at - kept };
             }
         }
         self.chunks[place.chunk].insert(place.at, wanted.prefix(), node);
-        self.firsts[place.chunk] = self.chunks[place.chunk].prefixes[0];
+        self.note_first(place.chunk);
     }
 
     /// Takes a node out, if it is tall enough to be among them.
@@ -131,7 +151,7 @@ impl Fingers {
             self.drop_chunk(place.chunk);
             return;
         }
-        self.firsts[place.chunk] = chunk.prefixes[0];
+        self.note_first(place.chunk);
         // Two that are nearly empty become one.
         self.join(place.chunk);
         if let Some(previous) = place.chunk.checked_sub(1) {
@@ -152,14 +172,31 @@ impl Fingers {
     /// Without fingers. `any` fills the places that are none.
     fn new_chunk(&mut self, any: NonNull<Node>) -> Owned {
         let chunk = self.blocks.take(Layout::new::<Chunk>()).cast::<Chunk>();
-        let empty = Chunk { len: 0, prefixes: [0; CHUNK], nodes: [any; CHUNK], heights: [0; CHUNK] };
+        let empty = Chunk {
+            len: 0,
+            prefixes: [0; CHUNK],
+            nodes: [any; CHUNK],
+            heights: [0; CHUNK],
+            sequels: [Sequel::default(); CHUNK],
+        };
         // SAFETY: the block is ours alone, and as large and as aligned as a chunk.
         unsafe { chunk.as_ptr().write(empty) };
         Owned(chunk)
     }
 
+    fn insert_chunk(&mut self, at: usize, chunk: Owned) {
+        self.firsts.insert(at, chunk.prefixes[0]);
+        self.sequels.insert(at, chunk.sequels[0]);
+        self.chunks.insert(at, chunk);
+    }
+
+    fn note_first(&mut self, chunk: usize) {
+        (self.firsts[chunk], self.sequels[chunk]) = (self.chunks[chunk].prefixes[0], self.chunks[chunk].sequels[0]);
+    }
+
     fn drop_chunk(&mut self, chunk: usize) {
         self.firsts.remove(chunk);
+        self.sequels.remove(chunk);
         let Owned(chunk) = self.chunks.remove(chunk);
         // SAFETY: it came from these blocks, and nobody has it any more; it needs no drop.
         unsafe { self.blocks.give(chunk.cast(), Layout::new::<Chunk>()) };
@@ -208,19 +245,18 @@ impl Fingers {
 
     /// Chunks whose first key comes before the wanted one.
     fn count_chunks_before(&self, wanted: &Wanted<'_>) -> usize {
-        count_before(&self.firsts, |chunk| self.chunks[chunk].node(0), wanted, &self.guesses[0])
+        count_before(&self.firsts, &self.sequels, |chunk| self.chunks[chunk].node(0), wanted, &self.guesses[0])
     }
 
     #[cfg(test)]
     pub(super) fn keys(&self) -> Vec<Vec<u8>> {
-        let chunks = self.chunks.iter().zip(&self.firsts);
-        let nodes = chunks.flat_map(|(chunk, first)| {
-            assert_eq!(chunk.prefixes[0], *first);
-            (0..chunk.len).map(|at| (chunk.prefixes[at], chunk.node(at)))
+        let nodes = self.chunks.iter().enumerate().flat_map(|(number, chunk)| {
+            assert_eq!((chunk.prefixes[0], chunk.sequels[0]), (self.firsts[number], self.sequels[number]));
+            (0..chunk.len).map(|at| (chunk.prefixes[at], chunk.sequels[at], chunk.node(at)))
         });
         nodes
-            .map(|(prefix, node)| {
-                assert_eq!(prefix, Wanted::new(node.key()).prefix());
+            .map(|(prefix, sequel, node)| {
+                assert_eq!((prefix, sequel), (Wanted::new(node.key()).prefix(), Sequel::of(node.key())));
                 node.key().to_vec()
             })
             .collect()
@@ -241,21 +277,24 @@ impl Chunk {
     }
 
     /// Asks the processor to fetch what a search looks at.
-    fn prefetch(&self) {
+    fn prefetch(&self, with_sequels: bool) {
         let from: *const Self = self;
-        (0..size_of::<[u64; CHUNK]>() + size_of::<usize>()).step_by(CACHE_LINE).for_each(|at| {
+        let bytes = if with_sequels { size_of::<Self>() } else { std::mem::offset_of!(Self, nodes) };
+        (0..bytes).step_by(CACHE_LINE).for_each(|at| {
             prefetch(from.cast::<i8>().wrapping_add(at));
         });
     }
 
     fn count_before(&self, wanted: &Wanted<'_>, guess: &Cell<usize>) -> usize {
-        count_before(&self.prefixes[..self.len], |at| self.node(at), wanted, guess)
+        count_before(&self.prefixes[..self.len], &self.sequels, |at| self.node(at), wanted, guess)
     }
 
     fn insert(&mut self, at: usize, prefix: u64, node: NodeRef<'_>) {
         self.prefixes.copy_within(at..self.len, at + 1);
         self.nodes.copy_within(at..self.len, at + 1);
         self.heights.copy_within(at..self.len, at + 1);
+        self.sequels.copy_within(at..self.len, at + 1);
+        self.sequels[at] = Sequel::of(node.key());
         let height = u8::try_from(node.height()).expect("LEVELS fits");
         (self.prefixes[at], self.nodes[at], self.heights[at]) = (prefix, node.pointer(), height);
         self.len += 1;
@@ -265,6 +304,7 @@ impl Chunk {
         self.prefixes.copy_within(at + 1..self.len, at);
         self.nodes.copy_within(at + 1..self.len, at);
         self.heights.copy_within(at + 1..self.len, at);
+        self.sequels.copy_within(at + 1..self.len, at);
         self.len -= 1;
     }
 
@@ -283,13 +323,20 @@ impl Chunk {
         self.prefixes[self.len..len].copy_from_slice(&other.prefixes[first..other.len]);
         self.nodes[self.len..len].copy_from_slice(&other.nodes[first..other.len]);
         self.heights[self.len..len].copy_from_slice(&other.heights[first..other.len]);
+        self.sequels[self.len..len].copy_from_slice(&other.sequels[first..other.len]);
         self.len = len;
     }
 }
 
 impl Default for Fingers {
     fn default() -> Self {
-        Self { firsts: Vec::new(), chunks: Vec::new(), blocks: Blocks::new(), guesses: Default::default() }
+        Self {
+            firsts: Vec::new(),
+            sequels: Vec::new(),
+            chunks: Vec::new(),
+            blocks: Blocks::new(),
+            guesses: Default::default(),
+        }
     }
 }
 
@@ -318,26 +365,35 @@ impl DerefMut for Owned {
     }
 }
 
-/// How many keys come before the wanted one: their prefixes are there, in order, and a key is looked at only where those are
-/// equal. There the last result is tried first: keys that begin alike often come in order, as in an import or when they expire.
+/// How many keys come before the wanted one: their prefixes and sequels are there, in order, and a key is looked at only where those are
+/// equal. The last result is tried first: keys that begin alike often come in order, as in an import or when they expire.
 fn count_before<'a>(
     prefixes: &[u64],
+    sequels: &[Sequel],
     node: impl Fn(usize) -> NodeRef<'a>,
     wanted: &Wanted<'_>,
     guess: &Cell<usize>,
 ) -> usize {
-    let is_before =
-        |at: usize| prefixes[at].cmp(&wanted.prefix()).then_with(|| node(at).key().cmp(wanted.key())).is_lt();
     let last = guess.get();
-    let is_alike = last > 0 && prefixes.get(last - 1) == Some(&wanted.prefix());
-    if is_alike && is_before(last - 1) && (last == prefixes.len() || !is_before(last)) {
-        return last;
+    if last > 0 && prefixes.get(last - 1) == Some(&wanted.prefix()) {
+        let (own, head) =
+            ((wanted.prefix(), Sequel::of(wanted.key()).number()), |at: usize| (prefixes[at], sequels[at].number()));
+        if head(last - 1) < own && (last == prefixes.len() || own < head(last)) {
+            return last;
+        }
     }
     let below = prefixes.partition_point(|prefix| *prefix < wanted.prefix());
     if prefixes.get(below) != Some(&wanted.prefix()) {
         return below;
     }
-    let (mut from, mut to) = (below, prefixes.partition_point(|prefix| *prefix <= wanted.prefix()));
+    let alike = &sequels[below..prefixes.partition_point(|prefix| *prefix <= wanted.prefix())];
+    let own = Sequel::of(wanted.key());
+    let less = alike.partition_point(|sequel| sequel.number() < own.number());
+    if alike.get(less) != Some(&own) {
+        guess.set(below + less);
+        return below + less;
+    }
+    let (mut from, mut to) = (below + less, below + alike.partition_point(|sequel| sequel.number() <= own.number()));
     while from < to {
         let middle = from.midpoint(to);
         if node(middle).key() < wanted.key() {
@@ -346,6 +402,5 @@ fn count_before<'a>(
             to = middle;
         }
     }
-    guess.set(from);
     from
 }
