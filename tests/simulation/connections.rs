@@ -14,6 +14,7 @@ use raftkv::time::Time;
 
 use crate::oracle::violated;
 use crate::random::Random;
+use crate::redis::{self, RedisClient};
 
 /// Generous: the simulator's frames are small.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
@@ -33,6 +34,7 @@ pub struct Connections {
     batch: Vec<Request>,
     due: Vec<Answer>,
     random: Random,
+    pub redis: Option<RedisClient>,
 }
 
 struct Open {
@@ -47,7 +49,13 @@ pub struct Outgoing {
 }
 
 impl Connections {
-    pub fn new(reader: Reader, published: Arc<Published>, credits: u32, random: Random) -> Self {
+    pub fn new(
+        reader: Reader,
+        published: Arc<Published>,
+        credits: u32,
+        random: Random,
+        redis: Option<RedisClient>,
+    ) -> Self {
         let sizes = SizeLimits { key_bytes_max: limits::KEY_BYTES_MAX, value_bytes_max: limits::VALUE_BYTES_MAX };
         Self {
             table: RequestTable::new(0, published, credits, sizes),
@@ -59,6 +67,7 @@ impl Connections {
             batch: Vec::new(),
             due: Vec::new(),
             random,
+            redis,
         }
     }
 
@@ -83,7 +92,7 @@ impl Connections {
     }
 
     pub fn has_all_credits(&self) -> bool {
-        self.table.credits() == self.credits_max
+        self.table.credits() == self.credits_max && self.redis.as_ref().is_none_or(RedisClient::is_idle)
     }
 
     /// Whether a turn would do something now.
@@ -95,6 +104,7 @@ impl Connections {
             is_first
         };
         !self.batch.is_empty()
+            || self.redis.as_ref().is_some_and(RedisClient::wants_turn)
             || self.open.values().any(|open| open.owed.has_postponed())
             || self.unread.iter().any(|(connection, frame)| is_first(connection) && self.table.may_take(frame))
     }
@@ -122,6 +132,9 @@ impl Connections {
             assert_eq!(taken, Taken::Done, "the simulator's clients ask nothing of a process");
             send(id, &replies, out);
         }
+        if let Some(redis) = &mut self.redis {
+            redis.take(now, &mut self.table, &mut self.batch, &self.reader.pin());
+        }
         self.table.permit_by_lease(|| now, &mut self.due);
         self.table.tend_watches(now, &mut self.batch);
         self.table.end_turn(&mut self.batch);
@@ -145,6 +158,10 @@ impl Connections {
         let pinned = self.reader.pin();
         for answer in self.due.drain(..) {
             let id = answer.connection();
+            if let Some(redis) = self.redis.as_mut().filter(|_| id == redis::CONNECTION) {
+                redis.hear(answer, &mut self.table);
+                continue;
+            }
             let Some(open) = find(&mut self.open, id) else {
                 self.table.discard(answer, &mut self.batch);
                 continue;

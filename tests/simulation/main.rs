@@ -41,6 +41,7 @@ mod promises;
 mod queue;
 mod random;
 mod recorder;
+mod redis;
 mod runs;
 mod scenario;
 mod schedule;
@@ -166,6 +167,21 @@ mod sabotage {
 
     use super::*;
     use shrink::{invariant, shrink};
+
+    #[test]
+    fn sabotage_of_redis_clients_is_found() {
+        for (bug, broken) in [
+            (Bug::ForwardedTwice, "C-69"),
+            (Bug::UnknownIsLoading, "C-23"),
+            (Bug::PermitOutlivesPacket, "real-time order"),
+        ] {
+            arm(Some(bug));
+            let mut profiles = (0..500).map(Profile::short).filter(|profile| profile.redis);
+            let line = profiles.find_map(|profile| runs::run(profile).err());
+            arm(None);
+            assert!(line.as_ref().is_some_and(|line| line.contains(broken)), "{bug:?}: {line:?}");
+        }
+    }
 
     #[test]
     fn sabotage_is_shrunk_to_a_few_faults() {

@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::command::{Command, Operation, SINGLE_WRITE_LEVEL};
 use protocol::configuration::Configuration;
 use protocol::entry::{Entry, EntryHeader, EntryKind};
+use protocol::program::{Instruction, Op};
 use protocol::reply::Versioned;
 use protocol::transaction::{Action, Ends, Fact, Lasts, Step, StepResult, Transaction};
 use protocol::{Index, LogTime, SessionId};
 use raftkv::kv::{Executed, Fate, Outcome, Refusal, Reply};
 use raftkv::limits;
 
+use crate::oracle::violated;
 use crate::tenant::Permissions;
 
 #[derive(Default)]
@@ -32,6 +34,8 @@ pub struct Model {
     /// Entries that were copies and did nothing.
     pub copies: u64,
     pub permissions: Permissions,
+    /// The revision of each value that a Redis client has set.
+    pub set_by_redis: BTreeMap<Vec<u8>, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -162,6 +166,19 @@ impl Model {
                 }
                 _ => Outcome::SessionExpired,
             },
+            Command::Program(program) => {
+                let Some(Instruction { key, op: Op::Set(value, _), .. }) = program.instructions().next() else {
+                    unreachable!("Redis clients only set")
+                };
+                if let Some(first) = self.set_by_redis.insert(value.to_vec(), revision.0) {
+                    violated(
+                        "C-69: a forwarded write is executed once",
+                        u32::MAX,
+                        format!("at {first} and {revision}"),
+                    );
+                }
+                self.operate(revision.0, now, &Command::Update { key, value })
+            }
             Command::RemoveEnded => {
                 self.remove_ended(revision.0, now);
                 Outcome::Ended

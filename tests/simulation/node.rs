@@ -24,6 +24,7 @@ use crate::network::ConnectionNumber;
 use crate::peers::Arrived;
 use crate::profile::Profile;
 use crate::random::Random;
+use crate::redis::RedisClient;
 use crate::transfers::Bulk;
 
 pub const DATA: &str = "/data";
@@ -137,8 +138,11 @@ impl Node {
             replica.set_reads_by(self.random.pick(&[Auto, Auto, Auto, Lease, Lease, Lease, Lease, Round]));
         }
         let random = Random::of(profile.seed, &format!("connections {} {}", self.id, self.life));
+        let redis = profile
+            .redis
+            .then(|| RedisClient::new(Random::of(profile.seed, &format!("redis {} {}", self.id, self.life))));
         self.process = Some(Process {
-            connections: Connections::new(reader, replica.published(), profile.credits, random),
+            connections: Connections::new(reader, replica.published(), profile.credits, random, redis),
             replica,
             preparer: wal.preparer(),
             writer: LogWriter::new(wal),

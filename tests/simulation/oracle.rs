@@ -391,6 +391,11 @@ impl Oracle {
         }
     }
 
+    /// The same of a value alone.
+    pub fn never_written(&mut self, value: Vec<u8>) {
+        self.never.push(value);
+    }
+
     /// At the end: what was said never to be executed was not.
     pub fn check_never(&self) {
         for value in &self.never {

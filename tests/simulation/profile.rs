@@ -87,6 +87,8 @@ pub struct Profile {
     pub ends: bool,
     /// `default` is restricted, and permissions change.
     pub users: bool,
+    /// Each node has a Redis client.
+    pub redis: bool,
     /// Most operations are increments, all in sessions, and every unknown end is asked about.
     pub increments: bool,
 }
@@ -126,7 +128,7 @@ impl Profile {
         let (rot, misdirected, wipes, old_disks) = (harms(), harms(), harms(), harms());
         let drawn = Self::draw(seed);
         let (founders, changes) = (drawn.nodes, false);
-        Self { beyond: true, rot, misdirected, wipes, old_disks, founders, changes, ..drawn }
+        Self { beyond: true, redis: false, rot, misdirected, wipes, old_disks, founders, changes, ..drawn }
     }
 
     /// A short seed whose clocks stall for longer than the lease's margin: some read is to be stale.
@@ -150,6 +152,7 @@ impl Profile {
             // All else only keeps the cluster from serving.
             loss: 0,
             stragglers: 0,
+            redis: false,
             changes: false,
             kills: false,
             power_cuts: false,
@@ -177,6 +180,7 @@ impl Profile {
             increments: true,
             ends: false,
             users: false,
+            redis: false,
             sleeper: false,
             copies: 200,
             abandons: 200,
@@ -252,12 +256,20 @@ impl Profile {
             sleeper,
             ends: Random::of(seed, "ends").chance(400),
             users: Random::of(seed, "users").chance(200),
+            redis: false,
             increments: false,
             founders: 0,
             changes: r.chance(300),
         }
         .with_founders()
         .with_read_leases()
+        .with_redis()
+    }
+
+    /// Forwarding relies on TCP: unlike Raft's messages, its frames must arrive once and in order, or their connection must end.
+    fn with_redis(self) -> Self {
+        let is_tcp = !self.reorder && self.loss == 0 && self.duplicates == 0 && self.stragglers == 0;
+        Self { redis: is_tcp && Random::of(self.seed, "redis").chance(750), ..self }
     }
 
     /// Half of the seeds use leases, most of these with clocks that use the margin up.

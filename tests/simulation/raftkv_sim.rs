@@ -36,6 +36,7 @@ mod promises;
 mod queue;
 mod random;
 mod recorder;
+mod redis;
 mod runs;
 mod scenario;
 mod schedule;

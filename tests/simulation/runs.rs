@@ -45,6 +45,8 @@ const MARKS: &[&str] = &[
     "raft: told to lead",
     "raft: transfer given up",
     "replica: writes held back for a snapshot",
+    "simulation: Redis write answered",
+    "simulation: Redis write unknown",
     "simulation: an old disk is refused",
     "simulation: damage refused",
     "simulation: damage set aside",

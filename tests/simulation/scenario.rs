@@ -83,7 +83,7 @@ profile! {
     seed is_short nodes clients keys think turmoil delay reorder loss duplicates stragglers sync slow_sync fault_every kills power_cuts
     all_at_once partitions pauses resets chases clock_jumps failed_syncs hung_disks full_disks rot misdirected wipes
     old_disks early_harm beyond drift_ppm bulk_step segment_bytes snapshot_log_bytes value_bytes view_bytes tail_bytes uncommitted_bytes append_bytes
-    inflight_messages credits patience copies abandons sleeper increments founders changes ends users clock_stall read_leases
+    inflight_messages credits patience copies abandons sleeper increments founders changes ends users redis clock_stall read_leases
 }
 
 impl fmt::Display for Scenario {
@@ -100,8 +100,14 @@ impl Scenario {
     /// Reads what was written. Err: the line that is not understood.
     pub fn parse(text: &str) -> Result<Self, String> {
         // What older files do not name is off.
-        let profile =
-            Profile { ends: false, users: false, clock_stall: Span::ZERO, read_leases: false, ..Profile::draw(0) };
+        let profile = Profile {
+            ends: false,
+            users: false,
+            redis: false,
+            clock_stall: Span::ZERO,
+            read_leases: false,
+            ..Profile::draw(0)
+        };
         let mut scenario = Scenario { profile, schedule: Vec::new(), bug: None };
         for line in text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
             let words: Vec<&str> = line.split_whitespace().collect();
