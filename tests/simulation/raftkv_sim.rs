@@ -77,6 +77,9 @@ struct Args {
     /// Run seeds whose clients count, until so many increments were executed; with --seed and 1 only that one.
     #[arg(long, conflicts_with_all = ["seeds", "minutes", "short"])]
     increments: Option<u64>,
+    /// Run only seeds that draw these numbers, named as in a scenario: `--only users=1,nodes=3`.
+    #[arg(long, requires = "minutes", value_delimiter = ',', value_name = "NAME=NUMBER", value_parser = named_number)]
+    only: Vec<(String, u64)>,
     /// Threads, each with seeds of its own.
     #[arg(long, default_value_t = 1)]
     jobs: u64,
@@ -120,6 +123,11 @@ struct Args {
     verbose: bool,
 }
 
+fn named_number(text: &str) -> Result<(String, u64), &'static str> {
+    let pair = text.split_once('=').and_then(|(name, number)| Some((name.to_owned(), number.parse().ok()?)));
+    pair.filter(|(name, number)| scenario::set(&mut Profile::draw(0), name, *number)).ok_or("no number of a profile")
+}
+
 static VERBOSE: AtomicBool = AtomicBool::new(false);
 
 fn verbose() -> bool {
@@ -156,12 +164,13 @@ fn main() -> ExitCode {
     if args.seeds.is_none() && args.minutes.is_none() && args.increments.is_none_or(|count| count == 1) {
         return one(profile(first));
     }
+    let is_selective = !runs::ONLY.get_or_init(|| args.only).is_empty();
     println!("seeds from {first}");
     let end = args.minutes.map(|minutes| Instant::now() + Duration::from_secs(minutes * 60));
     let totals =
         run_all(Plan { first, seeds: args.seeds, end, increments: args.increments, jobs: args.jobs.max(1), profile });
     print!("{totals}");
-    let gaps = if profile(first).is_short { Vec::new() } else { totals.gaps() };
+    let gaps = if is_selective || profile(first).is_short { Vec::new() } else { totals.gaps() };
     gaps.iter().for_each(|gap| println!("SIM GAP {gap}"));
     // Once more, and last: of a long output only the end may be kept.
     totals.failures.iter().for_each(|line| println!("{line}"));

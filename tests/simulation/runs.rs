@@ -19,6 +19,8 @@ use crate::world::{World, WHERE};
 
 /// One seed in so many is run twice, and must be the same run.
 const TWICE_EVERY: u64 = 50;
+/// A search for a seed with the numbers of [`ONLY`] ends after so many.
+const PASSED_OVER_MAX: usize = 1_000_000;
 /// What a seed must have done to count.
 const SAFETY_MIN: Span = Span::secs(120);
 pub const COMPLETED_MIN: u64 = 2_000;
@@ -243,6 +245,8 @@ pub fn run_all(plan: Plan) -> Totals {
 
 /// The deliberate bug that is armed in all threads.
 pub static ARMED: OnceLock<String> = OnceLock::new();
+/// Seeds are passed over unless their profiles have these numbers.
+pub static ONLY: OnceLock<Vec<(String, u64)>> = OnceLock::new();
 /// The file of the scenario that is replayed.
 pub static SCENARIO: OnceLock<String> = OnceLock::new();
 
@@ -266,10 +270,19 @@ fn replay(profile: &Profile) -> String {
     format!("cargo run --profile sim{feature} --example raftkv-sim -- {what}{bug}")
 }
 
+fn is_wanted(profile: &Profile) -> bool {
+    let numbers = crate::scenario::numbers(profile);
+    ONLY.get().into_iter().flatten().all(|(name, number)| numbers.iter().any(|drawn| *drawn == (name, *number)))
+}
+
 fn run_seeds(first: u64, profile: fn(u64) -> Profile, more: impl Fn(&Totals) -> bool) -> Totals {
     let mut totals = Totals::default();
+    let mut seeds = first..;
     while more(&totals) {
-        let seed = first + totals.seeds;
+        let Some(seed) = seeds.by_ref().take(PASSED_OVER_MAX).find(|seed| is_wanted(&profile(*seed))) else {
+            totals.failures.push("SIM FAIL no seed draws the numbers of --only".to_owned());
+            break;
+        };
         let mut result = run(profile(seed));
         if let (Ok(summary), 0) = (&result, totals.seeds % TWICE_EVERY) {
             totals.twice += 1;
