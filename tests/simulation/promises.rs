@@ -49,6 +49,8 @@ impl World {
         let stored = process.writer.wal().meta();
         let holds = match &envelope.message {
             Message::PreVote { .. } | Message::PreVoteReply { .. } => true,
+            // Its term is the receiver's, as an address.
+            Message::Forward { .. } => true,
             Message::Format(format) => stored.format.as_ref() == Some(format),
             Message::RequestVote { .. } => self.has_voted(id, term.0, envelope.from),
             Message::RequestVoteReply { granted: true } => self.has_voted(id, term.0, envelope.to),

@@ -40,6 +40,8 @@ pub struct RedisClient {
     /// No reply is from before this revision: that of any answer before the packet, or of the reply before.
     floor: u64,
     next_packet: Time,
+    /// There were no users at its first packet: a write that was taken as `default` may be applied when that is restricted.
+    predates_users: Option<bool>,
 }
 
 impl RedisClient {
@@ -56,6 +58,7 @@ impl RedisClient {
             asked: VecDeque::new(),
             floor: 0,
             next_packet: Time(0),
+            predates_users: None,
         }
     }
 
@@ -73,6 +76,7 @@ impl RedisClient {
             return;
         }
         (self.next_packet, self.floor) = (now + Span(self.random.around(PAUSE.0)), oracle.floor());
+        self.predates_users.get_or_insert(oracle.model.permissions.are_initial());
         for _ in 0..self.random.between(1, COMMANDS_PER_PACKET_MAX) {
             let value = self.random.chance(600).then(|| format!("redis{:x}", self.random.next()));
             let command = value.as_ref().map_or(format!("GET {KEY}"), |value| format!("SET {KEY} {value}"));
@@ -106,8 +110,11 @@ impl RedisClient {
         while !rest.is_empty() {
             let reply = resp::reply(&mut rest).expect("a whole reply");
             let is_refused = reply.starts_with("-LOADING") || reply.starts_with("-OOM");
+            let is_denied = reply.starts_with("-NOPERM")
+                && self.predates_users == Some(true)
+                && oracle.model.permissions.are_restricted();
             match self.asked.pop_front().expect("each reply has its command") {
-                Some(value) if is_refused => oracle.never_written(value.into_bytes()),
+                Some(value) if is_refused || is_denied => oracle.never_written(value.into_bytes()),
                 Some(_) if reply.starts_with("-ERR outcome unknown") => {
                     raftkv::mark!("simulation: Redis write unknown")
                 }

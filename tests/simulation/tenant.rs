@@ -177,11 +177,22 @@ impl Tenant {
 }
 
 impl Permissions {
+    pub fn are_initial(&self) -> bool {
+        self.setup == 0
+    }
+
+    pub fn are_restricted(&self) -> bool {
+        self.setup == SETUP.len()
+    }
+
     /// Whether the entry is denied.
     pub fn deny(&self, user: UserId, command: &Command<'_>) -> bool {
         let is_tenants = command.operation().is_some_and(|operation| operation.key() == TENANT_KEY);
         let may_write = self.tenant.is_some_and(|(id, rights)| id == user && rights.contains(Rights::WRITE));
-        is_tenants && self.setup == SETUP.len() && user != UserId::LOCAL && !may_write
+        (is_tenants || matches!(command, Command::Program(_)))
+            && self.are_restricted()
+            && user != UserId::LOCAL
+            && !may_write
     }
 
     /// Takes a committed change. Those that are refused change nothing here either.

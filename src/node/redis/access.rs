@@ -77,13 +77,18 @@ impl Call<'_, '_> {
             .or_else(|halt| ["auth", "hello", "quit", "reset"].contains(&command.name).then_some(()).ok_or(halt))
     }
 
-    /// The user for the connection's entries. A node that has just started knows it once it has caught up, as it has for a read.
+    /// The user for the connection's entries. A node that has just started knows it once it has caught up, as it has for a read. A node
+    /// that lags may not know a certificate's user either, so it catches up once before it takes that for `default`.
     #[inline]
     pub(super) fn writer(&mut self) -> Done<UserId> {
-        if let Some(user) = self.turn.table.writer(self.turn.connection.owed) {
-            return Ok(user);
+        let owed = &mut *self.turn.connection.owed;
+        match self.turn.table.writer(owed) {
+            Some(UserId::ANONYMOUS) if !self.client.has_caught_up && owed.caller.has_credentials() => {}
+            Some(user) => return Ok(user),
+            None => {}
         }
         self.permitted()?;
+        self.client.has_caught_up = true;
         Ok(self.reader().1)
     }
 

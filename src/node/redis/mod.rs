@@ -116,6 +116,8 @@ pub struct Client {
     drains: bool,
     /// A write was taken since bytes last arrived.
     has_written: bool,
+    /// The node knows all users that are older than this connection.
+    has_caught_up: bool,
     transaction: Option<transaction::Transaction>,
     /// The conditions of the next EXEC.
     watched: ProgramBuilder,
@@ -216,6 +218,7 @@ impl FrontEnd {
             writes: VecDeque::new(),
             drains: false,
             has_written: false,
+            has_caught_up: false,
             transaction: None,
             watched: ProgramBuilder::default(),
             walk: None,
