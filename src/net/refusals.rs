@@ -184,7 +184,7 @@ mod tests {
         let counts = |port| refusals.counts(port).map(|(_, count)| count).collect::<Vec<_>>();
         assert_eq!(
             (counts(Port::Clients), counts(Port::Peers)),
-            (vec![0, 7, 0, 0, 0, 0, 0], vec![1, 0, 0, 0, 0, 0, 0])
+            (vec![0, 7, 0, 0, 0, 0, 0, 0], vec![1, 0, 0, 0, 0, 0, 0, 0])
         );
     }
 }

@@ -1,5 +1,6 @@
 //! What the threads of a process share: the settings, and what each of them publishes for replies and the admin pages.
 
+use std::io::Write as _;
 use std::sync::Arc;
 
 use protocol::members::Members;
@@ -16,6 +17,7 @@ use crate::limits;
 use crate::logging;
 use crate::metrics::{Metrics, Recorder};
 use crate::net::hosts::Hosts;
+use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::stream::{Origin, Remote, Stream};
 use crate::node::redis;
@@ -80,6 +82,10 @@ impl Process {
         let is_admitted = self.hosts.as_ref().is_none_or(|hosts| stream.count_among(hosts));
         if !is_admitted {
             self.gauges.refusals.closed(now, stream.port(), Cause::Address, stream);
+            // Released native clients take a refused HELLO for another version, and would not try again.
+            if self.certificates.is_none() && matches!(stream.port(), Port::Redis | Port::RedisCluster) {
+                let _ = stream.write(b"-ERR max number of clients reached for this address (clients-per-address)\r\n");
+            }
         }
         is_admitted
     }

@@ -161,7 +161,7 @@ fn c56_an_address_has_a_bound_with_and_without_tls() {
     for has_tls in [false, true] {
         let mut cluster = prepare("tls-address", 1, &Holder::authority(), &["--tls=prefer", BOUND]);
         if !has_tls {
-            cluster.set_flags(&[BOUND]);
+            cluster.set_flags(&[BOUND, "--listen-redis", &cluster.ports.client(1)]);
             cluster.client_flags.clear();
         }
         let cluster = start(cluster);
@@ -169,6 +169,10 @@ fn c56_an_address_has_a_bound_with_and_without_tls() {
         let mut open: Vec<_> = (0..8).map(|_| connect()).collect();
         open.iter_mut().for_each(|socket| drop(greet(socket).expect("within the bound")));
         greet(connect()).expect_err("one too many");
+        if !has_tls {
+            let said = std::io::read_to_string(from_elsewhere(&cluster.ports.client(1))).expect("a reason");
+            assert!(said.starts_with("-ERR max number of clients"), "{said}");
+        }
         until("the log names the remedy", || log(&cluster, 0).contains("raise `clients-per-address`"));
         cli(&cluster, &["put", "another", "address"]);
         open.pop();

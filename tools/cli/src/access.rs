@@ -181,7 +181,7 @@ pub(crate) fn name(denial: Denial) -> &'static str {
 pub(crate) fn hint(denial: Denial) -> &'static str {
     match denial {
         Denial::TlsRequired => "--tls-ca or RAFTKV_TLS_CA names the cluster's authority; that of `raftkv dev --tls` is raftkv-dev/tls/ca.crt",
-        Denial::TlsUnavailable => "leave --tls-ca and RAFTKV_TLS_CA away, or enable `tls` on the node",
+        Denial::TlsUnavailable => "leave --tls-ca and RAFTKV_TLS_CA away, or enable `tls` on the node; if it has TLS, its log says why it closes connections",
         Denial::NodeAuthority => "--tls-ca must hold the authority that has issued the node's certificate",
         Denial::NodeName => "use one of the certificate's names in --endpoints, or as --tls-server-name",
         Denial::ClientCertificate => "--tls-cert names a certificate from the cluster's authority; `raftkv certificate new NAME` issues one",
