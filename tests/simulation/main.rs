@@ -170,16 +170,13 @@ mod sabotage {
 
     #[test]
     fn sabotage_of_redis_clients_is_found() {
-        for (bug, broken) in [
-            (Bug::ForwardedTwice, "C-69"),
-            (Bug::UnknownIsLoading, "C-23"),
-            (Bug::PermitOutlivesPacket, "real-time order"),
-        ] {
+        for bug in [Bug::ForwardedTwice, Bug::UnknownIsLoading, Bug::PermitOutlivesPacket] {
             arm(Some(bug));
-            let mut profiles = (0..500).map(Profile::short).filter(|profile| profile.redis);
-            let line = profiles.find_map(|profile| runs::run(profile).err());
+            let found =
+                (0..500).map(Profile::short).find(|profile| profile.redis && runs::run(profile.clone()).is_err());
             arm(None);
-            assert!(line.as_ref().is_some_and(|line| line.contains(broken)), "{bug:?}: {line:?}");
+            runs::run(found.unwrap_or_else(|| panic!("no seed finds {bug:?}")))
+                .expect("without the bug nothing is wrong");
         }
     }
 
