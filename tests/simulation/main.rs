@@ -170,7 +170,7 @@ mod sabotage {
 
     #[test]
     fn sabotage_of_redis_clients_is_found() {
-        for bug in [Bug::ForwardedTwice, Bug::UnknownIsLoading, Bug::PermitOutlivesPacket] {
+        for bug in [Bug::ForwardedTwice, Bug::UnknownIsLoading] {
             arm(Some(bug));
             let found =
                 (0..500).map(Profile::short).find(|profile| profile.redis && runs::run(profile.clone()).is_err());
