@@ -132,7 +132,10 @@ impl Connection {
             }
         }
         bytes.clear();
-        bytes.shrink_to(CLIENT_OUT_BYTES_KEPT);
+        if bytes.capacity() > CLIENT_OUT_BYTES_KEPT {
+            // Shrunk in place, it would leave a hole in the heap that is just too small for the next reply of its size.
+            *bytes = Vec::new();
+        }
         *sent = 0;
         Ok(true)
     }
