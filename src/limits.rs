@@ -409,8 +409,10 @@ pub const SNAPSHOT_RETRY_MS_MIN: u64 = 200;
 pub const SNAPSHOT_RETRY_MS_MAX: u64 = 2_000;
 
 /// Bytes of commands in one batch from an io thread to the raft thread; beyond, writes wait in their sockets. With the
-/// raft thread's own bound this keeps what is decoded and not in the log at three batches per io thread.
+/// raft thread's own bound this keeps what is decoded and not in the log at three such batches per io thread.
 pub const IO_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Batches on their way from one thread to another. All but two are small ([`PROPOSALS_DEFERRED_BYTES_MAX`]).
+pub const LINK_BATCHES_MAX: usize = 16;
 /// Requests in such a batch that hold no credit (the pages and the end of a view); beyond, they wait in their sockets, too.
 pub const IO_BATCH_UNCREDITED_MAX: usize = 4 * 1024;
 
@@ -427,6 +429,9 @@ pub const RAFT_SPARE_VECTORS_MAX: usize = 2 * MEMBERS_MAX;
 pub const RAFT_SPARE_ENTRIES_MAX: usize = 2 * 1024;
 /// Recent entries that Raft keeps in memory for its followers, in bytes; the rest is read from the log by the bulk worker.
 pub const RAFT_TAIL_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Applied entries that no follower lacks get one part in so many of that, 256 KiB: their memory is still in the processor's cache when it
+/// is used again.
+pub const RAFT_TAIL_SPARE_SHARE: usize = 256;
 /// Bytes that a leader has appended and that are not committed, or not durable on itself; at this bound the reading of
 /// clients pauses (C-26).
 pub const RAFT_UNCOMMITTED_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -489,6 +494,8 @@ pub const READY_BEHIND_ENTRIES_MAX: u64 = 10_000;
 /// Keys that are looked for beside each other: so many walks hide the time that memory takes, and their nodes fit the
 /// nearest cache.
 pub const WARM_KEYS: usize = 16;
+/// The table in which the skip list's writer finds keys that are written again: up to 327,680 of them.
+pub const SHORTCUT_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// How long a risen commit index waits for entries to ride with, in microseconds; without any it is told to the followers
 /// on its own. Short beside what a follower's read costs anyway, long beside the time between two appends under load.
 pub const COMMIT_NOTICE_US: u64 = 2_000;

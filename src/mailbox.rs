@@ -1,4 +1,4 @@
-//! The one way between threads: a link of three reusable batches, and a parked flag per sleeping thread.
+//! The one way between threads: a link of reusable batches, and a parked flag per sleeping thread.
 //!
 //! ```text
 //!  producer                                  consumer
@@ -6,7 +6,7 @@
 //!          (never blocks)   <-- back -----             gives it back
 //! ```
 //!
-//! Three batches exist per link: one being filled, at most two travelling. A sender with none free keeps filling, so a
+//! One batch is being filled, and at most two urgent ones travel. A sender that may not send keeps filling, so a
 //! queue needs no other bound, a send cannot fail or block, and load makes batches bigger instead of queues longer.
 //!
 //! A thread that sleeps owns one [`Parking`], whatever the number of its links. It says that it is about to sleep, looks
@@ -15,21 +15,22 @@
 //! The same protocol wakes a sender that was [`Flush::Busy`] when a batch comes back.
 //!
 //! A consumer that will wake soon anyway, and has no use for a link's batches before, may say so ([`Receiver::defer_below`]):
-//! then [`Sender::flush_deferrable`] lets it sleep.
+//! then [`Sender::flush_deferrable`] lets it sleep. Batches that may wait are small, so more of them may travel.
 
 mod park;
 mod ring;
 mod sync;
 
+use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 pub use park::{Parking, ThreadPark, Wake};
-use ring::Ring;
+use ring::{Ring, SLOTS};
 use sync::{fence, AtomicBool, AtomicUsize, Ordering};
 
-/// Batches that exist per link: one filling, at most two travelling.
-const BATCHES: usize = 3;
+/// Urgent batches that travel at a time.
+const URGENT_MAX: usize = 2;
 
 /// What travels over a link: vectors that keep their capacity.
 pub trait Batch: Default + Send {
@@ -56,7 +57,7 @@ pub enum Flush {
     Sent,
     /// There was nothing to send.
     Empty,
-    /// Both others travel: keep filling. The consumer wakes this thread's [`Parking`] when one comes back; then flush again.
+    /// Too many travel: keep filling. The consumer wakes this thread's [`Parking`] when one comes back; then flush again.
     Busy,
 }
 
@@ -66,9 +67,9 @@ struct Rings<B> {
     forward: Ring<B>,
     /// Emptied batches, on their way back.
     back: Ring<B>,
-    /// The sender holds something to send and found no free batch. Written by the sender alone.
+    /// The sender holds something to send and may not send it. Written by the sender alone.
     starved: AtomicBool,
-    /// The least weight of a batch that wakes the receiver. Written by the receiver alone.
+    /// The least weight of all travelling batches that wakes the receiver. Written by the receiver alone.
     threshold: AtomicUsize,
     consumer: Arc<Parking>,
     producer: Arc<Parking>,
@@ -78,6 +79,10 @@ struct Rings<B> {
 pub struct Sender<B: Batch> {
     link: Arc<Rings<B>>,
     filling: B,
+    /// The weights of the batches that have not come back, oldest first; none for an urgent one.
+    travelling: VecDeque<Option<usize>>,
+    /// Batches that have come back. The newest is filled next, so that few of them grow.
+    free: Vec<B>,
 }
 
 /// The consumer's end of a link.
@@ -102,10 +107,8 @@ pub fn link<B: Batch>(consumer: Arc<Parking>, producer: Arc<Parking>) -> (Sender
         consumer,
         producer,
     });
-    for _ in 1..BATCHES {
-        link.back.push(B::default());
-    }
-    (Sender { link: Arc::clone(&link), filling: B::default() }, Receiver { link })
+    let (travelling, free) = (VecDeque::with_capacity(SLOTS), Vec::with_capacity(SLOTS));
+    (Sender { link: Arc::clone(&link), filling: B::default(), travelling, free }, Receiver { link })
 }
 
 impl<B: Batch> Sender<B> {
@@ -119,8 +122,8 @@ impl<B: Batch> Sender<B> {
         self.flush_deferrable(|_| None)
     }
 
-    /// As [`Sender::flush`], but the consumer is not woken for a batch whose `weight` is below its threshold; a batch without a weight is
-    /// urgent. The last batch that can travel always wakes it, so nothing urgent is ever stuck behind those that wait.
+    /// As [`Sender::flush`], but the consumer is not woken while the batches on their way weigh less than its threshold; one without a
+    /// `weight` is urgent. The last batch that can travel always wakes it, so nothing urgent is ever stuck behind those that wait.
     pub fn flush_deferrable(&mut self, weight: impl FnOnce(&B) -> Option<usize>) -> Flush {
         if self.filling.is_empty() {
             return Flush::Empty;
@@ -129,7 +132,8 @@ impl<B: Batch> Sender<B> {
             return Flush::Busy;
         };
         let full = std::mem::replace(&mut self.filling, fresh);
-        let weight = weight(&full).filter(|_| !self.link.back.is_empty());
+        self.travelling.push_back(weight(&full));
+        let weight = self.travelling.iter().copied().sum::<Option<usize>>().filter(|_| self.has_room());
         self.link.forward.push(full);
         // Between the push and the two flags; partner: the fence in `Parking::may_sleep`.
         fence(Ordering::SeqCst);
@@ -141,13 +145,21 @@ impl<B: Batch> Sender<B> {
 
     /// Something is filled and could be sent: one of the things to look at before sleeping (see [`Parking::may_sleep`]).
     pub fn can_flush(&self) -> bool {
-        !self.filling.is_empty() && !self.link.back.is_empty()
+        !self.filling.is_empty() && (self.has_room() || !self.link.back.is_empty())
+    }
+
+    fn has_room(&self) -> bool {
+        self.travelling.len() < SLOTS && self.travelling.iter().filter(|weight| weight.is_none()).count() < URGENT_MAX
     }
 
     /// A free batch; without one, says so to the receiver. No fence is needed here: the sender's own [`Parking`] has
     /// one between this and its last look ([`Sender::can_flush`]), which the receiver's in [`Taken`]'s `drop` partners.
     fn fresh(&mut self) -> Option<B> {
-        let fresh = self.link.back.pop();
+        while let Some(batch) = self.link.back.pop() {
+            self.travelling.pop_front();
+            self.free.push(batch);
+        }
+        let fresh = self.has_room().then(|| self.free.pop().unwrap_or_default());
         self.link.starved.store(fresh.is_none(), Ordering::Relaxed);
         fresh
     }
@@ -160,7 +172,7 @@ impl<B: Batch> Receiver<B> {
         Some(Taken { link: &self.link, batch: Some(batch) })
     }
 
-    /// A batch of less weight is left lying during the next sleep, which then needs a timeout. Call it before
+    /// Batches of less weight, together, are left lying during the next sleep, which then needs a timeout. Call it before
     /// [`Parking::may_sleep`].
     pub fn defer_below(&self, threshold: usize) {
         self.link.threshold.store(threshold, Ordering::Relaxed);

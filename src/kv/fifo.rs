@@ -3,17 +3,20 @@
 use std::collections::VecDeque;
 
 const CHUNK: usize = 256;
+/// Emptied chunks that are kept: a large group of writes fills some, and empties them again.
+const SPARE_MAX: usize = 16;
 
 /// First in, first out.
 pub(super) struct Fifo<T> {
     /// None is empty, except that the last one may be.
     chunks: VecDeque<VecDeque<T>>,
+    spare: Vec<VecDeque<T>>,
     length: usize,
 }
 
 impl<T> Default for Fifo<T> {
     fn default() -> Self {
-        Self { chunks: VecDeque::new(), length: 0 }
+        Self { chunks: VecDeque::new(), spare: Vec::new(), length: 0 }
     }
 }
 
@@ -28,7 +31,7 @@ impl<T> Fifo<T> {
 
     pub(super) fn push(&mut self, item: T) {
         if self.chunks.back().is_none_or(|chunk| chunk.len() == CHUNK) {
-            self.chunks.push_back(VecDeque::with_capacity(CHUNK));
+            self.chunks.push_back(self.spare.pop().unwrap_or_else(|| VecDeque::with_capacity(CHUNK)));
         }
         self.chunks.back_mut().expect("one was pushed").push_back(item);
         self.length += 1;
@@ -38,11 +41,22 @@ impl<T> Fifo<T> {
         self.chunks.front()?.front()
     }
 
+    /// The item that has so many before it.
+    #[inline]
+    pub(super) fn get(&self, position: usize) -> Option<&T> {
+        let first = self.chunks.front()?;
+        match position.checked_sub(first.len()) {
+            None => first.get(position),
+            Some(behind) => self.chunks.get(1 + behind / CHUNK)?.get(behind % CHUNK),
+        }
+    }
+
     pub(super) fn pop(&mut self) -> Option<T> {
         let item = self.chunks.front_mut()?.pop_front()?;
         self.length -= 1;
         if self.chunks.len() > 1 && self.chunks[0].is_empty() {
-            self.chunks.pop_front();
+            let emptied = self.chunks.pop_front().filter(|_| self.spare.len() < SPARE_MAX);
+            self.spare.extend(emptied);
         }
         Some(item)
     }
@@ -69,6 +83,7 @@ mod tests {
                 }
             }
             assert_eq!(fifo.len(), pushed - popped);
+            assert!((0..).map_while(|position| fifo.get(position).copied()).eq(popped..pushed));
         }
         assert!(pushed - popped > CHUNK / 2, "the test reaches over chunks");
         while fifo.pop().is_some() {

@@ -14,7 +14,7 @@ use super::operations::{Applying, Decimal, Found, Write, Written};
 use super::outcome::{Executed, Outcome, Refusal};
 use super::transaction::Results;
 use crate::limits::redis::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX, PROGRAM_READ_BYTES_MAX};
-use crate::limits::VALUE_BYTES_MAX;
+use crate::limits::{VALUE_BYTES_MAX, WARM_KEYS};
 
 /// The outcome of a skipped instruction and of a failed test.
 const SKIPPED: Outcome = Outcome::Mismatch(Index(0));
@@ -97,7 +97,13 @@ impl Applying<'_> {
             return (Outcome::TransactionRefused { position: 0, why: Refusal::ResultsTooLarge }, None);
         }
         let (mut held, mut reported) = (true, Reported::default());
-        for Instruction { key, op, when, reports } in program.instructions() {
+        let mut rest = program.instructions();
+        for position in 0_usize.. {
+            let Some(Instruction { key, op, when, reports }) = rest.next() else { break };
+            // The first key was warmed with those of other entries, and most programs have no other.
+            if position % WARM_KEYS == 1 && { rest }.next().is_some_and(|next| next.key != key) {
+                self.list.warm(std::iter::once(key).chain(rest.map(|later| later.key)));
+            }
             let outcome = match op {
                 _ if when != When::Always && held != (when == When::Held) => SKIPPED,
                 Op::Stop => return (Outcome::Decided { held: false }, None),

@@ -49,7 +49,7 @@ pub fn holders(shape: &Shape) -> Vec<Holder> {
     let largest_write = bytes(KEY_BYTES_MAX + VALUE_BYTES_MAX);
     let batch = bytes(IO_BATCH_BYTES_MAX) + largest_write;
     // Those in the links' rings, and one in each thread's hands.
-    let batches = 4 * io_threads * batch;
+    let batches = io_threads * (4 * batch + bytes(LINK_BATCHES_MAX * PROPOSALS_DEFERRED_BYTES_MAX));
     let uncommitted = bytes(RAFT_UNCOMMITTED_BYTES_MAX) + batches;
     let line = bytes(LOG_MESSAGE_BYTES_MAX + 4 * LOG_NAME_BYTES_MAX + 64);
     let snapshot_peer = bytes(PEER_READ_BUFFER_BYTES + SNAPSHOT_FRAME_BYTES_MAX);
@@ -90,6 +90,7 @@ pub fn holders(shape: &Shape) -> Vec<Holder> {
                 + SNAPSHOT_FETCH_BYTES_MAX
                 + GROWN * snapshot_block,
         ),
+        line_of("shortcuts to keys that are written again", GROWN * bytes(SHORTCUT_BYTES_MAX)),
         line_of("what is touched ahead for a state that grows", bytes(AHEAD_BYTES_MAX)),
         line_of("TLS records and handshakes", if shape.has_tls { tls_bytes(io_threads) } else { 0 }),
         line_of("lines of the text log", LOG_LINES_QUEUED_MAX as u64 * (bytes(LOG_SHORT_LINE_BYTES) + line)),

@@ -44,6 +44,12 @@ pub const OUT_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub const REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A write that returns values waits while its connection has so many writes under way: each may bring a megabyte.
 pub const VALUE_WRITES_MAX: usize = 8;
+/// Pipelined SETs that share one entry, and one credit.
+pub const SERIES_COMMANDS_MAX: usize = 32;
+/// Their bytes: an entry of this size still lies in an arena's block.
+pub const SERIES_BYTES_MAX: usize = super::COPIED_COMMAND_BYTES_MAX - 64;
+/// A series waits for all of its connection's writes if they are so many: each of its commands may bring a line of error.
+pub const SERIES_UNDER_WAY_MAX: usize = 512;
 /// Writes under way that an idle connection keeps memory for.
 pub const WRITES_KEPT: usize = 512;
 /// Bytes of open transactions, watched keys and unfinished KEYS replies of one io thread.

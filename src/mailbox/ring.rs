@@ -1,9 +1,9 @@
-//! A ring of four slots between one producer and one consumer.
+//! A ring between one producer and one consumer.
 
 use super::sync::{AtomicUsize, Ordering, UnsafeCell};
 
-/// A power of two, so that the counters may wrap; a link never has more than three batches.
-const SLOTS: usize = 4;
+/// A power of two, so that the counters may wrap; no more batches of a link travel at a time.
+pub(super) const SLOTS: usize = crate::limits::LINK_BATCHES_MAX;
 
 /// Bounded queue for one pushing and one popping thread; the two ends of a link keep that promise (`push` and `pop` are
 /// each reachable from one owner only, through `&mut`).
@@ -30,7 +30,7 @@ impl<T> Ring<T> {
         }
     }
 
-    /// Producer only. Panics when full: a link has fewer batches than slots.
+    /// Producer only. Panics when full: no more batches travel than there are slots.
     pub(super) fn push(&self, value: T) {
         let pushed = self.pushed.load(Ordering::Relaxed);
         let popped = self.popped.load(Ordering::Acquire);

@@ -11,7 +11,7 @@ mod threads {
     }
 
     #[test]
-    fn a_consumer_that_defers_sleeps_through_one_batch_that_may_wait() {
+    fn a_consumer_that_defers_sleeps_through_batches_that_may_wait() {
         struct Woken(AtomicBool);
         impl Wake for Woken {
             fn wake(&self) {
@@ -21,7 +21,10 @@ mod threads {
         for (threshold, weight, batches, wakes) in [
             (9, Some(8), 1, false),
             (9, Some(9), 1, true),
-            (9, Some(1), 2, true),
+            (9, Some(2), 4, false),
+            (9, Some(3), 3, true),
+            (99, Some(1), SLOTS as u32 - 1, false),
+            (99, Some(1), SLOTS as u32, true),
             (9, None, 1, true),
             (0, Some(0), 1, true),
         ] {
@@ -36,6 +39,22 @@ mod threads {
                 assert_eq!(sender.flush_deferrable(|_| weight), Flush::Sent);
             }
             assert_eq!(woken.0.load(Ordering::Relaxed), wakes, "{threshold} {weight:?} {batches}");
+        }
+    }
+
+    #[test]
+    fn batches_that_may_wait_are_bounded_and_keep_their_order_among_urgent_ones() {
+        for (urgent, most) in [(&[][..], SLOTS), (&[3], SLOTS), (&[0, 5], 6)] {
+            let (mut sender, mut receiver) = link::<Vec<usize>>(parking().1, parking().1);
+            for n in 0..=most {
+                sender.batch().push(n);
+                assert_eq!(sender.can_flush(), n < most);
+                let flush = sender.flush_deferrable(|_| (!urgent.contains(&n)).then_some(1));
+                assert_eq!(flush, if n < most { Flush::Sent } else { Flush::Busy });
+            }
+            assert_eq!(*receiver.take().expect("the first"), [0]);
+            assert!(sender.can_flush() && sender.flush() == Flush::Sent);
+            assert!(std::iter::from_fn(|| receiver.take().map(|batch| batch[0])).eq(1..=most));
         }
     }
 

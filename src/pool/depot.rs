@@ -72,6 +72,11 @@ impl Magazine {
         self.rounds[self.count as usize].take()
     }
 
+    #[inline]
+    pub(super) fn top(&self) -> Option<NonNull<u8>> {
+        self.rounds[self.len().checked_sub(1)?]
+    }
+
     /// Panics if it is full.
     #[inline]
     pub(super) fn push(&mut self, block: NonNull<u8>) {

@@ -55,6 +55,11 @@ impl Heap {
 }
 
 impl Cache {
+    /// The allocator does not tell.
+    pub fn upcoming(&self, _bytes: usize) -> Option<NonNull<u8>> {
+        None
+    }
+
     /// A block of at least `bytes`, at a multiple of 8. None: there is no memory.
     #[inline]
     pub fn alloc(&mut self, bytes: usize) -> Option<NonNull<u8>> {

@@ -110,6 +110,12 @@ impl Cache {
         }
     }
 
+    /// The block that the next [`Cache::alloc`] of `bytes` will probably give: an address to prefetch.
+    #[inline]
+    pub fn upcoming(&self, bytes: usize) -> Option<NonNull<u8>> {
+        (bytes <= CLASS_BYTES_MAX).then(|| self.bins[class_for(bytes)].loaded.as_ref()?.top())?
+    }
+
     /// Gives a block back.
     ///
     /// # Safety

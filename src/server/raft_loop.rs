@@ -107,7 +107,7 @@ impl Requests {
         self.explained.get_or_insert(Explained { reply_to, what, position, woken, decoded });
     }
 
-    /// The number of its writes; none if it has other requests, or too many bytes to wait for company.
+    /// The number of its writes, large ones counting as several; none if it has other requests, or too many bytes to wait for company.
     pub(super) fn deferrable_writes(&self) -> Option<usize> {
         let bytes = |request: &Request| match request {
             Request::Propose { body, .. } => Some(body.len()),
@@ -115,7 +115,9 @@ impl Requests {
             _ => None,
         };
         let bytes = self.requests.iter().map(bytes).sum::<Option<usize>>()?;
-        (self.explained.is_none() && bytes < limits::PROPOSALS_DEFERRED_BYTES_MAX).then_some(self.requests.len())
+        let writes =
+            self.requests.len().max(bytes / (limits::PROPOSALS_WAITING_BYTES_MAX / limits::PROPOSALS_WAITING_MAX));
+        (self.explained.is_none() && bytes < limits::PROPOSALS_DEFERRED_BYTES_MAX).then_some(writes)
     }
 
     /// It is about to be sent, for the first time or again.
@@ -248,7 +250,7 @@ impl RaftLoop {
     fn sleep(&mut self, events: &mut Events, busy: bool) {
         let now = system::now();
         let hold = self.replica.hold(now);
-        // One batch of each io thread may be left lying: together they must be fewer than the missing writes.
+        // Batches of each io thread may be left lying: together they must be fewer than the missing writes.
         let share = hold.map_or(0, |hold| hold.missing.div_ceil(self.links.io.len()));
         self.links.io.iter().for_each(|io| io.requests.defer_below(share));
         let waits_for_followers = hold.is_some() && self.replica.raft().is_some_and(Raft::waits_for_followers);

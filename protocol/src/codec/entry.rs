@@ -12,6 +12,7 @@ const CHAIN_AT: usize = 56;
 
 impl EntryKind {
     /// The kind with this number.
+    #[inline]
     pub fn from_wire(number: u8) -> Result<Self, DecodeError> {
         match number {
             1 => Ok(Self::Noop),
@@ -27,6 +28,7 @@ impl EntryHeader {
     pub const BYTES: usize = 64;
 
     /// The header as it stands before the body.
+    #[inline]
     pub fn encode(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         LittleEndian::write_u64(&mut bytes[0..8], self.id.term.0);
@@ -44,6 +46,7 @@ impl EntryHeader {
     }
 
     /// Reads a header: known kind, no flags, reserved bytes zero. Says nothing about body and chain.
+    #[inline]
     pub fn decode(bytes: &[u8; Self::BYTES]) -> Result<Self, DecodeError> {
         let kind = EntryKind::from_wire(bytes[40])?;
         if bytes[41] != 0 {
@@ -92,6 +95,7 @@ impl Entry {
     }
 
     /// Bytes of the entry on the wire: header and body.
+    #[inline]
     pub fn encoded_len(&self) -> usize {
         EntryHeader::BYTES + self.body.len()
     }

@@ -11,8 +11,13 @@ use std::ptr::NonNull;
 use loom::alloc::{alloc, dealloc};
 
 #[cfg(not(loom))]
+use super::node::{prefetch, CACHE_LINE};
+#[cfg(not(loom))]
 use crate::pool::{Cache, Heap};
 
+/// Of a block that is about to be used. The processor foresees the rest by itself.
+#[cfg(not(loom))]
+const FETCHED_BYTES_MAX: usize = 512;
 /// While no more is mapped, nothing is trimmed.
 #[cfg(not(loom))]
 const TRIM_MAPPED_MIN: usize = 8 * 1024 * 1024;
@@ -33,7 +38,13 @@ impl Blocks {
     /// A block, which the size of a list's state alone bounds.
     pub(super) fn take(&mut self, layout: Layout) -> NonNull<u8> {
         assert!(layout.align() <= 8, "blocks lie at multiples of 8");
-        self.cache.alloc(layout.size()).unwrap_or_else(|| handle_alloc_error(layout))
+        let block = self.cache.alloc(layout.size()).unwrap_or_else(|| handle_alloc_error(layout));
+        // A free block is in no cache of the processor, and the next write would wait for each of its lines.
+        if let Some(next) = self.cache.upcoming(layout.size()) {
+            let lines = layout.size().min(FETCHED_BYTES_MAX).div_ceil(CACHE_LINE);
+            (0..lines).for_each(|line| prefetch(next.as_ptr().wrapping_add(line * CACHE_LINE).cast()));
+        }
+        block
     }
 
     /// # Safety

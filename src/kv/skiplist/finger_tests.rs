@@ -1,6 +1,6 @@
-//! The writer's fingers and the ways that it keeps from `warm`, beside a model.
+//! The writer's fingers, its shortcuts and the ways that it keeps from `warm`, beside a model.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::kv::operations::Written;
@@ -58,13 +58,18 @@ impl Rig {
         self.writer.publish(self.revision);
     }
 
-    /// All that is found is what the model says, and the fingers are the tall nodes.
+    /// All that is found is what the model says, the fingers are the tall nodes, and shortcuts lead to linked nodes.
     fn check(&self) {
         for (key, value) in &self.model {
             let newest = self.writer.found(key).expect("it is there").versioned;
             assert_eq!(newest.value, value.to_be_bytes(), "{key:?}");
         }
         check_fingers(self.writer.list(), &self.writer.fingers);
+        // SAFETY: nothing is freed meanwhile.
+        let head = unsafe { self.writer.list().head() };
+        let mut linked: BTreeSet<_> =
+            std::iter::successors(head.next(0), |node| node.next(0)).map(NodeRef::pointer).collect();
+        assert!(self.writer.shortcuts.nodes().iter().all(|node| linked.remove(node)));
     }
 }
 
@@ -104,6 +109,7 @@ fn every_tall_node_has_a_finger_whatever_comes_and_goes() {
         rig.writer.reclaim(1_000);
     }
     assert_eq!((rig.writer.fingers.keys().len(), rig.writer.fingers.chunks()), (0, 0));
+    assert!(rig.writer.shortcuts.is_empty());
 }
 
 /// The ways are hints: changes to other keys, in another order, copies left out and keys removed between are found as well.
@@ -186,4 +192,37 @@ fn a_built_list_has_its_fingers_in_full_chunks() {
     writer.publish(2);
     check_fingers(writer.list(), &writer.fingers);
     assert!(writer.fingers.keys().len() < fingers);
+}
+
+#[test]
+#[cfg_attr(miri, ignore = "takes hours there")]
+fn keys_that_are_written_again_get_shortcuts_up_to_a_bound() {
+    for (keys, remembered) in [(10_000, 9_800..=10_000), (400_000, 280_000..=327_680)] {
+        let mut rig = Rig::new();
+        for expected in [0..=0, remembered] {
+            (0..keys).for_each(|number| rig.change(format!("key:{number:012}").as_bytes(), false));
+            let count = rig.writer.shortcuts.nodes().len();
+            assert!(expected.contains(&count), "{count} of {keys}");
+        }
+        rig.publish();
+        rig.check();
+        let _old = rig.writer.replace(Builder::new().finish(Index(rig.revision + 1)));
+        assert!(rig.writer.shortcuts.is_empty());
+    }
+}
+
+#[test]
+#[cfg_attr(miri, ignore = "takes hours there")]
+fn keys_with_one_tag_are_told_apart() {
+    let mut seen = BTreeMap::new();
+    let twin = |key: Vec<u8>| Some([seen.insert(Tag::of(digest::of_bytes(&key)), key.clone())?, key]);
+    let twins =
+        (0..).map(|number: u64| format!("customers/{number}").into_bytes()).find_map(twin).expect("tags are few");
+    let (mut rig, mut random) = (Rig::new(), SplitMix64::new(3));
+    for _ in 0..1_000 {
+        rig.writer.warm(twins.iter().map(Vec::as_slice));
+        rig.change(&twins[random.below(2) as usize], random.below(4) == 0);
+        rig.publish();
+        rig.check();
+    }
 }

@@ -11,14 +11,12 @@ use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 
 use super::blocks::Blocks;
-use super::node::{prefetch, Node, NodeRef, Wanted};
+use super::node::{prefetch, Node, NodeRef, Wanted, CACHE_LINE};
 use super::warm::LANES;
 use crate::kv::sync::FINGER_HEIGHT;
 
 /// Fingers of a chunk at most: it is an array in which one more moves half of the others.
 pub(super) const CHUNK: usize = if cfg!(loom) { 2 } else { 31 };
-
-const CACHE_LINE: usize = 64;
 
 /// All linked nodes that are taller than [`FINGER_HEIGHT`], in the order of their keys.
 pub(super) struct Fingers {
@@ -279,7 +277,7 @@ impl Chunk {
     /// Asks the processor to fetch what a search looks at.
     fn prefetch(&self, with_sequels: bool) {
         let from: *const Self = self;
-        let bytes = if with_sequels { size_of::<Self>() } else { std::mem::offset_of!(Self, nodes) };
+        let bytes = if with_sequels { size_of::<Self>() } else { std::mem::offset_of!(Self, heights) };
         (0..bytes).step_by(CACHE_LINE).for_each(|at| {
             prefetch(from.cast::<i8>().wrapping_add(at));
         });

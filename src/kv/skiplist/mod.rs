@@ -17,7 +17,8 @@
 //! pointers to what was linked when the pin began, or later.
 //!
 //! **The writer's own walks** need not start at the head: it alone unlinks, so it may keep pointers to nodes until then. It
-//! has fingers on the tall ones (`fingers.rs`), and the ends of the walks that [`Writer::warm`] made ([`Walked`]).
+//! has fingers on the tall ones (`fingers.rs`), shortcuts to those that are written again (`shortcuts.rs`), and the ends of
+//! the walks that [`Writer::warm`] made ([`Walked`]).
 
 mod blocks;
 mod builder;
@@ -29,6 +30,7 @@ mod node;
 mod reader;
 mod replaced;
 mod shared;
+mod shortcuts;
 mod warm;
 
 use std::mem;
@@ -40,8 +42,9 @@ pub use replaced::ReplacedList;
 
 use self::fingers::Fingers;
 use self::list::{along, descend, free_unlinked, Heights, List, Retired, Unlinked, WholeList};
-use self::node::{Mark, Memory, NewVersion, Node, NodeRef, Version, VersionRef, Wanted};
+use self::node::{prefetch_version, Mark, Memory, NewVersion, Node, NodeRef, Version, VersionRef, Wanted};
 use self::shared::Shared;
+use self::shortcuts::{Shortcuts, Tag};
 use self::warm::{Lanes, LANES};
 use super::changes::{Cause, Changes};
 use super::digest;
@@ -54,6 +57,9 @@ use crate::limits;
 use protocol::request::ViewId;
 use protocol::transaction::Ends;
 use protocol::Index;
+
+/// Retired versions have left the processor's caches when they are freed: each is asked for so many steps before.
+const LOOK_AHEAD: usize = 8;
 
 /// The one writer: everything that changes the list, and the bookkeeping of what may be unlinked and freed.
 pub(super) struct Writer {
@@ -70,6 +76,7 @@ pub(super) struct Writer {
     digest: u64,
     heights: Heights,
     fingers: Fingers,
+    shortcuts: Shortcuts,
     walked: Walked,
     superseded: Fifo<Superseded>,
     retired: Fifo<Retired>,
@@ -99,7 +106,7 @@ struct Way {
 
 /// Where a key is, or would be.
 struct Place<'a> {
-    /// The last node before it on each of the lowest levels.
+    /// If it has no node: the last node before it on each of the lowest levels.
     before: [NodeRef<'a>; FINGER_HEIGHT],
     node: Option<NodeRef<'a>>,
 }
@@ -137,6 +144,7 @@ impl Writer {
             digest,
             heights: Heights::default(),
             fingers,
+            shortcuts: Shortcuts::default(),
             walked: Walked { ways: [Way { mark: Mark::default(), before: [head; FINGER_HEIGHT] }; LANES], left: 0..0 },
             superseded: Fifo::default(),
             retired: Fifo::default(),
@@ -155,6 +163,7 @@ impl Writer {
         let (list, memory, fingers) = built.into_parts();
         self.views.close_all(&self.shared.views);
         self.shared.replace_root(list);
+        self.shortcuts = Shortcuts::default();
         self.walked.forget();
         let mut whole = WholeList::new(mem::replace(&mut self.list, list), mem::replace(&mut self.memory, memory));
         whole.retired = mem::take(&mut self.retired);
@@ -211,13 +220,36 @@ impl Writer {
         // SAFETY: `self` is borrowed during the lifetime of the result, so nothing is freed meanwhile.
         let head = unsafe { self.list().head() };
         let wanted = Wanted::new(key);
-        let node = self.place(head, &wanted, None).node?;
+        let known = self.shortcuts.find(head, Tag::of(digest::of_bytes(key)), &wanted);
+        let node = known.or_else(|| self.place(head, &wanted, None).node)?;
         node.at(u64::MAX).map(VersionRef::found)
     }
 
     /// Walks to the first [`limits::WARM_KEYS`] of these keys, beside each other: call it before a batch of changes to them,
     /// which then find what they need near, and their places known.
-    pub(super) fn warm<'k>(&mut self, mut keys: impl Iterator<Item = &'k [u8]>) {
+    pub(super) fn warm<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
+        if self.shortcuts.is_empty() {
+            return self.walk_to(keys);
+        }
+        // SAFETY: nothing is freed in this function.
+        let head = unsafe { self.list().head() };
+        // Buckets, nodes, versions: each pass asks for what the next one reads.
+        let (mut sought, mut count) = ([(&[][..], Tag::default(), None); LANES], 0);
+        for key in keys.take(LANES) {
+            let tag = Tag::of(digest::of_bytes(key));
+            self.shortcuts.prefetch(tag);
+            sought[count] = (key, tag, None);
+            count += 1;
+        }
+        let sought = &mut sought[..count];
+        for (_, tag, node) in &mut *sought {
+            *node = self.shortcuts.guess(head, *tag).inspect(|node| node.prefetch(0));
+        }
+        self.walk_to(sought.iter().filter(|(_, _, node)| node.is_none()).map(|(key, _, _)| *key));
+        sought.iter().filter_map(|(_, _, node)| *node).for_each(NodeRef::prefetch_found);
+    }
+
+    fn walk_to<'k>(&mut self, mut keys: impl Iterator<Item = &'k [u8]>) {
         let list = self.list();
         // SAFETY: nothing is freed in this function.
         let head = unsafe { list.head() };
@@ -245,8 +277,8 @@ impl Writer {
         // SAFETY: nothing is freed in this function.
         let head = unsafe { self.list().head() };
         let wanted = Wanted::new(key);
-        let way = self.walked.take(wanted.mark());
-        let Place { before, node } = self.place(head, &wanted, way);
+        let key = digest::of_bytes(key);
+        let Place { before, node } = self.place_to_change(head, Tag::of(key), &wanted);
         let value = node.and_then(|node| node.at(u64::MAX));
         let (result, write) = decide(value.map(VersionRef::found));
         if let Some(write) = write {
@@ -255,7 +287,6 @@ impl Writer {
                 Some(node) => self.supersede(node, &new),
                 None => self.insert(head, &before, &wanted, &new),
             };
-            let key = digest::of_bytes(key);
             let replaced = value.map_or(0, |value| value.hash(key));
             self.digest = self.digest.wrapping_sub(replaced).wrapping_add(new.hash(key));
             if let Some(noted) = &mut self.noted {
@@ -327,6 +358,20 @@ impl Writer {
         let version = unsafe { VersionRef::new(version) };
         node.set_newest(version);
         version
+    }
+
+    /// Where `wanted` is, by a shortcut or by a walk, which leaves a shortcut if it finds the key.
+    fn place_to_change<'a>(&mut self, head: NodeRef<'a>, tag: Tag, wanted: &Wanted<'_>) -> Place<'a> {
+        if let Some(node) = self.shortcuts.find(head, tag, wanted) {
+            return Place { before: [head; FINGER_HEIGHT], node: Some(node) };
+        }
+        let way = self.walked.take(wanted.mark());
+        let place = self.place(head, wanted, way);
+        if let Some(node) = place.node {
+            // SAFETY: linked, and `unlink_node` removes its tag.
+            unsafe { self.shortcuts.insert(tag, node) };
+        }
+        place
     }
 
     /// Where `wanted` is. `way` is the end of a walk to it, or to a key with the same mark, since when nothing was unlinked.
@@ -405,6 +450,9 @@ impl Writer {
     fn free_retired(&mut self, oldest: u64, steps: &mut usize) {
         while *steps > 0 && self.retired.front().is_some_and(|retired| retired.applied < oldest) {
             let retired = self.retired.pop().expect("it has a front");
+            if let Some(Retired { what: Unlinked::Version(soon), .. }) = self.retired.get(LOOK_AHEAD) {
+                prefetch_version(soon.as_ptr());
+            }
             // SAFETY: it was unlinked, before the fence, while `retired.applied` was applied, and every slot is above
             // that: no pin can reach it (module text). It was retired once.
             unsafe { free_unlinked(&mut self.memory, retired.what) };
@@ -463,6 +511,7 @@ impl Writer {
     fn unlink_node(&mut self, node: NodeRef<'_>) {
         self.walked.forget();
         self.fingers.remove(node);
+        self.shortcuts.remove(Tag::of(digest::of_bytes(node.key())));
         let list = self.list();
         // SAFETY: nothing is freed in this function.
         let head = unsafe { list.head() };

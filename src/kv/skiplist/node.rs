@@ -28,6 +28,8 @@ use crate::pool::block_bytes;
 use protocol::transaction::Ends;
 use protocol::Index;
 
+pub(super) const CACHE_LINE: usize = 64;
+
 /// A key, and the list of what it was.
 #[repr(C)]
 pub(super) struct Node {
@@ -112,9 +114,11 @@ impl<'k> Wanted<'k> {
     }
 
     fn prefix_of(key: &[u8]) -> u64 {
+        if let Some(first) = key.first_chunk() {
+            return u64::from_be_bytes(*first);
+        }
         let mut first = [0; 8];
-        let len = key.len().min(first.len());
-        first[..len].copy_from_slice(&key[..len]);
+        first[..key.len()].copy_from_slice(key);
         u64::from_be_bytes(first)
     }
 }
@@ -195,7 +199,7 @@ impl<'a> NodeRef<'a> {
     #[inline]
     pub(super) fn is_before(self, wanted: &Wanted<'_>) -> bool {
         let prefix = self.header().prefix;
-        prefix < wanted.prefix || prefix == wanted.prefix && self.key() < wanted.key
+        prefix < wanted.prefix || prefix == wanted.prefix && is_less(self.key(), wanted.key)
     }
 
     /// Whether its key is the wanted one. Another one differs in its prefix as a rule, and its key is not looked at.
@@ -210,20 +214,22 @@ impl<'a> NodeRef<'a> {
         Some(unsafe { NodeRef::new(next) })
     }
 
-    /// Asks the processor to fetch what a walk on `level` reads of the node: its header and one pointer of its tower,
-    /// which lie in one cache line or two.
+    /// Asks the processor to fetch what a walk on `level` reads of the node: its header, one pointer of its tower
+    /// and, as a rule, the start of its key, which lie in one cache line or two.
     pub(super) fn prefetch(self, level: usize) {
         let tower = self.node.as_ptr().wrapping_add(1).cast::<AtomicPtr<Node>>();
         prefetch(self.node.as_ptr().cast());
-        prefetch(tower.wrapping_add(level).cast());
+        prefetch(tower.wrapping_add(level + 2).cast());
     }
 
     /// The same for what is read of the node that a walk ends at: its key, and the header of its newest version.
     pub(super) fn prefetch_found(self) {
         let header = self.header();
         let tower = self.node.as_ptr().wrapping_add(1).cast::<AtomicPtr<Node>>();
-        prefetch(tower.wrapping_add(usize::from(header.height)).cast());
-        prefetch(header.newest.load(Ordering::Relaxed).cast());
+        let key = tower.wrapping_add(usize::from(header.height)).cast::<i8>();
+        prefetch(key);
+        prefetch(key.wrapping_add(header.key_bytes as usize).wrapping_sub(1));
+        prefetch_version(header.newest.load(Ordering::Relaxed));
     }
 
     /// Writer only. Release, partner of [`NodeRef::next`]; also when a node is unlinked, because whoever loads this
@@ -344,6 +350,22 @@ impl<'a> VersionRef<'a> {
             create_revision: Index(header.create_revision),
             version: header.version,
         }
+    }
+}
+
+/// Asks the processor to fetch a version's header, which lies in one cache line or two.
+#[inline]
+pub(super) fn prefetch_version(version: *const Version) {
+    prefetch(version.cast());
+    prefetch(version.wrapping_add(1).cast::<i8>().wrapping_sub(1));
+}
+
+/// `a < b` for keys with equal prefixes. Most differ in their next eight bytes, which spares the call of `memcmp`.
+#[inline]
+fn is_less(a: &[u8], b: &[u8]) -> bool {
+    match (a.first_chunk(), b.first_chunk()) {
+        (Some(a), Some(b)) if a != b => u128::from_be_bytes(*a) < u128::from_be_bytes(*b),
+        _ => a < b,
     }
 }
 
