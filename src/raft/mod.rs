@@ -354,7 +354,7 @@ impl Raft {
         ready.reads.append(&mut self.reads_done);
         ready.read_log.append(&mut self.wishes);
         ready.fetch_snapshot = self.take_fetch_wish();
-        self.log.trim(self.delivered, self.settings.tuning.tail_bytes_max);
+        self.trim_tail();
         self.settle_configurations();
     }
 
@@ -628,6 +628,15 @@ impl Raft {
                 return;
             }
         }
+    }
+
+    /// Entries stay in memory while a follower lacks them, within a bound, and not much longer (D-45).
+    fn trim_tail(&mut self) {
+        let bytes_max = self.settings.tuning.tail_bytes_max;
+        self.log.trim(self.delivered, bytes_max);
+        // A follower's last entry stays, for its chain.
+        let passed = self.followers().map(|(_, matched)| Index(matched.0.saturating_sub(1)));
+        self.log.trim(passed.fold(self.applied, Index::min), bytes_max / limits::RAFT_TAIL_SPARE_SHARE);
     }
 
     fn old_entries_to_apply(&mut self, entries: Vec<Entry>) {

@@ -381,6 +381,36 @@ fn c09_a_lagging_follower_gets_old_entries_from_the_log() {
     net.assert_converged();
 }
 
+#[test]
+fn entries_stay_in_memory_only_while_a_follower_lacks_them() {
+    const SPARE: usize = 1_000;
+    for loses_leader in [false, true] {
+        let mut net = Net::with(&vec![Image::default(); 3], |settings| {
+            settings.tuning.tail_bytes_max = SPARE * raftkv::limits::RAFT_TAIL_SPARE_SHARE;
+        });
+        let held = |net: &Net, node| net.raft(node).held().tail_bytes;
+        net.elect(0);
+        net.crash(2);
+        for _ in 0..100 {
+            net.propose_bytes(0, Bytes::from(vec![7; 100])).expect("leads");
+            net.settle();
+        }
+        net.run(HB.times(2));
+        assert!(held(&net, 0) > 100 * 164 && held(&net, 1) <= SPARE, "{} {}", held(&net, 0), held(&net, 1));
+        if loses_leader {
+            net.crash(0);
+        }
+        net.restart(2);
+        net.run(HB.times(50));
+        assert!(net.commit(2) > 100);
+        if loses_leader {
+            net.restart(0);
+            net.run(HB.times(5));
+        }
+        assert!(net.ids().all(|node| held(&net, node) <= SPARE));
+    }
+}
+
 static BIG: [u8; 300_000] = [7; 300_000];
 
 /// So many entries of term 1.
