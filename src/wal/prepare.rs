@@ -121,7 +121,9 @@ impl Preparer {
         let behind = self.workshop.wanted.load(Ordering::Relaxed).saturating_sub(making.filled());
         let step = behind.max(self.step_bytes()).min(STEP_BYTES_MAX).next_multiple_of(PAGE_BYTES);
         let are_groups_large = self.workshop.group_bytes.load(Ordering::Relaxed) >= self.step_bytes() / 2;
-        if let Err(error) = if are_groups_large { making.allocate(step) } else { making.fill(step) } {
+        if let Err(error) =
+            if are_groups_large { making.allocate(step.max(8 * self.step_bytes())) } else { making.fill(step) }
+        {
             keep_if_usable(next, making, &error);
             return Err(error);
         }
@@ -173,8 +175,8 @@ impl Preparer {
         self.take_from(&mut self.lock(), item_bytes)
     }
 
-    /// The next segment takes over from `active`, which is synced. The last entries of that one are in Raft's memory for a while, so
-    /// the pages in which they are cached are better used for the zeroes of the segment after the next.
+    /// The next segment takes over from `active`, which is synced. What followers lack of that one is in the leader's memory, so
+    /// the pages in which it is cached are better used for the zeroes of the segment after the next.
     pub(super) fn take_over(&self, active: &mut Active, item_bytes: u64) -> Result<(), WalError> {
         let mut next = self.lock();
         let taken = self.take_from(&mut next, item_bytes)?;

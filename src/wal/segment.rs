@@ -62,6 +62,8 @@ pub(super) struct Unfinished {
     path: PathBuf,
     header: SegmentHeader,
     filled: u64,
+    /// All of its blocks were allocated.
+    is_allocated: bool,
 }
 
 impl Unfinished {
@@ -70,7 +72,7 @@ impl Unfinished {
         let path = dir.join(UNFINISHED_NAME);
         remove_unfinished(disk, dir)?;
         let file = disk.create(&path).map_err(WalError::io("create", &path))?;
-        Ok(Unfinished { file, path, header, filled: 0 })
+        Ok(Unfinished { file, path, header, filled: 0, is_allocated: false })
     }
 
     /// Bytes that are filled so far.
@@ -105,12 +107,15 @@ impl Unfinished {
 
     /// As [`Unfinished::fill`], with blocks that read as zeroes and are not written. Where these are not to be had, zeroes are
     /// written, which draws on the reserve (C-41).
+    ///
+    /// The first call allocates all the rest: a file that is allocated in steps has dozens of extents, which no longer fit its inode, and
+    /// each sync of the log then writes one block more.
     pub(super) fn allocate(&mut self, bytes: u64) -> Result<(), WalError> {
-        let end = self.header.bytes.min(self.filled + bytes);
-        if self.file.allocate_unwritten(self.filled, end).is_err() {
+        self.is_allocated = self.is_allocated || self.file.allocate_unwritten(self.filled, self.header.bytes).is_ok();
+        if !self.is_allocated {
             return self.fill(bytes);
         }
-        self.filled = end;
+        self.filled = self.header.bytes.min(self.filled + bytes);
         Ok(())
     }
 
@@ -125,7 +130,7 @@ impl Unfinished {
         while !self.is_filled() {
             self.fill(FILL_SYNC_BYTES)?;
         }
-        // A write that found no space may have left a part of itself behind the end.
+        // Behind the end lie allocated blocks if it was shortened, or a part of a write that found no space.
         if self.file.size().map_err(WalError::io("read", &self.path))? > self.header.bytes {
             self.file.truncate(self.header.bytes).map_err(WalError::io("shorten", &self.path))?;
         }
