@@ -69,6 +69,7 @@ impl Replica {
 
     /// Proposes the writes that wait, unless they wait for company. Returns whether none are left.
     pub fn propose_waiting(&mut self, now: Time) -> bool {
+        self.send_relayed(now);
         let commit = self.leading().map(Raft::commit_index);
         self.waiting.note_commit(now, commit);
         if self.waiting.is_blocked() || self.waiting.hold(now).is_none() {

@@ -99,3 +99,16 @@ fn c69_a_patient_snapshot_holds_forwarded_writes_back() {
     abandon(&mut rig);
     assert_eq!(rig.settled(), [relayed(StepResult::Removed)]);
 }
+
+/// The raft thread judges a group before it derives effects: relayed writes must count by then (D-42).
+#[test]
+fn relayed_writes_are_among_those_that_wait_for_company() {
+    let mut rig = Rig::unformed_with(1, |_| {});
+    rig.lead();
+    rig.relay(0, Op::Add(1));
+    rig.settle();
+    rig.relay(0, Op::Add(1));
+    rig.replicas[0].effects(rig.now, &mut Effects::default());
+    rig.relay(0, Op::Add(1));
+    assert!(!rig.replicas[0].propose_waiting(rig.now) && rig.replicas[0].has_waiting());
+}
