@@ -35,6 +35,7 @@ LIBRARIES = [
     Library("node-redis", "node_redis.js"),
     Library("ioredis", "ioredis.js"),
     Library("redis-rb", "redis_rb.rb", protocols=(2,), in_gate=False),
+    Library("redigo", "redigo.go", modes=("plain",), protocols=(2,), in_gate=False),
     Library("phpredis", "phpredis.php", modes=("plain", "cluster"), protocols=(2,), in_gate=False),
 ]
 
@@ -48,7 +49,7 @@ class Driver:
         self.library = library
         program = TESTS / "drivers" / library.driver
         environment = {**os.environ, "PYTHONPATH": str(INSTALLED / library.packages)}
-        command = [INTERPRETERS[program.suffix], program, library.name]
+        command = [INSTALLED / program.stem] if program.suffix == ".go" else [INTERPRETERS[program.suffix], program, library.name]
         self.log = tempfile.TemporaryFile("w+")
         self.child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log, bufsize=1, encoding="utf-8", env=environment)
 
