@@ -30,7 +30,7 @@ const NODES: usize = 3;
 /// What is counted, by all connections; and what is done before.
 const OPERATIONS: u64 = 200_000;
 const WARM_UP: u64 = 40_000;
-/// Values with which the memory for recent entries is filled first, with a fifth more than it holds: until then it grows.
+/// Values that are written first, more than recent entries ever take: arenas and queues grow with what is under way.
 const FILLING: [u8; 3_900] = [7; 3_900];
 const FILL: u64 = RAFT_TAIL_BYTES_MAX as u64 / FILLING.len() as u64 * 6 / 5;
 
@@ -57,8 +57,8 @@ fn main() {
     // Writes at every node, so that two thirds are forwarded. Reads at the leader, as above: a follower allocates for each read index.
     let mut all: Vec<_> = (0..NODES).map(|node| Resp::connect(cluster.ports.redis(node))).collect();
     let leader = all.iter_mut().position(|node| node.ask("ROLE").starts_with("[master")).expect("a leader");
-    let writes = ["SET k v", "SET k v NX", "INCR n", "MSET a 1 b 2", "DEL a"];
-    let reads = ["GET k", "MGET k n", "EXISTS a", "TTL k", "PING"];
+    let writes = ["SET k v", "SET j v", "SET k v NX", "INCR n", "MSET a 1 b 2", "DEL a"];
+    let reads = ["GET k", "GET j", "MGET k n", "EXISTS a", "TTL k", "PING"];
     for (name, nodes, commands) in [("SET", 0..NODES, writes), ("GET", leader..leader + 1, reads)] {
         let (connections, packet) = (&mut all[nodes], commands.repeat(50));
         run_redis(connections, WARM_UP, &packet);

@@ -1,4 +1,4 @@
-//! The Redis ports (C-65 to C-74): each rule on a front end that is turned by hand, then between real processes.
+//! The Redis ports (C-65 to C-75): each rule on a front end that is turned by hand, then between real processes.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "real processes take real time")]
 
 #[path = "../linearizability/history.rs"]

@@ -34,6 +34,9 @@ pub struct Rig {
     pub refusal: Option<Reason>,
     /// The last packet made the front end close its connection.
     pub is_closed: bool,
+    /// The most requests that were under way at a time.
+    pub most_under_way: usize,
+    credits: u32,
     reader: Reader,
     /// Each as on an io thread of its own.
     connections: [(FrontEnd, Client, Owed); 2],
@@ -44,6 +47,10 @@ pub struct Rig {
 
 impl Rig {
     pub fn new() -> Rig {
+        Rig::with_credits(CREDITS)
+    }
+
+    pub fn with_credits(credits: u32) -> Rig {
         let (store, shared) = (Store::new(), Arc::new(Shared::new(Settings::default(), Time(0), 0)));
         let sizes = SizeLimits { key_bytes_max: 4096, value_bytes_max: 1 << 20 };
         let connect = |_| {
@@ -54,11 +61,13 @@ impl Rig {
         Rig {
             reader: store.reader(),
             store,
-            table: RequestTable::new(0, Arc::new(Published::new(Time(0))), CREDITS, sizes),
+            table: RequestTable::new(0, Arc::new(Published::new(Time(0))), credits, sizes),
             log_time: LogTime(0),
             verdict: None,
             refusal: None,
             is_closed: false,
+            most_under_way: 0,
+            credits,
             connections: std::array::from_fn(connect),
             out: Vec::new(),
             batch: Vec::new(),
@@ -79,9 +88,10 @@ impl Rig {
             let step = self.take(who, &mut packet);
             self.table.end_turn(&mut self.batch);
             self.table.batch_sent();
+            self.most_under_way = self.most_under_way.max(self.batch.len());
             if self.batch.is_empty() && step != Step::Again {
                 assert!(matches!(step, Step::Needs(_) | Step::Close), "{step:?} for nothing");
-                assert_eq!(self.table.credits(), CREDITS);
+                assert_eq!(self.table.credits(), self.credits);
                 self.is_closed = step == Step::Close;
                 return &self.out;
             }
@@ -101,7 +111,7 @@ impl Rig {
         };
         loop {
             match front.take(client, packet, &mut turn) {
-                Step::Taken(len) => *packet = &packet[len..],
+                Step::Taken { bytes, .. } => *packet = &packet[bytes..],
                 step => return step,
             }
         }

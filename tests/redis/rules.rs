@@ -244,3 +244,49 @@ fn sabotage_of_each_rule_is_noticed() {
     must_fail(c73_a_cursor_serves_every_connection_and_stays_in_its_range, Bug::CursorLeavesRange);
     must_fail(c74_refusals_have_the_words_that_clients_look_for, Bug::LengthNotChecked);
 }
+
+#[test]
+fn c75_pipelined_sets_of_different_keys_share_an_entry() {
+    let many: String = (0..70).map(|n| format!("SET k{n} v; ")).collect();
+    let large: String = (0..5).map(|n| format!("SET k{n} {}; ", "v".repeat(1_500))).collect();
+    for (commands, entries) in [
+        ("SET a 1; SETEX b 9 2; PSETEX c 5 3; set d 4 EX 7; MGET a b c d; PTTL a; PTTL b; PTTL c; PTTL d", 1),
+        ("SET a 1; SET b 1; SET a 2; SET b 2; MGET a b", 2),
+        ("SET a 1; SET x 1; GET b; SET b 1; SET y 1; SELECT 1; SET c 1; SET d 1; MGET a c d", 3),
+        ("SET a 1; SET b 1 XX; SET c 1; SET d 1 GET; SET e 1; SET f 1 KEEPTTL; SET g 1; SET a 1 EXAT 1; DBSIZE", 8),
+        ("SET a 1; SET b; SET c 1; SET d 1 EX 0; SET e 1; DBSIZE", 3),
+        ("SET a 1; MULTI; SET b 1; SET c 1; DISCARD; DBSIZE", 1),
+        ("CLIENT REPLY SKIP; SET a 1; SET b 1; SET c 1; DBSIZE", 2),
+        (&format!("{many}DBSIZE"), 3),
+        (&format!("{large}DBSIZE"), 3),
+    ] {
+        let (mut together, mut apart) = (Rig::new(), Rig::new());
+        let expected: Vec<_> =
+            commands.split("; ").map(|one| apart.ask(0, one)).filter(|reply| !reply.is_empty()).collect();
+        assert_eq!(together.ask(0, commands), expected.join("; "));
+        assert_eq!(together.store.applied(), Index(entries), "{commands}");
+    }
+}
+
+#[test]
+fn c75_a_series_takes_whole_commands_and_each_gets_its_verdict() {
+    let sets = [b"a", b"b", b"c"].map(|key| encode(&[b"SET", key, b"v"]));
+    let packet = sets.concat();
+    for arrived in 1..=packet.len() {
+        let (mut rig, whole) = (Rig::new(), arrived / sets[0].len());
+        assert_eq!(replies(rig.send(0, &packet[..arrived])), vec!["+OK"; whole]);
+        assert_eq!(rig.store.keys(), whole as u64);
+    }
+    let mut rig = Rig::new();
+    rig.verdict = Some(Verdict::Unknown(Reason::LeaderChanged));
+    let replies = replies(rig.send(0, &packet));
+    assert!(replies.len() == 3 && replies.iter().all(|reply| reply.starts_with("-ERR outcome unknown")), "{replies:?}");
+}
+
+#[test]
+fn c75_a_connection_has_a_bounded_number_of_series_under_way() {
+    let (mut rig, sets) = (Rig::with_credits(4_096), 40_000);
+    let packet: Vec<u8> = (0..sets).flat_map(|n: usize| encode(&[b"SET", &n.to_le_bytes(), b"v"])).collect();
+    assert_eq!(replies(rig.send(0, &packet)), vec!["+OK"; sets]);
+    assert_eq!((rig.store.keys(), rig.most_under_way), (sets as u64, raftkv::limits::redis::SERIES_UNDER_WAY_MAX));
+}

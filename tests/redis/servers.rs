@@ -152,6 +152,11 @@ fn c69_a_forwarded_write_is_its_users() {
     app.check("AUTH app wrong; GET secret; INFO; HELLO 3", "-WRONGPASS...; -NOAUTH...; -NOAUTH...; -NOAUTH...");
     let mut app = Resp::connect(port);
     app.check("HELLO 3 AUTH app app-password; MSET app/k v drop/k v; SCAN 0 MATCH app/*", "{...}; +OK; [0 [app/k]]");
+    // C-75: a denied key joins no series, and begins none.
+    app.check(
+        "SET app/a 1; SET drop/a 1; SET secret x; SET app/b 2; MGET app/a app/b",
+        "+OK; +OK; -NOPERM...; +OK; [1 2]",
+    );
     let reads = [
         "MGET app/k secret",
         "SCAN 0",
@@ -189,4 +194,13 @@ fn long_pipelines_are_answered_and_their_writes_survive_a_restart() {
     cluster.kill(0);
     start_node(&mut cluster, 0);
     Resp::connect(port).check(&format!("{once}; GET n; DBSIZE; QUIT"), "1; 2000; :1; +OK");
+}
+
+#[test]
+fn c75_at_the_quota_each_set_is_judged_alone() {
+    let cluster = start("redis-quota", 1, &[CALM, &["--state-bytes-max", "1048576"]].concat());
+    let (mut client, value) = (Resp::connect(cluster.ports.redis(0)), "v".repeat(600_000));
+    client.check("SET old 1", "+OK");
+    assert!((0..10).any(|n| client.ask(&format!("SET big{n} {value}")).starts_with("-OOM")));
+    client.check("SET old 2; SET new 2; MGET old new", "+OK; -OOM...; [2 nil]");
 }

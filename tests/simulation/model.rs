@@ -167,17 +167,21 @@ impl Model {
                 _ => Outcome::SessionExpired,
             },
             Command::Program(program) => {
-                let Some(Instruction { key, op: Op::Set(value, _), .. }) = program.instructions().next() else {
-                    unreachable!("Redis clients only set")
-                };
-                if let Some(first) = self.set_by_redis.insert(value.to_vec(), revision.0) {
-                    violated(
-                        "C-69: a forwarded write is executed once",
-                        u32::MAX,
-                        format!("at {first} and {revision}"),
-                    );
+                let mut reported = None;
+                for instruction in program.instructions() {
+                    let Instruction { key, op: Op::Set(value, _), .. } = instruction else {
+                        unreachable!("Redis clients only set")
+                    };
+                    if let Some(first) = self.set_by_redis.insert(value.to_vec(), revision.0) {
+                        violated(
+                            "C-69: a forwarded write is executed once",
+                            u32::MAX,
+                            format!("at {first} and {revision}"),
+                        );
+                    }
+                    reported.get_or_insert(self.operate(revision.0, now, &Command::Update { key, value }));
                 }
-                self.operate(revision.0, now, &Command::Update { key, value })
+                reported.expect("a program has an instruction")
             }
             Command::RemoveEnded => {
                 self.remove_ended(revision.0, now);

@@ -1,4 +1,4 @@
-//! A Redis client at each node's plain port (C-65, C-67 to C-69). It pipelines SET and GET of one key through the shipped front end.
+//! A Redis client at each node's plain port (C-65, C-67 to C-69, C-75). It pipelines SET and GET of two keys through the shipped front end.
 //! Each value is written once, so the log tells where its write stands, and every reply is checked against that.
 
 #[path = "../support/resp.rs"]
@@ -20,7 +20,7 @@ use crate::random::Random;
 /// No other connection has this slot.
 pub const CONNECTION: ConnectionId = ConnectionId { slot: u32::MAX, generation: 0 };
 /// Behind the keys of the other clients.
-const KEY: &str = "~~r";
+const KEYS: [&str; 2] = ["~~r", "~~s"];
 const PAUSE: Span = Span::millis(300);
 const COMMANDS_PER_PACKET_MAX: u64 = 5;
 
@@ -35,8 +35,10 @@ pub struct RedisClient {
     out: Vec<u8>,
     /// The front end may take more at once.
     goes_on: bool,
-    /// Commands without a reply: the value of a SET, none for a GET.
-    asked: VecDeque<Option<String>>,
+    /// Commands without a reply: the key, and the value of a SET.
+    asked: VecDeque<(&'static str, Option<String>)>,
+    /// The key of the command before in this packet, if that was a SET: one of another key may share its revision.
+    last_set: Option<&'static str>,
     /// No reply is from before this revision: that of any answer before the packet, or of the reply before.
     floor: u64,
     next_packet: Time,
@@ -57,6 +59,7 @@ impl RedisClient {
             goes_on: false,
             asked: VecDeque::new(),
             floor: 0,
+            last_set: None,
             next_packet: Time(0),
             predates_users: None,
         }
@@ -76,12 +79,14 @@ impl RedisClient {
             return;
         }
         (self.next_packet, self.floor) = (now + Span(self.random.around(PAUSE.0)), oracle.floor());
+        self.last_set = None;
         self.predates_users.get_or_insert(oracle.model.permissions.are_initial());
         for _ in 0..self.random.between(1, COMMANDS_PER_PACKET_MAX) {
+            let key = KEYS[usize::from(self.random.chance(300))];
             let value = self.random.chance(600).then(|| format!("redis{:x}", self.random.next()));
-            let command = value.as_ref().map_or(format!("GET {KEY}"), |value| format!("SET {KEY} {value}"));
+            let command = value.as_ref().map_or(format!("GET {key}"), |value| format!("SET {key} {value}"));
             self.input.extend(resp::packet(&[&command]));
-            self.asked.push_back(value);
+            self.asked.push_back((key, value));
         }
         self.client.received();
     }
@@ -92,7 +97,7 @@ impl RedisClient {
         let mut turn = Turn { now, wall_clock: || 0, table, batch, pinned, connection };
         self.goes_on = loop {
             match self.front.take(&mut self.client, &self.input, &mut turn) {
-                Step::Taken(bytes) => drop(self.input.drain(..bytes)),
+                Step::Taken { bytes, .. } => drop(self.input.drain(..bytes)),
                 Step::Close => violated("C-67: the connection stays open", u32::MAX, format!("{:?}", self.asked)),
                 step => break step == Step::Again,
             }
@@ -113,7 +118,10 @@ impl RedisClient {
             let is_denied = reply.starts_with("-NOPERM")
                 && self.predates_users == Some(true)
                 && oracle.model.permissions.are_restricted();
-            match self.asked.pop_front().expect("each reply has its command") {
+            let (key, value) = self.asked.pop_front().expect("each reply has its command");
+            let may_share =
+                std::mem::replace(&mut self.last_set, value.as_ref().map(|_| key)).is_some_and(|last| last != key);
+            match value {
                 Some(value) if is_refused || is_denied => oracle.never_written(value.into_bytes()),
                 Some(_) if reply.starts_with("-ERR outcome unknown") => {
                     raftkv::mark!("simulation: Redis write unknown")
@@ -121,14 +129,14 @@ impl RedisClient {
                 Some(value) if reply == "+OK" => {
                     raftkv::mark!("simulation: Redis write answered");
                     let revision = revision_of(&value, node, oracle);
-                    oracle.answered(node, revision, self.floor, true);
+                    oracle.answered(node, revision, self.floor, !may_share);
                     self.floor = revision;
                 }
                 Some(value) => violated("answers make sense", node, format!("{reply} for SET {value}")),
                 None if is_refused => {}
                 None => {
                     let revision = if reply == "nil" { 0 } else { revision_of(&reply, node, oracle) };
-                    let least = oracle.model.at(KEY.as_bytes(), self.floor).map_or(0, |stored| stored.revision);
+                    let least = oracle.model.at(key.as_bytes(), self.floor).map_or(0, |stored| stored.revision);
                     oracle.answered(node, revision, least, false);
                     self.floor = self.floor.max(revision);
                 }

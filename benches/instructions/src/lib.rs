@@ -51,7 +51,7 @@ pub struct Case {
 }
 
 /// All parts.
-pub const CASES: [Case; 16] = [
+pub const CASES: [Case; 17] = [
     Case { name: "decode-request", ready: decode_request, times: [1_000, 3_000] },
     Case { name: "encode-reply", ready: encode_reply, times: [1_000, 5_000] },
     Case { name: "entry-header", ready: entry_header, times: [1_000, 5_000] },
@@ -68,6 +68,7 @@ pub const CASES: [Case; 16] = [
     Case { name: "resp-parse", ready: resp_parse, times: [1_000, 5_000] },
     Case { name: "redis-get", ready: || redis(&[b"GET", &key(7)]), times: [1_600, 4_800] },
     Case { name: "redis-set", ready: || redis(&[b"SET", &key(7), &VALUE]), times: [1_600, 4_800] },
+    Case { name: "redis-series", ready: redis_series, times: [1_600, 4_800] },
 ];
 
 // --- codec ---
@@ -141,6 +142,13 @@ fn resp_parse() -> Run {
 fn redis(command: &[&[u8]]) -> Run {
     let (mut rig, packet) = (rig::Rig::new(), rig::encode(command).repeat(BATCH as usize));
     rig.send(0, &rig::encode(&[b"SET", &key(7), &VALUE]));
+    Box::new(move |times| (0..times / BATCH).for_each(|_| _ = black_box(rig.send(0, &packet))))
+}
+
+/// Pipelined SETs of different keys, which share entries.
+fn redis_series() -> Run {
+    let mut rig = rig::Rig::new();
+    let packet: Vec<u8> = (0..BATCH).flat_map(|number| rig::encode(&[b"SET", &key(number), &VALUE])).collect();
     Box::new(move |times| (0..times / BATCH).for_each(|_| _ = black_box(rig.send(0, &packet))))
 }
 

@@ -22,6 +22,10 @@ pub(super) struct Call<'c, 't> {
     pub(super) scratch: &'c mut Scratch,
     pub(super) client: &'c mut Client,
     pub(super) turn: &'c mut Turn<'t>,
+    /// What has arrived behind the commands that this call takes.
+    pub(super) behind: &'c [u8],
+    /// The number of those commands.
+    pub(super) commands: u32,
 }
 
 impl Call<'_, '_> {
@@ -131,7 +135,7 @@ impl Call<'_, '_> {
         }
         table.relay(&self.scratch.bytes, user, numbered, *now + self.shared.settings.leader_wait, connection, batch);
         let is_muted = self.client.choices.muted > 0;
-        self.client.writes.push_back(Awaited { shape: std::mem::take(shape), is_muted, selects: None });
+        self.client.writes.push_back(Awaited { shape: std::mem::take(shape), commands: 1, is_muted, selects: None });
         (self.client.permit, self.client.has_written) = (Permit::None, true);
         Ok(())
     }
@@ -170,6 +174,8 @@ impl Call<'_, '_> {
                 let compiled = compiled.and_then(|shape| self.check_route().map(|()| shape));
                 if is_queued {
                     self.queue(compiled)
+                } else if matches!(compiled, Ok(Shape::Ok)) {
+                    self.execute_series(&mut compiled?)
                 } else {
                     self.execute(&mut compiled?)
                 }
@@ -185,7 +191,7 @@ impl Call<'_, '_> {
     }
 
     /// Halts until the connection's writes are answered (C-65).
-    fn after_writes(&mut self) -> Done {
+    pub(super) fn after_writes(&mut self) -> Done {
         self.client.drains = !self.client.writes.is_empty();
         if self.client.drains {
             return Err(Halt::Step(Step::Waits));

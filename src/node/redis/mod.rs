@@ -1,4 +1,4 @@
-//! Redis commands above the [`RequestTable`]: the same credits, batches, read permissions and state machine (C-65 to C-74).
+//! Redis commands above the [`RequestTable`]: the same credits, batches, read permissions and state machine (C-65 to C-75).
 //!
 //! ```text
 //! bytes --resp::Parser--> table --strings, keys, scripts--> program + shape
@@ -19,6 +19,7 @@ mod errors;
 mod info;
 mod keys;
 mod scripts;
+mod series;
 mod shape;
 mod strings;
 mod subscriptions;
@@ -94,6 +95,7 @@ pub struct FrontEnd {
 #[derive(Debug)]
 struct Scratch {
     program: ProgramBuilder,
+    series: series::Series,
     /// Keys with their database's prefix, then the encoded command.
     bytes: Vec<u8>,
     /// The sum of [`Client::held`].
@@ -116,6 +118,8 @@ pub struct Client {
     drains: bool,
     /// A write was taken since bytes last arrived.
     has_written: bool,
+    /// Since then a SET has found no other to make a series with: looking again would parse many commands twice.
+    has_lone_set: bool,
     /// The node knows all users that are older than this connection.
     has_caught_up: bool,
     transaction: Option<transaction::Transaction>,
@@ -152,6 +156,8 @@ enum Permit {
 #[derive(Debug)]
 struct Awaited {
     shape: Shape,
+    /// So many commands get its reply: more than one for a series.
+    commands: u32,
     is_muted: bool,
     /// The database that a transaction selects if it is executed.
     selects: Option<u8>,
@@ -176,8 +182,13 @@ pub struct Turn<'a> {
 /// The result of [`FrontEnd::take`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A command of so many bytes is answered or under way.
-    Taken(usize),
+    /// Commands are answered or under way.
+    Taken {
+        /// Their length.
+        bytes: usize,
+        /// One, or those of a series (C-75).
+        commands: u32,
+    },
     /// Read on, into a buffer of at least so many bytes.
     Needs(usize),
     /// Try again once [`Client::hear`] says so.
@@ -201,8 +212,13 @@ impl Shared {
 impl FrontEnd {
     /// A front end without connections.
     pub fn new(shared: Arc<Shared>, seed: u64) -> FrontEnd {
-        let scratch =
-            Scratch { program: ProgramBuilder::default(), bytes: Vec::new(), held: 0, random: SplitMix64::new(seed) };
+        let scratch = Scratch {
+            program: ProgramBuilder::default(),
+            series: series::Series::default(),
+            bytes: Vec::new(),
+            held: 0,
+            random: SplitMix64::new(seed),
+        };
         FrontEnd { shared, line: Vec::new(), scratch, leader: None }
     }
 
@@ -218,6 +234,7 @@ impl FrontEnd {
             writes: VecDeque::new(),
             drains: false,
             has_written: false,
+            has_lone_set: false,
             has_caught_up: false,
             transaction: None,
             watched: ProgramBuilder::default(),
@@ -249,11 +266,16 @@ impl FrontEnd {
         if bytes.is_empty() {
             return Step::Needs(1);
         }
-        let mut call = Call { shared: &self.shared, scratch: &mut self.scratch, client, turn };
+        let mut call =
+            Call { shared: &self.shared, scratch: &mut self.scratch, client, turn, behind: &[], commands: 1 };
         let bounds = call.bounds();
         let step = match call.client.parser.parse(bytes, bounds, &mut self.line) {
             Ok(Parsed::Needs(len)) => return Step::Needs(len),
-            Ok(Parsed::Command(arguments, len)) => call.run(arguments).unwrap_or(Step::Taken(len)),
+            Ok(Parsed::Command(arguments, len)) => {
+                call.behind = &bytes[len..];
+                call.run(arguments)
+                    .unwrap_or(Step::Taken { bytes: bytes.len() - call.behind.len(), commands: call.commands })
+            }
             Err(malformed) => call.refuse_stream(malformed),
         };
         let held = client.watched.bytes()
@@ -267,7 +289,7 @@ impl FrontEnd {
 impl Client {
     /// More bytes have arrived, after [`Step::Needs`]. The permission is older than they are.
     pub fn received(&mut self) {
-        self.has_written = false;
+        (self.has_written, self.has_lone_set) = (false, false);
         self.permit = sabotage!(PermitOutlivesPacket, Permit::None, self.permit);
     }
 
@@ -288,7 +310,8 @@ impl Client {
 
     /// Each write gets a reply of its own, whatever became of it (C-67).
     fn answer(&mut self, verdict: &Verdict, out: &mut Vec<u8>) {
-        let Awaited { shape, is_muted, selects } = self.writes.pop_front().expect("each write has one verdict");
+        let Awaited { shape, commands, is_muted, selects } =
+            self.writes.pop_front().expect("each write has one verdict");
         if self.writes.is_empty() {
             self.drains = false;
             self.writes.shrink_to(WRITES_KEPT);
@@ -303,7 +326,8 @@ impl Client {
             self.choices.database = database;
         }
         if !is_muted {
-            shape.write_verdict(verdict, &mut Writer::new(out, self.choices.version));
+            let mut out = Writer::new(out, self.choices.version);
+            (0..commands).for_each(|_| shape.write_verdict(verdict, &mut out));
         }
     }
 }

@@ -50,7 +50,7 @@ impl IoLoop {
                 Step::Needs(bytes) => bytes,
                 Step::Waits => return,
                 Step::Paused => return self.pause(key, Counter::CreditsPaused),
-                Step::Taken(_) | Step::Again => break,
+                Step::Taken { .. } | Step::Again => break,
                 Step::Close => {
                     self.clients[key].stage = Stage::Closing;
                     return self.note_unsent(key);
@@ -113,10 +113,10 @@ impl IoLoop {
             if !matches!(step, Step::Needs(_)) {
                 *patience_end = Time::NEVER;
             }
-            let Step::Taken(bytes) = step else { break step };
+            let Step::Taken { bytes, commands } = step else { break step };
             incoming.take(bytes);
-            *left -= 1;
-            self.recorder.count(Counter::Requests);
+            *left = left.saturating_sub(commands);
+            self.recorder.add(Counter::Requests, commands.into());
         };
         if outgoing.out().len() > before {
             self.unsent.note(key, client);
