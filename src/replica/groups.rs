@@ -10,7 +10,8 @@
 //! ```
 //!
 //! Writes that arrive at their own pace, or from far away, would only be delayed. Each gathering is therefore judged, and after a few
-//! that did not pay there is a pause. Timing only: no guarantee depends on this file.
+//! that did not pay there is a pause. A wait that is shorter than a commit pays by itself. Whether a longer one does depends on what
+//! groups cost on this machine, so it has to beat the pace that was measured in the last pause. Timing only: no guarantee depends on this file.
 
 use std::collections::VecDeque;
 
@@ -20,7 +21,8 @@ use crate::limits;
 use crate::time::{Span, Time};
 
 const WAIT_MAX: Span = Span::micros(limits::PROPOSALS_WAIT_US);
-/// A gathering lasts at most so many times as long as the commit before it. The thread's timer rounds that up to milliseconds.
+/// A gathering may last so many times as long as the commit before it, or half as long again as the last one that was complete. The
+/// thread's timer rounds that up to milliseconds.
 const COMMITS_WAITED: u64 = 2;
 /// One of so many answered clients is not waited for: the slowest would set the pace.
 const STRAGGLERS: usize = 32;
@@ -29,13 +31,15 @@ const RUSH: u64 = 2;
 /// Writers are expected only if they were there at each of so many commits: an occasional one does not come back.
 const COMMITS_REMEMBERED: usize = 4;
 /// Trust after a pause: crowds take a few gatherings to merge.
-const TRUST_MIN: u64 = 4;
+const TRUST_MIN: u64 = 8;
 /// Trust after many gatherings that paid: one stall of the clients is no reason for a pause.
 const TRUST_MAX: u64 = 32;
 /// Commits without a gathering in the first pause. Each further pause is twice as long.
 const PAUSE_MIN: u32 = 32;
 /// In the longest pause, so that trials delay fewer than one group in a hundred.
-const PAUSE_MAX: u32 = 1024;
+const PAUSE_MAX: u32 = 2048;
+/// A pace is measured anew after it has justified so many gatherings: the load may have changed.
+const PACE_USES: u32 = 1024;
 
 /// The condition on which waiting writes are proposed: whichever comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +60,10 @@ pub(super) struct Groups {
     gathering: Option<Gathering>,
     /// Writes that were answered or waited at each of the last commits, the newest first.
     writers: [usize; COMMITS_REMEMBERED],
+    /// When the last group was seen committed.
+    committed: Time,
+    /// How long the last gathering took, if all expected writes came; else zero.
+    returned_in: Span,
     trust: Trust,
 }
 
@@ -69,6 +77,7 @@ struct Group {
 #[derive(Clone, Copy, Debug)]
 struct Gathering {
     begun: Time,
+    until: Time,
     /// How long the group before it took to commit.
     commit: Span,
     /// Writes that arrived during that commit.
@@ -85,6 +94,28 @@ struct Trust {
     /// Commits until the pause is over.
     pause: u32,
     next_pause: u32,
+    /// Of the last commits of the last pause.
+    without: Pace,
+    /// Gatherings that have paid by beating it.
+    pace_uses: u32,
+}
+
+/// Writes that were committed in a span of time.
+#[derive(Clone, Copy, Debug, Default)]
+struct Pace {
+    writes: u64,
+    took: Span,
+}
+
+/// How a gathering has ended.
+#[derive(Clone, Copy, Debug)]
+enum Verdict {
+    /// The clients were back within a commit's time.
+    Quick,
+    /// They were back later, and sooner than crowds would have been served.
+    Faster,
+    /// It has cost so many commits' time.
+    Loss(u64),
 }
 
 impl Groups {
@@ -110,9 +141,10 @@ impl Groups {
 
     /// Begins and ends gatherings. `waiting` counts all writes that have arrived by now.
     pub(super) fn look(&mut self, now: Time, commit: Index, waiting: usize) {
-        let ended = self.gathering.take_if(|gathering| now >= gathering.until() || waiting >= gathering.expected);
+        let ended = self.gathering.take_if(|gathering| now >= gathering.until || waiting >= gathering.expected);
         if let Some(gathering) = ended.filter(|_| waiting > 0) {
-            self.trust.judge(gathering.loss(now, waiting));
+            self.returned_in = if waiting >= gathering.expected { now.since(gathering.begun) } else { Span::ZERO };
+            self.trust.judge(gathering.verdict(now, waiting, self.trust.without));
         }
         let (mut answered, mut took) = (0, Span::ZERO);
         while let Some(group) = self.under_way.front().filter(|group| group.last <= commit) {
@@ -126,8 +158,14 @@ impl Groups {
         self.writers[0] = waiting + answered;
         let steady = self.writers.into_iter().min().unwrap_or(0);
         let expected = steady - steady / STRAGGLERS;
-        if self.trust.allows() && expected > waiting.max(1) && expected < limits::PROPOSALS_WAITING_MAX {
-            self.gathering = Some(Gathering { begun: now, commit: took, early: waiting, expected });
+        // A time without load does not count.
+        let cycle = now.since(std::mem::replace(&mut self.committed, now)).min(took + WAIT_MAX);
+        if self.trust.allows(Pace { writes: answered as u64, took: cycle })
+            && expected > waiting.max(1)
+            && expected < limits::PROPOSALS_WAITING_MAX
+        {
+            let until = now + took.times(COMMITS_WAITED).max(self.returned_in + self.returned_in.half()).min(WAIT_MAX);
+            self.gathering = Some(Gathering { begun: now, until, commit: took, early: waiting, expected });
         }
     }
 
@@ -144,48 +182,71 @@ impl Groups {
     pub(super) fn held_until(&self) -> Time {
         match (self.under_way.back(), &self.gathering) {
             (Some(group), _) => group.proposed + WAIT_MAX,
-            (None, Some(gathering)) => gathering.until(),
+            (None, Some(gathering)) => gathering.until,
             (None, None) => Time(0),
         }
     }
 }
 
 impl Gathering {
-    fn until(&self) -> Time {
-        self.begun + self.commit.times(COMMITS_WAITED).min(WAIT_MAX)
-    }
-
-    /// The wait, in commits; none if it has paid: the writes came in time, and in a rush, as an effect of the answers.
-    fn loss(&self, now: Time, waiting: usize) -> Option<u64> {
+    /// It can pay only if the writes came in time, and in a rush, as an effect of the answers.
+    fn verdict(&self, now: Time, waiting: usize, without: Pace) -> Verdict {
         let (early, late, waited) =
             (self.early as u64, waiting.saturating_sub(self.early) as u64, now.since(self.begun));
-        let has_paid = now < self.until() && self.commit.times(late) >= waited.times(RUSH * early);
-        (!has_paid).then(|| waited.0.div_ceil(self.commit.0.max(1)))
+        let are_back = now < self.until && self.commit.times(late) >= waited.times(RUSH * early);
+        if !are_back {
+            Verdict::Loss(waited.0.div_ceil(self.commit.0.max(1)))
+        } else if waited < self.commit {
+            Verdict::Quick
+        } else if (Pace { writes: waiting as u64, took: waited + self.commit }).beats(without) {
+            Verdict::Faster
+        } else {
+            Verdict::Loss(1) // the least: crowds that are still merging are no faster yet
+        }
+    }
+}
+
+impl Pace {
+    /// False if `other` was never measured.
+    fn beats(self, other: Pace) -> bool {
+        other.took.times(self.writes) > self.took.times(other.writes)
     }
 }
 
 impl Default for Trust {
     fn default() -> Self {
-        Self { left: TRUST_MIN, pause: 0, next_pause: PAUSE_MIN }
+        Self { left: TRUST_MIN, pause: 0, next_pause: PAUSE_MIN, without: Pace::default(), pace_uses: 0 }
     }
 }
 
 impl Trust {
     /// Counts a commit. False during a pause.
-    fn allows(&mut self) -> bool {
-        let is_over = self.pause == 0;
-        self.pause = self.pause.saturating_sub(1);
-        is_over
+    fn allows(&mut self, commit: Pace) -> bool {
+        if self.pause == 0 {
+            return true;
+        }
+        if self.pause == PAUSE_MIN {
+            // This commit may have been gathered.
+            (self.without, self.pace_uses) = (Pace::default(), 0);
+        } else if self.pause < PAUSE_MIN {
+            self.without = Pace { writes: self.without.writes + commit.writes, took: self.without.took + commit.took };
+        }
+        self.pause -= 1;
+        false
     }
 
-    fn judge(&mut self, loss: Option<u64>) {
-        self.left = loss.map_or(TRUST_MAX.min(self.left + 1), |loss| self.left.saturating_sub(loss));
-        match self.left {
-            0 => {
-                *self = Self { left: TRUST_MIN, pause: self.next_pause, next_pause: PAUSE_MAX.min(2 * self.next_pause) }
-            }
-            TRUST_MAX => self.next_pause = PAUSE_MIN,
-            _ => {}
+    fn judge(&mut self, verdict: Verdict) {
+        self.left = match verdict {
+            Verdict::Quick | Verdict::Faster => TRUST_MAX.min(self.left + 1),
+            Verdict::Loss(commits) => self.left.saturating_sub(commits),
+        };
+        self.pace_uses += u32::from(matches!(verdict, Verdict::Faster));
+        if self.left == 0 {
+            (self.left, self.pause, self.next_pause) = (TRUST_MIN, self.next_pause, PAUSE_MAX.min(2 * self.next_pause));
+        } else if self.pace_uses >= PACE_USES {
+            self.pause = PAUSE_MIN;
+        } else if self.left == TRUST_MAX {
+            self.next_pause = PAUSE_MIN;
         }
     }
 }

@@ -16,6 +16,10 @@ fn at(us: u64) -> Time {
 #[derive(Default)]
 struct Leader {
     groups: Groups,
+    /// What each returning client takes beyond the usual 3 us, one after the other.
+    client_us: u64,
+    /// Processor time that each group takes from the clients that are on their way back.
+    shared_us: u64,
     now_us: u64,
     last: u64,
 }
@@ -52,14 +56,15 @@ impl Leader {
             if self.now_us == commits_at {
                 tally.writes += group.len() as u64;
                 let returning = group.drain(..).filter(|returns| *returns).count() as u64;
-                arrivals.extend((0..returning).map(|nth| Reverse((commits_at + round_trip_us + 3 * nth, true))));
+                let busy_until = arrivals.iter().filter(|_| self.client_us > 0).map(|Reverse((us, _))| *us).max();
+                let first = busy_until.unwrap_or(0).max(commits_at + round_trip_us);
+                arrivals.extend((0..returning).map(|nth| Reverse((first + (3 + self.client_us) * nth, true))));
                 commits_at = u64::MAX;
             }
             self.groups.look(now, Index(self.last - group.len() as u64), waiting.len());
             let hold = self.groups.hold(now, waiting.len());
             // As epoll's.
-            timer =
-                hold.map_or(u64::MAX, |hold| self.now_us + hold.until.since(now).as_micros().next_multiple_of(1_000));
+            timer = hold.map_or(u64::MAX, |hold| self.now_us + hold.until.since(now).0.div_ceil(1_000_000) * 1_000);
             if waiting.is_empty() || hold.is_some() {
                 is_delayed |= !waiting.is_empty() && group.is_empty();
                 continue;
@@ -72,6 +77,10 @@ impl Leader {
             }
             self.groups.close(now);
             commits_at = self.now_us + COMMIT_US;
+            if self.shared_us > 0 {
+                arrivals =
+                    arrivals.drain().map(|Reverse((us, returns))| Reverse((us + self.shared_us, returns))).collect();
+            }
             tally.groups += 1;
             tally.delayed += u64::from(std::mem::take(&mut is_delayed));
         }
@@ -96,6 +105,16 @@ fn clients_that_write_again_at_once_share_a_group() {
             tally.writes > clients * 12_000 && tally.writes * 5 > tally.groups * clients * 4,
             "{clients}: {tally:?}"
         );
+    }
+}
+
+/// The gatherings that merge their crowds hold only some of them, and are slower than the crowds.
+#[test]
+fn clients_that_are_a_commit_or_two_away_share_a_group_too() {
+    for (clients, round_trip_us) in [(8, 500), (32, 500), (32, 1_030), (64, 1_030)] {
+        let [with, without] = [Leader::default(), Leader::without_gathering()]
+            .map(|mut leader| leader.closed_loop(clients, round_trip_us).writes);
+        assert!(100 * with >= 115 * without, "{clients}, {round_trip_us} us: {with} against {without}");
     }
 }
 
@@ -138,6 +157,33 @@ fn the_leader_follows_a_change_of_the_load() {
         let (open, closed) = (leader.open_loop(20_000), leader.closed_loop(16, 50));
         assert!(open.delayed * 100 < open.groups && closed.writes > 16 * 12_000, "{open:?}, {closed:?}");
     }
+}
+
+/// Fifty clients of one process, which needs about so many commits' time for them, in per cent of the writes without gathering.
+fn slow_clients(leader: &mut Leader, commits_percent: u64, shared_us: u64) -> u64 {
+    let mut without = Leader::without_gathering();
+    let [with, without] = [leader, &mut without].map(|leader| {
+        (leader.client_us, leader.shared_us) = (COMMIT_US * commits_percent / 100 / 50 - 3, shared_us);
+        leader.closed_loop(50, 50).writes
+    });
+    100 * with / without
+}
+
+#[test]
+fn slow_clients_are_waited_for_only_where_groups_take_their_processor() {
+    for commits_percent in [150, 200, 300] {
+        let [shared, apart] =
+            [400, 0].map(|shared_us| slow_clients(&mut Leader::default(), commits_percent, shared_us));
+        assert!(shared >= 130 && apart >= 97, "{commits_percent}: {shared} %, {apart} %");
+    }
+}
+
+/// Gathering goes on at the same pace, so only a new measurement tells that crowds have become faster.
+#[test]
+fn a_pace_is_measured_anew() {
+    let mut leader = Leader::default();
+    let percents = [400, 0, 400].map(|shared_us| slow_clients(&mut leader, 200, shared_us));
+    assert!(percents[0] >= 130 && percents[1] >= 93 && percents[2] >= 125, "{percents:?}");
 }
 
 /// Entries 1 to 4, proposed at the start.
