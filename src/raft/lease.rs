@@ -87,9 +87,10 @@ impl Raft {
         quorum::committed_with(Some(Time::NEVER), voters.map(|peer| peer.promised_until))
     }
 
-    /// Follower: puts the span into the hard state. Promises are given once that is durable. The hard state of other roles does not change.
+    /// Puts the span into the hard state. A follower gives promises once that is durable. A campaign's hard state does not change: it must be
+    /// durable when the campaign is won.
     pub fn store_lease_span(&mut self) {
-        if matches!(self.role, Role::Follower(_)) {
+        if matches!(self.role, Role::Follower(_) | Role::Leader(_)) {
             self.hard_state.lease_span_us = self.hard_state.lease_span_us.max(self.lease_span().as_micros());
         }
     }

@@ -12,7 +12,7 @@ use crate::time::Time;
 /// How a leader permits linearizable reads: the setting `reads`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadsBy {
-    /// Leases if the disk has a lease span, from the cluster's formation or from a promise; else rounds.
+    /// Leases if the disk has a lease span, from the cluster's formation, a promise or a lease; else rounds.
     Auto,
     /// A round trip to a majority. The node gives no promises either.
     Round,
@@ -112,9 +112,14 @@ impl Replica {
         if self.founded == Founded::Unsure {
             self.meet_founders();
         }
-        let is_wanted = self.uses_leases() && self.published.read_lease.take_wanted();
-        if let (true, Phase::Member(raft)) = (is_wanted, &mut self.phase) {
+        let (uses_leases, has_span) = (self.uses_leases(), self.has_lease_span());
+        let (true, Phase::Member(raft)) = (uses_leases, &mut self.phase) else { return };
+        if self.published.read_lease.take_wanted() {
             raft.want_lease();
+        }
+        // A leader promises nothing, but its disk must tell `auto` that the cluster uses leases, as those of its followers do.
+        if !has_span && raft.lease_until().is_some() {
+            raft.store_lease_span();
         }
     }
 

@@ -89,6 +89,15 @@ fn c14_an_upgraded_cluster_keeps_rounds_until_it_is_told_otherwise() {
 }
 
 #[test]
+fn c14_a_leader_that_has_used_leases_keeps_them_without_the_setting() {
+    let mut rig = Rig::led(3);
+    rig.set_reads_by(ReadsBy::Lease);
+    assert!(rig.gets_lease());
+    rig.set_reads_by(ReadsBy::Auto);
+    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (true, 3));
+}
+
+#[test]
 fn c14_a_held_level_or_the_setting_keeps_a_follower_from_promising() {
     let mut rig = Rig::led(3);
     rig.set_reads_by(ReadsBy::Lease);
@@ -96,7 +105,7 @@ fn c14_a_held_level_or_the_setting_keeps_a_follower_from_promising() {
     rig.replicas[2].set_reads_by(ReadsBy::Round);
     assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
     rig.replicas[1].set_level_held(false);
-    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (true, 1));
+    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (true, 2), "node 1 and the leader");
 }
 
 #[test]
