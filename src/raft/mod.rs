@@ -335,6 +335,22 @@ impl Raft {
     ///
     /// `now` is read after all messages so far were received: promises count from it (C-14).
     pub fn ready(&mut self, now: Time, ready: &mut Ready) {
+        self.derive(now, ready, Raft::deliver);
+    }
+
+    /// As [`Raft::ready`], but a follower that keeps pace hands out new entries alone and keeps the committed ones for the next call, so
+    /// that its disk works while they are applied (D-47). True: it has kept some.
+    #[must_use = "committed entries may wait for another call"]
+    pub fn ready_append_first(&mut self, now: Time, ready: &mut Ready) -> bool {
+        if self.is_leader() || !self.log.has_entries_to_hand_over() || self.commit > self.log.durable() {
+            self.ready(now, ready);
+            return false;
+        }
+        self.derive(now, ready, |_, _| {});
+        self.delivered < self.commit
+    }
+
+    fn derive(&mut self, now: Time, ready: &mut Ready, deliver: fn(&mut Raft, &mut Vec<Entry>)) {
         ready.clear();
         if self.stop.is_none() {
             let compacted = self.compact(now);
@@ -343,7 +359,7 @@ impl Raft {
             self.forward_reads(now);
             ready.append = self.append(now, compacted);
             self.reply_to_leader(now);
-            self.deliver(&mut ready.committed);
+            deliver(self, &mut ready.committed);
         }
         ready.stop.clone_from(&self.stop);
         if ready.stop.is_some() {

@@ -20,7 +20,7 @@ impl Replica {
     pub(super) fn take_ready(&mut self, now: Time, effects: &mut Effects) {
         let Phase::Member(raft) = &mut self.phase else { return };
         let mut ready = std::mem::take(&mut self.ready);
-        raft.ready(now, &mut ready);
+        effects.more |= raft.ready_append_first(now, &mut ready);
         self.ballots.handed_out(ready.append.as_ref());
         effects.warnings.extend(raft.take_warnings());
         let mark = raft.diverged_index().map(|_| Mark::Diverged);

@@ -94,7 +94,7 @@ impl Replica {
         self.leading().and_then(|_| self.waiting.hold(now))
     }
 
-    /// After the entries of this batch are applied: whoever waits for an index that a former leadership of this node left
+    /// After Raft's ready is taken: whoever waits for an index that a former leadership of this node left
     /// uncommitted gets "unknown" (C-23), and with it the credit.
     pub(super) fn settle_leadership(&mut self, now: Time, effects: &mut Effects) {
         let Phase::Member(raft) = &self.phase else { return };

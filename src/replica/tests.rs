@@ -211,6 +211,28 @@ fn write(request: u64, result: WriteResult, credit: bool) -> Completion {
 
 const PATIENCE: Span = Span::secs(5);
 
+/// The commit index of one write rides on the AppendEntries of the next.
+#[test]
+fn a_follower_hands_new_entries_to_its_log_before_it_applies_the_committed_ones() {
+    let mut rig = Rig::unformed_with(3, |settings| settings.tuning.commit_notice = PATIENCE);
+    let mut effects = Effects::default();
+    rig.lead();
+    rig.write(0, 1, PATIENCE);
+    rig.settle();
+    let first = rig.replicas[0].store().applied();
+    rig.write(0, 2, PATIENCE);
+    rig.replicas[0].effects(rig.now, &mut effects);
+    let append = effects.messages.drain(..).find(|envelope| envelope.to == NodeId(1)).expect("it is sent the second");
+
+    let follower = &mut rig.replicas[1];
+    follower.step(rig.now, Input::Peer(append));
+    follower.effects(rig.now, &mut effects);
+    assert_eq!(effects.append.as_ref().map(|append| append.entries[0].header.id.index), Some(first.next()));
+    assert!(follower.store().applied() < first && effects.more);
+    follower.effects(rig.now, &mut effects);
+    assert_eq!(follower.store().applied(), first, "without waiting for the disk");
+}
+
 #[test]
 fn nothing_is_served_before_the_cluster_is_formed() {
     let mut rig = Rig::unformed(3);
