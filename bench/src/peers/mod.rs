@@ -115,7 +115,7 @@ impl Peer {
                 (leader_first(&servers.endpoints(), PATIENCE)?, Processes::Own(servers))
             }
             Peer::Skeleton => {
-                let skeleton = Skeleton::start(&dir, Sync::Fdatasync)?;
+                let skeleton = Skeleton::start(&dir, Sync::Direct)?;
                 (skeleton.target.clone(), Processes::Skeleton(skeleton))
             }
             Peer::Etcd => {

@@ -5,6 +5,9 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
+use memmap2::MmapMut;
+use rustix::fs::{fcntl_getfl, fcntl_setfl, OFlags};
+
 use super::Sync;
 
 /// Bytes of the file; filled in pieces of a page, as the servers' segments are, so that a small append dirties a page only.
@@ -16,6 +19,8 @@ pub(super) struct Journal {
     file: File,
     sync: Sync,
     at: u64,
+    /// For direct writes: aligned memory, which begins with the written part of the page at `at`.
+    pages: Option<MmapMut>,
     /// Bytes made durable since it was opened.
     pub(super) durable: u64,
 }
@@ -31,11 +36,16 @@ impl Journal {
             file.write_all_at(&zeroes, offset)?;
         }
         file.sync_all()?;
-        let file = match sync {
-            Sync::Dsync => OpenOptions::new().write(true).custom_flags(libc::O_DSYNC).open(path)?,
-            Sync::Fdatasync | Sync::None => file,
+        let reopen = |flags| OpenOptions::new().write(true).custom_flags(flags).open(path);
+        let (file, pages) = match sync {
+            Sync::Dsync => (reopen(libc::O_DSYNC)?, None),
+            Sync::Direct if takes_direct(&file)? => {
+                rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
+                (reopen(libc::O_DIRECT)?, Some(MmapMut::map_anon(FILE_BYTES as usize)?))
+            }
+            Sync::Direct | Sync::Fdatasync | Sync::None => (file, None),
         };
-        Ok(Journal { file, sync, at: 0, durable: 0 })
+        Ok(Journal { file, sync, at: 0, pages, durable: 0 })
     }
 
     /// Makes a batch durable.
@@ -43,12 +53,32 @@ impl Journal {
         if self.at + batch.len() as u64 > FILE_BYTES {
             self.at = 0;
         }
-        self.file.write_all_at(batch, self.at)?;
-        if self.sync == Sync::Fdatasync {
+        if let Some(pages) = &mut self.pages {
+            let start = self.at as usize % PIECE_BYTES;
+            let end = start + batch.len();
+            pages[start..end].copy_from_slice(batch);
+            self.file.write_all_at(&pages[..end.next_multiple_of(PIECE_BYTES)], self.at - start as u64)?;
+            pages.copy_within(end - end % PIECE_BYTES..end, 0);
+        } else {
+            self.file.write_all_at(batch, self.at)?;
+        }
+        if matches!(self.sync, Sync::Fdatasync | Sync::Direct) {
             self.file.sync_data()?;
         }
         self.at += batch.len() as u64;
         self.durable += batch.len() as u64;
         Ok(())
     }
+}
+
+/// True where the servers write their log directly: on ext4 and XFS, if the disk takes a page that way. Writes zeroes to the first page.
+fn takes_direct(file: &File) -> io::Result<bool> {
+    let kind = i128::from(rustix::fs::fstatfs(file)?.f_type);
+    if ![libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC].map(i128::from).contains(&kind) {
+        return Ok(false);
+    }
+    let (flags, page) = (fcntl_getfl(file)?, MmapMut::map_anon(PIECE_BYTES)?);
+    let is_taken = fcntl_setfl(file, flags | OFlags::DIRECT).is_ok() && file.write_all_at(&page, 0).is_ok();
+    fcntl_setfl(file, flags)?;
+    Ok(is_taken)
 }

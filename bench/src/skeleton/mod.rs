@@ -21,8 +21,10 @@ use journal::Journal;
 /// How the skeleton makes bytes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Sync {
-    /// pwrite and fdatasync, as the servers' log does
+    /// pwrite and fdatasync, as the servers' log does without direct I/O
     Fdatasync,
+    /// The same with whole pages and O_DIRECT, on ext4 and XFS
+    Direct,
     /// pwrite into a file opened with O_DSYNC
     Dsync,
     /// Not at all: the price of moving bytes alone
