@@ -2,7 +2,8 @@
 
 import csv
 from collections import defaultdict
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from itertools import product
 from statistics import median
 
 from programs import output
@@ -11,7 +12,8 @@ from wire import HOST
 
 # Nodes of raftkv; None is redis-server.
 SERVERS = {"Redis": None, "raftkv, 1 node": 1, "raftkv, 3 nodes": 3}
-FLAGS = ["-t", "ping,set,get,incr,mset", "-c", "50", "-r", "100000"]
+TESTS = ["ping_inline", "ping_mbulk", "set", "get", "incr", "mset"]
+FLAGS = ["-c", "50", "-r", "100000"]
 # Pipeline depths, each with a factor for the number of requests that makes runs about equally long.
 DEPTHS = {1: 1, 16: 4}
 
@@ -20,15 +22,15 @@ def run(options):
     rates = defaultdict(lambda: defaultdict(list))
     names = list(SERVERS)
     for turn in range(options.turns):
-        # The order rotates, so that no server always runs behind the same one.
-        for name in names[turn % 3 :] + names[: turn % 3]:
-            print(f"turn {turn + 1} of {options.turns}: {name}")
-            with fresh_server(options, SERVERS[name]) as port:
-                for depth, factor in DEPTHS.items():
-                    printed = output("redis-benchmark", "-h", HOST, "-p", port, *FLAGS, "-P", depth, "-n", options.requests * factor, "--csv")
-                    for row in csv.DictReader(printed.splitlines()):
-                        rates[row["test"], depth][name].append(float(row["rps"]))
-    print(f"\nredis-benchmark {' '.join(FLAGS)}: thousands of requests per second, median (range) of {options.turns} turns, and ratio to Redis\n")
+        print(f"turn {turn + 1} of {options.turns}")
+        with ExitStack() as stack:
+            ports = {name: stack.enter_context(fresh_server(options, nodes)) for name, nodes in SERVERS.items()}
+            # A shared machine changes its speed within seconds, so the servers take turns at each test. The order rotates.
+            for (depth, factor), test, name in product(DEPTHS.items(), TESTS, names[turn % 3 :] + names[: turn % 3]):
+                load = ["-t", test, *FLAGS, "-P", depth, "-n", options.requests * factor]
+                (row,) = csv.DictReader(output("redis-benchmark", "-h", HOST, "-p", ports[name], *load, "--csv").splitlines())
+                rates[row["test"], depth][name].append(float(row["rps"]))
+    print(f"\nredis-benchmark {' '.join(FLAGS)}, medians of {options.turns} turns: thousands of requests per second, and the ratio to Redis (range)\n")
     print(f"| test | -P | {' | '.join(names)} |\n|---|---|---|---|---|")
     for (test, depth), measured in rates.items():
         print(f"| {test} | {depth} | {' | '.join(cell(name, measured) for name in names)} |")
@@ -45,6 +47,6 @@ def fresh_server(options, nodes):
 
 
 def cell(name, measured):
-    rates = measured[name]
-    text = f"{median(rates) / 1000:.1f} ({min(rates) / 1000:.1f}-{max(rates) / 1000:.1f})"
-    return text if name == "Redis" else f"{text}, {median(rates) / median(measured['Redis']):.2f}"
+    rate = f"{median(measured[name]) / 1000:.1f}"
+    ratios = [own / redis for own, redis in zip(measured[name], measured["Redis"])]
+    return rate if name == "Redis" else f"{rate}, {median(ratios):.2f} ({min(ratios):.2f}-{max(ratios):.2f})"
