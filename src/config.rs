@@ -151,6 +151,7 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
         election_timeout_min,
         heartbeat,
         segment_bytes: segment_bytes(typed, key_bytes_max as usize, value_bytes_max as usize)?,
+        is_direct_io: settings.direct_io.unwrap_or(true),
         key_bytes_max: key_bytes_max as usize,
         value_bytes_max: value_bytes_max as usize,
         credits: bounded(typed, "credits", credits, credits.into())?,

@@ -465,7 +465,8 @@ pub const PROPOSALS_WAITING_MAX: usize = 512;
 pub const PROPOSALS_WAITING_BYTES_MAX: usize = 256 * 1024;
 /// A batch of writes with fewer bytes does not wake a raft thread that would only let them wait.
 pub const PROPOSALS_DEFERRED_BYTES_MAX: usize = PROPOSALS_WAITING_BYTES_MAX / 4;
-/// The pieces in which a segment is filled with zeroes, and so the page cache's: what is charged for a sync ends at one.
+/// The pieces in which a cached segment is filled with zeroes, and so the page cache's: what is charged for a sync ends at one. Single pages
+/// would take half as long again to write.
 pub const SEGMENT_FILL_BYTES: u64 = 16 << 10;
 /// What a sync costs the disk besides the appended bytes: the piece that it began in, and the one that it ends in.
 pub const DISK_BYTES_PER_SYNC: u64 = 2 * SEGMENT_FILL_BYTES;

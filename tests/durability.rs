@@ -138,7 +138,7 @@ fn attach(cluster: &Cluster, node: usize) -> Child {
             "-ttt",
             "-T",
             "-s",
-            "4096",
+            "8192", // a direct write of a small entry has one page or two
             "-e",
             calls,
             "-e",
@@ -203,6 +203,16 @@ fn no_reply_leaves_before_two_syncs_that_cover_it() {
     println!("{} replies, {} before two covering syncs", verdict.replies, verdict.early.len());
     assert_eq!(verdict.replies, 1000, "the traces show every reply");
     assert!(verdict.early.is_empty(), "replies that left too early: {:?}", verdict.early);
+}
+
+#[test]
+fn no_reply_leaves_before_two_syncs_that_cover_it_without_direct_io() {
+    if !have_strace() {
+        return;
+    }
+    let setup = Setup { flags: vec!["--direct-io=false".to_owned()], ..Setup::default() };
+    let verdict = trace_writes("strace-order-cached", 100, setup);
+    assert!(verdict.replies == 100 && verdict.early.is_empty(), "{verdict:?}");
 }
 
 #[cfg(feature = "sabotage")]

@@ -26,12 +26,14 @@ struct Kind {
     name: &'static str,
     /// The least that its `mkfs` and the reserves are content with.
     mib: u64,
+    /// The log is written around its page cache.
+    is_direct: bool,
 }
 
-const TMPFS: Kind = Kind { name: "tmpfs", mib: 128 };
-const EXT4: Kind = Kind { name: "ext4", mib: 192 };
-const XFS: Kind = Kind { name: "xfs", mib: 320 };
-const BTRFS: Kind = Kind { name: "btrfs", mib: 320 };
+const TMPFS: Kind = Kind { name: "tmpfs", mib: 128, is_direct: false };
+const EXT4: Kind = Kind { name: "ext4", mib: 192, is_direct: true };
+const XFS: Kind = Kind { name: "xfs", mib: 320, is_direct: true };
+const BTRFS: Kind = Kind { name: "btrfs", mib: 320, is_direct: false };
 
 fn run(command: &mut Command) -> Result<(), String> {
     let output = command.stdin(Stdio::null()).output().map_err(|error| format!("{command:?}: {error}"))?;
@@ -143,6 +145,7 @@ fn filled_and_freed(kind: Kind) {
     assert!(cluster.cli(&["put", "removed", "value"]).status.success());
     let load = Load::start(&cluster, "load", 16, u64::MAX);
     load.wait_for_more(200, LONG);
+    assert_eq!(cluster.has_direct_file(0), kind.is_direct, "direct I/O on {}", kind.name);
 
     // One is no reason to refuse anything, and if it leads, another one takes over.
     let leader = cluster.wait_for_leader();
@@ -214,7 +217,7 @@ fn a_snapshot_without_room_names_the_cause_everywhere() {
     let flags = ["--segment-bytes", "2MiB"].map(str::to_owned).to_vec();
     let mut cluster = Cluster::prepare("snapshot-without-room", 1, Setup { flags, ..Setup::default() });
     let mounts = Mounts(vec![cluster.data(0)]);
-    let small = Kind { name: "tmpfs", mib: 30 };
+    let small = Kind { name: "tmpfs", mib: 30, is_direct: false };
     if let Err(why) = leave_mounts().and_then(|()| small.mount(&mounts.0[0])) {
         return println!("SKIPPED snapshots without room: {why}");
     }

@@ -178,3 +178,26 @@ fn core_dumps_can_be_forbidden() {
     }
     assert!(!dumps_core(&["--core-dumps=false"]));
 }
+
+#[test]
+fn direct_io_can_be_turned_off_and_on_and_the_node_says_which_it_uses() {
+    let mut cluster = support::Cluster::prepare("direct-io", 1, support::Setup::default());
+    let log = cluster.dir.join("node-0.err");
+    let is_fit = [libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC]
+        .contains(&rustix::fs::statfs(&cluster.dir).expect("it exists").f_type);
+    for (start, is_wanted) in [true, false, true].into_iter().enumerate() {
+        cluster.set_flags(&[&format!("--direct-io={is_wanted}")]);
+        cluster.start_node(0);
+        cluster.wait_for_leader();
+        assert!(cluster.cli(&["put", &format!("key-{start}"), "value"]).status.success());
+        assert_eq!(cluster.cli(&["get", "key-0"]).stdout, b"value");
+        let said = wait_for(Duration::from_secs(60), "it says how it writes", || {
+            let log = std::fs::read_to_string(&log).ok()?;
+            log.lines().filter(|line| line.contains("the log is written")).nth(start).map(str::to_owned)
+        });
+        let is_direct = cluster.has_direct_file(0);
+        assert_eq!(is_direct, is_wanted && is_fit);
+        assert!(said.ends_with(if is_direct { "with direct I/O" } else { "through the page cache" }), "{said}");
+        cluster.kill(0);
+    }
+}

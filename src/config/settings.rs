@@ -171,6 +171,9 @@ settings! {
     /// Size of one file of the log [default: 16MiB]
     #[arg(long, env = "RAFTKV_SEGMENT_BYTES", value_parser = reader::<Size>("segment-bytes"), value_name = "SIZE")]
     segment_bytes: Size,
+    /// On ext4 and XFS, write the log around the page cache (O_DIRECT) [default: true]
+    #[arg(long, env = "RAFTKV_DIRECT_IO", value_parser = reader::<bool>("direct-io"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    direct_io: bool,
     /// Longest new key; longer ones that exist stay usable [default: 4KiB]
     #[arg(long, env = "RAFTKV_KEY_BYTES_MAX", value_parser = reader::<Size>("key-bytes-max"), value_name = "SIZE")]
     key_bytes_max: Size,

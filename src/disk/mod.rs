@@ -11,12 +11,19 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
 
+use crate::limits;
+
 mod cache;
+mod direct;
 mod memory;
+mod pages;
 mod real;
 mod reserve;
 mod virtual_disk;
 
+#[cfg(test)]
+pub(crate) use direct::tests::expects_direct;
+pub use pages::Pages;
 pub use real::thread_bytes_written;
 pub use reserve::{is_full, is_unreadable, Reserve};
 pub use virtual_disk::VirtualDisk;
@@ -75,6 +82,8 @@ pub struct Counters {
 #[derive(Debug)]
 pub struct File {
     inner: FileInner,
+    /// Writes go around the page cache, and must be whole pages.
+    is_direct: bool,
     counts: Arc<Counts>,
     reserve: Option<Reserve>,
 }
@@ -265,7 +274,7 @@ impl Disk {
     }
 
     fn file(&self, inner: FileInner) -> File {
-        File { inner, counts: self.counts.clone(), reserve: self.reserve.clone() }
+        File { inner, is_direct: false, counts: self.counts.clone(), reserve: self.reserve.clone() }
     }
 
     /// A name needs a place in its directory, and a new file one among all files.
@@ -309,6 +318,52 @@ impl File {
                 (Err(error), Some(reserve)) if is_full(&error) && reserve.give(bytes.len() as u64) => {}
                 (written, _) => return written,
             }
+        }
+    }
+
+    /// From now on writes go around the page cache, where the file system is fit for that. The file is then written only by
+    /// [`File::append`] and [`File::write_zeroes`], and read only through a map.
+    pub fn prefer_direct(&mut self) {
+        self.is_direct = matches!(&self.inner, FileInner::Real(file) if direct::begin(file));
+    }
+
+    /// Whether writes go around the page cache.
+    pub fn is_direct(&self) -> bool {
+        self.is_direct
+    }
+
+    /// Writes an append. The rest of its last page must hold zeroes or nothing of value, and lie within the file: a direct write
+    /// fills it. Not durable before [`File::sync`].
+    pub fn append(&mut self, pages: &mut Pages) -> io::Result<()> {
+        if self.is_direct && pages.with_whole(|offset, whole| self.write_direct(offset, whole))? {
+            return Ok(());
+        }
+        self.write_at(pages.offset(), pages.appended())
+    }
+
+    /// Writes zeroes from the start of a range of whole pages, and tells how many: at least a page. Not durable before [`File::sync`].
+    ///
+    /// The page cache keeps a file in the pieces in which it was written, and a sync writes whole pieces. So a cached write is small
+    /// ([`limits::SEGMENT_FILL_BYTES`]).
+    pub fn write_zeroes(&mut self, range: Range<u64>) -> io::Result<u64> {
+        let zeroes = direct::zeroes()?;
+        let zeroes = &zeroes[..(range.end - range.start).min(zeroes.len() as u64) as usize];
+        if self.is_direct && self.write_direct(range.start, zeroes)? {
+            return Ok(zeroes.len() as u64);
+        }
+        let bytes = limits::SEGMENT_FILL_BYTES.min(zeroes.len() as u64);
+        self.write_at(range.start, &zeroes[..bytes as usize]).map(|()| bytes)
+    }
+
+    /// False: the disk needs another alignment than that of pages, and this file's writes are cached from now on.
+    fn write_direct(&mut self, offset: u64, pages: &[u8]) -> io::Result<bool> {
+        match (self.write_at(offset, pages), &self.inner) {
+            (Err(error), FileInner::Real(file)) if direct::is_misaligned(&error) => {
+                direct::end(file)?;
+                self.is_direct = false;
+                Ok(false)
+            }
+            (written, _) => written.map(|()| true),
         }
     }
 
@@ -361,7 +416,7 @@ impl File {
     /// errors. False: the system does not offer that.
     pub fn start_writeback(&self) -> bool {
         match &self.inner {
-            FileInner::Real(file) => cache::start_writeback(file),
+            FileInner::Real(file) => self.is_direct || cache::start_writeback(file),
             FileInner::Virtual(_) => true,
         }
     }
@@ -408,7 +463,8 @@ impl Map {
     ///
     /// # Safety
     ///
-    /// Nobody writes to this range of the file, through any handle, while the slice lives.
+    /// Nobody writes to this range of the file, through any handle, while the slice lives. A direct [`File::append`] behind the range does
+    /// not count: it stores the same bytes on the disk again, and touches no page of the map.
     pub unsafe fn slice(&self, range: Range<u64>) -> &[u8] {
         assert!(range.start <= range.end && range.end <= self.len, "{range:?} is not within {} bytes", self.len);
         let start: *const u8 = match &self.inner {

@@ -31,6 +31,7 @@ pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
     restore::refuse_unfinished(&disk, dir).map_err(refused)?;
     let mut options = wal::Options::new(config.id, system::random().map_err(super::cannot_start)?);
     options.segment_bytes = config.segment_bytes;
+    options.writes = if config.is_direct_io { wal::Writes::Direct } else { wal::Writes::Cached };
     let space = Space::open(&disk, dir).map_err(|error| StartError {
         exit_code: exit::IO,
         text: format!("cannot open the reserves in {}: {error}", dir.display()),

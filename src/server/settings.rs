@@ -62,6 +62,8 @@ pub struct Config {
     pub logging: logging::Options,
     /// Size of a segment.
     pub segment_bytes: u64,
+    /// Segments are written around the page cache where the file system is fit for that.
+    pub is_direct_io: bool,
     /// Longest key that can be created.
     pub key_bytes_max: usize,
     /// Longest value that can be written.
@@ -195,6 +197,7 @@ impl Config {
             ("log-pattern", self.logging.pattern != new.logging.pattern),
             ("log-sync", self.logging.synchronous != new.logging.synchronous),
             ("segment-bytes", self.segment_bytes != new.segment_bytes),
+            ("direct-io", self.is_direct_io != new.is_direct_io),
             ("key-bytes-max", self.key_bytes_max != new.key_bytes_max),
             ("value-bytes-max", self.value_bytes_max != new.value_bytes_max),
             ("credits", self.credits != new.credits),

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use log::warn;
+use log::{info, warn};
 use protocol::message::Envelope;
 use protocol::Entry;
 
@@ -21,7 +21,7 @@ use crate::node::log_writer::LogWriter;
 use crate::raft::{Append, AppendSequence};
 use crate::system;
 use crate::time::{Span, Time};
-use crate::wal::{Preparer, Wal, WalError, WriteStats};
+use crate::wal::{Preparer, Wal, WalError, WriteStats, Writes};
 
 /// An append on its way to the wal.
 pub(super) struct Queued {
@@ -90,7 +90,9 @@ impl WalLoop {
         let mut group = Vec::new();
         let mut queue = VecDeque::new();
         let mut last_commit = system::now();
+        let mut told = None;
         loop {
+            self.tell_writes(&mut told);
             self.take(&mut queue, &mut group);
             if group.is_empty() {
                 if self.place.stop.is_asked() {
@@ -109,6 +111,16 @@ impl WalLoop {
             last_commit = committed;
             self.wake_preparer(&preparer);
             written.look(&mut self.recorder, &self.writer, last_commit, false);
+        }
+    }
+
+    /// Logs how the segments are written: once there is one, and if that changes.
+    fn tell_writes(&self, told: &mut Option<Writes>) {
+        let writes = self.writer.wal().writes();
+        match writes.filter(|_| std::mem::replace(told, writes) != writes) {
+            Some(Writes::Direct) => info!("the log is written with direct I/O"),
+            Some(Writes::Cached) => info!("the log is written through the page cache"),
+            None => {}
         }
     }
 

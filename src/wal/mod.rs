@@ -51,6 +51,8 @@ use writer::{Group, Start, Writer};
 pub struct Options {
     /// Size of a segment, in bytes; a multiple of 4096. An entry that does not fit gets a segment of its own size.
     pub segment_bytes: u64,
+    /// How segments are written.
+    pub writes: Writes,
     /// How many bytes of the newest entries [`Recovered::tail`] holds at most (one entry at least).
     pub tail_bytes: usize,
     /// Whose data directory this is to be.
@@ -59,6 +61,15 @@ pub struct Options {
     pub random: u64,
     /// The position of the newest durable snapshot, which is laid over the log (C-5); where the log of a restored node begins.
     pub snapshot: Option<Position>,
+}
+
+/// The way from an append to the disk (D-1). Both ways make the same files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Writes {
+    /// Around the page cache where the file system is fit for that, and through it elsewhere.
+    Direct,
+    /// Through the page cache.
+    Cached,
 }
 
 /// What the meta files hold (C-7).
@@ -156,6 +167,7 @@ impl Options {
     pub fn new(node: NodeId, random: u64) -> Options {
         Options {
             segment_bytes: limits::SEGMENT_BYTES.default,
+            writes: Writes::Direct,
             tail_bytes: limits::RECOVERED_TAIL_BYTES,
             node,
             random,
@@ -218,7 +230,7 @@ impl Wal {
             "segments consist of pages, one of them the header's"
         );
         let Directory { disk, path: dir, meta, salts, lock } = directory;
-        let preparer = Preparer::new(&disk, dir.clone(), options.segment_bytes, salts);
+        let preparer = Preparer::new(&disk, dir.clone(), &options, salts);
         let mut wal = Wal {
             disk,
             dir,
@@ -299,6 +311,11 @@ impl Wal {
             }
             _ => Ok(false),
         }
+    }
+
+    /// How the log is written at present; none before it has a segment.
+    pub fn writes(&self) -> Option<Writes> {
+        self.writer.as_ref().map(Writer::writes)
     }
 
     /// True if `idle` has something to do.

@@ -14,7 +14,7 @@ use crate::random::SplitMix64;
 
 use super::record::{Owner, SegmentHeader, BATCH_BYTES, RECORDS_AT};
 use super::segment::{Active, Unfinished, SYNC_NEW};
-use super::WalError;
+use super::{Options, WalError, Writes};
 
 /// Prepares the next segment, from any thread.
 #[derive(Clone, Debug)]
@@ -27,6 +27,7 @@ struct Workshop {
     disk: Disk,
     dir: PathBuf,
     segment_bytes: u64,
+    writes: Writes,
     /// What is made is made under this lock: a writer that comes for a segment in the making waits for the step.
     next: Mutex<Next>,
     /// Bytes of the next segment that should be filled, and those that are. Hints that are looked at without the lock.
@@ -47,7 +48,7 @@ struct Next {
     salts: SplitMix64,
     making: Option<Unfinished>,
     ready: Option<Active>,
-    /// The last full segment's, still cached.
+    /// The last full segment's, to be uncached.
     full: Option<File>,
 }
 
@@ -65,12 +66,13 @@ fn keep_if_usable(next: &mut Next, making: Unfinished, error: &WalError) {
 }
 
 impl Preparer {
-    pub(super) fn new(disk: &Disk, dir: PathBuf, segment_bytes: u64, salts: SplitMix64) -> Preparer {
+    pub(super) fn new(disk: &Disk, dir: PathBuf, options: &Options, salts: SplitMix64) -> Preparer {
         let next = Mutex::new(Next { owner: None, sequence: 0, salts, making: None, ready: None, full: None });
         let workshop = Workshop {
             disk: disk.clone(),
             dir,
-            segment_bytes,
+            segment_bytes: options.segment_bytes,
+            writes: options.writes,
             next,
             wanted: AtomicU64::new(0),
             filled: AtomicU64::new(0),
@@ -176,7 +178,7 @@ impl Preparer {
     }
 
     /// The next segment takes over from `active`, which is synced. What followers lack of that one is in the leader's memory, so
-    /// the pages in which it is cached are better used for the zeroes of the segment after the next.
+    /// any pages in which it is cached are better used otherwise (D-5).
     pub(super) fn take_over(&self, active: &mut Active, item_bytes: u64) -> Result<(), WalError> {
         let mut next = self.lock();
         let taken = self.take_from(&mut next, item_bytes)?;
@@ -213,7 +215,7 @@ impl Preparer {
         let owner = next.owner.expect("segments are made for a formed cluster");
         let header =
             SegmentHeader { sequence: next.sequence, salt: next.salts.draw(), bytes: bytes_min.max(needed), owner };
-        Unfinished::begin(&self.workshop.disk, &self.workshop.dir, header)
+        Unfinished::begin(&self.workshop.disk, &self.workshop.dir, header, self.workshop.writes)
     }
 
     /// Without space it goes on where it was, the next time.

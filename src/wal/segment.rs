@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 
-use crate::disk::{self, Disk, Dropped, File, Map};
+use crate::disk::{self, Disk, Dropped, File, Map, Pages};
 use crate::limits;
 
 use super::index::Marks;
 use super::record::{self, FilePosition, SegmentHeader};
-use super::WalError;
+use super::{WalError, Writes};
 
 /// The name that a segment has while it is being prepared: never part of the log.
 const UNFINISHED_NAME: &str = "log-next.tmp";
@@ -52,9 +52,6 @@ pub(super) fn is_segment(name: &Path) -> bool {
 
 /// A new segment on its way: a file that is given its blocks, all of which read as zeroes, under a name that is no segment's.
 ///
-/// The zeroes are written in small pieces ([`limits::SEGMENT_FILL_BYTES`]), because the page cache keeps the pieces in which
-/// a file was written: a file filled by large writes is cached in large folios, and what is charged for a small append is a
-/// whole one. Not in the smallest, which take twice the disk's time.
 /// The name appears only when everything else is durable, so a file with a segment's name and a bad header is damage.
 #[derive(Debug)]
 pub(super) struct Unfinished {
@@ -68,10 +65,18 @@ pub(super) struct Unfinished {
 
 impl Unfinished {
     /// An empty file, in place of what an interrupted one left.
-    pub(super) fn begin(disk: &Disk, dir: &Path, header: SegmentHeader) -> Result<Unfinished, WalError> {
+    pub(super) fn begin(
+        disk: &Disk,
+        dir: &Path,
+        header: SegmentHeader,
+        writes: Writes,
+    ) -> Result<Unfinished, WalError> {
         let path = dir.join(UNFINISHED_NAME);
         remove_unfinished(disk, dir)?;
-        let file = disk.create(&path).map_err(WalError::io("create", &path))?;
+        let mut file = disk.create(&path).map_err(WalError::io("create", &path))?;
+        if writes == Writes::Direct {
+            file.prefer_direct();
+        }
         Ok(Unfinished { file, path, header, filled: 0, is_allocated: false })
     }
 
@@ -91,13 +96,10 @@ impl Unfinished {
 
     /// At most so many bytes of zeroes more. Unless they are the last, they are on their way to the disk when this returns.
     pub(super) fn fill(&mut self, bytes: u64) -> Result<(), WalError> {
-        let zeroes = [0; limits::SEGMENT_FILL_BYTES as usize];
         let end = self.header.bytes.min(self.filled + bytes);
         let is_sync_due = end / FILL_SYNC_BYTES > self.filled / FILL_SYNC_BYTES;
         while self.filled < end {
-            let piece = limits::SEGMENT_FILL_BYTES.min(end - self.filled);
-            self.file.write_at(self.filled, &zeroes[..piece as usize]).map_err(WalError::io("fill", &self.path))?;
-            self.filled += piece;
+            self.filled += self.file.write_zeroes(self.filled..end).map_err(WalError::io("fill", &self.path))?;
         }
         if !self.is_filled() && (is_sync_due || !self.file.start_writeback()) {
             self.sync()?;
@@ -135,7 +137,9 @@ impl Unfinished {
             self.file.truncate(self.header.bytes).map_err(WalError::io("shorten", &self.path))?;
         }
         let path = dir.join(file_name(self.header.sequence));
-        self.file.write_at(0, &self.header.encode()).map_err(WalError::io("write", &self.path))?;
+        let (header, mut page) = (self.header.encode(), Pages::default());
+        page.begin(0, header.len()).extend_from_slice(&header);
+        self.file.append(&mut page).map_err(WalError::io("write", &self.path))?;
         self.sync()?;
         disk.rename(&self.path, &path).map_err(WalError::io("rename to", &path))?;
         self.path = path;
@@ -219,8 +223,9 @@ impl Segment {
 
     /// The bytes that never change again, from the start of the file.
     pub(super) fn bytes(&self) -> &[u8] {
-        let readable = self.readable.load(Ordering::Acquire); // partner: `publish`
-                                                              // SAFETY: C-1: the one writer writes only at or behind `readable`, and it only rises.
+        // Partner: `publish`.
+        let readable = self.readable.load(Ordering::Acquire);
+        // SAFETY: C-1: the one writer appends only at or behind `readable`, and it only rises.
         unsafe { self.map.slice(0..readable) }
     }
 

@@ -10,7 +10,8 @@ use super::reader::View;
 use super::record::{self, Batch, FilePosition, BASE_BYTES, BATCH_BYTES};
 use super::segment::Active;
 use super::tip::Tip;
-use super::WalError;
+use super::{WalError, Writes};
+use crate::disk::Pages;
 
 /// What a group consists of.
 #[derive(Clone, Debug)]
@@ -30,8 +31,8 @@ pub(super) struct Writer {
     synced_to: FilePosition,
     /// The last write carried something and no Batch behind it says that it was synced (C-3).
     unconfirmed: bool,
-    /// The bytes of one write; keeps its capacity.
-    buffer: Vec<u8>,
+    /// The last write.
+    pages: Pages,
     view: Arc<View>,
     preparer: Preparer,
 }
@@ -66,7 +67,7 @@ impl Writer {
             batch_number: start.batch_number,
             synced_to: start.end,
             unconfirmed: false,
-            buffer: Vec::new(),
+            pages: Pages::default(),
             view,
             preparer,
             tip: Tip::at(start.before),
@@ -105,6 +106,14 @@ impl Writer {
         self.tip.runs.len()
     }
 
+    pub(super) fn writes(&self) -> Writes {
+        if self.active.file.is_direct() {
+            Writes::Direct
+        } else {
+            Writes::Cached
+        }
+    }
+
     pub(super) fn unconfirmed(&self) -> bool {
         self.unconfirmed
     }
@@ -123,7 +132,7 @@ impl Writer {
             let taken = self.encode(items);
             self.flush()?;
             self.note(&items[..taken]);
-            written.bytes += self.buffer.len() as u64;
+            written.bytes += self.pages.appended().len() as u64;
             written.syncs += 1;
             items.drain(..taken);
             if items.is_empty() {
@@ -142,7 +151,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Fills the buffer with a Batch and as many items as fit the segment; tells how many.
+    /// Fills the pages with a Batch and as many items as fit the segment; tells how many.
     fn encode(&mut self, items: &[Item]) -> usize {
         let salt = self.active.segment.salt();
         let start = self.active.end;
@@ -152,26 +161,27 @@ impl Writer {
             synced_to: self.synced_to,
             before: self.tip.last,
         };
-        self.buffer.clear();
-        record::write_batch(&mut self.buffer, salt, start, &batch);
-        let mut taken = 0;
-        for item in items {
-            if self.active.room() < self.buffer.len() as u64 + item.bytes() {
-                break;
-            }
-            let offset = start + self.buffer.len() as u64;
-            match item {
-                Item::Entry(entry) => record::write_entry(&mut self.buffer, salt, offset, entry),
-                Item::Base(base) => record::write_base(&mut self.buffer, salt, offset, base),
-            }
-            taken += 1;
+        let (mut taken, mut bytes) = (0, BATCH_BYTES);
+        while let Some(item) = items.get(taken).filter(|item| bytes + item.bytes() <= self.active.room()) {
+            (taken, bytes) = (taken + 1, bytes + item.bytes());
         }
+        let buffer = self.pages.begin(start, bytes as usize);
+        record::write_batch(buffer, salt, start, &batch);
+        let mut offset = start + BATCH_BYTES;
+        for item in &items[..taken] {
+            match item {
+                Item::Entry(entry) => record::write_entry(buffer, salt, offset, entry),
+                Item::Base(base) => record::write_base(buffer, salt, offset, base),
+            }
+            offset += item.bytes();
+        }
+        assert_eq!(self.pages.appended().len() as u64, bytes, "records have the lengths that their items tell");
         taken
     }
 
     fn flush(&mut self) -> Result<(), WalError> {
         let segment = &self.active.segment;
-        self.active.file.write_at(self.active.end, &self.buffer).map_err(WalError::io("write", &segment.path))?;
+        self.active.file.append(&mut self.pages).map_err(WalError::io("write", &segment.path))?;
         let sync = || self.active.file.sync();
         let synced = sabotage!(DroppedSync, sync(), Ok(()));
         let synced = sabotage!(RetriedSync, synced, synced.or_else(|_| sync()));
@@ -180,9 +190,9 @@ impl Writer {
 
     /// What was written is synced: it counts, and readers may see it.
     fn note(&mut self, items: &[Item]) {
-        let mut offset = self.active.end + BATCH_BYTES;
+        let (mut offset, bytes) = (self.active.end + BATCH_BYTES, self.pages.appended().len() as u64);
         let segment = &self.active.segment;
-        segment.publish(self.active.end + self.buffer.len() as u64);
+        segment.publish(self.active.end + bytes);
         for item in items {
             match item {
                 Item::Entry(entry) => {
@@ -200,9 +210,9 @@ impl Writer {
         }
         self.view.publish(self.tip.last.id.index, None);
         self.batch_number += 1;
-        self.active.end += self.buffer.len() as u64;
+        self.active.end += bytes;
         self.synced_to = segment.position(self.active.end);
-        self.preparer.keep_pace(self.buffer.len() as u64, self.active.end, segment.header.bytes);
+        self.preparer.keep_pace(bytes, self.active.end, segment.header.bytes);
     }
 }
 

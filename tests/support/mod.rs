@@ -185,6 +185,15 @@ impl Cluster {
         self.children[node].as_ref().expect("the node runs").id()
     }
 
+    /// Whether the node has a file open with O_DIRECT, as the kernel tells.
+    pub fn has_direct_file(&self, node: usize) -> bool {
+        let descriptors = std::fs::read_dir(format!("/proc/{}/fdinfo", self.pid(node))).expect("the node runs");
+        descriptors.filter_map(|descriptor| std::fs::read_to_string(descriptor.ok()?.path()).ok()).any(|info| {
+            let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).expect("each has flags");
+            i32::from_str_radix(flags.trim(), 8).expect("they are octal") & libc::O_DIRECT != 0
+        })
+    }
+
     pub fn is_running(&mut self, node: usize) -> bool {
         match &mut self.children[node] {
             Some(child) => child.try_wait().expect("a child can be asked").is_none(),

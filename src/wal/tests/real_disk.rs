@@ -8,13 +8,23 @@ fn options(starts: u64) -> Options {
     Options { segment_bytes: 64 * 1024, tail_bytes: 1 << 20, ..Options::new(NODE, starts * 77 + 1) }
 }
 
+fn formed(dir: &Path, options: Options) -> Wal {
+    let is_direct = options.writes == Writes::Direct && disk::expects_direct(dir);
+    let (mut wal, _) = Wal::open(&Disk::real(), dir, options).unwrap();
+    wal.push(None, Some(&format()), &[]).unwrap();
+    wal.commit().unwrap();
+    assert_eq!(wal.writes(), Some(if is_direct { Writes::Direct } else { Writes::Cached }));
+    wal
+}
+
 #[test]
 fn a_log_on_real_files() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("deep/er");
     let mut entries: Vec<Entry> = Vec::new();
     for start in 1..5u64 {
-        let (mut wal, recovered) = Wal::open(&Disk::real(), &dir, options(start)).unwrap();
+        let writes = [Writes::Direct, Writes::Cached][start as usize % 2];
+        let (mut wal, recovered) = Wal::open(&Disk::real(), &dir, Options { writes, ..options(start) }).unwrap();
         check_recovered(&recovered, &entries);
         wal.push(None, Some(&format()), &[]).unwrap();
         wal.commit().unwrap();
@@ -85,9 +95,7 @@ fn no_space_is_told_from_other_errors() {
 #[test]
 fn an_append_writes_about_a_piece_of_the_fill() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut wal, _) = Wal::open(&Disk::real(), dir.path(), options(1)).unwrap();
-    wal.push(None, Some(&format()), &[]).unwrap();
-    wal.commit().unwrap();
+    let mut wal = formed(dir.path(), Options { writes: Writes::Cached, ..options(1) });
     let before = wal.write_stats();
     let mut entries: Vec<Entry> = Vec::new();
     for _ in 0..100 {
@@ -102,4 +110,63 @@ fn an_append_writes_about_a_piece_of_the_fill() {
     }
     let per_sync = (after_bytes - before_bytes) / (after.syncs - before.syncs);
     assert!(per_sync <= limits::DISK_BYTES_PER_SYNC + 4096, "{per_sync} bytes per sync");
+}
+
+/// Small groups with a few large ones, then only large ones, ahead of which segments are allocated and not filled.
+fn entries_of_all_sizes(count: u64) -> Vec<Entry> {
+    let (mut random, mut entries) = (SplitMix64::new(count), Vec::<Entry>::new());
+    for number in 0..count {
+        let bytes_max = if number > count * 3 / 4 || number % 50 == 0 { 40_000 } else { 600 };
+        entries.push(entry(entries.last(), 1, &vec![1 + number as u8 % 250; random.below(bytes_max) as usize]));
+    }
+    entries
+}
+
+fn append_and_prepare(wal: &mut Wal, entry: &Entry) {
+    wal.push(None, None, std::slice::from_ref(entry)).unwrap();
+    wal.commit().unwrap();
+    while wal.preparer().needed() {
+        wal.preparer().step().unwrap();
+    }
+}
+
+#[test]
+fn c1_direct_and_cached_writes_make_the_same_files() {
+    let entries = entries_of_all_sizes(400);
+    let [direct, cached] = [Writes::Direct, Writes::Cached].map(|writes| {
+        let dir = tempfile::tempdir().unwrap();
+        let mut wal = formed(dir.path(), Options { writes, ..options(1) });
+        entries.iter().for_each(|entry| append_and_prepare(&mut wal, entry));
+        let names = Disk::real().list(dir.path()).unwrap().into_iter().filter(|name| segment::is_segment(name));
+        names.map(|name| (std::fs::read(dir.path().join(&name)).unwrap(), name)).collect::<Vec<_>>()
+    });
+    assert!(direct.len() > 10 && direct == cached, "{} and {} segments", direct.len(), cached.len());
+}
+
+/// The reader's faults bring the segment's last page, and the zeroes behind it, into the page cache while the writer goes around it.
+#[test]
+fn c9_a_reader_at_the_end_of_the_log_sees_every_direct_write() {
+    let (dir, entries) = (tempfile::tempdir().unwrap(), entries_of_all_sizes(1_500));
+    let mut wal = formed(dir.path(), Options { segment_bytes: 256 << 10, ..options(1) });
+    let reader = wal.reader();
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| entries.iter().for_each(|entry| append_and_prepare(&mut wal, entry)));
+        // Each read begins at the last entry that was seen, so that its page is fetched again after each write.
+        let mut last = 0;
+        loop {
+            let (is_written, before) = (writer.is_finished(), last);
+            let previous = entries[..last].last().map(|entry| entry.header.id).unwrap_or_default();
+            match reader.read(previous.index.next(), 1 << 20, previous, None).unwrap() {
+                ReadResult::Entries(read) => {
+                    assert!(read == entries[last..last + read.len()], "behind entry {last}");
+                    last += read.len() - 1;
+                }
+                other => assert!(last == 0 && !is_written, "{other:?} behind entry {last}"),
+            }
+            if last + 1 == entries.len() {
+                return;
+            }
+            assert!(!is_written || last > before, "the log ends at entry {last}");
+        }
+    });
 }

@@ -165,6 +165,7 @@ fn settings() -> Config {
         heartbeat: Span::millis(limits::HEARTBEAT_MS),
         logging: logging::Options::default(),
         segment_bytes: limits::SEGMENT_BYTES.default,
+        is_direct_io: true,
         key_bytes_max: limits::KEY_BYTES_MAX,
         value_bytes_max: limits::VALUE_BYTES_MAX,
         credits: limits::CREDITS,

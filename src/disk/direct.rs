@@ -1,0 +1,86 @@
+//! Writes around the page cache (O_DIRECT), for the log's segments (D-1).
+//!
+//! A segment is read through its mapping while it is written. That is safe where the kernel drops the cached pages of a range after each
+//! direct write to it, as it does for ext4 and XFS. All other file systems are written through the cache.
+#![forbid(unsafe_code)]
+
+use std::fs::File;
+use std::io;
+use std::sync::OnceLock;
+
+use memmap2::{Mmap, MmapMut};
+use rustix::fs::{fcntl_getfl, fcntl_setfl, fstatfs, OFlags};
+
+/// The most zeroes of one write.
+const ZEROES_BYTES: usize = 1 << 20;
+
+/// Makes all later writes through this descriptor direct. False: they stay cached.
+pub(super) fn begin(file: &File) -> bool {
+    let is_known = |kind: i128| [libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC].map(i128::from).contains(&kind);
+    fstatfs(file).is_ok_and(|system| is_known(system.f_type.into())) && set(file, true).is_ok()
+}
+
+/// Makes all later writes cached.
+pub(super) fn end(file: &File) -> io::Result<()> {
+    set(file, false)
+}
+
+/// True if a direct write failed for its alignment: the disk's sectors are larger than a page.
+pub(super) fn is_misaligned(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(libc::EINVAL)
+}
+
+/// Zeroes at an aligned address. They are never written, so they take no memory.
+pub(super) fn zeroes() -> io::Result<&'static [u8]> {
+    static ZEROES: OnceLock<Mmap> = OnceLock::new();
+    if let Some(zeroes) = ZEROES.get() {
+        return Ok(zeroes);
+    }
+    let zeroes = MmapMut::map_anon(ZEROES_BYTES)?.make_read_only()?;
+    Ok(ZEROES.get_or_init(|| zeroes))
+}
+
+fn set(file: &File, is_direct: bool) -> io::Result<()> {
+    let mut flags = fcntl_getfl(file)?;
+    flags.set(OFlags::DIRECT, is_direct);
+    Ok(fcntl_setfl(file, flags)?)
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use crate::disk::{Disk, Pages, PAGE_BYTES};
+
+    /// Whether `stat` takes the directory's file system for ext4 or XFS. If not, the caller's direct writes are said to be skipped.
+    pub(crate) fn expects_direct(dir: &std::path::Path) -> bool {
+        let told = std::process::Command::new("stat").args(["-f", "-c", "%t"]).arg(dir).output().unwrap();
+        let is_fit = matches!(told.stdout.trim_ascii(), b"ef53" | b"58465342");
+        if !is_fit {
+            println!("SKIPPED direct writes: {} is on neither ext4 nor XFS", dir.display());
+        }
+        is_fit
+    }
+
+    /// An offset within a sector stands for a disk with sectors that are larger than a page.
+    #[test]
+    fn a_file_whose_direct_write_is_refused_goes_on_through_the_cache() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        let mut file = Disk::real().create(&path).unwrap();
+        file.prefer_direct();
+        if !expects_direct(dir.path()) {
+            return assert!(!file.is_direct());
+        }
+        let mut pages = Pages::default();
+        pages.begin(0, 3).extend(b"one");
+        file.append(&mut pages).unwrap();
+        assert_eq!((file.is_direct(), file.size().unwrap()), (true, PAGE_BYTES), "a direct write fills its page");
+
+        assert_eq!(file.write_zeroes(7..7 + PAGE_BYTES).unwrap(), PAGE_BYTES);
+        assert!(!file.is_direct());
+        pages.begin(3, 3).extend(b"two");
+        file.append(&mut pages).unwrap();
+        let mut expected = b"onetwo".to_vec();
+        expected.resize(7 + PAGE_BYTES as usize, 0);
+        assert!(std::fs::read(&path).unwrap() == expected);
+    }
+}
