@@ -36,7 +36,8 @@ mod skeleton;
 pub mod snapshot;
 
 mod stages;
-pub mod storage;
+pub mod stolen;
+mod storage;
 mod sweep;
 mod watchers;
 mod watching;

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::stages::Stages;
+use crate::stolen::Ticks;
 
 /// Processes that are watched while a load runs.
 #[derive(Clone, Debug, Default)]
@@ -32,6 +33,7 @@ pub struct Counted {
     disk_bytes: u64,
     /// Processor time of this process.
     own_cpu: Duration,
+    ticks: Option<Ticks>,
     stages: Option<Stages>,
 }
 
@@ -48,6 +50,8 @@ pub struct Used {
     pub disk_bytes: Option<u64>,
     /// Processor time of this process: the driver's.
     pub own_cpu: Duration,
+    /// The part of all processors' time that this machine's host took, if that is known.
+    pub stolen_percent: Option<f64>,
     /// How long the leader's stages took, if it tells.
     pub stages: Option<Stages>,
 }
@@ -87,6 +91,7 @@ impl Watched {
             flushes,
             disk_bytes,
             own_cpu: own_cpu(),
+            ticks: Ticks::now(),
             stages: self.admin.and_then(Stages::read),
         }
     }
@@ -101,6 +106,7 @@ impl Watched {
             flushes: known(now.flushes, before.flushes),
             disk_bytes: known(now.disk_bytes, before.disk_bytes),
             own_cpu: now.own_cpu.saturating_sub(before.own_cpu),
+            stolen_percent: now.ticks.zip(before.ticks).and_then(|(now, before)| now.percent_since(before)),
             stages: now.stages.zip(before.stages.as_ref()).map(|(now, before)| now.since(before)),
         }
     }

@@ -13,6 +13,7 @@ use crate::load::Load;
 use crate::measured::{percentile_us, Measured};
 use crate::process::Used;
 use crate::stages::Stages;
+use crate::stolen;
 
 /// Percentiles that are reported; 100 is the slowest.
 pub(crate) const PERCENTILES: [f64; 6] = [50.0, 90.0, 99.0, 99.9, 99.99, 100.0];
@@ -127,6 +128,7 @@ impl Report {
         text + &self.text_apart()
             + &self.stages().text(self.load.duration.as_secs_f64() * self.runs.len() as f64)
             + &self.text_failures()
+            + &stolen::warning(self.runs.iter()).map_or(String::new(), |words| format!("  {words}\n"))
     }
 
     /// The leader's, of all runs.
@@ -266,6 +268,7 @@ fn run_json(run: &Run) -> Value {
         "disk_flushes_per_op": run.flushes(),
         "disk_bytes_per_op": run.disk_bytes(),
         "driver_cpu_us_per_op": run.driver_cpu_us(),
+        "stolen_percent": run.used.stolen_percent,
     })
 }
 
@@ -300,5 +303,14 @@ mod tests {
         let text = report.text();
         assert!(text.contains("throughput                 50 [25-100] /s"), "{text}");
         assert!(text.contains("3  overload") && text.contains("p99.99") && !text.contains("disk"), "{text}");
+    }
+
+    #[test]
+    fn a_report_tells_of_a_host_that_disturbed_it() {
+        let mut report = report();
+        assert!(!report.text().contains("host"), "{}", report.text());
+        report.runs[1].used.stolen_percent = Some(18.0);
+        assert!(report.text().contains("the host disturbed 1 of 3 runs"), "{}", report.text());
+        assert_eq!(report.as_json()["runs"][1]["stolen_percent"], 18.0);
     }
 }

@@ -1,21 +1,23 @@
 //! `raftkv bench compare`: this store beside others, started here, driven by the same generator with the same load, taking turns
 //! within one run. What is compared are ratios, pair by pair, because the same test drifts between runs.
 //!
-//! A turn is one peer alone: started on an empty directory, filled with the stated keys, loaded, ended. Keys, history and
-//! unwritten pages of earlier loads, and servers that wait for their turn, would slow some peers down more than others.
+//! A turn has one run of each peer. A run is one peer alone: started on an empty directory, filled with the stated keys, loaded,
+//! ended. Keys, history and unwritten pages of earlier loads, and servers that wait, would slow some peers down more than others.
 
+mod patience;
 mod shown;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::args::{Shape, ShapeArgs, Width};
+use self::patience::Patience;
+use crate::args::{parse_seconds, Shape, ShapeArgs, Width};
 use crate::figure::Figure;
 use crate::load::Load;
 use crate::peers::Peer;
 use crate::report::{Report, Run};
-use crate::scratch;
+use crate::{scratch, stolen};
 
 /// Flags of the comparison.
 #[derive(clap::Args, Clone, Debug)]
@@ -37,6 +39,10 @@ pub(crate) struct Args {
     /// afterwards
     #[arg(long, default_value = "raftkv-bench-compare", value_name = "DIR")]
     dir: PathBuf,
+    /// On a virtual machine: measure a turn again if the host took more than 5 % of the processors (steal time), until
+    /// so many seconds have gone into discarded runs
+    #[arg(long, default_value_t = 0.0, value_parser = parse_seconds, value_name = "SECONDS")]
+    patience: f64,
     /// Judge the ratios by the project's own goals
     #[arg(long, hide = true)]
     goals: bool,
@@ -64,6 +70,13 @@ pub(crate) struct Compared {
     pub(crate) sides: Vec<Side>,
     /// Those that cannot be asked for what the load asks for.
     pub(crate) left_out: Vec<Peer>,
+}
+
+impl Compared {
+    /// What has to be said if the host disturbed runs that count.
+    pub(crate) fn warning(&self) -> Option<String> {
+        stolen::warning(self.sides.iter().flat_map(|side| &side.report.runs))
+    }
 }
 
 /// One peer under one load.
@@ -97,18 +110,24 @@ fn compare(args: &Args, timeout: Duration) -> io::Result<Vec<Compared>> {
     // Before anything is started: one that is not installed ends this.
     let peers: Vec<(Peer, String)> =
         peers.into_iter().map(|peer| Ok((peer, peer.version()?))).collect::<io::Result<_>>()?;
-    let mut compared = Vec::new();
+    let (mut compared, mut patience) = (Vec::new(), Patience(Duration::from_secs_f64(args.patience)));
     for shape in args.loads() {
         let load =
             Load { connections: shape.connections, depth: shape.depth, ..args.shape.load(shape.name, shape.mix) };
-        compared.push(take_turns(load, &peers, args, timeout)?);
+        compared.push(take_turns(load, &peers, args, &mut patience, timeout)?);
     }
     scratch::remove(&args.dir)?;
     Ok(compared)
 }
 
 /// All peers that can be asked, one after the other, again and again; every other time the other way round.
-fn take_turns(load: Load, peers: &[(Peer, String)], args: &Args, timeout: Duration) -> io::Result<Compared> {
+fn take_turns(
+    load: Load,
+    peers: &[(Peer, String)],
+    args: &Args,
+    patience: &mut Patience,
+    timeout: Duration,
+) -> io::Result<Compared> {
     let (able, unable): (Vec<_>, Vec<_>) = peers.iter().cloned().partition(|(peer, _)| peer.takes(&load));
     let side = |(peer, version): (Peer, String)| Side {
         peer,
@@ -118,19 +137,22 @@ fn take_turns(load: Load, peers: &[(Peer, String)], args: &Args, timeout: Durati
     };
     let mut sides: Vec<Side> = able.into_iter().map(side).collect();
     for turn in 0..load.repeats as usize {
-        for place in 0..sides.len() {
-            let place = if turn % 2 == 0 { place } else { sides.len() - 1 - place };
-            let side = &mut sides[place];
-            eprintln!("{}: {}, {} of {}", load.shape(), side.peer.name(), turn + 1, load.repeats);
-            side.take_turn(&args.dir, timeout)?;
+        let mut order: Vec<&mut Side> = sides.iter_mut().collect();
+        if turn % 2 == 1 {
+            order.reverse();
         }
+        let runs = patience.turn(order.len(), |place| {
+            eprintln!("{}: {}, {} of {}", load.shape(), order[place].peer.name(), turn + 1, load.repeats);
+            order[place].run(&args.dir, timeout)
+        })?;
+        order.into_iter().zip(runs).for_each(|(side, run)| side.report.runs.push(run));
     }
     Ok(Compared { sides, left_out: unable.into_iter().map(|(peer, _)| peer).collect(), load })
 }
 
 impl Side {
     /// One run of the peer alone, on a store that holds the load's keys and no others.
-    fn take_turn(&mut self, dir: &Path, timeout: Duration) -> io::Result<()> {
+    fn run(&mut self, dir: &Path, timeout: Duration) -> io::Result<Run> {
         scratch::claim(dir)?;
         scratch::settle(dir)?;
         let running = self.peer.start(dir)?;
@@ -141,9 +163,7 @@ impl Side {
             let (peer, keys) = (self.peer.name(), load.keys);
             return Err(io::Error::other(format!("{peer} holds {stored} keys where {keys} were written")));
         }
-        let run = running.measure(load, timeout)?;
-        self.report.runs.push(run);
-        Ok(())
+        running.measure(load, timeout)
     }
 }
 

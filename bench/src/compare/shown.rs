@@ -12,7 +12,7 @@ use crate::report::Run;
 /// For people; with the verdict on the project's own goals if it is asked for.
 pub(super) fn as_text(compared: &[Compared], with_goals: bool) -> String {
     let mut text = String::new();
-    for Compared { load, sides, left_out } in compared {
+    for one @ Compared { load, sides, left_out } in compared {
         text += &format!("{load}\n");
         text += &format!(
             "  {:<9} {:>26} {:>24} {:>12} {:>20} {:>8} {:>10} {:>10}\n",
@@ -22,6 +22,7 @@ pub(super) fn as_text(compared: &[Compared], with_goals: bool) -> String {
         for peer in left_out {
             text += &format!("  {:<9} {:>26}: it does not take all that is asked for\n", peer.name(), "left out");
         }
+        text += &one.warning().map_or(String::new(), |words| format!("  {words}\n"));
         let Some((ours, others)) = sides.split_first() else { continue };
         for theirs in others {
             text += &format!(
@@ -32,6 +33,9 @@ pub(super) fn as_text(compared: &[Compared], with_goals: bool) -> String {
                 ratio(&ours.report, &theirs.report, |run| run.server_cpu_us().unwrap_or(0.0)).short(3),
             );
         }
+    }
+    if compared.iter().any(|one| one.warning().is_some()) {
+        text += "disturbed runs are too slow, some more than others: --patience repeats them\n";
     }
     if with_goals {
         text += &goals::as_text(compared);

@@ -138,7 +138,11 @@ fn ratios(compared: &[Compared]) -> String {
         let per_second = grouped(ours.report.per_second(), 0);
         let _ = writeln!(out, "<tr><td>{}</td><td>{per_second}</td>{cells}</tr>", escaped(&words(load)));
     }
-    out + "</table></div></section>\n"
+    out += "</table></div>";
+    if compared.iter().any(|compared| compared.warning().is_some()) {
+        out += "<p>This virtual machine's host disturbed some runs. Each load below says how many.</p>";
+    }
+    out + "</section>\n"
 }
 
 fn group(compared: &Compared, figure: fn(&Run) -> f64) -> Group {
@@ -151,9 +155,10 @@ fn group(compared: &Compared, figure: fn(&Run) -> f64) -> Group {
 }
 
 /// One load by itself.
-fn load(Compared { load, sides, left_out }: &Compared) -> String {
+fn load(compared @ Compared { load, sides, left_out }: &Compared) -> String {
     let mut out = format!("<section><h2>{}</h2>", escaped(&words(load)));
     out += &table(sides);
+    out += &compared.warning().map_or(String::new(), |words| format!("<p>Note: {words}.</p>"));
     for peer in left_out {
         let why = match peer {
             Peer::Skeleton => "it keeps no keys that could be read",
@@ -177,7 +182,7 @@ fn load(Compared { load, sides, left_out }: &Compared) -> String {
 /// A row of the table: its title, digits, and where its figure comes from.
 type Row = (&'static str, usize, fn(&Report) -> Option<Figure>);
 
-const ROWS: [Row; 8] = [
+const ROWS: [Row; 9] = [
     ("requests per second", 0, |report| Some(report.figure(Run::per_second))),
     ("median latency, ms", 2, |report| Some(latency_ms(report, 50.0))),
     ("99 % are faster than, ms", 2, |report| Some(latency_ms(report, 99.0))),
@@ -186,6 +191,7 @@ const ROWS: [Row; 8] = [
     ("load generator's, µs", 1, |report| Some(report.figure(Run::driver_cpu_us))),
     ("memory of the largest server, MB", 0, |report| report.figure_if_known(|run| Some(run.resident_bytes()? / 1e6))),
     ("disk flushes per request", 4, |report| report.figure_if_known(Run::flushes)),
+    ("processors' time taken by the host, %", 1, |report| report.figure_if_known(|run| run.used.stolen_percent)),
 ];
 
 fn latency_ms(report: &Report, percentile: f64) -> Figure {
@@ -268,5 +274,15 @@ mod tests {
             !alone.contains("skeleton") && !alone.contains("etcd"),
             "what was not measured is not explained: {alone}"
         );
+    }
+
+    #[test]
+    fn a_page_tells_of_a_host_that_disturbed_it() {
+        let mut put = [compared("put", Kind::Create, 1, &[(Peer::Raftkv, 20), (Peer::Etcd, 5)])];
+        let page = |compared: &[Compared]| Page::new("t", Path::new(".")).comparison(compared).body;
+        assert!(!page(&put).contains("disturbed"));
+        put[0].sides[1].report.runs[0].used.stolen_percent = Some(18.0);
+        let page = page(&put);
+        assert!(page.contains("disturbed some runs") && page.contains("the host disturbed 1 of 4 runs"), "{page}");
     }
 }

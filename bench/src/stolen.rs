@@ -1,0 +1,88 @@
+//! Steal time: a virtual machine's processors wait while its host runs others. A run that loses much of it measures the host.
+
+use crate::report::Run;
+
+/// A run is disturbed if the host took more of the processors' time than this, in percent. Wakes alone cost 1 to 2 %.
+pub(crate) const DISTURBED_PERCENT: f64 = 5.0;
+/// Among fewer ticks than these, a single one is more than 1 %.
+const TICKS_MIN: u64 = 100;
+
+/// Clock ticks of all processors since the machine started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Ticks {
+    stolen: u64,
+    all: u64,
+}
+
+impl Ticks {
+    /// None where the system does not tell.
+    pub(crate) fn now() -> Option<Ticks> {
+        Ticks::of(&std::fs::read_to_string("/proc/stat").ok()?)
+    }
+
+    /// Steal time is the eighth field. The two behind it, of this machine's own guests, are part of the first two.
+    fn of(stat: &str) -> Option<Ticks> {
+        let fields = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace().take(8);
+        let fields: Vec<u64> = fields.map(|field| field.parse().ok()).collect::<Option<_>>()?;
+        Some(Ticks { stolen: *fields.get(7)?, all: fields.into_iter().fold(0, u64::saturating_add) })
+    }
+
+    /// The stolen part of the time since `before`; none if that time is too short to tell.
+    pub(crate) fn percent_since(self, before: Ticks) -> Option<f64> {
+        let (stolen, all) = (self.stolen.checked_sub(before.stolen)?, self.all.checked_sub(before.all)?);
+        (all >= TICKS_MIN).then(|| 100.0 * stolen as f64 / all as f64)
+    }
+}
+
+/// The most that the host took of one of these runs, if that disturbed it.
+pub(crate) fn disturbance<'a>(runs: impl IntoIterator<Item = &'a Run>) -> Option<f64> {
+    let percents = runs.into_iter().filter_map(|run| run.used.stolen_percent);
+    percents.filter(|percent| *percent > DISTURBED_PERCENT).max_by(f64::total_cmp)
+}
+
+/// What a report says if some of its runs were disturbed.
+pub(crate) fn warning<'a>(runs: impl Iterator<Item = &'a Run> + Clone) -> Option<String> {
+    let most = disturbance(runs.clone())?;
+    let disturbed = runs.clone().filter(|run| disturbance([*run]).is_some()).count();
+    Some(format!(
+        "the host disturbed {disturbed} of {} runs: it took up to {most:.0} % of the processors",
+        runs.count()
+    ))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::measured::Measured;
+    use crate::process::Used;
+
+    /// A run of which the host took this much.
+    pub(crate) fn run(stolen_percent: Option<f64>) -> Run {
+        let used = Used { stolen_percent, ..Used::default() };
+        Run { elapsed: Duration::from_secs(1), measured: Measured::default(), used }
+    }
+
+    #[test]
+    fn the_stolen_part_is_of_all_ticks_without_those_of_guests() {
+        let ticks = |stat| Ticks::of(stat).expect("ticks");
+        let before = ticks("cpu  10 1 10 10 1 1 1 6 9 9\ncpu0 1 1 1 1 1 1 1 1 1 1");
+        assert_eq!(ticks("cpu  70 1 50 60 1 1 1 56 50 50").percent_since(before), Some(25.0));
+        assert_eq!(ticks("cpu  20 1 10 10 1 1 1 16 9 9").percent_since(before), None, "too short");
+        assert_eq!(ticks("cpu  900 1 10 10 1 1 1 5 9 9").percent_since(before), None, "a counter went back");
+        for unknown in ["", "cpu  1 2 3 4", "cpu  1 2 3 4 5 6 7 x", "cpu0 1 2 3 4 5 6 7 8"] {
+            assert_eq!(Ticks::of(unknown), None, "{unknown}");
+        }
+    }
+
+    #[test]
+    fn only_disturbed_runs_are_warned_of() {
+        let runs = [None, Some(5.0), Some(31.0), Some(6.0)].map(run);
+        assert_eq!(warning(runs[..2].iter()), None);
+        assert_eq!(
+            warning(runs.iter()).as_deref(),
+            Some("the host disturbed 2 of 4 runs: it took up to 31 % of the processors")
+        );
+    }
+}
