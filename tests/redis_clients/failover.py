@@ -11,9 +11,9 @@ from wire import Connection
 # Increments per pipeline.
 DEPTH = 4
 # Libraries that subscribe to +switch-master. They drop their connection when it comes, and may repeat what was in flight.
-SUBSCRIBERS = {"node-redis", "ioredis"}
+SUBSCRIBERS = {"node-redis", "ioredis", "go-redis"}
 # Libraries that repeat a whole pipeline when one of its commands gets MOVED.
-REPEAT_PIPELINES = {("redis-rb", "cluster")}
+REPEAT_PIPELINES = {("redis-rb-4", "cluster")}
 # Libraries whose RESP3 parser does not know MOVED, so that they follow no change of the master.
 IGNORE_MOVED = {("redis-py-5", "cluster", 3), ("valkey-py", "cluster", 3)}
 

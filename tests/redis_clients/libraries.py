@@ -34,7 +34,9 @@ LIBRARIES = [
     Library("valkey-glide", "valkey_glide.py", modes=("plain", "cluster")),
     Library("node-redis", "node_redis.js"),
     Library("ioredis", "ioredis.js"),
-    Library("redis-rb", "redis_rb.rb", protocols=(2,), in_gate=False),
+    Library("redis-rb", "redis_rb.rb", in_gate=False),
+    Library("redis-rb-4", "redis_rb.rb", protocols=(2,), in_gate=False),
+    Library("go-redis", "go_redis.go", in_gate=False),
     Library("redigo", "redigo.go", modes=("plain",), protocols=(2,), in_gate=False),
     Library("phpredis", "phpredis.php", modes=("plain", "cluster"), protocols=(2,), in_gate=False),
 ]

@@ -1,32 +1,17 @@
-// redigo; libraries.py describes the lines.
+// redigo; lines.go has the loop.
 package main
 
 import (
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/json"
-	"fmt"
-	"os"
 
 	"github.com/gomodule/redigo/redis"
 )
 
 var connection redis.Conn
 
-func connect(to map[string]any) (err error) {
-	user, _ := to["user"].(string)
-	password, _ := to["password"].(string)
-	options := []redis.DialOption{redis.DialUsername(user), redis.DialPassword(password), redis.DialDatabase(int(to["db"].(float64)))}
-	if path, hasTLS := to["ca"].(string); hasTLS {
-		pem, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		roots := x509.NewCertPool()
-		roots.AppendCertsFromPEM(pem)
-		options = append(options, redis.DialUseTLS(true), redis.DialTLSConfig(&tls.Config{RootCAs: roots}))
-	}
-	connection, err = redis.Dial("tcp", fmt.Sprintf("%v:%v", to["host"], to["ports"].([]any)[0]), options...)
+func connect(to target, config *tls.Config) (err error) {
+	connection, err = redis.Dial("tcp", to.addresses()[0], redis.DialUsername(to.User), redis.DialPassword(to.Password), redis.DialDatabase(to.DB),
+		redis.DialUseTLS(config != nil), redis.DialTLSConfig(config))
 	return err
 }
 
@@ -52,10 +37,8 @@ func scan(pattern any) (any, error) {
 	}
 }
 
-func run(operation string, arguments []any) (any, error) {
+func call(operation string, arguments []any) (any, error) {
 	switch operation {
-	case "connect":
-		return nil, connect(arguments[0].(map[string]any))
 	case "close":
 		return nil, connection.Close()
 	case "create":
@@ -94,17 +77,6 @@ func decoded(reply any, err error) (any, error) {
 	return reply, err
 }
 
-func main() {
-	lines, answers := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
-	for {
-		var line []any
-		if lines.Decode(&line) != nil {
-			return
-		}
-		if result, err := decoded(run(line[0].(string), line[1:])); err != nil {
-			answers.Encode(map[string]any{"error": err.Error()})
-		} else {
-			answers.Encode(map[string]any{"result": result})
-		}
-	}
+func run(operation string, arguments []any) (any, error) {
+	return decoded(call(operation, arguments))
 }

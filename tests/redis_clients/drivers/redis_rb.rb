@@ -1,18 +1,18 @@
-# redis-rb; libraries.py describes the lines.
+# redis-rb 5 and 4; libraries.py describes the lines.
 require "json"
+
+OLD = ARGV[0] == "redis-rb-4"
+$LOAD_PATH.unshift(*Dir["#{ENV.fetch("UNPACKED")}/usr/share/rubygems-integration/all/gems/*/lib"]) unless OLD
 require "redis"
+require "redis-clustering" unless OLD
+abort "#{ARGV[0]} has loaded redis-rb #{Redis::VERSION}" unless Redis::VERSION.start_with?(OLD ? "4." : "5.")
 
 class Driver
   def connect(to)
     access = { username: to["user"], password: to["password"] }.compact
     access.update(ssl: true, ssl_params: { ca_file: to["ca"] }) if to["ca"]
-    nodes = to["ports"].map { |port| { host: to["host"], port: port, **access } }
-    where = case to["mode"]
-            when "cluster" then { cluster: nodes }
-            when "sentinel" then { host: "raftkv", sentinels: nodes, role: :master, db: to["db"] }
-            else { **nodes.first, db: to["db"] }
-            end
-    @client = Redis.new(**access, **where, timeout: 30)
+    nodes = to["ports"].map { |port| { host: to["host"], port: port } }
+    @client = OLD ? client4(to, nodes, access) : client5(to, nodes, access)
     nil
   end
 
@@ -33,6 +33,28 @@ class Driver
   def role = @client.call("role").first
 
   private
+
+  def client5(to, nodes, access)
+    options = { **access, protocol: to["protocol"], timeout: 30 }
+    case to["mode"]
+    # Without this option the client forgets all nodes but the master, and has nobody to ask when that one dies.
+    when "cluster" then Redis::Cluster.new(nodes: nodes, connect_with_original_config: true, **options)
+    when "sentinel"
+      login = { sentinel_username: to["user"], sentinel_password: to["password"] }
+      Redis.new(name: "raftkv", sentinels: nodes, role: :master, db: to["db"], **login, **options)
+    else Redis.new(**nodes.first, db: to["db"], **options)
+    end
+  end
+
+  def client4(to, nodes, access)
+    nodes = nodes.map { |node| node.merge(access) }
+    where = case to["mode"]
+            when "cluster" then { cluster: nodes }
+            when "sentinel" then { host: "raftkv", sentinels: nodes, role: :master, db: to["db"] }
+            else { **nodes.first, db: to["db"] }
+            end
+    Redis.new(**access, **where, timeout: 30)
+  end
 
   def count(batch, key, times)
     times.times do
