@@ -158,7 +158,7 @@ mod tests {
         let load = Load { connections: 64, ..Load::of("put", Mix::only(Kind::Create)) };
         let side = |peer, count, latency| {
             let report = report(&load, count, Duration::from_millis(latency));
-            Side { peer, version: String::new(), report, stored_keys: None }
+            Side { peer, version: String::new(), report, stored_keys: None, repeats_caused: 0 }
         };
         let sides = vec![side(Peer::Raftkv, 900, 1), side(Peer::Etcd, 100, 9)];
         let compared = [Compared { sides, left_out: Vec::new(), load }];

@@ -36,8 +36,8 @@ mod skeleton;
 pub mod snapshot;
 
 mod stages;
-pub mod stolen;
-mod storage;
+mod stolen;
+pub mod storage;
 mod sweep;
 mod watchers;
 mod watching;

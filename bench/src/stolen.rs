@@ -6,12 +6,17 @@ use crate::report::Run;
 pub(crate) const DISTURBED_PERCENT: f64 = 5.0;
 /// Among fewer ticks than these, a single one is more than 1 %.
 const TICKS_MIN: u64 = 100;
+/// Idle processors lose nothing, so they would hide what the busy ones lose. Idle time counts up to this many processors, because a
+/// light load has few busy ticks, and its wakes alone would seem a disturbance.
+const PROCESSORS_MIN: u64 = 2;
 
 /// Clock ticks of all processors since the machine started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ticks {
     stolen: u64,
+    idle: u64,
     all: u64,
+    processors: u64,
 }
 
 impl Ticks {
@@ -24,13 +29,21 @@ impl Ticks {
     fn of(stat: &str) -> Option<Ticks> {
         let fields = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace().take(8);
         let fields: Vec<u64> = fields.map(|field| field.parse().ok()).collect::<Option<_>>()?;
-        Some(Ticks { stolen: *fields.get(7)?, all: fields.into_iter().fold(0, u64::saturating_add) })
+        let [_, _, _, idle, awaiting_disks, _, _, stolen] = fields[..] else { return None };
+        Some(Ticks {
+            stolen,
+            idle: idle.saturating_add(awaiting_disks),
+            all: fields.into_iter().fold(0, u64::saturating_add),
+            processors: stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count() as u64,
+        })
     }
 
     /// The stolen part of the time since `before`; none if that time is too short to tell.
     pub(crate) fn percent_since(self, before: Ticks) -> Option<f64> {
         let (stolen, all) = (self.stolen.checked_sub(before.stolen)?, self.all.checked_sub(before.all)?);
-        (all >= TICKS_MIN).then(|| 100.0 * stolen as f64 / all as f64)
+        let busy = all.saturating_sub(self.idle.saturating_sub(before.idle));
+        let counted = busy.max(all.saturating_mul(PROCESSORS_MIN) / self.processors.max(PROCESSORS_MIN));
+        (counted >= TICKS_MIN).then(|| 100.0 * stolen as f64 / counted as f64)
     }
 }
 
@@ -65,7 +78,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_stolen_part_is_of_all_ticks_without_those_of_guests() {
+    fn ticks_of_guests_are_not_counted_twice() {
         let ticks = |stat| Ticks::of(stat).expect("ticks");
         let before = ticks("cpu  10 1 10 10 1 1 1 6 9 9\ncpu0 1 1 1 1 1 1 1 1 1 1");
         assert_eq!(ticks("cpu  70 1 50 60 1 1 1 56 50 50").percent_since(before), Some(25.0));
@@ -74,6 +87,14 @@ pub(crate) mod tests {
         for unknown in ["", "cpu  1 2 3 4", "cpu  1 2 3 4 5 6 7 x", "cpu0 1 2 3 4 5 6 7 8"] {
             assert_eq!(Ticks::of(unknown), None, "{unknown}");
         }
+    }
+
+    #[test]
+    fn idle_processors_hide_nothing() {
+        let of_32 = |line: &str| Ticks::of(&(line.to_owned() + &"\ncpu0 0".repeat(32))).expect("ticks");
+        let percent = |line| of_32(line).percent_since(of_32("cpu  0 0 0 0 0 0 0 0"));
+        assert_eq!(percent("cpu  280 0 0 2700 100 0 0 120"), Some(30.0), "four are busy");
+        assert_eq!(percent("cpu  16 0 0 3180 0 0 0 4"), Some(2.0), "hardly one is");
     }
 
     #[test]

@@ -9,7 +9,7 @@ mod shown;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use self::patience::Patience;
 use crate::args::{parse_seconds, Shape, ShapeArgs, Width};
@@ -77,6 +77,13 @@ impl Compared {
     pub(crate) fn warning(&self) -> Option<String> {
         stolen::warning(self.sides.iter().flat_map(|side| &side.report.runs))
     }
+
+    /// What has to be said if turns were discarded.
+    pub(crate) fn repeated(&self) -> Option<String> {
+        let causes = self.sides.iter().filter(|side| side.repeats_caused > 0);
+        let causes: Vec<String> = causes.map(|side| format!("{} {}", side.peer.name(), side.repeats_caused)).collect();
+        (!causes.is_empty()).then(|| format!("turns repeated for steal time: {}", causes.join(", ")))
+    }
 }
 
 /// One peer under one load.
@@ -87,6 +94,8 @@ pub(crate) struct Side {
     pub(crate) report: Report,
     /// Keys in the store when it began to be loaded, in every turn; none: it keeps no keys.
     pub(crate) stored_keys: Option<u64>,
+    /// Turns that were measured again because the host disturbed this peer's run.
+    pub(crate) repeats_caused: u32,
 }
 
 /// Measures and prints.
@@ -134,6 +143,7 @@ fn take_turns(
         version,
         report: Report { load: load_of(peer, &load, args.etcd), runs: Vec::new() },
         stored_keys: None,
+        repeats_caused: 0,
     };
     let mut sides: Vec<Side> = able.into_iter().map(side).collect();
     for turn in 0..load.repeats as usize {
@@ -141,11 +151,15 @@ fn take_turns(
         if turn % 2 == 1 {
             order.reverse();
         }
-        let runs = patience.turn(order.len(), |place| {
+        let kept = patience.turn(order.len(), |place| {
             eprintln!("{}: {}, {} of {}", load.shape(), order[place].peer.name(), turn + 1, load.repeats);
-            order[place].run(&args.dir, timeout)
+            let begun = Instant::now();
+            Ok((order[place].run(&args.dir, timeout)?, begun.elapsed()))
         })?;
-        order.into_iter().zip(runs).for_each(|(side, run)| side.report.runs.push(run));
+        for (side, kept) in order.into_iter().zip(kept) {
+            side.report.runs.push(kept.run);
+            side.repeats_caused += kept.repeats_caused;
+        }
     }
     Ok(Compared { sides, left_out: unable.into_iter().map(|(peer, _)| peer).collect(), load })
 }

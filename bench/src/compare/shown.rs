@@ -22,7 +22,7 @@ pub(super) fn as_text(compared: &[Compared], with_goals: bool) -> String {
         for peer in left_out {
             text += &format!("  {:<9} {:>26}: it does not take all that is asked for\n", peer.name(), "left out");
         }
-        text += &one.warning().map_or(String::new(), |words| format!("  {words}\n"));
+        text.extend(one.repeated().into_iter().chain(one.warning()).map(|words| format!("  {words}\n")));
         let Some((ours, others)) = sides.split_first() else { continue };
         for theirs in others {
             text += &format!(
@@ -35,7 +35,7 @@ pub(super) fn as_text(compared: &[Compared], with_goals: bool) -> String {
         }
     }
     if compared.iter().any(|one| one.warning().is_some()) {
-        text += "disturbed runs are too slow, some more than others: --patience repeats them\n";
+        text += "disturbed runs distort rates and ratios: a larger --patience repeats them\n";
     }
     if with_goals {
         text += &goals::as_text(compared);
@@ -90,11 +90,12 @@ pub(super) fn as_json(compared: &[Compared], with_goals: bool) -> Value {
 
 fn load_json(Compared { load, sides, left_out }: &Compared) -> Value {
     let figure = |figure: Figure| json!({ "median": figure.median, "min": figure.min, "max": figure.max });
-    let reports = sides.iter().map(|Side { peer, version, report, stored_keys }| {
+    let reports = sides.iter().map(|Side { peer, version, report, stored_keys, repeats_caused }| {
         let mut object = report.as_json();
         object["peer"] = peer.name().into();
         object["version"] = version.as_str().into();
         object["stored_keys"] = (*stored_keys).into();
+        object["repeats_caused"] = (*repeats_caused).into();
         object
     });
     let ratios = sides.split_first().map(|(Side { report: ours, .. }, others)| {

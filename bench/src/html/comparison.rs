@@ -158,7 +158,7 @@ fn group(compared: &Compared, figure: fn(&Run) -> f64) -> Group {
 fn load(compared @ Compared { load, sides, left_out }: &Compared) -> String {
     let mut out = format!("<section><h2>{}</h2>", escaped(&words(load)));
     out += &table(sides);
-    out += &compared.warning().map_or(String::new(), |words| format!("<p>Note: {words}.</p>"));
+    out.extend(compared.repeated().into_iter().chain(compared.warning()).map(|words| format!("<p>Note: {words}.</p>")));
     for peer in left_out {
         let why = match peer {
             Peer::Skeleton => "it keeps no keys that could be read",
@@ -191,7 +191,7 @@ const ROWS: [Row; 9] = [
     ("load generator's, µs", 1, |report| Some(report.figure(Run::driver_cpu_us))),
     ("memory of the largest server, MB", 0, |report| report.figure_if_known(|run| Some(run.resident_bytes()? / 1e6))),
     ("disk flushes per request", 4, |report| report.figure_if_known(Run::flushes)),
-    ("processors' time taken by the host, %", 1, |report| report.figure_if_known(|run| run.used.stolen_percent)),
+    ("steal time (processors taken by the host), %", 1, |report| report.figure_if_known(|run| run.used.stolen_percent)),
 ];
 
 fn latency_ms(report: &Report, percentile: f64) -> Figure {
@@ -243,6 +243,7 @@ mod tests {
             version: format!("{} 1.0", peer.name()),
             report: Report { load: load.clone(), runs: vec![run(*count), run(count * 2)] },
             stored_keys: (*peer != Peer::Skeleton).then_some(10_000),
+            repeats_caused: 0,
         };
         Compared { sides: peers.iter().map(side).collect(), left_out: vec![], load }
     }
@@ -280,7 +281,9 @@ mod tests {
     fn a_page_tells_of_a_host_that_disturbed_it() {
         let mut put = [compared("put", Kind::Create, 1, &[(Peer::Raftkv, 20), (Peer::Etcd, 5)])];
         let page = |compared: &[Compared]| Page::new("t", Path::new(".")).comparison(compared).body;
-        assert!(!page(&put).contains("disturbed"));
+        assert!(!page(&put).contains("disturbed") && !page(&put).contains("repeated"));
+        put[0].sides[0].repeats_caused = 3;
+        assert!(page(&put).contains("turns repeated for steal time: raftkv 3."));
         put[0].sides[1].report.runs[0].used.stolen_percent = Some(18.0);
         let page = page(&put);
         assert!(page.contains("disturbed some runs") && page.contains("the host disturbed 1 of 4 runs"), "{page}");
