@@ -2,10 +2,11 @@
 require "json"
 
 OLD = ARGV[0] == "redis-rb-4"
-$LOAD_PATH.unshift(*Dir["#{ENV.fetch("UNPACKED")}/usr/share/rubygems-integration/all/gems/*/lib"]) unless OLD
+gems = Dir["#{ENV.fetch("UNPACKED")}/#{OLD ? "bookworm" : "trixie"}/usr/share/rubygems-integration/all/gems/*/lib"]
+abort "#{ARGV[0]} is not there: `.ci/redis --full` fetches it" if gems.empty?
+$LOAD_PATH.unshift(*gems)
 require "redis"
 require "redis-clustering" unless OLD
-abort "#{ARGV[0]} has loaded redis-rb #{Redis::VERSION}" unless Redis::VERSION.start_with?(OLD ? "4." : "5.")
 
 class Driver
   def connect(to)
