@@ -227,8 +227,17 @@ mod tests {
     fn a_process_is_found_by_where_it_listens() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound");
-        let watched = Watched::listening(&[address]);
-        assert_eq!(watched.pids, [std::process::id()]);
+        // A child that another test is starting has the socket too, until its exec.
+        let found = Watched::listening(&[address]).pids;
+        assert!(found.contains(&std::process::id()) && !found.contains(&std::os::unix::process::parent_id()));
+        // A port that is held: a closed one could be another test's by now.
+        let connection = std::net::TcpStream::connect(address).expect("it listens");
+        assert_eq!(Watched::listening(&[connection.local_addr().expect("bound")]).pids, [0; 0]);
+    }
+
+    #[test]
+    fn time_and_memory_of_a_process_are_counted() {
+        let watched = Watched::processes(vec![std::process::id()]);
         let before = watched.count();
         let mut sum = 0_u64;
         while watched.used_since(&before).cpu[0].is_zero() {
@@ -236,9 +245,14 @@ mod tests {
         }
         let used = watched.used_since(&before);
         assert!(used.resident[0] > 100_000 && !used.own_cpu.is_zero(), "{used:?}");
-        assert!(peak_resident(std::process::id()) >= resident(std::process::id()));
-        drop(listener);
-        assert!(Watched::listening(&[address]).pids.is_empty());
+    }
+
+    /// The kernel's counts are approximate, and other tests allocate meanwhile: two readings cannot be compared to the page.
+    #[test]
+    fn the_peak_counts_memory_that_was_given_back() {
+        const BYTES: usize = 256 << 20;
+        drop(std::hint::black_box(vec![1_u8; BYTES]));
+        assert!(peak_resident(std::process::id()) > Some(BYTES as u64 / 2));
     }
 
     #[test]

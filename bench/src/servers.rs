@@ -189,7 +189,11 @@ mod tests {
         assert!(addresses.iter().all(|address| UdpSocket::bind(address).is_err()), "they are reserved");
         let ports: std::collections::BTreeSet<u16> = addresses.iter().map(SocketAddr::port).collect();
         assert!(ports.len() == 40 && ports.iter().all(|port| (12_000..20_000).contains(port)), "{ports:?}");
-        let listener = TcpListener::bind(addresses[0]);
-        assert!(listener.is_ok(), "{listener:?}");
+        // A child that another test is starting has copies of the probing sockets, until its exec.
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+        while let Err(error) = TcpListener::bind(addresses[0]) {
+            assert!(std::time::Instant::now() < deadline, "{error}");
+            std::thread::yield_now();
+        }
     }
 }
