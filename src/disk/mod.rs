@@ -147,7 +147,7 @@ pub struct DirLock {
 
 #[derive(Debug)]
 enum LockInner {
-    Real { _file: std::fs::File },
+    Real { _lock: real::Lock },
     Virtual { _lock: virtual_disk::Lock },
 }
 
@@ -289,7 +289,7 @@ impl Disk {
     /// Locks a directory, which must exist, against every other process and handle.
     pub fn lock_dir(&self, dir: &Path) -> Result<DirLock, LockError> {
         let inner = match &self.inner {
-            Inner::Real => LockInner::Real { _file: real::lock_dir(dir)? },
+            Inner::Real => LockInner::Real { _lock: real::lock_dir(dir)? },
             Inner::Virtual(disk) => LockInner::Virtual { _lock: disk.lock_dir(dir)? },
         };
         Ok(DirLock { _inner: Arc::new(inner) })

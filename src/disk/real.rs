@@ -104,12 +104,23 @@ pub(super) fn free_space(dir: &Path) -> io::Result<FreeSpace> {
     Ok(FreeSpace { bytes: bytes(stat.f_bavail), total: bytes(stat.f_blocks), files })
 }
 
-pub(super) fn lock_dir(dir: &Path) -> Result<fs::File, LockError> {
+/// A directory's locked file.
+#[derive(Debug)]
+pub(super) struct Lock(fs::File);
+
+impl Drop for Lock {
+    /// Closing is not enough: a child that another thread is starting has a copy of the descriptor until its exec.
+    fn drop(&mut self) {
+        let _ = flock(&self.0, FlockOperation::Unlock); // then the last close releases it
+    }
+}
+
+pub(super) fn lock_dir(dir: &Path) -> Result<Lock, LockError> {
     let path = dir.join(LOCK_FILE);
     let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(FILE_MODE).open(&path);
     let file = opened.map_err(Failed::to("open", &path))?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(file),
+        Ok(()) => Ok(Lock(file)),
         Err(Errno::WOULDBLOCK) => Err(LockError::Held),
         Err(error @ (Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS)) => {
             let error = io::Error::from(error);
@@ -138,6 +149,16 @@ mod tests {
 
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).expect("it exists").permissions().mode() & 0o777
+    }
+
+    #[test]
+    fn a_lock_ends_although_its_descriptor_has_a_copy() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let lock = lock_dir(dir.path()).expect("it is free");
+        let _of_a_child = lock.0.try_clone().expect("a copy");
+        assert!(matches!(lock_dir(dir.path()), Err(LockError::Held)));
+        drop(lock);
+        lock_dir(dir.path()).expect("it is free again");
     }
 
     #[test]
