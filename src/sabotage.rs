@@ -192,6 +192,7 @@ mod switch {
         ProgramTestHolds, "program-test-holds", "a program's tests are not evaluated when it is applied (C-66)";
         UnknownIsLoading, "unknown-is-loading", "an unknown outcome gets the error after which clients repeat (C-67)";
         LeaderNotAwaited, "leader-not-awaited", "a relayed write is refused at once without a leader (C-68)";
+        PipelineIsLoading, "pipeline-is-loading", "a part of a pipeline gets the error after which clients repeat all of it (C-68)";
         ForwardedTwice, "forwarded-twice", "a forwarded write without a verdict is sent again (C-69)";
         SelectIgnored, "select-ignored", "all databases are database 0 (C-70)";
         AnyScriptRuns, "any-script-runs", "an unknown script is run as a known one (C-71)";

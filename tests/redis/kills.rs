@@ -72,7 +72,7 @@ impl Run {
         for (number, (_, action)) in numbers.into_iter().zip(&asked) {
             match connection.reply()? {
                 reply if reply.starts_with("-ERR outcome unknown") => {}
-                reply if reply.starts_with("-LOADING") => history().not_executed(number),
+                reply if reply.starts_with("-ERR unavailable") => history().not_executed(number),
                 reply => {
                     history().answered(number, None, answer(action, &reply));
                     self.answered.fetch_add(1, Relaxed);

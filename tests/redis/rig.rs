@@ -32,6 +32,8 @@ pub struct Rig {
     pub verdict: Option<Verdict>,
     /// Why no read is permitted.
     pub refusal: Option<Reason>,
+    /// More bytes wait in the socket, behind the packet.
+    pub has_unread: bool,
     /// The last packet made the front end close its connection.
     pub is_closed: bool,
     /// The most requests that were under way at a time.
@@ -65,6 +67,7 @@ impl Rig {
             log_time: LogTime(0),
             verdict: None,
             refusal: None,
+            has_unread: false,
             is_closed: false,
             most_under_way: 0,
             credits,
@@ -95,7 +98,7 @@ impl Rig {
                 self.is_closed = step == Step::Close;
                 return &self.out;
             }
-            self.complete(who);
+            self.complete(who, !packet.is_empty() || self.has_unread);
         }
     }
 
@@ -108,6 +111,7 @@ impl Rig {
             batch: &mut self.batch,
             pinned: &self.reader.pin(),
             connection: Connection { id: ConnectionId::default(), owed, out: &mut self.out },
+            has_unread: self.has_unread,
         };
         loop {
             match front.take(client, packet, &mut turn) {
@@ -118,7 +122,7 @@ impl Rig {
     }
 
     /// A permission overtakes the writes before it, as under a lease.
-    fn complete(&mut self, who: usize) {
+    fn complete(&mut self, who: usize, has_more: bool) {
         let first = if matches!(self.batch.last(), Some(Request::Read { .. })) { self.batch.len() - 1 } else { 0 };
         for request in self.batch.drain(first..) {
             let completion = match request {
@@ -136,7 +140,7 @@ impl Rig {
         }
         let (_, client, owed) = &mut self.connections[who];
         for answer in self.due.drain(..) {
-            client.hear(self.table.hear(answer, owed).expect("nobody logs in"), &mut self.out);
+            client.hear(self.table.hear(answer, owed).expect("nobody logs in"), has_more, &mut self.out);
         }
     }
 }

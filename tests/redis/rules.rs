@@ -49,7 +49,7 @@ fn c65_each_packet_needs_its_own_permission() {
     let mut rig = Rig::new();
     rig.check("GET x", "nil");
     rig.refusal = Some(Reason::NoLeader);
-    rig.check("GET x; PING; DBSIZE", "-LOADING...; +PONG; -LOADING...");
+    rig.check("GET x; PING; DBSIZE", "-ERR unavailable...; +PONG; -ERR unavailable...");
 }
 
 #[test]
@@ -111,9 +111,51 @@ fn c67_each_write_gets_its_own_error_and_the_connection_stays() {
 fn c68_one_wait_stands_for_a_packet_and_a_failed_watch_stops_its_transaction() {
     let mut rig = Rig::new();
     rig.refusal = Some(Reason::NoLeader);
-    rig.check("WATCH k; INCR k", "-LOADING...; -LOADING...");
+    rig.check("WATCH k; INCR k", "-ERR unavailable...; -ERR unavailable...");
     rig.refusal = None;
     rig.check("MULTI; INCR k; EXEC; MULTI; INCR k; EXEC", "+OK; +QUEUED; nil; +OK; +QUEUED; [:1]");
+}
+
+#[test]
+fn c68_loading_answers_only_a_command_that_is_alone() {
+    const PART: &str = "-ERR unavailable...";
+    for reason in [Reason::NoLeader, Reason::Overload, Reason::Forming] {
+        let mut rig = Rig::new();
+        rig.refusal = Some(reason);
+        rig.check("INCR n; GET n", &format!(":1; {PART}"));
+        rig.check("GET n", "-LOADING...");
+        rig.verdict = Some(Verdict::NotExecuted(reason));
+        for pipeline in
+            ["INCR n; INCR n", "SET a 1; SET b 1", "INCR n; GET n", "GET n; INCR n", "INCR n; MULTI; INCR n; EXEC"]
+        {
+            let replies = rig.ask(0, pipeline);
+            assert!(replies.matches("-ERR unavailable").count() == 2 && !replies.contains("LOADING"), "{replies}");
+            rig.check("INCR n", "-LOADING...");
+        }
+        rig.check("MULTI; INCR n; INCR n; EXEC", "+OK; +QUEUED; +QUEUED; -LOADING...");
+        rig.refusal = None;
+        rig.check("SELECT 1", "+OK");
+        rig.verdict = None;
+        rig.check("SET k v", "+OK");
+        rig.verdict = Some(Verdict::NotExecuted(reason));
+        rig.check("FLUSHDB", "-LOADING...");
+    }
+}
+
+#[test]
+fn c68_a_pipeline_goes_on_over_packets() {
+    for command in ["GET n", "INCR n"] {
+        let mut rig = Rig::new();
+        (rig.refusal, rig.verdict) = (Some(Reason::NoLeader), Some(Verdict::NotExecuted(Reason::NoLeader)));
+        for (has_unread, expected) in
+            [(true, "-ERR unavailable..."), (false, "-ERR unavailable..."), (false, "-LOADING...")]
+        {
+            rig.has_unread = has_unread;
+            rig.check(command, expected);
+        }
+        let torn = [&encode(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>())[..], b"*"].concat();
+        assert_replies(&replies(rig.send(0, &torn)).join("; "), "-ERR unavailable...");
+    }
 }
 
 #[test]
@@ -238,6 +280,7 @@ fn sabotage_of_each_rule_is_noticed() {
     must_fail(c65_each_packet_needs_its_own_permission, Bug::PermitOutlivesPacket);
     must_fail(c66_watch_compares_revisions, Bug::ProgramTestHolds);
     must_fail(c67_each_write_gets_its_own_error_and_the_connection_stays, Bug::UnknownIsLoading);
+    must_fail(c68_loading_answers_only_a_command_that_is_alone, Bug::PipelineIsLoading);
     must_fail(c70_databases_are_prefixes, Bug::SelectIgnored);
     must_fail(c71_scripts_are_known_by_their_normalised_text, Bug::AnyScriptRuns);
     must_fail(c72_wall_clock_times_become_relative, Bug::WallTimeKept);

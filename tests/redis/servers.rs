@@ -105,7 +105,13 @@ fn c68_commands_wait_for_a_leader_and_then_say_loading() {
     (0..3).for_each(|node| cluster.kill(node));
     cluster.set_flags(&["--redis-leader-wait", "100ms"]);
     start_node(&mut cluster, 0);
-    Resp::connect(cluster.ports.redis(0)).check("INCR n; GET n; PING", "-LOADING...; -LOADING...; +PONG");
+    let mut hasty = Resp::connect(cluster.ports.redis(0));
+    hasty.check("INCR n; GET n; PING", "-ERR unavailable...; -ERR unavailable...; +PONG");
+    hasty.check("INCR n", "-LOADING...");
+    hasty.check("GET n", "-LOADING...");
+    // Many read buffers.
+    hasty.send(&["INCR n"; 3_000]).expect("it is open");
+    (0..3_000).for_each(|_| assert_replies(&hasty.reply().expect("a reply"), "-ERR unavailable..."));
     cluster.kill(0);
     cluster.set_flags(CALM);
     start_node(&mut cluster, 0);

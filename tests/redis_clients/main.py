@@ -10,6 +10,7 @@ import benchmark
 import differential
 import failover
 import matrix
+import outage
 import programs
 import report
 from libraries import LIBRARIES
@@ -19,6 +20,7 @@ TESTS = {
     "password": matrix.run_password,
     "tls": matrix.run_tls,
     "failover": failover.run,
+    "outage": outage.run,
     "programs": programs.run,
     "differential": differential.run,
 }

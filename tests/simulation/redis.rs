@@ -37,6 +37,8 @@ pub struct RedisClient {
     goes_on: bool,
     /// Commands without a reply: the key, and the value of a SET.
     asked: VecDeque<(&'static str, Option<String>)>,
+    /// The commands of the last packet.
+    commands: u64,
     /// The key of the command before in this packet, if that was a SET: one of another key may share its revision.
     last_set: Option<&'static str>,
     /// No reply is from before this revision: that of any answer before the packet, or of the reply before.
@@ -58,6 +60,7 @@ impl RedisClient {
             out: Vec::new(),
             goes_on: false,
             asked: VecDeque::new(),
+            commands: 0,
             floor: 0,
             last_set: None,
             next_packet: Time(0),
@@ -81,7 +84,8 @@ impl RedisClient {
         (self.next_packet, self.floor) = (now + Span(self.random.around(PAUSE.0)), oracle.floor());
         self.last_set = None;
         self.predates_users.get_or_insert(oracle.model.permissions.are_initial());
-        for _ in 0..self.random.between(1, COMMANDS_PER_PACKET_MAX) {
+        self.commands = self.random.between(1, COMMANDS_PER_PACKET_MAX);
+        for _ in 0..self.commands {
             let key = KEYS[usize::from(self.random.chance(300))];
             let value = self.random.chance(600).then(|| format!("redis{:x}", self.random.next()));
             let command = value.as_ref().map_or(format!("GET {key}"), |value| format!("SET {key} {value}"));
@@ -94,7 +98,7 @@ impl RedisClient {
     /// The io loop reads its commands.
     pub fn take(&mut self, now: Time, table: &mut RequestTable, batch: &mut Vec<Request>, pinned: &Pinned<'_>) {
         let connection = Connection { id: CONNECTION, owed: &mut self.owed, out: &mut self.out };
-        let mut turn = Turn { now, wall_clock: || 0, table, batch, pinned, connection };
+        let mut turn = Turn { now, wall_clock: || 0, table, batch, pinned, connection, has_unread: false };
         self.goes_on = loop {
             match self.front.take(&mut self.client, &self.input, &mut turn) {
                 Step::Taken { bytes, .. } => drop(self.input.drain(..bytes)),
@@ -106,7 +110,7 @@ impl RedisClient {
 
     pub fn hear(&mut self, answer: Answer, table: &mut RequestTable) {
         let heard = table.hear(answer, &mut self.owed).expect("it does not log in");
-        self.goes_on |= self.client.hear(heard, &mut self.out);
+        self.goes_on |= self.client.hear(heard, !self.input.is_empty(), &mut self.out);
     }
 
     pub fn check_replies(&mut self, node: u32, oracle: &mut Oracle) {
@@ -114,7 +118,10 @@ impl RedisClient {
         let mut rest = &out[..];
         while !rest.is_empty() {
             let reply = resp::reply(&mut rest).expect("a whole reply");
-            let is_refused = reply.starts_with("-LOADING") || reply.starts_with("-OOM");
+            let is_refused = ["-LOADING", "-ERR unavailable", "-OOM"].iter().any(|word| reply.starts_with(word));
+            if reply.starts_with("-LOADING") && self.commands > 1 {
+                violated("C-68: LOADING answers no part of a pipeline", node, format!("{:?}", self.asked));
+            }
             let is_denied = reply.starts_with("-NOPERM")
                 && self.predates_users == Some(true)
                 && oracle.model.permissions.are_restricted();

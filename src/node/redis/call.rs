@@ -45,6 +45,10 @@ impl Call<'_, '_> {
             self.client.choices.muted -= 1;
             self.turn.connection.out.truncate(before);
         }
+        if self.client.transaction.is_none() {
+            self.client.pipeline.add(self.commands);
+        }
+        self.client.end_pipeline_if_idle(self.has_more());
         None
     }
 
@@ -199,8 +203,14 @@ impl Call<'_, '_> {
         Ok(())
     }
 
+    /// The client may have sent something behind the commands that this call takes.
+    fn has_more(&self) -> bool {
+        !self.behind.is_empty() || self.turn.has_unread
+    }
+
     fn fail(&mut self, halt: &Halt) {
-        self.out().error(halt.text());
+        let is_alone = self.client.pipeline.is_next_alone(self.has_more());
+        halt.write(is_alone, &mut self.out());
         self.client.walk = None;
         if let (Some(transaction), Halt::Refused(_)) = (&mut self.client.transaction, halt) {
             transaction.doom();

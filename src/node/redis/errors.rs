@@ -6,7 +6,7 @@ use protocol::reply::Reason;
 
 use super::Step;
 use crate::limits::redis::REPLY_BYTES_MAX;
-use crate::resp::Arguments;
+use crate::resp::{Arguments, Writer};
 
 /// Bytes of a client's word that an error quotes.
 const QUOTED_BYTES_MAX: usize = 128;
@@ -21,10 +21,13 @@ pub(super) enum Halt {
     Failed(Cow<'static, str>),
     /// An error that also makes an open transaction end with EXECABORT.
     Refused(Cow<'static, str>),
+    /// As [`Halt::Failed`], for a cause that will pass. The command was certainly not executed.
+    Unavailable(&'static str),
 }
 
 pub(super) const SYNTAX: Halt = Halt::Failed(Cow::Borrowed("ERR syntax error"));
-pub(super) const NO_INTEGER: Halt = Halt::Failed(Cow::Borrowed("ERR value is not an integer or out of range"));
+pub(super) const NO_INTEGER_TEXT: &str = "ERR value is not an integer or out of range";
+pub(super) const NO_INTEGER: Halt = Halt::Failed(Cow::Borrowed(NO_INTEGER_TEXT));
 pub(super) const IN_TRANSACTION: Halt = Halt::Refused(Cow::Borrowed("ERR Command not allowed inside a transaction"));
 
 impl Halt {
@@ -36,9 +39,14 @@ impl Halt {
         Halt::Refused(text.into())
     }
 
-    pub(super) fn text(&self) -> &str {
+    /// Writes the error. Libraries repeat a whole pipeline after LOADING, so a command gets that word only if it `is_alone` (C-68).
+    pub(super) fn write(&self, is_alone: bool, out: &mut Writer<'_>) {
         match self {
-            Halt::Failed(text) | Halt::Refused(text) => text,
+            Halt::Failed(text) | Halt::Refused(text) => _ = out.error(text),
+            Halt::Unavailable(cause) if is_alone => _ = out.error(&format!("LOADING {cause}; not executed, try again")),
+            Halt::Unavailable(cause) => {
+                out.error(&format!("ERR unavailable: {cause}; this command was not executed, try it again"));
+            }
             Halt::Step(step) => unreachable!("{step:?} is no error"),
         }
     }
@@ -73,14 +81,14 @@ pub(super) fn unread(reason: Reason) -> Halt {
     not_executed(if reason == Reason::Deadline { Reason::NoLeader } else { reason })
 }
 
-/// Clients repeat a command after LOADING, so only commands that were certainly not executed get it (C-68).
+/// Only for commands that were certainly not executed: clients repeat them (C-68).
 pub(super) fn not_executed(reason: Reason) -> Halt {
     Halt::failed(match reason {
         Reason::NoLeader | Reason::NotLeader | Reason::Replaced => {
-            "LOADING no leader answers: an election is under way, or no majority is reachable; not executed, try again"
+            return Halt::Unavailable("no leader answers: an election is under way, or no majority is reachable")
         }
-        Reason::Forming => "LOADING the cluster is not formed yet; not executed, try again",
-        Reason::Overload | Reason::Deadline | Reason::Stopping => "LOADING too much is waiting; not executed, try again",
+        Reason::Forming => return Halt::Unavailable("the cluster is not formed yet"),
+        Reason::Overload | Reason::Deadline | Reason::Stopping => return Halt::Unavailable("too much is waiting"),
         Reason::Denied => "NOPERM this user lacks a permission that the command needs; not executed",
         Reason::NoSpace => "OOM there is no room for more data, on disks or in memory; not executed, remove keys first",
         Reason::Version => {

@@ -18,6 +18,7 @@ mod cursors;
 mod errors;
 mod info;
 mod keys;
+mod pipeline;
 mod scripts;
 mod series;
 mod shape;
@@ -45,6 +46,7 @@ use crate::replica::Request;
 use crate::resp::{self, Parsed, Parser, Version, Writer};
 use crate::time::{Span, Time};
 use call::Call;
+use pipeline::Pipeline;
 use shape::Shape;
 pub use subscriptions::Switch;
 
@@ -112,6 +114,7 @@ pub struct Client {
     choices: Choices,
     permit: Permit,
     login: access::Login,
+    pipeline: Pipeline,
     /// Writes under way, the oldest first.
     writes: VecDeque<Awaited>,
     /// Nothing is taken until all of them are answered.
@@ -177,6 +180,8 @@ pub struct Turn<'a> {
     pub pinned: &'a Pinned<'a>,
     /// The connection.
     pub connection: Connection<'a>,
+    /// Its socket may hold bytes that are not read yet.
+    pub has_unread: bool,
 }
 
 /// The result of [`FrontEnd::take`].
@@ -231,6 +236,7 @@ impl FrontEnd {
             choices: Choices::default(),
             permit: Permit::None,
             login: access::Login::None,
+            pipeline: Pipeline::default(),
             writes: VecDeque::new(),
             drains: false,
             has_written: false,
@@ -293,15 +299,24 @@ impl Client {
         self.permit = sabotage!(PermitOutlivesPacket, Permit::None, self.permit);
     }
 
-    /// Takes an answer of the table. True if that ends [`Step::Waits`].
-    pub fn hear(&mut self, heard: Heard, out: &mut Vec<u8>) -> bool {
+    /// Takes an answer of the table. True if that ends [`Step::Waits`]. `has_more`: the client may have sent bytes that are not taken.
+    pub fn hear(&mut self, heard: Heard, has_more: bool, out: &mut Vec<u8>) -> bool {
         let waited = self.waits();
         match heard {
             Heard::Permit(result) => self.permit = result.map_or_else(Permit::Refused, |()| Permit::Granted),
             Heard::Login(result) => self.login = access::Login::Ended(result),
-            Heard::Verdict(verdict) => self.answer(&verdict, out),
+            Heard::Verdict(verdict) => {
+                self.answer(&verdict, has_more, out);
+                self.end_pipeline_if_idle(has_more);
+            }
         }
         waited && !self.waits()
+    }
+
+    fn end_pipeline_if_idle(&mut self, has_more: bool) {
+        if !has_more && self.writes.is_empty() {
+            self.pipeline = Pipeline::default();
+        }
     }
 
     fn waits(&self) -> bool {
@@ -309,7 +324,7 @@ impl Client {
     }
 
     /// Each write gets a reply of its own, whatever became of it (C-67).
-    fn answer(&mut self, verdict: &Verdict, out: &mut Vec<u8>) {
+    fn answer(&mut self, verdict: &Verdict, has_more: bool, out: &mut Vec<u8>) {
         let Awaited { shape, commands, is_muted, selects } =
             self.writes.pop_front().expect("each write has one verdict");
         if self.writes.is_empty() {
@@ -327,7 +342,8 @@ impl Client {
         }
         if !is_muted {
             let mut out = Writer::new(out, self.choices.version);
-            (0..commands).for_each(|_| shape.write_verdict(verdict, &mut out));
+            let is_alone = self.pipeline.is_taken_alone(has_more);
+            (0..commands).for_each(|_| shape.write_verdict(verdict, is_alone, &mut out));
         }
     }
 }

@@ -43,7 +43,7 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    pub(super) fn write_verdict(&self, verdict: &Verdict, out: &mut Writer<'_>) {
+    pub(super) fn write_verdict(&self, verdict: &Verdict, is_alone: bool, out: &mut Writer<'_>) {
         match verdict {
             Verdict::One(result) => self.write(&mut std::iter::once(*result), out),
             Verdict::Many(results) => {
@@ -51,8 +51,8 @@ impl Shape {
             }
             Verdict::Stopped => _ = out.null_array(),
             Verdict::ResultsGone => _ = out.error("ERR executed before; the session no longer keeps the result"),
-            Verdict::NotExecuted(reason) => _ = out.error(errors::not_executed(*reason).text()),
-            Verdict::Unknown(reason) => _ = out.error(errors::unknown(*reason).text()),
+            Verdict::NotExecuted(reason) => errors::not_executed(*reason).write(is_alone, out),
+            Verdict::Unknown(reason) => errors::unknown(*reason).write(is_alone, out),
         }
     }
 
@@ -103,7 +103,7 @@ impl Shape {
             (_, Number { sum, .. }) => out.integer(sum),
             (Self::Appended, Overflow) => out.error("ERR string exceeds maximum allowed size (value-bytes-max)"),
             (_, Overflow) => out.error("ERR increment or decrement would overflow"),
-            (_, NotANumber) => out.error(errors::NO_INTEGER.text()),
+            (_, NotANumber) => out.error(errors::NO_INTEGER_TEXT),
             _ => out.integer(0),
         };
     }

@@ -47,9 +47,9 @@ impl Call<'_, '_> {
     pub(super) fn queue(&mut self, compiled: Done<Shape>) -> Done {
         self.check_held()?;
         let shape = match compiled {
-            Err(Halt::Failed(text)) => {
-                let mut reply = Vec::new();
-                Writer::new(&mut reply, self.client.choices.version).error(&text);
+            Err(halt @ (Halt::Failed(_) | Halt::Unavailable(_))) => {
+                let (mut reply, is_alone) = (Vec::new(), false);
+                halt.write(is_alone, &mut Writer::new(&mut reply, self.client.choices.version));
                 Shape::Literal(reply)
             }
             other => other?,
@@ -119,7 +119,7 @@ pub(super) fn watch(call: &mut Call<'_, '_>, keys: Arguments<'_>) -> Done {
     call.check_route()?;
     let done = compiled.and_then(|_| note_revisions(call));
     // A client that pipelines WATCH may not look at its reply: its transaction must not run unconditionally.
-    if matches!(done, Err(Halt::Failed(_) | Halt::Refused(_))) {
+    if matches!(done, Err(Halt::Failed(_) | Halt::Refused(_) | Halt::Unavailable(_))) {
         call.client.watched = ProgramBuilder::default();
         call.client.watched.push(Instruction { key: b"-", op: Op::Stop, when: When::Always, reports: false });
     }

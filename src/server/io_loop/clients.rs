@@ -390,7 +390,8 @@ impl IoLoop {
             let has_room = client.has_room(unsent.is_spent());
             if let Some(redis) = &mut client.redis {
                 let heard = table.hear(answer, &mut client.owed);
-                let goes_on = heard.is_some_and(|heard| redis.hear(heard, client.connection.outgoing.out()));
+                let has_more = !client.is_drained || client.connection.holds_input();
+                let goes_on = heard.is_some_and(|heard| redis.hear(heard, has_more, client.connection.outgoing.out()));
                 if goes_on && !std::mem::replace(&mut client.is_readable, true) {
                     readable.push(key);
                 }

@@ -103,7 +103,8 @@ impl IoLoop {
             Verdict::Busy => (Status::NotExecuted, Reason::Overload, "too many logins wait: try again in a moment"),
         };
         if let Some(redis) = &mut client.redis {
-            redis.hear(Heard::Login(if status == Status::Ok { Ok(()) } else { Err(reason) }), out);
+            let has_more = true; // AUTH or HELLO itself is not taken yet
+            redis.hear(Heard::Login(if status == Status::Ok { Ok(()) } else { Err(reason) }), has_more, out);
             return;
         }
         replies::refused(out, request, status, reason, text);

@@ -64,7 +64,10 @@ impl IoLoop {
             match client.connection.fill_up_to(&mut self.buffers, needed) {
                 Ok(Filled::Some) => {}
                 Ok(Filled::SomeAndDrained) => client.is_drained = true,
-                Ok(Filled::Drained) => return self.drained(now, key),
+                Ok(Filled::Drained) => {
+                    client.is_drained = true;
+                    return self.drained(now, key);
+                }
                 Ok(Filled::Closed) => {
                     client.read_closed = true;
                     return self.close_if_done(key);
@@ -85,7 +88,8 @@ impl IoLoop {
     /// At most `left` of the buffered commands. Returns why no more were taken.
     fn take_commands(&mut self, now: Time, key: Key, left: &mut u32) -> Step {
         let client = &mut self.clients[key];
-        let Client { connection, owed, redis: Some(redis), stage: Stage::Open, patience_end, .. } = client else {
+        let Client { connection, owed, redis: Some(redis), stage: Stage::Open, patience_end, is_drained, .. } = client
+        else {
             return Step::Close;
         };
         let Connection { incoming, outgoing, .. } = connection;
@@ -104,6 +108,7 @@ impl IoLoop {
             batch: self.links.requests.batch().requests(),
             pinned: &pinned,
             connection: requests::Connection { id: id_of(key), owed, out: outgoing.out() },
+            has_unread: !*is_drained,
         };
         let step = loop {
             if *left == 0 || turn.connection.out.len() - before >= limits::CLIENT_OUT_BYTES_MAX {
