@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn every_address_of_a_name_is_listened_on_with_one_port() {
-        let mut listeners = listen(Port::Clients, &at(&["127.0.0.1:0", "127.0.0.2:0"])).expect("loopback addresses");
+        // No other test holds ports of 127.0.0.3.
+        let mut listeners = listen(Port::Clients, &at(&["127.0.0.1:0", "127.0.0.3:0"])).expect("loopback addresses");
         let addresses = listeners.addresses(Port::Clients).expect("bound");
         assert_eq!(addresses.len(), 2);
         assert_eq!(addresses[0].port(), addresses[1].port());

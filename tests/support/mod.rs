@@ -7,7 +7,7 @@ pub mod resp;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -28,6 +28,13 @@ pub struct Ports {
     _lock: File,
 }
 
+/// The probe does not listen: a child that another test is starting has a copy of it for a moment, and would keep a server from the port.
+fn is_free(port: u16) -> bool {
+    let probe = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
+    probe.set_reuse_address(true).expect("an option");
+    probe.bind(&std::net::SocketAddr::from(([127, 0, 0, 1], port)).into()).is_ok()
+}
+
 impl Ports {
     pub fn take() -> Ports {
         for slot in 0..120 {
@@ -35,8 +42,7 @@ impl Ports {
             let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path).expect("a lock file");
             let taken = flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok();
             let base = 20_000 + slot * 100;
-            let free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-            if taken && (0..9).all(|node| (0..5).all(|kind| free(base + node * 10 + kind))) {
+            if taken && (0..9).all(|node| (0..5).all(|kind| is_free(base + node * 10 + kind))) {
                 return Ports { base, _lock: file };
             }
         }

@@ -92,10 +92,13 @@ fn follower(leader: &str) -> String {
     })
 }
 
-/// An address where nobody listens.
+/// An address where nobody listens. A connection keeps its port from the listeners of other tests.
 fn nobody() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    listener.local_addr().expect("it has one").to_string()
+    let holder = std::net::TcpStream::connect(listener.local_addr().expect("it has one")).expect("it listens");
+    let address = holder.local_addr().expect("it has one").to_string();
+    std::mem::forget((listener, holder));
+    address
 }
 
 fn client(endpoints: Vec<String>, timeout_ms: u64) -> Client {
