@@ -99,7 +99,7 @@ settings! {
     /// Where to listen for clients of Redis Cluster; by convention four above the port for clients [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_REDIS_CLUSTER", value_parser = reader::<Listen>("listen-redis-cluster"), value_name = "HOST:PORT")]
     listen_redis_cluster: Listen,
-    /// How long a Redis command waits for a leader before it gets LOADING [default: 1500ms]
+    /// How long a Redis command waits for a leader before it is refused [default: 1500ms]
     #[arg(long, env = "RAFTKV_REDIS_LEADER_WAIT", value_parser = reader::<Millis>("redis-leader-wait"), value_name = "TIME")]
     redis_leader_wait: Millis,
     /// Let FLUSHDB empty database 0, which also holds the keys of all other clients [default: false]

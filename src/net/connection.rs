@@ -86,7 +86,12 @@ impl Connection {
 
     /// Whether the client has begun a frame, or a TLS record, that is not taken yet.
     pub fn holds_input(&self) -> bool {
-        !self.incoming.untaken().is_empty() || self.stream.tls().is_some_and(Session::is_inside_record)
+        !self.incoming.untaken().is_empty() || self.is_inside_record()
+    }
+
+    /// Whether a part of a TLS record has arrived.
+    pub fn is_inside_record(&self) -> bool {
+        self.stream.tls().is_some_and(Session::is_inside_record)
     }
 
     /// Reads once. Take all frames after it. `frame_bytes_max` bounds what a buffer is taken for.

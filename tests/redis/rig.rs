@@ -96,6 +96,9 @@ impl Rig {
                 assert!(matches!(step, Step::Needs(_) | Step::Close), "{step:?} for nothing");
                 assert_eq!(self.table.credits(), self.credits);
                 self.is_closed = step == Step::Close;
+                if packet.is_empty() && !self.has_unread {
+                    self.connections[who].1.all_taken();
+                }
                 return &self.out;
             }
             self.complete(who, !packet.is_empty() || self.has_unread);

@@ -14,6 +14,12 @@ impl Rig {
         assert_replies(&self.ask(0, commands), expected);
     }
 
+    fn refusing(reason: Reason) -> Rig {
+        let mut rig = Rig::new();
+        (rig.refusal, rig.verdict) = (Some(reason), Some(Verdict::NotExecuted(reason)));
+        rig
+    }
+
     fn fill(&mut self, prefix: &str, thousands: usize) {
         for thousand in 0..thousands {
             let pairs: String = (0..1000).map(|n| format!(" {prefix}{thousand:02}{n:03} v")).collect();
@@ -118,43 +124,52 @@ fn c68_one_wait_stands_for_a_packet_and_a_failed_watch_stops_its_transaction() {
 
 #[test]
 fn c68_loading_answers_only_a_command_that_is_alone() {
-    const PART: &str = "-ERR unavailable...";
     for reason in [Reason::NoLeader, Reason::Overload, Reason::Forming] {
+        for pipeline in
+            ["INCR n; INCR n", "SET a 1; SET b 1", "INCR n; GET n", "GET n; INCR n", "DEL n; MULTI; DEL n; EXEC"]
+        {
+            let replies = Rig::refusing(reason).ask(0, pipeline);
+            assert!(replies.matches("-ERR unavailable").count() == 2 && !replies.contains("LOADING"), "{replies}");
+        }
         let mut rig = Rig::new();
         rig.refusal = Some(reason);
-        rig.check("INCR n; GET n", &format!(":1; {PART}"));
-        rig.check("GET n", "-LOADING...");
-        rig.verdict = Some(Verdict::NotExecuted(reason));
-        for pipeline in
-            ["INCR n; INCR n", "SET a 1; SET b 1", "INCR n; GET n", "GET n; INCR n", "INCR n; MULTI; INCR n; EXEC"]
-        {
-            let replies = rig.ask(0, pipeline);
-            assert!(replies.matches("-ERR unavailable").count() == 2 && !replies.contains("LOADING"), "{replies}");
-            rig.check("INCR n", "-LOADING...");
-        }
-        rig.check("MULTI; INCR n; INCR n; EXEC", "+OK; +QUEUED; +QUEUED; -LOADING...");
-        rig.refusal = None;
-        rig.check("SELECT 1", "+OK");
-        rig.verdict = None;
+        rig.check("INCR n; GET n", ":1; -ERR unavailable...");
+
+        let mut rig = Rig::new();
+        rig.check("SELECT 1; PING", "+OK; +PONG");
         rig.check("SET k v", "+OK");
         rig.verdict = Some(Verdict::NotExecuted(reason));
         rig.check("FLUSHDB", "-LOADING...");
+        rig.refusal = Some(reason);
+        for alone in ["GET n", "INCR n", "MULTI; INCR n; INCR n; EXEC", "GET n"] {
+            rig.check(alone, "...-LOADING...");
+        }
     }
 }
 
 #[test]
 fn c68_a_pipeline_goes_on_over_packets() {
     for command in ["GET n", "INCR n"] {
-        let mut rig = Rig::new();
-        (rig.refusal, rig.verdict) = (Some(Reason::NoLeader), Some(Verdict::NotExecuted(Reason::NoLeader)));
-        for (has_unread, expected) in
-            [(true, "-ERR unavailable..."), (false, "-ERR unavailable..."), (false, "-LOADING...")]
-        {
+        let mut rig = Rig::refusing(Reason::NoLeader);
+        for has_unread in [true, false] {
             rig.has_unread = has_unread;
-            rig.check(command, expected);
+            rig.check(command, "-ERR unavailable...");
         }
         let torn = [&encode(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>())[..], b"*"].concat();
-        assert_replies(&replies(rig.send(0, &torn)).join("; "), "-ERR unavailable...");
+        assert_replies(&replies(Rig::refusing(Reason::NoLeader).send(0, &torn)).join("; "), "-ERR unavailable...");
+    }
+}
+
+/// redis-py sends a pipeline in pieces of whole commands.
+#[test]
+fn c68_a_client_may_stall_within_its_pipeline() {
+    for (executed, rest) in
+        [("INCR n; INCR n", "INCR n"), ("INCR n; GET n", "GET n"), ("INCR n; MULTI", "INCR n; EXEC")]
+    {
+        let mut rig = Rig::new();
+        rig.check(executed, ":1; ...");
+        (rig.refusal, rig.verdict) = (Some(Reason::NoLeader), Some(Verdict::NotExecuted(Reason::NoLeader)));
+        rig.check(rest, "...-ERR unavailable...");
     }
 }
 

@@ -106,9 +106,13 @@ fn c68_commands_wait_for_a_leader_and_then_say_loading() {
     cluster.set_flags(&["--redis-leader-wait", "100ms"]);
     start_node(&mut cluster, 0);
     let mut hasty = Resp::connect(cluster.ports.redis(0));
-    hasty.check("INCR n; GET n; PING", "-ERR unavailable...; -ERR unavailable...; +PONG");
+    hasty.check("GET n; PING", "-ERR unavailable...; +PONG");
+    // It fills a read buffer to the last byte, so only the next read tells that its pipeline has ended.
+    hasty.check(&format!("ECHO {}", "v".repeat(16_360)), "v...");
     hasty.check("INCR n", "-LOADING...");
     hasty.check("GET n", "-LOADING...");
+    hasty.check("INCR n; GET n; PING", "-ERR unavailable...; -ERR unavailable...; +PONG");
+    let mut hasty = Resp::connect(cluster.ports.redis(0));
     // Many read buffers.
     hasty.send(&["INCR n"; 3_000]).expect("it is open");
     (0..3_000).for_each(|_| assert_replies(&hasty.reply().expect("a reply"), "-ERR unavailable..."));

@@ -1,7 +1,8 @@
 """Long pipelines meet an outage that outlasts `redis-leader-wait`. No reply makes a library repeat one that is partly executed."""
 
+import re
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 
 from libraries import ClientError, Driver
 from report import check
@@ -10,27 +11,40 @@ from wire import Connection
 
 # Increments per pipeline: many read buffers, each of which waits for a leader by itself.
 DEPTH = 2_000
+# An outage can miss a pipeline. Then that library meets another, longer one.
+OUTAGES_MAX = 6
 
 
 def run(options):
-    for begins in "before", "during":
-        with ExitStack() as stack:
-            # Left last: a driver that is closed ends its thread's wait.
-            pool = stack.enter_context(ThreadPoolExecutor(len(options.libraries)))
-            cluster = stack.enter_context(Cluster(options.raftkv, ["--redis-leader-wait", "200ms"]))
-            clients = {f"{library.name}, a pipeline begins {begins} an outage": stack.enter_context(Driver(library)) for library in options.libraries}
-            interrupt(cluster, clients, pool, begins)
+    with ExitStack() as stack:
+        # Left last: a driver that is closed ends its thread's wait.
+        pool = stack.enter_context(ThreadPoolExecutor(len(options.libraries)))
+        cluster = stack.enter_context(Cluster(options.raftkv, ["--redis-leader-wait", "200ms"]))
+        clients = [stack.enter_context(Driver(library)) for library in options.libraries]
+        for begins in "before", "during":
+            ends, missed = {}, clients
+            for attempt in range(OUTAGES_MAX):
+                keys = {client: f"{client.library.name}, a pipeline that begins {begins} outage {attempt}" for client in missed}
+                ends |= interrupt(cluster, keys, pool, begins, waits=2 << attempt)
+                if not (missed := [client for client in missed if ends[client][0] == DEPTH]):
+                    break
+            for client, (count, error) in ends.items():
+                with check(f"{client.library.name}, a pipeline begins {begins} an outage"):
+                    assert count <= DEPTH, f"{DEPTH} increments were sent, {count} executed"
+                    assert count < DEPTH, "no outage has met the pipeline"
+                    # Some libraries return errors among the results.
+                    assert error is None or re.search("unavailable|outcome unknown", error), error
 
 
-def interrupt(cluster, clients, pool, begins):
-    """The clients' node survives, so they lose no connection."""
+def interrupt(cluster, keys, pool, begins, waits):
+    """Each client's executed increments and error. Their node survives, so they lose no connection."""
     survivor = cluster.follower()
     others = cluster.children.keys() - {survivor}
-    for client in clients.values():
+    for client in keys:
         client.connect(cluster, [survivor], "plain", client.library.protocols[0])
 
     def start():
-        return [pool.submit(increment, client, key) for key, client in clients.items()]
+        return {client: pool.submit(increment, client, key) for client, key in keys.items()}
 
     with Connection(cluster.port(survivor)) as probe:
 
@@ -39,28 +53,27 @@ def interrupt(cluster, clients, pool, begins):
 
         if begins == "before":
             pipelines = start()
-            wait_for("the first increments", lambda: all(stored(probe, key) for key in clients))
+            wait_for("the first increments", lambda: all(pipelines[client].done() or stored(probe, key) for client, key in keys.items()))
         for node in others:
             cluster.kill(node)
         await_refusal()
         if begins == "during":
             pipelines = start()
-        # The wait of the pipelines' commands ends meanwhile.
-        await_refusal()
-        await_refusal()
+        for _ in range(waits):
+            await_refusal()
         for node in others:
             cluster.start_node(node)
-        for pipeline in pipelines:
-            pipeline.result()
-        for key in clients:
-            with check(key):
-                (count,) = wait_for("a leader", lambda: (count := stored(probe, key)) is not None and [count])
-                assert count <= DEPTH, f"{DEPTH} increments were sent, {count} executed"
+        errors = {client: pipeline.result() for client, pipeline in pipelines.items()}
+        for client in keys:
+            client("close")
+        return {client: (stored(probe, key), errors[client]) for client, key in keys.items()}
 
 
 def increment(client, key):
-    with suppress(ClientError):
+    try:
         client("pipeline", key, DEPTH)
+    except ClientError as error:
+        return str(error)
 
 
 def says_loading(reply):
@@ -68,6 +81,5 @@ def says_loading(reply):
 
 
 def stored(probe, key):
-    """None without a leader."""
-    reply = probe.call("GET", key)
-    return None if reply.kind == "-" else int(reply.value or 0)
+    reply = wait_for("a leader", lambda: not says_loading(reply := probe.call("GET", key)) and reply)
+    return int(reply.value or 0)

@@ -106,6 +106,9 @@ impl RedisClient {
                 step => break step == Step::Again,
             }
         };
+        if self.input.is_empty() {
+            self.client.all_taken();
+        }
     }
 
     pub fn hear(&mut self, answer: Answer, table: &mut RequestTable) {

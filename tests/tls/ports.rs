@@ -146,6 +146,28 @@ fn c56_stalled_handshakes_are_bounded_and_end_and_keep_no_peer_out() {
     clients.iter_mut().for_each(|socket| assert_eq!(socket.read(&mut [0]).expect("an end"), 0));
 }
 
+#[test]
+fn c68_a_record_that_has_begun_continues_a_pipeline() {
+    let authority = Holder::authority();
+    let mut cluster = prepare("tls-pipeline", 3, &authority, &[]);
+    let address = cluster.ports.client(3);
+    set_flags(&mut cluster, &["--listen-redis", &address, "--redis-leader-wait=100ms"]);
+    cluster.start_node(0);
+    until("it listens", || TcpStream::connect(&address).is_ok());
+    let mut client = secure(&address, &authority, Some(&authority.client()));
+    assert_eq!(ping(&mut client).expect("an answer"), "+PONG\r\n");
+    for (missing, expected) in [(0, "-LOADING"), (1, "-ERR unavailable")] {
+        let mut records = Vec::new();
+        for command in &["GET n\r\n", "INCR n\r\n"][..=missing] {
+            client.conn.writer().write_all(command.as_bytes()).expect("a buffer");
+            client.conn.write_tls(&mut records).expect("a buffer");
+        }
+        client.sock.write_all(&records[..records.len() - missing]).expect("it is open");
+        let reply = crate::support::resp::reply(&mut std::io::BufReader::new(&mut client)).expect("a reply");
+        assert!(reply.starts_with(expected), "{reply}");
+    }
+}
+
 /// A connection from another address of loopback than the usual one.
 fn from_elsewhere(address: &str) -> TcpStream {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");

@@ -46,9 +46,9 @@ impl Call<'_, '_> {
             self.turn.connection.out.truncate(before);
         }
         if self.client.transaction.is_none() {
-            self.client.pipeline.add(self.commands);
+            // Every other command has waited for the writes before it.
+            self.client.pipeline.add(self.commands, !self.client.writes.is_empty());
         }
-        self.client.end_pipeline_if_idle(self.has_more());
         None
     }
 
@@ -203,13 +203,8 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    /// The client may have sent something behind the commands that this call takes.
-    fn has_more(&self) -> bool {
-        !self.behind.is_empty() || self.turn.has_unread
-    }
-
     fn fail(&mut self, halt: &Halt) {
-        let is_alone = self.client.pipeline.is_next_alone(self.has_more());
+        let is_alone = self.client.pipeline.is_next_alone(!self.behind.is_empty() || self.turn.has_unread);
         halt.write(is_alone, &mut self.out());
         self.client.walk = None;
         if let (Some(transaction), Halt::Refused(_)) = (&mut self.client.transaction, halt) {

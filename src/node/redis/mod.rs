@@ -180,7 +180,7 @@ pub struct Turn<'a> {
     pub pinned: &'a Pinned<'a>,
     /// The connection.
     pub connection: Connection<'a>,
-    /// Its socket may hold bytes that are not read yet.
+    /// Its socket, or a TLS record that has begun, may hold bytes that are not read yet.
     pub has_unread: bool,
 }
 
@@ -307,15 +307,18 @@ impl Client {
             Heard::Login(result) => self.login = access::Login::Ended(result),
             Heard::Verdict(verdict) => {
                 self.answer(&verdict, has_more, out);
-                self.end_pipeline_if_idle(has_more);
+                if !has_more {
+                    self.all_taken();
+                }
             }
         }
         waited && !self.waits()
     }
 
-    fn end_pipeline_if_idle(&mut self, has_more: bool) {
-        if !has_more && self.writes.is_empty() {
-            self.pipeline = Pipeline::default();
+    /// All that the client has sent is taken, and its socket is empty.
+    pub fn all_taken(&mut self) {
+        if self.writes.is_empty() && self.transaction.is_none() {
+            self.pipeline.end();
         }
     }
 

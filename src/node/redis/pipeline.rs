@@ -1,27 +1,41 @@
 //! Whether a command is alone in its pipeline: only such a one may be told LOADING (C-68).
 //!
 //! Libraries answer LOADING by sending the whole pipeline again, also the writes that were executed before or behind the refused one.
-//! RESP does not mark the end of a pipeline. It is taken to end when all that the client has sent is answered.
+//! RESP does not mark the end of a pipeline. It is taken to end when all that the client has sent is answered. A client that stalls
+//! within a pipeline looks the same, so no command counts as alone once its connection has pipelined a write.
 
-/// The commands since the connection was last idle.
+/// What a connection has sent since it was last idle.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pipeline {
-    /// Those that are answered or under way. A transaction counts once, at its end.
+    /// Commands that are answered or under way. A transaction counts once, at its end.
     taken: u32,
+    has_write: bool,
+    /// This pipeline or an earlier one had a write and another command.
+    has_pipelined_write: bool,
 }
 
 impl Pipeline {
-    pub(super) fn add(&mut self, commands: u32) {
+    pub(super) fn add(&mut self, commands: u32, is_write: bool) {
         self.taken = self.taken.saturating_add(commands);
+        self.has_write |= is_write;
+        self.has_pipelined_write |= self.has_write && self.taken > 1;
+    }
+
+    pub(super) fn end(&mut self) {
+        (self.taken, self.has_write) = (0, false);
     }
 
     /// Whether the command that is being looked at is alone. `has_more`: the client has sent something behind it.
     pub(super) fn is_next_alone(self, has_more: bool) -> bool {
-        sabotage!(PipelineIsLoading, self.taken == 0 && !has_more, true)
+        self.is_alone(0, has_more)
     }
 
     /// Whether a write that is under way is alone.
     pub(super) fn is_taken_alone(self, has_more: bool) -> bool {
-        sabotage!(PipelineIsLoading, self.taken == 1 && !has_more, true)
+        self.is_alone(1, has_more)
+    }
+
+    fn is_alone(self, own: u32, has_more: bool) -> bool {
+        sabotage!(PipelineIsLoading, self.taken == own && !has_more && !self.has_pipelined_write, true)
     }
 }

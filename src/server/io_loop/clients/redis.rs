@@ -58,16 +58,13 @@ impl IoLoop {
             };
             let client = &mut self.clients[key];
             if client.is_drained && !client.ends {
-                return self.drained(now, key);
+                return self.redis_drained(now, key);
             }
             client.redis.iter_mut().for_each(|redis| redis.received());
             match client.connection.fill_up_to(&mut self.buffers, needed) {
                 Ok(Filled::Some) => {}
                 Ok(Filled::SomeAndDrained) => client.is_drained = true,
-                Ok(Filled::Drained) => {
-                    client.is_drained = true;
-                    return self.drained(now, key);
-                }
+                Ok(Filled::Drained) => return self.redis_drained(now, key),
                 Ok(Filled::Closed) => {
                     client.read_closed = true;
                     return self.close_if_done(key);
@@ -85,6 +82,15 @@ impl IoLoop {
         self.note_readable(key);
     }
 
+    fn redis_drained(&mut self, now: Time, key: Key) {
+        let client = &mut self.clients[key];
+        client.is_drained = true;
+        if let (Some(redis), false) = (&mut client.redis, client.connection.holds_input()) {
+            redis.all_taken();
+        }
+        self.drained(now, key);
+    }
+
     /// At most `left` of the buffered commands. Returns why no more were taken.
     fn take_commands(&mut self, now: Time, key: Key, left: &mut u32) -> Step {
         let client = &mut self.clients[key];
@@ -92,6 +98,7 @@ impl IoLoop {
         else {
             return Step::Close;
         };
+        let has_unread = !*is_drained || connection.is_inside_record();
         let Connection { incoming, outgoing, .. } = connection;
         if incoming.untaken().is_empty() {
             return Step::Needs(1);
@@ -108,7 +115,7 @@ impl IoLoop {
             batch: self.links.requests.batch().requests(),
             pinned: &pinned,
             connection: requests::Connection { id: id_of(key), owed, out: outgoing.out() },
-            has_unread: !*is_drained,
+            has_unread,
         };
         let step = loop {
             if *left == 0 || turn.connection.out.len() - before >= limits::CLIENT_OUT_BYTES_MAX {
