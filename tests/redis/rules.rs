@@ -160,6 +160,21 @@ fn c68_a_pipeline_goes_on_over_packets() {
     }
 }
 
+#[test]
+fn c68_a_pipeline_waits_once() {
+    for first in ["GET n", "INCR n"] {
+        let mut rig = Rig::refusing(Reason::NoLeader);
+        rig.has_unread = true;
+        rig.check(first, "-ERR unavailable...");
+        // Whatever asks from now on is served.
+        (rig.refusal, rig.verdict) = (None, None);
+        rig.check("GET n", "-ERR unavailable...");
+        rig.has_unread = false;
+        rig.check("INCR n", "-ERR unavailable...");
+        rig.check("INCR n", ":1");
+    }
+}
+
 /// redis-py sends a pipeline in pieces of whole commands.
 #[test]
 fn c68_a_client_may_stall_within_its_pipeline() {

@@ -1,5 +1,6 @@
 //! Real processes: forwarding, the ways to the leader, users, sockets, restarts.
 
+use std::io::Write as _;
 use std::net::Shutdown;
 use std::time::Duration;
 
@@ -124,6 +125,23 @@ fn c68_commands_wait_for_a_leader_and_then_say_loading() {
     assert_eq!(patient.reply().expect("a reply"), "+PONG");
     start_node(&mut cluster, 1);
     assert_eq!([(); 3].map(|()| patient.reply().expect("a reply")), [":1", ":2", "2"]);
+}
+
+#[test]
+fn c68_a_pipeline_that_has_given_up_is_served_once_there_is_a_leader() {
+    let mut cluster = start("redis-endless", 3, CALM);
+    (0..3).for_each(|node| cluster.kill(node));
+    cluster.set_flags(&["--redis-leader-wait", "100ms"]);
+    start_node(&mut cluster, 0);
+    let mut client = Resp::connect(cluster.ports.redis(0));
+    // The next command has always begun, so the pipeline never ends.
+    let mut ask = |bytes: &[u8]| {
+        client.0.get_mut().write_all(bytes).expect("it is open");
+        client.reply().expect("a reply")
+    };
+    assert_replies(&ask(b"DEL n\r\nD"), "-ERR unavailable...");
+    start_node(&mut cluster, 1);
+    wait_for(PATIENCE, "a write", || (ask(b"EL n\r\nD") == ":0").then_some(()));
 }
 
 #[test]

@@ -9,7 +9,7 @@ from report import check
 from servers import Cluster, wait_for
 from wire import Connection
 
-# Increments per pipeline: many read buffers, each of which waits for a leader by itself.
+# Increments per pipeline: many read buffers.
 DEPTH = 2_000
 # An outage can miss a pipeline. Then that library meets another, longer one.
 OUTAGES_MAX = 6

@@ -2,6 +2,7 @@
 
 use protocol::command::Command;
 use protocol::program::{Instruction, Op, Property, When, INSTRUCTIONS_MAX};
+use protocol::reply::Reason;
 use protocol::{Sequence, SessionId};
 
 use super::compiler::Compiler;
@@ -78,16 +79,27 @@ impl Call<'_, '_> {
     /// Halts until the connection has a read permission.
     pub(super) fn permitted(&mut self) -> Done {
         sabotage!(ReadOvertakesWrite, self.after_writes(), Done::Ok(()))?;
+        if self.client.permit == Permit::Granted {
+            return Ok(());
+        }
+        self.check_not_refused()?;
+        let Turn { now, table, connection, .. } = self.turn;
+        if table.credits() == 0 {
+            return Err(Halt::Step(Step::Paused));
+        }
+        table.ask_permit(*now, *now + self.shared.settings.leader_wait, connection);
+        self.client.permit = Permit::Asked;
+        Err(Halt::Step(Step::Waits))
+    }
+
+    /// One wait for a leader stands for a whole pipeline (C-68).
+    #[inline]
+    fn check_not_refused(&mut self) -> Done {
+        let knows_leader = || self.turn.table.published().leader().is_some();
         match self.client.permit {
-            Permit::Granted => Ok(()),
             Permit::Refused(reason) => Err(errors::unread(reason)),
-            _ if self.turn.table.credits() == 0 => Err(Halt::Step(Step::Paused)),
-            _ => {
-                let Turn { now, table, connection, .. } = self.turn;
-                table.ask_permit(*now, *now + self.shared.settings.leader_wait, connection);
-                self.client.permit = Permit::Asked;
-                Err(Halt::Step(Step::Waits))
-            }
+            _ if self.client.pipeline.has_given_up(knows_leader) => Err(errors::not_executed(Reason::NoLeader)),
+            _ => Ok(()),
         }
     }
 
@@ -128,10 +140,7 @@ impl Call<'_, '_> {
 
     /// Proposes the encoded command in the scratch.
     pub(super) fn propose(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
-        // One wait for a leader stands for all commands that have arrived (C-68).
-        if let Permit::Refused(reason) = self.client.permit {
-            return Err(errors::unread(reason));
-        }
+        self.check_not_refused()?;
         let user = self.writer()?;
         let Turn { now, table, connection, batch, .. } = self.turn;
         if !table.may_write() {

@@ -303,7 +303,8 @@ impl Client {
     pub fn hear(&mut self, heard: Heard, has_more: bool, out: &mut Vec<u8>) -> bool {
         let waited = self.waits();
         match heard {
-            Heard::Permit(result) => self.permit = result.map_or_else(Permit::Refused, |()| Permit::Granted),
+            Heard::Permit(Ok(())) => self.permit = Permit::Granted,
+            Heard::Permit(Err(reason)) => self.refuse(reason),
             Heard::Login(result) => self.login = access::Login::Ended(result),
             Heard::Verdict(verdict) => {
                 self.answer(&verdict, has_more, out);
@@ -322,6 +323,14 @@ impl Client {
         }
     }
 
+    /// The commands that have arrived get this refusal too (C-68).
+    fn refuse(&mut self, reason: Reason) {
+        self.permit = Permit::Refused(reason);
+        if matches!(reason, Reason::NoLeader | Reason::Deadline) {
+            self.pipeline.give_up();
+        }
+    }
+
     fn waits(&self) -> bool {
         self.drains || self.permit == Permit::Asked || self.login == access::Login::Asked
     }
@@ -335,7 +344,7 @@ impl Client {
             self.writes.shrink_to(WRITES_KEPT);
         }
         if matches!(verdict, Verdict::NotExecuted(Reason::NoLeader)) {
-            self.permit = Permit::Refused(Reason::NoLeader);
+            self.refuse(Reason::NoLeader);
         }
         if let Some(walk) = &mut self.walk {
             return walk.removed(verdict);

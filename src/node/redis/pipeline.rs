@@ -1,4 +1,4 @@
-//! Whether a command is alone in its pipeline: only such a one may be told LOADING (C-68).
+//! A pipeline without a leader (C-68): it waits once, and only a command that is alone in it may be told LOADING.
 //!
 //! Libraries answer LOADING by sending the whole pipeline again, also the writes that were executed before or behind the refused one.
 //! RESP does not mark the end of a pipeline. It is taken to end when all that the client has sent is answered. A client that stalls
@@ -10,6 +10,8 @@ pub(super) struct Pipeline {
     /// Commands that are answered or under way. A transaction counts once, at its end.
     taken: u32,
     has_write: bool,
+    /// One of them has waited for a leader in vain, and none was seen since.
+    has_given_up: bool,
     /// This pipeline or an earlier one had a write and another command.
     has_pipelined_write: bool,
 }
@@ -22,7 +24,18 @@ impl Pipeline {
     }
 
     pub(super) fn end(&mut self) {
-        (self.taken, self.has_write) = (0, false);
+        *self = Pipeline { has_pipelined_write: self.has_pipelined_write, ..Pipeline::default() };
+    }
+
+    pub(super) fn give_up(&mut self) {
+        self.has_given_up = true;
+    }
+
+    /// Whether the next command is refused without a wait. A wait for each read buffer would outlast the client's timeout, after which
+    /// it sends the pipeline again.
+    pub(super) fn has_given_up(&mut self, knows_leader: impl FnOnce() -> bool) -> bool {
+        self.has_given_up = self.has_given_up && !knows_leader();
+        self.has_given_up
     }
 
     /// Whether the command that is being looked at is alone. `has_more`: the client has sent something behind it.
