@@ -63,6 +63,9 @@ pub fn redis_commands(data: &[u8]) {
         packet.extend(bytes);
     }
     let pipelined = rig::replies(rig::Rig::new().send(0, &packet));
+    if replies.len() > 1 {
+        replies.iter_mut().for_each(word_for_a_pipeline);
+    }
     // A series takes one revision for several commands (C-75), and these commands show or compare revisions.
     let tells_revisions =
         [&b"kv."[..], b"info"].iter().any(|name| packet.windows(name.len()).any(|bytes| bytes == *name));
@@ -70,5 +73,13 @@ pub fn redis_commands(data: &[u8]) {
         assert_eq!(pipelined.len(), replies.len());
     } else {
         assert_eq!(pipelined, replies);
+    }
+}
+
+/// Only a command that is alone is told LOADING (C-68).
+fn word_for_a_pipeline(reply: &mut String) {
+    if let Some(cause) = reply.strip_prefix("-LOADING ").and_then(|rest| rest.strip_suffix("; not executed, try again"))
+    {
+        *reply = format!("-ERR unavailable: {cause}; this command was not executed, try it again");
     }
 }
