@@ -93,6 +93,12 @@ fn share(addresses: Vec<SocketAddr>) -> Share {
     }
 }
 
+/// It has a warm-up, so that the number of measured requests does not depend on how soon the driver starts.
+fn open_loop(rate: f64, duration: Duration) -> Share {
+    let start = Instant::now() + Duration::from_millis(500);
+    Share { rate: Some(rate), start, end: Some(start + duration), ..share(Vec::new()) }
+}
+
 fn run(share: &Share) -> Measured {
     let fresh = Fresh::Scattered { run: 1, next: 0, step: 1 };
     let generator = Generator::mix(Mix::only(Kind::Create), Distribution::uniform(10), fresh, 1.into(), 1);
@@ -121,15 +127,15 @@ fn a_closed_loop_keeps_its_depth_under_way_on_every_connection() {
 
 #[test]
 fn an_open_loop_charges_a_stall_to_everybody_who_was_due_meanwhile() {
-    let stall = Duration::from_millis(400);
+    let open = open_loop(1000.0, Duration::from_secs(1));
+    let stall_end = open.start + Duration::from_millis(400);
     let address = server(move |stream| {
         // The first read comes late; what is due meanwhile waits in the socket.
         let _ = stream.peek(&mut [0]);
-        std::thread::sleep(stall);
+        std::thread::sleep(stall_end.saturating_duration_since(Instant::now()));
         echo(stream);
     });
-    let open = Share { rate: Some(1000.0), ..share(vec![address]) };
-    let measured = run(&Share { end: Some(open.start + Duration::from_secs(1)), ..open });
+    let measured = run(&Share { addresses: vec![address], ..open });
     let all = measured.completed() + measured.failures();
     assert!((999..=1000).contains(&all), "{all}");
     // Four in ten were due during the stall, and waited for half of it on average.
@@ -140,8 +146,7 @@ fn an_open_loop_charges_a_stall_to_everybody_who_was_due_meanwhile() {
 #[test]
 fn all_that_was_due_is_told_of_whatever_a_server_takes() {
     let silent = server(|mut stream| while matches!(stream.read(&mut [0; 64]), Ok(1..)) {});
-    let rate = 1_000_000.0;
-    let measured = run(&Share { rate: Some(rate), ..share(vec![silent]) });
+    let measured = run(&Share { addresses: vec![silent], ..open_loop(1_000_000.0, Duration::from_millis(300)) });
     let due = 300_000;
     assert!((due * 99 / 100..=due).contains(&measured.failures()), "{:?}", measured.failures_by_name());
     let unsent = measured.failures_by_name().iter().find(|(why, _)| why.contains("never sent"));
@@ -154,7 +159,7 @@ fn all_that_was_due_is_told_of_whatever_a_server_takes() {
 
 #[test]
 fn what_is_answered_after_the_end_has_its_latency_and_is_no_throughput() {
-    let open = Share { rate: Some(1000.0), ..share(Vec::new()) };
+    let open = open_loop(1000.0, Duration::from_millis(300));
     let end = open.end.expect("it ends");
     let address = server(move |stream| {
         // Nothing is answered before the end, all of it right then; the driver waits a second for it.
