@@ -100,12 +100,18 @@ fn c69_verdicts_with_large_values_reach_a_follower() {
     }
 }
 
-#[test]
-fn c68_commands_wait_for_a_leader_and_then_say_loading() {
-    let mut cluster = start("redis-leaderless", 3, CALM);
+/// A formed cluster of three, of which only node 0 runs. Its commands wait briefly.
+fn leaderless(name: &str) -> Cluster {
+    let mut cluster = start(name, 3, CALM);
     (0..3).for_each(|node| cluster.kill(node));
     cluster.set_flags(&["--redis-leader-wait", "100ms"]);
     start_node(&mut cluster, 0);
+    cluster
+}
+
+#[test]
+fn c68_commands_wait_for_a_leader_and_then_say_loading() {
+    let mut cluster = leaderless("redis-leaderless");
     let mut hasty = Resp::connect(cluster.ports.redis(0));
     hasty.check("GET n; PING", "-ERR unavailable...; +PONG");
     // It fills a read buffer to the last byte, so only the next read tells that its pipeline has ended.
@@ -129,10 +135,7 @@ fn c68_commands_wait_for_a_leader_and_then_say_loading() {
 
 #[test]
 fn c68_a_pipeline_that_has_given_up_is_served_once_there_is_a_leader() {
-    let mut cluster = start("redis-endless", 3, CALM);
-    (0..3).for_each(|node| cluster.kill(node));
-    cluster.set_flags(&["--redis-leader-wait", "100ms"]);
-    start_node(&mut cluster, 0);
+    let mut cluster = leaderless("redis-endless");
     let mut client = Resp::connect(cluster.ports.redis(0));
     // The next command has always begun, so the pipeline never ends.
     let mut ask = |bytes: &[u8]| {
