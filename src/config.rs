@@ -19,25 +19,24 @@ mod value;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use cli::notation::{conflict, plain};
-pub use cli::notation::{Millis, Peers, Size};
+use notation::{conflict, plain};
+pub use notation::{Millis, Peers, Size};
 use protocol::format::Member;
 use protocol::NodeId;
-
-pub use commands::{run, ConfigCommand};
-pub use identity::{identity, Identity, IdentityArgs};
-pub use logging::LogSinks;
-pub use settings::Settings;
-pub use source::{Origin, ServeArgs};
-pub use tls::{ClientCerts, TlsVersion};
-pub use value::{Addresses, ClusterLevel, Listen, Patience};
 
 use crate::exit;
 use crate::limits;
 use crate::server::{Config, ReadsBy};
 use crate::time::Span;
+pub use commands::{run, ConfigCommand};
+pub use identity::{identity, Identity, IdentityArgs};
+pub use logging::LogSinks;
+pub use settings::Settings;
 use source::Typed;
+pub use source::{Origin, ServeArgs};
+pub use tls::{ClientCerts, TlsVersion};
 use value::Bounds;
+pub use value::{Addresses, ClusterLevel, Listen, Patience};
 
 /// Why there is no configuration. The text is one or two sentences for a person, with what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]

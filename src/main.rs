@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use clap::error::ErrorKind;
 use clap::{ArgMatches, CommandFactory, FromArgMatches as _, Parser, Subcommand};
-use cli::notation::{forget_empty_variables, forget_variables_of_clients};
+use notation::{forget_empty_variables, forget_variables_of_clients};
 use protocol::reply::Build;
 use protocol::Index;
 use raftkv::config::{self, ConfigCommand, IdentityArgs, ServeArgs};

@@ -35,7 +35,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("replica", &["raft", "kv", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),
     ("restore", &["protocol", "disk", "limits", "wal", "snapshot"]),
-    ("recover", &["protocol", "disk", "kv", "wal", "replica", "snapshot", "restore", "cli"]),
+    ("recover", &["protocol", "disk", "kv", "wal", "replica", "snapshot", "restore", "notation"]),
     (
         "node",
         &[
@@ -72,22 +72,28 @@ const ROOMS: &[(&str, &[&str])] = &[
             "system",
         ],
     ),
-    ("config", &["protocol", "limits", "time", "exit", "logging", "net", "server", "client", "cli"]),
+    ("config", &["protocol", "limits", "time", "exit", "logging", "net", "server", "client", "notation"]),
     (
         "main",
         &[
             "config", "logging", "server", "system", "restore", "recover", "snapshot", "protocol", "limits", "cli",
-            "client", "bench",
+            "client", "bench", "notation",
         ],
     ),
     ("client", &["protocol"]),
-    ("cli", &["protocol", "client"]),
-    ("bench", &["protocol", "client", "cli"]),
+    ("notation", &["protocol", "client"]),
+    ("cli", &["protocol", "client", "notation"]),
+    ("bench", &["protocol", "client", "notation"]),
 ];
 
 /// Crates of their own; everything else is a module of the root crate.
-const MEMBERS: &[(&str, &str)] =
-    &[("protocol", "protocol/src"), ("client", "tools/client/src"), ("cli", "tools/cli/src"), ("bench", "bench/src")];
+const MEMBERS: &[(&str, &str)] = &[
+    ("protocol", "protocol/src"),
+    ("client", "tools/client/src"),
+    ("notation", "tools/notation/src"),
+    ("cli", "tools/cli/src"),
+    ("bench", "bench/src"),
+];
 
 /// Rooms without a thread, clock, socket or file of their own, and what they may not name.
 const PURE: &[&str] = &["protocol", "raft", "replica", "kv", "limits", "random", "node", "resp"];
@@ -105,6 +111,7 @@ const UNSAFE: &[(&str, &str)] = &[
     ("src/logging/", "signals"),
     ("src/seccomp.rs", "a child process that tries a call"),
     ("tools/cli/src/", "child processes, terminals"),
+    ("tools/notation/src/environment.rs", "removing variables before there are threads"),
     ("bench/src/", "storage measurements"),
 ];
 

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use cli::notation::{Millis, Misread, Notation as _};
+use notation::{Millis, Misread, Notation as _};
 
 use crate::distribution::Spread;
 use crate::load::Load;

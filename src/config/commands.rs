@@ -1,7 +1,7 @@
 //! `raftkv config`: a file to begin with, what is wrong with one, and what counts in the end.
 
 use clap::{ArgMatches, Subcommand};
-use cli::notation::{Notation as _, Peers, Size};
+use notation::{Notation as _, Peers, Size};
 use serde_json::{json, Map, Value};
 
 use super::logging::LogSinks;

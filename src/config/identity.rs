@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::ArgMatches;
-use cli::notation::{quoted, Notation as _, Peers};
+use notation::{quoted, Notation as _, Peers};
 use protocol::format::Member;
 use protocol::NodeId;
 

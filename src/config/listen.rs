@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use cli::notation::{plain, Millis};
 use client::Address;
+use notation::{plain, Millis};
 use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
 

@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use cli::notation::{plain, unquoted, Misread, Notation, Size};
 use log::LevelFilter;
+use notation::{plain, unquoted, Misread, Notation, Size};
 use protocol::NodeId;
 
 use super::source::Typed;

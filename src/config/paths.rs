@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use cli::notation::intended_path;
+use notation::intended_path;
 use protocol::NodeId;
 
 use super::source::{Origin, Typed};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cli::notation::{Millis, Notation, Peers, Size};
+use notation::{Millis, Notation, Peers, Size};
 
 use super::logging::LogSinks;
 use super::tls::{ClientCerts, TlsVersion};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::ArgMatches;
-use cli::notation::{decode, existing_or_intended, look_alike, unquoted};
+use notation::{decode, existing_or_intended, look_alike, unquoted};
 use toml::de::{DeTable, DeValue};
 
 use super::{ConfigError, Settings};

@@ -4,8 +4,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cli::notation::{plain, truth, Misread, Notation};
 use client::Address;
+use notation::{plain, truth, Misread, Notation};
 use protocol::format::Member;
 use protocol::NodeId;
 use rustls::pki_types::{DnsName, UnixTime};

@@ -1,9 +1,9 @@
-//! Values of settings: their bounds, and how an error names them. How values are written is `cli::notation`'s.
+//! Values of settings: their bounds, and how an error names them. How values are written is `notation`'s.
 
 use std::fmt;
 
 use clap::builder::TypedValueParser;
-use cli::notation::{items, plain, truth, variable_or_flag, Millis, Misread, Notation, Size};
+use notation::{items, plain, truth, variable_or_flag, Millis, Misread, Notation, Size};
 
 use crate::limits::{self, SizeLimits};
 use crate::server::ReadsBy;

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use cli::notation::quoted;
+use notation::quoted;
 use protocol::command::{Command, Operation};
 use protocol::transaction::Action;
 use protocol::{ClusterId, Entry, EntryId, EntryKind, Index, NodeId};

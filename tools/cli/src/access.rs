@@ -8,8 +8,8 @@ use std::sync::OnceLock;
 
 use clap::Args;
 use client::{Access, Denial, Tls, TlsError};
+use notation::{decode, existing_or_intended, plain, truth, variable_or_flag};
 
-use crate::notation::{decode, existing_or_intended, plain, truth, variable_or_flag};
 use crate::password;
 use crate::report::Report;
 

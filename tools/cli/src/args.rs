@@ -7,11 +7,11 @@ use std::time::Duration;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use client::Number;
+use notation::{duration, existing_or_intended, items, plain, variable_or_flag};
 use protocol::{Sequence, SessionId};
 
 use crate::access::AccessArgs;
 use crate::certificate::CertificateArgs;
-use crate::notation::{duration, existing_or_intended, items, plain, variable_or_flag};
 use crate::user::UserVerb;
 use crate::{examples, session};
 

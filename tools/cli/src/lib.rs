@@ -27,7 +27,6 @@ mod lock;
 mod log_level;
 mod manual;
 mod member;
-pub mod notation;
 mod options;
 mod outcome;
 mod output;

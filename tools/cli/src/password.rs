@@ -3,9 +3,9 @@
 use std::io::{self, IsTerminal as _, Read as _};
 use std::path::Path;
 
+use notation::decode;
 use protocol::password::PASSWORD_BYTES_MAX;
 
-use crate::notation::decode;
 use crate::report::Report;
 
 /// The one line of the file that `flag` names.

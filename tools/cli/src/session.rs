@@ -4,10 +4,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use client::{Client, Effect, Error, OpenLease, Reason, SessionId};
+use notation::Millis;
 use serde_json::json;
 
 use crate::args::{Globals, Output, SessionVerb};
-use crate::notation::Millis;
 use crate::report::Report;
 use crate::{exit, output, status, table};
 
@@ -87,8 +87,8 @@ pub(crate) fn ttl(text: &str) -> Result<u64, String> {
 
 /// Milliseconds; a number without a unit counts seconds.
 pub(crate) fn millis(text: &str) -> Result<u64, String> {
-    use crate::notation::Notation as _;
-    let typed = crate::notation::plain(text);
+    use notation::Notation as _;
+    let typed = notation::plain(text);
     let is_bare = !typed.is_empty() && typed.bytes().all(|byte| byte.is_ascii_digit() || b"_ .".contains(&byte));
     let read = if is_bare { Millis::read(&format!("{typed}s")) } else { Millis::read(&typed) };
     match read {

@@ -3,7 +3,8 @@
 
 use std::io::Read;
 
-use crate::notation::{decode, intended_path};
+use notation::{decode, intended_path};
+
 use crate::{digits, escaped};
 
 /// A key has 4 KiB at most; what is refused because it is longer need not be shown whole.

@@ -7,11 +7,11 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use client::{Client, Error, Reason, Rights, Status};
+use notation::items;
 use protocol::users::{is_name, NAME_BYTES_MAX};
 use serde_json::json;
 
 use crate::args::{Globals, Output};
-use crate::notation::items;
 use crate::report::Report;
 use crate::{examples, exit, output, password, text};
 

@@ -5,13 +5,13 @@ use std::cell::Cell;
 use std::fmt;
 use std::io::Read;
 
+use notation::look_alike;
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::error::Category;
 use serde_json::Value;
 
 use super::letters::{Letters, Place};
 use super::Fault;
-use crate::notation::look_alike;
 use crate::{json, text};
 
 /// The field that holds etcdctl's list.

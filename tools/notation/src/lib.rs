@@ -3,6 +3,7 @@
 //! other text why it is refused and what to write instead.
 //!
 //! The syntax of an address is in `client::Address`, because the client library needs it, too.
+#![allow(clippy::disallowed_methods, reason = "tests of paths create files")]
 
 mod amount;
 mod environment;
