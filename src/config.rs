@@ -19,15 +19,15 @@ mod value;
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use engine::exit;
+use engine::limits;
+use engine::time::Span;
 use notation::{conflict, plain};
 pub use notation::{Millis, Peers, Size};
 use protocol::format::Member;
 use protocol::NodeId;
 
-use crate::exit;
-use crate::limits;
 use crate::server::{Config, ReadsBy};
-use crate::time::Span;
 pub use commands::{run, ConfigCommand};
 pub use identity::{identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
@@ -171,7 +171,7 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
         join: settings.join.as_ref().map(|Addresses(join)| join.clone()).unwrap_or_default(),
         replace_lost_after: replace_lost_after(typed)?,
         is_level_held: settings.cluster_level == Some(ClusterLevel::Hold),
-        reads_by: settings.reads.unwrap_or(ReadsBy::Auto),
+        reads_by: settings.reads.map_or(ReadsBy::Auto, |reads| reads.0),
         warnings,
     })
 }

@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 
 use clap::error::ErrorKind;
 use clap::{ArgMatches, CommandFactory, FromArgMatches as _, Parser, Subcommand};
+use engine::snapshot;
 use notation::{forget_empty_variables, forget_variables_of_clients};
 use protocol::reply::Build;
 use protocol::Index;
@@ -15,7 +16,6 @@ use raftkv::logging;
 use raftkv::recover;
 use raftkv::restore::{self, NewNode, Source};
 use raftkv::server::{self, Hooks};
-use raftkv::snapshot;
 use raftkv::system;
 
 /// A strongly consistent, replicated key-value store on Raft
@@ -107,9 +107,12 @@ enum RecoverVerb {
     },
 }
 
+/// Set by `build.rs`.
+const COMMIT: &str = env!("RAFTKV_COMMIT");
+
 /// What `--version` shows; `-V` shows its first line.
 static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
-    let Build { version, commit, formats } = server::build();
+    let Build { version, commit, formats } = server::build(COMMIT);
     let formats: Vec<String> = formats.iter().map(|(name, version)| format!("{name} {version}")).collect();
     format!("{version}\ncommit: {commit}\nformats: {}", formats.join(", "))
 });
@@ -390,7 +393,7 @@ fn serve(args: ServeArgs, as_json: bool) -> ExitCode {
     };
     // Flags and variables stay as they were at the start; the file is read anew.
     let reload = Box::new(move || config::load(args.clone()).map_err(|error| error.to_string()));
-    match server::serve(config, Hooks { status_as_json: cli::status_as_json, reload }) {
+    match server::serve(config, Hooks { commit: COMMIT, status_as_json: cli::status_as_json, reload }) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => refuse(error.exit_code, "START", &error.text, as_json),
     }

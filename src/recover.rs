@@ -11,14 +11,13 @@ mod tests;
 use std::fmt;
 use std::path::PathBuf;
 
+use engine::disk::Failed;
+use engine::snapshot::SnapshotError;
+use engine::wal::WalError;
 use protocol::{ClusterId, Index};
 
 pub use plan::{plan, Plan};
 pub use save::{save, Saved};
-
-use crate::disk::Failed;
-use crate::snapshot::SnapshotError;
-use crate::wal::WalError;
 
 /// Why a directory cannot be used, or no file be written.
 #[derive(Debug)]

@@ -12,14 +12,14 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use engine::disk::{DirLock, Disk, Failed, LockError};
+use engine::limits;
+use engine::snapshot::{Backup, SnapshotError, Summary, Taker};
+use engine::wal::{self, Directory, WalError};
 use log::warn;
 use protocol::format::{Format, Member};
 use protocol::{ClusterId, NodeId};
 
-use crate::disk::{DirLock, Disk, Failed, LockError};
-use crate::limits;
-use crate::snapshot::{Backup, SnapshotError, Summary, Taker};
-use crate::wal::{self, Directory, WalError};
 pub use diverged::{mark as mark_diverged, mark_removed};
 
 /// Says that the directory's files are being written.

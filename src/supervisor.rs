@@ -7,9 +7,8 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
+use engine::time::{Span, Time};
 use log::warn;
-
-use crate::time::{Span, Time};
 
 /// The connection to the supervisor, if there is one.
 pub struct Supervisor {

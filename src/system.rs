@@ -5,11 +5,10 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::os::unix::process::CommandExt as _;
 
+use engine::limits;
+use engine::time::Time;
 use rustix::rand::{getrandom, GetRandomFlags};
 use rustix::time::{clock_gettime, ClockId};
-
-use crate::limits;
-use crate::time::Time;
 
 /// Now, on the clock that counts suspend (C-14, C-25).
 pub fn now() -> Time {
@@ -117,7 +116,7 @@ pub fn end_on_signals() {
     extern "C" fn handler(signal: libc::c_int) {
         if signal != libc::SIGHUP {
             // SAFETY: `_exit` is async-signal-safe; nothing was started that would have to be ended.
-            unsafe { libc::_exit(crate::exit::OK) }
+            unsafe { libc::_exit(engine::exit::OK) }
         }
     }
     let handler: extern "C" fn(libc::c_int) = handler;
@@ -135,7 +134,7 @@ pub fn exit_on_unreadable_map() {
             b"raftkv: a page of the mapped log cannot be read (SIGBUS): the disk failed, or the file was cut\n";
         crate::logging::flush_in_signal_handler();
         crate::logging::say_in_signal_handler(WORDS);
-        crate::logging::end_process_at_once(crate::exit::IO)
+        crate::logging::end_process_at_once(engine::exit::IO)
     }
     let handler: extern "C" fn(libc::c_int) = handler;
     // SAFETY: the handler has the signature that sigaction wants without SA_SIGINFO, and lives for ever; a zeroed

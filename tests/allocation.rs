@@ -10,13 +10,14 @@ use std::process::{Child, Command as Process, Stdio};
 use std::time::Duration;
 
 use client::{Client, Completion, Pipeline, Settings, Submission, Token};
-use counting::{Calls, Counting, Counts, COUNTS, HOT};
+use engine::limits::RAFT_TAIL_BYTES_MAX;
 use protocol::command::Command;
 use protocol::reply::NodeStatus;
 use protocol::request::Request;
-use raftkv::limits::RAFT_TAIL_BYTES_MAX;
 use support::resp::Resp;
 use support::{wait_for, Ports};
+
+use counting::{Calls, Counting, Counts, COUNTS, HOT};
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use raftkv::random::SplitMix64;
+use engine::random::SplitMix64;
 use support::{raftkv, wait_for, Cluster};
 
 const LONG: Duration = Duration::from_secs(60);
@@ -304,7 +304,7 @@ fn every_node_lists_the_sessions_that_own_keys() {
     let table = say(&cluster, &["session", "list"]);
     assert!(table.starts_with("session") && table.contains("1 h 0 m") && table.ends_with(" 1"), "{table}");
     let mut client = client::Client::new(client::Settings::new(vec![cluster.ports.client(0)])).expect("a client");
-    let pages = (0..raftkv::limits::LEASES_PER_PAGE).map(|_| client.open_lease(60 * LONG).expect("a session").id.0);
+    let pages = (0..engine::limits::LEASES_PER_PAGE).map(|_| client.open_lease(60 * LONG).expect("a session").id.0);
     let opened: Vec<u64> = pages.collect();
     for node in 0..3 {
         let said = cluster.cli_at(&cluster.ports.client(node), &["session", "list", "-o", "json"]);

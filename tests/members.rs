@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use raftkv::random::SplitMix64;
+use engine::random::SplitMix64;
 use serde_json::Value;
 use support::load::{parse_export, Ledger, Load};
 use support::{wait_for, Cluster};

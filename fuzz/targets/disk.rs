@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use engine::disk::{Disk, VirtualDisk};
+use engine::kv::snapshot::Decoder;
+use engine::wal::{Options, Wal};
 use protocol::format::{Format, HardState, Member};
 use protocol::{Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Term};
-use raftkv::disk::{Disk, VirtualDisk};
-use raftkv::kv::snapshot::Decoder;
-use raftkv::wal::{Options, Wal};
 
 use super::Input;
 

@@ -2,14 +2,14 @@
 //! nothing else through.
 
 use bytes::Bytes;
+use engine::raft::{AppendSequence, Input as RaftInput, Proposal, Raft, Ready, Recovered, Settings, Tuning};
+use engine::time::{Span, Time};
 use protocol::format::{Format, Member};
 use protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Sequence,
     SessionId, Term, UserId,
 };
-use raftkv::raft::{AppendSequence, Input as RaftInput, Proposal, Raft, Ready, Recovered, Settings, Tuning};
-use raftkv::time::{Span, Time};
 
 use super::Input;
 

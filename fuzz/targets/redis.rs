@@ -3,7 +3,7 @@
 #[path = "../../tests/redis/rig.rs"]
 mod rig;
 
-use raftkv::resp::{Bounds, Malformed, Parsed, Parser};
+use engine::resp::{Bounds, Malformed, Parsed, Parser};
 
 use super::Input;
 

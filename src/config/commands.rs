@@ -1,6 +1,7 @@
 //! `raftkv config`: a file to begin with, what is wrong with one, and what counts in the end.
 
 use clap::{ArgMatches, Subcommand};
+use engine::limits::{self, memory::Holder, memory::Shape};
 use notation::{Notation as _, Peers, Size};
 use serde_json::{json, Map, Value};
 
@@ -8,7 +9,6 @@ use super::logging::LogSinks;
 use super::source::{ServeArgs, Typed};
 use super::template::{descriptions, template, toml_value};
 use super::{check, ConfigError};
-use crate::limits::{self, memory::Holder, memory::Shape};
 use crate::logging::Output;
 use crate::server::Config;
 

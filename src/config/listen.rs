@@ -3,6 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use client::Address;
+use engine::limits;
+use engine::time::Span;
 use notation::{plain, Millis};
 use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
@@ -10,11 +12,9 @@ use protocol::{Incarnation, NodeId};
 use super::machine::{is_local, look_up, way_to, Way};
 use super::source::Typed;
 use super::{bounded, refuse, tls, ConfigError, Listen, Settings};
-use crate::limits;
 use crate::net::listen::{joined, ListenAt};
 use crate::net::port::Port;
 use crate::server::{AdminListen, RedisConfig};
-use crate::time::Span;
 
 /// The places where a node listens.
 pub(super) struct Places {

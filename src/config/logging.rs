@@ -4,13 +4,13 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use engine::limits;
 use log::LevelFilter;
 use notation::{plain, unquoted, Misread, Notation, Size};
 use protocol::NodeId;
 
 use super::source::Typed;
 use super::{paths, refuse, ConfigError};
-use crate::limits;
 use crate::logging::{parse_level, FilterError, Form, Options, Output, PatternError, Rotation, Sink};
 
 /// Sinks with their options, all separated by commas or semicolons: `console` or `file=PATH` begins one, and behind it

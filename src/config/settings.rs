@@ -6,9 +6,8 @@ use notation::{Millis, Notation, Peers, Size};
 
 use super::logging::LogSinks;
 use super::tls::{ClientCerts, TlsVersion};
-use super::value::{read, reader, Addresses, ClusterLevel, Listen, Patience};
+use super::value::{read, reader, Addresses, ClusterLevel, Listen, Patience, Reads};
 use crate::net::tls::Mode;
-use crate::server::ReadsBy;
 
 /// Declares the settings, and the operations that need to name them all.
 macro_rules! settings {
@@ -121,8 +120,8 @@ settings! {
     #[arg(long, env = "RAFTKV_HEARTBEAT", value_parser = reader::<Millis>("heartbeat"), value_name = "TIME")]
     heartbeat: Millis,
     /// `round`: a leader asks a majority before it reads; `lease`: it reads alone, and relies on the clocks' rates; `auto`: leases if the cluster was formed with them or has used them [default: auto]
-    #[arg(long, env = "RAFTKV_READS", value_parser = reader::<ReadsBy>("reads"), value_name = "MODE")]
-    reads: ReadsBy,
+    #[arg(long, env = "RAFTKV_READS", value_parser = reader::<Reads>("reads"), value_name = "MODE")]
+    reads: Reads,
     /// Listen on other than loopback addresses although anybody who connects is let in [default: false]
     #[arg(long, env = "RAFTKV_INSECURE", value_parser = reader::<bool>("insecure"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     insecure: bool,

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use clap::builder::TypedValueParser;
+use engine::limits::{self, SizeLimits};
 use notation::{items, plain, truth, variable_or_flag, Millis, Misread, Notation, Size};
 
-use crate::limits::{self, SizeLimits};
 use crate::server::ReadsBy;
 
 /// `HOST:PORT`, or `off`.
@@ -131,18 +131,22 @@ impl Notation for ClusterLevel {
     }
 }
 
-impl Notation for ReadsBy {
+/// The setting `reads`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reads(pub ReadsBy);
+
+impl Notation for Reads {
     fn read(text: &str) -> Result<Self, Misread> {
         match plain(text).to_ascii_lowercase().as_str() {
-            "auto" => Ok(ReadsBy::Auto),
-            "round" => Ok(ReadsBy::Round),
-            "lease" => Ok(ReadsBy::Lease),
+            "auto" => Ok(Reads(ReadsBy::Auto)),
+            "round" => Ok(Reads(ReadsBy::Round)),
+            "lease" => Ok(Reads(ReadsBy::Lease)),
             other => Err(Misread::Shape(format!("`{other}` is none of `auto`, `round` and `lease`"))),
         }
     }
 
     fn show(&self) -> String {
-        match self {
+        match self.0 {
             ReadsBy::Auto => "auto".to_owned(),
             ReadsBy::Round => "round".to_owned(),
             ReadsBy::Lease => "lease".to_owned(),

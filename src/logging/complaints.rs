@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use engine::limits;
+use engine::time::{Span, Time};
 use log::{log, Level};
-
-use crate::limits;
-use crate::time::{Span, Time};
 
 /// Something that may happen again and again.
 #[derive(Debug, Default)]

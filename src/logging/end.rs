@@ -5,11 +5,11 @@ use std::mem::MaybeUninit;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use engine::{exit, limits};
 use rustix::event::{poll, PollFd, PollFlags, Timespec};
 
 use super::front::{Front, Route};
 use super::FRONT;
-use crate::{exit, limits};
 
 /// How long an end waits for a log, or a standard error, that does not move.
 const PATIENCE: Duration = Duration::from_millis(200);

@@ -9,6 +9,8 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
 
+use engine::limits;
+
 use super::compress::Compressor;
 use super::end::say;
 use super::options::Rotation;
@@ -16,7 +18,6 @@ use super::rotated::Rotated;
 use super::sinks::lines;
 use super::{BACKGROUND, COUNTERS};
 use crate::background::Task;
-use crate::limits;
 
 const NANOS_PER_MS: u64 = 1_000_000;
 const NANOS_PER_HOUR: u64 = 3_600_000 * NANOS_PER_MS;

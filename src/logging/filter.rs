@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use engine::limits;
 use log::LevelFilter;
 
-use crate::limits;
+use super::names::OWN;
 
 /// Levels by the logger's name; the longest name that a logger begins with decides, and the empty one stands for all.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,9 +27,6 @@ pub enum FilterError {
     TooLong,
 }
 
-/// What our loggers' names begin with.
-const OWN: &str = "raftkv";
-
 impl Filter {
     /// These levels, and `change`'s where it names the same.
     pub fn with(&self, change: &Filter) -> Result<Filter, FilterError> {
@@ -37,7 +35,7 @@ impl Filter {
         Filter { levels }.checked()
     }
 
-    /// Tells `env_logger`. A room's bare name stands for the room (`raft` for `raftkv::raft`) beside a crate's; but `raft`
+    /// Tells `env_logger`. A room's bare name stands for the room (`raft` for `engine::raft`) beside a crate's; but `raft`
     /// alone would be the beginning of all our names.
     pub(super) fn build(&self) -> env_logger::Builder {
         let mut builder = env_logger::Builder::new();
@@ -165,7 +163,7 @@ mod tests {
 
     #[test]
     fn directives_are_read_and_written() {
-        for text in ["info", "off", "warn,mio=trace", "debug,raft=trace,raftkv::wal=off"] {
+        for text in ["info", "off", "warn,mio=trace", "debug,raft=trace,engine::wal=off"] {
             assert_eq!(filter(text).to_string(), text);
         }
         assert_eq!(filter(" info ; raft = trace ").to_string(), "info,raft=trace");

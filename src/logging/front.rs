@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use log::{LevelFilter, Log, Metadata, Record};
 
+use super::names::NameBuffer;
 use super::queue::Queue;
 use super::record::{self, Line};
 use super::sinks::Sinks;
@@ -152,11 +153,22 @@ impl Front {
 
 impl Log for Front {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        super::FRONT.get().and_then(|front| front.with_logger(|logger| logger.enabled(metadata))).unwrap_or(false)
+        let mut name = NameBuffer::new();
+        let metadata = Metadata::builder().level(metadata.level()).target(name.name_of(metadata.target())).build();
+        super::FRONT.get().and_then(|front| front.with_logger(|logger| logger.enabled(&metadata))).unwrap_or(false)
     }
 
     fn log(&self, record: &Record<'_>) {
-        let logged = super::FRONT.get().and_then(|front| front.with_logger(|logger| front.log_with(logger, record)));
+        let (mut target, mut module) = (NameBuffer::new(), NameBuffer::new());
+        let record = Record::builder()
+            .args(*record.args())
+            .level(record.level())
+            .target(target.name_of(record.target()))
+            .module_path(record.module_path().map(|path| module.name_of(path)))
+            .file(record.file())
+            .line(record.line())
+            .build();
+        let logged = super::FRONT.get().and_then(|front| front.with_logger(|logger| front.log_with(logger, &record)));
         if logged.is_none() {
             COUNTERS.dropped.fetch_add(1, Ordering::Relaxed);
         }

@@ -21,6 +21,7 @@ mod end;
 mod file;
 mod filter;
 mod front;
+mod names;
 mod options;
 mod pattern;
 mod queue;
@@ -34,16 +35,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{LazyLock, Mutex, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::background::Background;
 pub use end::{
     end_process, end_process_at_once, exit_on_fatal_signals, exit_on_panic, flush_in_signal_handler, say,
     say_in_signal_handler, say_whole,
 };
 pub use filter::{parse_level, Filter, FilterError};
+use front::{Front, Route};
 pub use options::{Form, Options, Output, Rotation, Sink};
 pub use pattern::{Pattern, PatternError};
-
-use crate::background::Background;
-use front::{Front, Route};
 use queue::Queue;
 use sinks::Sinks;
 
@@ -89,7 +89,7 @@ pub fn start(options: Options) -> io::Result<()> {
     let route = if synchronous {
         Route::Direct(Mutex::new(sinks))
     } else {
-        Route::Queue(writer::start(Queue::new(crate::limits::LOG_LINES_QUEUED_MAX), sinks)?)
+        Route::Queue(writer::start(Queue::new(engine::limits::LOG_LINES_QUEUED_MAX), sinks)?)
     };
     if FRONT.set(Front::new(route, filter, level)).is_ok() {
         let front = FRONT.get().expect("just set");
@@ -162,7 +162,7 @@ pub fn reopen() {
 }
 
 /// Waits until everything logged so far is written, also the count of a line that repeats. True if it was; false if nothing
-/// moved for `patience`, or after [`crate::limits::LOG_FLUSH_MS_MAX`].
+/// moved for `patience`, or after [`engine::limits::LOG_FLUSH_MS_MAX`].
 pub fn flush(patience: Duration) -> bool {
     match FRONT.get().map(Front::route) {
         Some(Route::Queue(queue)) => queue.flush(patience),

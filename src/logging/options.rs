@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use engine::limits;
 use log::LevelFilter;
 
 use super::{Filter, Pattern};
-use crate::limits;
 
 /// How to log. [`Default`]: lines of the default pattern at level info to standard error, asynchronously.
 #[derive(Clone, Debug, PartialEq)]

@@ -6,11 +6,11 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use crossbeam_queue::ArrayQueue;
+use engine::limits;
 use rustix::event::{poll, Timespec};
 use rustix::thread::{gettid, Pid};
 
 use super::COUNTERS;
-use crate::limits;
 
 /// One line as [`super::record::encode`] wrote it. Short ones lie in the queue itself, so that handing one over allocates
 /// nothing.

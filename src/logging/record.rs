@@ -3,9 +3,8 @@
 use std::fmt::{self, Write as _};
 use std::io;
 
+use engine::limits;
 use log::{Level, Record};
-
-use crate::limits;
 
 /// Time, level, line number, lengths of the four names.
 const HEAD_BYTES: usize = 8 + 1 + 4 + 4;

@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::limits;
+use engine::limits;
 
 /// The rotated files of one log.
 #[derive(Clone)]

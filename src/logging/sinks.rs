@@ -3,6 +3,7 @@
 use std::io::{self, Write as _};
 use std::sync::atomic::Ordering;
 
+use engine::limits;
 use log::{Level, LevelFilter};
 
 use super::file::LogFile;
@@ -10,7 +11,6 @@ use super::options::{Form, Output, Sink};
 use super::pattern::{self, Pattern};
 use super::record::Line;
 use super::COUNTERS;
-use crate::limits;
 
 const NANOS_PER_MS: u64 = 1_000_000;
 

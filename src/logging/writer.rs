@@ -4,13 +4,13 @@ use std::io;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
+use engine::limits;
+use engine::seccomp;
 use log::Level;
 
 use super::queue::Queue;
 use super::record::Line;
 use super::sinks::Sinks;
-use crate::limits;
-use crate::seccomp;
 
 /// Starts the thread, and waits until it has said that it is there: a flush finds it from then on, however soon the
 /// process ends.

@@ -6,15 +6,15 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use engine::limits;
+use engine::mailbox::Receiver;
+use engine::time::{Span, Time};
 use mio::net::TcpListener;
 use mio::{Interest, Registry, Token};
 
 use super::local::LocalListener;
 use super::port::Port;
 use super::stream::Stream;
-use crate::limits;
-use crate::mailbox::Receiver;
-use crate::time::{Span, Time};
 
 /// Errors of accept(2) that concern only the connection that was to be accepted, which has ended meanwhile ("Error handling").
 const OF_ONE: [i32; 9] = [

@@ -3,14 +3,14 @@
 
 use std::io::{self, ErrorKind, Write};
 
+use engine::limits::CLIENT_OUT_BYTES_KEPT;
+use engine::pool::{Buffer, Buffers};
 use protocol::frame::{self, Frame, FrameError};
 
-use crate::limits::CLIENT_OUT_BYTES_KEPT;
 use crate::net::peer::PeerConnection;
 use crate::net::port::Port;
 use crate::net::stream::{Origin, Received, Remote, Stream};
 use crate::net::tls::Session;
-use crate::pool::{Buffer, Buffers};
 
 /// A stream with what was received and what is to be sent.
 #[derive(Debug)]
@@ -223,13 +223,13 @@ mod tests {
     use std::io::Read;
     use std::net::{TcpListener, TcpStream as StdStream};
 
+    use engine::limits::CLIENT_OUT_BYTES_MAX;
+    use engine::pool::Pool;
     use protocol::request::{Request, RequestHeader};
     use protocol::RequestId;
     use socket2::SockRef;
 
     use super::*;
-    use crate::limits::CLIENT_OUT_BYTES_MAX;
-    use crate::pool::Pool;
 
     const FRAME_MAX: usize = 64 * 1024;
 

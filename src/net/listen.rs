@@ -4,14 +4,14 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 
+use engine::exit::{self, StartError};
+use engine::limits;
 use log::info;
 use mio::net::TcpListener;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::accept::Listeners;
 use super::port::Port;
-use crate::exit::{self, StartError};
-use crate::limits;
 
 /// Where a server listens for one kind of connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,8 +103,9 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 mod tests {
     use std::net::TcpStream;
 
+    use engine::time::Time;
+
     use super::*;
-    use crate::time::Time;
 
     fn at(addresses: &[&str]) -> ListenAt {
         let addresses = addresses.iter().map(|address| address.parse().expect("an address")).collect();

@@ -6,10 +6,9 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use engine::limits;
 use mio::net::UnixListener;
 use socket2::{Domain, SockAddr, Socket, Type};
-
-use crate::limits;
 
 /// The socket's name in the data directory.
 pub const NAME: &str = "raftkv.sock";
@@ -57,10 +56,11 @@ fn by_short_path<T>(directory: &Path, act: impl FnOnce(&Path) -> io::Result<T>) 
 mod tests {
     use std::os::unix::net::{UnixListener, UnixStream};
 
+    use engine::time::Time;
+
     use super::*;
     use crate::net::accept::Listeners;
     use crate::net::stream::Origin;
-    use crate::time::Time;
 
     #[test]
     fn the_socket_is_private_and_replaces_a_stale_one_at_any_depth() {

@@ -3,9 +3,9 @@
 use std::io;
 use std::time::Duration;
 
+use engine::limits;
 use socket2::{SockRef, TcpKeepalive};
 
-use crate::limits;
 use crate::net::stream::Stream;
 
 /// What is set on a socket. Messages leave at once in any case.

@@ -8,16 +8,16 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Write};
 
 use bytes::Bytes;
+use engine::limits::redis::VERDICT_BYTES_MAX;
+use engine::limits::tls::RECORD_BYTES_MAX;
+use engine::limits::{
+    PEER_BODY_BY_REFERENCE_BYTES_MIN, PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX, PEER_READ_BUFFER_BYTES,
+    PEER_READ_BYTES_PER_TURN,
+};
 use protocol::format::{Hello, HelloReply};
 use protocol::frame::{self, Frame, FrameError};
 use protocol::message::{Envelope, Message};
 
-use crate::limits::redis::VERDICT_BYTES_MAX;
-use crate::limits::tls::RECORD_BYTES_MAX;
-use crate::limits::{
-    PEER_BODY_BY_REFERENCE_BYTES_MIN, PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX, PEER_READ_BUFFER_BYTES,
-    PEER_READ_BYTES_PER_TURN,
-};
 use crate::net::stream::{Received, Stream};
 
 /// Slices in one vectored write.

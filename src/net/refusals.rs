@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Mutex;
 
+use engine::time::Time;
 use log::warn;
 use protocol::format::{HelloReply, Refusal};
 use protocol::reply::Reason;
@@ -12,7 +13,6 @@ use protocol::reply::Reason;
 use super::port::Port;
 use super::stream::Stream;
 use crate::logging::complaints::Repeats;
-use crate::time::Time;
 
 /// Why the connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use engine::disk::Disk;
 use notation::quoted;
 use protocol::command::{Command, Operation};
 use protocol::transaction::Action;
@@ -14,7 +15,6 @@ use serde_json::{json, Value};
 
 use super::survivor::Survivor;
 use super::RecoverError;
-use crate::disk::Disk;
 
 /// How many of the newest uncertain writes are shown.
 const SHOWN: usize = 10;

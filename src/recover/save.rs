@@ -3,17 +3,17 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use engine::disk::Disk;
+use engine::kv::snapshot::Header;
+use engine::kv::Store;
+use engine::replica;
+use engine::snapshot::{self, Summary};
 use protocol::Index;
 use serde_json::{json, Value};
 
 use super::survivor::Survivor;
 use super::RecoverError;
-use crate::disk::Disk;
-use crate::kv::snapshot::Header;
-use crate::kv::Store;
-use crate::replica;
 use crate::restore;
-use crate::snapshot::{self, Summary};
 
 /// What was saved.
 #[derive(Debug)]

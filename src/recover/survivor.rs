@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use engine::disk::Disk;
+use engine::snapshot::{Backup, Newest};
+use engine::wal::{Frozen, FrozenLog, Meta, WalError};
 use protocol::configuration::Configuration;
 use protocol::format::{Format, Member};
 use protocol::{Entry, Position};
 
 use super::RecoverError;
-use crate::disk::Disk;
 use crate::restore::{self, damaged};
-use crate::snapshot::{Backup, Newest};
-use crate::wal::{Frozen, FrozenLog, Meta, WalError};
 
 /// A stopped node's data, locked and unchanged.
 #[derive(Debug)]

@@ -2,6 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use engine::disk::{Disk, VirtualDisk};
+use engine::kv::Store;
+use engine::snapshot;
+use engine::wal::{Options, Wal};
 use protocol::command::Command;
 use protocol::format::{Format, HardState, Member};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId, Position, Term};
@@ -9,10 +13,6 @@ use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId, Position
 use super::plan::plan_on;
 use super::save::save_on;
 use super::*;
-use crate::disk::{Disk, VirtualDisk};
-use crate::kv::Store;
-use crate::snapshot;
-use crate::wal::{Options, Wal};
 
 const CLUSTER: ClusterId = ClusterId(5);
 

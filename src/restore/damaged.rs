@@ -11,12 +11,12 @@
 use std::io;
 use std::path::Path;
 
+use engine::disk::{DirLock, Disk, Failed, LockError};
+use engine::wal::{self, WalError};
 use log::{info, warn};
 use protocol::{ClusterId, Incarnation};
 
 use super::{begins_with, NODE_FILES};
-use crate::disk::{DirLock, Disk, Failed, LockError};
-use crate::wal::{self, WalError};
 
 const MOVING: &str = "DAMAGED";
 pub(super) const MOVED: &str = "REJOINS";

@@ -4,13 +4,13 @@
 
 use std::path::{Path, PathBuf};
 
+use engine::disk::Disk;
+use engine::snapshot::{Backup, Beginning, Taker};
+use engine::wal::{self, Directory};
 use log::error;
 use protocol::NodeId;
 
 use super::{remove, RestoreError, RestoredNode};
-use crate::disk::Disk;
-use crate::snapshot::{Backup, Beginning, Taker};
-use crate::wal::{self, Directory};
 
 /// Its text says what was found.
 pub(super) const MARKER: &str = "DIVERGED";

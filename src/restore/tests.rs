@@ -3,16 +3,16 @@
 
 use std::io::Cursor;
 
+use engine::disk::VirtualDisk;
+use engine::kv::sessions::Origin;
+use engine::kv::{Contents, Restored, Store};
+use engine::snapshot::{self, Progress, Snapshots};
+use engine::wal::Wal;
 use protocol::command::Command;
 use protocol::format::HardState;
 use protocol::{Chain, EntryId, Incarnation, Index, LogTime, Position, Sequence, SessionId, Term};
 
 use super::*;
-use crate::disk::VirtualDisk;
-use crate::kv::sessions::Origin;
-use crate::kv::{Contents, Restored, Store};
-use crate::snapshot::{self, Progress, Snapshots};
-use crate::wal::Wal;
 
 const OLD_CLUSTER: ClusterId = ClusterId(0xC1);
 
@@ -87,14 +87,14 @@ fn start(disk: &VirtualDisk, node: &NewNode) -> (wal::Meta, Restored) {
 fn state(store: &Store) -> Vec<(Vec<u8>, Vec<u8>, [u64; 3])> {
     let mut reader = store.reader();
     let pinned = reader.pin();
-    let item = |item: crate::kv::Item<'_>| {
+    let item = |item: engine::kv::Item<'_>| {
         let found = item.versioned;
         (item.key.to_vec(), found.value.to_vec(), [found.revision.0, found.create_revision.0, found.version])
     };
     pinned.range(b"", None).map(item).collect()
 }
 
-fn sessions(store: &Store) -> Vec<crate::kv::Session> {
+fn sessions(store: &Store) -> Vec<engine::kv::Session> {
     store.capture_sessions().iter().map(|session| (**session).clone()).collect()
 }
 

@@ -9,6 +9,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::limits;
+use engine::metrics::{Counter, Recorder};
+use engine::time::Time;
 use log::{info, warn};
 use mio::{Events, Poll};
 use protocol::reply::NodeStatus;
@@ -16,16 +19,13 @@ use protocol::reply::NodeStatus;
 use super::handshakes;
 use super::process::Process;
 use super::threads::Place;
-use crate::limits;
 use crate::logging::complaints::Complaints;
-use crate::metrics::{Counter, Recorder};
 use crate::net::accept::Listeners;
 use crate::net::http::{Connection, Turn};
 use crate::net::listen::joined;
 use crate::net::port::Port;
 use crate::net::sockets::{Key, Sockets};
 use crate::system;
-use crate::time::Time;
 use logins::Logins;
 use pages::Pages;
 

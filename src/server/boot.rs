@@ -1,18 +1,18 @@
-//! What a start finds: the disk's reserves, then the node's files ([`crate::node::start`]).
+//! What a start finds: the disk's reserves, then the node's files ([`engine::node::start`]).
 
+use engine::disk::Disk;
+use engine::exit;
+use engine::node::start::{self, Storage, StorageError};
+use engine::replica::Stop;
+use engine::space::Space;
+use engine::wal;
 use protocol::format::Format;
 
 use super::settings::Config;
 use super::StartError;
-use crate::disk::Disk;
-use crate::exit;
-use crate::node::start::{self, Storage, StorageError};
-use crate::replica::Stop;
 use crate::restore;
 use crate::restore::damaged::{self, Former};
-use crate::space::Space;
 use crate::system;
-use crate::wal;
 
 /// The files of a node, read.
 pub(super) struct Opened {

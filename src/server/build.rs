@@ -1,12 +1,11 @@
 //! This program's version, its commit, and the formats that it writes.
 
+use engine::kv::snapshot;
+use engine::wal;
 use protocol::reply::Build;
 
-use crate::kv::snapshot;
-use crate::wal;
-
 /// As a node's status and `raftkv --version` show it.
-pub fn build() -> Build {
+pub fn build(commit: &str) -> Build {
     let formats = [
         ("protocol", protocol::VERSION_MAX.into()),
         ("log", wal::LOG_VERSION),
@@ -15,7 +14,7 @@ pub fn build() -> Build {
     ];
     Build {
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        commit: env!("RAFTKV_COMMIT").to_owned(),
+        commit: commit.to_owned(),
         formats: formats.map(|(name, version)| (name.to_owned(), version)).to_vec(),
     }
 }

@@ -6,18 +6,18 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use engine::limits;
+use engine::time::Span;
 use log::info;
 use mio::{Events, Interest, Poll, Token};
 use protocol::{ClusterId, NodeId};
 
 use super::process::Process;
 use super::settings::TlsConfig;
-use crate::limits;
 use crate::logging::complaints::Complaints;
 use crate::net::stream::Stream;
 use crate::net::tls::{Contents, Credentials, FileError, Files, Mode};
 use crate::system;
-use crate::time::Span;
 
 /// The credentials in use, shared by all threads that shake hands.
 pub(super) struct Certificates {

@@ -3,11 +3,11 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
+use engine::limits;
+use engine::time::Time;
 use protocol::{Index, NodeId};
 
-use crate::limits;
 use crate::net::refusals::Refusals;
-use crate::time::Time;
 
 /// All levels of a process.
 pub(super) struct Gauges {

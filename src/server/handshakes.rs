@@ -8,6 +8,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::limits::{self, tls as bounds};
+use engine::mailbox::{Receiver, Sender};
+use engine::metrics::{Counter, Recorder};
+use engine::node::links::Target;
+use engine::time::{Span, Time};
 use log::debug;
 use mio::{Events, Poll};
 use protocol::reply::Reason;
@@ -15,9 +20,6 @@ use protocol::reply::Reason;
 use super::certificates::Certificates;
 use super::process::Process;
 use super::threads::{spawn, Place};
-use crate::limits::{self, tls as bounds};
-use crate::mailbox::{Receiver, Sender};
-use crate::metrics::{Counter, Recorder};
 use crate::net::accept::{Listeners, Seat, Seats};
 use crate::net::patience::Patience;
 use crate::net::port::{Port, Speech};
@@ -25,9 +27,7 @@ use crate::net::refusals::{self, Cause};
 use crate::net::sockets::{Key, Ready, Socket, Sockets};
 use crate::net::stream::{read_once, Received, Remote, Stream};
 use crate::net::tls::{self, Mode};
-use crate::node::links::Target;
 use crate::system;
-use crate::time::{Span, Time};
 
 /// A node to connect to.
 type Call = (Target, SocketAddr);

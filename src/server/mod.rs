@@ -1,4 +1,4 @@
-//! The threads of a server, one file each, with their sockets, and their wiring. What a node decides is in [`crate::node`].
+//! The threads of a server, one file each, with their sockets, and their wiring. What a node decides is in [`engine::node`].
 //!
 //! ```text
 //! io-0 ... io-n    io_loop       clients' sockets                  the only readers of clients
@@ -15,8 +15,8 @@
 //! main             this file     waits for a signal
 //! ```
 //!
-//! Between two threads there is a link in each direction ([`crate::mailbox`]); nothing else is shared but published
-//! numbers, the skip list's readers, the metrics and the process's memory. The data directory belongs to [`crate::wal`], which says what is in it.
+//! Between two threads there is a link in each direction ([`engine::mailbox`]); nothing else is shared but published
+//! numbers, the skip list's readers, the metrics and the process's memory. The data directory belongs to [`engine::wal`], which says what is in it.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -46,22 +46,22 @@ mod wal_loop;
 use std::io;
 use std::sync::Arc;
 
+use engine::exit;
+pub use engine::exit::StartError;
+use engine::limits;
+use engine::node::snapshots::{SnapshotOptions, SnapshotWorker};
+use engine::node::start::Storage;
+pub use engine::replica::ReadsBy;
+use engine::replica::Replica;
+use engine::snapshot::Taker;
 use log::{info, warn};
 use protocol::reply::NodeStatus;
 
-use crate::exit;
-pub use crate::exit::StartError;
-use crate::limits;
 use crate::logging;
 use crate::net::accept::Listeners;
 use crate::net::listen::{joined, listen};
 use crate::net::local::{self, LocalListener};
 use crate::net::port::Port;
-use crate::node::snapshots::{SnapshotOptions, SnapshotWorker};
-use crate::node::start::Storage;
-pub use crate::replica::ReadsBy;
-use crate::replica::Replica;
-use crate::snapshot::Taker;
 use crate::supervisor::Supervisor;
 use crate::system;
 pub use build::build;
@@ -78,6 +78,8 @@ use wal_loop::WalLoop;
 
 /// What a server does not do itself, because that lies above it.
 pub struct Hooks {
+    /// The commit that the program was built from.
+    pub commit: &'static str,
     /// A node's status as the command line shows it with `-o json`.
     pub status_as_json: fn(&NodeStatus) -> String,
     /// Reads the settings anew, or says what is wrong with them.
@@ -89,7 +91,7 @@ pub struct Hooks {
 pub fn serve(config: Config, mut hooks: Hooks) -> Result<(), StartError> {
     let signals = system::Signals::block();
     system::exit_on_unreadable_map();
-    let started = start(config, hooks.status_as_json).map(|mut server| {
+    let started = start(config, &hooks).map(|mut server| {
         server.supervisor.ready();
         let signal = signals.wait_for_end(|| {
             logging::reopen();
@@ -103,7 +105,7 @@ pub fn serve(config: Config, mut hooks: Hooks) -> Result<(), StartError> {
 }
 
 /// Reads the node's files, listens, and starts the threads with the links between them.
-fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Server, StartError> {
+fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     start_logging(&config)?;
     if !config.may_dump_core {
         let refused = |error| io::Error::other(format!("the system refuses `core-dumps = false`: {error}"));
@@ -135,7 +137,7 @@ fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Se
     let snapshot_reader = store.reader();
     let settings = config.of_replica(incarnation, &starts, formation, former, system::random).map_err(cannot_start)?;
     let replica = Replica::new(now, settings, recovered, store);
-    let process = Arc::new(Process::new(config, now, replica.published(), files));
+    let process = Arc::new(Process::new(config, build(hooks.commit), now, replica.published(), files));
     let snapshot_options = SnapshotOptions {
         taker: Taker { node: process.config.id, incarnation },
         bytes_per_second: process.config.snapshot_bytes_per_second,
@@ -175,7 +177,7 @@ fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Se
         let bulk = BulkWorker::new(bulk, &wal, space, (snapshots, starts), links, process.clone())?;
         let wal = WalLoop::new(log, wal, (appends_in, persisted), to_bulk, &process);
         if let Some(listeners) = for_admin {
-            admin::spawn(listeners, process.clone(), status_as_json)?;
+            admin::spawn(listeners, process.clone(), hooks.status_as_json)?;
         }
         let threads = vec![io_loop::spawn_all(io.loops)?, vec![raft.spawn()?], vec![wal.spawn()?]];
         passwords::spawn(process.clone())?;
@@ -193,7 +195,7 @@ fn start(config: Config, status_as_json: fn(&NodeStatus) -> String) -> Result<Se
 /// The first thread: a snapshot that is loaded is a state that grows. Nobody waits for its end, and a node can do without it.
 #[cfg(not(feature = "global-memory"))]
 fn touch_memory_ahead() {
-    let thread = std::thread::Builder::new().name("memory".to_owned()).spawn(|| crate::pool::keep_spans_ahead());
+    let thread = std::thread::Builder::new().name("memory".to_owned()).spawn(|| engine::pool::keep_spans_ahead());
     if let Err(error) = thread {
         warn!("memory is touched when it is needed, there is no thread to do it before: {error}");
     }
@@ -256,7 +258,7 @@ fn cannot_start(error: io::Error) -> StartError {
 /// Arms the bug that `RAFTKV_SABOTAGE` names, in a build that can.
 #[cfg(feature = "sabotage")]
 fn arm_sabotage() {
-    use crate::sabotage::{arm_everywhere, Bug};
+    use engine::sabotage::{arm_everywhere, Bug};
     let name = std::env::var("RAFTKV_SABOTAGE").unwrap_or_default();
     if let Some(bug) = Bug::named(&name) {
         arm_everywhere(bug);

@@ -6,11 +6,11 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
+use engine::mailbox::{Receiver, Sender, ThreadPark};
+use engine::node::links::Target;
 use protocol::NodeId;
 
 use super::threads::{spawn, Place};
-use crate::mailbox::{Receiver, Sender, ThreadPark};
-use crate::node::links::Target;
 
 /// What an address is wanted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

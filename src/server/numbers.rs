@@ -1,16 +1,16 @@
 //! Every number that a node shows and that no thread counts for itself: one table for `/metrics` and for a status. What threads
-//! count is in [`Counter`] and [`crate::metrics::Measure`].
+//! count is in [`Counter`] and [`engine::metrics::Measure`].
 
+use engine::metrics::Counter;
+use engine::time::Time;
 use protocol::reply::Role;
 
 use super::certificates::State;
 use super::process::Process;
 use crate::background::Task;
 use crate::logging;
-use crate::metrics::Counter;
 use crate::net::port::Port;
 use crate::net::refusals::Refusals;
-use crate::time::Time;
 
 /// One metric.
 pub(super) struct Row {
@@ -157,11 +157,11 @@ pub(super) const TABLE: &[Row] = &[
     }),
     #[cfg(not(feature = "global-memory"))]
     counter("spans_ready", "Spans of memory that were touched before the state grew into them.", |_, _| {
-        Value::Number(crate::pool::spans_ahead().ready)
+        Value::Number(engine::pool::spans_ahead().ready)
     }),
     #[cfg(not(feature = "global-memory"))]
     counter("spans_late", "Spans of memory that the state grew into before they were touched.", |_, _| {
-        Value::Number(crate::pool::spans_ahead().late)
+        Value::Number(engine::pool::spans_ahead().late)
     }),
     gauge(
         "bytes_written_per_byte_appended",

@@ -6,18 +6,18 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
+use engine::audit::Audited;
+use engine::limits;
+use engine::node::caller::Caller;
+use engine::replica::Published;
+use engine::time::{Span, Time};
 use protocol::password::PasswordHash;
 use protocol::UserId;
 use ring::hmac;
 
 use super::process::Process;
-use crate::audit::Audited;
-use crate::limits;
 use crate::net::stream::{Origin, Remote, Stream};
-use crate::node::caller::Caller;
-use crate::replica::Published;
 use crate::system;
-use crate::time::{Span, Time};
 
 /// Shared by the passwords thread and those that ask it.
 pub(super) struct Passwords {
@@ -141,7 +141,7 @@ impl Passwords {
         if !is_same {
             suspects.insert(asker, now + Span::millis(limits::LOGIN_SUSPECT_MS));
         }
-        sabotage!(AnyPasswordRecognised, is_same, true)
+        engine::sabotage!(AnyPasswordRecognised, is_same, true)
             .then(|| Verdict::Accepted(Some((account.user.id, attempt.name.clone()))))
     }
 
@@ -200,12 +200,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use std::sync::mpsc::{channel, Receiver};
 
+    use engine::kv::Store;
     use protocol::command::Command;
     use protocol::users::{UserAction, UserChange};
     use protocol::Index;
 
     use super::*;
-    use crate::kv::Store;
 
     /// `app` is the only user, and has this password.
     fn set_password(passwords: &Passwords, password: &[u8]) {
@@ -259,7 +259,7 @@ mod tests {
     #[cfg(feature = "sabotage")]
     #[test]
     fn sabotage_of_passwords_is_noticed() {
-        use crate::sabotage::{must_fail, Bug};
+        use engine::sabotage::{must_fail, Bug};
         must_fail(c62_only_the_current_password_is_recognised_without_hashing, Bug::AnyPasswordRecognised);
     }
 }

@@ -3,8 +3,16 @@
 use std::io::Write as _;
 use std::sync::Arc;
 
+use engine::kv::Users;
+use engine::limits;
+use engine::metrics::{Metrics, Recorder};
+use engine::node::redis;
+use engine::pool::Pool;
+use engine::random::SplitMix64;
+use engine::replica::Published;
+use engine::time::Time;
 use protocol::members::Members;
-use protocol::reply::NodeStatus;
+use protocol::reply::{Build, NodeStatus};
 
 use super::certificates::Certificates;
 use super::gauges::Gauges;
@@ -12,19 +20,11 @@ use super::numbers;
 use super::passwords::Passwords;
 use super::settings::{Config, Live};
 use crate::background::{Background, Task};
-use crate::kv::Users;
-use crate::limits;
 use crate::logging;
-use crate::metrics::{Metrics, Recorder};
 use crate::net::hosts::Hosts;
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::stream::{Origin, Remote, Stream};
-use crate::node::redis;
-use crate::pool::Pool;
-use crate::random::SplitMix64;
-use crate::replica::Published;
-use crate::time::Time;
 
 /// Why [`Process::is_barred`] holds, for the client.
 pub(super) const BARRED: &str =
@@ -34,6 +34,8 @@ pub(super) const BARRED: &str =
 pub(super) struct Process {
     /// As the process was started.
     pub(super) config: Config,
+    /// The version, commit and formats of this program.
+    pub(super) build: Build,
     /// What SIGHUP changes.
     pub(super) live: Live,
     pub(super) published: Arc<Published>,
@@ -56,7 +58,7 @@ pub(super) struct Process {
 
 impl Process {
     /// `files`: how many it may open.
-    pub(super) fn new(config: Config, started: Time, published: Arc<Published>, files: usize) -> Process {
+    pub(super) fn new(config: Config, build: Build, started: Time, published: Arc<Published>, files: usize) -> Process {
         // Clients must not take the files that the log and the peers need.
         let for_tls = if config.tls.is_some() { limits::tls::OPEN_FILES_KEPT } else { 0 };
         let kept = limits::OPEN_FILES_KEPT + for_tls + 2 * usize::from(config.io_threads);
@@ -74,6 +76,7 @@ impl Process {
             hosts: Hosts::bounded(config.clients_per_address),
             clients_max: files.saturating_sub(kept).max(1),
             config,
+            build,
         }
     }
 
@@ -127,7 +130,7 @@ impl Process {
             members: published.members(),
             notes,
             counters,
-            build: super::build::build(),
+            build: self.build.clone(),
         }
     }
 

@@ -8,6 +8,13 @@ use std::io;
 use std::sync::{mpsc, Arc};
 use std::time::Duration;
 
+use engine::limits;
+use engine::mailbox::{Batch, Receiver, Sender};
+use engine::metrics::{Counter, Measure, Recorder};
+use engine::node::receipt::{Explained, OpenReceipt, Trace, What};
+use engine::raft::Raft;
+use engine::replica::{Completion, Effects, FetchSnapshot, Input, Mark, Published, Replica, ReplyTo, Request, Stop};
+use engine::time::Time;
 use log::{error, info};
 use mio::{Events, Poll};
 use protocol::message::Message;
@@ -21,18 +28,11 @@ use super::peers::Peers;
 use super::process::Process;
 use super::threads::{spawn, Place, Running};
 use super::wal_loop::{Persisted, Queued};
-use crate::limits;
 use crate::logging;
-use crate::mailbox::{Batch, Receiver, Sender};
-use crate::metrics::{Counter, Measure, Recorder};
 use crate::net::sockets::WAKER;
-use crate::node::receipt::{Explained, OpenReceipt, Trace, What};
-use crate::raft::Raft;
-use crate::replica::{Completion, Effects, FetchSnapshot, Input, Mark, Published, Replica, ReplyTo, Request, Stop};
 use crate::restore;
 use crate::supervisor::Watchdog;
 use crate::system;
-use crate::time::Time;
 
 /// A batch of requests from an io thread.
 #[derive(Default)]

@@ -3,13 +3,14 @@
 use std::sync::{mpsc, Arc};
 use std::time::Duration;
 
+use engine::limits;
 use log::{info, warn};
 
 use super::process::Process;
 use super::settings::{Config, RELOADABLE};
 use super::threads::{end, Running};
+use crate::logging;
 use crate::supervisor::Supervisor;
-use crate::{limits, logging};
 
 /// The threads, and what the process's first thread needs to look after them.
 pub(super) struct Server {

@@ -5,19 +5,19 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicU8, AtomicUsize, Ordering};
 use std::sync::Arc;
 
+use engine::limits;
+use engine::node::redis;
+use engine::node::starts::Starts;
+use engine::raft::Tuning;
+use engine::replica::{self, ReadsBy};
+use engine::time::Span;
 use protocol::format::{Format, Life, Member};
 use protocol::{ClusterId, Incarnation, NodeId};
 
-use crate::limits;
 use crate::logging;
 use crate::net::listen::ListenAt;
 use crate::net::tls::{Credentials, Files, Mode};
-use crate::node::redis;
-use crate::node::starts::Starts;
-use crate::raft::Tuning;
-use crate::replica::{self, ReadsBy};
 use crate::restore::damaged::Former;
-use crate::time::Span;
 
 /// A valid configuration. Nothing behind this point asks again.
 #[derive(Clone, Debug)]

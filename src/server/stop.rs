@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 
-use crate::mailbox::Parking;
+use engine::mailbox::Parking;
 
 /// One thread's end, to be asked for once.
 #[derive(Clone)]

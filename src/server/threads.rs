@@ -4,10 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use engine::mailbox::{link, Batch, Parking, Receiver, Sender, ThreadPark, Wake};
 use mio::{Poll, Waker};
 
 use super::stop::StopSwitch;
-use crate::mailbox::{link, Batch, Parking, Receiver, Sender, ThreadPark};
 use crate::net::sockets::WAKER;
 
 /// Where a thread waits; made before the thread, so that links can be made between them.
@@ -26,12 +26,24 @@ pub(super) struct Running {
     stop: StopSwitch,
 }
 
+/// Wakes a thread that sleeps in its poll.
+struct PollWaker(Waker);
+
+impl Wake for PollWaker {
+    fn wake(&self) {
+        if let Err(error) = self.0.wake() {
+            // The eventfd cannot be written: the sleeper would never notice, and nothing can be done about it here.
+            panic!("a thread cannot be woken: {error}");
+        }
+    }
+}
+
 impl Place<Poll> {
     /// For a thread with sockets.
     pub(super) fn in_poll() -> io::Result<Place<Poll>> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), WAKER)?;
-        Ok(Place::new(poll, Parking::new(Arc::new(waker))))
+        Ok(Place::new(poll, Parking::new(Arc::new(PollWaker(waker)))))
     }
 }
 

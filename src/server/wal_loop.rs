@@ -6,6 +6,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::limits;
+use engine::mailbox::{Parking, Receiver, Sender, ThreadPark};
+use engine::metrics::{Counter, Measure, Recorder};
+use engine::node::log_writer::LogWriter;
+use engine::raft::{Append, AppendSequence};
+use engine::time::{Span, Time};
+use engine::wal::{Preparer, Wal, WalError, WriteStats, Writes};
 use log::{info, warn};
 use protocol::message::Envelope;
 use protocol::Entry;
@@ -13,15 +20,8 @@ use protocol::Entry;
 use super::process::Process;
 use super::threads::{spawn, Place, Running};
 use crate::background::{Background, Task};
-use crate::limits;
 use crate::logging;
-use crate::mailbox::{Parking, Receiver, Sender, ThreadPark};
-use crate::metrics::{Counter, Measure, Recorder};
-use crate::node::log_writer::LogWriter;
-use crate::raft::{Append, AppendSequence};
 use crate::system;
-use crate::time::{Span, Time};
-use crate::wal::{Preparer, Wal, WalError, WriteStats, Writes};
 
 /// An append on its way to the wal.
 pub(super) struct Queued {
@@ -276,14 +276,14 @@ impl WriteAmplification {
 mod tests {
     use std::path::Path;
 
+    use engine::disk::{Disk, VirtualDisk};
+    use engine::metrics::Metrics;
+    use engine::wal::Options;
     use protocol::format::HardState;
     use protocol::message::Message;
     use protocol::{ClusterId, Incarnation, NodeId, Term};
 
     use super::*;
-    use crate::disk::{Disk, VirtualDisk};
-    use crate::metrics::Metrics;
-    use crate::wal::Options;
 
     fn vote(term: u64) -> Queued {
         let envelope = Envelope {

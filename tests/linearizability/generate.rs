@@ -1,6 +1,6 @@
 //! Histories of an imaginary store that is linearizable: each operation is executed at one moment between its begin and end.
 
-use raftkv::random::SplitMix64;
+use engine::random::SplitMix64;
 
 use super::by_index::{Log, Model};
 use super::history::{Action, Answer, Condition, Found, History, Key, Lasts, Session, Step, Value};

@@ -1,6 +1,6 @@
 //! The same search while members come and go (C-28 to C-30, C-32, C-35).
 
-use raftkv::time::Span;
+use engine::time::Span;
 
 use super::digest::OWN_NAMES;
 use super::members::{Cast, Change};
@@ -141,9 +141,10 @@ fn a_lost_disk_comes_back_after_the_new_one_votes() {
 /// Each rule is needed.
 #[cfg(feature = "sabotage")]
 mod sabotage {
+    use engine::sabotage::Bug;
+
     use super::*;
     use crate::sabotage::counterexample;
-    use raftkv::sabotage::Bug;
 
     #[test]
     fn sabotage_two_changes_at_once_are_found() {

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use raftkv::time::{Span, Time};
+use engine::time::{Span, Time};
 
 use super::members::DISKS_MAX;
 
@@ -237,8 +237,8 @@ impl Text<'_> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use engine::raft::AppendSequence;
     use protocol::NodeId;
-    use raftkv::raft::AppendSequence;
 
     use super::*;
 

@@ -8,11 +8,10 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::panic::{catch_unwind, AssertUnwindSafe};
 
+use engine::raft::Role;
+use engine::time::Time;
 use protocol::message::{Envelope, Message};
 use protocol::{Chain, Entry, EntryId};
-use raftkv::raft::Role;
-
-use raftkv::time::Time;
 
 use super::digest::{digest, fold, text, Digest, Names, Reading, OWN_NAMES};
 use super::letters::{Letter, Letters, LETTERS_MAX};

@@ -26,10 +26,11 @@ mod shorten;
 mod starts;
 mod world;
 
+use engine::time::Span;
+
 use digest::{Names, NOTICE, OWN_NAMES};
 use explore::{explore, Explored, Violation};
 use members::Cast;
-use raftkv::time::Span;
 use world::{Bounds, Left, Model, World, ANY};
 
 /// States in one search: 3 GB.
@@ -152,8 +153,9 @@ fn the_start_is_what_it_is_meant_to_be() {
 /// It must see what it is for.
 #[cfg(feature = "sabotage")]
 mod sabotage {
+    use engine::sabotage::{arm, Bug};
+
     use super::*;
-    use raftkv::sabotage::{arm, Bug};
 
     pub fn counterexample(bug: Bug, start: Start, bounds: Bounds, expected: &str) {
         arm(Some(bug));

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use engine::replica::{changed, MemberChange};
 use protocol::configuration::Configuration;
 use protocol::format::{Format, Member};
 use protocol::message::{Envelope, Message};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId};
-use raftkv::replica::{changed, MemberChange};
 
 use super::node::Node;
 

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use engine::raft::{
+    Append, AppendSequence, ChangeRefused, Input, Proposal, Raft, Ready, Recovered, Role, Settings, TermRun, Tuning,
+};
+use engine::time::{Span, Time};
 use protocol::format::HardState;
 use protocol::message::Envelope;
 use protocol::{Entry, EntryId, EntryKind, NodeId, Sequence, SessionId, UserId};
-use raftkv::raft::{
-    Append, AppendSequence, ChangeRefused, Input, Proposal, Raft, Ready, Recovered, Role, Settings, TermRun, Tuning,
-};
-use raftkv::time::{Span, Time};
 
 use super::digest::{HEARTBEAT, LONG, NOTICE, PATIENCE};
 use super::members::{configurations, Cast, Change};

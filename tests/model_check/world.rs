@@ -2,9 +2,9 @@
 
 use std::fmt;
 
+use engine::time::{Span, Time};
 use protocol::message::{Envelope, Message};
 use protocol::EntryId;
-use raftkv::time::{Span, Time};
 
 use super::digest::{fold, Digest, Names, LONG, OWN_NAMES};
 use super::known::{Everything, Happening, Held, Known, Map, Outcome};

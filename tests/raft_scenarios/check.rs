@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use engine::raft::{Raft, ReadState};
 use protocol::message::{Envelope, Message};
 use protocol::{Chain, EntryId, Index, NodeId, Term};
-use raftkv::raft::{Raft, ReadState};
 
 use super::node::Node;
 

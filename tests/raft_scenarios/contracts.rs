@@ -1,9 +1,9 @@
 //! The schedules of `docs/contracts.md` that concern the core, one by one.
 
+use engine::raft::{Input, ProposeError};
+use engine::time::Span;
 use protocol::message::{Envelope, Message};
 use protocol::{Chain, EntryKind, Index, LogTime, NodeId, Term};
-use raftkv::raft::{Input, ProposeError};
-use raftkv::time::Span;
 
 use super::net::Net;
 use super::node::{heartbeat, id, reply, Image, ET, HB};

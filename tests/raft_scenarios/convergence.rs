@@ -1,7 +1,7 @@
 //! Elections end. Seven nodes whose timers run alike, and a leader that crashes again and again.
 
+use engine::time::Span;
 use protocol::Term;
-use raftkv::time::Span;
 
 use super::net::Net;
 use super::node::{Image, ET, HB};

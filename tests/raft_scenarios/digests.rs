@@ -1,8 +1,8 @@
 //! Replicas whose states differ (C-43). What a node's state is, the script says: the digest that it hands to its core.
 
+use engine::raft::Digest;
 use protocol::message::{Message, Room};
 use protocol::{Index, NodeId};
-use raftkv::raft::Digest;
 
 use super::net::Net;
 use super::node::{ET, HB};
@@ -89,7 +89,7 @@ fn c43_without_a_majority_nobody_is_stopped() {
     assert!(warnings(&mut net, 0).is_empty());
     keep(&mut net, 0, 128, 7);
     keep(&mut net, 1, 128, 8);
-    net.run(raftkv::time::Span::secs(PATIENCE));
+    net.run(engine::time::Span::secs(PATIENCE));
     assert_eq!((stopped(&net), warnings(&mut net, 0).len()), (vec![], 1));
     // The third decides.
     net.restart(2);
@@ -145,7 +145,7 @@ fn c43_older_versions_are_left_alone() {
     net.elect(0);
     for index in [64, 128] {
         keep(&mut net, 0, index, 7);
-        net.run(raftkv::time::Span::secs(PATIENCE));
+        net.run(engine::time::Span::secs(PATIENCE));
     }
     assert_eq!((equal(&net), stopped(&net), warnings(&mut net, 0).len()), (vec![0; 3], vec![], 0));
 }

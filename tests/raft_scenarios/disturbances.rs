@@ -1,9 +1,9 @@
 //! T-18 to T-30: PreVote, CheckQuorum, stickiness, partial partitions.
 
+use engine::raft::Role;
+use engine::time::Span;
 use protocol::message::Message;
 use protocol::{NodeId, Term};
-use raftkv::raft::Role;
-use raftkv::time::Span;
 
 use super::net::Net;
 use super::node::{heartbeat, id, Image, ET, HB};

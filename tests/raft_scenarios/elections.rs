@@ -1,9 +1,9 @@
 //! T-01 to T-15: elections and terms.
 
+use engine::raft::{Raft, Role};
+use engine::time::{Span, Time};
 use protocol::message::Message;
 use protocol::{Index, NodeId, Term};
-use raftkv::raft::{Raft, Role};
-use raftkv::time::{Span, Time};
 
 use super::net::Net;
 use super::node::{heartbeat, id, members, rejection, reply, settings, Image, ET, HB};
@@ -238,7 +238,7 @@ fn t09_randomised_timeouts() {
             let wait = raft.next_deadline().since(Time(0));
             assert!(wait >= ET && wait < ET.times(2));
             buckets[usize::try_from((wait.0 - ET.0) * 10 / ET.0).expect("ten")] += 1;
-            raft.step(raft.next_deadline(), raftkv::raft::Input::Tick);
+            raft.step(raft.next_deadline(), engine::raft::Input::Tick);
             assert_ne!(raft.next_deadline().since(Time(0) + wait), wait, "a new draw");
             first.push(wait);
         }

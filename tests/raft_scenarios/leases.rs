@@ -1,10 +1,10 @@
 //! C-14: promises, and the lease that a leader makes of them.
 
+use engine::limits;
+use engine::raft::Input;
+use engine::time::{Span, Time};
 use protocol::message::{AppendEntries, AppendReply, Message};
 use protocol::{Index, Round};
-use raftkv::limits;
-use raftkv::raft::Input;
-use raftkv::time::{Span, Time};
 
 use super::members::change;
 use super::net::Net;
@@ -233,7 +233,7 @@ fn c14_the_only_voter_needs_no_clock_until_there_is_another() {
 #[cfg(feature = "sabotage")]
 #[test]
 fn sabotage_of_the_lease_is_noticed() {
-    use raftkv::sabotage::{must_fail, Bug};
+    use engine::sabotage::{must_fail, Bug};
     for bug in [Bug::LeaseByUnechoedRound, Bug::LeaseWithoutMargin] {
         must_fail(c14_a_lease_counts_from_the_beginning_of_the_echoed_round_and_leaves_a_margin, bug);
     }

@@ -1,9 +1,9 @@
 //! C-28 to C-35, as far as consensus decides them: who counts, and from when on.
 
+use engine::raft::{ChangeRefused, Input};
 use protocol::configuration::{Configuration, Learner};
 use protocol::message::{Envelope, Message};
 use protocol::{Incarnation, NodeId, Term};
-use raftkv::raft::{ChangeRefused, Input};
 
 use super::net::{spoken, Net};
 use super::node::{member, members, reply, Image, CLUSTER, ET, HB};
@@ -282,7 +282,7 @@ fn a_cluster_grows_from_one_to_seven_and_shrinks_to_three() {
 #[cfg(feature = "sabotage")]
 #[test]
 fn sabotage_of_the_members_is_noticed() {
-    use raftkv::sabotage::{must_fail, Bug};
+    use engine::sabotage::{must_fail, Bug};
     must_fail(c28_a_configuration_counts_until_its_entry_is_cut_off, Bug::ConfigurationOutlivesEntry);
     must_fail(c29_a_new_leader_changes_nothing_before_it_has_committed_in_its_term, Bug::ChangeBeforeOwnCommit);
     must_fail(c29_one_change_at_a_time, Bug::TwoChangesAtOnce);

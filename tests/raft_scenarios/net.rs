@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use engine::raft::{FetchSnapshot, Input, Installed, Proposal, ProposeError, Raft, ReadState, Ready, Settings};
+use engine::time::{Span, Time};
 use protocol::message::{Envelope, Message};
 use protocol::{EntryId, EntryKind, Incarnation, Index, NodeId, Sequence, SessionId, Term, UserId};
-use raftkv::raft::{FetchSnapshot, Input, Installed, Proposal, ProposeError, Raft, ReadState, Ready, Settings};
-use raftkv::time::{Span, Time};
 
 use super::check::Checker;
 use super::node::{members, settings, Fetch, Image, Node, Snapshot, CLUSTER, ET};

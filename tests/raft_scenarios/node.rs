@@ -3,16 +3,16 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use engine::raft::{
+    Append, FetchSnapshot, LogRead, LogReadResult, Raft, ReadLog, ReadState, Recovered, Settings, TermRun, Tuning,
+};
+use engine::time::{Span, Time};
 use protocol::configuration::Configuration;
 use protocol::format::{HardState, Member};
 use protocol::message::{AppendEntries, AppendReply, Message, RejectHint, SnapshotOffer};
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Term,
 };
-use raftkv::raft::{
-    Append, FetchSnapshot, LogRead, LogReadResult, Raft, ReadLog, ReadState, Recovered, Settings, TermRun, Tuning,
-};
-use raftkv::time::{Span, Time};
 
 pub const CLUSTER: ClusterId = ClusterId(7);
 /// The election timeout is drawn from `[ET, 2 ET)`.

@@ -1,9 +1,9 @@
 //! T-45 to T-50: asynchronous persistence.
 
+use engine::raft::Role;
+use engine::time::Span;
 use protocol::message::Message;
 use protocol::{Index, NodeId, Round};
-use raftkv::raft::Role;
-use raftkv::time::Span;
 
 use super::net::{spoken, Net};
 use super::node::{id, reply, Image, ET, HB};

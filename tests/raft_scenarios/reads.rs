@@ -135,7 +135,7 @@ fn t70_leader_change_while_read_waits() {
     net.settle();
     let token = net.read(0);
     let context = contexts(&mut net, 1)[0];
-    net.input(0, raftkv::raft::Input::Disconnected(NodeId(1)));
+    net.input(0, engine::raft::Input::Disconnected(NodeId(1)));
     net.say(1, 0, 1, Message::ReadIndexReply { context, index: Some(Index(0)) });
     let refused = net.answer(0, token).expect("answered").result.expect_err("refused");
     assert_eq!(refused.leader, None);

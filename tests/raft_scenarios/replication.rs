@@ -1,11 +1,11 @@
 //! T-31 to T-44: replication and commit.
 
 use bytes::Bytes;
+use engine::raft::Input;
+use engine::random::SplitMix64;
+use engine::time::Span;
 use protocol::message::{Envelope, Message};
 use protocol::{Index, NodeId, Term};
-use raftkv::raft::Input;
-use raftkv::random::SplitMix64;
-use raftkv::time::Span;
 
 use super::net::Net;
 use super::node::{entry_after, heartbeat, id, rejection, reply, Image, ET, HB};
@@ -386,7 +386,7 @@ fn entries_stay_in_memory_only_while_a_follower_lacks_them() {
     const SPARE: usize = 1_000;
     for loses_leader in [false, true] {
         let mut net = Net::with(&vec![Image::default(); 3], |settings| {
-            settings.tuning.tail_bytes_max = SPARE * raftkv::limits::RAFT_TAIL_SPARE_SHARE;
+            settings.tuning.tail_bytes_max = SPARE * engine::limits::RAFT_TAIL_SPARE_SHARE;
         });
         let held = |net: &Net, node| net.raft(node).held().tail_bytes;
         net.elect(0);

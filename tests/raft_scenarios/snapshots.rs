@@ -1,15 +1,15 @@
 //! T-81 to T-89: snapshots, compaction and restarts on what they leave.
 
+use engine::limits;
+use engine::raft::{Input, Installed, LogRead, LogReadResult, ReadPurpose, Role};
+use engine::time::Span;
 use protocol::message::{Envelope, Message};
 use protocol::{Index, NodeId, Term};
-use raftkv::limits;
-use raftkv::raft::{Input, Installed, LogRead, LogReadResult, ReadPurpose, Role};
-use raftkv::time::Span;
 
 use super::net::Net;
 use super::node::{entry_after, id, Image, Snapshot, ET, HB};
 
-fn three(tune: impl Fn(&mut raftkv::raft::Settings)) -> Net {
+fn three(tune: impl Fn(&mut engine::raft::Settings)) -> Net {
     let mut net = Net::with(&vec![Image::default(); 3], tune);
     net.elect(0);
     net.run(HB);
@@ -572,7 +572,7 @@ fn t88_the_core_does_not_run_with_a_gap() {
     log.base = super::node::base_at(&image.entries[9]);
     let applied = Some(super::node::base_at(&image.entries[7]));
     let recovered = log.recovered(applied, usize::MAX, &super::node::members(0..3));
-    raftkv::raft::Raft::new(raftkv::time::Time(0), super::node::settings(0, 1), recovered);
+    engine::raft::Raft::new(engine::time::Time(0), super::node::settings(0, 1), recovered);
 }
 
 /// A state at 90 and a log up to 100: 91 to 100 are applied once, the rest not at all.
@@ -729,7 +729,7 @@ fn t82_a_snapshot_whose_chain_differs_stops_the_node() {
     let mut end = snapshot.end;
     end.chain.0 += 1;
     let raft = net.node_mut(0).raft.as_mut().expect("alive");
-    assert_eq!(raft.install(raftkv::time::Time(0), end, 1, super::node::members(0..3)), Installed::Ignored);
+    assert_eq!(raft.install(engine::time::Time(0), end, 1, super::node::members(0..3)), Installed::Ignored);
     net.turn(0);
     assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains("chains differ")));
 }

@@ -1,8 +1,8 @@
 //! C-39: a leader lets another member lead.
 
+use engine::raft::ProposeError;
+use engine::time::Span;
 use protocol::message::Message;
-use raftkv::raft::ProposeError;
-use raftkv::time::Span;
 
 use super::net::{spoken, Net};
 use super::node::{heartbeat, ET, HB};

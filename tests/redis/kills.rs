@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use raftkv::random::SplitMix64;
+use engine::random::SplitMix64;
 
 use crate::history::{Action, Answer, Found, History, Text};
 use crate::servers::{lead, start, start_node, PATIENCE};

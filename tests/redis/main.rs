@@ -22,7 +22,7 @@ mod wgl;
 fn assert_replies(replies: &str, expected: &str) {
     let pattern = expected.replace('[', "\\[").replace("...", "*");
     assert!(
-        raftkv::resp::glob::matches(pattern.as_bytes(), replies.as_bytes()),
+        engine::resp::glob::matches(pattern.as_bytes(), replies.as_bytes()),
         "\n{replies:.2000}\nis not\n{expected}"
     );
 }

@@ -7,17 +7,18 @@ mod resp;
 
 use std::sync::Arc;
 
+use engine::kv::sessions::Origin;
+use engine::kv::{Reader, Reply, Store};
+use engine::node::checks::SizeLimits;
+use engine::node::redis::{Client, FrontEnd, Mode, Settings, Shared, Step, Turn};
+use engine::node::requests::{Answer, Connection, Owed, RequestTable};
+use engine::replica::{Completion, ConnectionId, Published, Request};
+use engine::time::{Span, Time};
 use protocol::command::Command;
 use protocol::forward::{Verdict, Write};
 use protocol::reply::Reason;
 use protocol::LogTime;
-use raftkv::kv::sessions::Origin;
-use raftkv::kv::{Reader, Reply, Store};
-use raftkv::node::checks::SizeLimits;
-use raftkv::node::redis::{Client, FrontEnd, Mode, Settings, Shared, Step, Turn};
-use raftkv::node::requests::{Answer, Connection, Owed, RequestTable};
-use raftkv::replica::{Completion, ConnectionId, Published, Request};
-use raftkv::time::{Span, Time};
+
 pub use resp::encode;
 
 /// Far from log time, which begins at 0.

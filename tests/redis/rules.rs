@@ -1,9 +1,9 @@
 //! The rules, in virtual time.
 
+use engine::node::checks::SizeLimits;
 use protocol::forward::Verdict;
 use protocol::reply::Reason;
 use protocol::{Index, LogTime};
-use raftkv::node::checks::SizeLimits;
 
 use crate::assert_replies;
 use crate::rig::{encode, replies, Rig, WALL_CLOCK_MS};
@@ -305,7 +305,7 @@ fn every_command_is_documented() {
 #[test]
 #[cfg(feature = "sabotage")]
 fn sabotage_of_each_rule_is_noticed() {
-    use raftkv::sabotage::{must_fail, Bug};
+    use engine::sabotage::{must_fail, Bug};
     must_fail(c65_a_read_sees_the_writes_before_it_and_none_behind, Bug::ReadOvertakesWrite);
     must_fail(c65_each_packet_needs_its_own_permission, Bug::PermitOutlivesPacket);
     must_fail(c66_watch_compares_revisions, Bug::ProgramTestHolds);
@@ -365,5 +365,5 @@ fn c75_a_connection_has_a_bounded_number_of_series_under_way() {
     let (mut rig, sets) = (Rig::with_credits(4_096), 40_000);
     let packet: Vec<u8> = (0..sets).flat_map(|n: usize| encode(&[b"SET", &n.to_le_bytes(), b"v"])).collect();
     assert_eq!(replies(rig.send(0, &packet)), vec!["+OK"; sets]);
-    assert_eq!((rig.store.keys(), rig.most_under_way), (sets as u64, raftkv::limits::redis::SERIES_UNDER_WAY_MAX));
+    assert_eq!((rig.store.keys(), rig.most_under_way), (sets as u64, engine::limits::redis::SERIES_UNDER_WAY_MAX));
 }

@@ -106,11 +106,11 @@ fn the_unit_says_what_the_node_keeps_to() {
     assert_eq!([unit.value("Type"), unit.value("NotifyAccess")], ["notify", "main"]);
     let is_prevented =
         |code: &i32| unit.value("RestartPreventExitStatus").split(' ').any(|word| word == code.to_string());
-    use raftkv::exit::{BUSY, IMPOSSIBLE, IO, REFUSED, USAGE};
+    use engine::exit::{BUSY, IMPOSSIBLE, IO, REFUSED, USAGE};
     assert!([USAGE, IMPOSSIBLE, REFUSED].iter().all(is_prevented), "a restart does not mend these");
     assert!(![BUSY, IO].iter().any(is_prevented), "these may pass");
     let watchdog: u64 = unit.value("WatchdogSec").trim_end_matches('s').parse().expect("seconds");
-    assert_eq!(watchdog * 1000, raftkv::limits::RAFT_SILENT_MS, "as /livez");
+    assert_eq!(watchdog * 1000, engine::limits::RAFT_SILENT_MS, "as /livez");
 }
 
 /// The shipped settings with what their comments ask for filled in.
@@ -178,7 +178,7 @@ fn a_file_size_limit_is_an_ordinary_error() {
     let serve = ["serve", "--id", "0", "--peers", &peers, "--data", data.to_str().expect("text")];
     let output = limited(1 << 19, &serve).output().expect("it runs");
     let words = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(raftkv::exit::IO), "{words}");
+    assert_eq!(output.status.code(), Some(engine::exit::IO), "{words}");
     assert!(words.contains("log-next.tmp: File too large"), "{words}");
 
     let file = fs::File::create(dir.path().join("raftkv.toml")).expect("a file");

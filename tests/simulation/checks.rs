@@ -1,11 +1,11 @@
 //! What is looked at rarely, because it is dear: durability on copies of the disks, and the state at the end.
 
+use engine::disk::VirtualDisk;
+use engine::node::start::Storage;
+use engine::wal::{LogReader, ReadResult};
 use protocol::configuration::Configuration;
 use protocol::message::{Envelope, Message};
 use protocol::{Entry, Index, Position};
-use raftkv::disk::VirtualDisk;
-use raftkv::node::start::Storage;
-use raftkv::wal::{LogReader, ReadResult};
 
 use crate::connections::Connections;
 use crate::model::Stored;
@@ -78,7 +78,7 @@ impl World {
             Ok(opened) => opened,
             Err(error) => violated("a node finds its disk as it left it", id, format!("{error:?}")),
         };
-        raftkv::mark!("simulation: promise compared with the disk");
+        engine::mark!("simulation: promise compared with the disk");
         let held = recovered.log.hard_state;
         if held.term < envelope.term || (held.term == envelope.term && vote.is_some() && held.vote != vote) {
             violated("I-7: terms and votes are durable when they are told", id, format!("{held:?}, {envelope:?}"));

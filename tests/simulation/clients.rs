@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use client::machine::{
     Action, ConnectionId, End, EndpointId, Input, Kind, Machine, Number, Settings, Span, Time, Token,
 };
+use engine::kv::Fate;
+use engine::limits;
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
 use protocol::request::{Request, RequestHeader};
 use protocol::{split, RequestId, SessionId};
-use raftkv::kv::Fate;
-use raftkv::limits;
 
 use crate::connections::FRAME_BYTES_MAX;
 use crate::counters::Counters;
@@ -442,7 +442,7 @@ impl Client {
             false => self.executed.iter().find(|(number, ..)| number.sequence.0.wrapping_add(age) == newest.sequence.0),
         };
         if let Some((_, request, frame)) = old.cloned() {
-            raftkv::mark!("simulation: request copied when it was old");
+            engine::mark!("simulation: request copied when it was old");
             self.send_late(request, frame, wires);
         }
     }
@@ -505,7 +505,7 @@ impl Client {
             other => violated("answers make sense", 0, format!("{other:?} for {:?}", operation.action())),
         }
         if (status, reason) == (Status::Unknown, Reason::SessionExpired) {
-            raftkv::mark!("simulation: session expired with a retry under way");
+            engine::mark!("simulation: session expired with a retry under way");
         }
         match operation.ask {
             Ask::Ending(ref ending) => {

@@ -1,6 +1,6 @@
 //! A node's monotonic clock: it runs fast or slow, and stands still at intervals, as in a virtual machine that is paused unawares.
 
-use raftkv::time::{Span, Time};
+use engine::time::{Span, Time};
 
 use crate::profile::Profile;
 use crate::random::Random;

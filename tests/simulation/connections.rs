@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use engine::kv::Reader;
+use engine::limits;
+use engine::node::caller::Caller;
+use engine::node::checks::SizeLimits;
+use engine::node::requests::{self, Answer, Owed, RequestTable, Taken};
+use engine::replica::{Completion, ConnectionId, Published, Request};
+use engine::time::Time;
 use protocol::split;
-use raftkv::kv::Reader;
-use raftkv::limits;
-use raftkv::node::caller::Caller;
-use raftkv::node::checks::SizeLimits;
-use raftkv::node::requests::{self, Answer, Owed, RequestTable, Taken};
-use raftkv::replica::{Completion, ConnectionId, Published, Request};
-use raftkv::time::Time;
 
 use crate::oracle::violated;
 use crate::random::Random;
@@ -179,7 +179,7 @@ impl Connections {
     fn answer_postponed(&mut self, out: &mut Vec<Outgoing>) {
         for (slot, Open { generation, owed }) in &mut self.open {
             if owed.has_postponed() {
-                raftkv::mark!("simulation: read waited for its client");
+                engine::mark!("simulation: read waited for its client");
                 let (id, mut replies) = (ConnectionId { slot: *slot, generation: *generation }, Vec::new());
                 let mut connection = requests::Connection { id, owed, out: &mut replies };
                 self.table.answer_postponed(&mut connection, &self.reader.pin(), &mut self.batch);

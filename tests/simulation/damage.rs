@@ -8,13 +8,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use engine::disk::{Disk, VirtualDisk};
+use engine::node::start::Storage;
+use engine::time::Span;
+use engine::wal;
 use protocol::configuration::Configuration;
 use protocol::format::{Life, Member};
 use protocol::{ClusterId, Incarnation, NodeId};
-use raftkv::disk::{Disk, VirtualDisk};
-use raftkv::node::start::Storage;
-use raftkv::time::Span;
-use raftkv::wal;
 
 use crate::node::{open, DATA};
 use crate::oracle::{violated, Memory};
@@ -138,7 +138,7 @@ impl World {
             return;
         }
         let Some(in_last_write) = node.disk.rot(&Path::new(DATA).join(file), offset, seed) else { return };
-        raftkv::mark!("simulation: rot");
+        engine::mark!("simulation: rot");
         node.damage.harm(file);
         if in_last_write && is_log(file) {
             node.damage.uncovered = Some(node.written());
@@ -158,7 +158,7 @@ impl World {
     pub fn note_written_pages(&mut self, id: u32) {
         let node = &mut self.nodes[id as usize];
         if let Some(path) = node.disk.take_astray() {
-            raftkv::mark!("simulation: page astray");
+            engine::mark!("simulation: page astray");
             let file = path.file_name().expect("it is a file's").to_string_lossy().into_owned();
             node.damage.harm(&file);
             if is_log(&file) {
@@ -202,7 +202,7 @@ impl World {
         let is_settled = self.oracle.configuration().is_some_and(|members| self.is_settled(&members));
         let Some(node) = self.nodes.iter_mut().find(|node| is_settled && node.damage.lost.is_some()) else { return };
         let (id, LostDisk { disk, memory }) = (node.id, node.damage.lost.take().expect("just seen"));
-        raftkv::mark!("simulation: a lost disk is back");
+        engine::mark!("simulation: a lost disk is back");
         self.crash(id, true, Span::millis(100));
         let node = &mut self.nodes[id as usize];
         (node.disk, node.damage, node.former) = (disk, Damage::default(), None);
@@ -230,7 +230,7 @@ impl World {
         let members = self.oracle.changed.as_ref();
         let votes = |own| members.is_some_and(|members| members.names(NodeId(id), own) && members.is_voter(NodeId(id)));
         if self.has_lost_disk(id) && node.incarnation().is_some_and(votes) {
-            raftkv::mark!("simulation: a new disk votes");
+            engine::mark!("simulation: a new disk votes");
             self.nodes[id as usize].damage = Damage::default();
         }
     }
@@ -245,7 +245,7 @@ impl World {
                     self.nodes[id as usize].damage.lost = Some(lost);
                 } else {
                     // A start has found its data damaged, and set it aside: the cluster gives it a new copy at once (C-34).
-                    raftkv::mark!("simulation: damage set aside");
+                    engine::mark!("simulation: damage set aside");
                     self.nodes[id as usize].former = former;
                 }
             }
@@ -283,7 +283,7 @@ impl World {
         let hard_state = recovered.log.hard_state;
         let keeps_vote = self.oracle.keeps_vote(id, hard_state.term.0, hard_state.vote);
         if recovered.format.is_some() && (keeps_vote || self.is_outrun(id, starts.own())) {
-            raftkv::mark!("simulation: disk restored from a backup");
+            engine::mark!("simulation: disk restored from a backup");
             self.crash(id, true, back_after);
             self.nodes[id as usize].disk = backup;
             self.forgets(id);
@@ -316,7 +316,7 @@ impl World {
         if keeps_vote && recovered.log.last.id.index.0 >= self.oracle.durable(id) {
             return;
         }
-        raftkv::mark!("simulation: the last write of a log is lost");
+        engine::mark!("simulation: the last write of a log is lost");
         if keeps_vote && self.others_hold(id) {
             self.forgets(id);
         } else {
@@ -326,7 +326,7 @@ impl World {
 
     /// A start has refused the disk of a node that was harmed.
     pub fn refused(&mut self, id: u32) {
-        raftkv::mark!("simulation: damage refused");
+        engine::mark!("simulation: damage refused");
         self.nodes[id as usize].damage.out = Some(Out::Off);
         let is_forming = self.oracle.formed.is_none();
         if self.may_replace(id) && (is_forming || self.random.chance(500)) {
@@ -347,7 +347,7 @@ impl World {
     }
 
     fn replace_disk(&mut self, id: u32) {
-        raftkv::mark!("simulation: disk replaced");
+        engine::mark!("simulation: disk replaced");
         let node = &mut self.nodes[id as usize];
         node.disk = VirtualDisk::new();
         node.empty_disk();

@@ -1,11 +1,11 @@
 //! Keys that end by themselves: how clients use them, and what must come of it (C-48, C-50, C-52). They have keys of their own, and
 //! every answer is compared with the model, which applies the log, and recorded for the linearizability checkers.
 
+use engine::kv;
 use protocol::command::{Command, Leases as Kept, Operation as Change};
 use protocol::reply::{Reply, ReplyBody};
 use protocol::transaction::{Condition, Decided, Lasts, Step, TransactionBuilder};
 use protocol::{Index, SessionId};
-use raftkv::kv;
 
 use crate::oracle::{violated, Oracle};
 use crate::random::Random;

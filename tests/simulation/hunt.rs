@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use raftkv::sabotage::{self, Bug};
+use engine::sabotage::{self, Bug};
 
 use crate::profile::Profile;
 use crate::runs::run;

@@ -151,9 +151,9 @@ fn scenarios_and_their_sabotage() {
         result.unwrap_or_else(|line| panic!("{}: {line}", path.display()));
         #[cfg(feature = "sabotage")]
         if let Some(bug) = &scenario.bug {
-            raftkv::sabotage::arm(Some(raftkv::sabotage::Bug::named(bug).expect("it is a bug")));
+            engine::sabotage::arm(Some(engine::sabotage::Bug::named(bug).expect("it is a bug")));
             let (result, _) = run_scheduled(scenario.profile, Some(scenario.schedule));
-            raftkv::sabotage::arm(None);
+            engine::sabotage::arm(None);
             println!("{}: {}", path.display(), result.expect_err("its bug is there"));
         }
         count += 1;
@@ -163,7 +163,7 @@ fn scenarios_and_their_sabotage() {
 
 #[cfg(feature = "sabotage")]
 mod sabotage {
-    use raftkv::sabotage::{arm, Bug};
+    use engine::sabotage::{arm, Bug};
 
     use super::*;
     use shrink::{invariant, shrink};

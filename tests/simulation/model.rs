@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::kv::{Executed, Fate, Outcome, Refusal, Reply};
+use engine::limits;
 use protocol::command::{Command, Operation, SINGLE_WRITE_LEVEL};
 use protocol::configuration::Configuration;
 use protocol::entry::{Entry, EntryHeader, EntryKind};
@@ -9,8 +11,6 @@ use protocol::program::{Instruction, Op};
 use protocol::reply::Versioned;
 use protocol::transaction::{Action, Ends, Fact, Lasts, Step, StepResult, Transaction};
 use protocol::{Index, LogTime, SessionId};
-use raftkv::kv::{Executed, Fate, Outcome, Refusal, Reply};
-use raftkv::limits;
 
 use crate::oracle::violated;
 use crate::tenant::Permissions;

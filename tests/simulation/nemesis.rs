@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use raftkv::time::Span;
+use engine::time::Span;
 
 use crate::profile::Profile;
 use crate::random::Random;

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftkv::time::{Span, Time};
+use engine::time::{Span, Time};
 
 use crate::profile::Profile;
 use crate::queue::Queue;

@@ -3,19 +3,19 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
+use engine::disk::{Disk, VirtualDisk};
+use engine::node::links::Links;
+use engine::node::log_writer::LogWriter;
+use engine::node::start::{self, Storage, StorageError};
+use engine::node::starts::Starts;
+use engine::raft::{self, Tuning};
+use engine::replica::{Effects, Input, ReadsBy, Replica, Settings};
+use engine::snapshot::{SnapshotError, Taker};
+use engine::time::{Span, Time};
+use engine::wal::{LogReader, Options, Preparer, WalError};
 use protocol::format::{Life, Member};
 use protocol::message::Room;
 use protocol::{ClusterId, Incarnation, LogTime, NodeId, Position};
-use raftkv::disk::{Disk, VirtualDisk};
-use raftkv::node::links::Links;
-use raftkv::node::log_writer::LogWriter;
-use raftkv::node::start::{self, Storage, StorageError};
-use raftkv::node::starts::Starts;
-use raftkv::raft::{self, Tuning};
-use raftkv::replica::{Effects, Input, ReadsBy, Replica, Settings};
-use raftkv::snapshot::{SnapshotError, Taker};
-use raftkv::time::{Span, Time};
-use raftkv::wal::{LogReader, Options, Preparer, WalError};
 
 use crate::clock::Clock;
 use crate::connections::Connections;
@@ -198,7 +198,7 @@ impl Node {
         if let Some(mut process) = self.process.take() {
             if self.random.chance(900) {
                 if !process.group.is_empty() {
-                    raftkv::mark!("simulation: power lost while the log was written");
+                    engine::mark!("simulation: power lost while the log was written");
                 }
                 self.disk.crash_at(self.disk.operations() + self.random.pick(&[1, 2, 2, 2, 3, 4, 6]));
                 let _ = process.writer.commit();

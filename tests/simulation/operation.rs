@@ -1,11 +1,11 @@
 //! One operation of a client: what is asked, how it is written on the wire, and what its answer must be.
 
 use client::machine::{Kind, Number};
+use engine::kv::{self, Executed, Fate, Outcome};
 use protocol::command::{BatchBuilder, Command, Operation as Change};
 use protocol::reply::{Page, Reply, ReplyBody, Status, Versioned};
 use protocol::request::{ReadMode, Request, RequestHeader, Scan, ViewId};
 use protocol::{Index, RequestId};
-use raftkv::kv::{self, Executed, Fate, Outcome};
 
 use crate::ends::{Ending, ENDING};
 use crate::history::Action;

@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::raft::{self, Raft};
 use protocol::command::level_of;
 use protocol::configuration::Configuration;
 use protocol::format::{Format, Member};
 use protocol::message::{Envelope, Message};
 use protocol::{Entry, EntryId, EntryKind, Incarnation, Index, NodeId};
-use raftkv::raft::{self, Raft};
 
 use crate::by_index::Log;
 use crate::history::Action;
@@ -151,7 +151,7 @@ impl Oracle {
     pub fn appended(&mut self, node: u32, append: &raft::Append) {
         let seen = self.seen.entry(node).or_default();
         if let Some(base) = append.base {
-            raftkv::mark!("simulation: log restarted behind a snapshot");
+            engine::mark!("simulation: log restarted behind a snapshot");
             seen.log = Held { first: base.id.index.0 + 1, entries: Vec::new() };
             seen.durable = seen.durable.min(base.id.index.0);
         }

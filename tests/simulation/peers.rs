@@ -1,11 +1,11 @@
-//! A node's ends of its connections with other nodes: the shipped decisions ([`raftkv::node::links`]) over virtual connections.
+//! A node's ends of its connections with other nodes: the shipped decisions ([`engine::node::links`]) over virtual connections.
 
+use engine::node::links::{Answered, Call, Stage, Verdict};
+use engine::replica::Input;
+use engine::time::{Span, Time};
 use protocol::format::{Hello, HelloReply};
 use protocol::message::Envelope;
 use protocol::{split, Group};
-use raftkv::node::links::{Answered, Call, Stage, Verdict};
-use raftkv::replica::Input;
-use raftkv::time::{Span, Time};
 
 use crate::connections::FRAME_BYTES_MAX;
 use crate::network::ConnectionNumber;
@@ -129,7 +129,7 @@ impl World {
             Verdict::Wait => {}
             Verdict::Up { instead_of: None, .. } => {}
             Verdict::Up { instead_of: Some(old), .. } => {
-                raftkv::mark!("simulation: a connection took another one's place");
+                engine::mark!("simulation: a connection took another one's place");
                 self.network.close(&mut self.queue, old, false);
             }
             // Snapshots have connections of their own here: somebody looks where this node is, and ends it.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use engine::time::{Span, Time};
+use engine::{marks, raft};
 use protocol::NodeId;
-use raftkv::time::{Span, Time};
-use raftkv::{marks, raft};
 
 use crate::clients::Mood;
 use crate::node::ELECTION_TIMEOUT_MIN;

@@ -1,7 +1,7 @@
 //! What one seed does to its cluster: every fault class with its rate, drawn per seed (swarm testing: a seed without some
 //! class reaches states that a seed with all of them never does).
 
-use raftkv::time::Span;
+use engine::time::Span;
 
 use crate::random::Random;
 

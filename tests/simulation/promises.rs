@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use engine::limits;
+use engine::raft;
+use engine::replica::Seen;
+use engine::time::{Span, Time};
 use protocol::message::{Envelope, Message};
 use protocol::{Incarnation, LogTime, NodeId};
-use raftkv::limits;
-use raftkv::raft;
-use raftkv::replica::Seen;
-use raftkv::time::{Span, Time};
 
 use crate::network::ConnectionNumber;
 use crate::node::ELECTION_TIMEOUT_MIN;

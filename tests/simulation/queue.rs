@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv::time::{Span, Time};
+use engine::time::{Span, Time};
 
 use crate::random::Random;
 use crate::world::START;

@@ -94,8 +94,8 @@ struct Args {
     bad_clocks: bool,
     /// Break these promises on purpose, one by one: run the seeds with the first, or --hunt all; a failure is what is wanted.
     #[cfg(feature = "sabotage")]
-    #[arg(long, value_delimiter = ',', value_parser = |name: &str| raftkv::sabotage::Bug::named(name).ok_or("no such bug"))]
-    bug: Vec<raftkv::sabotage::Bug>,
+    #[arg(long, value_delimiter = ',', value_parser = |name: &str| engine::sabotage::Bug::named(name).ok_or("no such bug"))]
+    bug: Vec<engine::sabotage::Bug>,
     /// Hunt the bugs named, or all there are: each must be found in every range of fresh seeds.
     #[cfg(feature = "sabotage")]
     #[arg(long)]
@@ -245,7 +245,7 @@ fn told(result: Result<runs::Summary, String>) -> ExitCode {
 fn hunt(args: Args, profile: fn(u64) -> Profile, first_seed: u64) -> ExitCode {
     let Args { bug: mut bugs, ranges, dose, jobs, report, .. } = args;
     if bugs.is_empty() {
-        bugs.extend(raftkv::sabotage::Bug::ALL);
+        bugs.extend(engine::sabotage::Bug::ALL);
     }
     let dose = Duration::from_secs(dose);
     match (hunt::Hunt { bugs, first_seed, ranges, dose, jobs: jobs.max(1), profile, report }).run() {

@@ -1,6 +1,6 @@
 //! One seed, many independent generators: one per concern, so that a change in one does not disturb the others.
 
-use raftkv::random::SplitMix64;
+use engine::random::SplitMix64;
 
 #[derive(Clone, Debug)]
 pub struct Random(SplitMix64);

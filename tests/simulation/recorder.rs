@@ -1,10 +1,10 @@
 //! What the clients asked and were told, for the two linearizability checkers at the end of a seed.
 
+use engine::kv::{self, Executed, Outcome};
 use protocol::command::{Command, Operation};
 use protocol::reply::{Reason, Reply, ReplyBody, Status, Versioned};
 use protocol::transaction::{self, Comparison, Decided, Fact, StepResult};
 use protocol::Entry;
-use raftkv::kv::{self, Executed, Outcome};
 
 use crate::by_index::{self, Log};
 use crate::ends::ENDING;

@@ -7,12 +7,12 @@ mod resp;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use raftkv::kv::Pinned;
-use raftkv::node::caller::Caller;
-use raftkv::node::redis::{Client, FrontEnd, Mode, Settings, Shared, Step, Turn};
-use raftkv::node::requests::{Answer, Connection, Owed, RequestTable};
-use raftkv::replica::{ConnectionId, Request};
-use raftkv::time::{Span, Time};
+use engine::kv::Pinned;
+use engine::node::caller::Caller;
+use engine::node::redis::{Client, FrontEnd, Mode, Settings, Shared, Step, Turn};
+use engine::node::requests::{Answer, Connection, Owed, RequestTable};
+use engine::replica::{ConnectionId, Request};
+use engine::time::{Span, Time};
 
 use crate::oracle::{violated, Oracle};
 use crate::random::Random;
@@ -134,10 +134,10 @@ impl RedisClient {
             match value {
                 Some(value) if is_refused || is_denied => oracle.never_written(value.into_bytes()),
                 Some(_) if reply.starts_with("-ERR outcome unknown") => {
-                    raftkv::mark!("simulation: Redis write unknown")
+                    engine::mark!("simulation: Redis write unknown")
                 }
                 Some(value) if reply == "+OK" => {
-                    raftkv::mark!("simulation: Redis write answered");
+                    engine::mark!("simulation: Redis write answered");
                     let revision = revision_of(&value, node, oracle);
                     oracle.answered(node, revision, self.floor, !may_share);
                     self.floor = revision;

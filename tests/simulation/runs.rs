@@ -9,8 +9,8 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use raftkv::marks;
-use raftkv::time::Span;
+use engine::marks;
+use engine::time::Span;
 
 use crate::profile::Profile;
 use crate::schedule::{take_recorded, ScheduledFault};

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use raftkv::time::Span;
+use engine::time::Span;
 
 use crate::profile::Profile;
 use crate::schedule::ScheduledFault;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use raftkv::time::Span;
+use engine::time::Span;
 
 use crate::world::World;
 

@@ -2,14 +2,14 @@
 //! `tenant`, who writes, reads and watches one key. All other clients of such a run are administrators.
 
 use client::machine::{ConnectionId, EndpointId, Time};
+use engine::kv::{self, Outcome};
+use engine::node::caller::Caller;
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, Reply, Status};
 use protocol::request::{ReadMode, Request, RequestHeader, Scan};
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::watch::{Events, Start, Watch};
 use protocol::{split, ClusterId, Kind, RequestId, UserId};
-use raftkv::kv::{self, Outcome};
-use raftkv::node::caller::Caller;
 
 use crate::clients::{Mood, Wire};
 use crate::connections::FRAME_BYTES_MAX;

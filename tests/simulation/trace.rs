@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use raftkv::raft::ReadLog;
+use engine::raft::ReadLog;
 
 use crate::world::Event;
 

@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use engine::kv::Reader;
+use engine::metrics::Metrics;
+use engine::node::fetch::Wanted;
+use engine::node::greeting::greet_node;
+use engine::node::serve;
+use engine::node::snapshots::{SnapshotOptions, SnapshotWorker};
+use engine::replica::{Effects, Input};
+use engine::snapshot::{Snapshots, Taker};
+use engine::time::{Span, Time};
 use protocol::format::{Hello, HelloReply};
 use protocol::{split, Frame};
-use raftkv::kv::Reader;
-use raftkv::metrics::Metrics;
-use raftkv::node::fetch::Wanted;
-use raftkv::node::greeting::greet_node;
-use raftkv::node::serve;
-use raftkv::node::snapshots::{SnapshotOptions, SnapshotWorker};
-use raftkv::replica::{Effects, Input};
-use raftkv::snapshot::{Snapshots, Taker};
-use raftkv::time::{Span, Time};
 
 use crate::connections::FRAME_BYTES_MAX;
 use crate::wires::in_order;
@@ -279,7 +279,7 @@ impl World {
         let cut = faulty && self.random.chance(CUTS);
         let is_blocked = |a, b| self.network.blocked().contains(&(a, b));
         if cut || is_blocked(from, to) || is_blocked(to, from) {
-            raftkv::mark!("simulation: transfer cut");
+            engine::mark!("simulation: transfer cut");
             return self.end_transfer(number, SILENCE);
         }
         self.queue.at(time, Event::Transfer { to, to_life, number, frames });

@@ -1,8 +1,8 @@
 //! Connections between clients and nodes.
 
 use client::machine::ConnectionId as ClientConnection;
-use raftkv::replica::ConnectionId;
-use raftkv::time::{Span, Time};
+use engine::replica::ConnectionId;
+use engine::time::{Span, Time};
 
 use crate::clients::{Client, Wire};
 use crate::connections::Outgoing;

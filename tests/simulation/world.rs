@@ -3,15 +3,15 @@
 use std::cell::Cell;
 
 use client::machine::ConnectionId as ClientConnection;
+use engine::exit;
+use engine::node::old_entries;
+use engine::raft;
+use engine::replica::{Change, Input, Mark, MemberChange, Stop};
+use engine::time::{Span, Time};
+use engine::wal::WalError;
 use protocol::format::Member;
 use protocol::message::{AppendEntries, Envelope, Message};
 use protocol::NodeId;
-use raftkv::exit;
-use raftkv::node::old_entries;
-use raftkv::raft;
-use raftkv::replica::{Change, Input, Mark, MemberChange, Stop};
-use raftkv::time::{Span, Time};
-use raftkv::wal::WalError;
 
 use crate::checks::whole_log;
 use crate::clients::Client;
@@ -270,11 +270,11 @@ impl World {
             Ok(()) if unlucky => return self.crash(id, true, Span::millis(10)),
             Ok(()) => {}
             Err(error) if unlucky && is_io(&error) => {
-                raftkv::mark!("simulation: power lost during a start");
+                engine::mark!("simulation: power lost during a start");
                 return self.crash(id, true, Span::millis(10));
             }
             Err(error) if is_io(&error) && node.disk_is_full => {
-                raftkv::mark!("simulation: no space at a start");
+                engine::mark!("simulation: no space at a start");
                 if healed || node.random.chance(300) {
                     node.empty_disk();
                 }
@@ -365,7 +365,7 @@ impl World {
         if let Some(change) = change {
             let is_made = process.replica.change_members(local, &Change { change, is_rehearsal: false }).is_ok();
             if is_made {
-                raftkv::mark!("simulation: members changed");
+                engine::mark!("simulation: members changed");
             }
             self.wake(own, now + Span(1));
         }
@@ -443,7 +443,7 @@ impl World {
                 if !members.as_ref().is_some_and(|members| members.has_removed(NodeId(id), own)) {
                     violated("C-35: only who was removed is told so", id, format!("{own:?} {members:?}: {text}"));
                 }
-                raftkv::mark!("simulation: removed");
+                engine::mark!("simulation: removed");
                 let back_after = Span::millis(self.random.between(10, 5_000));
                 return self.start_anew(id, back_after);
             }
@@ -452,13 +452,13 @@ impl World {
                 if self.nodes[id as usize].damage.out != Some(Out::Forgetful) {
                     violated("C-38: only an old disk is refused as one", id, text.clone());
                 }
-                raftkv::mark!("simulation: an old disk is refused");
+                engine::mark!("simulation: an old disk is refused");
                 self.crash(id, false, Span::ZERO);
                 self.nodes[id as usize].damage.out = Some(Out::Off);
                 return;
             }
             if let (Some(_), true) = (&effects.stop, self.profile.beyond) {
-                raftkv::mark!("simulation: stopped beyond the promise");
+                engine::mark!("simulation: stopped beyond the promise");
                 self.crash(id, false, Span::ZERO);
                 self.nodes[id as usize].damage.out = Some(Out::Off);
                 return;
@@ -564,7 +564,7 @@ impl World {
                 Ok(()) => {}
                 // It replaces entries, and what is before them is not what was written: the process ends in a moment.
                 Err(error) if node.damage.harmed && error.exit_code() == exit::REFUSED => {
-                    raftkv::mark!("simulation: rot found by a read");
+                    engine::mark!("simulation: rot found by a read");
                 }
                 Err(error) => violated("what is queued fits the log", id, error),
             }
@@ -592,7 +592,7 @@ impl World {
         match process.commit_group(is_quiet).and_then(|()| process.prepare_segment(steps)) {
             Ok(()) => {}
             Err(error) if error.is_no_space() && node.disk_is_full => {
-                raftkv::mark!("simulation: no space for the log");
+                engine::mark!("simulation: no space for the log");
                 // C-41: it waits, and others join it. What snapshots cover leaves meanwhile. Sometimes somebody makes room.
                 let joined = process.writer.shorten().and_then(|()| process.join_group());
                 match joined {
@@ -608,7 +608,7 @@ impl World {
             }
             // C-6: a failed sync ends the process, and the next one must not believe the page cache.
             Err(WalError::Disk(_)) if node.disk_fails => {
-                raftkv::mark!("simulation: sync failed");
+                engine::mark!("simulation: sync failed");
                 return self.crash(id, false, Span::millis(100));
             }
             // What it reads on the way is not what was written, or was not before.
@@ -637,7 +637,7 @@ impl World {
         match old_entries::read(&process.log_reader, ask) {
             Ok(read) => self.input(id, Input::LogRead(read)),
             Err(error) if node.damage.harmed && error.exit_code() == 78 => {
-                raftkv::mark!("simulation: rot found by a read");
+                engine::mark!("simulation: rot found by a read");
                 self.crash(id, false, Span::millis(100));
             }
             Err(error) => violated("a healthy disk can be read", id, error),

@@ -44,7 +44,7 @@ pub fn serve() {
     });
     let args = Serve::parse().args;
     let reload = Box::new(|| Err("nobody reloads this".to_owned()));
-    let hooks = raftkv::server::Hooks { status_as_json: cli::status_as_json, reload };
+    let hooks = raftkv::server::Hooks { commit: "test", status_as_json: cli::status_as_json, reload };
     raftkv::server::serve(config::load(args).expect("a configuration"), hooks).expect("it starts");
 }
 

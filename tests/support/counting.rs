@@ -165,7 +165,7 @@ pub fn serve() {
     let line = std::iter::once("raftkv".into()).chain(std::env::args_os().skip_while(|word| word != "--id"));
     let args = Serve::parse_from(line).args;
     let reload = Box::new(|| Err("nobody reloads this".to_owned()));
-    let hooks = raftkv::server::Hooks { status_as_json: cli::status_as_json, reload };
+    let hooks = raftkv::server::Hooks { commit: "test", status_as_json: cli::status_as_json, reload };
     raftkv::server::serve(config::load(args).expect("a configuration"), hooks).expect("it starts");
 }
 

@@ -222,7 +222,7 @@ fn a_revoked_intermediate_is_no_authority() {
 #[cfg(feature = "sabotage")]
 #[test]
 fn sabotage_of_each_rule_is_noticed() {
-    use raftkv::sabotage::{must_fail, Bug};
+    use engine::sabotage::{must_fail, Bug};
     must_fail(c54_no_hello_is_taken_for_tls, Bug::FirstByteMeansTls);
     must_fail(c55_decrypted_bytes_keep_a_stream_readable, Bug::DecryptedIsForgotten);
     must_fail(c56_a_handshake_has_at_most_16_kib, Bug::HandshakeUnbounded);

@@ -5,9 +5,9 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 
+use engine::limits::tls::{CLIENT_HANDSHAKES_MAX, PEER_HANDSHAKES_MAX};
 use protocol::reply::Reason;
 use protocol::request::Request;
-use raftkv::limits::tls::{CLIENT_HANDSHAKES_MAX, PEER_HANDSHAKES_MAX};
 
 use crate::pki::{of_node, Holder};
 use crate::support::raw::encoded;

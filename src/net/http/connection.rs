@@ -3,11 +3,12 @@
 
 use std::io::{self, Write as _};
 
+use engine::limits;
+use engine::time::{Span, Time};
+
 use super::{parse, Answer, Parsed, Request};
-use crate::limits;
 use crate::net::sockets::Socket;
 use crate::net::stream::{read_once, Received, Stream};
-use crate::time::{Span, Time};
 
 /// A connection.
 pub struct Connection {

@@ -5,9 +5,9 @@ mod connection;
 use std::fmt;
 
 use base64::prelude::{Engine as _, BASE64_STANDARD};
+use engine::limits;
 use httparse::Header;
 
-use crate::limits;
 pub use connection::{Connection, Turn};
 
 /// What the bytes of a connection begin with.

@@ -1,9 +1,8 @@
 //! Fields of a certificate. Nothing here verifies one.
 
+use engine::limits::tls::EXPIRY_WARNING_S;
 use jiff::Timestamp;
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
-
-use crate::limits::tls::EXPIRY_WARNING_S;
 
 /// When a certificate is valid, in seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

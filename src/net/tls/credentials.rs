@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
 
+use engine::limits::tls::AUTHORITIES_MAX;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -19,7 +20,6 @@ use super::pem::PemFile;
 use super::revocations::Revocations;
 use super::verifier::{hint, verify_issued, Authority, ClientVerifier, NodeVerifier, Trust, PROVIDER};
 use super::{Policy, Session};
-use crate::limits::tls::AUTHORITIES_MAX;
 use crate::net::port::Port;
 use crate::net::stream::Stream;
 
@@ -56,7 +56,7 @@ impl Credentials {
     pub fn renewed(&self, material: Material) -> Credentials {
         let (new, mut trust) = (&material.trust, material.trust.clone());
         let former = self.trust.authorities.iter().filter(|authority| !new.authorities.contains(authority));
-        trust.authorities.extend(former.take(sabotage!(FormerAuthorityDropped, AUTHORITIES_MAX, 0)).cloned());
+        trust.authorities.extend(former.take(engine::sabotage!(FormerAuthorityDropped, AUTHORITIES_MAX, 0)).cloned());
         if trust.authorities.len() > new.authorities.len() {
             let lists = self.trust.revocations.iter().chain(&self.newer_lists);
             trust

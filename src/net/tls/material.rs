@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::slice;
 use std::sync::Arc;
 
+use engine::limits::tls::{AUTHORITIES_MAX, CHAIN_BYTES_MAX};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, DnsName, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error};
@@ -13,7 +14,6 @@ use super::pem::{FileError, PemFile};
 use super::revocations::Revocations;
 use super::verifier::{verify_issued, Authority, NodeVerifier, Trust, PROVIDER};
 use super::{words, Files};
-use crate::limits::tls::{AUTHORITIES_MAX, CHAIN_BYTES_MAX};
 
 /// The bytes of all files. Comparing them finds every change: in place, by a rename, or behind a link.
 #[derive(PartialEq, Eq)]

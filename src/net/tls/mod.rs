@@ -75,7 +75,7 @@ pub fn begins(speech: Speech, first_bytes: &[u8]) -> Option<bool> {
     match (speech, first_bytes) {
         (_, []) | (Speech::Frames, [HANDSHAKE] | [HANDSHAKE, _]) => None,
         // A HELLO begins with its length, which is below 65,536. In TLS the third byte is the minor version.
-        (Speech::Frames, [HANDSHAKE, _, third, ..]) => Some(sabotage!(FirstByteMeansTls, *third != 0, true)),
+        (Speech::Frames, [HANDSHAKE, _, third, ..]) => Some(engine::sabotage!(FirstByteMeansTls, *third != 0, true)),
         (_, [first, ..]) => Some(*first == HANDSHAKE),
     }
 }

@@ -5,9 +5,8 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use engine::limits::tls::FILE_BYTES_MAX;
 use rustls::pki_types::pem::PemObject;
-
-use crate::limits::tls::FILE_BYTES_MAX;
 
 /// Why a file cannot be used. It never quotes the contents, which may be a key.
 #[derive(Clone, Debug, PartialEq, Eq)]

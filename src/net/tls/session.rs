@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind, IoSlice, Read as _, Write as _};
 use std::sync::Arc;
 use std::{fmt, mem};
 
+use engine::limits::tls::{CHUNK_BYTES, HANDSHAKE_BYTES_MAX, RECORD_BYTES_MAX};
 use mio::net::TcpStream;
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -16,7 +17,6 @@ use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, Unbuffered
 use rustls::{ClientConfig, CommonState, ServerConfig};
 
 use super::certificate;
-use crate::limits::tls::{CHUNK_BYTES, HANDSHAKE_BYTES_MAX, RECORD_BYTES_MAX};
 use crate::net::stream::{read_once, Received};
 
 thread_local! {
@@ -113,7 +113,7 @@ impl Session {
                 return Err(invalid(format!("the handshake is longer than {HANDSHAKE_BYTES_MAX} bytes")));
             }
             match self.read(self.allowance, &mut [])?.0 {
-                Received::More(n) | Received::All(n) => self.allowance -= sabotage!(HandshakeUnbounded, n, 0),
+                Received::More(n) | Received::All(n) => self.allowance -= engine::sabotage!(HandshakeUnbounded, n, 0),
                 Received::Nothing => break,
                 Received::End => return Err(io::Error::new(ErrorKind::UnexpectedEof, "closed during the handshake")),
             }
@@ -135,8 +135,8 @@ impl Session {
         // Enough to complete a record, and so little that at most one record's worth is left over.
         let wanted = into.len().clamp(RECORD_BYTES_MAX - self.partial.len(), CHUNK_BYTES);
         let (read, n) = self.read(wanted, into)?;
-        let has_more =
-            sabotage!(DecryptedIsForgotten, !self.pending.plaintext.is_empty(), false) || self.pending.is_closed;
+        let has_more = engine::sabotage!(DecryptedIsForgotten, !self.pending.plaintext.is_empty(), false)
+            || self.pending.is_closed;
         Ok(match read {
             Received::All(_) if !has_more => Received::All(n),
             Received::All(_) | Received::More(_) => Received::More(n),

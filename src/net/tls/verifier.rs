@@ -137,7 +137,7 @@ impl NodeVerifier {
         now: UnixTime,
     ) -> Result<(), Error> {
         verify_issued(&self.trust.authorities, own, intermediates, now)?;
-        if !sabotage!(AnyCertificateIsNode, certificate::has_dns_name(own, self.cluster_name.as_ref()), true) {
+        if !engine::sabotage!(AnyCertificateIsNode, certificate::has_dns_name(own, self.cluster_name.as_ref()), true) {
             return Err(CertificateError::NotValidForName.into());
         }
         self.trust.refuse_revoked(own, intermediates)

@@ -2,15 +2,15 @@
 
 use std::sync::{Arc, OnceLock};
 
+use engine::mailbox::Parking;
+use engine::time::Time;
 use protocol::UserId;
 
-use crate::mailbox::Parking;
 use crate::net::http::{Answer, Basic, Request, Status};
 use crate::net::sockets::Key;
 use crate::net::stream::Stream;
 use crate::server::passwords::{caller_of, Attempt, Verdict};
 use crate::server::process::{Process, BARRED};
-use crate::time::Time;
 
 /// The admin port's requests that wait for the passwords thread; probes are answered meanwhile.
 pub(super) struct Logins {

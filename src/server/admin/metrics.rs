@@ -2,19 +2,18 @@
 
 use std::fmt::{Display, Write as _};
 
+use engine::metrics::{Counter, Measure, Metrics, Unit};
+use engine::time::Time;
 use protocol::reply::Build;
 
-use super::super::build::build;
 use super::super::numbers::{Kind, Value, TABLE};
 use super::super::process::Process;
-use crate::metrics::{Counter, Measure, Metrics, Unit};
-use crate::time::Time;
 
 /// The whole page.
 pub(super) fn text(process: &Process, now: Time) -> String {
     let mut page = Page { text: String::with_capacity(32 * 1024) };
     page.head("build_info", "gauge", "Always 1; the labels name version, commit and format versions.");
-    let _ = writeln!(page.text, "raftkv_build_info{{{}}} 1", build_labels(&build()));
+    let _ = writeln!(page.text, "raftkv_build_info{{{}}} 1", build_labels(&process.build));
     for row in TABLE {
         let (name, kind) = match row.kind {
             Kind::Gauge => (row.name.to_owned(), "gauge"),

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
+use engine::limits;
+use engine::time::{Span, Time};
 use protocol::reply::NodeStatus;
 
 use super::super::gauges::Gauges;
 use super::super::process::Process;
 use super::metrics;
-use crate::limits;
 use crate::net::http::{Answer, Request, Status};
 use crate::net::port::Port;
 use crate::net::stream::{Origin, Stream};
 use crate::net::tls::{Mode, Policy};
-use crate::time::{Span, Time};
 
 /// Everything the pages read.
 pub(super) struct Pages {
@@ -59,7 +59,7 @@ impl Pages {
 /// Probes are open to all. The other pages ask of the transport what the port for clients asks (C-63).
 fn refusal(path: &str, port: Port, origin: Origin<'_>, policy: Option<&Policy>) -> Option<Answer> {
     let (status, why) = match origin {
-        _ if sabotage!(ProbesNeedCertificate, matches!(path, "/livez" | "/readyz"), false) => return None,
+        _ if engine::sabotage!(ProbesNeedCertificate, matches!(path, "/livez" | "/readyz"), false) => return None,
         _ if port == Port::Probes => (Status::NotFound, "there are /livez and /readyz"),
         Origin::Plain if policy?.mode == Mode::Require => (Status::Forbidden, "this page needs https"),
         Origin::Tls if policy?.requires_client_certs => (Status::Forbidden, "this page needs a client certificate"),
@@ -122,7 +122,7 @@ mod tests {
     #[cfg(feature = "sabotage")]
     #[test]
     fn sabotage_of_probes_is_noticed() {
-        use crate::sabotage::{must_fail, Bug};
+        use engine::sabotage::{must_fail, Bug};
         must_fail(c63_probes_are_open_and_other_pages_follow_the_port_for_clients, Bug::ProbesNeedCertificate);
     }
 

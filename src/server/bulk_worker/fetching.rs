@@ -3,6 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use engine::node::fetch::Wanted;
+use engine::node::snapshots::SnapshotWorker;
+use engine::time::Time;
 use log::{debug, Level};
 use mio::event::Event;
 use mio::{Interest, Registry, Token};
@@ -12,10 +15,7 @@ use crate::net::patience::Patience;
 use crate::net::peer::{PeerConnection, Turn};
 use crate::net::stream::Stream;
 use crate::net::tls;
-use crate::node::fetch::Wanted;
-use crate::node::snapshots::SnapshotWorker;
 use crate::server::certificates::Certificates;
-use crate::time::Time;
 
 /// Readiness of the connection; token 1 is the thread's waker, the connections of those that fetch here lie above.
 const TOKEN: Token = Token(0);

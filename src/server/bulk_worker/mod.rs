@@ -1,5 +1,5 @@
 //! The thread for work that waits for the disk or takes long: an event loop of its own. Old log entries come first; then
-//! each task under way gets one step per turn: the next segment, the snapshots ([`crate::node::snapshots`]) and the sockets over
+//! each task under way gets one step per turn: the next segment, the snapshots ([`engine::node::snapshots`]) and the sockets over
 //! which they travel.
 
 mod fetching;
@@ -10,31 +10,32 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::kv::{Restored, Retired};
+use engine::mailbox::{Receiver, Sender};
+use engine::metrics::Counter;
+use engine::node::caller::Caller;
+use engine::node::old_entries;
+use engine::node::snapshots::SnapshotWorker;
+use engine::node::starts::Starts;
+use engine::raft::ReadLog;
+use engine::replica::{Input, NotTaken, Seen, TakeSnapshot};
+use engine::space::Space;
+use engine::time::{Span, Time};
+use engine::wal::{LogReader, Preparer, Wal};
+use log::warn;
+use mio::{Events, Poll};
+
 use super::peers::Fetcher;
 use super::process::Process;
 use super::threads::{spawn, Place};
 use super::wal_loop;
 use crate::background::{Background, Task};
-use crate::kv::{Restored, Retired};
-use crate::mailbox::{Receiver, Sender};
-use crate::metrics::Counter;
 use crate::net::peer::PeerConnection;
 use crate::net::sockets::WAKER;
-use crate::node::caller::Caller;
-use crate::node::old_entries;
-use crate::node::snapshots::SnapshotWorker;
-use crate::node::starts::Starts;
-use crate::raft::ReadLog;
-use crate::replica::{Input, NotTaken, Seen, TakeSnapshot};
 use crate::restore::damaged;
-use crate::space::Space;
 use crate::system;
-use crate::time::{Span, Time};
-use crate::wal::{LogReader, Preparer, Wal};
 pub(super) use fetching::Fetch;
 use fetching::Fetching;
-use log::warn;
-use mio::{Events, Poll};
 use rooms::Rooms;
 use serving::{Asker, Serving};
 

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
+use engine::limits;
+use engine::node::room::{demand, fits_snapshot};
+use engine::node::snapshots::{Shared, SnapshotWorker};
+use engine::replica::Input;
+use engine::snapshot::Snapshots;
+use engine::space::{Demand, Found, Space};
+use engine::time::{Span, Time};
+use engine::wal::Preparer;
 use log::{info, warn};
 use protocol::message::Room;
 
 use crate::background::Task;
-use crate::limits;
-use crate::node::room::{demand, fits_snapshot};
-use crate::node::snapshots::{Shared, SnapshotWorker};
-use crate::replica::Input;
 use crate::server::process::Process;
-use crate::snapshot::Snapshots;
-use crate::space::{Demand, Found, Space};
-use crate::time::{Span, Time};
-use crate::wal::Preparer;
 
 /// The disk's room, and who is told of it.
 pub(crate) struct Rooms {

@@ -3,23 +3,23 @@
 use std::io;
 use std::sync::Arc;
 
+use engine::limits;
+use engine::node::caller::Caller;
+use engine::node::serve;
+use engine::node::snapshots::SnapshotWorker;
+use engine::replica::Published;
+use engine::time::Time;
 use log::{warn, Level};
 use mio::event::Event;
 use mio::Registry;
 use protocol::NodeId;
 
-use crate::limits;
 use crate::logging::complaints::Complaints;
 use crate::net::accept::Listeners;
 use crate::net::patience::Patience;
 use crate::net::peer::{PeerConnection, Turn};
 use crate::net::sockets::{Key, Socket, Sockets};
 use crate::net::stream::Stream;
-use crate::node::caller::Caller;
-use crate::node::serve;
-use crate::node::snapshots::SnapshotWorker;
-use crate::replica::Published;
-use crate::time::Time;
 
 /// All of them.
 pub(crate) struct Serving {

@@ -4,22 +4,22 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use client::{FetchError, SnapshotFetch};
+use engine::disk::{Disk, VirtualDisk};
+use engine::kv::{Contents, Store};
+use engine::limits;
+use engine::metrics::Metrics;
+use engine::node::fetch::Wanted;
+use engine::node::snapshots::SnapshotOptions;
+use engine::replica::FetchSnapshot;
+use engine::snapshot::{self, Progress, Snapshots, Summary, Taker};
 use protocol::command::Command;
 use protocol::format::{Format, Hello, HelloReply, Purpose};
 use protocol::snapshot::GoneReason;
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, LogTime, NodeId, Position, Term};
 
 use super::*;
-use crate::disk::{Disk, VirtualDisk};
-use crate::kv::{Contents, Store};
-use crate::limits;
-use crate::metrics::Metrics;
 use crate::net::peer::PeerConnection;
 use crate::net::stream::Stream;
-use crate::node::fetch::Wanted;
-use crate::node::snapshots::SnapshotOptions;
-use crate::replica::FetchSnapshot;
-use crate::snapshot::{self, Progress, Snapshots, Summary, Taker};
 
 const CLUSTER: ClusterId = ClusterId(7);
 const FROM: NodeId = NodeId(0);
@@ -193,7 +193,7 @@ impl Rig {
                     strangers.push(PeerConnection::new(Stream::from_std(stream)));
                 }
                 for socket in strangers.extract_if(.., greeted) {
-                    let client = Asker::Client(Default::default(), crate::replica::Published::new(Time(0)).into());
+                    let client = Asker::Client(Default::default(), engine::replica::Published::new(Time(0)).into());
                     self.serving.add(system::now(), client, socket, &mut self.sender);
                 }
                 self.polls[0].poll(&mut events, Some(Duration::from_millis(1))).expect("it polls");

@@ -7,22 +7,22 @@ mod redis;
 #[cfg(test)]
 mod tests;
 
+use engine::limits;
+use engine::metrics::Counter;
+use engine::node::receipt::What;
+use engine::node::replies;
+use engine::node::requests::{self, Answer, Owed, Permitted, Taken};
+use engine::replica::{Completion, ConnectionId};
+use engine::time::{Span, Time};
 use log::debug;
 use protocol::{FrameError, Kind};
 
 use super::{process, IoLoop};
-use crate::limits;
-use crate::metrics::Counter;
 use crate::net::connection::{Connection, Filled};
 use crate::net::sockets::{Key, Socket};
 use crate::net::stream::Stream;
-use crate::node::receipt::What;
-use crate::node::replies;
-use crate::node::requests::{self, Answer, Owed, Permitted, Taken};
-use crate::replica::{Completion, ConnectionId};
 use crate::server::passwords::caller_of;
 use crate::system;
-use crate::time::{Span, Time};
 pub(super) use backlog::Backlog;
 pub(super) use logins::Verdicts;
 
@@ -31,7 +31,7 @@ pub(super) struct Client {
     pub(super) connection: Connection,
     stage: Stage,
     /// Of a connection at a Redis port.
-    pub(super) redis: Option<Box<crate::node::redis::Client>>,
+    pub(super) redis: Option<Box<engine::node::redis::Client>>,
     /// A Redis client's socket was found empty, and no event has come since: a command that goes on after its wait need not read it.
     pub(super) is_drained: bool,
     opened: Time,

@@ -1,5 +1,8 @@
 //! Replies that only the process can give: its status, its log levels, why it took no snapshot.
 
+use engine::node::replies;
+use engine::node::requests::SnapshotEnd;
+use engine::time::Time;
 use log::info;
 use protocol::reply::{Reason, ReplyBody, Status};
 use protocol::request::LogLevel;
@@ -7,10 +10,7 @@ use protocol::{Index, RequestId};
 
 use crate::background::Task;
 use crate::logging;
-use crate::node::replies;
-use crate::node::requests::SnapshotEnd;
 use crate::server::process::Process;
-use crate::time::Time;
 
 /// This node's status.
 pub(super) fn status(now: Time, out: &mut Vec<u8>, request: RequestId, process: &Process) {

@@ -3,16 +3,16 @@
 use std::io;
 use std::sync::Arc;
 
+use engine::kv::Reader;
+use engine::mailbox::Receiver;
+use engine::node::caller::Caller;
 use mio::Poll;
 
 use super::{IoLoop, Source};
-use crate::kv::Reader;
-use crate::mailbox::Receiver;
 use crate::net::accept::Listeners;
 use crate::net::peer::PeerConnection;
 use crate::net::port::Port;
 use crate::net::stream::Stream;
-use crate::node::caller::Caller;
 use crate::server::handshakes;
 use crate::server::process::Process;
 use crate::server::raft_loop::{Completions, IoLink, Requests};

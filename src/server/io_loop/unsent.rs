@@ -1,7 +1,8 @@
 //! Which connections of a loop have replies to send, and what all of them owe together.
 
+use engine::limits;
+
 use super::clients::Client;
-use crate::limits;
 use crate::net::sockets::Key;
 
 /// Counted whenever a connection's replies grow, are sent, or are given up with it.
@@ -56,6 +57,7 @@ impl Unsent {
 mod tests {
     use std::io::Read as _;
 
+    use engine::time::Time;
     use mio::net::TcpListener;
 
     use super::*;
@@ -63,7 +65,6 @@ mod tests {
     use crate::net::port::Port;
     use crate::net::sockets::Sockets;
     use crate::net::stream::Stream;
-    use crate::time::Time;
 
     #[test]
     fn what_is_owed_is_counted_until_it_is_sent_or_given_up() {

@@ -1,16 +1,16 @@
-//! The first frames of a connection between nodes, as bytes. What they decide: [`crate::node::links`].
+//! The first frames of a connection between nodes, as bytes. What they decide: [`engine::node::links`].
 
+use engine::limits;
+use engine::node::links::Stage;
+use engine::replica::Replica;
+use engine::time::Time;
 use protocol::format::{Hello, HelloReply, Purpose, Refusal};
 use protocol::{frame, Frame};
 
 use super::{note, Peers, Wrong};
-use crate::limits;
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::sockets::Key;
-use crate::node::links::Stage;
-use crate::replica::Replica;
-use crate::time::Time;
 
 impl Peers {
     /// What the other side says before it is admitted. False: there is no whole frame yet.

@@ -1,11 +1,11 @@
 //! Watches one peer's replication: one append at a time, from its being queued to the peer's word that it is durable there.
 
+use engine::metrics::{Measure, Recorder};
+use engine::time::Time;
 use protocol::message::{Envelope, Message};
 use protocol::{Index, Term};
 
 use super::super::system;
-use crate::metrics::{Measure, Recorder};
-use crate::time::Time;
 
 /// What is watched of one peer.
 pub(super) struct Watch {

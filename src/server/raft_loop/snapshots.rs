@@ -3,16 +3,16 @@
 use std::io;
 use std::net::SocketAddr;
 
+use engine::metrics::Counter;
+use engine::node::fetch::Wanted;
+use engine::replica::{Effects, FetchSnapshot, Input};
+use engine::time::Time;
 use log::info;
 use protocol::NodeId;
 
 use super::RaftLoop;
-use crate::metrics::Counter;
-use crate::node::fetch::Wanted;
-use crate::replica::{Effects, FetchSnapshot, Input};
 use crate::server::bulk_worker::{Fetch, Job};
 use crate::server::names::{LookUp, Purpose};
-use crate::time::Time;
 
 impl RaftLoop {
     /// What the bulk worker is to do.

@@ -5,14 +5,15 @@ use std::collections::VecDeque;
 use std::io::Write as _;
 use std::sync::Arc;
 
+use engine::kv::Changes;
+use engine::limits;
+use engine::node::requests::{Answer, Connection, RequestTable};
+use engine::replica::Completion;
+use engine::time::{Span, Time};
+
 use super::{id_of, key_of, Client, IoLoop};
-use crate::kv::Changes;
-use crate::limits;
 use crate::net::sockets::Key;
-use crate::node::requests::{Answer, Connection, RequestTable};
-use crate::replica::Completion;
 use crate::system;
-use crate::time::{Span, Time};
 
 /// Watches and connections that wait for their turn. It holds no changes: those stay in the history until they are written (C-47).
 #[derive(Default)]
@@ -97,7 +98,7 @@ impl IoLoop {
                 continue;
             };
             let has_room = owed.has_room(connection.outgoing.unsent() + staged.len(), unsent.is_spent()); // C-47
-            let has_room = sabotage!(UnreadWatchIsTold, has_room, true);
+            let has_room = engine::sabotage!(UnreadWatchIsTold, has_room, true);
             table.answer(answer, &mut Connection { id: id_of(key), owed, out: staged }, has_room, &pinned, batch);
         }
     }

@@ -1,19 +1,19 @@
 //! The first frame of a client: who is welcome, and who has come to the wrong port.
 
+use engine::metrics::Counter;
+use engine::node::greeting::greet_client;
+use engine::time::Time;
 use protocol::format::{Hello, HelloReply, Purpose, Refusal};
 use protocol::reply::Reason;
 use protocol::ClusterId;
 
 use super::{Stage, Stopped};
-use crate::metrics::Counter;
 use crate::net::connection::Connection;
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::sockets::Key;
-use crate::node::greeting::greet_client;
 use crate::server::io_loop::IoLoop;
 use crate::server::process::BARRED;
-use crate::time::Time;
 
 impl IoLoop {
     /// The first frame, which must be a HELLO. None: it is answered, and more may follow.

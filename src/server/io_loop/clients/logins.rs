@@ -1,18 +1,18 @@
 //! Logins of an io loop's clients (C-62), the bounds on those that have not logged in, and who may save a snapshot.
 
 use crossbeam_channel::{Receiver, Sender};
+use engine::audit::Audited;
+use engine::kv::Users;
+use engine::limits;
+use engine::node::replies;
+use engine::node::requests::{deny, kind_of, Heard, Login, Needs};
+use engine::time::{Span, Time};
 use protocol::reply::{Reason, Status};
 use protocol::RequestId;
 
 use super::{Client, IoLoop, Stage, Stopped};
-use crate::audit::Audited;
-use crate::kv::Users;
-use crate::limits;
 use crate::net::sockets::Key;
-use crate::node::replies;
-use crate::node::requests::{deny, kind_of, Heard, Login, Needs};
 use crate::server::passwords::{Attempt, Verdict};
-use crate::time::{Span, Time};
 
 /// Verdicts on their way back from the passwords thread; at most one per login that waited there.
 pub(in crate::server::io_loop) struct Verdicts {

@@ -1,18 +1,18 @@
 //! Reading the connections of the Redis ports. Accepting, pausing, sending and closing are those of all clients.
 
+use engine::limits;
+use engine::metrics::Counter;
+use engine::node::redis::{Mode, Step, Turn};
+use engine::node::requests;
+use engine::time::Time;
 use log::debug;
 
 use super::{id_of, Client, IoLoop, Stage};
-use crate::limits;
-use crate::metrics::Counter;
 use crate::net::connection::{Connection, Filled};
 use crate::net::port::Port;
 use crate::net::sockets::Key;
-use crate::node::redis::{Mode, Step, Turn};
-use crate::node::requests;
 use crate::server::process::BARRED;
 use crate::system;
-use crate::time::Time;
 
 impl IoLoop {
     /// Makes a new connection a Redis client if it came in at such a port. It need not greet.

@@ -5,6 +5,8 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use engine::kv::Store;
+use engine::replica::{History, Published, Request};
 use mio::Events;
 use protocol::command::Command;
 use protocol::format::Hello;
@@ -13,12 +15,10 @@ use protocol::watch::{self, Watch};
 use protocol::{Index, NodeId, RequestId};
 
 use super::*;
-use crate::kv::Store;
 use crate::logging;
 use crate::net::accept::Listeners;
 use crate::net::listen::ListenAt;
 use crate::net::port::Port;
-use crate::replica::{History, Published, Request};
 use crate::server::io_loop::IoThreads;
 use crate::server::process::Process;
 use crate::server::raft_loop::IoLink;
@@ -38,7 +38,7 @@ struct Rig {
 impl Rig {
     fn new() -> Rig {
         let published = Arc::new(Published::new(system::now()));
-        let process = Arc::new(Process::new(settings(), system::now(), published, 1_000));
+        let process = Arc::new(Process::new(settings(), crate::server::build("test"), system::now(), published, 1_000));
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         listener.set_nonblocking(true).expect("a listener");
         let address = listener.local_addr().expect("an address");
@@ -152,7 +152,7 @@ fn settings() -> Config {
         join: Vec::new(),
         replace_lost_after: None,
         is_level_held: false,
-        reads_by: crate::replica::ReadsBy::Round,
+        reads_by: engine::replica::ReadsBy::Round,
         listen_client: nowhere.clone(),
         listen_peer: nowhere,
         listen_admin: None,
@@ -231,6 +231,6 @@ fn c47_a_client_that_does_not_read_is_sent_nothing_and_misses_nothing() {
 #[cfg(feature = "sabotage")]
 #[test]
 fn sabotage_of_slow_watchers_is_noticed() {
-    use crate::sabotage::{must_fail, Bug};
+    use engine::sabotage::{must_fail, Bug};
     must_fail(c47_a_client_that_does_not_read_is_sent_nothing_and_misses_nothing, Bug::UnreadWatchIsTold);
 }

@@ -12,7 +12,7 @@ const LOOKS: usize = 4;
 /// One thread's: bytes lie one behind the other in blocks of [`ARENA_BYTES`]. A block whose contents were all dropped, by
 /// whichever threads, is filled again.
 #[derive(Debug, Default)]
-pub(crate) struct Arena {
+pub struct Arena {
     /// Being filled.
     block: Option<BytesMut>,
     /// Filled, oldest first; each knows whether anything in it is held.
@@ -24,7 +24,7 @@ pub(crate) struct Arena {
 impl Arena {
     /// Copies bytes out of a read buffer: small ones into a block, so that they pin neither the buffer nor an allocation
     /// of their own (C-27).
-    pub(crate) fn keep(&mut self, bytes: &[u8]) -> Bytes {
+    pub fn keep(&mut self, bytes: &[u8]) -> Bytes {
         if bytes.len() > COPIED_COMMAND_BYTES_MAX {
             return Bytes::copy_from_slice(bytes);
         }
@@ -39,7 +39,7 @@ impl Arena {
     }
 
     /// Call it about once a second: of the blocks that lie free, as many stay as were begun since the last call, and one.
-    pub(crate) fn settle(&mut self) {
+    pub fn settle(&mut self) {
         let most = std::mem::take(&mut self.begun) + 1;
         let mut free = 0;
         self.filled.retain_mut(|block| {
@@ -50,7 +50,7 @@ impl Arena {
     }
 
     /// Keeps nothing: blocks are freed when the last of what lies in them is dropped.
-    pub(crate) fn release(&mut self) {
+    pub fn release(&mut self) {
         *self = Arena::default();
     }
 

@@ -16,7 +16,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use raftkv::pool::{Cache, Heap};
+use raftkv_engine::pool::{Cache, Heap};
 use rustix::time::{clock_gettime, ClockId};
 
 const BLOCKS: usize = 4_000_000;

@@ -14,12 +14,13 @@
 use std::fs;
 use std::time::Duration;
 
-use crossbeam_skiplist::SkipMap;
 use protocol::command::Command;
 use protocol::Index;
-use raftkv::kv::Store;
-use raftkv::random::SplitMix64;
+use raftkv_engine::kv::Store;
+use raftkv_engine::random::SplitMix64;
 use rustix::time::{clock_gettime, ClockId};
+
+use crossbeam_skiplist::SkipMap;
 
 /// Operations of each phase after the inserts.
 const OPERATIONS: u64 = 1_000_000;

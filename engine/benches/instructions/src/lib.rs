@@ -2,7 +2,7 @@
 //! checks), and to be timed (`cargo bench --package raftkv-instructions`).
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark wires threads' parts by hand")]
 
-#[path = "../../../tests/redis/rig.rs"]
+#[path = "../../../../tests/redis/rig.rs"]
 mod rig;
 
 use std::hint::black_box;
@@ -10,6 +10,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use engine::disk::{Disk, VirtualDisk};
+use engine::kv::sessions::Origin;
+use engine::kv::Store;
+use engine::mailbox::{link, Parking, ThreadPark};
+use engine::metrics::{Measure, Metrics};
+use engine::pool::Pool;
+use engine::random::SplitMix64;
+use engine::resp::{Bounds, Parsed, Parser};
+use engine::wal::{Options, Wal};
 use protocol::command::Command;
 use protocol::format::{Format, Member};
 use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
@@ -18,15 +27,6 @@ use protocol::{
     frame, Chain, ClusterId, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position,
     RequestId, Sequence, SessionId, Term,
 };
-use raftkv::disk::{Disk, VirtualDisk};
-use raftkv::kv::sessions::Origin;
-use raftkv::kv::Store;
-use raftkv::mailbox::{link, Parking, ThreadPark};
-use raftkv::metrics::{Measure, Metrics};
-use raftkv::pool::Pool;
-use raftkv::random::SplitMix64;
-use raftkv::resp::{Bounds, Parsed, Parser};
-use raftkv::wal::{Options, Wal};
 
 /// Commands of one entry's batch, items of a mailbox's batch, entries of a group.
 const BATCH: u64 = 16;

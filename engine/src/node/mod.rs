@@ -2,7 +2,7 @@
 //! `server` carries it out with threads and sockets, the simulator with virtual ones.
 #![forbid(unsafe_code)]
 
-pub(crate) mod arena;
+pub mod arena;
 mod backups;
 pub mod caller;
 pub mod checks;

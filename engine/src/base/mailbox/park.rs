@@ -11,15 +11,6 @@ pub trait Wake: Send + Sync {
     fn wake(&self);
 }
 
-impl Wake for mio::Waker {
-    fn wake(&self) {
-        if let Err(error) = mio::Waker::wake(self) {
-            // The eventfd cannot be written: the sleeper would never notice, and nothing can be done about it here.
-            panic!("a thread cannot be woken: {error}");
-        }
-    }
-}
-
 /// Whether one thread sleeps, and how to wake it. One per sleeping thread; all its links share it.
 pub struct Parking {
     /// The thread sleeps or is about to.

@@ -10,6 +10,7 @@
 
 /// The honest expression, or the broken one if that bug is armed.
 #[cfg(not(feature = "sabotage"))]
+#[macro_export]
 macro_rules! sabotage {
     ($bug:ident: $broken:block) => {};
     ($bug:ident, $honest:expr, $broken:expr) => {
@@ -20,6 +21,7 @@ macro_rules! sabotage {
 
 /// The honest expression, or the broken one if that bug is armed.
 #[cfg(feature = "sabotage")]
+#[macro_export]
 macro_rules! sabotage {
     ($bug:ident: $broken:block) => {
         if $crate::sabotage::is_armed($crate::sabotage::Bug::$bug) $broken

@@ -45,7 +45,8 @@ impl PublishedUsers {
         }
     }
 
-    pub(crate) fn set(&self, users: Arc<Users>, are_foreseen: bool) -> KnownUsers {
+    /// Publishes the users, and returns a copy that is up to date.
+    pub fn set(&self, users: Arc<Users>, are_foreseen: bool) -> KnownUsers {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         *known = KnownUsers { users, are_foreseen, generation: known.generation + 1 };
         self.generation.store(known.generation, Ordering::Relaxed);

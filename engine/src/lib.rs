@@ -1,0 +1,24 @@
+//! The engine of raftkv: consensus, the log, the state machine, and a node's decisions around them.
+//!
+//! The engine opens no socket, starts no thread and reads no clock. Time, random numbers and the disk are arguments, so the server and
+//! the simulator drive the same code. `docs/architecture.md` is the map.
+
+#[cfg(all(feature = "sabotage", not(debug_assertions)))]
+compile_error!(
+    "the `sabotage` feature breaks promises on purpose and is for tests only: it cannot be built for release"
+);
+
+#[macro_use]
+mod base;
+
+pub mod audit;
+pub mod kv;
+pub mod node;
+pub mod raft;
+pub mod replica;
+pub mod resp;
+pub mod snapshot;
+pub mod space;
+pub mod wal;
+
+pub use base::{disk, exit, limits, mailbox, marks, metrics, pool, random, sabotage, seccomp, time};

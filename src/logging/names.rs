@@ -1,0 +1,51 @@
+//! Logger names. Users filter by `raftkv::raft` and `raftkv::disk`, whichever crate or folder holds that module.
+
+use engine::limits::LOG_NAME_BYTES_MAX;
+
+use super::record::prefix;
+
+/// The beginning of the names of all our loggers.
+pub(super) const OWN: &str = "raftkv";
+
+/// Space for a name that differs from its module's path. It lives on the stack, because logging must not allocate.
+pub(super) struct NameBuffer([u8; LOG_NAME_BYTES_MAX]);
+
+impl NameBuffer {
+    pub(super) fn new() -> NameBuffer {
+        NameBuffer([0; LOG_NAME_BYTES_MAX])
+    }
+
+    /// The name that users know for the module with this path.
+    pub(super) fn name_of<'a>(&'a mut self, path: &'a str) -> &'a str {
+        let Some(module) = path.strip_prefix("raftkv_engine") else { return path };
+        let module = prefix(module.strip_prefix("::base").unwrap_or(module), LOG_NAME_BYTES_MAX - OWN.len());
+        let name = &mut self.0[..OWN.len() + module.len()];
+        name[..OWN.len()].copy_from_slice(OWN.as_bytes());
+        name[OWN.len()..].copy_from_slice(module.as_bytes());
+        std::str::from_utf8(name).expect("both parts are text")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn module_of<T>() -> &'static str {
+        std::any::type_name::<T>().rsplit_once("::").expect("a type is in a module").0
+    }
+
+    #[test]
+    fn modules_of_the_engine_are_named_like_those_of_the_server() {
+        for (path, name) in [
+            (module_of::<engine::audit::Audited>(), "raftkv::audit"),
+            (module_of::<engine::raft::Raft>(), "raftkv::raft"),
+            (module_of::<engine::disk::Disk>(), "raftkv::disk"),
+            (module_of::<NameBuffer>(), "raftkv::logging::names"),
+            ("mio::poll", "mio::poll"),
+        ] {
+            assert_eq!(NameBuffer::new().name_of(path), name);
+        }
+        let long = format!("raftkv_engine::{}", "é".repeat(200));
+        assert!(NameBuffer::new().name_of(&long).len() <= LOG_NAME_BYTES_MAX);
+    }
+}
