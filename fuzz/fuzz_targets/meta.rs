@@ -1,7 +1,4 @@
 #![no_main]
 
-#[path = "../targets/mod.rs"]
-#[allow(dead_code, reason = "each binary runs one of them")]
-mod targets;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| targets::meta(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| support::fuzz::meta(data));

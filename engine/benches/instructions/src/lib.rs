@@ -2,9 +2,6 @@
 //! checks), and to be timed (`cargo bench --package raftkv-instructions`).
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark wires threads' parts by hand")]
 
-#[path = "../../../../tests/redis/rig.rs"]
-mod rig;
-
 use std::hint::black_box;
 use std::path::Path;
 use std::sync::Arc;
@@ -27,6 +24,7 @@ use protocol::{
     frame, Chain, ClusterId, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position,
     RequestId, Sequence, SessionId, Term,
 };
+use support::{resp, rig};
 
 /// Commands of one entry's batch, items of a mailbox's batch, entries of a group.
 const BATCH: u64 = 16;
@@ -126,7 +124,7 @@ fn entry_header() -> Run {
 
 /// A SET cut out of its packet, and its arguments.
 fn resp_parse() -> Run {
-    let (bytes, mut parser, mut scratch) = (rig::encode(&[b"SET", &key(7), &VALUE]), Parser::default(), Vec::new());
+    let (bytes, mut parser, mut scratch) = (resp::encode(&[b"SET", &key(7), &VALUE]), Parser::default(), Vec::new());
     let bounds = Bounds { argument_bytes: 1 << 20, command_bytes: 1 << 20 };
     Box::new(move |times| {
         for _ in 0..times {
@@ -140,15 +138,15 @@ fn resp_parse() -> Run {
 
 /// From the packet to the reply, sixteen in a packet, with a store of one key in the replica's place.
 fn redis(command: &[&[u8]]) -> Run {
-    let (mut rig, packet) = (rig::Rig::new(), rig::encode(command).repeat(BATCH as usize));
-    rig.send(0, &rig::encode(&[b"SET", &key(7), &VALUE]));
+    let (mut rig, packet) = (rig::Rig::new(), resp::encode(command).repeat(BATCH as usize));
+    rig.send(0, &resp::encode(&[b"SET", &key(7), &VALUE]));
     Box::new(move |times| (0..times / BATCH).for_each(|_| _ = black_box(rig.send(0, &packet))))
 }
 
 /// Pipelined SETs of different keys, which share entries.
 fn redis_series() -> Run {
     let mut rig = rig::Rig::new();
-    let packet: Vec<u8> = (0..BATCH).flat_map(|number| rig::encode(&[b"SET", &key(number), &VALUE])).collect();
+    let packet: Vec<u8> = (0..BATCH).flat_map(|number| resp::encode(&[b"SET", &key(number), &VALUE])).collect();
     Box::new(move |times| (0..times / BATCH).for_each(|_| _ = black_box(rig.send(0, &packet))))
 }
 

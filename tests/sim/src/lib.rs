@@ -1,0 +1,50 @@
+//! A deterministic simulation of whole clusters: the real replica, log, state machine, codec and client machine run on one thread, with a
+//! virtual network, virtual disks and virtual time. Every run follows from its seed.
+//!
+//! `main.rs` is the simulator as a command, and `docs/testing.md` its manual. [`hunt`] shows that it can fail: it has to find planted bugs.
+#![allow(missing_docs, reason = "nobody but the project's tests uses this crate")]
+
+mod checks;
+mod clients;
+mod clock;
+mod connections;
+mod counters;
+mod damage;
+mod ends;
+#[cfg(feature = "sabotage")]
+pub mod hunt;
+pub mod linearizability;
+mod model;
+mod nemesis;
+mod network;
+mod node;
+mod operation;
+mod oracle;
+mod peers;
+mod phases;
+pub mod profile;
+mod promises;
+mod queue;
+mod random;
+mod recorder;
+mod redis;
+pub mod runs;
+pub mod scenario;
+mod schedule;
+pub mod shrink;
+mod tenant;
+mod trace;
+mod transfers;
+mod watcher;
+mod wires;
+mod workload;
+mod world;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Whether every event is printed.
+pub static VERBOSE: AtomicBool = AtomicBool::new(false);
+
+fn verbose() -> bool {
+    VERBOSE.load(Ordering::Relaxed)
+}

@@ -1,0 +1,201 @@
+//! What the clients asked and were told, for the two linearizability checkers at the end of a seed.
+
+use engine::kv::{self, Executed, Outcome};
+use protocol::command::{Command, Operation};
+use protocol::reply::{Reason, Reply, ReplyBody, Status, Versioned};
+use protocol::transaction::{self, Comparison, Decided, Fact, StepResult};
+use protocol::Entry;
+
+use crate::ends::ENDING;
+use crate::linearizability::by_index::{self, Log};
+use crate::linearizability::history::{Action, Answer, Condition, Found, History, Lasts, Step};
+use crate::linearizability::wgl::{self, Verdict};
+use crate::oracle::violated;
+use crate::tenant::TENANT_KEY;
+
+/// Operations of one key that are searched; a longer history is cut where a key reaches it.
+const SEARCHED_PER_KEY: usize = 5_000;
+/// Steps of the search, for each key; a search that needs more is a failure.
+const STEPS_MAX: usize = 30_000_000;
+/// Steps of the search through all keys that end. Fewer, because each may keep a whole state in memory.
+const ENDING_STEPS_MAX: usize = 1_000_000;
+
+#[derive(Default)]
+pub struct Recorder {
+    history: History,
+}
+
+impl Recorder {
+    /// A client asks; returns the operation's number.
+    pub fn asked(&mut self, client: u32, action: Action) -> usize {
+        self.history.begin(client, action)
+    }
+
+    /// It asks again, after an unknown end, what may be executed more than once: each time is an operation of its own.
+    pub fn asked_again(&mut self, operation: usize) {
+        self.history.asked_again(operation);
+    }
+
+    pub fn answered(&mut self, operation: usize, reply: &Reply<'_>) {
+        let answer = answer(&self.history.operations[operation].action, reply);
+        self.history.answered(operation, Some(reply.header.revision.0), answer);
+    }
+
+    pub fn not_executed(&mut self, operation: usize) {
+        self.history.not_executed(operation);
+    }
+
+    /// At the end: the answers are explained by the log, and by some order that a search finds.
+    pub fn check(&self, log: &Log) {
+        let settled = by_index::check(&self.history, log).and_then(|()| by_index::settled(&self.history, log));
+        // Transactions join all keys that end, and no search bears hundreds of them with an unknown end: the log settles those.
+        let mut ending = settled.unwrap_or_else(|text| violated("linearizable by log index", u32::MAX, text));
+        ending.operations.retain(|operation| is_about_ends(&operation.action));
+        let mut plain = self.history.clone();
+        plain.operations.retain(|operation| !is_about_ends(&operation.action));
+        for (searched, steps_max) in [(plain.up_to(SEARCHED_PER_KEY), STEPS_MAX), (ending, ENDING_STEPS_MAX)] {
+            match wgl::check(&searched, steps_max) {
+                Verdict::Linearizable => {}
+                Verdict::Not(text) => violated("linearizable", u32::MAX, text),
+                Verdict::Undecided => violated("linearizable", u32::MAX, "the search was not finished"),
+            }
+        }
+    }
+}
+
+fn is_about_ends(action: &Action) -> bool {
+    action.concerns_lifetimes() || action.keys().iter().any(|key| key.starts_with(ENDING))
+}
+
+/// What a committed entry did to keys and leases, if it did anything but be a copy or come too late.
+pub fn executed(entry: &Entry, answered: kv::Reply) -> Option<Action> {
+    let kv::Reply::Executed(Executed { outcome, revision }) = answered else { return None };
+    let too_late = matches!(outcome, Outcome::SessionExpired | Outcome::Forgotten | Outcome::Never);
+    if too_late || revision != entry.header.id.index {
+        return None;
+    }
+    match Command::decode(&entry.body).expect("only commands are committed") {
+        Command::KeepLeases(leases) => Some(Action::Renew(leases.map(|lease| lease.0).collect())),
+        Command::RemoveEnded => Some(Action::Expire),
+        // Tenants check their own answers.
+        Command::Update { key: TENANT_KEY, .. } => None,
+        command => asked(&command),
+    }
+}
+
+/// A client's command as the checkers know it; none if it is about a session that only numbers writes.
+pub fn asked(command: &Command<'_>) -> Option<Action> {
+    match *command {
+        Command::Transaction(transaction) => Some(Action::Transaction {
+            conditions: transaction.conditions().map(condition).collect(),
+            then: transaction.then().map(step).collect(),
+            otherwise: transaction.otherwise().map(step).collect(),
+        }),
+        Command::OpenLease { ttl_ms } => Some(Action::Open { ttl_ms }),
+        Command::KeepLeases(mut leases) => leases.next().map(|lease| Action::KeepAlive(lease.0)),
+        Command::CloseLease { lease } => Some(Action::Close(lease.0)),
+        Command::Batch(_) => Some(Action::Batch(command.operations().map(|operation| single(&operation)).collect())),
+        _ => command.operation().as_ref().map(single),
+    }
+}
+
+fn condition(condition: transaction::Condition<'_>) -> Condition {
+    let (revision, equal) = match (condition.fact, condition.is) {
+        (Fact::Version(0), Comparison::Greater) => (0, false),
+        (Fact::Version(0), Comparison::Equal) => (0, true),
+        (Fact::Revision(revision), Comparison::Equal) => (revision.0, true),
+        other => unreachable!("no client asks for {other:?}"),
+    };
+    Condition { key: condition.key.into(), revision, equal }
+}
+
+fn step(step: transaction::Step<'_>) -> Step {
+    let action = match step.action {
+        transaction::Action::Change(operation) => single(&operation),
+        transaction::Action::Get { key } => Action::Get { key: key.into() },
+        other => unreachable!("no client asks for {other:?}"),
+    };
+    let lasts = match step.lasts {
+        transaction::Lasts::AsBefore => Lasts::AsBefore,
+        transaction::Lasts::Forever => Lasts::Forever,
+        transaction::Lasts::For(ms) => Lasts::For(ms),
+        transaction::Lasts::With(session) => Lasts::With(session.0),
+        other => unreachable!("no client asks for {other:?}"),
+    };
+    Step { action, lasts, may_be_refused: step.may_be_refused }
+}
+
+fn single(operation: &Operation<'_>) -> Action {
+    match *operation {
+        Operation::Put { key, value } => Action::Put { key: key.into(), value: value.into() },
+        Operation::Update { key, value } => Action::Update { key: key.into(), value: value.into() },
+        Operation::Remove { key } => Action::Remove { key: key.into() },
+        Operation::CompareAndSet { key, expected, value } => {
+            Action::CompareAndSet { key: key.into(), expected: expected.0, value: value.into() }
+        }
+        Operation::Increment { key, by } => Action::Increment { key: key.into(), by },
+    }
+}
+
+fn answer(action: &Action, reply: &Reply<'_>) -> Answer {
+    match (&reply.body, action) {
+        (ReplyBody::Value(versioned), _) => Answer::Found(found(versioned)),
+        (ReplyBody::Number(number), _) => Answer::Number(*number),
+        (ReplyBody::Page(page), _) => {
+            let items = page.items.iter().map(|item| (item.key.into(), found(&item.versioned))).collect();
+            Answer::Page { items, resume: page.view.map(|_| page.resume.into()) }
+        }
+        (ReplyBody::Refused(refused), Action::Batch(actions)) => {
+            let position = refused.position as usize;
+            let answer = Box::new(by_status(&actions[position], reply.header.status));
+            Answer::Refused { position, answer }
+        }
+        (ReplyBody::Refused(refused), Action::Transaction { .. }) => {
+            let why = match reply.header.reason {
+                Reason::OwnerEnded => Answer::Ended,
+                _ => by_status(action, reply.header.status),
+            };
+            Answer::Refused { position: refused.position as usize, answer: Box::new(why) }
+        }
+        (ReplyBody::Decided(Decided { held, results }), _) => {
+            Answer::Decided { held: *held, results: results.map(|results| results.map(result).collect()) }
+        }
+        (ReplyBody::Session(terms), _) => Answer::Opened(terms.id.0),
+        _ => by_status(action, reply.header.status),
+    }
+}
+
+fn result(result: StepResult<'_>) -> Answer {
+    match result {
+        StepResult::Created => Answer::Created,
+        StepResult::Updated => Answer::Updated,
+        StepResult::Removed => Answer::Removed,
+        StepResult::Number { sum, .. } => Answer::Number(sum),
+        StepResult::Found { versioned, .. } => Answer::Found(found(&versioned)),
+        StepResult::Missing => Answer::NotFound,
+        StepResult::Exists => Answer::Exists,
+        StepResult::Mismatch(_) | StepResult::NotANumber | StepResult::Overflow => Answer::Mismatch,
+        other => unreachable!("no step of a client brings {other:?}"),
+    }
+}
+
+fn by_status(action: &Action, status: Status) -> Answer {
+    match (status, action) {
+        (Status::Exists, _) => Answer::Exists,
+        (Status::NotFound, _) => Answer::NotFound,
+        (Status::ConditionFailed, _) => Answer::Mismatch,
+        (_, Action::Batch(_) | Action::KeepAlive(_) | Action::Close(_)) => Answer::Done,
+        (_, Action::Remove { .. }) => Answer::Removed,
+        (Status::Created, _) => Answer::Created,
+        _ => Answer::Updated,
+    }
+}
+
+fn found(versioned: &Versioned<'_>) -> Found {
+    Found {
+        value: versioned.value.into(),
+        revision: Some(versioned.revision.0),
+        create_revision: Some(versioned.create_revision.0),
+        version: Some(versioned.version),
+    }
+}

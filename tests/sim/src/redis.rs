@@ -1,0 +1,159 @@
+//! A Redis client at each node's plain port (C-65, C-67 to C-69, C-75). It pipelines SET and GET of two keys through the shipped front end.
+//! Each value is written once, so the log tells where its write stands, and every reply is checked against that.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use engine::kv::Pinned;
+use engine::node::caller::Caller;
+use engine::node::redis::{Client, FrontEnd, Mode, Settings, Shared, Step, Turn};
+use engine::node::requests::{Answer, Connection, Owed, RequestTable};
+use engine::replica::{ConnectionId, Request};
+use engine::time::{Span, Time};
+use support::resp;
+
+use crate::oracle::{violated, Oracle};
+use crate::random::Random;
+
+/// No other connection has this slot.
+pub const CONNECTION: ConnectionId = ConnectionId { slot: u32::MAX, generation: 0 };
+/// Behind the keys of the other clients.
+const KEYS: [&str; 2] = ["~~r", "~~s"];
+const PAUSE: Span = Span::millis(300);
+const COMMANDS_PER_PACKET_MAX: u64 = 5;
+
+pub struct RedisClient {
+    front: FrontEnd,
+    client: Client,
+    owed: Owed,
+    random: Random,
+    /// Sent, and not taken by the front end yet.
+    input: Vec<u8>,
+    /// Replies that are not checked yet.
+    out: Vec<u8>,
+    /// The front end may take more at once.
+    goes_on: bool,
+    /// Commands without a reply: the key, and the value of a SET.
+    asked: VecDeque<(&'static str, Option<String>)>,
+    /// The commands of the last packet.
+    commands: u64,
+    /// The key of the command before in this packet, if that was a SET: one of another key may share its revision.
+    last_set: Option<&'static str>,
+    /// No reply is from before this revision: that of any answer before the packet, or of the reply before.
+    floor: u64,
+    next_packet: Time,
+    /// There were no users at its first packet: a write that was taken as `default` may be applied when that is restricted.
+    predates_users: Option<bool>,
+}
+
+impl RedisClient {
+    pub fn new(random: Random) -> Self {
+        let front = FrontEnd::new(Arc::new(Shared::new(Settings::default(), Time(0), 0)), 0);
+        Self {
+            client: front.open(Time(0), Mode::Plain, String::new()),
+            front,
+            owed: Owed::to(Caller::local()),
+            random,
+            input: Vec::new(),
+            out: Vec::new(),
+            goes_on: false,
+            asked: VecDeque::new(),
+            commands: 0,
+            floor: 0,
+            last_set: None,
+            next_packet: Time(0),
+            predates_users: None,
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.asked.is_empty()
+    }
+
+    pub fn wants_turn(&self) -> bool {
+        self.goes_on || !self.out.is_empty()
+    }
+
+    /// Sends a packet, if the last one is answered and it is time.
+    pub fn ask(&mut self, now: Time, oracle: &Oracle) {
+        if !self.is_idle() || now < self.next_packet {
+            return;
+        }
+        (self.next_packet, self.floor) = (now + Span(self.random.around(PAUSE.0)), oracle.floor());
+        self.last_set = None;
+        self.predates_users.get_or_insert(oracle.model.permissions.are_initial());
+        self.commands = self.random.between(1, COMMANDS_PER_PACKET_MAX);
+        for _ in 0..self.commands {
+            let key = KEYS[usize::from(self.random.chance(300))];
+            let value = self.random.chance(600).then(|| format!("redis{:x}", self.random.next()));
+            let command = value.as_ref().map_or(format!("GET {key}"), |value| format!("SET {key} {value}"));
+            self.input.extend(resp::packet(&[&command]));
+            self.asked.push_back((key, value));
+        }
+        self.client.received();
+    }
+
+    /// The io loop reads its commands.
+    pub fn take(&mut self, now: Time, table: &mut RequestTable, batch: &mut Vec<Request>, pinned: &Pinned<'_>) {
+        let connection = Connection { id: CONNECTION, owed: &mut self.owed, out: &mut self.out };
+        let mut turn = Turn { now, wall_clock: || 0, table, batch, pinned, connection, has_unread: false };
+        self.goes_on = loop {
+            match self.front.take(&mut self.client, &self.input, &mut turn) {
+                Step::Taken { bytes, .. } => drop(self.input.drain(..bytes)),
+                Step::Close => violated("C-67: the connection stays open", u32::MAX, format!("{:?}", self.asked)),
+                step => break step == Step::Again,
+            }
+        };
+        if self.input.is_empty() {
+            self.client.all_taken();
+        }
+    }
+
+    pub fn hear(&mut self, answer: Answer, table: &mut RequestTable) {
+        let heard = table.hear(answer, &mut self.owed).expect("it does not log in");
+        self.goes_on |= self.client.hear(heard, !self.input.is_empty(), &mut self.out);
+    }
+
+    pub fn check_replies(&mut self, node: u32, oracle: &mut Oracle) {
+        let out = std::mem::take(&mut self.out);
+        let mut rest = &out[..];
+        while !rest.is_empty() {
+            let reply = resp::reply(&mut rest).expect("a whole reply");
+            let is_refused = ["-LOADING", "-ERR unavailable", "-OOM"].iter().any(|word| reply.starts_with(word));
+            if reply.starts_with("-LOADING") && self.commands > 1 {
+                violated("C-68: LOADING answers no part of a pipeline", node, format!("{:?}", self.asked));
+            }
+            let is_denied = reply.starts_with("-NOPERM")
+                && self.predates_users == Some(true)
+                && oracle.model.permissions.are_restricted();
+            let (key, value) = self.asked.pop_front().expect("each reply has its command");
+            let may_share =
+                std::mem::replace(&mut self.last_set, value.as_ref().map(|_| key)).is_some_and(|last| last != key);
+            match value {
+                Some(value) if is_refused || is_denied => oracle.never_written(value.into_bytes()),
+                Some(_) if reply.starts_with("-ERR outcome unknown") => {
+                    engine::mark!("simulation: Redis write unknown")
+                }
+                Some(value) if reply == "+OK" => {
+                    engine::mark!("simulation: Redis write answered");
+                    let revision = revision_of(&value, node, oracle);
+                    oracle.answered(node, revision, self.floor, !may_share);
+                    self.floor = revision;
+                }
+                Some(value) => violated("answers make sense", node, format!("{reply} for SET {value}")),
+                None if is_refused => {}
+                None => {
+                    let revision = if reply == "nil" { 0 } else { revision_of(&reply, node, oracle) };
+                    let least = oracle.model.at(key.as_bytes(), self.floor).map_or(0, |stored| stored.revision);
+                    oracle.answered(node, revision, least, false);
+                    self.floor = self.floor.max(revision);
+                }
+            }
+        }
+    }
+}
+
+fn revision_of(value: &str, node: u32, oracle: &Oracle) -> u64 {
+    let revision = oracle.model.set_by_redis.get(value.as_bytes());
+    *revision.unwrap_or_else(|| violated("only what is committed is answered", node, value))
+}

@@ -1,0 +1,342 @@
+//! The rules, in virtual time.
+
+use engine::node::checks::SizeLimits;
+use protocol::forward::Verdict;
+use protocol::reply::Reason;
+use protocol::{Index, LogTime};
+use support::resp::{assert_replies, encode};
+use support::rig::{replies, Rig, WALL_CLOCK_MS};
+
+#[test]
+fn c65_a_read_sees_the_writes_before_it_and_none_behind() {
+    let mut rig = Rig::new();
+    rig.check(
+        "SET x 1; GET x; DEL x; GET x; INCR x; PING; INCR x; NO; GET x",
+        "+OK; 1; :1; nil; :1; +PONG; :2; -ERR...; 2",
+    );
+    let counted: Vec<_> = (1..=100).map(|n| format!(":{n}")).collect();
+    rig.check(&["INCR more-than-credits"; 100].join("; "), &counted.join("; "));
+    rig.check(
+        "CLIENT REPLY SKIP; INCR x; INCR x; CLIENT REPLY OFF; INCR x; GET x; CLIENT REPLY ON; GET x",
+        ":4; +OK; 5",
+    );
+    assert_replies(&replies(rig.send(0, b"INCR x\r\n*x\r\n")).join("; "), ":6; -ERR Protocol error...");
+}
+
+#[test]
+fn c65_each_packet_needs_its_own_permission() {
+    let mut rig = Rig::new();
+    rig.check("GET x", "nil");
+    rig.refusal = Some(Reason::NoLeader);
+    rig.check("GET x; PING; DBSIZE", "-ERR unavailable...; +PONG; -ERR unavailable...");
+}
+
+#[test]
+fn c66_conditions_and_sums_are_evaluated_at_apply() {
+    let mut rig = Rig::new();
+    rig.refusal = Some(Reason::NoLeader);
+    rig.check("SET k a XX; SETNX k a; SETNX k b; SET k c NX GET; APPEND k b; GETSET k 9", "nil; :1; :0; a; :2; ab");
+    rig.check(
+        "INCR k; INCRBYFLOAT k 0.25; DECR k; SET k 1 IFEQ 2; SET k 1 IFEQ 10.25",
+        ":10; 10.25; -ERR...; nil; +OK",
+    );
+    rig.check("MSETNX a 1 k 2; MSETNX a 1 b 2; RENAME a k; RENAME a k; DEL a b b", ":0; :1; +OK; -ERR no such key; :1");
+    rig.check("DELIFEQ k 2; DELEX k IFNE 1; INCRBY k 9223372036854775807; GETDEL k", ":0; :0; -ERR...overflow; 1");
+    assert_eq!(rig.store.keys(), 0);
+}
+
+#[test]
+fn c66_a_transaction_is_one_entry_and_a_refusal_is_a_result() {
+    let mut rig = Rig::new();
+    let commands = "MULTI; SET k x; SET k 0 NX; INCR k; SET k 1 EX no; PING; MGET k j; EXEC";
+    rig.check(commands, "...+QUEUED; [+OK nil -ERR...range -ERR...range +PONG [x nil]]");
+    rig.check(&format!("MULTI; {}EXEC", "INCR n; ".repeat(10_000)), "... :9999 :10000]");
+    rig.check("MULTI; DEL k; GET; DEL k; EXEC; MULTI; DEL k; DISCARD; GET k", "...-EXECABORT...+OK; x");
+    assert_eq!(rig.store.applied(), Index(2));
+}
+
+#[test]
+fn c66_watch_compares_revisions() {
+    let mut rig = Rig::new();
+    for (meanwhile, expected) in [("SET k v", "nil"), ("SET k v PX 5", "nil"), ("SETNX k w", "[:1]")] {
+        rig.check("WATCH j k", "+OK");
+        rig.ask(1, meanwhile);
+        rig.check("MULTI; INCR n; EXEC", &format!("+OK; +QUEUED; {expected}"));
+    }
+    rig.check("WATCH k", "+OK");
+    rig.log_time = LogTime(5);
+    rig.check("MULTI; SELECT 1; EXEC; GET n", "+OK; +QUEUED; nil; 1");
+}
+
+#[test]
+fn c66_a_transaction_beyond_its_bounds_writes_nothing() {
+    let mut rig = Rig::new();
+    rig.check(&format!("SET big {}", "v".repeat(600_000)), "+OK");
+    rig.check("MULTI; SET k v; RENAME big b; GET b; GET b; EXEC", "...-ERR...not executed, split it");
+    rig.check(&format!("MULTI; SET k v; {}EXEC", "APPEND big v; ".repeat(14)), "...-ERR...not executed, split it");
+    rig.check(&format!("MULTI; {}EXEC", "INCR k; ".repeat(16_385)), "...-EXECABORT...");
+    rig.check(&format!("MGET{}; EXISTS k b; STRLEN big", " big".repeat(30)), "-ERR the reply...; :0; :600000");
+}
+
+#[test]
+fn c67_each_write_gets_its_own_error_and_the_connection_stays() {
+    let mut rig = Rig::new();
+    rig.verdict = Some(Verdict::Unknown(Reason::LeaderChanged));
+    rig.check(&format!("{}PING", "INCR n; ".repeat(8)), &format!("{}+PONG", "-ERR outcome unknown...; ".repeat(8)));
+    assert!(!rig.is_closed);
+}
+
+#[test]
+fn c68_one_wait_stands_for_a_packet_and_a_failed_watch_stops_its_transaction() {
+    let mut rig = Rig::new();
+    rig.refusal = Some(Reason::NoLeader);
+    rig.check("WATCH k; INCR k", "-ERR unavailable...; -ERR unavailable...");
+    rig.refusal = None;
+    rig.check("MULTI; INCR k; EXEC; MULTI; INCR k; EXEC", "+OK; +QUEUED; nil; +OK; +QUEUED; [:1]");
+}
+
+#[test]
+fn c68_loading_answers_only_a_command_that_is_alone() {
+    for reason in [Reason::NoLeader, Reason::Overload, Reason::Forming] {
+        for pipeline in
+            ["INCR n; INCR n", "SET a 1; SET b 1", "INCR n; GET n", "GET n; INCR n", "DEL n; MULTI; DEL n; EXEC"]
+        {
+            let replies = Rig::refusing(reason).ask(0, pipeline);
+            assert!(replies.matches("-ERR unavailable").count() == 2 && !replies.contains("LOADING"), "{replies}");
+        }
+        let mut rig = Rig::new();
+        rig.refusal = Some(reason);
+        rig.check("INCR n; GET n", ":1; -ERR unavailable...");
+
+        let mut rig = Rig::new();
+        rig.check("SELECT 1; PING", "+OK; +PONG");
+        rig.check("SET k v", "+OK");
+        rig.verdict = Some(Verdict::NotExecuted(reason));
+        rig.check("FLUSHDB", "-LOADING...");
+        rig.refusal = Some(reason);
+        for alone in ["GET n", "INCR n", "MULTI; INCR n; INCR n; EXEC", "GET n"] {
+            rig.check(alone, "...-LOADING...");
+        }
+    }
+}
+
+#[test]
+fn c68_a_pipeline_goes_on_over_packets() {
+    for command in ["GET n", "INCR n"] {
+        let mut rig = Rig::refusing(Reason::NoLeader);
+        for has_unread in [true, false] {
+            rig.has_unread = has_unread;
+            rig.check(command, "-ERR unavailable...");
+        }
+        let torn = [&encode(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>())[..], b"*"].concat();
+        assert_replies(&replies(Rig::refusing(Reason::NoLeader).send(0, &torn)).join("; "), "-ERR unavailable...");
+    }
+}
+
+#[test]
+fn c68_a_pipeline_waits_once() {
+    for first in ["GET n", "INCR n"] {
+        let mut rig = Rig::refusing(Reason::NoLeader);
+        rig.has_unread = true;
+        rig.check(first, "-ERR unavailable...");
+        // Whatever asks from now on is served.
+        (rig.refusal, rig.verdict) = (None, None);
+        rig.check("GET n", "-ERR unavailable...");
+        rig.has_unread = false;
+        rig.check("INCR n", "-ERR unavailable...");
+        rig.check("INCR n", ":1");
+    }
+}
+
+/// redis-py sends a pipeline in pieces of whole commands.
+#[test]
+fn c68_a_client_may_stall_within_its_pipeline() {
+    for (executed, rest) in
+        [("INCR n; INCR n", "INCR n"), ("INCR n; GET n", "GET n"), ("INCR n; MULTI", "INCR n; EXEC")]
+    {
+        let mut rig = Rig::new();
+        rig.check(executed, ":1; ...");
+        (rig.refusal, rig.verdict) = (Some(Reason::NoLeader), Some(Verdict::NotExecuted(Reason::NoLeader)));
+        rig.check(rest, "...-ERR unavailable...");
+    }
+}
+
+#[test]
+fn c70_databases_are_prefixes() {
+    let mut rig = Rig::new();
+    rig.check("MSET k 0 @db16/k 0; SELECT 10; SET k 10; MULTI; SELECT 1; SET k 1; EXEC; GET k", "...[+OK +OK]; 1");
+    assert_eq!(rig.store.get(b"@db1/k").map(|found| found.value), Some(&b"1"[..]));
+    rig.fill("many", 20);
+    rig.check("DBSIZE; KEYS *19999; SELECT 16", ":20001; [many19999]; -ERR...");
+    assert_replies(&rig.ask(1, "DBSIZE; SCAN 0; FLUSHDB"), ":2; [0 [@db16/k k]]; -ERR...redis-flush-db0");
+    rig.verdict = Some(Verdict::Unknown(Reason::Deadline));
+    rig.check("FLUSHDB", "-ERR outcome unknown...");
+    rig.verdict = None;
+    rig.check("SET z 1; FLUSHDB; RANDOMKEY; SELECT 10; RANDOMKEY; RESET; GET k", "+OK; +OK; nil; +OK; k; +RESET; 0");
+    assert_eq!(rig.store.keys(), 3);
+}
+
+#[test]
+fn c71_scripts_are_known_by_their_normalised_text() {
+    let mut rig = Rig::new();
+    let text = "--\tunlock\nif\tredis.call('GET',KEYS[1])==ARGV[1]\tthen\r\nreturn\tredis.call(\"Del\",KEYS[1]);end\treturn\t0";
+    let sha = rig.ask(1, &format!("SCRIPT LOAD {text}"));
+    rig.check(&format!("SET k me; EVAL {text} 1 k you; EVALSHA {sha} 1 k me; GET k"), "+OK; :0; :1; nil");
+    for other in [text.replace("==", "~="), format!("--[[]]error()\n{text}"), text.replace("GET", "G\tET")] {
+        rig.check(&format!("EVAL {other} 1 k me"), "-ERR...DELEX...transactions...");
+    }
+    rig.check("MULTI; SET k 1; EVAL unknown 1 k; EXEC; GET k", "...-EXECABORT...; nil");
+    rig.check(&format!("SCRIPT FLUSH; SCRIPT EXISTS {sha}; EVALSHA {sha} 1 k me"), "+OK; [:0]; -NOSCRIPT...");
+}
+
+#[test]
+fn c72_wall_clock_times_become_relative() {
+    let (mut rig, at) = (Rig::new(), WALL_CLOCK_MS / 1000 + 60);
+    rig.check(&format!("SET k 1 EXAT {at}; PTTL k; EXPIRETIME k"), &format!("+OK; :60000; :{at}"));
+    rig.check(
+        "EXPIRE k 9 NX; EXPIRE k 9 GT; EXPIRE k 9 XX LT; INCR k; SET k 5 KEEPTTL; TTL k",
+        ":0; :0; :1; :2; +OK; :9",
+    );
+    rig.log_time = LogTime(9_000);
+    rig.check("INCR k; TTL k; GETEX k EX 5; PERSIST k; PERSIST k; EXPIREAT k 1; TTL k", ":1; :-1; 1; :1; :0; :1; :-2");
+}
+
+#[test]
+fn c73_a_cursor_serves_every_connection_and_stays_in_its_range() {
+    let mut rig = Rig::new();
+    rig.fill("a/", 17);
+    rig.fill("b/", 1);
+    let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
+    for who in [0, 1].repeat(5) {
+        let (next, page) = rig.scan(who, &format!("{cursor} MATCH b/* COUNT 100"));
+        rig.check(&format!("DEL {}", page[0]), ":1");
+        keys.extend(page);
+        cursor = next;
+    }
+    assert_eq!((&*cursor, keys), ("0", (0..1000).map(|n| format!("b/{n:05}")).collect()));
+    let (foreign, _) = rig.scan(0, "0 MATCH a/*");
+    assert_eq!(rig.scan(1, &format!("{foreign} MATCH b/* COUNT 1")).1, ["b/00001"]);
+    rig.check("SCAN 999999", "-ERR invalid cursor...");
+}
+
+#[test]
+fn c74_refusals_have_the_words_that_clients_look_for() {
+    let mut rig = Rig::new();
+    rig.check("HELLO 4; LPUSH k\r\n v; CLUSTER NODES", "-NOPROTO...; -ERR unknown command...; -ERR...support disabled");
+    for promise in
+        ["CLIENT TRACKING ON", "CLIENT MAINT_NOTIFICATIONS ON", "CONFIG SET notify-keyspace-events A", "SUBSCRIBE jobs"]
+    {
+        rig.check(promise, "-ERR ...");
+    }
+    rig.check("HELLO 3; GET k; CONFIG GET appendonly", "{server redis...proto :3...}; _; {appendonly yes}");
+    assert!(rig
+        .send(0, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048577\r\n")
+        .starts_with(b"-ERR Protocol error: invalid bulk length"));
+    assert!(rig.is_closed);
+    assert!(rig.send(1, b"POST / HTTP/1.1\r\n\r\nSET k v\r\n").is_empty() && rig.is_closed);
+}
+
+#[test]
+fn c74_the_operators_limits_hold() {
+    let mut rig = Rig::new();
+    let (key, value) = (vec![b'k'; 4096], vec![b'v'; 1 << 20]);
+    assert_eq!(rig.send(0, &encode(&[b"SET", &key, &value, b"NX", b"GET"])), b"$-1\r\n");
+    assert!(rig.send(0, &encode(&[b"GETEX", &key, b"EX", b"5"])).starts_with(b"$1048576\r\n"));
+    rig.table.set_sizes(SizeLimits { key_bytes_max: 2, value_bytes_max: 2 });
+    rig.check("SET k 12", "+OK");
+    for beyond in ["SET k 123", "APPEND k 3", "INCR key", "RENAME k key", "SET  v", "RENAME k "] {
+        rig.check(&format!("{beyond}; GET k"), "-ERR...; 12");
+    }
+    assert_eq!(rig.send(0, &encode(&[b"DEL", &key])), b":1\r\n");
+}
+
+#[test]
+fn own_commands_show_revisions_and_execute_once() {
+    let mut rig = Rig::new();
+    rig.check(
+        "KV.SESSION OPEN; KV.CAS a 0 x; KV.CAS a 0 y; KV.CAS a 2 z; KV.REV a; KV.REV b",
+        ":1; :2; nil; :4; :4; :0",
+    );
+    for who in [0, 1] {
+        assert_eq!(rig.ask(who, "KV.SESSION 1 1 INCR n; KV.SESSION 1 2 GETSET n 7"), ":1; 1");
+    }
+    rig.check("KV.RANGE a z LIMIT 1; KV.RANGE n ", "[n [[a z :4]]]; [nil [[n 7 :6]]]");
+    rig.check(
+        "KV.SESSION CLOSE 1; KV.SESSION 1 3 INCR n; KV.SESSION 0 1 INCR n",
+        "+OK; -ERR session expired...; -ERR use...",
+    );
+}
+
+#[test]
+fn every_command_is_documented() {
+    let words: Vec<_> = include_str!("../../../docs/redis.md").split([' ', ',', '`', '\n']).collect();
+    for name in Rig::new().ask(0, "COMMAND LIST").to_uppercase().trim_matches(['[', ']']).split(' ') {
+        assert!(words.contains(&name), "{name}");
+    }
+}
+
+#[test]
+#[cfg(feature = "sabotage")]
+fn sabotage_of_each_rule_is_noticed() {
+    use engine::sabotage::{must_fail, Bug};
+    must_fail(c65_a_read_sees_the_writes_before_it_and_none_behind, Bug::ReadOvertakesWrite);
+    must_fail(c65_each_packet_needs_its_own_permission, Bug::PermitOutlivesPacket);
+    must_fail(c66_watch_compares_revisions, Bug::ProgramTestHolds);
+    must_fail(c67_each_write_gets_its_own_error_and_the_connection_stays, Bug::UnknownIsLoading);
+    must_fail(c68_loading_answers_only_a_command_that_is_alone, Bug::PipelineIsLoading);
+    must_fail(c70_databases_are_prefixes, Bug::SelectIgnored);
+    must_fail(c71_scripts_are_known_by_their_normalised_text, Bug::AnyScriptRuns);
+    must_fail(c72_wall_clock_times_become_relative, Bug::WallTimeKept);
+    must_fail(c73_a_cursor_serves_every_connection_and_stays_in_its_range, Bug::CursorLeavesRange);
+    must_fail(c74_refusals_have_the_words_that_clients_look_for, Bug::LengthNotChecked);
+}
+
+#[test]
+fn c75_pipelined_sets_of_different_keys_share_an_entry() {
+    let many: String = (0..70).map(|n| format!("SET k{n} v; ")).collect();
+    let large: String = (0..5).map(|n| format!("SET k{n} {}; ", "v".repeat(1_500))).collect();
+    for (commands, entries) in [
+        ("SET a 1; SETEX b 9 2; PSETEX c 5 3; set d 4 EX 7; MGET a b c d; PTTL a; PTTL b; PTTL c; PTTL d", 1),
+        ("SET a 1; SET b 1; SET a 2; SET b 2; MGET a b", 2),
+        ("SET a 1; SET x 1; GET b; SET b 1; SET y 1; SELECT 1; SET c 1; SET d 1; MGET a c d", 3),
+        ("SET a 1; SET b 1 XX; DBSIZE", 2),
+        ("SET a 1; SET b 1 GET; DBSIZE", 2),
+        ("SET a 1; SET b 1 KEEPTTL; DBSIZE", 2),
+        ("SET a 1; SET b 1 EXAT 1; DBSIZE", 2),
+        ("SET a 1; SET b 1; SET c; SET d 1; SET e 1; SET f 1 EX 0; SET g 1; DBSIZE", 3),
+        ("SET a 1; SET a 2; SET b 1; DBSIZE", 3),
+        ("SET a 1; MULTI; SET b 1; SET c 1; DISCARD; DBSIZE", 1),
+        ("CLIENT REPLY SKIP; SET a 1; SET b 1; SET c 1; DBSIZE", 2),
+        (&format!("{many}DBSIZE"), 3),
+        (&format!("{large}DBSIZE"), 3),
+    ] {
+        let (mut together, mut apart) = (Rig::new(), Rig::new());
+        let expected: Vec<_> =
+            commands.split("; ").map(|one| apart.ask(0, one)).filter(|reply| !reply.is_empty()).collect();
+        assert_eq!(together.ask(0, commands), expected.join("; "));
+        assert_eq!(together.store.applied(), Index(entries), "{commands}");
+    }
+}
+
+#[test]
+fn c75_a_series_takes_whole_commands_and_each_gets_its_verdict() {
+    let sets = [b"a", b"b", b"c"].map(|key| encode(&[b"SET", key, b"v"]));
+    let packet = sets.concat();
+    for arrived in 1..=packet.len() {
+        let (mut rig, whole) = (Rig::new(), arrived / sets[0].len());
+        assert_eq!(replies(rig.send(0, &packet[..arrived])), vec!["+OK"; whole]);
+        assert_eq!(rig.store.keys(), whole as u64);
+    }
+    let mut rig = Rig::new();
+    rig.verdict = Some(Verdict::Unknown(Reason::LeaderChanged));
+    let replies = replies(rig.send(0, &packet));
+    assert!(replies.len() == 3 && replies.iter().all(|reply| reply.starts_with("-ERR outcome unknown")), "{replies:?}");
+}
+
+#[test]
+fn c75_a_connection_has_a_bounded_number_of_series_under_way() {
+    let (mut rig, sets) = (Rig::with_credits(4_096), 40_000);
+    let packet: Vec<u8> = (0..sets).flat_map(|n: usize| encode(&[b"SET", &n.to_le_bytes(), b"v"])).collect();
+    assert_eq!(replies(rig.send(0, &packet)), vec!["+OK"; sets]);
+    assert_eq!((rig.store.keys(), rig.most_under_way), (sets as u64, engine::limits::redis::SERIES_UNDER_WAY_MAX));
+}

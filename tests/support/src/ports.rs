@@ -1,0 +1,52 @@
+//! Ports on loopback that no other test uses.
+
+use std::fs::{File, OpenOptions};
+
+use rustix::fs::{flock, FlockOperation};
+
+/// Ten ports for each of up to nine nodes, below the range that the system hands out to outgoing connections. The lock
+/// on the slot's file keeps two tests, also of different processes, from sharing one.
+#[derive(Debug)]
+pub struct Ports {
+    pub base: u16,
+    _lock: File,
+}
+
+/// The probe does not listen: a child that another test is starting has a copy of it for a moment, and would keep a server from the port.
+fn is_free(port: u16) -> bool {
+    let probe = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
+    probe.set_reuse_address(true).expect("an option");
+    probe.bind(&std::net::SocketAddr::from(([127, 0, 0, 1], port)).into()).is_ok()
+}
+
+impl Ports {
+    pub fn take() -> Ports {
+        for slot in 0..120 {
+            let path = std::env::temp_dir().join(format!("raftkv-test-ports-{slot}"));
+            let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path).expect("a lock file");
+            let taken = flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok();
+            let base = 20_000 + slot * 100;
+            if taken && (0..9).all(|node| (0..5).all(|kind| is_free(base + node * 10 + kind))) {
+                return Ports { base, _lock: file };
+            }
+        }
+        panic!("no free range of ports");
+    }
+
+    pub fn client(&self, node: usize) -> String {
+        format!("127.0.0.1:{}", self.base + 10 * u16::try_from(node).expect("a small cluster"))
+    }
+
+    pub fn peer(&self, node: usize) -> String {
+        format!("127.0.0.1:{}", self.base + 10 * u16::try_from(node).expect("a small cluster") + 1)
+    }
+
+    /// The plain Redis port; the one for cluster clients is the next.
+    pub fn redis(&self, node: usize) -> u16 {
+        self.base + 10 * u16::try_from(node).expect("a small cluster") + 3
+    }
+
+    pub fn admin(&self, node: usize) -> String {
+        format!("127.0.0.1:{}", self.base + 10 * u16::try_from(node).expect("a small cluster") + 2)
+    }
+}

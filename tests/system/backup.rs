@@ -1,0 +1,400 @@
+//! Backups between real processes: saved from a cluster under load, restored into new clusters, and compared with what the load
+//! knows of the revision at which the backup was taken.
+
+use std::collections::BTreeMap;
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use client::{Client, ScanOptions, Settings};
+use protocol::request::ReadMode;
+use serde_json::Value;
+use support::wait_for;
+
+use crate::harness::{raftkv, Cluster, Setup};
+
+const LONG: Duration = Duration::from_secs(60);
+const KEYS: u64 = 400;
+
+/// A key with its value, revision, create revision and version.
+type State = BTreeMap<Vec<u8>, (Vec<u8>, u64, u64, u64)>;
+
+/// An acknowledged write: its revision, key and value; none: removed.
+type Write = (u64, Vec<u8>, Option<Vec<u8>>);
+
+/// Clients that write, replace and remove the same keys until they are stopped. Nobody else writes, and every write is
+/// acknowledged, so they know the state at each revision.
+struct Writers {
+    stop: Arc<AtomicBool>,
+    done: Arc<AtomicU64>,
+    threads: Vec<JoinHandle<Vec<Write>>>,
+}
+
+impl Writers {
+    fn start(cluster: &Cluster) -> Writers {
+        let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let thread = |number: u64| {
+            let (endpoints, stop, done) = (cluster.endpoints(), stop.clone(), done.clone());
+            std::thread::spawn(move || write(&endpoints, number, &stop, &done))
+        };
+        let threads = (0..4).map(thread).collect();
+        Writers { stop, done, threads }
+    }
+
+    fn wait_for_more(&self, writes: u64) {
+        let until = self.done.load(Ordering::Relaxed) + writes;
+        wait_for(LONG, "writes go on", || (self.done.load(Ordering::Relaxed) >= until).then_some(()));
+    }
+
+    /// All writes in the order of their revisions.
+    fn finish(self) -> Vec<Write> {
+        self.stop.store(true, Ordering::Relaxed);
+        let written = self.threads.into_iter().flat_map(|thread| thread.join().expect("every write is acknowledged"));
+        let mut written: Vec<Write> = written.collect();
+        written.sort();
+        written
+    }
+}
+
+fn write(endpoints: &str, number: u64, stop: &AtomicBool, done: &AtomicU64) -> Vec<Write> {
+    let endpoints = endpoints.split(',').map(str::to_owned).collect();
+    let mut client = Client::new(Settings { timeout: LONG, ..Settings::new(endpoints) }).expect("a client");
+    let (mut written, mut round) = (Vec::new(), 0);
+    while !stop.load(Ordering::Relaxed) {
+        round += 1;
+        let key = format!("key-{:04}", (round * 7 + number * 131) % KEYS).into_bytes();
+        if round % 5 == 0 {
+            match client.remove(&key) {
+                Ok(removed) => written.push((removed.revision.0, key, None)),
+                Err(error) => assert_eq!(error.status, protocol::reply::Status::NotFound, "{error}"),
+            }
+        } else {
+            let value = format!("{number}/{round}/{}", "v".repeat(1000)).into_bytes();
+            let updated = client.update(&key, &value).expect("it is acknowledged");
+            written.push((updated.revision.0, key, Some(value)));
+        }
+        done.fetch_add(1, Ordering::Relaxed);
+    }
+    written
+}
+
+/// What the writes up to a revision leave.
+fn state_at(written: &[Write], revision: u64) -> State {
+    let mut state = State::new();
+    for (at, key, value) in written.iter().take_while(|(at, ..)| *at <= revision) {
+        match value {
+            Some(value) => {
+                let (create, version) = state.get(key).map_or((*at, 1), |found| (found.2, found.3 + 1));
+                state.insert(key.clone(), (value.clone(), *at, create, version));
+            }
+            None => {
+                state.remove(key);
+            }
+        }
+    }
+    state
+}
+
+/// What one node has.
+fn state_of(cluster: &Cluster, node: usize) -> State {
+    let address = cluster.ports.client(node);
+    let mut client = Client::new(Settings::new(vec![address.clone()])).expect("a client");
+    let options = ScanOptions { read_mode: ReadMode::Local, only: Some(address), ..ScanOptions::default() };
+    let scan = client.scan(options).expect("a scan");
+    let items = scan.map(|item| item.expect("a key")).map(|item| {
+        let entry = item.entry;
+        (item.key, (entry.value, entry.revision.0, entry.create_revision.0, entry.version))
+    });
+    items.collect()
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+fn json(output: &Output) -> Value {
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    serde_json::from_slice(&output.stdout).expect("JSON")
+}
+
+/// Saves a backup; gives the file and the revision up to which it has everything.
+fn save(cluster: &Cluster, name: &str) -> (PathBuf, u64) {
+    let file = cluster.dir.join(name);
+    let saved = json(&cluster.cli(&["snapshot", "save", &file.display().to_string(), "-o", "json"]));
+    (file, saved["index"].as_u64().expect("an index"))
+}
+
+fn offline(arguments: &[&str]) -> Command {
+    let mut command = Command::new(raftkv());
+    command.args(arguments).stdin(Stdio::null());
+    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("RAFTKV_")) {
+        command.env_remove(name);
+    }
+    command
+}
+
+/// Makes the directory of one node of `cluster`.
+fn restore(cluster: &Cluster, node: usize, file: &Path) -> Output {
+    let mut command = offline(&["snapshot", "restore", "--id", &node.to_string(), "--peers", &cluster.peers()]);
+    command.arg("--data").arg(cluster.data(node)).arg(file).output().expect("it runs")
+}
+
+fn restored(name: &str, size: usize, file: &Path) -> Cluster {
+    let mut cluster = Cluster::prepare(name, size, Setup::default());
+    for node in 0..size {
+        let made = restore(&cluster, node, file);
+        assert!(made.status.success(), "{}", text(&made.stderr));
+    }
+    cluster.start_all();
+    cluster.wait_for_leader();
+    cluster
+}
+
+fn check_states(cluster: &Cluster, expected: &State) {
+    cluster.wait_caught_up();
+    for node in 0..cluster.size {
+        assert!(state_of(cluster, node) == *expected, "node {node} has another state");
+    }
+}
+
+#[test]
+fn c42_a_backup_under_load_becomes_a_cluster_with_the_state_of_its_revision() {
+    let old = Cluster::start("backup-load", 3);
+    let writers = Writers::start(&old);
+    writers.wait_for_more(1000);
+    let before = writers.done.load(Ordering::Relaxed);
+    let (file, revision) = save(&old, "backup.snap");
+    writers.wait_for_more(200);
+    for verb in ["inspect", "verify"] {
+        let said = json(&offline(&["snapshot", verb, "-o", "json"]).arg(&file).output().expect("it runs"));
+        assert_eq!(said["index"].as_u64(), Some(revision));
+    }
+    let written = writers.finish();
+    let at_revision = written.iter().filter(|(at, ..)| *at <= revision).count() as u64;
+    assert!(at_revision >= before / 2 && (at_revision as usize) < written.len(), "the load went on meanwhile");
+    let expected = state_at(&written, revision);
+
+    let mut new = restored("backup-restored", 3, &file);
+    check_states(&new, &expected);
+    let put = json(&new.cli(&["put", "after", "the restore", "-o", "json"]));
+    let after = put["revision"].as_u64().expect("a revision");
+    assert!(after > revision + 1_000_000_000_000, "revision {after} may have been another write's in the old cluster");
+    (0..3).for_each(|node| new.kill(node));
+    new.start_all();
+    new.wait_for_leader();
+    let mut expected = expected;
+    expected.insert(b"after".to_vec(), (b"the restore".to_vec(), after, after, 1));
+    check_states(&new, &expected);
+
+    let again = restore(&new, 0, &file);
+    assert_eq!(again.status.code(), Some(4), "{}", text(&again.stderr));
+    assert!(text(&again.stderr).contains("in use by a running server"), "{}", text(&again.stderr));
+    new.kill(0);
+    let again = restore(&new, 0, &file);
+    assert_eq!(again.status.code(), Some(4), "{}", text(&again.stderr));
+    assert!(text(&again.stderr).contains("has data of a node"), "{}", text(&again.stderr));
+
+    // A disk that was wiped and restored is another one: it must not vote where it has forgotten its votes (C-17).
+    std::fs::remove_dir_all(new.data(0)).expect("a directory");
+    assert!(restore(&new, 0, &file).status.success());
+    new.start_node(0);
+    wait_for_words(&new, 1, "refused node 0: its disk");
+    // A backup of a restored cluster is one like any other.
+    let (second, _) = save(&new, "second.snap");
+    let alone = restored("backup-second", 1, &second);
+    check_states(&alone, &expected);
+}
+
+/// Waits until a node has logged these words.
+fn wait_for_words(cluster: &Cluster, node: usize, words: &str) {
+    let log = cluster.dir.join(format!("node-{node}.err"));
+    wait_for(LONG, words, || std::fs::read_to_string(&log).expect("a log").contains(words).then_some(()));
+}
+
+#[test]
+fn c42_nodes_of_other_backups_or_of_none_are_refused_by_name() {
+    let old = Cluster::start("backup-two", 1);
+    assert!(old.cli(&["put", "a", "1"]).status.success());
+    let (first, _) = save(&old, "first.snap");
+    assert!(old.cli(&["put", "b", "2"]).status.success());
+    let (second, _) = save(&old, "second.snap");
+
+    let mut new = Cluster::prepare("backup-mixed", 3, Setup::default());
+    for (node, file) in [(0, &first), (1, &second)] {
+        assert!(restore(&new, node, file).status.success());
+    }
+    new.start_all();
+    wait_for_words(&new, 0, "refused node 1: it was restored from another snapshot than node 0");
+    wait_for_words(&new, 0, "refused node 2: it is a new node, and node 0 was restored from a backup");
+    wait_for_words(&new, 2, "node 0 refuses this node: it is a new node, and node 0 was restored");
+    let status = new.status();
+    let notes = status.iter().find(|node| node["id"] == 0).expect("it answers")["notes"].to_string();
+    assert!(notes.contains("node 1: it was restored from another snapshot"), "{notes}");
+    for node in [1, 2] {
+        new.kill(node);
+        std::fs::remove_dir_all(new.data(node)).expect("a directory");
+        assert!(restore(&new, node, &first).status.success());
+        new.start_node(node);
+    }
+    new.wait_for_leader();
+    new.wait_caught_up();
+    assert_eq!(text(&new.local_export(2)), "{\"key\":\"a\",\"value\":\"1\"}\n");
+}
+
+#[test]
+fn one_node_is_restored_from_a_pipe_and_starts_with_the_command_that_it_is_told() {
+    let old = Cluster::start("backup-pipe", 1);
+    assert!(old.cli(&["put", "a", "1"]).status.success());
+    let saved = old.cli(&["snapshot", "save", "-"]);
+    assert!(saved.status.success() && text(&saved.stderr).starts_with("saved everything"), "{}", text(&saved.stderr));
+
+    let new = Cluster::prepare("backup-piped", 1, Setup::default());
+    let settings = new.dir.join("node 0.toml");
+    let peers = format!("peers = \"{}\"\ndata = \"{}\"\nid = 0\n", new.peers(), new.data(0).display());
+    std::fs::write(&settings, peers).expect("a settings file");
+    let mut command = offline(&["snapshot", "restore", "-", "--config"]);
+    let command = command.arg(&settings).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().expect("it runs");
+    child.stdin.take().expect("piped").write_all(&saved.stdout).expect("it reads");
+    let made = child.wait_with_output().expect("it ends");
+    let said = text(&made.stdout);
+    assert!(made.status.success(), "{}", text(&made.stderr));
+    assert!(said.starts_with("restored 1 keys as of revision"), "{said}");
+    let next = said.lines().find_map(|line| line.strip_prefix("start it: raftkv ")).expect("the next command");
+    let mut shell = Command::new("sh");
+    let server = shell.args(["-c", &format!("exec {} {next}", raftkv())]).stdin(Stdio::null()).stderr(Stdio::null());
+    let mut server = server.spawn().expect("a shell");
+    new.wait_for_leader();
+    assert_eq!(text(&new.cli(&["get", "a"]).stdout).trim_end(), "1");
+    server.kill().and_then(|()| server.wait()).expect("it can be killed");
+}
+
+#[test]
+fn c42_a_restored_snapshot_that_rots_before_the_first_start_is_no_empty_cluster() {
+    let old = Cluster::start("backup-rot", 1);
+    assert!(old.cli(&["put", "a", "1"]).status.success());
+    let (file, _) = save(&old, "backup.snap");
+    let new = Cluster::prepare("backup-rotten", 1, Setup::default());
+    assert!(restore(&new, 0, &file).status.success());
+    let names = std::fs::read_dir(new.data(0)).expect("a directory").map(|item| item.expect("a file").path());
+    let snapshot = names.into_iter().find(|path| path.to_string_lossy().contains("snapshot-")).expect("a snapshot");
+    let mut bytes = std::fs::read(&snapshot).expect("a snapshot");
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(&snapshot, bytes).expect("it can be written");
+    for _ in 0..2 {
+        let refused = new.command(0).output().expect("the server runs");
+        assert_eq!(refused.status.code(), Some(78), "{}", text(&refused.stderr));
+        assert!(text(&refused.stderr).contains("restore it again"), "{}", text(&refused.stderr));
+    }
+}
+
+/// The schedule: the node writes its state more slowly than a request may last. Each request to take a snapshot ends at its deadline,
+/// and the next one asks for a later state: the save must take the one that was finished in between.
+#[test]
+fn a_state_that_takes_longer_to_write_than_a_request_may_last_is_saved_under_load() {
+    let flags = ["--snapshot-bytes-per-second", "64KiB"].map(str::to_owned).to_vec();
+    let mut old = Cluster::prepare("backup-slow", 1, Setup { flags, ..Setup::default() });
+    old.start_all();
+    old.wait_for_leader();
+    let writers = Writers::start(&old);
+    writers.wait_for_more(2 * KEYS);
+    let file = old.dir.join("backup.snap");
+    let saved = old.cli(&["snapshot", "save", &file.display().to_string(), "-o", "json", "--timeout", "2s"]);
+    let revision = json(&saved)["index"].as_u64().expect("an index");
+    let written = writers.finish();
+    let new = restored("backup-slow-new", 1, &file);
+    check_states(&new, &state_at(&written, revision));
+}
+
+/// Stands between a client and a node, and ends each connection after so many bytes from the node.
+struct Cutter {
+    address: String,
+    /// Bytes that have come from the node.
+    carried: Arc<AtomicU64>,
+    cuts: Arc<AtomicU64>,
+}
+
+impl Cutter {
+    /// `on_cut` is called with the number of each cut before the client can notice it.
+    fn start(node: String, bytes_max: u64, on_cut: impl FnMut(u64) + Send + 'static) -> Cutter {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("bound").to_string();
+        let (carried, cuts) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+        let cutter = Cutter { address, carried: carried.clone(), cuts: cuts.clone() };
+        let on_cut = Arc::new(Mutex::new(on_cut));
+        // Both threads end with the test's process.
+        std::thread::spawn(move || {
+            for client in listener.incoming() {
+                let (mut client, mut server) =
+                    (client.expect("a client"), TcpStream::connect(&node).expect("the node"));
+                let (mut requests, mut to_server) =
+                    (client.try_clone().expect("a socket"), server.try_clone().expect("a socket"));
+                std::thread::spawn(move || {
+                    let _ = std::io::copy(&mut requests, &mut to_server);
+                    let _ = to_server.shutdown(Shutdown::Write);
+                });
+                let (carried, cuts, on_cut) = (carried.clone(), cuts.clone(), on_cut.clone());
+                std::thread::spawn(move || {
+                    let (mut bytes, mut here) = (vec![0; 16 * 1024], 0);
+                    while let Ok(read @ 1..) = server.read(&mut bytes) {
+                        here += read as u64;
+                        carried.fetch_add(read as u64, Ordering::Relaxed);
+                        if client.write_all(&bytes[..read]).is_err() {
+                            break;
+                        }
+                        if here > bytes_max {
+                            on_cut.lock().expect("no panic")(cuts.fetch_add(1, Ordering::Relaxed));
+                            break;
+                        }
+                    }
+                    let _ = (client.shutdown(Shutdown::Both), server.shutdown(Shutdown::Both));
+                });
+            }
+        });
+        cutter
+    }
+}
+
+#[test]
+fn a_save_goes_on_after_broken_connections_although_newer_snapshots_were_taken() {
+    let old = Cluster::start("backup-cut", 1);
+    let lines: String =
+        (0..800).map(|key| format!("{{\"key\":\"{key}\",\"value\":\"{}\"}}\n", "v".repeat(4000))).collect();
+    let input = old.dir.join("input");
+    std::fs::write(&input, lines).expect("a file");
+    assert!(old.cli(&["import", &input.display().to_string()]).status.success());
+    let node = old.ports.client(0);
+    let take = {
+        let node = node.clone();
+        move |cut: u64| {
+            // Three newer ones: the file that is being fetched loses its name.
+            for number in 0..if cut == 0 { 3 } else { 0 } {
+                let run = |arguments: &[&str]| {
+                    assert!(offline(&["--endpoints", &node])
+                        .args(arguments)
+                        .output()
+                        .expect("it runs")
+                        .status
+                        .success());
+                };
+                run(&["update", "newer", &number.to_string()]);
+                run(&["snapshot", "take"]);
+            }
+        }
+    };
+    let cutter = Cutter::start(node, 700_000, take);
+    let file = old.dir.join("backup.snap");
+    let saved = old.cli_at(&cutter.address, &["snapshot", "save", &file.display().to_string(), "-o", "json"]);
+    let bytes = json(&saved)["bytes"].as_u64().expect("a size");
+    let (carried, cuts) = (cutter.carried.load(Ordering::Relaxed), cutter.cuts.load(Ordering::Relaxed));
+    assert!(bytes > 3_000_000 && cuts >= 3, "{bytes} bytes, {cuts} cuts");
+    assert!(carried < bytes * 2, "{carried} bytes were sent for {bytes}");
+    let new = restored("backup-cut-new", 1, &file);
+    assert!(!text(&new.local_export(0)).contains("newer"), "it is the snapshot that was begun");
+}

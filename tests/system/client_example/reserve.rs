@@ -1,0 +1,1 @@
+../../../tools/client/examples/reserve.rs

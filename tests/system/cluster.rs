@@ -1,0 +1,507 @@
+//! Real processes on loopback: elections, kills, restarts, catch-up, and what a user sees of them.
+
+use std::collections::BTreeSet;
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use support::wait_for;
+
+use crate::harness::again::in_own_network;
+use crate::harness::load::Load;
+use crate::harness::{raftkv, Cluster, Setup};
+
+const LONG: Duration = Duration::from_secs(30);
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+#[test]
+fn the_leader_is_killed_twenty_times_under_load() {
+    let mut cluster = Cluster::start("leader-kills", 3);
+    let load = Load::start(&cluster, "k", 16, u64::MAX);
+    let mut gaps = Vec::new();
+    for _ in 0..20 {
+        load.wait_for_more(100, LONG);
+        let leader = cluster.wait_for_leader();
+        cluster.kill(leader);
+        gaps.push(load.wait_for_more(1 + 16, LONG));
+        cluster.start_node(leader);
+        cluster.wait_caught_up();
+    }
+    let ledger = load.finish();
+    gaps.sort();
+    println!(
+        "20 kills of the leader: first writes after median {:?}, worst {:?}; {} acknowledged, {} unknown",
+        gaps[10],
+        gaps[19],
+        ledger.acknowledged.len(),
+        ledger.unknown.len()
+    );
+    assert!(ledger.acknowledged.len() >= 20 * 100);
+    ledger.check(&cluster);
+}
+
+#[test]
+fn all_nodes_are_killed_at_once_ten_times() {
+    let mut cluster = Cluster::start("all-kills", 3);
+    let load = Load::start(&cluster, "k", 16, u64::MAX);
+    for _ in 0..10 {
+        load.wait_for_more(100, LONG);
+        for node in 0..3 {
+            cluster.kill(node);
+        }
+        cluster.start_all();
+    }
+    load.wait_for_more(100, LONG);
+    load.finish().check(&cluster);
+}
+
+#[test]
+fn a_follower_that_missed_fifty_thousand_writes_catches_up() {
+    let mut cluster = Cluster::start("catch-up", 3);
+    let leader = cluster.wait_for_leader();
+    let away = (leader + 1) % 3;
+    cluster.kill(away);
+    let load = Load::start(&cluster, "k", 256, 50_000);
+    wait_for(Duration::from_secs(120), "50,000 writes", || load.is_finished().then_some(()));
+    cluster.start_node(away);
+    let ledger = load.finish();
+    assert_eq!(ledger.acknowledged.len(), 50_000, "refused {}, unknown {}", ledger.refused.len(), ledger.unknown.len());
+    ledger.check(&cluster);
+}
+
+#[test]
+fn two_of_three_down_acknowledges_nothing_and_recovers() {
+    let mut cluster = Cluster::start("no-quorum", 3);
+    assert!(cluster.cli(&["put", "before", "1"]).status.success());
+    let leader = cluster.wait_for_leader();
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    for node in followers {
+        cluster.kill(node);
+    }
+    let start = std::time::Instant::now();
+    let refused = cluster.cli(&["put", "during", "1", "--timeout", "1s"]);
+    assert!(start.elapsed() < Duration::from_secs(5), "the deadline holds");
+    let code = refused.status.code();
+    assert!(code == Some(5) || code == Some(6), "{code:?}: {}", text(&refused.stderr));
+    let read = cluster.cli(&["get", "before", "--timeout", "1s"]);
+    assert!(!read.status.success(), "a linearizable read needs a quorum");
+    assert_eq!(
+        text(&cluster.cli_at(&cluster.ports.client(leader), &["export", "--local", "before"]).stdout).lines().count(),
+        1
+    );
+    for node in followers {
+        cluster.start_node(node);
+    }
+    wait_for(LONG, "the cluster serves again", || {
+        cluster.cli(&["update", "after", "1"]).status.success().then_some(())
+    });
+    cluster.wait_caught_up();
+    assert_eq!(text(&cluster.cli(&["get", "before"]).stdout), "1");
+    if code == Some(5) {
+        assert_eq!(cluster.cli(&["get", "during"]).status.code(), Some(3), "not applied means never");
+    }
+}
+
+/// The documented example: seven nodes, started one after the other by hand.
+#[test]
+fn seven_nodes_form_serve_lose_three_refuse_at_four_and_return() {
+    let mut cluster = Cluster::prepare("seven", 7, Setup::default());
+    cluster.start_node(0);
+    let waiting = |cluster: &Cluster, words: &str| {
+        wait_for(LONG, words, || {
+            let said = text(&cluster.cli(&["status", "--timeout", "1s"]).stdout);
+            said.contains(words).then_some(())
+        });
+    };
+    waiting(&cluster, "waiting for 6 of 7: nodes 1, 2, 3, 4, 5, 6");
+    assert_eq!(cluster.cli(&["put", "early", "1", "--timeout", "500ms"]).status.code(), Some(5), "not formed yet");
+    cluster.start_node(1);
+    waiting(&cluster, "waiting for 5 of 7: nodes 2, 3, 4, 5, 6");
+    cluster.start_all();
+    let leader = cluster.wait_for_leader();
+    cluster.wait_caught_up();
+    assert_eq!(cluster.cli(&["status"]).status.code(), Some(0), "all is well");
+
+    assert!(cluster.cli(&["put", "hello", "raftkv"]).status.success());
+    assert_eq!(text(&cluster.cli(&["get", "hello"]).stdout), "raftkv");
+    assert_eq!(cluster.cli(&["put", "hello", "twice"]).status.code(), Some(4), "put refuses an existing key");
+    assert!(cluster.cli(&["update", "hello", "again"]).status.success());
+    assert!(cluster.cli(&["remove", "hello"]).status.success());
+    assert_eq!(cluster.cli(&["get", "hello"]).status.code(), Some(3));
+
+    let follower = (leader + 1) % 7;
+    let redirect = cluster.cli_at(&cluster.ports.client(follower), &["put", "x", "y", "--no-redirect"]);
+    assert_eq!(redirect.status.code(), Some(5));
+    assert!(text(&redirect.stderr).contains(&cluster.ports.client(leader)), "{}", text(&redirect.stderr));
+
+    let down: Vec<usize> = (0..4).map(|step| (leader + step) % 7).collect();
+    for node in &down[..3] {
+        cluster.kill(*node);
+    }
+    wait_for(LONG, "four of seven serve", || {
+        cluster.cli(&["update", "three-down", "1"]).status.success().then_some(())
+    });
+    cluster.kill(down[3]);
+    let refused = cluster.cli(&["update", "four-down", "1", "--timeout", "2s"]);
+    let code = refused.status.code();
+    assert!(code == Some(5) || code == Some(6), "{code:?}: {}", text(&refused.stderr));
+    let status = cluster.cli(&["status", "--timeout", "1s"]);
+    let said = text(&status.stdout);
+    assert!(said.contains("quorum") || said.contains("no leader"), "status says why: {said}");
+    assert_eq!(status.status.code(), Some(9), "a check found problems");
+    let (up, down): (Vec<usize>, Vec<usize>) = (0..7).partition(|node| cluster.is_running(*node));
+    for (node, code) in [(up[0], 0), (down[0], 5)] {
+        let alone = cluster.cli_at(&cluster.ports.client(node), &["status", "--local", "--timeout", "1s"]);
+        assert_eq!(alone.status.code(), Some(code), "node {node}: {}", text(&alone.stderr));
+    }
+    cluster.start_all();
+    wait_for(LONG, "seven serve again", || cluster.cli(&["update", "back", "1"]).status.success().then_some(()));
+    cluster.wait_caught_up();
+    let first = cluster.local_export(0);
+    assert!((1..7).all(|node| cluster.local_export(node) == first));
+}
+
+#[test]
+fn five_nodes_survive_two_kills_under_load() {
+    let mut cluster = Cluster::start("five", 5);
+    let load = Load::start(&cluster, "k", 16, u64::MAX);
+    for _ in 0..3 {
+        load.wait_for_more(50, LONG);
+        let leader = cluster.wait_for_leader();
+        let other = (leader + 2) % 5;
+        cluster.kill(leader);
+        cluster.kill(other);
+        load.wait_for_more(50, LONG);
+        cluster.start_all();
+        cluster.wait_caught_up();
+    }
+    load.finish().check(&cluster);
+}
+
+#[test]
+fn one_node_alone_serves_and_keeps_its_writes() {
+    let mut cluster = Cluster::start("alone", 1);
+    assert!(cluster.cli(&["put", "a", "1"]).status.success());
+    cluster.kill(0);
+    cluster.start_node(0);
+    cluster.wait_for_leader();
+    assert_eq!(text(&cluster.cli(&["get", "a"]).stdout), "1");
+}
+
+#[test]
+fn a_second_server_on_the_same_directory_and_a_taken_port_are_refused() {
+    let mut cluster = Cluster::start("refusals", 1);
+    let again = cluster.command(0).output().expect("the second server runs");
+    assert_eq!(again.status.code(), Some(73), "{}", text(&again.stderr));
+    cluster.signal(0, libc::SIGTERM);
+    assert_eq!(cluster.wait_exit(0, LONG), Some(0), "SIGTERM stops a server cleanly");
+    let _held = std::net::TcpListener::bind(cluster.ports.client(0)).expect("the port is free now");
+    let taken = cluster.command(0).output().expect("the server runs");
+    assert_eq!(taken.status.code(), Some(73), "{}", text(&taken.stderr));
+    assert!(text(&taken.stderr).contains(&cluster.ports.client(0)), "it names the port: {}", text(&taken.stderr));
+}
+
+#[test]
+fn another_nodes_data_directory_is_refused_by_name() {
+    let mut cluster = Cluster::start("wrong-data", 3);
+    for node in 0..3 {
+        cluster.kill(node);
+    }
+    std::fs::remove_dir_all(cluster.data(0)).expect("node 0 is stopped");
+    std::fs::rename(cluster.data(1), cluster.data(0)).expect("node 1 is stopped");
+    let refused = cluster.command(0).output().expect("the server runs");
+    assert_eq!(refused.status.code(), Some(78), "{}", text(&refused.stderr));
+    assert!(text(&refused.stderr).contains("node 1"), "it names whose data that is: {}", text(&refused.stderr));
+}
+
+/// C-17: the disk of one node is replaced. The others refuse the new incarnation by name and go on serving.
+#[test]
+fn a_replaced_disk_is_refused_until_a_membership_change() {
+    let mut cluster = Cluster::start("replaced-disk", 3);
+    assert!(cluster.cli(&["put", "a", "1"]).status.success());
+    cluster.kill(0);
+    std::fs::remove_dir_all(cluster.data(0)).expect("node 0 is stopped");
+    cluster.start_node(0);
+    wait_for(LONG, "two of three serve", || cluster.cli(&["update", "b", "2"]).status.success().then_some(()));
+    wait_for(LONG, "status names the stranger", || {
+        let said = text(&cluster.cli(&["status", "--timeout", "1s"]).stdout);
+        said.contains("refused node 0: its disk").then_some(())
+    });
+    // The new disk's node knows it, too, and says it to whoever asks.
+    let because = "refuses this node: its disk ";
+    let fresh = cluster.ports.client(0);
+    for command in [&["get", "a", "--timeout", "1s"][..], &["update", "a", "2", "--timeout", "1s"]] {
+        let said = cluster.cli_at(&fresh, command);
+        assert_eq!(said.status.code(), Some(5));
+        let said = text(&said.stderr);
+        assert!(said.contains(because) && said.contains("start it with the data directory that it had"), "{said}");
+    }
+    let status = text(&cluster.cli_at(&fresh, &["status", "--timeout", "1s"]).stdout);
+    assert!(status.contains(because), "{status}");
+    let log = std::fs::read_to_string(cluster.dir.join("node-0.err")).expect("the node logs");
+    let restarted = log.rfind("listens for clients").expect("it has started again");
+    let lines: Vec<&str> = log[restarted..].lines().collect();
+    assert!((1..=2).contains(&lines.iter().filter(|line| line.contains(because)).count()), "once for each peer: {log}");
+    assert!(lines.len() < 20, "{} lines: {log}", lines.len());
+    let fresh = cluster.cli_at(&fresh, &["export", "--local"]);
+    assert!(!text(&fresh.stdout).contains("\"a\""), "the new disk got nothing");
+    cluster.kill(1);
+    let alone = cluster.cli(&["update", "c", "3", "--timeout", "1500ms"]);
+    assert!(!alone.status.success(), "a replaced disk must not count for a majority");
+}
+
+/// Ports of the connection that a process has opened to this address, as the system knows them.
+fn connection_to(pid: u32, address: &str) -> Option<u16> {
+    let port: u16 = address.rsplit(':').next()?.parse().ok()?;
+    let files = std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?;
+    let sockets: Vec<String> = files
+        .filter_map(|file| Some(std::fs::read_link(file.ok()?.path()).ok()?.to_string_lossy().into_owned()))
+        .collect();
+    let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
+    table.lines().skip(1).find_map(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let is_open_to = fields[2].ends_with(&format!(":{port:04X}")) && fields[3] == "01";
+        let is_its = sockets.contains(&format!("socket:[{}]", fields[9]));
+        (is_open_to && is_its).then(|| u16::from_str_radix(fields[1].rsplit(':').next()?, 16).ok())?
+    })
+}
+
+/// The system asks on each connection between nodes, from both sides, whether the other one is still there: `/proc/net/tcp` shows the timer.
+#[test]
+fn an_idle_connection_between_nodes_is_kept_alive_from_both_sides() {
+    const KEEPALIVE_TIMER: &str = "02";
+    const TICKS_PER_SECOND: u64 = 100;
+    let cluster = Cluster::start("kept-alive", 3);
+    let port = |address: &str| address.rsplit(':').next().expect("a port").to_owned();
+    let ports: Vec<String> = (0..3)
+        .map(|node| format!("{:04X}", port(&cluster.ports.peer(node)).parse::<u16>().expect("a number")))
+        .collect();
+    // The ends of connections on which something is under way have another timer for that moment.
+    let mut kept_alive = BTreeSet::new();
+    wait_for(LONG, "keep-alive on both sides of three connections", || {
+        let table = std::fs::read_to_string("/proc/net/tcp").expect("the system tells");
+        for line in table.lines().skip(1) {
+            let fields: Vec<&str> = line.split_whitespace().collect();
+            let (from, to, is_open) = (fields[1], fields[2], fields[3] == "01");
+            let (timer, ticks) = fields[5].split_once(':').expect("a timer and its time");
+            let is_soon = u64::from_str_radix(ticks, 16).is_ok_and(|ticks| ticks <= 30 * TICKS_PER_SECOND);
+            let is_between_nodes = [from, to].iter().any(|end| ports.contains(&port(end)));
+            if is_open && is_between_nodes && timer == KEEPALIVE_TIMER && is_soon {
+                kept_alive.insert([from, to].map(str::to_owned));
+            }
+        }
+        (kept_alive.len() >= 6).then_some(())
+    });
+}
+
+/// Followers say nothing to each other. A firewall that forgets their connection drops what comes on it without a word, and the next
+/// election must not find that out.
+#[test]
+fn an_idle_connection_that_a_firewall_forgets_is_replaced_before_it_is_needed() {
+    if !in_own_network("nft list ruleset") {
+        return;
+    }
+    let mut cluster = Cluster::start("forgotten", 3);
+    cluster.wait_caught_up();
+    let leader = cluster.wait_for_leader();
+    let followers: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
+    let (pid, address) = (cluster.pid(followers[1]), cluster.ports.peer(followers[0]));
+    let from = connection_to(pid, &address).expect("the higher number has connected to the lower");
+    let to = address.rsplit(':').next().expect("a port");
+    let dropped = |from: &str, to: &str| format!("tcp sport {from} tcp dport {to} drop");
+    let (there, back) = (dropped(&from.to_string(), to), dropped(to, &from.to_string()));
+    let rules = format!(
+        "table inet firewall {{\nchain forgets {{\ntype filter hook input priority 0\n{there}\n{back}\n}}\n}}\n"
+    );
+    assert!(Command::new("nft").arg(rules).status().expect("nft runs").success());
+    wait_for(2 * LONG, "another connection", || connection_to(pid, &address).filter(|port| *port != from));
+    let start = Instant::now();
+    cluster.kill(leader);
+    wait_for(LONG, "a write", || cluster.cli(&["update", "k", "v"]).status.success().then_some(()));
+    assert!(start.elapsed() < Duration::from_secs(4), "the first write took {:?}", start.elapsed());
+}
+
+/// A log file is cut while it is mapped, and then read: the process ends with 74 instead of showing bytes that are not
+/// there. The other two go on.
+#[test]
+fn a_log_that_is_cut_under_its_map_ends_the_process_with_74() {
+    let mut cluster = Cluster::start("sigbus", 3);
+    let leader = cluster.wait_for_leader();
+    let away = (leader + 1) % 3;
+    cluster.kill(away);
+    // More than the leader keeps in memory, so that the follower's entries are read from the log.
+    let value = cluster.dir.join("value");
+    std::fs::write(&value, vec![b'v'; 1 << 20]).expect("a file for the value");
+    for number in 0..80 {
+        let written = cluster.cli(&["update", &format!("k{number}"), &format!("@{}", value.display())]);
+        assert!(written.status.success(), "{}", text(&written.stderr));
+    }
+    for item in std::fs::read_dir(cluster.data(leader)).expect("the data directory") {
+        let path = item.expect("a file").path();
+        // Not the one that is being made, which holds nothing and is about to get its name.
+        let is_segment = |name: &str| name.starts_with("log-") && !name.ends_with(".tmp");
+        if path.file_name().is_some_and(|name| is_segment(&name.to_string_lossy())) {
+            let file = std::fs::OpenOptions::new().write(true).open(path).expect("a segment");
+            file.set_len(4096).expect("it can be cut");
+        }
+    }
+    cluster.start_node(away);
+    assert_eq!(cluster.wait_exit(leader, LONG), Some(74));
+    wait_for(LONG, "the others serve", || cluster.cli(&["update", "after", "1"]).status.success().then_some(()));
+}
+
+/// What comes out of a slow pipe is imported at once, not when the pipe ends or enough has come together.
+#[test]
+fn an_import_does_not_wait_for_more_input() {
+    let cluster = Cluster::start("slow-import", 1);
+    let mut import = Command::new(raftkv())
+        .args(["--endpoints", &cluster.endpoints(), "import", "-"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("the client runs");
+    let mut input = import.stdin.take().expect("a pipe");
+    for key in ["first", "second"] {
+        writeln!(input, "{{\"key\":\"{key}\",\"value\":\"v\"}}").expect("the import reads");
+        wait_for(LONG, "the record is there", || cluster.cli(&["get", key]).status.success().then_some(()));
+    }
+    drop(input);
+    let output = import.wait_with_output().expect("the import ends");
+    assert!(text(&output.stdout).starts_with("imported 2 keys"), "{}", text(&output.stdout));
+}
+
+/// A generated stand-in for `tools/real-input`: package-like keys and many-line values, imported while the leader is killed
+/// twice and restarted; afterwards each node's own state equals the input, byte for byte.
+#[test]
+fn an_import_through_two_kills_of_the_leader_is_complete_on_each_node() {
+    let mut cluster = Cluster::start("import", 3);
+    let record = |number: u32| {
+        let name = format!("package-{:05}", number.wrapping_mul(2_654_435_761) % 100_000);
+        let lines: Vec<String> =
+            (0..number % 30).map(|line| format!(" \u{fc}ber line {line} of \"{name}\"\t\\")).collect();
+        let value = format!("Package: {name}\nVersion: 1.{number}\n{}", lines.join("\n"));
+        (format!("{name}/1.{number}/amd64/1"), value)
+    };
+    let mut records: Vec<(String, String)> = (0..30_000).map(record).collect();
+    let line = |(key, value): &(String, String)| serde_json::json!({ "key": key, "value": value }).to_string() + "\n";
+    let file = cluster.dir.join("input.ndjson");
+    std::fs::write(&file, records.iter().map(line).collect::<String>()).expect("a file for the input");
+    let mut import = std::process::Command::new(crate::harness::raftkv())
+        .args(["--endpoints", &cluster.endpoints(), "import"])
+        .arg(&file)
+        .stdout(std::process::Stdio::null())
+        .spawn()
+        .expect("the import starts");
+    for part in [3, 6] {
+        wait_for(LONG, "a part of the import", || {
+            let keys = cluster.status().iter().filter_map(|node| node["keys"].as_u64()).max()?;
+            (keys >= 3_000 * part).then_some(())
+        });
+        let leader = cluster.wait_for_leader();
+        cluster.kill(leader);
+        cluster.start_node(leader);
+    }
+    let ended =
+        wait_for(Duration::from_secs(90), "the import ends", || import.try_wait().expect("a child can be asked"));
+    assert!(ended.success(), "{ended}");
+    cluster.wait_caught_up();
+    records.sort();
+    let expected: Vec<(String, String)> = records;
+    for node in 0..3 {
+        let exported = String::from_utf8(cluster.local_export(node)).expect("JSON is UTF-8");
+        let parsed: Vec<(String, String)> =
+            crate::harness::load::parse_export(exported.as_bytes()).into_iter().collect();
+        assert!(parsed == expected, "node {node}: {} of {} keys", parsed.len(), expected.len());
+        let keys: Vec<&str> = exported.lines().collect();
+        assert_eq!(keys.len(), expected.len(), "each key once");
+    }
+}
+
+/// `-o json` everywhere: the verbs of a local cluster print one object each.
+#[test]
+fn a_local_cluster_speaks_json() {
+    let cluster = Cluster::prepare("dev-json", 3, Setup::default());
+    let dir = cluster.dir.join("local");
+    let dev = |verb: &[&str]| {
+        let mut words = vec!["dev"];
+        words.extend(verb);
+        let (dir, port) = (dir.display().to_string(), cluster.ports.base.to_string());
+        words.extend(["--dir", &dir, "-o", "json"]);
+        if verb[0] == "start" {
+            words.extend(["--base-port", &port]);
+        }
+        let output = cluster.cli(&words);
+        assert!(output.status.success(), "{verb:?}: {}", text(&output.stderr));
+        let object: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one object");
+        object
+    };
+    let started = dev(&["start"]);
+    assert_eq!((started["ok"].as_bool(), started["started"].as_u64()), (Some(true), Some(3)));
+    assert_eq!(dev(&["status"])["nodes"].as_array().map(Vec::len), Some(3));
+    assert_eq!(dev(&["kill", "1"])["killed"], true);
+    assert_eq!(dev(&["kill", "1"])["killed"], false);
+    assert_eq!(dev(&["restart", "1"])["node"], 1);
+    assert_eq!(dev(&["stop"])["stopped"], 3);
+    assert_eq!(dev(&["wipe"])["ok"], true);
+    assert!(!dir.exists());
+}
+
+/// What a node has logged.
+fn log_of(cluster: &Cluster, node: usize) -> String {
+    std::fs::read_to_string(cluster.dir.join(format!("node-{node}.err"))).expect("its log")
+}
+
+/// C-39. Each stop waits until another node leads: the one that stops has seen it.
+#[test]
+fn a_leader_that_is_stopped_lets_another_node_lead_first() {
+    let mut cluster = Cluster::start("handover", 3);
+    let load = Load::start(&cluster, "k", 8, u64::MAX);
+    for stop in 0..6 {
+        load.wait_for_more(100, LONG);
+        cluster.wait_caught_up();
+        let leader = cluster.wait_for_leader();
+        let before = log_of(&cluster, leader).len();
+        cluster.signal(leader, libc::SIGTERM);
+        assert_eq!(cluster.wait_exit(leader, LONG), Some(0));
+        let last = log_of(&cluster, leader).split_off(before);
+        let others: Vec<_> = (0..3).filter(|node| *node != leader).map(|node| format!("node {node} leads")).collect();
+        assert!(others.iter().any(|said| last.contains(said)), "stop {stop}: {last}");
+        cluster.start_node(leader);
+    }
+    load.finish().check(&cluster);
+}
+
+#[test]
+fn an_operator_chooses_the_leader_under_load() {
+    let cluster = Cluster::start("member-lead", 3);
+    let load = Load::start(&cluster, "k", 8, u64::MAX);
+    for turn in 0..12 {
+        load.wait_for_more(50, LONG);
+        let next = (cluster.wait_for_leader() + 1 + turn % 2) % 3;
+        let output = cluster.cli(&["member", "lead", &next.to_string()]);
+        assert_eq!(text(&output.stdout), format!("node {next} leads\n"), "{}", text(&output.stderr));
+    }
+    let output = cluster.cli(&["member", "lead", "7"]);
+    assert_eq!(output.status.code(), Some(5));
+    assert!(text(&output.stderr).contains("the cluster has no such other member"), "{}", text(&output.stderr));
+    let list = text(&cluster.cli(&["member", "list"]).stdout);
+    assert!(list.lines().count() == 5 && list.ends_with("1 further failure is tolerated\n"), "{list}");
+    assert_eq!(list.matches(" leader ").count(), 1, "{list}");
+    load.finish().check(&cluster);
+}
+
+/// The command line guesses nine local ports, and another cluster may listen at some of them.
+#[test]
+fn a_client_that_guesses_endpoints_stays_with_the_cluster_that_answered_first() {
+    let (mut own, other) = (Cluster::start("guessed", 1), Cluster::start("neighbour", 1));
+    let endpoints = vec![own.ports.client(0), other.ports.client(0)];
+    let mut client = client::Client::new(client::Settings::new(endpoints)).expect("a client");
+    client.pipeline().stay_in_one_cluster();
+    client.status_of(&own.ports.client(0)).expect("it answers");
+    own.kill(0);
+    client.put(b"stray", b"1").expect_err("its cluster is down");
+    assert_eq!(other.cli(&["get", "stray"]).status.code(), Some(3));
+}

@@ -1,0 +1,77 @@
+//! A node that applies writes wrongly (C-43), between real processes: it stops and names the index, is refused at its next start, and
+//! comes back with a good state; the cluster goes on meanwhile.
+#![cfg(feature = "sabotage")]
+
+use std::fmt::Write as _;
+use std::fs;
+use std::process::Output;
+use std::time::Duration;
+
+use crate::harness::{raftkv, Cluster, Setup};
+
+const LONG: Duration = Duration::from_secs(60);
+/// Armed on all nodes; only node 1 has the bug.
+const BUG: (&str, &str) = ("RAFTKV_SABOTAGE", "write-counted-twice");
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+fn done(output: &Output) -> String {
+    assert!(output.status.success(), "{}{}", text(&output.stdout), text(&output.stderr));
+    text(&output.stdout)
+}
+
+/// Writes keys of these numbers.
+fn import(cluster: &Cluster, numbers: std::ops::Range<u32>) {
+    let mut records = String::new();
+    for number in numbers {
+        let _ = writeln!(records, r#"{{"key":"{number}","value":"{number}"}}"#);
+    }
+    let file = cluster.dir.join("records");
+    fs::write(&file, records).expect("a file");
+    done(&cluster.cli(&["import", file.to_str().expect("text")]));
+}
+
+#[test]
+fn sabotage_a_node_that_differs_stops_and_comes_back_with_a_good_state() {
+    let setup = Setup { env: vec![(BUG.0.to_owned(), BUG.1.to_owned())], ..Setup::default() };
+    let mut cluster = Cluster::prepare("diverged", 3, setup);
+    cluster.start_all();
+    cluster.wait_for_leader();
+    import(&cluster, 0..300);
+    let compared = cluster.cli(&["verify"]);
+    let said = text(&compared.stdout);
+    assert_eq!(compared.status.code(), Some(9), "{said}");
+    assert!(said.starts_with("node 1 differs from the majority at index "), "{said}");
+
+    // By then, the nodes have compared their states themselves.
+    import(&cluster, 300..5_000);
+    assert_eq!(cluster.wait_exit(1, LONG), Some(70));
+    let log = || fs::read_to_string(cluster.dir.join("node-1.err")).expect("a log");
+    assert!(log().contains("differs from that of the majority at index 4096 ("), "{}", log());
+    done(&cluster.cli(&["put", "after", "x"]));
+
+    cluster.start_node(1);
+    assert_eq!(cluster.wait_exit(1, LONG), Some(78));
+    let log = fs::read_to_string(cluster.dir.join("node-1.err")).expect("a log");
+    assert!(log.contains("DIVERGED says where") && log.contains("raftkv snapshot restore"), "{log}");
+
+    let file = cluster.dir.join("good.snap");
+    let file = file.to_str().expect("text");
+    done(&cluster.cli(&["snapshot", "save", file]));
+    let (data, peers) = (cluster.data(1), cluster.peers());
+    let node = ["--id", "1", "--peers", &peers, "--data", data.to_str().expect("text")];
+    let restored = std::process::Command::new(raftkv()).args(["snapshot", "restore", file]).args(node).output();
+    let said = done(&restored.expect("the command runs"));
+    assert!(said.starts_with("replaced this node's state by 5001 keys"), "{said}");
+    let mut command = cluster.command(1);
+    command.env_remove(BUG.0);
+    cluster.start_as(1, command);
+    cluster.wait_caught_up();
+    assert!(done(&cluster.cli(&["verify"])).starts_with("all states are equal at index "));
+    // It votes and counts again.
+    cluster.kill(0);
+    done(&cluster.cli(&["put", "more", "x", "--timeout", "20s"]));
+    assert!(cluster.is_running(1) && cluster.is_running(2));
+}

@@ -1,0 +1,270 @@
+//! Full disks and full memory (C-41). Each node has a small file system of its own, which is filled and freed again under load. Nothing that was
+//! acknowledged is lost, nothing that was refused is there, and no node ends.
+//!
+//! Needs root, `mount` and `mkfs`; says what it skips for want of them.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
+
+use client::{Client, Settings};
+use protocol::reply::{Effect, Reason};
+use support::wait_for;
+
+use crate::harness::load::Load;
+use crate::harness::{Cluster, Setup};
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// A file system that can be made here.
+#[derive(Clone, Copy, Debug)]
+struct Kind {
+    name: &'static str,
+    /// The least that its `mkfs` and the reserves are content with.
+    mib: u64,
+    /// The log is written around its page cache.
+    is_direct: bool,
+}
+
+const TMPFS: Kind = Kind { name: "tmpfs", mib: 128, is_direct: false };
+const EXT4: Kind = Kind { name: "ext4", mib: 192, is_direct: true };
+const XFS: Kind = Kind { name: "xfs", mib: 320, is_direct: true };
+const BTRFS: Kind = Kind { name: "btrfs", mib: 320, is_direct: false };
+
+fn run(command: &mut Command) -> Result<(), String> {
+    let output = command.stdin(Stdio::null()).output().map_err(|error| format!("{command:?}: {error}"))?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr).trim())),
+    }
+}
+
+/// Gives this thread, and the processes that it starts, mounts of their own: they end with the last of them.
+fn leave_mounts() -> Result<(), String> {
+    // SAFETY: the call takes a flag and touches no memory; only this thread leaves.
+    if unsafe { libc::unshare(libc::CLONE_NEWNS) } != 0 {
+        return Err(format!("mounts of its own: {} (root?)", std::io::Error::last_os_error()));
+    }
+    run(Command::new("mount").args(["--make-rprivate", "/"]))
+}
+
+impl Kind {
+    fn mount(self, at: &Path) -> Result<(), String> {
+        fs::create_dir_all(at).expect("a directory");
+        if self.name == "tmpfs" {
+            let size = format!("size={}m", self.mib);
+            return run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "none"]).arg(at));
+        }
+        let image = at.with_extension("image");
+        fs::File::create(&image).and_then(|file| file.set_len(self.mib << 20)).expect("an image");
+        run(Command::new(format!("mkfs.{}", self.name)).arg("-q").arg(&image))?;
+        run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(at))
+    }
+}
+
+/// Mounts, which have to go before the directory that they are in.
+struct Mounts(Vec<PathBuf>);
+
+impl Drop for Mounts {
+    fn drop(&mut self) {
+        for at in &self.0 {
+            // Lazily: the nodes still run.
+            let _ = run(Command::new("umount").arg("-l").arg(at));
+        }
+    }
+}
+
+/// Three nodes on file systems of this kind, with a leader; none if they cannot be had here.
+fn start(kind: Kind) -> Option<(Cluster, Mounts)> {
+    let name = format!("full-{}", kind.name);
+    let flags = ["--segment-bytes", "2MiB"].map(str::to_owned).to_vec();
+    let mut cluster = Cluster::prepare(&name, 3, Setup { flags, ..Setup::default() });
+    let mounts = Mounts((0..3).map(|node| cluster.data(node)).collect());
+    let mounted = leave_mounts().and_then(|()| mounts.0.iter().try_for_each(|at| kind.mount(at)));
+    if let Err(why) = mounted {
+        println!("SKIPPED full disks on {}: {why}", kind.name);
+        return None;
+    }
+    cluster.start_all();
+    cluster.wait_for_leader();
+    Some((cluster, mounts))
+}
+
+fn filler(cluster: &Cluster, node: usize) -> PathBuf {
+    cluster.data(node).join("somebody-else")
+}
+
+/// Another process takes all the space that there is.
+fn fill(cluster: &Cluster, node: usize) {
+    let path = filler(cluster, node);
+    let dd = Command::new("dd")
+        .args(["if=/dev/zero", "bs=64k", "conv=fsync"])
+        .arg(format!("of={}", path.display()))
+        .stderr(Stdio::null())
+        .status()
+        .expect("dd runs");
+    assert!(!dd.success(), "it ends because the disk is full");
+}
+
+fn free(cluster: &Cluster, node: usize) {
+    fs::remove_file(filler(cluster, node)).expect("it was filled");
+}
+
+/// What status says of a node, for people.
+fn notes(cluster: &Cluster, node: usize) -> String {
+    let status = cluster.status();
+    let own = status.iter().find(|status| status["id"].as_u64() == Some(node as u64));
+    own.map_or_else(String::new, |status| status["notes"].to_string())
+}
+
+fn is_refused(output: &Output) -> bool {
+    let said = String::from_utf8_lossy(&output.stderr);
+    let is_refused = said.contains("error[NO_SPACE]");
+    assert!(!is_refused || output.status.code() == Some(8) && said.contains("effect: not applied"), "{said}");
+    is_refused
+}
+
+fn all_run(cluster: &mut Cluster) {
+    for node in 0..cluster.size {
+        assert!(cluster.is_running(node), "node {node} has ended: {}", last_words(cluster, node));
+    }
+}
+
+fn last_words(cluster: &Cluster, node: usize) -> String {
+    let log = fs::read_to_string(cluster.dir.join(format!("node-{node}.err"))).unwrap_or_default();
+    log.lines().rev().take(5).collect::<Vec<_>>().join("\n")
+}
+
+fn filled_and_freed(kind: Kind) {
+    let Some((mut cluster, _mounts)) = start(kind) else { return };
+    assert!(cluster.cli(&["put", "kept", "value"]).status.success());
+    assert!(cluster.cli(&["put", "removed", "value"]).status.success());
+    let load = Load::start(&cluster, "load", 16, u64::MAX);
+    load.wait_for_more(200, LONG);
+    assert_eq!(cluster.has_direct_file(0), kind.is_direct, "direct I/O on {}", kind.name);
+
+    // One is no reason to refuse anything, and if it leads, another one takes over.
+    let leader = cluster.wait_for_leader();
+    fill(&cluster, leader);
+    wait_for(LONG, "the node says so", || notes(&cluster, leader).contains("the disk is nearly full").then_some(()));
+    wait_for(LONG, "another leader", || cluster.leader().filter(|now| *now != leader));
+    load.wait_for_more(500, LONG);
+    all_run(&mut cluster);
+
+    // All of them are.
+    let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
+    others.iter().for_each(|node| fill(&cluster, *node));
+    // Each with a key of its own: until the leader knows of the others' disks they are taken.
+    let mut keys = (0..).map(|number| format!("more-{number}"));
+    wait_for(LONG, "growing writes are refused", || {
+        let key = keys.next().expect("there is no last one");
+        is_refused(&cluster.cli(&["put", &key, "value", "--timeout", "5s"])).then_some(())
+    });
+    let get = cluster.cli(&["get", "kept"]);
+    assert_eq!((get.status.code(), get.stdout.as_slice()), (Some(0), b"value".as_slice()), "reads go on");
+    let removed = cluster.cli(&["remove", "removed"]);
+    assert!(removed.status.success(), "removals go on: {}", String::from_utf8_lossy(&removed.stderr));
+    all_run(&mut cluster);
+
+    // There is space again.
+    (0..3).for_each(|node| free(&cluster, node));
+    load.wait_for_more(500, LONG);
+    wait_for(LONG, "all is well", || (0..3).all(|node| notes(&cluster, node) == "[]").then_some(()));
+    all_run(&mut cluster);
+    let ledger = load.finish();
+    ledger.check(&cluster);
+    println!("{}: {} acknowledged, {} refused", kind.name, ledger.acknowledged.len(), ledger.refused.len());
+}
+
+#[test]
+fn c41_disks_fill_and_are_freed_on_tmpfs() {
+    filled_and_freed(TMPFS);
+}
+
+#[test]
+fn c41_disks_fill_and_are_freed_on_ext4() {
+    filled_and_freed(EXT4);
+}
+
+#[test]
+fn c41_disks_fill_and_are_freed_on_xfs() {
+    filled_and_freed(XFS);
+}
+
+#[test]
+fn c41_disks_fill_and_are_freed_on_btrfs() {
+    filled_and_freed(BTRFS);
+}
+
+fn said(output: &Output) -> String {
+    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+}
+
+/// Writes values of 100,000 bytes until `count` are there, or one is refused.
+fn write_large(cluster: &Cluster, count: usize) -> Result<(), client::Error> {
+    let settings = Settings { timeout: LONG, ..Settings::new(vec![cluster.ports.client(0)]) };
+    let mut client = Client::new(settings).expect("a client");
+    (0..count).try_for_each(|number| client.update(format!("k{number}").as_bytes(), &[b'v'; 100_000]).map(drop))
+}
+
+/// The cause is in the reply, in `status` and in a metric, until a snapshot is taken.
+#[test]
+fn a_snapshot_without_room_names_the_cause_everywhere() {
+    let flags = ["--segment-bytes", "2MiB"].map(str::to_owned).to_vec();
+    let mut cluster = Cluster::prepare("snapshot-without-room", 1, Setup { flags, ..Setup::default() });
+    let mounts = Mounts(vec![cluster.data(0)]);
+    let small = Kind { name: "tmpfs", mib: 30, is_direct: false };
+    if let Err(why) = leave_mounts().and_then(|()| small.mount(&mounts.0[0])) {
+        return println!("SKIPPED snapshots without room: {why}");
+    }
+    cluster.start_all();
+    cluster.wait_for_leader();
+    write_large(&cluster, 150).expect("half of the disk is free");
+    let refused = cluster.cli(&["snapshot", "take"]);
+    assert_eq!(refused.status.code(), Some(8), "{}", said(&refused));
+    assert!(said(&refused).contains("no snapshot could be taken: ") && said(&refused).contains("no space left"));
+    assert!(notes(&cluster, 0).contains("no snapshot could be taken: "), "{}", notes(&cluster, 0));
+    let failing = "raftkv_background_failing{task=\"take_snapshot\"}";
+    let metrics = http_get(&cluster.ports.admin(0), "/metrics");
+    assert!(metrics.contains(&format!("{failing} 1\n")), "{metrics}");
+
+    run(Command::new("mount").args(["-o", "remount,size=200m"]).arg(&mounts.0[0])).expect("a larger disk");
+    wait_for(LONG, "a snapshot", || cluster.cli(&["snapshot", "take"]).status.success().then_some(()));
+    wait_for(LONG, "all is well", || (notes(&cluster, 0) == "[]").then_some(()));
+    assert!(http_get(&cluster.ports.admin(0), "/metrics").contains(&format!("{failing} 0\n")));
+}
+
+fn http_get(address: &str, path: &str) -> String {
+    let mut stream = TcpStream::connect(address).expect("the admin port is open");
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: raftkv\r\nConnection: close\r\n\r\n").expect("sent");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).expect("text");
+    answer
+}
+
+/// The same for memory: what enlarges the state is refused, removals make room, and SIGHUP takes another bound over.
+#[test]
+fn c41_a_state_that_has_reached_its_bound_grows_no_more() {
+    let file = std::env::temp_dir().join(format!("raftkv-state-{}.toml", std::process::id()));
+    fs::write(&file, "state-bytes-max = \"2MiB\"\n").expect("a file");
+    let flags = vec!["--config".to_owned(), file.display().to_string()];
+    let mut cluster = Cluster::prepare("state-full", 1, Setup { flags, ..Setup::default() });
+    cluster.start_all();
+    cluster.wait_for_leader();
+    let refused = write_large(&cluster, 100).expect_err("ten megabytes do not fit");
+    assert_eq!((refused.reason, refused.effect), (Reason::NoSpace, Effect::None));
+    assert!(notes(&cluster, 0).contains("the state has reached state-bytes-max"), "{}", notes(&cluster, 0));
+    assert!(is_refused(&cluster.cli(&["put", "new", "value"])));
+    assert!(cluster.cli(&["update", "k0", "shorter"]).status.success(), "it makes the state smaller");
+    (0..5).for_each(|number| assert!(cluster.cli(&["remove", &format!("k{number}")]).status.success()));
+    wait_for(LONG, "room", || cluster.cli(&["put", "new", "value"]).status.success().then_some(()));
+
+    write_large(&cluster, 100).expect_err("as before");
+    fs::write(&file, "state-bytes-max = \"1GiB\"\n").expect("a file");
+    cluster.signal(0, libc::SIGHUP);
+    wait_for(LONG, "the new bound", || write_large(&cluster, 100).ok());
+    fs::remove_file(file).expect("it was written");
+}

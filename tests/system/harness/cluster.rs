@@ -1,0 +1,263 @@
+//! Real processes: a cluster of `raftkv serve` children on loopback, each test with its own ports and directory.
+
+use std::fs::{self, OpenOptions};
+use std::io::Write as _;
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
+
+use serde_json::Value;
+use support::{wait_for, Ports};
+
+/// The binary under test.
+pub fn raftkv() -> &'static str {
+    env!("CARGO_BIN_EXE_raftkv")
+}
+
+/// What surrounds a server process.
+#[derive(Clone, Debug, Default)]
+pub struct Setup {
+    /// Environment variables for every node.
+    pub env: Vec<(String, String)>,
+    /// Extra flags for every node.
+    pub flags: Vec<String>,
+}
+
+/// A cluster of children; all are killed and the directory is removed when it is dropped (kept after a failure).
+#[derive(Debug)]
+pub struct Cluster {
+    pub size: usize,
+    /// The first members; the others wait until they are admitted.
+    pub founders: usize,
+    pub dir: PathBuf,
+    pub ports: Ports,
+    /// Flags of every client command.
+    pub client_flags: Vec<String>,
+    setup: Setup,
+    children: Vec<Option<Child>>,
+}
+
+impl Cluster {
+    /// Directory and ports, no process yet.
+    pub fn prepare(name: &str, size: usize, setup: Setup) -> Cluster {
+        // Several tests hold hundreds of connections at once.
+        raftkv::system::raise_file_limit();
+        let ports = Ports::take();
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}-{}", std::process::id(), ports.base));
+        let _ = fs::remove_dir_all(&dir);
+        fs::create_dir_all(&dir).expect("a directory for the cluster");
+        Cluster {
+            size,
+            founders: size,
+            dir,
+            ports,
+            client_flags: Vec::new(),
+            setup,
+            children: (0..size).map(|_| None).collect(),
+        }
+    }
+
+    /// Only the first `founders` run, and have a leader.
+    pub fn start_founders(name: &str, founders: usize, size: usize) -> Cluster {
+        let mut cluster = Cluster::prepare(name, size, Setup::default());
+        cluster.founders = founders;
+        (0..founders).for_each(|node| cluster.start_node(node));
+        cluster.wait_for_leader();
+        cluster
+    }
+
+    /// A running cluster with a leader.
+    pub fn start(name: &str, size: usize) -> Cluster {
+        let mut cluster = Cluster::prepare(name, size, Setup::default());
+        cluster.start_all();
+        cluster.wait_for_leader();
+        cluster
+    }
+
+    /// Flags of every node from its next start on.
+    pub fn set_flags(&mut self, flags: &[&str]) {
+        self.setup.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+    }
+
+    pub fn start_all(&mut self) {
+        for node in 0..self.size {
+            if self.children[node].is_none() {
+                self.start_node(node);
+            }
+        }
+    }
+
+    pub fn data(&self, node: usize) -> PathBuf {
+        self.dir.join(format!("node-{node}"))
+    }
+
+    pub fn peers(&self) -> String {
+        let list: Vec<_> = (0..self.founders)
+            .map(|node| format!("{node}={}/{}", self.ports.client(node), self.ports.peer(node)))
+            .collect();
+        list.join(",")
+    }
+
+    pub fn endpoints(&self) -> String {
+        (0..self.size).map(|node| self.ports.client(node)).collect::<Vec<_>>().join(",")
+    }
+
+    /// The command of node `node`, not started.
+    pub fn command(&self, node: usize) -> Command {
+        let mut command = Command::new(raftkv());
+        command.args(["serve", "--id", &node.to_string(), "--data"]).arg(self.data(node));
+        if node < self.founders {
+            command.args(["--peers", &self.peers()]);
+        } else {
+            let join: Vec<_> = (0..self.founders).map(|founder| self.ports.peer(founder)).collect();
+            let (client, peer) = (self.ports.client(node), self.ports.peer(node));
+            command.args(["--join", &join.join(","), "--listen-client", &client, "--listen-peer", &peer]);
+        }
+        command.args(&self.setup.flags).stdin(Stdio::null());
+        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("RAFTKV_")) {
+            command.env_remove(name);
+        }
+        command.envs(self.setup.env.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        command
+    }
+
+    pub fn start_node(&mut self, node: usize) {
+        let command = self.command(node);
+        self.start_as(node, command);
+    }
+
+    /// Starts a node by a command of the caller's, whose process is the server.
+    pub fn start_as(&mut self, node: usize, mut command: Command) {
+        assert!(self.children[node].is_none(), "node {node} runs already");
+        let log = |suffix: &str| {
+            let path = self.dir.join(format!("node-{node}.{suffix}"));
+            OpenOptions::new().create(true).append(true).open(path).expect("a log file")
+        };
+        command.stdout(log("out")).stderr(log("err"));
+        self.children[node] = Some(command.spawn().expect("the server starts"));
+    }
+
+    pub fn pid(&self, node: usize) -> u32 {
+        self.children[node].as_ref().expect("the node runs").id()
+    }
+
+    /// Whether the node has a file open with O_DIRECT, as the kernel tells.
+    pub fn has_direct_file(&self, node: usize) -> bool {
+        let descriptors = std::fs::read_dir(format!("/proc/{}/fdinfo", self.pid(node))).expect("the node runs");
+        descriptors.filter_map(|descriptor| std::fs::read_to_string(descriptor.ok()?.path()).ok()).any(|info| {
+            let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).expect("each has flags");
+            i32::from_str_radix(flags.trim(), 8).expect("they are octal") & libc::O_DIRECT != 0
+        })
+    }
+
+    pub fn is_running(&mut self, node: usize) -> bool {
+        match &mut self.children[node] {
+            Some(child) => child.try_wait().expect("a child can be asked").is_none(),
+            None => false,
+        }
+    }
+
+    /// SIGKILL, and waits until the process is gone.
+    pub fn kill(&mut self, node: usize) {
+        if let Some(mut child) = self.children[node].take() {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+
+    pub fn signal(&self, node: usize, signal: i32) {
+        let pid = i32::try_from(self.pid(node)).expect("pids fit");
+        // SAFETY: kill takes a pid of a child that we still hold, so it cannot have been reused, and touches no memory.
+        assert_eq!(unsafe { libc::kill(pid, signal) }, 0, "the node can be signalled");
+    }
+
+    /// Waits for the process to end by itself and gives its exit code.
+    pub fn wait_exit(&mut self, node: usize, limit: Duration) -> Option<i32> {
+        let mut child = self.children[node].take().expect("the node runs");
+        let status = wait_for(limit, "the server ends", || child.try_wait().expect("a child can be asked"));
+        status.code()
+    }
+
+    /// Runs the client and gives what it said.
+    pub fn cli(&self, arguments: &[&str]) -> Output {
+        self.cli_at(&self.endpoints(), arguments)
+    }
+
+    pub fn cli_at(&self, endpoints: &str, arguments: &[&str]) -> Output {
+        Command::new(raftkv())
+            .args(["--endpoints", endpoints])
+            .args(&self.client_flags)
+            .args(arguments)
+            .stdin(Stdio::null())
+            .env_remove("RAFTKV_ENDPOINTS")
+            .output()
+            .expect("the client runs")
+    }
+
+    /// `status -o json`, one object a node.
+    pub fn status(&self) -> Vec<Value> {
+        let output = self.cli(&["status", "-o", "json", "--timeout", "1s"]);
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        serde_json::from_str::<Value>(&text)
+            .ok()
+            .and_then(|status| status["nodes"].as_array().cloned())
+            .unwrap_or_default()
+    }
+
+    pub fn leader(&self) -> Option<usize> {
+        let leads = |node: &&Value| node["role"] == "leader";
+        let status = self.status();
+        let newest = status.iter().filter(leads).max_by_key(|node| node["term"].as_u64());
+        newest.and_then(|node| usize::try_from(node["id"].as_u64()?).ok())
+    }
+
+    pub fn wait_for_leader(&self) -> usize {
+        wait_for(Duration::from_secs(20), "a leader", || self.leader())
+    }
+
+    /// Waits until every running node has applied what was committed by now. A leader that was just elected knows little of that:
+    /// after a restart its commit index is where its snapshot ends. A linearizable read waits until it knows (C-18).
+    pub fn wait_caught_up(&self) {
+        wait_for(Duration::from_secs(60), "a linearizable read", || {
+            let code = self.cli(&["get", "no such key"]).status.code();
+            matches!(code, Some(0 | 3)).then_some(())
+        });
+        wait_for(Duration::from_secs(60), "all nodes catch up", || {
+            let status = self.status();
+            let commit = status
+                .iter()
+                .filter(|node| node["role"] == "leader")
+                .map(|node| node["commit_index"].as_u64())
+                .max()??;
+            let all =
+                status.len() == self.size && status.iter().all(|node| node["applied_index"].as_u64() >= Some(commit));
+            all.then_some(())
+        });
+    }
+
+    /// Each node's own state, as `export --local` prints it.
+    pub fn local_export(&self, node: usize) -> Vec<u8> {
+        let output = self.cli_at(&self.ports.client(node), &["export", "--local"]);
+        assert!(output.status.success(), "export of node {node}: {}", String::from_utf8_lossy(&output.stderr));
+        output.stdout
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for node in 0..self.size {
+            self.kill(node);
+        }
+        if std::thread::panicking() {
+            let _ = writeln!(std::io::stderr(), "the cluster's directory is kept: {}", self.dir.display());
+        } else {
+            let _ = fs::remove_dir_all(&self.dir);
+        }
+    }
+}
+
+/// Whether anything listens there.
+pub fn listens(address: &str) -> bool {
+    TcpStream::connect(address).is_ok()
+}

@@ -1,0 +1,8 @@
+//! Starts clusters of real processes, and talks to them.
+
+pub mod again;
+mod cluster;
+pub mod load;
+pub mod raw;
+
+pub use cluster::{listens, raftkv, Cluster, Setup};

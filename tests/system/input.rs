@@ -1,0 +1,230 @@
+//! Keys, values and records as people type, save and pipe them, from the command line to the store and back.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{Read as _, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
+
+use support::wait_for;
+
+use crate::harness::Cluster;
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+/// What a command says that succeeds.
+fn done(output: &Output) -> String {
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    text(&output.stdout)
+}
+
+/// The client with something at its standard input.
+fn piped(cluster: &Cluster, arguments: &[&str], input: &[u8]) -> Output {
+    let mut child = Command::new(crate::harness::raftkv())
+        .args(["--endpoints", &cluster.endpoints()])
+        .args(arguments)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("the client runs");
+    // The client may end before it has read everything.
+    let _ = child.stdin.take().expect("a pipe").write_all(input);
+    child.wait_with_output().expect("it ends")
+}
+
+fn file(cluster: &Cluster, name: &str, content: &[u8]) -> String {
+    let path = cluster.dir.join(name);
+    fs::write(&path, content).expect("written");
+    path.display().to_string()
+}
+
+#[test]
+fn every_command_takes_what_another_one_prints() {
+    let cluster = Cluster::start("input-printed", 1);
+    let config = "port = 80\n\n[names]\n\tfirst = 'a'\n";
+    let certificate = "-----BEGIN CERTIFICATE-----\nMII=\n-----END CERTIFICATE-----\n";
+    for (key, value) in [
+        ("text:@a", "x"),
+        ("-5", "-6"),
+        ("text:-x", "- item"),
+        ("app.toml", config),
+        ("cert", certificate),
+        ("two\nlines", "\t"),
+        ("hex:00ff", "b64:AP8="),
+        ("{\"a\":1}", "{\"b\":2}"),
+        (" blank", ""),
+    ] {
+        done(&cluster.cli(&["put", key, value]));
+    }
+    assert_eq!(done(&cluster.cli(&["increment", "-7", "-3"])), "-3\n");
+    // A file's name in an older encoding is a key like any other.
+    let older = OsStr::from_bytes(b"caf\xe9");
+    let mut client = Command::new(crate::harness::raftkv());
+    done(&client.args(["--endpoints", &cluster.endpoints(), "put"]).args([older, older]).output().expect("it runs"));
+    assert_eq!(cluster.cli(&["get", "hex:636166e9"]).stdout, older.as_bytes());
+    done(&cluster.cli(&["remove", "hex:636166e9"]));
+    assert_eq!(done(&cluster.cli(&["get", "app.toml"])), config);
+    assert_eq!(done(&cluster.cli(&["get", "cert"])), certificate);
+    let rows = done(&cluster.cli(&["scan"]));
+    assert!(rows.contains("\napp.toml\t$'port = 80\\n\\n[names]\\n\\tfirst = \\'a\\'\\n'\n"), "{rows}");
+    let keys = done(&cluster.cli(&["scan", "--keys-only"]));
+    assert_eq!(keys.lines().count(), 10);
+    for key in keys.lines() {
+        done(&cluster.cli(&["get", key]));
+        done(&cluster.cli(&["explain", "get", key]));
+        assert_eq!(done(&cluster.cli(&["scan", key, "--limit", "1", "--keys-only"])), format!("{key}\n"));
+        assert_eq!(done(&cluster.cli(&["scan", "--from", key, "--limit", "1", "--keys-only"])), format!("{key}\n"));
+    }
+    // Everything that shows keys with their values can be imported.
+    let export = done(&cluster.cli(&["export"]));
+    for shown in [rows, done(&cluster.cli(&["scan", "-o", "json"])), export.clone()] {
+        for key in keys.lines() {
+            done(&cluster.cli(&["remove", key]));
+        }
+        assert_eq!(done(&cluster.cli(&["export"])), "");
+        assert!(done(&piped(&cluster, &["import"], shown.as_bytes())).starts_with("imported 10 keys"));
+        assert_eq!(done(&cluster.cli(&["export"])), export);
+    }
+    let got = done(&cluster.cli(&["get", "-o", "json", "app.toml"]));
+    done(&cluster.cli(&["remove", "app.toml"]));
+    done(&piped(&cluster, &["import", "--create"], got.as_bytes()));
+    assert_eq!(done(&cluster.cli(&["get", "app.toml"])), config);
+}
+
+#[test]
+fn a_key_from_a_pipe_or_a_file_loses_its_line_end_and_older_keys_stay_reachable() {
+    let cluster = Cluster::start("input-line-end", 1);
+    let named = format!("@{}", file(&cluster, "key", b"mykey\r\n"));
+    done(&piped(&cluster, &["put", "-", "one"], b"mykey\n"));
+    assert_eq!(done(&cluster.cli(&["get", "mykey"])), "one");
+    assert_eq!(done(&cluster.cli(&["get", &named])), "one");
+    assert_eq!(done(&piped(&cluster, &["get", "-"], b"\xef\xbb\xbfmykey\r\n")), "one");
+    // A value keeps its bytes.
+    done(&piped(&cluster, &["update", "mykey", "-"], b"two\n"));
+    assert_eq!(done(&cluster.cli(&["get", "mykey"])), "two\n");
+    // A key that ends with a line end, as older versions made it.
+    done(&cluster.cli(&["put", "hex:6d796b65790a", "old"]));
+    assert_eq!(done(&piped(&cluster, &["get", "-"], b"mykey\n")), "two\n", "the shorter one comes first");
+    assert!(done(&piped(&cluster, &["remove", "-"], b"mykey\n")).starts_with("removed mykey "));
+    assert_eq!(done(&piped(&cluster, &["get", "-"], b"mykey\n")), "old");
+    assert!(done(&piped(&cluster, &["remove", "-"], b"mykey\n")).starts_with(r"removed $'mykey\n' "));
+    let gone = piped(&cluster, &["remove", "-"], b"mykey\n");
+    assert_eq!(gone.status.code(), Some(3));
+    assert!(text(&gone.stderr).contains("there is no key `mykey`"), "{}", text(&gone.stderr));
+}
+
+#[test]
+fn a_file_is_looked_through_before_its_first_record_is_written() {
+    let cluster = Cluster::start("input-looked-through", 1);
+    let lines = b"{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"2\"}\n{\"key\":\"c\",\"value\":3}\n";
+    let path = file(&cluster, "keys.jsonl", lines);
+    let opened = File::open(&path).expect("the file");
+    let redirected = Command::new(crate::harness::raftkv())
+        .args(["--endpoints", &cluster.endpoints(), "import"])
+        .stdin(opened)
+        .output()
+        .expect("the client runs");
+    for refused in [cluster.cli(&["import", &path]), redirected, cluster.cli(&["batch", &path])] {
+        let words = text(&refused.stderr);
+        assert_eq!(refused.status.code(), Some(2), "{words}");
+        assert!(words.contains("effect: not applied"), "{words}");
+        assert_eq!(done(&cluster.cli(&["export"])), "");
+    }
+    // A pipe cannot be read twice: what was written is said.
+    let partly = piped(&cluster, &["import"], lines);
+    let words = text(&partly.stderr);
+    assert_eq!(partly.status.code(), Some(2), "{words}");
+    assert!(words.contains("line 3: \"value\": 3 is neither") && words.contains("2 records were imported"), "{words}");
+    assert!(words.contains("effect: applied") && words.contains("import all of it again"), "{words}");
+    assert_eq!(done(&cluster.cli(&["scan"])), "a\t1\nb\t2\n");
+    // The same for a record that the cluster refuses.
+    let all = b"{\"key\":\"d\",\"value\":\"4\"}\n";
+    assert!(done(&piped(&cluster, &["import"], all)).starts_with("imported 1 keys"));
+}
+
+#[test]
+fn an_export_that_does_not_fit_is_no_success_and_a_reader_that_has_enough_is_no_failure() {
+    let cluster = Cluster::start("input-cut-off", 1);
+    let value = "x".repeat(100_000);
+    let lines: String = (0..40).map(|key| format!("{{\"key\":\"{key:02}\",\"value\":\"{value}\"}}\n")).collect();
+    done(&piped(&cluster, &["import"], lines.as_bytes()));
+    let export = |out: Stdio| {
+        let mut command = Command::new(crate::harness::raftkv());
+        command.args(["--endpoints", &cluster.endpoints(), "export"]).stdout(out).stderr(Stdio::piped());
+        command.spawn().expect("the client runs")
+    };
+    let mut cut = export(Stdio::piped());
+    cut.stdout.take().expect("a pipe").read_exact(&mut [0; 1000]).expect("the first record");
+    let cut = cut.wait_with_output().expect("it ends");
+    assert_eq!((cut.status.code(), text(&cut.stderr)), (Some(0), String::new()));
+    let full = fs::OpenOptions::new().write(true).open(Path::new("/dev/full")).expect("a device without room");
+    let full = export(full.into()).wait_with_output().expect("it ends");
+    assert_eq!(full.status.code(), Some(1));
+    let said = text(&full.stderr);
+    assert!(said.contains("the export is not complete") && said.contains("No space left on device"), "{said}");
+}
+
+#[test]
+fn the_survivor_of_a_lost_quorum_says_that_its_export_may_lack_writes() {
+    let mut cluster = Cluster::start("input-survivor", 3);
+    done(&cluster.cli(&["put", "a", "1"]));
+    cluster.wait_caught_up();
+    let node = cluster.ports.client(0);
+    let before = done(&cluster.cli_at(&node, &["export", "--local"]));
+    assert_eq!(before, "{\"key\":\"a\",\"value\":\"1\"}\n");
+    let without_leader = |cluster: &Cluster| {
+        wait_until_leaderless(cluster);
+        cluster.cli_at(&node, &["export", "--local"])
+    };
+    cluster.kill(1);
+    cluster.kill(2);
+    let survivor = without_leader(&cluster);
+    assert_eq!((survivor.status.code(), text(&survivor.stdout)), (Some(9), before));
+    assert!(text(&survivor.stderr).contains("1 keys were exported"), "{}", text(&survivor.stderr));
+    // After a restart it does not even know what of its own log was committed.
+    cluster.kill(0);
+    cluster.start_node(0);
+    let restarted = without_leader(&cluster);
+    let words = text(&restarted.stderr);
+    assert_eq!(restarted.status.code(), Some(9), "{words}");
+    assert!(words.contains("entries of its own log took effect"), "{words}");
+}
+
+#[test]
+fn the_survivor_of_a_lost_quorum_says_that_its_backup_may_lack_writes() {
+    let mut cluster = Cluster::start("input-survivor-backup", 3);
+    done(&cluster.cli(&["put", "a", "1"]));
+    cluster.wait_caught_up();
+    cluster.kill(1);
+    cluster.kill(2);
+    wait_until_leaderless(&cluster);
+    let backup = cluster.dir.join("backup.snap");
+    let save = ["snapshot", "save", "--local", backup.to_str().expect("it is UTF-8")];
+    let saved = cluster.cli(&save);
+    let words = text(&saved.stderr);
+    assert!(saved.status.code() == Some(9) && words.contains("later writes may be missing"), "{words}");
+    done(&cluster.cli(&["snapshot", "verify", save[3]]));
+    // After a restart without a snapshot of its own it has nothing to save, and says so instead of waiting.
+    cluster.kill(0);
+    let files = fs::read_dir(cluster.data(0)).expect("its directory").map(|file| file.expect("a file").path());
+    let is_snapshot =
+        |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("snapshot-"));
+    files.filter(is_snapshot).for_each(|path| fs::remove_file(path).expect("removed"));
+    cluster.start_node(0);
+    wait_until_leaderless(&cluster);
+    let nothing = cluster.cli(&save);
+    let words = text(&nothing.stderr);
+    assert!(nothing.status.code() == Some(5) && words.contains("nothing is applied there"), "{words}");
+}
+
+fn wait_until_leaderless(cluster: &Cluster) {
+    wait_for(Duration::from_secs(20), "no leader is known", || {
+        let is_so = |node: &serde_json::Value| node["id"] == 0 && node["role"] != "down" && node["leader"].is_null();
+        cluster.status().iter().any(is_so).then_some(())
+    });
+}

@@ -1,0 +1,317 @@
+//! Keys that end by themselves, and what is built on sessions that own them, as it is used from a shell (C-50 to C-52).
+
+use std::fs;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use engine::random::SplitMix64;
+use support::wait_for;
+
+use crate::harness::{raftkv, Cluster};
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// `raftkv ARGUMENTS`, in a process group of its own, in the cluster's directory.
+fn command(cluster: &Cluster, arguments: &[&str]) -> Command {
+    let mut command = Command::new(raftkv());
+    command.args(["--endpoints", &cluster.endpoints()]).args(arguments).stdin(Stdio::null()).process_group(0);
+    command.current_dir(&cluster.dir);
+    command
+}
+
+fn start(cluster: &Cluster, arguments: &[&str]) -> Child {
+    command(cluster, arguments).spawn().expect("the client runs")
+}
+
+/// A signal for a whole process group.
+fn signal(child: &Child, signal: i32) {
+    // SAFETY: the group is that of a child that was not waited for.
+    assert_eq!(unsafe { libc::kill(-child.id().cast_signed(), signal) }, 0);
+}
+
+fn wait_exit(child: &mut Child) -> Option<i32> {
+    wait_for(LONG, "it ends", || child.try_wait().expect("a child can be asked")).code()
+}
+
+fn read(cluster: &Cluster, name: &str) -> String {
+    fs::read_to_string(cluster.dir.join(name)).unwrap_or_default().trim().to_owned()
+}
+
+fn has(cluster: &Cluster, key: &str) -> bool {
+    cluster.cli(&["get", key]).status.success()
+}
+
+fn say(cluster: &Cluster, arguments: &[&str]) -> String {
+    let said = cluster.cli(arguments);
+    assert!(said.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&said.stderr));
+    String::from_utf8_lossy(&said.stdout).trim().to_owned()
+}
+
+#[test]
+fn c50_keys_end_at_their_time_and_with_their_owner() {
+    let mut cluster = Cluster::start("ends", 3);
+    say(&cluster, &["put", "short", "1", "--ttl", "1500ms"]);
+    say(&cluster, &["put", "long", "1", "--ttl", "1h"]);
+    let session = say(&cluster, &["session", "open", "--ttl", "1h"]);
+    say(&cluster, &["put", "own/1", "a", "--owner", &session]);
+    say(&cluster, &["put", "own/2", "b", "--owner", &session]);
+    wait_for(LONG, "its time has passed", || (!has(&cluster, "short")).then_some(()));
+    // Whoever leads next goes on with the time that is left.
+    let leader = cluster.wait_for_leader();
+    cluster.kill(leader);
+    let left = wait_for(LONG, "another node leads", || {
+        let said = cluster.cli(&["ttl", "long", "-o", "json"]);
+        serde_json::from_slice::<serde_json::Value>(&said.stdout).ok()?["ttl_ms"].as_u64()
+    });
+    assert!((3_500_000..3_600_000).contains(&left), "{left} ms");
+    assert!(has(&cluster, "own/1") && has(&cluster, "own/2"));
+    say(&cluster, &["session", "close", &session]);
+    assert!(!has(&cluster, "own/1") && !has(&cluster, "own/2"), "they go with their owner");
+    let late = cluster.cli(&["put", "own/3", "c", "--owner", &session]);
+    assert_eq!(late.status.code(), Some(4), "{}", String::from_utf8_lossy(&late.stderr));
+    assert!(!has(&cluster, "own/3"), "a late write of the owner creates nothing");
+}
+
+/// Adds one to the file `counter`, which stands for something that knows nothing of locks but the tokens of those who write to it.
+const INCREMENT: &str = r#"
+refused() { [ "$RAFTKV_LOCK_TOKEN" -lt "$(cat fence)" ] && echo "$1" >> refused; }
+refused read && exit 0
+echo "$RAFTKV_LOCK_TOKEN" > fence
+value=$(cat counter)
+WORK
+refused write && exit 0
+echo $((value + 1)) > counter
+echo "$RAFTKV_LOCK_TOKEN" >> done
+"#;
+
+fn prepare(directory: &Path) {
+    fs::write(directory.join("counter"), "0").expect("a file");
+    fs::write(directory.join("fence"), "0").expect("a file");
+}
+
+/// A holder that stands still does not know that its lock is another's: its write is refused by its token.
+#[test]
+fn c52_a_holder_that_was_stopped_is_refused_by_its_token() {
+    let cluster = Cluster::start("fence", 3);
+    prepare(&cluster.dir);
+    let slow = INCREMENT.replace("WORK", "trap '' TERM; touch holds; until [ -e go ]; do :; done");
+    let mut first = start(&cluster, &["lock", "counter", "--ttl", "2s", "--", "sh", "-c", &slow]);
+    wait_for(LONG, "the first has the lock", || cluster.dir.join("holds").exists().then_some(()));
+    signal(&first, libc::SIGSTOP);
+    fs::write(cluster.dir.join("go"), "").expect("a file");
+    let quick = INCREMENT.replace("WORK", "");
+    let mut second = start(&cluster, &["lock", "counter", "--ttl", "2s", "--", "sh", "-c", &quick]);
+    assert_eq!(wait_exit(&mut second), Some(0));
+    assert_eq!((&*read(&cluster, "counter"), &*read(&cluster, "refused")), ("1", ""));
+    signal(&first, libc::SIGCONT);
+    assert_eq!(wait_exit(&mut first), Some(6), "the lock was lost meanwhile");
+    assert_eq!((&*read(&cluster, "counter"), &*read(&cluster, "refused")), ("1", "write"));
+}
+
+/// Jepsen's test of etcd's locks: workers add one to a counter by a read and a write, while holders are stopped at random. Some
+/// stand still until their lock is another's. With the token as a condition, the counter equals the number of acknowledged writes.
+#[test]
+fn c52_a_guarded_counter_is_right_while_holders_are_stopped_at_random() {
+    const WORKERS: usize = 16;
+    // Each holder waits between its read and its write, until the test closes its input.
+    const SCRIPT: &str = r#"
+trap '' TERM
+value=$("$0" --endpoints "$1" --timeout 60s get sum) || exit 1
+touch "holds-$2"
+read -r _
+"$0" --endpoints "$1" --timeout 60s transaction > /dev/null 2>&1 << END
+{"if": [{"key": "$RAFTKV_LOCK_KEY", "create_revision": $RAFTKV_LOCK_TOKEN}],
+ "then": [{"op": "update", "key": "sum", "value": "$((value + 1))"}]}
+END
+echo $? >> codes
+"#;
+    let cluster = Cluster::start("jepsen", 3);
+    say(&cluster, &["put", "sum", "0"]);
+    let (seed, endpoints) = (std::process::id(), cluster.endpoints());
+    let mut random = SplitMix64::new(seed.into());
+    let finish = |mut worker: Child| {
+        drop(worker.stdin.take());
+        signal(&worker, libc::SIGCONT);
+        wait_exit(&mut worker);
+    };
+    let (mut stopped, mut stale) = (Vec::new(), 0);
+    for number in 0..WORKERS {
+        let name = number.to_string();
+        let arguments = ["lock", "guard", "--ttl", "2s", "--", "sh", "-c", SCRIPT, raftkv(), &endpoints, &name];
+        let spawn = || command(&cluster, &arguments).stdin(Stdio::piped()).spawn().expect("the client runs");
+        let mut worker = spawn();
+        wait_for(LONG, "it has read the counter", || {
+            let holds = cluster.dir.join(format!("holds-{number}")).exists();
+            if !holds && worker.try_wait().expect("a child can be asked").is_some() {
+                worker = spawn(); // its session ended while it waited
+            }
+            holds.then_some(())
+        });
+        // Former holders wake while this one has the lock.
+        stopped.extract_if(.., |_| random.draw().is_multiple_of(2)).for_each(finish);
+        signal(&worker, libc::SIGSTOP);
+        if number == 0 || number + 1 < WORKERS && random.draw().is_multiple_of(3) {
+            stopped.push(worker);
+            stale += 1;
+        } else {
+            finish(worker);
+        }
+    }
+    stopped.into_iter().for_each(finish);
+    let codes = read(&cluster, "codes");
+    let count = |code: &str| codes.lines().filter(|line| *line == code).count();
+    assert!(count("0") > 0 && count("4") >= stale, "seed {seed}: {stale} stale holders, exit codes {codes:?}");
+    assert_eq!(say(&cluster, &["get", "sum"]), count("0").to_string(), "seed {seed}: exit codes {codes:?}");
+}
+
+/// One holder at a time, also while the leader is killed, and when a holder dies.
+#[test]
+fn c52_one_holds_a_lock_at_a_time() {
+    let mut cluster = Cluster::start("locks", 3);
+    prepare(&cluster.dir);
+    let mut dead = start(&cluster, &["lock", "counter", "--ttl", "2s", "--", "sh", "-c", "touch dead; sleep 600"]);
+    wait_for(LONG, "the first has the lock", || cluster.dir.join("dead").exists().then_some(()));
+    let script = INCREMENT.replace("WORK", "mkdir inside || echo two >> wrong; rmdir inside");
+    let mut waiting: Vec<Child> =
+        (0..8).map(|_| start(&cluster, &["lock", "counter", "--ttl", "10s", "--", "sh", "-c", &script])).collect();
+    let taken = cluster.cli(&["lock", "counter", "--wait", "300ms", "--", "true"]);
+    assert_eq!(taken.status.code(), Some(4), "{}", String::from_utf8_lossy(&taken.stderr));
+    signal(&dead, libc::SIGKILL);
+    let _ = wait_exit(&mut dead);
+    let leader = cluster.wait_for_leader();
+    cluster.kill(leader);
+    for child in &mut waiting {
+        assert_eq!(wait_exit(child), Some(0));
+    }
+    assert_eq!((&*read(&cluster, "counter"), &*read(&cluster, "refused")), ("8", ""));
+    assert_eq!(read(&cluster, "wrong"), "");
+    let tokens: Vec<u64> = read(&cluster, "done").lines().map(|token| token.parse().expect("a number")).collect();
+    assert!(tokens.is_sorted(), "tokens rise: {tokens:?}");
+}
+
+/// What is told to the process that holds the lock is told to the command.
+#[test]
+fn a_command_that_holds_a_lock_hears_that_it_is_to_end() {
+    let cluster = Cluster::start("signals", 1);
+    let script = "trap 'echo told > told; exit 7' TERM; touch holds; while :; do sleep 0.05; done";
+    let mut holder = start(&cluster, &["lock", "counter", "--", "sh", "-c", script]);
+    wait_for(LONG, "it has the lock", || cluster.dir.join("holds").exists().then_some(()));
+    // SAFETY: the child was not waited for.
+    assert_eq!(unsafe { libc::kill(holder.id().cast_signed(), libc::SIGTERM) }, 0);
+    assert_eq!(wait_exit(&mut holder), Some(7));
+    assert_eq!(read(&cluster, "told"), "told");
+}
+
+#[test]
+fn who_does_not_get_a_lock_runs_nothing() {
+    let cluster = Cluster::start("waiters", 1);
+    let mut holder = start(&cluster, &["lock", "counter", "--", "sh", "-c", "touch holds; exec sleep 600"]);
+    wait_for(LONG, "it has the lock", || cluster.dir.join("holds").exists().then_some(()));
+    let late = cluster.cli(&["lock", "counter", "--wait", "0s", "--", "touch", "ran"]);
+    assert_eq!(late.status.code(), Some(4), "{}", String::from_utf8_lossy(&late.stderr));
+    let mut waiter = start(&cluster, &["lock", "counter", "--", "touch", "ran"]);
+    let mut standby = start(&cluster, &["elect", "counter", "me", "--", "touch", "ran"]);
+    wait_for(LONG, "both wait", || (say(&cluster, &["scan", "counter/", "--count"]) == "3").then_some(()));
+    signal(&waiter, libc::SIGTERM);
+    signal(&standby, libc::SIGTERM);
+    assert_eq!((wait_exit(&mut waiter), wait_exit(&mut standby)), (Some(5), Some(0)));
+    signal(&holder, libc::SIGKILL);
+    let _ = wait_exit(&mut holder);
+    assert!(!cluster.dir.join("ran").exists());
+}
+
+#[test]
+fn errors_of_sessions_and_transactions_have_codes_of_their_own() {
+    let cluster = Cluster::start("codes", 1);
+    let code = |arguments: &[&str]| cluster.cli(arguments).status.code();
+    assert_eq!(code(&["session", "keep", "999"]), Some(3));
+    assert_eq!(code(&["session", "close", "999"]), Some(3));
+    assert_eq!(code(&["put", "k", "v", "--owner", "999"]), Some(4));
+    assert_eq!(code(&["put", "k", "v", "--owner", "0"]), Some(2));
+    let file = cluster.dir.join("transaction");
+    let run = |text: &[u8]| {
+        fs::write(&file, text).expect("a file");
+        code(&["transaction", &file.display().to_string()])
+    };
+    let then = r#""then":[{"op":"update","key":"k","value":"1"}]}"#;
+    assert_eq!(run(format!("\u{feff}{{{then}").as_bytes()), Some(0), "with a byte order mark");
+    assert_eq!(run(format!(r#"{{"if":[{{"key":"k","exists":false}}],{then}"#).as_bytes()), Some(4), "there is no else");
+    let with_else = format!(r#"{{"if":[{{"key":"k","exists":false}}],"else":[{{"op":"get","key":"k"}}],{then}"#);
+    assert_eq!(run(with_else.as_bytes()), Some(0));
+    assert_eq!((run(b""), run(b"{}")), (Some(2), Some(2)));
+}
+
+#[test]
+fn c52_a_session_has_a_lock_once() {
+    let cluster = Cluster::start("twice", 1);
+    let settings = client::Settings::new(vec![cluster.ports.client(0)]);
+    let session = client::Session::open(settings.clone(), LONG).expect("a session");
+    let take = || client::Lock::acquire(&settings, &session, b"counter", b"", LONG);
+    let first = take().expect("nobody has it").expect("it is free");
+    assert_eq!(take().expect_err("the first one is held").status, client::Status::Exists);
+    let token = first.token();
+    drop(first);
+    let second = take().expect("it was given up").expect("it is free");
+    assert!(second.token() > token);
+}
+
+#[test]
+fn c52_who_is_elected_leads_until_it_ends() {
+    let cluster = Cluster::start("elect", 3);
+    let nobody = cluster.cli(&["elect", "web"]);
+    assert_eq!(nobody.status.code(), Some(3));
+    let mut first = start(&cluster, &["elect", "web", "first", "--ttl", "2s"]);
+    let leads = |who: &str| wait_for(LONG, who, || (say_or_none(&cluster) == who).then_some(()));
+    leads("first");
+    let mut second = start(&cluster, &["elect", "web", "second", "--ttl", "2s"]);
+    signal(&first, libc::SIGTERM);
+    assert_eq!(wait_exit(&mut first), Some(0));
+    leads("second");
+    signal(&second, libc::SIGKILL);
+    let _ = wait_exit(&mut second);
+    leads("");
+}
+
+fn say_or_none(cluster: &Cluster) -> String {
+    String::from_utf8_lossy(&cluster.cli(&["elect", "web"]).stdout).trim().to_owned()
+}
+
+#[test]
+fn the_leader_of_an_election_proclaims_and_resigns() {
+    let cluster = Cluster::start("election", 1);
+    let settings = client::Settings::new(vec![cluster.ports.client(0)]);
+    let [a, b] = [(); 2].map(|()| client::Session::open(settings.clone(), LONG).expect("a session"));
+    let mut election = client::Election::new(settings, b"web").expect("a client");
+    let mut first = election.campaign(&a, b"a", Duration::MAX).expect("an answer").expect("nobody leads");
+    assert!(election.campaign(&b, b"b", Duration::ZERO).expect("an answer").is_none());
+    assert!(first.proclaim(b"ready").expect("an answer"));
+    assert_eq!(election.leader().expect("an answer"), Some((b"ready".to_vec(), first.token())));
+    say(&cluster, &["session", "close", &a.id().to_string()]);
+    assert!(!first.proclaim(b"late").expect("an answer"));
+    drop(election.campaign(&b, b"b", LONG).expect("an answer").expect("the first one is gone"));
+    assert_eq!(election.leader().expect("an answer"), None);
+}
+
+#[test]
+fn every_node_lists_the_sessions_that_own_keys() {
+    let cluster = Cluster::start("list", 3);
+    assert_eq!(say(&cluster, &["session", "list"]), "no session is open");
+    let first = say(&cluster, &["session", "open", "--ttl", "1h"]);
+    say(&cluster, &["put", "k", "v", "--owner", &first]);
+    let table = say(&cluster, &["session", "list"]);
+    assert!(table.starts_with("session") && table.contains("1 h 0 m") && table.ends_with(" 1"), "{table}");
+    let mut client = client::Client::new(client::Settings::new(vec![cluster.ports.client(0)])).expect("a client");
+    let pages = (0..engine::limits::LEASES_PER_PAGE).map(|_| client.open_lease(60 * LONG).expect("a session").id.0);
+    let opened: Vec<u64> = pages.collect();
+    for node in 0..3 {
+        let said = cluster.cli_at(&cluster.ports.client(node), &["session", "list", "-o", "json"]);
+        let list: serde_json::Value = serde_json::from_slice(&said.stdout).expect("one object");
+        let sessions = list["sessions"].as_array().expect("a list");
+        assert!(opened.iter().all(|id| sessions.iter().any(|session| session["session"] == *id)));
+        let owner = sessions.iter().find(|session| session["keys"] == 1).expect("one owns a key");
+        assert_eq!((owner["session"].to_string(), &owner["ttl_ms"]), (first.clone(), &3_600_000.into()));
+        assert!((3_000_000..3_600_000).contains(&owner["left_ms"].as_u64().expect("a time")), "{owner}");
+    }
+}

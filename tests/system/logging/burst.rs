@@ -1,0 +1,50 @@
+//! A million lines beside puts: no put fails, and every line is written or counted as dropped. `src/benches/logging` measures how long the
+//! puts take.
+
+use std::io::Write as _;
+use std::process::Stdio;
+use std::time::Duration;
+
+use client::{Client, Settings};
+use support::wait_for;
+
+use crate::harness::{again, Cluster, Setup};
+
+const LINES: u64 = 1_000_000;
+const LONG: Duration = Duration::from_secs(60);
+
+#[test]
+fn a_burst_fails_no_put() {
+    if again::role().is_some() {
+        std::thread::spawn(|| {
+            std::io::stdin().read_line(&mut String::new()).expect("the test says when");
+            (0..LINES).for_each(|n| log::info!("line {n} of a burst: node {} and term {}", n % 7, n / 3));
+        });
+        return again::serve();
+    }
+    let (mut cluster, logs) =
+        (Cluster::prepare("burst", 1, Setup::default()), tempfile::tempdir().expect("a directory"));
+    cluster.set_flags(&["--log-sinks", &format!("file={},rotate=64MiB", logs.path().join("log").display())]);
+    let (input, mut begin) = std::io::pipe().expect("a pipe");
+    let mut command = again::as_node(&cluster, 0);
+    command.stdin(Stdio::from(input));
+    cluster.start_as(0, command);
+    cluster.wait_for_leader();
+    let counter = |name: &str| wait_for(LONG, "a status", || cluster.status().first()?["counters"][name].as_u64());
+    let accounted = || counter("log_lines") + counter("log_lines_dropped");
+    let before = accounted();
+
+    writeln!(begin).expect("the node listens");
+    let mut client =
+        Client::new(Settings { timeout: LONG, ..Settings::new(vec![cluster.endpoints()]) }).expect("a client");
+    for number in 0..1_000 {
+        client.put(format!("key {number}").as_bytes(), b"value").expect("every put succeeds");
+    }
+    wait_for(LONG, "all lines are accounted for", || (accounted() - before >= LINES).then_some(()));
+    let reports_drops = || {
+        let mut files = std::fs::read_dir(&logs).expect("listed").map(|entry| entry.expect("listed").path());
+        files.any(|path| std::fs::read_to_string(path).is_ok_and(|text| text.contains("lines dropped:")))
+    };
+    let has_dropped = counter("log_lines_dropped") > 0;
+    wait_for(LONG, "the log itself reports dropped lines", || (reports_drops() == has_dropped).then_some(()));
+}

@@ -1,0 +1,41 @@
+//! Tests of the shipped program: real processes, sockets and files. They are one binary, so that their waits overlap.
+#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "real processes take real time")]
+
+mod admin;
+mod allocation;
+mod backup;
+mod bench;
+mod client_access;
+mod client_example;
+mod cluster;
+mod commit;
+mod diverged;
+mod durability;
+mod exactly_once;
+mod explain;
+mod full_disk;
+mod harness;
+mod hostile;
+mod input;
+mod layers;
+mod locks;
+mod logging;
+mod members;
+mod names;
+mod protocol;
+mod protocol_page;
+mod published;
+mod queue;
+mod recover;
+mod redis;
+mod service;
+mod settings;
+mod snapshots;
+mod tls;
+mod transcripts;
+mod upgrade;
+mod users;
+mod watch;
+
+// The name under which the client's example knows it.
+extern crate client as raftkv_client;

@@ -1,0 +1,330 @@
+//! A running cluster whose members change, as an operator changes them: real processes, and a client that writes all the time.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use engine::random::SplitMix64;
+use serde_json::Value;
+use support::wait_for;
+
+use crate::harness::load::{parse_export, Ledger, Load};
+use crate::harness::Cluster;
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// `raftkv member ...`, which must succeed.
+fn member(cluster: &Cluster, arguments: &[&str]) -> String {
+    let said = cluster.cli(&[&["member"], arguments].concat());
+    let (out, errors) = (String::from_utf8_lossy(&said.stdout), String::from_utf8_lossy(&said.stderr));
+    assert!(said.status.success(), "{arguments:?}: {out}{errors}");
+    out.into_owned()
+}
+
+fn list(cluster: &Cluster) -> Value {
+    serde_json::from_str(&member(cluster, &["list", "-o", "json"])).expect("one object")
+}
+
+/// Starts a node that is no member, and waits until the cluster knows of it.
+fn start_waiting(cluster: &mut Cluster, node: usize) {
+    cluster.start_node(node);
+    wait_for(LONG, "it waits to be admitted", || {
+        let waiting = list(cluster)["waiting"].as_array().cloned().unwrap_or_default();
+        waiting.iter().any(|waiting| waiting["id"] == node).then_some(())
+    });
+}
+
+fn has_vote(cluster: &Cluster, node: usize) -> bool {
+    let list = list(cluster);
+    let members = list["members"].as_array().expect("a list");
+    members.iter().any(|member| member["id"] == node && member["vote"] == "has")
+}
+
+#[test]
+fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
+    let mut cluster = Cluster::start_founders("members", 3, 5);
+    let load = Load::start(&cluster, "k", 16, u64::MAX);
+    load.wait_for_more(500, LONG);
+    for node in [3, 4] {
+        start_waiting(&mut cluster, node);
+        let said = member(&cluster, &["add", &node.to_string()]);
+        assert!(said.contains("is a member with a vote"), "{said}");
+        load.wait_for_more(500, LONG);
+    }
+    assert_eq!(list(&cluster)["failures_tolerated"], 2);
+    let rehearsal = member(&cluster, &["remove", "4", "--dry-run"]);
+    assert!(rehearsal.contains("now:  voters 0, 1, 2, 3, 4; 2 further"), "{rehearsal}");
+    assert!(rehearsal.contains("then: voters 0, 1, 2, 3; 1 further"), "{rehearsal}");
+
+    // A disk is lost, and the node starts with an empty one.
+    let lost = (cluster.wait_for_leader() + 1) % 3;
+    cluster.kill(lost);
+    std::fs::remove_dir_all(cluster.data(lost)).expect("it is there");
+    load.wait_for_more(500, LONG);
+    start_waiting(&mut cluster, lost);
+    let refused = cluster.cli(&["member", "add", &lost.to_string()]);
+    assert_eq!(refused.status.code(), Some(4), "it is a member, with another disk");
+    member(&cluster, &["replace", &lost.to_string()]);
+    assert!(has_vote(&cluster, lost));
+
+    // The leader goes, too: another one leads first.
+    let leader = cluster.wait_for_leader();
+    for node in [leader, (0..5).find(|node| ![lost, leader].contains(node)).expect("there are more")] {
+        let said = member(&cluster, &["remove", &node.to_string()]);
+        assert!(said.contains("is no member any more"), "{said}");
+        assert_eq!(cluster.wait_exit(node, LONG), Some(78), "a removed node ends");
+        cluster.start_node(node);
+        assert_eq!(cluster.wait_exit(node, LONG), Some(78), "and does not come back with its old data");
+        load.wait_for_more(500, LONG);
+    }
+    let ledger = load.finish();
+    assert!(ledger.refused.is_empty() && ledger.unknown.is_empty(), "{:?} {:?}", ledger.refused, ledger.unknown);
+
+    // The three that are left hold all of it.
+    let rest: Vec<usize> = (0..5).filter(|node| cluster.is_running(*node)).collect();
+    assert_eq!(rest.len(), 3);
+    let leader = cluster.wait_for_leader();
+    assert!(cluster.cli(&["get", "k/0000000"]).status.success());
+    let expected = cluster.local_export(leader);
+    let state = crate::harness::load::parse_export(&expected);
+    assert!(ledger.acknowledged.iter().all(|(key, value)| state.get(key) == Some(value)), "a write is lost");
+    for node in rest {
+        wait_for(LONG, "it has caught up", || (cluster.local_export(node) == expected).then_some(()));
+    }
+}
+
+/// A node that finds its log damaged sets it aside and gets a new copy at once, without an operator.
+#[test]
+fn c34_a_damaged_disk_heals_by_itself() {
+    let mut cluster = Cluster::start("damaged", 3);
+    let load = Load::start(&cluster, "k", 16, u64::MAX);
+    load.wait_for_more(2_000, LONG);
+    let node = (cluster.wait_for_leader() + 1) % 3;
+    cluster.kill(node);
+    let log = cluster.data(node).join("log-0000000000000001");
+    let mut bytes = std::fs::read(&log).expect("it is there");
+    bytes[20_000] ^= 1;
+    std::fs::write(&log, &bytes).expect("it can be written");
+    cluster.start_node(node);
+    let aside = cluster.data(node).join("damaged");
+    wait_for(LONG, "its data is set aside", || aside.join("log-0000000000000001").exists().then_some(()));
+    wait_for(LONG, "it votes again, and nothing of its old data is left", || (!aside.exists()).then_some(()));
+    assert!(has_vote(&cluster, node));
+    load.wait_for_more(500, LONG);
+    // Another start goes on with the new copy.
+    cluster.kill(node);
+    cluster.start_node(node);
+    load.wait_for_more(500, LONG);
+    let ledger = load.finish();
+    assert!(ledger.refused.is_empty() && ledger.unknown.is_empty(), "{:?} {:?}", ledger.refused, ledger.unknown);
+    ledger.check(&cluster);
+}
+
+/// A copy of a data directory, as a backup of the machine has it, must not vote in place of the original.
+#[test]
+fn c38_a_copied_disk_is_refused_while_and_after_the_original_runs() {
+    let mut cluster = Cluster::start("copied", 3);
+    let load = Load::start(&cluster, "k", 4, u64::MAX);
+    load.wait_for_more(200, LONG);
+    let node = (cluster.wait_for_leader() + 1) % 3;
+    cluster.kill(node);
+    let (data, copy) = (cluster.data(node), cluster.dir.join("copy"));
+    copy_files(&data, &copy);
+    cluster.start_node(node);
+    load.wait_for_more(200, LONG);
+    cluster.wait_caught_up();
+
+    // The copy, in place of the original.
+    cluster.kill(node);
+    std::fs::rename(&data, cluster.dir.join("original")).expect("it is there");
+    std::fs::rename(&copy, &data).expect("it is there");
+    cluster.start_node(node);
+    wait_for(LONG, "the others say that it is a copy", || {
+        let notes: Vec<String> = cluster.status().iter().map(Value::to_string).collect();
+        notes.iter().any(|notes| notes.contains("is a copy, or was restored from a backup")).then_some(())
+    });
+    cluster.kill(node);
+    std::fs::remove_dir_all(&data).expect("it is there");
+    std::fs::rename(cluster.dir.join("original"), &data).expect("it is there");
+    cluster.start_node(node);
+    let ledger = load.finish();
+    ledger.check(&cluster);
+}
+
+/// Wherever a disk of a follower is damaged, its node is whole again without an operator. `RAFTKV_DAMAGES` says how often;
+/// two of seven damages cut a file off, the others flip a bit.
+#[test]
+fn c34_damage_anywhere_heals() {
+    let count = std::env::var("RAFTKV_DAMAGES").ok().and_then(|count| count.parse().ok()).unwrap_or(3);
+    let mut random = SplitMix64::new(std::process::id().into());
+    let mut cluster = Cluster::start("anywhere", 3);
+    let mut ledger = Ledger::default();
+    for round in 0..count {
+        let load = Load::start(&cluster, &format!("k{round}"), 4, 300);
+        wait_for(LONG, "writes are under way", || (load.acknowledged() >= 50).then_some(()));
+        let node = (cluster.wait_for_leader() + 1) % 3;
+        cluster.kill(node);
+        let what = damage(&cluster.data(node), matches!(round % 7, 1 | 4), &mut random);
+        cluster.start_node(node);
+        wait_until_whole(&cluster, node, &format!("{what} in round {round}"));
+        let written = load.finish();
+        ledger.acknowledged.extend(written.acknowledged);
+        ledger.refused.extend(written.refused);
+    }
+    ledger.check(&cluster);
+}
+
+fn wait_until_whole(cluster: &Cluster, node: usize, damage: &str) {
+    wait_for(LONG, &format!("node {node} is whole after {damage}"), || {
+        let serves = cluster.cli_at(&cluster.ports.client(node), &["get", "none"]).status.code() == Some(3);
+        let is_whole = serves && !cluster.data(node).join("REJOINS").exists();
+        (is_whole && list(cluster)["failures_tolerated"] == 1 && has_vote(cluster, node)).then_some(())
+    });
+}
+
+/// No later record says that the last batch was synced, so a start takes its damage for a torn tail. The leader knows better.
+#[test]
+fn c34_damage_of_the_last_acknowledged_entry_heals() {
+    const VALUE: &str = "the last value in the log";
+    let mut cluster = Cluster::start("last-entry", 3);
+    let mut client = client::Client::new(client::Settings::new(vec![cluster.ports.client(0)])).expect("a client");
+    client.put(b"k", VALUE.as_bytes()).expect("it is written");
+    let node = (cluster.wait_for_leader() + 1) % 3;
+    wait_for(LONG, "the leader has the node's acknowledgement", || {
+        let members = client.members(&cluster.ports.client(cluster.leader()?)).ok()?;
+        (members.members[node].matched? >= client.get(b"k").ok()??.revision).then_some(())
+    });
+    // A later leader knows nothing of the acknowledgement, and repairs the log as any other.
+    let mut disk_and_term = |cluster: &Cluster| {
+        let address = cluster.ports.client(cluster.wait_for_leader());
+        let disk = client.members(&address).expect("an answer").members[node].member.incarnation;
+        (disk, client.status_of(&address).expect("an answer").term)
+    };
+    let before = disk_and_term(&cluster);
+    cluster.kill(node);
+    let log = cluster.data(node).join("log-0000000000000001");
+    let mut bytes = std::fs::read(&log).expect("it is there");
+    let at = bytes.windows(VALUE.len()).position(|window| window == VALUE.as_bytes()).expect("it is durable");
+    bytes[at..].fill(0);
+    std::fs::write(&log, &bytes).expect("it can be written");
+    cluster.start_node(node);
+    wait_until_whole(&cluster, node, "the loss of its last entry");
+    assert_ne!(disk_and_term(&cluster), before, "a disk that has forgotten votes no more");
+    assert_eq!(parse_export(&cluster.local_export(node))["k"], VALUE);
+}
+
+/// Flips a bit in the used part of a file, or cuts the file off. Says what was done.
+fn damage(data: &Path, is_cut: bool, random: &mut SplitMix64) -> String {
+    let files = std::fs::read_dir(data).expect("it is there").map(|file| file.expect("it can be listed").path());
+    let is_nodes = |path: &PathBuf| {
+        let name = path.file_name().expect("a file").to_string_lossy().into_owned();
+        !name.contains('.') && ["log-", "meta-", "snapshot-"].iter().any(|kind| name.starts_with(kind))
+    };
+    let mut files: Vec<PathBuf> = files.filter(is_nodes).collect();
+    files.sort();
+    let path = &files[(random.draw() % files.len() as u64) as usize];
+    let mut bytes = std::fs::read(path).expect("it is there");
+    let used = bytes.iter().rposition(|byte| *byte != 0).expect("it is not empty") + 1;
+    let at = (random.draw() % used as u64) as usize;
+    if is_cut {
+        bytes.truncate(at);
+    } else {
+        bytes[at] ^= 1 << (random.draw() % 8);
+    }
+    std::fs::write(path, &bytes).expect("there is space");
+    format!("byte {at} of {} {}", path.display(), if is_cut { "and all behind it are lost" } else { "was flipped" })
+}
+
+#[test]
+fn one_node_grows_to_seven_one_by_one_and_three_leave() {
+    let mut cluster = Cluster::start_founders("grown", 1, 7);
+    let load = Load::start(&cluster, "k", 4, u64::MAX);
+    for node in 1..7 {
+        load.wait_for_more(50, LONG);
+        start_waiting(&mut cluster, node);
+        member(&cluster, &["add", &node.to_string()]);
+    }
+    assert_eq!(list(&cluster)["failures_tolerated"], 3);
+    for _ in 0..3 {
+        let leader = cluster.wait_for_leader();
+        member(&cluster, &["remove", &leader.to_string()]);
+        assert_eq!(cluster.wait_exit(leader, LONG), Some(78));
+        load.wait_for_more(50, LONG);
+    }
+    let ledger = load.finish();
+    assert!(ledger.refused.is_empty() && ledger.unknown.is_empty(), "{:?} {:?}", ledger.refused, ledger.unknown);
+    assert!(holds(&cluster, &ledger.acknowledged));
+}
+
+/// Starts a node of three whose settings put the nodes below `moved` at the ports of slots 3 to 5.
+fn start_moved(cluster: &mut Cluster, node: usize, moved: usize) {
+    let place = |other: usize| {
+        let slot = if other < moved { other + 3 } else { other };
+        format!("{other}={}/{}", cluster.ports.client(slot), cluster.ports.peer(slot))
+    };
+    let peers: Vec<String> = (0..3).map(place).collect();
+    let mut command = std::process::Command::new(crate::harness::raftkv());
+    command.args(["serve", "--id", &node.to_string(), "--peers", &peers.join(","), "--data"]).arg(cluster.data(node));
+    cluster.start_as(node, command);
+}
+
+fn wait_until_moved(cluster: &Cluster, node: usize) {
+    let address = cluster.ports.peer(node + 3);
+    wait_for(LONG, "the cluster knows where the node is now", || {
+        let list: Value = serde_json::from_slice(&cluster.cli(&["member", "list", "-o", "json"]).stdout).ok()?;
+        let members = list["members"].as_array()?;
+        members.iter().any(|member| member["id"] == node && member["peer_address"] == *address).then_some(())
+    });
+}
+
+/// C-37: one node after the other moves to other ports, and the client follows.
+#[test]
+fn all_nodes_move_while_the_cluster_is_written_to() {
+    let mut cluster = Cluster::start_founders("moved", 3, 6);
+    let load = Load::start(&cluster, "k", 4, u64::MAX);
+    for node in 0..3 {
+        load.wait_for_more(200, LONG);
+        cluster.signal(node, libc::SIGTERM);
+        assert_eq!(cluster.wait_exit(node, LONG), Some(0));
+        start_moved(&mut cluster, node, node + 1);
+        wait_until_moved(&cluster, node);
+    }
+    let ledger = load.finish();
+    assert!(ledger.refused.is_empty() && ledger.unknown.is_empty(), "{:?} {:?}", ledger.refused, ledger.unknown);
+    assert!(holds(&cluster, &ledger.acknowledged));
+}
+
+/// One of them leads before its own move is known, and no leader can check its own address.
+#[test]
+fn c37_all_nodes_move_at_once() {
+    let mut cluster = Cluster::start_founders("all-moved", 3, 6);
+    for node in 0..3 {
+        let is_formed = || cluster.cli_at(&cluster.ports.client(node), &["scan"]).status.success();
+        wait_for(LONG, "it belongs to the cluster", || is_formed().then_some(()));
+    }
+    (0..3).for_each(|node| cluster.kill(node));
+    (0..3).for_each(|node| start_moved(&mut cluster, node, 3));
+    (0..3).for_each(|node| wait_until_moved(&cluster, node));
+    for slot in 3..6 {
+        let written = cluster.cli_at(&cluster.ports.client(slot), &["update", "k", "v"]);
+        assert!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
+    }
+}
+
+/// The cluster has all of these.
+fn holds(cluster: &Cluster, acknowledged: &BTreeMap<String, String>) -> bool {
+    let export = cluster.cli(&["export"]);
+    assert!(export.status.success(), "{}", String::from_utf8_lossy(&export.stderr));
+    let state = parse_export(&export.stdout);
+    acknowledged.iter().all(|(key, value)| state.get(key) == Some(value))
+}
+
+fn copy_files(from: &Path, to: &Path) {
+    std::fs::create_dir(to).expect("it is new");
+    for file in std::fs::read_dir(from).expect("it is there") {
+        let file = file.expect("it can be listed").path();
+        if file.is_file() {
+            std::fs::copy(&file, to.join(file.file_name().expect("a file"))).expect("there is space");
+        }
+    }
+}

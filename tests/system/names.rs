@@ -1,0 +1,83 @@
+//! Names of hosts as machines have them: each test runs in a network of its own, with its own `/etc/hosts` and no name server.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output};
+use std::time::Duration;
+
+use support::wait_for;
+
+use crate::harness::again::in_own_network;
+use crate::harness::raftkv;
+
+const LONG: Duration = Duration::from_secs(30);
+/// 10.99.0.1 is this machine's; the others of its network are not there. Two files in the working directory replace those of `/etc`.
+const SETUP: &str = "ip link add own type veth peer name other && ip addr add 10.99.0.1/24 dev own && \
+                     ip link set own up && ip link set other up && \
+                     echo 'hosts: files' > nsswitch && echo '127.0.0.1 localhost' > hosts && \
+                     mount --bind hosts /etc/hosts && mount --bind nsswitch /etc/nsswitch.conf";
+
+/// The folder with the files of this run, if it has names of its own.
+fn inside() -> Option<PathBuf> {
+    in_own_network(SETUP).then(|| std::env::current_dir().expect("a working directory"))
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+fn run(folder: &Path, line: &str) -> Output {
+    Command::new(raftkv()).args(line.split(' ')).current_dir(folder).output().expect("the binary runs")
+}
+
+/// Adds lines to `/etc/hosts`.
+fn learn(folder: &Path, names: &str) {
+    let mut hosts = OpenOptions::new().append(true).open(folder.join("hosts")).expect("the file");
+    hosts.write_all(names.as_bytes()).expect("written");
+}
+
+/// A process that ends with the test.
+struct Node(Child);
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.0.kill().and_then(|()| self.0.wait()).expect("it runs");
+    }
+}
+
+#[test]
+fn a_node_begins_when_its_own_name_has_an_address() {
+    let Some(folder) = inside() else { return };
+    let log = folder.join("log");
+    let mut command = Command::new(raftkv());
+    command.args(["serve", "--id", "0", "--data", "d", "--peers", "0=kv-0:7400/kv-0:7401"]).current_dir(&folder);
+    let _node = Node(command.stderr(File::create(&log).expect("a file")).spawn().expect("the server starts"));
+    let said = || fs::read_to_string(&log).expect("the log");
+    wait_for(LONG, "the reason", || said().contains("kv-0 has no address yet").then_some(()));
+    learn(&folder, "127.0.0.1 kv-0\n");
+    let not_found = || run(&folder, "--endpoints kv-0:7400 get x").status.code() == Some(3);
+    wait_for(LONG, "an answer", || not_found().then_some(()));
+    assert_eq!(said().matches("waiting until it is known").count(), 1, "{}", said());
+}
+
+/// Debian writes the machine's name into `/etc/hosts` with the address 127.0.1.1.
+#[test]
+fn a_node_whose_name_is_a_loopback_address_listens_where_the_others_reach_it() {
+    let Some(folder) = inside() else { return };
+    learn(&folder, "127.0.1.1 kv-0\n10.99.0.2 kv-1\n10.99.0.3 kv-2\n");
+    let check =
+        "config check --id 0 --data d --peers 0=kv-0:7400/kv-0:7401,1=kv-1:7400/kv-1:7401,2=kv-2:7400/kv-2:7401";
+    let refused = run(&folder, check);
+    let said = text(&refused.stderr);
+    assert_eq!(refused.status.code(), Some(78), "{said}");
+    assert!(said.contains("kv-0 is 127.0.1.1 on this machine") && said.contains("add --insecure"), "{said}");
+    let said = text(&run(&folder, &format!("{check} --insecure")).stdout);
+    assert!(said.contains("warning: --peers: kv-0 is 127.0.1.1 on this machine"), "{said}");
+    assert!(said.contains("peers    127.0.1.1:7401 and 10.99.0.1:7401"), "{said}");
+    // All of a cluster on one machine need no other address.
+    let said = text(
+        &run(&folder, "config check --id 0 --data d --peers 0=kv-0:1/kv-0:2,1=kv-0:3/kv-0:4,2=kv-0:5/kv-0:6").stdout,
+    );
+    assert!(said.starts_with("all is well: node 0 of 3\n  clients  127.0.1.1:1\n  peers    127.0.1.1:2\n"), "{said}");
+}

@@ -1,0 +1,106 @@
+//! The client library's queue against real clusters.
+
+use std::io::Write as _;
+use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
+
+use client::{Command, Queue, Request, Session, Settings};
+use support::wait_for;
+
+use crate::harness::{raw, Cluster};
+
+const LONG: Duration = Duration::from_secs(60);
+
+fn worker(cluster: &Cluster) -> (Queue, Session) {
+    let endpoints = (0..cluster.size).map(|node| cluster.ports.client(node)).collect();
+    let settings = Settings { timeout: LONG, ..Settings::new(endpoints) };
+    (Queue::new(settings.clone(), b"work").expect("a client"), Session::open(settings, LONG).expect("a session"))
+}
+
+#[test]
+fn jobs_come_in_order_and_come_back_with_a_lost_claim() -> Result<(), client::Error> {
+    let cluster = Cluster::start("queue", 1);
+    let ((mut one, first), (mut two, second)) = (worker(&cluster), worker(&cluster));
+    assert!(one.claim(&first, Duration::ZERO)?.is_none());
+    one.push(b"a")?;
+    two.push(b"b")?;
+    let stale = one.claim(&first, Duration::ZERO)?.expect("a job");
+    assert_eq!(stale.value(), b"a");
+    assert_eq!(two.claim(&second, Duration::ZERO)?.expect("a job").value(), b"b");
+    assert!(two.claim(&second, Duration::ZERO)?.expect("it was given back").finish()?);
+    assert!(two.claim(&second, Duration::ZERO)?.is_none(), "one is claimed, one done");
+
+    assert!(cluster.cli(&["session", "close", &first.id().to_string()]).status.success());
+    let again = two.claim(&second, LONG)?.expect("its worker has ended");
+    assert!(again.key() == stale.key() && again.token() > stale.token());
+    assert!(!stale.finish()? && again.finish()?);
+    assert_eq!(cluster.cli(&["scan", "work/", "--count"]).stdout, b"0\n");
+    Ok(())
+}
+
+#[test]
+fn each_job_is_finished_once_while_the_leader_is_killed() {
+    const JOBS: u8 = 120;
+    let mut cluster = Cluster::start("workers", 3);
+    let work = |(mut queue, session): (Queue, Session)| {
+        let mut done = Vec::new();
+        loop {
+            let job = queue.claim(&session, LONG).expect("an answer").expect("a job");
+            let number = job.value().first().copied();
+            assert!(job.finish().expect("an answer"));
+            let Some(number) = number else { return done };
+            done.push(number);
+        }
+    };
+    let workers = [(); 4].map(|()| worker(&cluster)).map(|worker| std::thread::spawn(move || work(worker)));
+    let (mut producer, _session) = worker(&cluster);
+    for number in 0..JOBS {
+        producer.push(&[number]).expect("an answer");
+        if number == JOBS / 2 {
+            cluster.kill(cluster.wait_for_leader());
+        }
+    }
+    // An empty job ends its worker.
+    for _ in &workers {
+        producer.push(b"").expect("an answer");
+    }
+    let mut done = workers.map(|worker| worker.join().expect("it ends")).concat();
+    done.sort_unstable();
+    assert_eq!(done, (0..JOBS).collect::<Vec<_>>());
+}
+
+/// The claim is held up on its way, ends as unknown, and arrives after the session's thread has cleaned up behind it.
+#[test]
+fn a_claim_that_arrives_late_holds_no_job() -> Result<(), client::Error> {
+    let cluster = Cluster::start("late-claim", 1);
+    let (mut direct, session) = worker(&cluster);
+    direct.push(b"a")?;
+    let (listener, node) = (TcpListener::bind("127.0.0.1:0").expect("a port"), cluster.ports.client(0));
+    let endpoints = vec![listener.local_addr().expect("it is bound").to_string()];
+    let (hold, held) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let mut server = TcpStream::connect(&node).expect("it listens");
+            let (mut from, mut to) = (server.try_clone().expect("a socket"), client.try_clone().expect("a socket"));
+            std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+            while let Some(bytes) = raw::read_frame(&mut client) {
+                let (frame, _) = protocol::split(&bytes, bytes.len()).expect("a frame").expect("a whole one");
+                match Request::decode(&frame).map(|incoming| incoming.request) {
+                    Ok(Request::Write(Command::Transaction(_))) => drop(hold.send(bytes.clone())),
+                    _ => drop(server.write_all(&bytes)),
+                }
+            }
+        }
+    });
+    let settings = Settings { timeout: Duration::from_secs(1), ..Settings::new(endpoints) };
+    let mut delayed = Queue::new(settings, b"work").expect("a client");
+    wait_for(LONG, "the claim's outcome is unknown", || {
+        delayed.claim(&session, Duration::ZERO).err().filter(|error| error.effect == client::Effect::Unknown)
+    });
+    drop(direct.claim(&session, LONG)?.expect("the session's thread has cleaned up"));
+    let mut late = raw::greeted(&cluster.ports.client(0));
+    late.write_all(&held.recv().expect("the claim")).expect("it is open");
+    raw::read_frame(&mut late).expect("an answer");
+    assert!(direct.claim(&session, Duration::ZERO)?.is_some());
+    Ok(())
+}

@@ -1,0 +1,4 @@
+//! The Redis ports of real nodes (C-65 to C-75).
+
+mod kills;
+mod servers;

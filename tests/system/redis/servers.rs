@@ -1,0 +1,231 @@
+//! Real processes: forwarding, the ways to the leader, users, sockets, restarts.
+
+use std::io::Write as _;
+use std::net::Shutdown;
+use std::time::Duration;
+
+use protocol::users::Rights;
+use support::resp::assert_replies;
+use support::resp::Resp;
+use support::wait_for;
+
+use crate::harness::{Cluster, Setup};
+
+pub const PATIENCE: Duration = Duration::from_secs(60);
+/// No command gives up on a leader, and no leader is deposed, because the machine is busy.
+pub const CALM: &[&str] = &["--redis-leader-wait", "30s", "--election-timeout", "3s", "--io-threads", "2"];
+
+pub fn start(name: &str, size: usize, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(name, size, Setup::default());
+    cluster.set_flags(flags);
+    (0..size).for_each(|node| start_node(&mut cluster, node));
+    cluster.wait_caught_up();
+    cluster
+}
+
+pub fn start_node(cluster: &mut Cluster, node: usize) {
+    let (mut command, port) = (cluster.command(node), cluster.ports.redis(node));
+    command
+        .args([format!("--listen-redis=127.0.0.1:{port}"), format!("--listen-redis-cluster=127.0.0.1:{}", port + 1)]);
+    cluster.start_as(node, command);
+    wait_for(PATIENCE, "the Redis port", || Resp::try_connect(port).ok());
+}
+
+/// Hands the lead to `node`.
+pub fn lead(cluster: &Cluster, node: usize) {
+    wait_for(PATIENCE, "another leader", || {
+        cluster.cli(&["member", "lead", &node.to_string()]);
+        cluster.leader().filter(|leader| *leader == node)
+    });
+}
+
+#[test]
+fn c69_both_ports_lead_to_the_leader() {
+    let cluster = start("redis-ways", 3, CALM);
+    let leader = cluster.wait_for_leader();
+    let [old, new] = [leader, (leader + 1) % 3].map(|node| cluster.ports.redis(node));
+    let [mut plain, mut sharded, mut subscriber] = [new, new + 1, old].map(Resp::connect);
+    plain.check("SET foo 1; INCR foo; GETSET foo 3; GET foo; ROLE", "+OK; :2; 2; 3; [slave...");
+    plain.check("SENTINEL GET-MASTER-ADDR-BY-NAME raftkv", &format!("[127.0.0.1 {old}]"));
+    let moved = format!("-MOVED 12182 127.0.0.1:{}", old + 1);
+    sharded.check("GET foo; READONLY; GET foo; DEL foo", &format!("{moved}; +OK; 3; {moved}"));
+    sharded.check("KV.SESSION OPEN; SET foo 3", ":...; +OK");
+    sharded.check("DEL foo", &moved);
+    sharded.check("CLUSTER SLOTS", &format!("[[:0 :16383 [127.0.0.1 :{} ...", old + 1));
+    subscriber.check("SUBSCRIBE +switch-master; GET foo", "[subscribe +switch-master :1]; -ERR...");
+    lead(&cluster, (leader + 1) % 3);
+    let switch = format!("[message +switch-master raftkv 127.0.0.1 {old} 127.0.0.1 {new}]");
+    assert_eq!(subscriber.reply().expect("a message"), switch);
+    subscriber.check("UNSUBSCRIBE; INCR foo", "[unsubscribe +switch-master :0]; :4");
+    sharded.check("INCR foo; CLUSTER NODES; CLUSTER SHARDS", ":5; ...myself,master...; [[slots [:0 :16383] nodes ...");
+    assert_eq!(cluster.cli(&["get", "foo"]).stdout.trim_ascii(), b"5");
+}
+
+#[test]
+fn c65_pipelined_writes_keep_their_order_while_the_leader_changes() {
+    let cluster = start("redis-order", 3, CALM);
+    let (mut client, mut last, mut unknown) = (Resp::connect(cluster.ports.redis(0)), 0, 0);
+    std::thread::scope(|scope| {
+        let changes = scope.spawn(|| [1, 2, 0, 1, 0].into_iter().for_each(|node| lead(&cluster, node)));
+        client.send(&["INCR n"; 100]).expect("it is open");
+        while !changes.is_finished() || last == 0 {
+            client.send(&["INCR n"]).expect("it is open");
+            match client.reply().expect("a reply") {
+                reply if reply.starts_with("-ERR outcome unknown") => unknown += 1,
+                reply => {
+                    let sum: u64 = reply[1..].parse().expect(&reply);
+                    assert!(sum > last && sum <= last + 1 + unknown, "{sum} after {last} and {unknown} unknown");
+                    (last, unknown) = (sum, unknown - (sum - last - 1));
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn c69_verdicts_with_large_values_reach_a_follower() {
+    let cluster = start("redis-verdicts", 3, CALM);
+    let (port, value) = (cluster.ports.redis((cluster.wait_for_leader() + 1) % 3), "v".repeat(1 << 20));
+    let mut clients = [port; 12].map(Resp::connect);
+    clients[0].check(&format!("SET big {value}"), "+OK");
+    clients.iter_mut().for_each(|client| client.send(&["GETEX big PERSIST"; 8]).expect("it is open"));
+    for client in &mut clients {
+        assert!((0..8).all(|_| client.reply().expect("a reply") == value));
+    }
+}
+
+/// A formed cluster of three, of which only node 0 runs. Its commands wait briefly.
+fn leaderless(name: &str) -> Cluster {
+    let mut cluster = start(name, 3, CALM);
+    (0..3).for_each(|node| cluster.kill(node));
+    cluster.set_flags(&["--redis-leader-wait", "100ms"]);
+    start_node(&mut cluster, 0);
+    cluster
+}
+
+#[test]
+fn c68_commands_wait_for_a_leader_and_then_say_loading() {
+    let mut cluster = leaderless("redis-leaderless");
+    let mut hasty = Resp::connect(cluster.ports.redis(0));
+    hasty.check("GET n; PING", "-ERR unavailable...; +PONG");
+    // It fills a read buffer to the last byte, so only the next read tells that its pipeline has ended.
+    hasty.check(&format!("ECHO {}", "v".repeat(16_360)), "v...");
+    hasty.check("INCR n", "-LOADING...");
+    hasty.check("GET n", "-LOADING...");
+    hasty.check("INCR n; GET n; PING", "-ERR unavailable...; -ERR unavailable...; +PONG");
+    let mut hasty = Resp::connect(cluster.ports.redis(0));
+    // Many read buffers.
+    hasty.send(&["INCR n"; 3_000]).expect("it is open");
+    (0..3_000).for_each(|_| assert_replies(&hasty.reply().expect("a reply"), "-ERR unavailable..."));
+    cluster.kill(0);
+    cluster.set_flags(CALM);
+    start_node(&mut cluster, 0);
+    let mut patient = Resp::connect(cluster.ports.redis(0));
+    patient.send(&["PING", "INCR n", "INCR n", "GET n"]).expect("it is open");
+    assert_eq!(patient.reply().expect("a reply"), "+PONG");
+    start_node(&mut cluster, 1);
+    assert_eq!([(); 3].map(|()| patient.reply().expect("a reply")), [":1", ":2", "2"]);
+}
+
+#[test]
+fn c68_a_pipeline_that_has_given_up_is_served_once_there_is_a_leader() {
+    let mut cluster = leaderless("redis-endless");
+    let mut client = Resp::connect(cluster.ports.redis(0));
+    // The next command has always begun, so the pipeline never ends.
+    let mut ask = |bytes: &[u8]| {
+        client.0.get_mut().write_all(bytes).expect("it is open");
+        client.reply().expect("a reply")
+    };
+    assert_replies(&ask(b"DEL n\r\nD"), "-ERR unavailable...");
+    start_node(&mut cluster, 1);
+    wait_for(PATIENCE, "a write", || (ask(b"EL n\r\nD") == ":0").then_some(()));
+}
+
+#[test]
+fn c67_writes_at_a_silent_leader_get_an_error_each_and_are_not_repeated() {
+    let mut cluster = start("redis-unknown", 3, CALM);
+    let leader = cluster.wait_for_leader();
+    let mut client = Resp::connect(cluster.ports.redis((leader + 1) % 3));
+    client.check("INCR n", ":1");
+    cluster.signal(leader, libc::SIGSTOP);
+    wait_for(PATIENCE, "all threads stop", || {
+        let mut threads = std::fs::read_dir(format!("/proc/{}/task", cluster.pid(leader))).ok()?.flatten();
+        threads
+            .all(|thread| std::fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(") T ")))
+            .then_some(())
+    });
+    client.check(&["INCR n"; 8].join("; "), &["-ERR outcome unknown..."; 8].join("; "));
+    cluster.kill(leader);
+    client.check("INCR n", ":2");
+}
+
+#[test]
+fn c69_a_forwarded_write_is_its_users() {
+    let cluster = start("redis-users", 3, CALM);
+    let port = cluster.ports.redis((cluster.wait_for_leader() + 1) % 3);
+    Resp::connect(port).check("HELLO 2 AUTH default any; SET secret s", "[server...; +OK");
+    let settings = client::Settings::new((0..3).map(|node| cluster.ports.client(node)).collect());
+    let mut admin = client::Client::new(client::Settings { timeout: PATIENCE, ..settings }).expect("a client");
+    admin.add_user("app", Some(b"app-password")).expect("added");
+    admin.add_user("root", Some(b"root-password")).expect("added");
+    let both = Rights::READ.with(Rights::WRITE);
+    for (user, rights, prefix) in [("app", both, "app/"), ("app", Rights::WRITE, "drop/"), ("root", Rights::ALL, "")] {
+        admin.grant(user, rights, prefix.as_bytes()).expect("granted");
+    }
+    admin.set_password("default", Some(b"default-password")).expect("restricted");
+    let mut app = Resp::connect(port);
+    app.check("AUTH app wrong; GET secret; INFO; HELLO 3", "-WRONGPASS...; -NOAUTH...; -NOAUTH...; -NOAUTH...");
+    let mut app = Resp::connect(port);
+    app.check("HELLO 3 AUTH app app-password; MSET app/k v drop/k v; SCAN 0 MATCH app/*", "{...}; +OK; [0 [app/k]]");
+    // C-75: a denied key joins no series, and begins none.
+    app.check(
+        "SET app/a 1; SET drop/a 1; SET secret x; SET app/b 2; MGET app/a app/b",
+        "+OK; +OK; -NOPERM...; +OK; [1 2]",
+    );
+    let reads = [
+        "MGET app/k secret",
+        "SCAN 0",
+        "DBSIZE",
+        "KV.RANGE app/ z",
+        "WATCH secret",
+        "GETDEL drop/k",
+        "DELIFEQ drop/k v",
+    ];
+    for denied in reads.into_iter().chain(["DEL app/k secret", "RENAME drop/k app/k", "RENAME app/k secret"]) {
+        app.check(denied, "-NOPERM...");
+    }
+    app.check(
+        "MULTI; DEL app/k; GET secret; EXEC; GET app/k; RESET; GET app/k",
+        "...-NOPERM...; v; +RESET; -NOAUTH...",
+    );
+    Resp::connect(port).check("AUTH default-password; GET secret", "+OK; s");
+}
+
+#[test]
+fn long_pipelines_are_answered_and_their_writes_survive_a_restart() {
+    let mut cluster = start("redis-sockets", 1, &[CALM, &["--redis-flush-db0", "--credits", "64"]].concat());
+    let port = cluster.ports.redis(0);
+    let (mut client, value) = (Resp::connect(port), "v".repeat(1 << 20));
+    // More than the sockets hold in either direction, all sent before anything is read.
+    let replies = client.pipeline(&[&*format!("GETSET big {value}"); 20]);
+    assert!(replies[0] == "nil" && replies[1..].iter().all(|reply| *reply == value));
+    client.check("FLUSHDB; SET once 1 EX 1000", "+OK; +OK");
+    let once = format!("KV.SESSION {} 1 GETDEL once", &client.ask("KV.SESSION OPEN")[1..]);
+    client.check(&once, "1");
+    assert!(cluster.cli(&["snapshot", "take"]).status.success());
+    client.send(&["INCR n"; 2_000]).expect("it is open");
+    client.0.get_ref().shutdown(Shutdown::Write).expect("it is open");
+    assert!(std::iter::from_fn(|| client.reply().ok()).eq((1..=2_000).map(|n| format!(":{n}"))));
+    cluster.kill(0);
+    start_node(&mut cluster, 0);
+    Resp::connect(port).check(&format!("{once}; GET n; DBSIZE; QUIT"), "1; 2000; :1; +OK");
+}
+
+#[test]
+fn c75_at_the_quota_each_set_is_judged_alone() {
+    let cluster = start("redis-quota", 1, &[CALM, &["--state-bytes-max", "1048576"]].concat());
+    let (mut client, value) = (Resp::connect(cluster.ports.redis(0)), "v".repeat(600_000));
+    client.check("SET old 1", "+OK");
+    assert!((0..10).any(|n| client.ask(&format!("SET big{n} {value}")).starts_with("-OOM")));
+    client.check("SET old 2; SET new 2; MGET old new", "+OK; -OOM...; [2 nil]");
+}

@@ -1,0 +1,187 @@
+//! A node as a service: under the system call filters that units install, it starts, says so, and starts again. With
+//! RAFTKV_SERVICE_ROOT=DIR (`.ci/package`) the same with the package that is installed in that root, as its unit says.
+
+mod launcher;
+mod unit;
+
+use std::fs;
+use std::os::unix::fs::{chown, PermissionsExt as _};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use support::Ports;
+use syscalls::Sysno;
+
+use launcher::Service;
+use unit::{Filter, Unit};
+
+fn is_possible() -> bool {
+    let is_there = Command::new("systemd-analyze").arg("--version").output().is_ok();
+    if !is_there {
+        println!("SKIPPED service: systemd-analyze is not installed (Debian's package systemd has it)");
+    }
+    is_there
+}
+
+fn shipped_unit() -> Unit {
+    Unit::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/debian/raftkv.service"))
+}
+
+/// Runs the client as the service's command line names the program.
+fn client(service: &Service, ports: &Ports, arguments: &[&str]) -> String {
+    let mut command = match service.root.as_path() {
+        root if root == Path::new("/") => Command::new(&service.command[0]),
+        root => {
+            let mut command = Command::new("chroot");
+            command.arg(root).arg(&service.command[0]);
+            command
+        }
+    };
+    command.env_remove("RAFTKV_ENDPOINTS").args(["--endpoints", &ports.client(0), "--timeout", "30s"]).args(arguments);
+    let output = command.output().expect("the client runs");
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
+}
+
+/// Put, get, restart, get; what the node tells its supervisor meanwhile.
+fn do_the_main_job(service: &Service, ports: &Ports) {
+    for life in ["first", "second"] {
+        let mut running = service.start();
+        running.until_said("READY=1");
+        if life == "first" {
+            client(service, ports, &["put", "hello", "raftkv"]);
+        }
+        assert_eq!(client(service, ports, &["get", "hello"]), "raftkv", "in its {life} life");
+        // More than one, so the thread wakes up for it.
+        (0..3).for_each(|_| assert_eq!(running.said(), "WATCHDOG=1"));
+        assert_eq!(running.stop().code(), Some(0), "the end of its {life} life");
+    }
+}
+
+/// Modes of everything in a directory, and of the directory.
+fn modes(dir: &Path) -> Vec<(PathBuf, u32)> {
+    let files = fs::read_dir(dir).expect("the data directory").map(|file| file.expect("a file").path());
+    let mode = |path: PathBuf| {
+        let mode = fs::metadata(&path).expect("it exists").permissions().mode() & 0o777;
+        (path, mode)
+    };
+    files.chain([dir.to_owned()]).map(mode).collect()
+}
+
+#[test]
+fn a_node_starts_again_under_every_filter_that_units_use() {
+    if !is_possible() {
+        return;
+    }
+    let own = shipped_unit().filter();
+    assert!(!own.allows(Sysno::mincore) && !own.allows(Sysno::chroot) && own.allows(Sysno::fdatasync));
+    let hardened = ["@system-service", "~@privileged @resources"];
+    let filters = [
+        ("the shipped unit", own),
+        ("recommended", Filter::new(&hardened[..1], Some(libc::EPERM))),
+        ("recommended, ends the process", Filter::new(&hardened[..1], None)),
+        ("hardened, ends the process", Filter::new(&hardened, None)),
+    ];
+    for (name, filter) in filters {
+        println!("{name}");
+        let (ports, dir) = (Ports::take(), tempfile::tempdir().expect("a directory"));
+        let data = dir.path().join("data");
+        let peers = format!("0={}/{}", ports.client(0), ports.peer(0));
+        let command =
+            [crate::harness::raftkv(), "serve", "--id", "0", "--peers", &peers, "--data", data.to_str().expect("text")];
+        let command = command.map(str::to_owned).to_vec();
+        do_the_main_job(&Service { command, root: "/".into(), user: None, filter }, &ports);
+        for (path, mode) in modes(&data) {
+            assert_eq!(mode, if path == data { 0o700 } else { 0o600 }, "{}", path.display());
+        }
+    }
+}
+
+#[test]
+fn the_unit_says_what_the_node_keeps_to() {
+    let unit = shipped_unit();
+    assert_eq!([unit.value("Type"), unit.value("NotifyAccess")], ["notify", "main"]);
+    let is_prevented =
+        |code: &i32| unit.value("RestartPreventExitStatus").split(' ').any(|word| word == code.to_string());
+    use engine::exit::{BUSY, IMPOSSIBLE, IO, REFUSED, USAGE};
+    assert!([USAGE, IMPOSSIBLE, REFUSED].iter().all(is_prevented), "a restart does not mend these");
+    assert!(![BUSY, IO].iter().any(is_prevented), "these may pass");
+    let watchdog: u64 = unit.value("WatchdogSec").trim_end_matches('s').parse().expect("seconds");
+    assert_eq!(watchdog * 1000, engine::limits::RAFT_SILENT_MS, "as /livez");
+}
+
+/// The shipped settings with what their comments ask for filled in.
+fn fill_in(settings: &str, ports: &Ports) -> String {
+    let mut lines = settings.lines();
+    let before: Vec<&str> = lines.by_ref().take_while(|line| !line.starts_with("peers = ")).collect();
+    let behind: Vec<&str> = lines.skip_while(|line| *line != "]").skip(1).collect();
+    assert!(!behind.is_empty(), "the settings have a list of peers to be edited");
+    let peers = format!("id = 0\npeers = [\"0={}/{}\"]", ports.client(0), ports.peer(0));
+    [before.join("\n"), peers, behind.join("\n")].join("\n")
+}
+
+#[test]
+fn the_installed_package_does_the_main_job() {
+    let Some(root) = std::env::var_os("RAFTKV_SERVICE_ROOT").map(PathBuf::from) else {
+        println!("SKIPPED installed package: RAFTKV_SERVICE_ROOT names no root (.ci/package makes one)");
+        return;
+    };
+    let unit = Unit::read(&root.join("lib/systemd/system/raftkv.service"));
+    let command: Vec<String> = unit.value("ExecStart").split(' ').map(str::to_owned).collect();
+    let passwd = fs::read_to_string(root.join("etc/passwd")).expect("the root's users");
+    let entry = passwd.lines().find_map(|line| line.strip_prefix(&format!("{}:x:", unit.value("User"))));
+    let mut numbers = entry.expect("the package has made its user").split(':').map(|id| id.parse().expect("a number"));
+    let user = (numbers.next().expect("a user"), numbers.next().expect("a group"));
+
+    let state = root.join("var/lib").join(unit.value("StateDirectory"));
+    fs::create_dir_all(&state).expect("the state directory");
+    let mode = u32::from_str_radix(unit.value("StateDirectoryMode"), 8).expect("a mode");
+    fs::set_permissions(&state, fs::Permissions::from_mode(mode)).expect("its mode");
+    chown(&state, Some(user.0), Some(user.1)).expect("its owner");
+
+    let (ports, filter) = (Ports::take(), unit.filter());
+    let service = Service { command, root: root.clone(), user: Some(user), filter };
+    let settings = root.join("etc/raftkv/raftkv.toml");
+    let shipped = fs::read_to_string(&settings).expect("the shipped settings");
+
+    // As shipped, it says what to fill in, and no cluster is begun.
+    let refused = service.refuse();
+    assert!(matches!(refused.status.code(), Some(2 | 78)), "{refused:?}");
+    assert_eq!(fs::read_dir(&state).expect("the state directory").count(), 0, "nothing was written");
+
+    fs::write(&settings, fill_in(&shipped, &ports)).expect("edited");
+    do_the_main_job(&service, &ports);
+}
+
+/// A command that may write files of so many bytes (`ulimit -f`, LimitFSIZE=).
+fn limited(bytes: u64, arguments: &[&str]) -> Command {
+    let mut command = Command::new(crate::harness::raftkv());
+    let limit = libc::rlimit { rlim_cur: bytes, rlim_max: bytes };
+    // SAFETY: one system call that reads one valid structure.
+    let confine = move || match unsafe { libc::setrlimit(libc::RLIMIT_FSIZE, &limit) } {
+        0 => Ok(()),
+        _ => Err(std::io::Error::last_os_error()),
+    };
+    // SAFETY: as above.
+    unsafe { command.args(arguments).stdin(Stdio::null()).pre_exec(confine) };
+    command
+}
+
+#[test]
+fn a_file_size_limit_is_an_ordinary_error() {
+    let (ports, dir) = (Ports::take(), tempfile::tempdir().expect("a directory"));
+    let data = dir.path().join("data");
+    let peers = format!("0={}/{}", ports.client(0), ports.peer(0));
+    let serve = ["serve", "--id", "0", "--peers", &peers, "--data", data.to_str().expect("text")];
+    let output = limited(1 << 19, &serve).output().expect("it runs");
+    let words = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(engine::exit::IO), "{words}");
+    assert!(words.contains("log-next.tmp: File too large"), "{words}");
+
+    let file = fs::File::create(dir.path().join("raftkv.toml")).expect("a file");
+    let output = limited(100, &["config", "template"]).stdout(file).output().expect("it runs");
+    let words = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.code().is_some_and(|code| code != 0), "{:?}: {words}", output.status);
+    assert!(words.contains("File too large"), "{words}");
+}

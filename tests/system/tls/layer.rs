@@ -1,0 +1,231 @@
+//! Both ends of a stream in one thread, turned by hand.
+
+use std::io::{self, ErrorKind, IoSlice, Write as _};
+use std::net::{Shutdown, TcpListener};
+
+use raftkv::net::connection::Connection;
+use raftkv::net::port::Port;
+use raftkv::net::stream::{Origin, Received, Stream};
+use raftkv::net::tls::{self, Credentials, Session};
+use rcgen::SanType;
+use support::wait_for;
+
+use super::pki::{client_config, of_authority, of_node, openssl, params, server_config, Holder};
+use super::{bad, until, LONG};
+
+/// The dialled and the accepted end, after the handshake.
+fn join(
+    dial: impl FnOnce(Stream) -> io::Result<Stream>,
+    accept: impl FnOnce(Stream) -> io::Result<Stream>,
+) -> io::Result<(Stream, Stream)> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let mut dialled = dial(Stream::dial(listener.local_addr()?)?)?;
+    let (socket, from) = listener.accept()?;
+    socket.set_nonblocking(true)?;
+    let mut accepted = accept(Stream::plain(mio::net::TcpStream::from_std(socket), Port::Peers, from))?;
+    let mut step = || -> io::Result<_> { Ok((dialled.establish()? & accepted.establish()?).then_some(())) };
+    wait_for(LONG, "the handshake's end", || step().transpose())?;
+    Ok((dialled, accepted))
+}
+
+fn nodes(one: &Credentials, other: &Credentials) -> io::Result<(Stream, Stream)> {
+    join(|stream| one.dial(stream), |stream| other.accept(stream))
+}
+
+/// The accepted end, when `visitor` dials a node of `authority`.
+fn visit(authority: &Holder, visitor: &Holder) -> io::Result<Stream> {
+    let (config, name) = (client_config(authority, Some(visitor)), "localhost".try_into().expect("a name"));
+    let node = authority.node().credentials(authority, None);
+    Ok(join(|stream| stream.secure(|socket| Session::dial(socket, config, name)), |stream| node.accept(stream))?.1)
+}
+
+fn pair() -> (Stream, Stream) {
+    let authority = Holder::authority();
+    let node = authority.node().credentials(&authority, None);
+    nodes(&node, &node).expect("a handshake")
+}
+
+fn next(stream: &mut Stream, into: &mut [u8]) -> io::Result<Received> {
+    wait_for(LONG, "input", || Some(stream.receive(into)).filter(|read| !matches!(read, Ok(Received::Nothing))))
+}
+
+/// Reads what is there, as a thread does after one event.
+fn drain(stream: &mut Stream, room: usize, all: &mut Vec<u8>) {
+    let mut into = vec![0; room];
+    loop {
+        match stream.receive(&mut into).expect("a read") {
+            Received::More(n) => all.extend_from_slice(&into[..n]),
+            Received::All(n) => return all.extend_from_slice(&into[..n]),
+            Received::Nothing | Received::End => return,
+        }
+    }
+}
+
+#[test]
+fn c54_no_hello_is_taken_for_tls() {
+    let frames = Port::Peers.speech();
+    for length in 0..=protocol::format::Hello::FRAME_BYTES_MAX as u32 - 4 {
+        assert_eq!(tls::begins(frames, &length.to_le_bytes()[..3]), Some(false), "{length}");
+    }
+    assert_eq!([0, 1, 2, 3].map(|n| tls::begins(frames, &[0x16, 3, 1][..n])), [None, None, None, Some(true)]);
+    assert_eq!([b"\x16", b"G"].map(|first| tls::begins(Port::Admin.speech(), first)), [Some(true), Some(false)]);
+}
+
+#[test]
+fn c55_decrypted_bytes_keep_a_stream_readable() {
+    let (mut one, mut other) = pair();
+    one.write_all(b"firstsecnd").expect("one record");
+    let mut into = [0; 5];
+    assert_eq!((next(&mut other, &mut into).expect("a read"), &into), (Received::More(5), b"first"));
+    assert_eq!((other.receive(&mut into).expect("a read"), &into), (Received::More(5), b"secnd"));
+    assert_eq!(other.receive(&mut into).expect("a read"), Received::Nothing);
+}
+
+#[test]
+fn c55_pending_ciphertext_counts_as_unsent() {
+    let (one, mut other) = pair();
+    let mut one = Connection::new(one);
+    let (mut sent, mut received) = (Vec::new(), Vec::new());
+    while one.flush().expect("a write") {
+        let reply = vec![sent.len() as u8; 50_001];
+        one.outgoing.out().extend_from_slice(&reply);
+        sent.extend(reply);
+    }
+    assert_eq!(one.outgoing.unsent(), 50_001);
+    until("what counts as sent arrives without another write", || {
+        drain(&mut other, 7_001, &mut received);
+        received.len() >= sent.len() - 50_001
+    });
+    // The rest leaves in vectored writes, as after the hand-over for a backup.
+    let mut one = one.hand_over();
+    one.send_frames(vec![7; 300_000]);
+    sent.extend(vec![7; 300_000]);
+    until("the rest arrives", || {
+        drain(&mut other, 100_000, &mut received);
+        one.flush().expect("a write") && received.len() >= sent.len()
+    });
+    assert!(received == sent);
+}
+
+#[test]
+fn c55_the_end_follows_the_data_with_and_without_close_notify() {
+    for notifies in [true, false] {
+        let (mut one, mut other) = pair();
+        assert_eq!(one.write_vectored(&[IoSlice::new(b"la"), IoSlice::new(b"st")]).expect("a write"), 4);
+        if notifies { one.finish() } else { one.tcp().expect("TCP").shutdown(Shutdown::Write) }.expect("an end");
+        let (mut into, mut received) = ([0; 64], Vec::new());
+        while let Received::More(n) | Received::All(n) = next(&mut other, &mut into).expect("no error") {
+            received.extend_from_slice(&into[..n]);
+        }
+        assert_eq!(received, b"last");
+        other.write_all(b"reply").expect("the other direction is open");
+        assert_eq!(next(&mut one, &mut into).expect("a read"), Received::All(5));
+    }
+}
+
+#[test]
+fn a_damaged_record_ends_the_stream() {
+    let (one, mut other) = pair();
+    let mut socket = one.tcp().expect("TCP");
+    socket.write_all(&[0x17, 3, 3, 0, 32]).expect("a record's head");
+    assert_eq!(next(&mut other, &mut [0; 64]).expect("a read"), Received::All(0));
+    let mut other = Connection::new(other);
+    assert!(other.holds_input(), "its patience runs");
+    socket.write_all(&[0; 32]).expect("its body");
+    assert_eq!(next(other.stream(), &mut [0; 64]).expect_err("damaged").kind(), ErrorKind::InvalidData);
+    assert!(other.stream().write(b"more").is_err() && other.stream().receive(&mut [0; 64]).is_err());
+}
+
+#[test]
+fn c56_a_handshake_has_at_most_16_kib() {
+    let authority = Holder::authority();
+    let padded = |bytes: usize| {
+        let name = SanType::URI("u".repeat(bytes).try_into().expect("ASCII"));
+        visit(&authority, &authority.issue(of_node(), |params| params.subject_alt_names.push(name)))
+    };
+    padded(14_500).expect("it fits");
+    assert_eq!(padded(16_000).expect_err("too long").to_string(), "the handshake is longer than 16384 bytes");
+}
+
+#[test]
+fn c57_a_node_dials_only_nodes() {
+    let authority = Holder::authority();
+    let node = authority.node().credentials(&authority, Some(&authority.revoke(&bad::REVOKED)));
+    let dial = |other: &Holder| {
+        let config = server_config(other);
+        join(|stream| node.dial(stream), |stream| stream.secure(|socket| Session::accept(socket, config)))
+    };
+    dial(&authority.node()).expect("a node");
+    for (what, other) in bad::anywhere(&authority).into_iter().chain(bad::for_peers(&authority)) {
+        let words = tls::explain(&dial(&other).expect_err(what));
+        assert!(words.starts_with("its certificate "), "{what}: {words}");
+    }
+}
+
+#[test]
+fn the_origin_has_the_names_in_order() {
+    let authority = Holder::authority();
+    let text = |text: &str| text.try_into().expect("ASCII");
+    let names = vec![
+        SanType::Rfc822Name(text("a@b.test")),
+        SanType::URI(text("spiffe://b/a")),
+        SanType::DnsName(text("raftkv")),
+    ];
+    let stream = visit(&authority, &authority.issue(params("app", &[]), |params| params.subject_alt_names = names));
+    let expected = ["app", "raftkv", "spiffe://b/a", "a@b.test"].map(str::to_owned);
+    assert_eq!(stream.expect("a handshake").origin(), Origin::Certified(&expected));
+}
+
+#[test]
+fn c58_a_renewed_node_works_with_both_authorities_until_the_former_is_retired() {
+    let (old, new) = (Holder::authority(), Holder::authority());
+    let revoked = |authority: &Holder| authority.issue(of_node(), |params| params.serial_number = Some(7.into()));
+    let behind = old.node().credentials(&old, Some(&old.revoke(&[7])));
+    let renewed = behind.renewed(new.node().material(&new, None)).renewed(new.node().material(&new, None));
+    let (ahead, retired) = (revoked(&new).credentials(&new, None), renewed.without_former());
+    let both_ways = |one, other| [nodes(one, other).is_ok(), nodes(other, one).is_ok()];
+    assert_eq!(both_ways(&renewed, &behind), [true; 2]);
+    assert_eq!(both_ways(&renewed, &ahead), [true; 2], "the old list says nothing about the new authority's serials");
+    assert_eq!(both_ways(&retired, &renewed), [true; 2]);
+    assert_eq!(both_ways(&retired, &behind), [false; 2]);
+    assert_eq!(both_ways(&renewed, &revoked(&old).credentials(&old, None)), [false; 2], "it stays revoked");
+}
+
+/// `openssl ca` writes lists of version 1, which name their authority and not its key.
+#[test]
+fn c58_the_list_of_a_successor_with_the_same_name_undoes_no_revocation() {
+    let list = |authority: &Holder, index: &str| {
+        let dir = tempfile::tempdir().expect("a directory");
+        authority.install(dir.path(), "own", "");
+        std::fs::write(dir.path().join("config"), "[own]\ndatabase = index\n").expect("a file");
+        std::fs::write(dir.path().join("index"), index).expect("a file");
+        openssl(dir.path(), "ca -config config -name own -gencrl -crldays 1 -md sha256 -cert own.cert -keyfile own.key")
+    };
+    let (old, new) = (Holder::authority(), Holder::authority());
+    let node =
+        old.node().credentials(&old, Some(&list(&old, "R\t491231000000Z\t200101000000Z\t07\tunknown\t/CN=node\n")));
+    let node = node.renewed(new.node().material(&new, Some(&list(&new, ""))));
+    let other = |serial: u64| old.issue(of_node(), |params| params.serial_number = Some(serial.into()));
+    assert_eq!([7, 8].map(|serial| nodes(&other(serial).credentials(&old, None), &node).is_ok()), [false, true]);
+}
+
+#[test]
+fn a_revoked_intermediate_is_no_authority() {
+    let root = Holder::authority();
+    let between = root.issue(of_authority("between"), |params| params.serial_number = Some(7.into()));
+    let both = Holder { pem: format!("{}{}", root.pem, between.pem), ..root.clone() };
+    let other = Holder { is_root: true, ..between }.node().credentials(&both, None);
+    let node = |serial| root.node().credentials(&both, Some(&root.revoke(&[serial])));
+    assert_eq!([7, 8].map(|serial| nodes(&other, &node(serial)).is_ok()), [false, true]);
+}
+
+#[cfg(feature = "sabotage")]
+#[test]
+fn sabotage_of_each_rule_is_noticed() {
+    use engine::sabotage::{must_fail, Bug};
+    must_fail(c54_no_hello_is_taken_for_tls, Bug::FirstByteMeansTls);
+    must_fail(c55_decrypted_bytes_keep_a_stream_readable, Bug::DecryptedIsForgotten);
+    must_fail(c56_a_handshake_has_at_most_16_kib, Bug::HandshakeUnbounded);
+    must_fail(c57_a_node_dials_only_nodes, Bug::AnyCertificateIsNode);
+    must_fail(c58_a_renewed_node_works_with_both_authorities_until_the_former_is_retired, Bug::FormerAuthorityDropped);
+}

@@ -1,0 +1,134 @@
+//! TLS on the server's side (C-54 to C-58, C-63). Needs `openssl` and `curl`.
+
+mod bad;
+mod files;
+mod layer;
+mod pki;
+mod ports;
+mod remote;
+mod running;
+mod tools;
+
+use std::io::{self, BufRead as _, Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use protocol::format::{Hello, HelloReply};
+use protocol::reply::Reason;
+use rustls::{ClientConnection, StreamOwned};
+use support::wait_for;
+
+use crate::harness::{Cluster, Setup};
+use pki::Holder;
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// A cluster whose nodes and command line have certificates of `authority`; nothing runs yet.
+fn prepare(name: &str, size: usize, authority: &Holder, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(name, size, Setup::default());
+    (0..size).for_each(|node| authority.node().install(&cluster.dir, node, &authority.pem));
+    authority.client().install(&cluster.dir, "client", &authority.pem);
+    cluster.client_flags = file_flags(&cluster, "client");
+    set_flags(&mut cluster, flags);
+    cluster
+}
+
+fn start(mut cluster: Cluster) -> Cluster {
+    cluster.start_all();
+    cluster.wait_for_leader();
+    cluster
+}
+
+/// The nodes' files and `flags`, in which `DIR` is the cluster's directory.
+fn set_flags(cluster: &mut Cluster, flags: &[&str]) {
+    let mut all = file_flags(cluster, "{id}");
+    all.extend(flags.iter().map(|flag| flag.replace("DIR", &cluster.dir.to_string_lossy())));
+    cluster.set_flags(&all.iter().map(String::as_str).collect::<Vec<_>>());
+}
+
+fn file_flags(cluster: &Cluster, name: &str) -> Vec<String> {
+    ["cert", "key", "ca"].map(|kind| format!("--tls-{kind}={}/{name}.{kind}", cluster.dir.display())).into()
+}
+
+/// Runs a client command that must succeed, and gives its output.
+fn cli(cluster: &Cluster, arguments: &[&str]) -> String {
+    let output = cluster.cli(&[arguments, &["--timeout=60s"]].concat());
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+fn status(cluster: &Cluster, node: usize) -> serde_json::Value {
+    let answers = |status: &serde_json::Value| status["id"] == node && status["counters"].is_object();
+    wait_for(LONG, "the node's status", || cluster.status().into_iter().find(answers))
+}
+
+fn counter(cluster: &Cluster, node: usize, name: &str) -> u64 {
+    status(cluster, node)["counters"][name].as_u64().expect("a counter")
+}
+
+fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    wait_for(LONG, what, || holds().then_some(()));
+}
+
+fn log(cluster: &Cluster, node: usize) -> String {
+    std::fs::read_to_string(cluster.dir.join(format!("node-{node}.err"))).expect("the node logs")
+}
+
+fn hello() -> Vec<u8> {
+    let mut frame = Vec::new();
+    Hello::client().encode(&mut frame);
+    frame
+}
+
+fn plain(address: &str) -> TcpStream {
+    let socket = TcpStream::connect(address).expect("the port is open");
+    socket.set_read_timeout(Some(LONG)).expect("a socket");
+    socket
+}
+
+/// The handshake happens with the first read or write.
+fn secure(address: &str, authority: &Holder, own: Option<&Holder>) -> StreamOwned<ClientConnection, TcpStream> {
+    let connection = ClientConnection::new(pki::client_config(authority, own), "localhost".try_into().expect("a name"));
+    StreamOwned::new(connection.expect("a connection"), plain(address))
+}
+
+fn read_frame(stream: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut frame = vec![0; 4];
+    stream.read_exact(&mut frame)?;
+    frame.resize(protocol::frame::needed(&frame, crate::harness::raw::FRAME_BYTES_MAX).expect("a sound length"), 0);
+    stream.read_exact(&mut frame[4..]).map(|()| frame)
+}
+
+/// The answer to a client's HELLO. The port for peers answers too, with a refusal.
+fn greet(mut stream: impl Read + Write) -> io::Result<Vec<u8>> {
+    stream.write_all(&hello())?;
+    read_frame(&mut stream)
+}
+
+fn refusal(answer: &[u8]) -> Option<Reason> {
+    let (frame, _) = protocol::split(answer, answer.len()).expect("a frame").expect("all of it");
+    match HelloReply::decode(&frame).expect("an answer to HELLO") {
+        HelloReply::Accepted(_) => None,
+        HelloReply::Refused(refusal) => Some(refusal.reason),
+    }
+}
+
+/// The line that answers a Redis client's PING.
+fn ping(mut stream: impl Read + Write) -> io::Result<String> {
+    stream.write_all(b"*1\r\n$4\r\nPING\r\n")?;
+    let mut line = String::new();
+    io::BufReader::new(stream).read_line(&mut line).map(|_| line)
+}
+
+/// A whole HTTP answer. Over TLS it fails without `close_notify`.
+fn get(mut stream: impl Read + Write, path: &str) -> io::Result<String> {
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
+    io::read_to_string(stream)
+}
+
+#[track_caller]
+fn assert_alert<T: std::fmt::Debug>(result: io::Result<T>, what: &str) {
+    let error = result.expect_err(what);
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    assert!(matches!(cause, Some(rustls::Error::AlertReceived(_))), "{what}: {error}");
+}

@@ -1,0 +1,242 @@
+//! Whom the ports of a running node let in.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::os::unix::net::UnixStream;
+
+use engine::limits::tls::{CLIENT_HANDSHAKES_MAX, PEER_HANDSHAKES_MAX};
+use protocol::reply::Reason;
+use protocol::request::Request;
+
+use super::pki::{of_node, Holder};
+use super::{
+    assert_alert, bad, cli, counter, get, greet, hello, log, ping, plain, prepare, read_frame, refusal, secure,
+    set_flags, start, until,
+};
+use crate::harness::raw::encoded;
+
+#[test]
+fn c57_bad_certificates_are_refused_at_every_port() {
+    let authority = Holder::authority();
+    let mut cluster = prepare("tls-bad", 1, &authority, &[]);
+    let redis = [cluster.ports.client(1), cluster.ports.client(2)];
+    set_flags(&mut cluster, &["--tls-crl=DIR/crl", "--listen-redis", &redis[0], "--listen-redis-cluster", &redis[1]]);
+    fs::write(cluster.dir.join("crl"), authority.revoke(&bad::REVOKED)).expect("a file");
+    let cluster = start(cluster);
+    let client = |own: Option<&Holder>| greet(secure(&cluster.ports.client(0), &authority, own));
+    let peer = |own: Option<&Holder>| greet(secure(&cluster.ports.peer(0), &authority, own));
+    let admin = |own: Option<&Holder>| get(secure(&cluster.ports.admin(0), &authority, own), "/status");
+    for (what, own) in bad::anywhere(&authority) {
+        assert_alert(client(Some(&own)), what);
+        assert_alert(peer(Some(&own)), what);
+        assert_alert(admin(Some(&own)), what);
+        redis.iter().for_each(|address| assert_alert(ping(secure(address, &authority, Some(&own))), what));
+    }
+    for (what, own) in bad::for_peers(&authority) {
+        assert_alert(peer(Some(&own)), what);
+        assert_eq!(refusal(&client(Some(&own)).expect(what)), None);
+    }
+    assert_alert(client(None), "none");
+    assert_alert(peer(None), "none");
+    assert!(admin(None).expect("an answer").starts_with("HTTP/1.1 403"));
+    for address in &redis {
+        assert_alert(ping(secure(address, &authority, None)), "none");
+        assert!(ping(plain(address)).expect("an answer").contains("TLS"));
+        assert_eq!(ping(secure(address, &authority, Some(&authority.client()))).expect("an answer"), "+PONG\r\n");
+    }
+    for good in [authority.node(), bad::below_rsa(&authority, 2048, "sha256")] {
+        assert_eq!(refusal(&client(Some(&good)).expect("an answer")), None);
+        peer(Some(&good)).expect("an answer");
+        assert!(admin(Some(&good)).expect("an answer").starts_with("HTTP/1.1 200"));
+    }
+    assert!(counter(&cluster, 0, "tls_handshakes_failed") >= 14 * 5 + 3 + 4);
+    until("the log has the cause", || log(&cluster, 0).contains("(its certificate is not from a trusted authority"));
+}
+
+#[test]
+fn c63_without_tls_only_probes_and_the_local_socket_are_served() {
+    let authority = Holder::authority();
+    let mut cluster = prepare("tls-plain", 1, &authority, &[]);
+    let (admin, probes) = (cluster.ports.admin(0), cluster.ports.admin(1));
+    set_flags(&mut cluster, &["--listen-probes", &probes]);
+    let cluster = start(cluster);
+    for address in [cluster.ports.client(0), cluster.ports.peer(0)] {
+        let mut socket = plain(&address);
+        assert_eq!(refusal(&greet(&socket).expect("an answer")), Some(Reason::TlsRequired));
+        assert_eq!(socket.read(&mut [0]).expect("an end"), 0);
+    }
+    until("it is ready", || get(plain(&probes), "/readyz").expect("an answer").ends_with("ok\n"));
+    for (address, others) in [(&admin, "403"), (&probes, "404")] {
+        for (path, code) in [("/livez", "200"), ("/readyz", "200"), ("/metrics", others), ("/status", others)] {
+            for page in [get(plain(address), path), get(secure(address, &authority, None), path)] {
+                assert_eq!(&page.expect("an answer")[9..12], code, "{path}");
+            }
+        }
+    }
+    let data = fs::File::open(cluster.data(0)).expect("a directory");
+    let local = UnixStream::connect(format!("/proc/self/fd/{}/raftkv.sock", std::os::fd::AsRawFd::as_raw_fd(&data)));
+    assert_eq!(refusal(&greet(local.expect("it listens")).expect("an answer")), None);
+}
+
+#[test]
+fn clients_may_have_an_authority_of_their_own_and_be_revoked_while_the_node_runs() {
+    let (nodes, clients) = (Holder::authority(), Holder::authority());
+    let flags = ["--tls-client-ca=DIR/clients", "--tls-client-certs=optional", "--tls-crl=DIR/crl"];
+    let cluster = prepare("tls-clients", 1, &nodes, &flags);
+    fs::write(cluster.dir.join("clients"), &clients.pem).expect("a file");
+    fs::write(cluster.dir.join("crl"), clients.revoke(&[])).expect("a file");
+    clients.client().install(&cluster.dir, "client", &nodes.pem);
+    let cluster = start(cluster);
+    let connect = |own: Option<&Holder>| secure(&cluster.ports.client(0), &nodes, own);
+    let own = clients.issue(of_node(), |params| params.serial_number = Some(7.into()));
+    greet(connect(None)).expect("a certificate is optional");
+    assert_alert(greet(connect(Some(&nodes.node()))), "a node's");
+    assert_alert(greet(secure(&cluster.ports.peer(0), &nodes, Some(&own))), "the clients' authority makes no nodes");
+    let mut open = connect(Some(&own));
+    greet(&mut open).expect("not revoked yet");
+    fs::write(cluster.dir.join("crl"), clients.revoke(&[7])).expect("a file");
+    until("the list is loaded", || counter(&cluster, 0, "tls_reloads") == 1);
+    assert_alert(greet(connect(Some(&own))), "revoked");
+    open.write_all(&encoded(1, &Request::Status)).expect("a write");
+    read_frame(&mut open).expect("open connections continue");
+}
+
+/// The first requests travel with the end of the handshake, and the last ones wait for credits when the socket is empty already.
+#[test]
+fn c55_requests_that_share_a_record_and_wait_for_credits_are_all_answered() {
+    let authority = Holder::authority();
+    let cluster = start(prepare("tls-credits", 1, &authority, &["--credits=16", "--io-threads=2"]));
+    cli(&cluster, &["put", "key", &"v".repeat(9_000)]);
+    let mut stream = secure(&cluster.ports.client(0), &authority, Some(&authority.client()));
+    let requests: Vec<u8> = (1..=1_000).flat_map(|number| encoded(number, &Request::Get { key: b"key" })).collect();
+    stream.conn.writer().write_all(&[hello(), requests.clone()].concat()).expect("it is buffered");
+    assert_eq!(refusal(&read_frame(&mut stream).expect("an answer")), None);
+    stream.conn.refresh_traffic_keys().expect("a key update");
+    stream.write_all(&requests).expect("a write");
+    stream.conn.send_close_notify();
+    (0..2_000).for_each(|_| assert!(read_frame(&mut stream).expect("a reply").len() > 9_000));
+    assert_eq!(stream.read(&mut [0]).expect("close_notify"), 0);
+    assert!(counter(&cluster, 0, "credits_paused") > 0);
+}
+
+#[test]
+fn c56_stalled_handshakes_are_bounded_and_end_and_keep_no_peer_out() {
+    raftkv::system::raise_file_limit();
+    let authority = Holder::authority();
+    let (cluster, own) = (start(prepare("tls-stalled", 1, &authority, &[])), authority.node());
+    let connect = |address: String| secure(&address, &authority, Some(&own));
+    let mut open = connect(cluster.ports.client(0));
+    greet(&mut open).expect("an answer");
+    let stall = |address: String| {
+        let mut socket = plain(&address);
+        socket.write_all(&[0x16, 3, 1]).expect("a write");
+        socket
+    };
+    let mut clients: Vec<_> = (0..CLIENT_HANDSHAKES_MAX).map(|_| stall(cluster.ports.client(0))).collect();
+    let _peers: Vec<_> = (0..2 * PEER_HANDSHAKES_MAX).map(|_| stall(cluster.ports.peer(0))).collect();
+    greet(connect(cluster.ports.peer(0))).expect("a peer gets in");
+    open.write_all(&encoded(1, &Request::Status)).expect("a write");
+    read_frame(&mut open).expect("open connections are served");
+    greet(connect(cluster.ports.client(0))).expect("one more waits in the backlog");
+    let metrics = get(connect(cluster.ports.admin(0)), "/metrics").expect("a page");
+    let name = "raftkv_client_connections_turned_away_total{cause=\"handshake\"} ";
+    let late = metrics.lines().find_map(|line| line.strip_prefix(name)).expect("a sample");
+    assert_ne!(late, "0", "it was let in before another had run out of time");
+    clients.iter_mut().for_each(|socket| assert_eq!(socket.read(&mut [0]).expect("an end"), 0));
+}
+
+#[test]
+fn c68_a_record_that_has_begun_continues_a_pipeline() {
+    let authority = Holder::authority();
+    let mut cluster = prepare("tls-pipeline", 3, &authority, &[]);
+    let address = cluster.ports.client(3);
+    set_flags(&mut cluster, &["--listen-redis", &address, "--redis-leader-wait=100ms"]);
+    cluster.start_node(0);
+    until("it listens", || TcpStream::connect(&address).is_ok());
+    let mut client = secure(&address, &authority, Some(&authority.client()));
+    assert_eq!(ping(&mut client).expect("an answer"), "+PONG\r\n");
+    for (missing, expected) in [(0, "-LOADING"), (1, "-ERR unavailable")] {
+        let mut records = Vec::new();
+        for command in &["GET n\r\n", "INCR n\r\n"][..=missing] {
+            client.conn.writer().write_all(command.as_bytes()).expect("a buffer");
+            client.conn.write_tls(&mut records).expect("a buffer");
+        }
+        client.sock.write_all(&records[..records.len() - missing]).expect("it is open");
+        let reply = support::resp::reply(&mut std::io::BufReader::new(&mut client)).expect("a reply");
+        assert!(reply.starts_with(expected), "{reply}");
+    }
+}
+
+/// A connection from another address of loopback than the usual one.
+fn from_elsewhere(address: &str) -> TcpStream {
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
+    socket.bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into()).expect("loopback");
+    socket.connect(&address.parse::<SocketAddr>().expect("an address").into()).expect("it listens");
+    socket.set_read_timeout(Some(super::LONG)).expect("an option");
+    socket.into()
+}
+
+#[test]
+fn c56_an_address_has_a_bound_with_and_without_tls() {
+    const BOUND: &str = "--clients-per-address=8";
+    for has_tls in [false, true] {
+        let mut cluster = prepare("tls-address", 1, &Holder::authority(), &["--tls=prefer", BOUND]);
+        if !has_tls {
+            cluster.set_flags(&[BOUND, "--listen-redis", &cluster.ports.client(1)]);
+            cluster.client_flags.clear();
+        }
+        let cluster = start(cluster);
+        let connect = || from_elsewhere(&cluster.ports.client(0));
+        let mut open: Vec<_> = (0..8).map(|_| connect()).collect();
+        open.iter_mut().for_each(|socket| drop(greet(socket).expect("within the bound")));
+        greet(connect()).expect_err("one too many");
+        if !has_tls {
+            let said = std::io::read_to_string(from_elsewhere(&cluster.ports.client(1))).expect("a reason");
+            assert!(said.starts_with("-ERR max number of clients"), "{said}");
+        }
+        until("the log names the remedy", || log(&cluster, 0).contains("raise `clients-per-address`"));
+        cli(&cluster, &["put", "another", "address"]);
+        open.pop();
+        until("its place is free", || greet(connect()).is_ok());
+    }
+}
+
+#[test]
+fn c56_silent_connections_push_out_no_peer_in_its_handshake() {
+    let authority = Holder::authority();
+    let (cluster, own) = (start(prepare("tls-pushed", 1, &authority, &[])), authority.node());
+    let mut peer = secure(&cluster.ports.peer(0), &authority, Some(&own));
+    peer.conn.write_tls(&mut peer.sock).expect("a ClientHello");
+    peer.sock.peek(&mut [0]).expect("its answer");
+    let _silent: Vec<_> = (0..2 * PEER_HANDSHAKES_MAX).map(|_| plain(&cluster.ports.peer(0))).collect();
+    greet(secure(&cluster.ports.peer(0), &authority, Some(&own))).expect("all before it were accepted");
+    greet(peer).expect("it has kept its place");
+}
+
+#[test]
+fn c58_a_list_that_revokes_the_node_s_own_certificate_counts() {
+    let authority = Holder::authority();
+    let leaked = authority.issue(of_node(), |params| params.serial_number = Some(7.into()));
+    let cluster = prepare("tls-leaked", 1, &authority, &["--tls-crl=DIR/crl"]);
+    leaked.install(&cluster.dir, 0, &authority.pem);
+    fs::write(cluster.dir.join("crl"), authority.revoke(&[])).expect("a file");
+    let cluster = start(cluster);
+    let connect = || greet(secure(&cluster.ports.peer(0), &authority, Some(&leaked)));
+    connect().expect("not revoked yet");
+    fs::write(cluster.dir.join("crl"), authority.revoke(&[7])).expect("a file");
+    until("the node has read the list", || log(&cluster, 0).contains("the certificate is revoked"));
+    assert_alert(connect(), "revoked");
+}
+
+#[test]
+fn a_damaged_record_behind_the_last_answer_harms_nobody() {
+    let authority = Holder::authority();
+    let cluster = start(prepare("tls-drained", 1, &authority, &[]));
+    for _ in 0..2 {
+        let mut stream = secure(&cluster.ports.admin(0), &authority, None);
+        get(&mut stream, "/livez").expect("an answer");
+        stream.sock.write_all(&[&[0x17, 3, 3, 0, 32][..], &[0; 32]].concat()).expect("a write");
+    }
+    cli(&cluster, &["put", "key", "value"]);
+}

@@ -1,0 +1,113 @@
+//! Other people's clients, and certificates in the shapes of other people's authorities.
+
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use super::pki::{openssl, Holder, IS_AUTHORITY, NAMES, P256};
+use super::{cli, hello, prepare, read_frame, start};
+use crate::harness::Cluster;
+
+/// Whether a HELLO through `openssl s_client` is answered.
+fn s_client(cluster: &Cluster, address: &str, flags: &str) -> bool {
+    let common = "s_client -quiet -verify_return_error -verify_ip 127.0.0.1 -CAfile 0.ca -cert 0.cert -key 0.key";
+    let mut command = Command::new("openssl");
+    command.args(format!("{common} -connect {address} {flags}").split_whitespace()).current_dir(&cluster.dir);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut child = command.spawn().expect("openssl is installed");
+    let sent = child.stdin.as_mut().expect("a pipe").write_all(&hello());
+    let answer = sent.and_then(|()| read_frame(child.stdout.as_mut().expect("a pipe")));
+    child.kill().and_then(|()| child.wait()).expect("it ends");
+    answer.is_ok()
+}
+
+/// The status code; 000 without an answer.
+fn curl(cluster: &Cluster, path: &str, flags: &str) -> String {
+    let common = "--disable --silent --noproxy 127.0.0.1 --output page --write-out %{http_code} --cacert client.ca";
+    let arguments = format!("{common} {flags} https://{}{path}", cluster.ports.admin(0));
+    let output = Command::new("curl").args(arguments.split_whitespace()).current_dir(&cluster.dir).output();
+    String::from_utf8(output.expect("curl is installed").stdout).expect("text")
+}
+
+#[test]
+fn c56_openssl_and_curl_connect_with_the_versions_and_groups_that_are_allowed() {
+    for (version, has_tls12) in [("1.3", false), ("1.2", true)] {
+        let cluster = start(prepare("tls-tools", 1, &Holder::authority(), &["--tls-version-min", version]));
+        for (flags, answered) in [
+            ("-groups X25519", [true, true]),
+            ("-groups P-384:P-256", [true, true]), // takes a HelloRetryRequest
+            ("-groups P-384", [false, false]),
+            ("-ciphersuites TLS_CHACHA20_POLY1305_SHA256 -max_send_frag 512 -record_padding 256", [true, true]),
+            ("-tls1_2", [has_tls12, false]),
+        ] {
+            let ports = [cluster.ports.client(0), cluster.ports.peer(0)];
+            assert_eq!(ports.map(|address| s_client(&cluster, &address, flags)), answered, "{version}: {flags}");
+        }
+        assert_eq!(curl(&cluster, "/metrics", "--cert client.cert --key client.key"), "200");
+        assert_eq!(curl(&cluster, "/metrics", ""), "403");
+        assert_eq!(curl(&cluster, "/livez", "--tls-max 1.2"), if has_tls12 { "200" } else { "000" });
+    }
+}
+
+/// Two nodes with this certificate replicate a write, and curl accepts them. `key_form`: an argument of `openssl pkey`.
+fn assert_works(name: &str, node: &Holder, key_form: &str, authority: &str, client: &Holder) {
+    let cluster = prepare(name, 2, &Holder::authority(), &[]);
+    node.install(&cluster.dir, 0, authority);
+    let node = Holder { key: openssl(&cluster.dir, &format!("pkey -in 0.key {key_form}")), ..node.clone() };
+    (0..2).for_each(|id| node.install(&cluster.dir, id, authority));
+    client.install(&cluster.dir, "client", authority);
+    let cluster = start(cluster);
+    cli(&cluster, &["put", "key", "value"]);
+    assert_eq!(curl(&cluster, "/status", "--cert client.cert --key client.key"), "200");
+}
+
+fn authority(issuer: Option<&Holder>, key: &str, subject: &str) -> Holder {
+    Holder::by_openssl(issuer, &format!("{key} -subj {subject} {IS_AUTHORITY}"))
+}
+
+fn leaf(issuer: &Holder, arguments: &str, usages: &str) -> Holder {
+    Holder::by_openssl(
+        Some(issuer),
+        &format!("{arguments} -addext subjectAltName={NAMES} -addext extendedKeyUsage={usages}"),
+    )
+}
+
+/// RSA in PKCS#1, an empty subject, critical names, no extended key usage.
+#[test]
+fn certificates_shaped_like_cert_manager_s_work() {
+    let root = authority(None, P256, "/CN=selfsigned-ca");
+    let usage = "-addext keyUsage=critical,digitalSignature,keyEncipherment -addext basicConstraints=critical,CA:FALSE";
+    let node = Holder::by_openssl(
+        Some(&root),
+        &format!("-newkey rsa:2048 -subj / -addext subjectAltName=critical,{NAMES} {usage}"),
+    );
+    assert_works("tls-cert-manager", &node, "-traditional", &root.pem, &node);
+}
+
+/// P-256 in SEC1, an intermediate, one day, a private extension.
+#[test]
+fn certificates_shaped_like_step_ca_s_work() {
+    let root = authority(None, P256, "/O=step/CN=Root");
+    let between = authority(Some(&root), P256, "/O=step/CN=Intermediate");
+    let arguments = format!("{P256} -days 1 -subj /CN=db1 -addext 1.3.6.1.4.1.37476.9000.64.1=DER:3003020101");
+    let node = leaf(&between, &arguments, "serverAuth,clientAuth");
+    assert_works("tls-step", &node, "-traditional", &root.pem, &node);
+}
+
+/// RSA in PKCS#8 below RSA-3072, no common name, only serverAuth.
+#[test]
+fn certificates_shaped_like_mkcert_s_work() {
+    let root = authority(None, "-newkey rsa:3072", "/O=mkcert/OU=me@host/CN=mkcert");
+    let node = leaf(&root, "-newkey rsa:2048 -subj /O=mkcert/OU=me@host", "serverAuth");
+    assert_works("tls-mkcert", &node, "", &root.pem, &leaf(&root, "-newkey ed25519 -subj /O=mkcert", "clientAuth"));
+}
+
+/// A chain that includes the root, no last line end, the issuing intermediate as the authority.
+#[test]
+fn certificates_shaped_like_vault_s_work() {
+    let root = authority(None, "-newkey rsa:2048", "/CN=Root");
+    let between = authority(Some(&root), "-newkey rsa:2048", "/CN=Intermediate");
+    let usage = "-addext keyUsage=critical,digitalSignature,keyEncipherment,keyAgreement";
+    let mut node = leaf(&between, &format!("-newkey rsa:2048 -subj /CN=db1 {usage}"), "serverAuth,clientAuth");
+    node.pem += root.pem.trim_end();
+    assert_works("tls-vault", &node, "-traditional", between.pem.trim_end(), &node);
+}

@@ -1,0 +1,258 @@
+//! Users and permissions between real processes (C-59 to C-64).
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use client::{Access, Client, Command, LogLevel, Reason, Reply, Request, Settings, SnapshotFetch, Start, Status};
+use protocol::members::{MemberAction, MemberChange};
+use protocol::password::Password;
+use protocol::request::{Scan, ViewId};
+use protocol::users::Rights;
+use protocol::watch::Watch;
+use protocol::{ClusterId, Group, Incarnation, Index, Kind, NodeId, RequestId, SessionId};
+use support::wait_for;
+
+use crate::harness::raw::{encoded, greeted, read_frame, FRAME_BYTES_MAX};
+use crate::harness::{Cluster, Setup};
+
+const LONG: Duration = Duration::from_secs(30);
+const PASSWORD: &str = "canary-password";
+/// Each is named after what it may do: with `k/`, and the last with all keys.
+const USERS: [&str; 4] = ["none", "read", "write", "admin"];
+
+fn login(user: &str) -> Access {
+    Access::default().with_login(user, PASSWORD.as_bytes())
+}
+
+fn client(endpoints: &str, access: Access) -> Client {
+    let endpoints = endpoints.split(',').map(str::to_owned).collect();
+    Client::with_access(Settings { timeout: LONG, ..Settings::new(endpoints) }, access).expect("a poll")
+}
+
+/// A cluster with [`USERS`], whose `default` has nothing; and its administrator.
+fn restricted(name: &str, size: usize) -> (Cluster, Client) {
+    let cluster = Cluster::start(name, size);
+    cluster.wait_caught_up();
+    let mut anybody = client(&cluster.endpoints(), Access::default());
+    for user in USERS {
+        anybody.add_user(user, Some(PASSWORD.as_bytes())).expect("the user is new");
+    }
+    for (rights, user) in Rights::NAMED {
+        anybody.grant(user, rights, if user == "admin" { b"" } else { b"k/" }).expect("the user is there");
+    }
+    anybody.put(b"k/canary-key", b"canary-value").expect("users lock nobody out");
+    anybody.revoke("default", Rights::ALL, b"").expect("there is another administrator");
+    let admin = client(&cluster.endpoints(), login("admin"));
+    (cluster, admin)
+}
+
+/// Status and reason of the next frame; events count as 200.
+fn answer(stream: &mut TcpStream) -> Option<(Status, Reason)> {
+    let bytes = read_frame(stream)?;
+    let (frame, _) = protocol::split(&bytes, FRAME_BYTES_MAX).expect("a sound frame")?;
+    if frame.kind() == Ok(Kind::Events) {
+        return Some((Status::Ok, Reason::None));
+    }
+    let header = Reply::decode(&frame).expect("a reply").header;
+    Some((header.status, header.reason))
+}
+
+/// Sends the request in one packet with the user's login.
+fn is_permitted(address: &str, user: Option<&str>, request: &Request<'_>) -> bool {
+    let mut stream = greeted(address);
+    let login = user.map(|user| encoded(1, &Request::Login { user, password: Password(PASSWORD.as_bytes()) }));
+    stream.write_all(&[login.unwrap_or_default(), encoded(2, request)].concat()).expect("the server reads");
+    if user.is_some() {
+        assert_eq!(answer(&mut stream), Some((Status::Ok, Reason::None)));
+    }
+    answer(&mut stream).expect("an answer").1 != Reason::Denied
+}
+
+/// A request of this kind, and who may send it: a stranger, then each of [`USERS`].
+fn sample(kind: Kind) -> (Request<'static>, &'static str) {
+    let (key, from, to, node) = (b"k/1", b"k/", b"k0", NodeId(9));
+    let removal = MemberChange { action: MemberAction::Remove, is_rehearsal: false, node, incarnation: Incarnation(1) };
+    match kind {
+        Kind::Write => (Request::Write(Command::Update { key, value: b"v" }), "---++"),
+        Kind::Get => (Request::Get { key }, "--+-+"),
+        Kind::GetEnd => (Request::GetEnd { key }, "--+-+"),
+        Kind::Scan => {
+            (Request::Scan(Scan { view: None, from, to, limit: 0, keys_only: false, count_only: true }), "--+-+")
+        }
+        Kind::Watch => {
+            (Request::Watch(Watch { from, to, start: Start::State, cluster: ClusterId(0), keys_only: true }), "--+-+")
+        }
+        Kind::CloseView => (Request::CloseView(ViewId { boot: 1, revision: Index(1), serial: 1 }), "-++++"),
+        Kind::Status => (Request::Status, "-++++"),
+        Kind::Members => (Request::Members, "-++++"),
+        Kind::Leases => (Request::Leases { after: SessionId(0) }, "-++++"),
+        Kind::Unwatch => (Request::Unwatch(RequestId(1)), "+++++"),
+        Kind::Users => (Request::Users, "+++++"),
+        Kind::Login => (Request::Login { user: "none", password: Password(PASSWORD.as_bytes()) }, "+++++"),
+        Kind::SnapshotTake => (Request::TakeSnapshot, "----+"),
+        Kind::LogLevel => (Request::LogLevel(LogLevel::Reset), "----+"),
+        Kind::Lead => (Request::Lead(Some(node)), "----+"),
+        Kind::MemberChange => (Request::ChangeMembers(removal), "----+"),
+        other => panic!("who may send {other}?"),
+    }
+}
+
+fn page(cluster: &Cluster, path: &str, basic: Option<&str>) -> String {
+    let mut stream = TcpStream::connect(cluster.ports.admin(0)).expect("the port is open");
+    let field = basic.map(|basic| format!("Authorization: Basic {basic}\r\n")).unwrap_or_default();
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n{field}\r\n").as_bytes()).expect("the server reads");
+    let mut text = String::new();
+    stream.read_to_string(&mut text).expect("an answer");
+    text
+}
+
+#[test]
+fn c61_every_kind_of_request_with_every_permission() {
+    let (cluster, _) = restricted("users-kinds", 1);
+    let (address, callers) = (cluster.ports.client(0), || [None].into_iter().chain(USERS.map(Some)));
+    let sign = |is_permitted| if is_permitted { '+' } else { '-' };
+    for kind in Kind::ALL.iter().filter(|kind| kind.group() == Group::Request) {
+        let (request, expected) = sample(*kind);
+        let found: String = callers().map(|user| sign(is_permitted(&address, user, &request))).collect();
+        assert_eq!((request.kind(), found.as_str()), (*kind, expected));
+    }
+    let saves = |user: Option<&str>| {
+        let fetch = SnapshotFetch::open_with(&address, &user.map(login).unwrap_or_default(), LONG);
+        sign(fetch.and_then(|mut fetch| fetch.describe(Index(0))).is_ok())
+    };
+    assert_eq!(callers().map(saves).collect::<String>(), "----+");
+    let seen = |user| client(&address, login(user)).users().expect("anybody may ask").users.len();
+    assert_eq!(["read", "admin"].map(seen), [2, 5]);
+}
+
+#[test]
+fn c59_a_backup_ends_with_its_permission() {
+    let (cluster, mut admin) = restricted("users-fetch", 1);
+    admin.grant("read", Rights::ADMIN, b"").expect("granted");
+    admin.take_snapshot(None).expect("taken");
+    let mut fetch = SnapshotFetch::open_with(&cluster.ports.client(0), &login("read"), LONG).expect("logged in");
+    let file = fetch.describe(Index(0)).expect("permitted");
+    admin.revoke("read", Rights::ADMIN, b"").expect("revoked");
+    assert!(fetch.read(&file, 0).is_err());
+}
+
+#[test]
+fn c62_nothing_behind_a_refused_login_is_executed() {
+    let cluster = Cluster::start("users-wrong", 1);
+    for password in [&b"wrong"[..], &[b'x'; 2_000]] {
+        let mut stream = greeted(&cluster.ports.client(0));
+        let put = encoded(2, &Request::Write(Command::Put { key: b"k", value: b"v" }));
+        stream
+            .write_all(&[encoded(1, &Request::Login { user: "app", password: Password(password) }), put].concat())
+            .expect("the server reads");
+        assert_ne!(answer(&mut stream).expect("an answer").0, Status::Ok);
+        assert_eq!(answer(&mut stream), None);
+    }
+    assert!(cluster.cli(&["put", "k", "first"]).status.success());
+}
+
+#[test]
+fn strangers_get_no_entry_no_large_buffer_and_little_time() {
+    let (cluster, mut admin) = restricted("users-strangers", 1);
+    let address = cluster.ports.client(0);
+    let before = admin.status_of(&address).expect("a status").commit_index;
+    for command in [Command::OpenSession, Command::OfferSession, Command::Update { key: b"k/1", value: b"v" }] {
+        assert!(!is_permitted(&address, None, &Request::Write(command)));
+    }
+    assert_eq!(admin.status_of(&address).expect("a status").commit_index, before);
+    let (large, mut stream) = (Request::Write(Command::Update { key: b"k/1", value: &[0; 20_000] }), greeted(&address));
+    stream.write_all(&encoded(1, &large)[..100]).expect("the server reads");
+    assert_eq!(answer(&mut stream), Some((Status::BadRequest, Reason::Denied)));
+    assert!(is_permitted(&address, Some("write"), &large));
+    assert_eq!(greeted(&address).read(&mut [0]).expect("it is closed before the timeout"), 0);
+}
+
+#[test]
+fn c59_a_node_that_restarts_without_a_majority_goes_by_its_log() {
+    let (mut cluster, mut admin) = restricted("users-restart", 3);
+    let address = cluster.ports.client(0);
+    let written = admin.update(b"k/1", b"v").expect("written").revision;
+    wait_for(LONG, "the log is durable", || {
+        admin.status_of(&address).ok().filter(|status| status.durable_index >= written)
+    });
+    (0..3).for_each(|node| cluster.kill(node));
+    cluster.start_node(0);
+    wait_for(LONG, "the node listens", || crate::harness::listens(&address).then_some(()));
+    let may = |user| is_permitted(&address, user, &Request::LogLevel(LogLevel::Show));
+    assert_eq!([None, Some("write"), Some("admin")].map(may), [false, false, true]);
+    cluster.start_all();
+    client(&cluster.endpoints(), login("write")).update(b"k/1", b"w").expect("the cluster is back");
+}
+
+#[test]
+fn c60_users_are_in_backups_and_the_socket_is_the_way_back() {
+    let (old, _) = restricted("users-saved", 1);
+    let socket = |cluster: &Cluster| format!("unix:{}", cluster.data(0).join("raftkv.sock").display());
+    let backup = old.dir.join("backup").display().to_string();
+    let saved = old.cli_at(&socket(&old), &["snapshot", "save", &backup]);
+    assert!(saved.status.success(), "{saved:?}");
+    let mut new = Cluster::prepare("users-restored", 1, Setup::default());
+    let data = new.data(0).display().to_string();
+    let restored = new.cli(&["snapshot", "restore", &backup, "--id", "0", "--data", &data, "--peers", &new.peers()]);
+    assert!(restored.status.success(), "{restored:?}");
+    new.set_flags(&["--cluster-level", "hold"]);
+    new.start_all();
+    wait_for(LONG, "the node listens", || crate::harness::listens(&new.endpoints()).then_some(()));
+    client(&new.endpoints(), login("write")).update(b"k/1", b"v").expect("password and permission are restored");
+    let read = || {
+        client(&new.endpoints(), Access::default())
+            .get(b"k/1")
+            .map(|found| found.is_some())
+            .map_err(|error| error.reason)
+    };
+    assert_eq!(read(), Err(Reason::Denied));
+    client(&socket(&new), Access::default()).grant("default", Rights::READ, b"k/").expect("the socket administers");
+    assert_eq!(read(), Ok(true));
+}
+
+#[test]
+fn c63_c64_pages_need_a_user_actions_are_audited_and_no_secret_shows() {
+    let (mut cluster, mut admin) = restricted("users-audit", 1);
+    let address = cluster.ports.client(0);
+    admin.log_level(&address, LogLevel::Change("trace")).expect("changed");
+    // `none:canary-password`, and `none:wrong`.
+    let (right, wrong) = ("bm9uZTpjYW5hcnktcGFzc3dvcmQ=", "bm9uZTp3cm9uZw==");
+    for (path, expected) in
+        [("/metrics", ["401", "401", "200"]), ("/status", ["401", "401", "200"]), ("/livez", ["200"; 3])]
+    {
+        let pages = [None, Some(wrong), Some(right)].map(|basic| page(&cluster, path, basic));
+        assert_eq!(pages.each_ref().map(|page| &page[9..12]), expected, "{path}");
+        assert!(!pages.concat().contains("canary"));
+    }
+    let errors = [
+        client(&address, login(PASSWORD)).get(b"k/canary-key").map(drop),
+        client(&address, login("read")).remove_user("write").map(drop),
+        client(&address, login("read")).take_snapshot(None).map(drop),
+    ];
+    assert!(errors.iter().all(Result::is_err));
+    admin.log_level(&address, LogLevel::Change("error")).expect("changed");
+    let revision = admin.grant("read", Rights::WRITE, b"p/\n").expect("granted").revision;
+    admin.take_snapshot(None).expect("taken");
+    cluster.signal(0, libc::SIGTERM);
+    assert_eq!(cluster.wait_exit(0, LONG), Some(0));
+    let log = std::fs::read_to_string(cluster.dir.join("node-0.err")).expect("the text log");
+    for (user, rest) in [
+        ("default", r#""user add admin" result=done"#),
+        ("(unknown)", r#""login" result=refused"#),
+        ("none", r#""login" result=refused"#),
+        ("read", r#""user remove write" result=denied"#),
+        ("read", r#""snapshot take" result=denied"#),
+        ("admin", r#""log level error""#),
+        ("admin", &format!(r#"n'" result=done revision={revision}"#)),
+        ("admin", r#""snapshot take" result=done"#),
+    ] {
+        let who = format!("user={user} address=127.0.0.1:");
+        assert!(log.lines().any(|line| line.contains(&who) && line.contains(rest)), "{user} {rest}:\n{log}");
+    }
+    assert!(!log.contains("canary"), "{log}");
+    let found = |text| {
+        std::process::Command::new("grep").args(["-rqF", text]).arg(cluster.data(0)).status().expect("grep").success()
+    };
+    assert_eq!(["canary-value", PASSWORD].map(found), [true, false]);
+}

@@ -1,0 +1,173 @@
+//! Watches against real processes: what clients are told of a range, while nodes are killed and while they do not listen (C-45, C-46).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use client::{Client, Event, Settings, Start, Watch, WatchOptions};
+use support::wait_for;
+
+use crate::harness::load::{parse_export, Load};
+use crate::harness::Cluster;
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// What one watcher knows.
+#[derive(Debug, Default)]
+struct Told {
+    /// By key: value and revision.
+    state: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
+    events: u64,
+    resets: u64,
+    up_to: u64,
+}
+
+impl Told {
+    /// Each change comes once, in order, between two resets.
+    fn take(&mut self, event: Event, is_resetting: &mut bool) {
+        match event {
+            Event::Reset => {
+                (self.resets, *is_resetting) = (self.resets + 1, true);
+                self.state.clear();
+            }
+            Event::Written { key, entry } => {
+                let revision = entry.revision.0;
+                assert!(*is_resetting || revision > self.up_to, "{revision} was told up to {}", self.up_to);
+                let before = self.state.insert(key, (entry.value, revision));
+                assert!(before.is_none_or(|(_, before)| before < revision), "{revision} was told before");
+                self.events += 1;
+            }
+            Event::Removed { key, .. } => {
+                assert!(self.state.remove(&key).is_some() || *is_resetting, "what was not there is gone");
+                self.events += 1;
+            }
+            Event::Complete(revision) => {
+                assert!(revision.0 >= self.up_to, "it goes back from {} to {revision}", self.up_to);
+                (self.up_to, *is_resetting) = (revision.0, false);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn endpoints(cluster: &Cluster, first: usize) -> Vec<String> {
+    (0..cluster.size).map(|node| cluster.ports.client((first + node) % cluster.size)).collect()
+}
+
+fn options(prefix: &str, start: Start) -> WatchOptions {
+    let mut options = WatchOptions::default();
+    options.start = start;
+    options.from = prefix.into();
+    options.to = prefix.into();
+    *options.to.last_mut().expect("a prefix") += 1;
+    options
+}
+
+/// Watches until it is told to stop and knows everything up to then.
+fn watch(mut watch: Watch, until: Arc<AtomicU64>) -> JoinHandle<Told> {
+    std::thread::spawn(move || {
+        let (mut told, mut is_resetting) = (Told::default(), false);
+        while told.up_to < until.load(Ordering::Acquire) {
+            // While no node can be asked, the next call asks again.
+            if let Ok(Some(event)) = watch.next(Duration::from_millis(100)) {
+                told.take(event, &mut is_resetting);
+            }
+        }
+        told
+    })
+}
+
+#[test]
+fn c45_each_watcher_is_told_every_change_once_whatever_is_killed() {
+    let mut cluster = Cluster::start("watch", 3);
+    let until = Arc::new(AtomicU64::new(u64::MAX));
+    let watchers: Vec<_> = (0..6)
+        .map(|number| {
+            let start = if number < 3 { Start::State } else { Start::Now };
+            watch(Watch::new(endpoints(&cluster, number), options("k/", start)), Arc::clone(&until))
+        })
+        .collect();
+    let events: u64 = std::env::var("RAFTKV_WATCHED").map_or(10_000, |events| events.parse().expect("a number"));
+    let load = Load::start(&cluster, "k", 16, u64::MAX);
+    for round in 0..3 {
+        load.wait_for_more(events / 10, LONG);
+        let node = if round == 1 { (cluster.wait_for_leader() + 1) % 3 } else { cluster.wait_for_leader() };
+        cluster.kill(node);
+        load.wait_for_more(events / 20, LONG);
+        cluster.start_node(node);
+        cluster.wait_caught_up();
+    }
+    wait_for(10 * LONG, "the load", || (load.acknowledged() >= events).then_some(()));
+    let ledger = load.finish();
+    // An entry behind all of them.
+    let mut client = Client::new(Settings::new(endpoints(&cluster, 0))).expect("a client");
+    let last = client.update(b"k/last", b"").expect("it is written");
+    until.store(last.revision.0, Ordering::Release);
+    let state = parse_export(&cluster.local_export(cluster.wait_for_leader()));
+    assert!(ledger.acknowledged.iter().all(|(key, value)| state.get(key) == Some(value)), "a write is lost");
+    for (number, watcher) in watchers.into_iter().enumerate() {
+        let told = watcher.join().expect("it is told what has happened");
+        let known: BTreeMap<String, String> =
+            told.state.iter().map(|(key, (value, _))| (text(key), text(value))).collect();
+        println!("watcher {number}: {} events, {} resets, {} keys", told.events, told.resets, known.len());
+        // Who has begun with `Now` may have been late for the first.
+        assert!(known.iter().all(|(key, value)| state.get(key) == Some(value)), "it was told what is not so");
+        let missed = state.keys().filter(|key| !known.contains_key(*key)).count();
+        assert!(missed == 0 || number >= 3 && missed < state.len() / 10, "watcher {number} has missed {missed} keys");
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8(bytes.to_vec()).expect("the keys and values of these tests are text")
+}
+
+/// A command that has failed is run again, with all keys: else it would never hear of what it missed.
+#[test]
+fn a_command_that_follows_a_range_runs_until_it_has_taken_it_in() {
+    let cluster = Cluster::start("follow", 1);
+    let script = "cat >> heard; echo . >> runs; [ -e healthy ]";
+    let mut command = std::process::Command::new(crate::harness::raftkv());
+    command.args(["--endpoints", &cluster.endpoints(), "watch", "app/", "--", "sh", "-c", script]);
+    let mut follower = command.current_dir(&cluster.dir).spawn().expect("the client runs");
+    let read = |name: &str| std::fs::read_to_string(cluster.dir.join(name)).unwrap_or_default();
+    wait_for(LONG, "it runs for a range without keys", || (!read("runs").is_empty()).then_some(()));
+    let mut client = Client::new(Settings::new(endpoints(&cluster, 0))).expect("a client");
+    client.update(b"app/a", b"1").expect("it is written");
+    wait_for(LONG, "it hears of the key", || read("heard").contains("app/a").then_some(()));
+    std::fs::write(cluster.dir.join("healthy"), "").expect("a file");
+    let runs = read("runs").len();
+    wait_for(LONG, "it runs again, though nothing has changed", || (read("runs").len() > runs).then_some(()));
+    assert!(read("heard").lines().filter(|line| line.contains("reset")).count() >= 2, "{}", read("heard"));
+    follower.kill().and_then(|()| follower.wait()).expect("it ends");
+}
+
+/// A client that does not read is sent nothing, and the newest changes are kept for a while only.
+#[test]
+fn c46_a_watcher_that_has_slept_for_too_long_is_told_the_whole_range() {
+    let cluster = Cluster::start("sleeper", 1);
+    let mut client = Client::new(Settings::new(endpoints(&cluster, 0))).expect("a client");
+    client.update(b"big/gone", b"1").expect("it is written");
+    let mut watch = Watch::new(endpoints(&cluster, 0), options("big/", Start::State));
+    let (mut told, mut is_resetting) = (Told::default(), false);
+    while told.up_to == 0 {
+        let event = watch.next(LONG).expect("the node is there").expect("it is told the state");
+        told.take(event, &mut is_resetting);
+    }
+    assert_eq!((told.resets, told.events), (1, 1));
+    // More than the node keeps and the sockets hold.
+    client.remove(b"big/gone").expect("it is removed");
+    let value = vec![b'v'; 1 << 20];
+    for number in 0..100_u32 {
+        client.update(format!("big/{}", number % 7).as_bytes(), &value).expect("it is written");
+    }
+    let last = client.update(b"big/last", b"").expect("it is written").revision.0;
+    while told.up_to < last {
+        let event = watch.next(LONG).expect("the node is there").expect("it is told more");
+        told.take(event, &mut is_resetting);
+    }
+    assert_eq!(told.resets, 2, "the changes before are not known any more");
+    let keys: Vec<String> = told.state.keys().map(|key| text(key)).collect();
+    assert_eq!(keys, ["big/0", "big/1", "big/2", "big/3", "big/4", "big/5", "big/6", "big/last"]);
+}

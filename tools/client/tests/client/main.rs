@@ -1,0 +1,6 @@
+//! Tests of the client, against scripted nodes.
+
+mod fetch;
+mod machine;
+mod pipeline;
+mod sessions;
