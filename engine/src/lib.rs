@@ -3,11 +3,6 @@
 //! The engine opens no socket, starts no thread and reads no clock. Time, random numbers and the disk are arguments, so the server and
 //! the simulator drive the same code. `docs/architecture.md` is the map.
 
-#[cfg(all(feature = "sabotage", not(debug_assertions)))]
-compile_error!(
-    "the `sabotage` feature breaks promises on purpose and is for tests only: it cannot be built for release"
-);
-
 #[macro_use]
 mod base;
 

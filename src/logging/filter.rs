@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn directives_are_read_and_written() {
-        for text in ["info", "off", "warn,mio=trace", "debug,raft=trace,engine::wal=off"] {
+        for text in ["info", "off", "warn,mio=trace", "debug,raft=trace,raftkv::wal=off"] {
             assert_eq!(filter(text).to_string(), text);
         }
         assert_eq!(filter(" info ; raft = trace ").to_string(), "info,raft=trace");

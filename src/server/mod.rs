@@ -112,7 +112,7 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         system::forbid_core_dumps().map_err(refused).map_err(cannot_start)?;
     }
     let files = system::raise_file_limit();
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     arm_sabotage();
     touch_memory_ahead();
     let boot::Opened { storage, space, formation, former } = boot::open(&config)?;
@@ -256,7 +256,7 @@ fn cannot_start(error: io::Error) -> StartError {
 }
 
 /// Arms the bug that `RAFTKV_SABOTAGE` names, in a build that can.
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 fn arm_sabotage() {
     use engine::sabotage::{arm_everywhere, Bug};
     let name = std::env::var("RAFTKV_SABOTAGE").unwrap_or_default();

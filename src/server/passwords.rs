@@ -256,7 +256,7 @@ mod tests {
         assert!(matches!(honest.try_recv(), Ok(Verdict::Accepted(Some(_)))));
     }
 
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     #[test]
     fn sabotage_of_passwords_is_noticed() {
         use engine::sabotage::{must_fail, Bug};

@@ -1,6 +1,6 @@
 //! A node that applies writes wrongly (C-43), between real processes: it stops and names the index, is refused at its next start, and
 //! comes back with a good state; the cluster goes on meanwhile.
-#![cfg(feature = "sabotage")]
+#![cfg(debug_assertions)]
 
 use std::fmt::Write as _;
 use std::fs;

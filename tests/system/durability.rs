@@ -214,7 +214,7 @@ fn no_reply_leaves_before_two_syncs_that_cover_it_without_direct_io() {
     assert!(verdict.replies == 100 && verdict.early.is_empty(), "{verdict:?}");
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 mod sabotage {
     use super::*;
 

@@ -1,6 +1,5 @@
-//! Promises broken on purpose, so that the tests can show that they would notice. At most one at a time is broken, and only
-//! in a build with the feature `sabotage`, which cannot be a release build; in every other build [`sabotage!`] *is* its
-//! honest expression.
+//! Planted bugs: each breaks one rule on purpose, so that tests can show that they would notice. At most one is armed at a time. They exist
+//! only in builds with debug assertions; in a release build [`sabotage!`] *is* its honest expression.
 //!
 //! ```text
 //! let held = sabotage!(LeaderCountsUnsynced, self.log.durable(), self.log.last().index);
@@ -9,7 +8,7 @@
 //! ```
 
 /// The honest expression, or the broken one if that bug is armed.
-#[cfg(not(feature = "sabotage"))]
+#[cfg(not(debug_assertions))]
 #[macro_export]
 macro_rules! sabotage {
     ($bug:ident: $broken:block) => {};
@@ -20,7 +19,7 @@ macro_rules! sabotage {
 }
 
 /// The honest expression, or the broken one if that bug is armed.
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[macro_export]
 macro_rules! sabotage {
     ($bug:ident: $broken:block) => {
@@ -35,10 +34,10 @@ macro_rules! sabotage {
     };
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 pub use switch::*;
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 mod switch {
     use std::cell::Cell;
     use std::sync::atomic::{AtomicUsize, Ordering};
@@ -251,6 +250,7 @@ mod switch {
     }
 
     /// Whether this bug is armed here.
+    #[inline]
     pub fn is_armed(bug: Bug) -> bool {
         HERE.get() == Some(bug) || EVERYWHERE.load(Ordering::Relaxed) == bug as usize + 1
     }

@@ -639,7 +639,7 @@ mod model {
         }
     }
 
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     #[test]
     fn sabotage_of_ends_is_noticed() {
         use crate::sabotage::{must_fail, Bug};

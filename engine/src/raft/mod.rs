@@ -8,7 +8,7 @@
 //! (Ongaro's thesis, sections 6.2, 9.6 and 4.2.3), always on.
 #![forbid(unsafe_code)]
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 mod broken;
 mod digests;
 mod election;

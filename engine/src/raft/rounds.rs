@@ -387,7 +387,7 @@ mod tests {
         assert!((30_000..=35_000).contains(&stuck), "{stuck}");
     }
 
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     #[test]
     fn sabotage_of_log_time_is_noticed() {
         use crate::sabotage::{must_fail, Bug};

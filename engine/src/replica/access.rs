@@ -133,7 +133,7 @@ mod tests {
         assert!(known.are_foreseen && known.users.named("app").is_some() && replica.store.users().are_initial());
     }
 
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     #[test]
     fn sabotage_of_the_users_at_a_start_is_noticed() {
         crate::sabotage::must_fail(

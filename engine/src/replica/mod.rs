@@ -21,7 +21,7 @@
 mod access;
 mod apply;
 mod ballots;
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 mod broken;
 mod digests;
 mod effects;

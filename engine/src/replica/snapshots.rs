@@ -42,7 +42,7 @@ pub(super) struct Snapshots {
     /// Who wants one that is captured after this; bounded by the io loops' credits.
     asked: Vec<Asker>,
     /// See `broken.rs`.
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     pub(super) late: Option<TakeSnapshot>,
 }
 

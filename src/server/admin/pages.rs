@@ -119,7 +119,7 @@ mod tests {
         }
     }
 
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     #[test]
     fn sabotage_of_probes_is_noticed() {
         use engine::sabotage::{must_fail, Bug};

@@ -11,7 +11,7 @@ mod connections;
 mod counters;
 mod damage;
 mod ends;
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 pub mod hunt;
 pub mod linearizability;
 mod model;

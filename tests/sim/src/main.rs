@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 use raftkv_sim::hunt;
 use raftkv_sim::profile::Profile;
 use raftkv_sim::runs::{self, run, run_all, run_scheduled, Plan};
@@ -49,23 +49,23 @@ struct Args {
     #[arg(long, conflicts_with_all = ["beyond", "increments"])]
     bad_clocks: bool,
     /// Break these promises on purpose, one by one: run the seeds with the first, or --hunt all; a failure is what is wanted.
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     #[arg(long, value_delimiter = ',', value_parser = |name: &str| engine::sabotage::Bug::named(name).ok_or("no such bug"))]
     bug: Vec<engine::sabotage::Bug>,
     /// Hunt the bugs named, or all there are: each must be found in every range of fresh seeds.
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     #[arg(long)]
     hunt: bool,
     /// Ranges of seeds in which each bug is hunted.
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     #[arg(long, default_value_t = 3)]
     ranges: usize,
     /// Seconds of processor time of one thread that a range may take.
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     #[arg(long, default_value_t = 1_200)]
     dose: u64,
     /// The file whose table gets a row for each bug; rows of the current sources are not hunted again.
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     #[arg(long)]
     report: Option<std::path::PathBuf>,
     /// Make the failing run of this seed small, and print it as a scenario (tests/simulation/scenarios).
@@ -96,7 +96,7 @@ fn main() -> ExitCode {
         (false, false) => Profile::draw,
     };
     let first = args.seed.unwrap_or_else(fresh_seed);
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     match args.bug.first() {
         _ if args.hunt => return hunt(args, profile, first),
         Some(bug) => {
@@ -144,12 +144,12 @@ fn shrink_seed(profile: Profile, bug: Option<String>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 fn bug_name(args: &Args) -> Option<String> {
     args.bug.first().map(|bug| bug.name().to_owned())
 }
 
-#[cfg(not(feature = "sabotage"))]
+#[cfg(not(debug_assertions))]
 fn bug_name(_: &Args) -> Option<String> {
     None
 }
@@ -191,7 +191,7 @@ fn told(result: Result<runs::Summary, String>) -> ExitCode {
     }
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 fn hunt(args: Args, profile: fn(u64) -> Profile, first_seed: u64) -> ExitCode {
     let Args { bug: mut bugs, ranges, dose, jobs, report, .. } = args;
     if bugs.is_empty() {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{catch_unwind, set_hook, take_hook, AssertUnwindSafe};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 use std::time::{Duration, Instant};
 
 use engine::marks;
@@ -185,8 +185,7 @@ pub fn run_scheduled(
     drop(take_recorded());
     let (seed, replay) = (profile.seed, replay(&profile));
     drop(marks::take());
-    quiet_panics();
-    let result = catch_unwind(AssertUnwindSafe(|| World::new(profile, schedule).run()));
+    let result = catch_quietly(|| World::new(profile, schedule).run());
     let marks = marks::take();
     let result = result.map(|summary| Summary { marks, ..summary }).map_err(|panic| {
         let words = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
@@ -264,11 +263,8 @@ fn replay(profile: &Profile) -> String {
         Some(path) => format!("--scenario {path}"),
         None => format!("--seed {}{options}", profile.seed),
     };
-    let (feature, bug) = match ARMED.get() {
-        Some(bug) => (" --features sabotage", format!(" --bug {bug}")),
-        None => ("", String::new()),
-    };
-    format!("cargo run --profile sim{feature} --example raftkv-sim -- {what}{bug}")
+    let bug = ARMED.get().map(|bug| format!(" --bug {bug}")).unwrap_or_default();
+    format!("cargo run --profile sim -p raftkv-sim -- {what}{bug}")
 }
 
 fn is_wanted(profile: &Profile) -> bool {
@@ -374,17 +370,27 @@ impl fmt::Display for Totals {
 thread_local! {
     /// File and line of this thread's last panic.
     static LAST_PANIC: Cell<Option<String>> = const { Cell::new(None) };
+    /// Whether this thread runs a seed.
+    static IS_IN_SEED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The line that is printed says all; a back-trace per failing seed would hide it.
-fn quiet_panics() {
-    static ONCE: OnceLock<()> = OnceLock::new();
-    if !crate::verbose() {
-        ONCE.get_or_init(|| {
-            let _ = take_hook();
-            set_hook(Box::new(|panic| LAST_PANIC.set(panic.location().map(ToString::to_string))));
-        });
-    }
+/// Catches a seed's panic without printing it: the line of the failure says all, and a backtrace for each seed would hide it. Other panics of
+/// the process are printed as usual.
+fn catch_quietly<T>(seed: impl FnOnce() -> T) -> std::thread::Result<T> {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let usual = take_hook();
+        set_hook(Box::new(move |panic| {
+            LAST_PANIC.set(panic.location().map(ToString::to_string));
+            if !IS_IN_SEED.get() || crate::verbose() {
+                usual(panic);
+            }
+        }));
+    });
+    IS_IN_SEED.set(true);
+    let result = catch_unwind(AssertUnwindSafe(seed));
+    IS_IN_SEED.set(false);
+    result
 }
 
 fn commit() -> &'static str {

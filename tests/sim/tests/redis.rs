@@ -276,7 +276,7 @@ fn every_command_is_documented() {
 }
 
 #[test]
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 fn sabotage_of_each_rule_is_noticed() {
     use engine::sabotage::{must_fail, Bug};
     must_fail(c65_a_read_sees_the_writes_before_it_and_none_behind, Bug::ReadOvertakesWrite);

@@ -85,7 +85,7 @@ fn scenarios_and_their_sabotage() {
         let scenario = Scenario::parse(&text).unwrap_or_else(|line| panic!("{}: {line}", path.display()));
         let (result, _) = run_scheduled(scenario.profile.clone(), Some(scenario.schedule.clone()));
         result.unwrap_or_else(|line| panic!("{}: {line}", path.display()));
-        #[cfg(feature = "sabotage")]
+        #[cfg(debug_assertions)]
         if let Some(bug) = &scenario.bug {
             engine::sabotage::arm(Some(engine::sabotage::Bug::named(bug).expect("it is a bug")));
             let (result, _) = run_scheduled(scenario.profile, Some(scenario.schedule));
@@ -97,7 +97,7 @@ fn scenarios_and_their_sabotage() {
     assert!(count > 0);
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 mod sabotage {
     use engine::sabotage::{arm, Bug};
 

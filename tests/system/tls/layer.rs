@@ -219,7 +219,7 @@ fn a_revoked_intermediate_is_no_authority() {
     assert_eq!([7, 8].map(|serial| nodes(&other, &node(serial)).is_ok()), [false, true]);
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_each_rule_is_noticed() {
     use engine::sabotage::{must_fail, Bug};

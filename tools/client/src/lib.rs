@@ -56,7 +56,7 @@ mod lock;
 pub mod machine;
 mod names;
 mod queue;
-#[cfg(feature = "sabotage")]
+#[cfg(all(feature = "sabotage", debug_assertions))]
 pub mod sabotage;
 mod session;
 mod socket;

@@ -17,7 +17,7 @@ use protocol::{RequestId, Sequence, SessionId};
 
 use crate::denial::Denial;
 use crate::error::Cause;
-#[cfg(feature = "sabotage")]
+#[cfg(all(feature = "sabotage", debug_assertions))]
 use crate::sabotage::forgets;
 pub use contract::{Action, ConnectionId, End, EndpointId, Failure, Input, Kind, Own, Settings, Span, Time, Token};
 use endpoints::{Endpoints, Link};
@@ -616,7 +616,7 @@ impl Machine {
 }
 
 /// Whether it is forgotten, on purpose, that an earlier attempt may have been executed.
-#[cfg(not(feature = "sabotage"))]
+#[cfg(not(all(feature = "sabotage", debug_assertions)))]
 const fn forgets() -> bool {
     false
 }

@@ -245,7 +245,7 @@ proptest! {
     }
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_users_is_noticed() {
     use crate::sabotage::{must_fail, Bug};

@@ -216,7 +216,7 @@ fn c37_a_node_is_looked_for_where_it_says_that_it_is() {
     assert_eq!(rig.links.of(NodeId(2)), Some(key));
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_the_connections_is_noticed() {
     use crate::sabotage::{must_fail, Bug};

@@ -100,7 +100,7 @@ fn c18_the_lease_is_checked_by_a_clock_that_is_read_after_the_request() {
     assert!(!rig.table.published.read_lease.take_wanted(), "a turn without reads renews nothing");
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_the_leases_clock_is_noticed() {
     use crate::sabotage::{must_fail, Bug};

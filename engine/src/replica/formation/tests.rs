@@ -335,7 +335,7 @@ fn c34_nodes_that_have_lost_their_data_form_no_cluster() {
     assert_eq!(new.create(), None);
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_the_formation_is_noticed() {
     use crate::sabotage::{must_fail, Bug};

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg(feature = "sabotage")]
+    #[cfg(debug_assertions)]
     fn sabotage_of_forwarding_is_noticed() {
         use crate::sabotage::{must_fail, Bug};
         must_fail(c69_writes_without_a_verdict_are_never_sent_again, Bug::ForwardedTwice);

@@ -400,7 +400,7 @@ fn a_rehearsal_changes_nothing() {
     assert!(rig.leads(0) && rig.voters(0).len() == 3);
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_the_members_is_noticed() {
     use crate::sabotage::{must_fail, Bug};

@@ -155,7 +155,7 @@ fn c39_the_lease_is_withdrawn_before_timeout_now_leaves() {
     assert!(rig.warnings.iter().any(|warning| warning.contains("did not take the lead")), "{:?}", rig.warnings);
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_the_read_lease_is_noticed() {
     use crate::sabotage::{must_fail, Bug};

@@ -341,7 +341,7 @@ fn a_failed_write_ends_the_log() {
 }
 
 /// The test-only switch that drops the sync is found by a power cut.
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn dropped_syncs_lose_what_was_acknowledged() {
     let mut lost = 0;

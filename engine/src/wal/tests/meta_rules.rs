@@ -258,7 +258,7 @@ fn c14_versions_that_keep_no_promises_refuse_a_directory_with_a_lease_span() {
     assert_eq!((meta.hard_state, meta.level), (hard_state, protocol::message::READ_LEASE_LEVEL));
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_the_lease_spans_level_is_noticed() {
     use crate::sabotage::{must_fail, Bug};

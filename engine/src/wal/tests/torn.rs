@@ -200,7 +200,7 @@ fn c34_a_damaged_segment_is_dropped_once_a_snapshot_covers_it() {
     assert!(dropped > 10 && refused > 10, "{dropped} dropped, {refused} refused");
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_a_damaged_log_is_noticed() {
     use crate::sabotage::{must_fail, Bug};

@@ -228,7 +228,7 @@ fn c47_a_client_that_does_not_read_is_sent_nothing_and_misses_nothing() {
     rig.read_changes(&mut watcher, 4, 100);
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_slow_watchers_is_noticed() {
     use engine::sabotage::{must_fail, Bug};

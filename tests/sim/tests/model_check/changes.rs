@@ -139,7 +139,7 @@ fn a_lost_disk_comes_back_after_the_new_one_votes() {
 }
 
 /// Each rule is needed.
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 mod sabotage {
     use engine::sabotage::Bug;
 

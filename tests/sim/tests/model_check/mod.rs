@@ -151,7 +151,7 @@ fn the_start_is_what_it_is_meant_to_be() {
 }
 
 /// It must see what it is for.
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 mod sabotage {
     use engine::sabotage::{arm, Bug};
 

@@ -230,7 +230,7 @@ fn c14_the_only_voter_needs_no_clock_until_there_is_another() {
     assert_eq!(net.raft(0).lease_until(), None);
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_the_lease_is_noticed() {
     use engine::sabotage::{must_fail, Bug};

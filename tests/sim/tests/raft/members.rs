@@ -279,7 +279,7 @@ fn a_cluster_grows_from_one_to_seven_and_shrinks_to_three() {
     assert_eq!(net.leader(), Some(0), "those who were removed disturb nobody");
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_the_members_is_noticed() {
     use engine::sabotage::{must_fail, Bug};

@@ -150,7 +150,7 @@ proptest! {
     }
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_the_floor_is_noticed() {
     use crate::sabotage::{must_fail, Bug};

@@ -113,7 +113,7 @@ fn c64_an_action_is_audited_when_it_ends_also_without_its_client() {
     assert!(rig.table.audited.is_empty());
 }
 
-#[cfg(feature = "sabotage")]
+#[cfg(debug_assertions)]
 #[test]
 fn sabotage_of_access_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
