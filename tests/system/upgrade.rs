@@ -1,8 +1,9 @@
-//! A rolling upgrade from the first release, and back, under load. `.ci/upgrade` builds that release from the history and runs this.
+//! Rolling upgrades from each release, and back, under load. `.ci/upgrade` builds the releases from the history and runs this.
 
 use std::process::Command;
 use std::time::Duration;
 
+use support::resp::Resp;
 use support::wait_for;
 
 use crate::harness::load::Load;
@@ -77,4 +78,88 @@ fn a_cluster_is_upgraded_and_taken_back_under_load() {
     assert_eq!(cluster.wait_exit(back, LONG), Some(78), "it does not know the members");
     cluster.start_node(back);
     load.finish().check(&cluster);
+}
+
+/// Starts a node with its Redis port, as this version or as another program.
+fn start_with_redis(cluster: &mut Cluster, node: usize, program: &str) {
+    let mut command = Command::new(program);
+    command.args(cluster.command(node).get_args()).arg("--redis-leader-wait=60s");
+    command.arg(format!("--listen-redis=127.0.0.1:{}", cluster.ports.redis(node)));
+    cluster.start_as(node, command);
+}
+
+/// Runs a command line of `program`, and returns its exit code and output.
+fn run(program: &str, cluster: &Cluster, line: &str) -> (Option<i32>, String) {
+    let mut command = Command::new(program);
+    command
+        .args(["--endpoints", &cluster.endpoints(), "--timeout=60s"])
+        .args(line.split(' '))
+        .current_dir(&cluster.dir);
+    let output = command.output().expect("it runs");
+    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim().to_owned())
+}
+
+#[track_caller]
+fn succeed(program: &str, cluster: &Cluster, line: &str) -> String {
+    let (code, said) = run(program, cluster, line);
+    assert_eq!(code, Some(0), "{line}: {said}");
+    said
+}
+
+/// Stores a user, a lease with a key, a key with a deadline and Redis data, all named after `name`. Returns the lease.
+fn store_one_of_each(program: &str, cluster: &Cluster, name: &str) -> String {
+    succeed(program, cluster, &format!("user add {name} --new-password-file password"));
+    succeed(program, cluster, &format!("user grant {name} admin "));
+    let lease = succeed(program, cluster, "session open --ttl 1h");
+    succeed(program, cluster, &format!("put {name}/owned v --owner {lease}"));
+    succeed(program, cluster, &format!("put {name}/expires v --ttl 1h"));
+    let commands = format!("SELECT 3; SET {name} v EX 3600; INCRBY {name}-sum 7");
+    Resp::connect(cluster.ports.redis(0)).check(&commands, "+OK; +OK; :7");
+    lease
+}
+
+fn check_one_of_each(program: &str, cluster: &Cluster, node: usize, name: &str, lease: &str) {
+    assert_eq!(succeed(program, cluster, &format!("get {name}/owned --user {name} --password-file password")), "v");
+    succeed(program, cluster, &format!("session keep {lease}"));
+    let mut redis = Resp::connect(cluster.ports.redis(node));
+    redis.check(&format!("AUTH {name} wrong; AUTH {name} a-long-enough-password"), "-WRONGPASS...; +OK");
+    let expiring = redis.ask(&format!("TTL {name}/expires"));
+    redis.check(&format!("SELECT 3; GET {name}; GET {name}-sum"), "+OK; v; 7");
+    for left in [expiring, redis.ask(&format!("TTL {name}"))] {
+        assert!(left[1..].parse().is_ok_and(|seconds| (1..=3_600).contains(&seconds)), "{name}: {left}");
+    }
+}
+
+#[test]
+#[ignore = "needs the program of the second release in RAFTKV_SECOND_RELEASE: .ci/upgrade builds it"]
+fn users_leases_deadlines_and_redis_data_survive_an_upgrade_under_load() {
+    let second = std::env::var("RAFTKV_SECOND_RELEASE").expect("RAFTKV_SECOND_RELEASE names a program");
+    let (old, new) = (second.as_str(), crate::harness::raftkv());
+    let mut cluster = Cluster::prepare("upgrade-second", 3, Setup::default());
+    std::fs::write(cluster.dir.join("password"), "a-long-enough-password").expect("a file");
+    (0..3).for_each(|node| start_with_redis(&mut cluster, node, old));
+    cluster.wait_caught_up();
+    let in_snapshot = store_one_of_each(old, &cluster, "snapshot");
+    cluster.wait_caught_up();
+    for node in 0..3 {
+        succeed(old, &cluster, &format!("snapshot take --node {node}"));
+    }
+    let leases = [("snapshot", in_snapshot), ("log", store_one_of_each(old, &cluster, "log"))];
+    let load = Load::start(&cluster, "k", 16, u64::MAX);
+    for (program, client) in [(new, old), (old, new), (new, old)] {
+        for node in 0..3 {
+            load.wait_for_more(200, LONG);
+            cluster.signal(node, libc::SIGTERM);
+            assert_eq!(cluster.wait_exit(node, LONG), Some(0));
+            start_with_redis(&mut cluster, node, program);
+            cluster.wait_caught_up();
+            leases.iter().for_each(|(name, lease)| check_one_of_each(client, &cluster, node, name, lease));
+        }
+    }
+    for (name, lease) in &leases {
+        succeed(new, &cluster, &format!("session close {lease}"));
+        assert_eq!(run(new, &cluster, &format!("get {name}/owned")).0, Some(3), "the key ends with its lease");
+    }
+    load.finish().check(&cluster);
+    succeed(new, &cluster, "verify");
 }
