@@ -3,7 +3,7 @@
 //! (preload another one to measure that: `LD_PRELOAD=libjemalloc.so.2`).
 //!
 //! ```text
-//! cargo bench --bench pool
+//! cargo bench -p raftkv-engine --bench pool
 //! ```
 //!
 //! Nanoseconds of processor time of both threads per block, allocated, written to and freed; medians of five alternated

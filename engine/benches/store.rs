@@ -2,7 +2,7 @@
 //! list and the memory that it lies in.
 //!
 //! ```text
-//! cargo bench --bench store -- [--keys N] [--value-bytes N] [--no-huge-pages] [--alike] [--one-by-one] [--crossbeam]
+//! cargo bench -p raftkv-engine --bench store -- [--keys N] [--value-bytes N] [--no-huge-pages] [--alike] [--one-by-one] [--crossbeam]
 //! ```
 //!
 //! One line: nanoseconds of processor time per operation, and the resident size at the end. Compare two builds by

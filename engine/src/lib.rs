@@ -17,3 +17,13 @@ pub mod space;
 pub mod wal;
 
 pub use base::{disk, exit, limits, mailbox, marks, metrics, pool, random, sabotage, seccomp, time};
+
+/// The amount of work for a test: `small` by default, `full` with `RAFTKV_AMOUNT=full`, as `.ci/long` sets it.
+#[cfg(test)]
+fn amount<T>(small: T, full: T) -> T {
+    if std::env::var_os("RAFTKV_AMOUNT").is_some_and(|amount| amount == "full") {
+        full
+    } else {
+        small
+    }
+}

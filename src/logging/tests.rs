@@ -1,4 +1,4 @@
-//! Sinks under virtual time and in trouble; whole processes are in `tests/logging.rs`.
+//! Sinks under virtual time and in trouble; whole processes are in `tests/system/logging`.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};

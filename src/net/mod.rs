@@ -13,4 +13,5 @@ pub mod port;
 pub mod refusals;
 pub mod sockets;
 pub mod stream;
+pub mod timeout;
 pub mod tls;

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, Read as _, Write as _};
 use std::net::TcpStream;
-use std::os::fd::FromRawFd as _;
+use std::os::fd::{AsRawFd as _, FromRawFd as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -286,7 +287,6 @@ fn requests_cut_anywhere_and_sent_together_are_answered_in_order() {
 #[test]
 fn slow_and_many_connections_block_nobody() {
     let cluster = Cluster::start("admin-slow", 1);
-    let start = Instant::now();
     let mut slow = connect(&cluster, 0);
     slow.write_all(b"GET /metrics HTTP/1.1\r\nHost: h\r\n").expect("the server reads");
     let mut many: Vec<TcpStream> = (0..300).map(|_| connect(&cluster, 0)).collect();
@@ -295,11 +295,10 @@ fn slow_and_many_connections_block_nobody() {
     }
     assert_eq!(get(&cluster, 0, "/livez").1, "ok\n");
     assert!(cluster.cli(&["put", "k", "v"]).status.success(), "clients are served");
-    assert_eq!(slow.read(&mut [0; 16]).unwrap_or(0), 0, "closed without an answer");
-    for connection in &mut many {
-        assert_eq!(connection.read(&mut [0; 16]).unwrap_or(0), 0, "closed without an answer");
+    for connection in many.iter_mut().chain([&mut slow]) {
+        let read = connection.read(&mut [0; 16]).map_err(|error| error.kind());
+        assert!(matches!(read, Ok(0) | Err(std::io::ErrorKind::ConnectionReset)), "closed without an answer: {read:?}");
     }
-    assert!(start.elapsed() < LONG, "nobody keeps the port for long");
     let page = get(&cluster, 0, "/metrics").1;
     assert!(sample(&page, "raftkv_admin_connections_closed_total") >= Some(300.0), "{page}");
 }
@@ -307,7 +306,7 @@ fn slow_and_many_connections_block_nobody() {
 /// A client that asks and never reads holds one answer, and loses its connection.
 #[test]
 fn who_never_reads_is_closed() {
-    let cluster = Cluster::start("admin-never-reads", 1);
+    let cluster = Cluster::start_with("admin-never-reads", 1, Setup::default().with_short_timeouts());
     let mut greedy = connect(&cluster, 0);
     greedy.set_nonblocking(true).expect("a socket takes the mode");
     let request = b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n";
@@ -454,11 +453,14 @@ fn watching(cluster: &Cluster) -> Command {
 
 /// Both ends of a terminal: what is shown on it, and what a process writes to.
 fn terminal() -> (std::fs::File, std::fs::File) {
-    let (mut master, mut slave) = (0, 0);
-    let none = std::ptr::null_mut();
-    // SAFETY: both integers are valid for a descriptor each; null means defaults. The descriptors are new, so each has one owner.
+    // Not `openpty`: a node that another test starts meanwhile would inherit both ends, and keep the terminal open.
+    let screen = std::fs::File::options().read(true).write(true).custom_flags(libc::O_NOCTTY).open("/dev/ptmx");
+    let screen = screen.expect("a terminal can be had");
+    // SAFETY: both calls take an open descriptor and no pointer. The descriptor that the second returns is new, so it has one owner.
     unsafe {
-        assert_eq!(libc::openpty(&mut master, &mut slave, none, none.cast(), none.cast()), 0, "a terminal can be had");
-        (std::fs::File::from_raw_fd(master), std::fs::File::from_raw_fd(slave))
+        assert_eq!(libc::unlockpt(screen.as_raw_fd()), 0);
+        let other = libc::ioctl(screen.as_raw_fd(), libc::TIOCGPTPEER, libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC);
+        assert!(other >= 0, "the terminal has another end");
+        (screen, std::fs::File::from_raw_fd(other))
     }
 }

@@ -90,6 +90,7 @@ fn a_load_goes_on_at_the_next_leader() {
 }
 
 #[test]
+#[ignore = "it measures for many seconds: .ci/long runs it"]
 fn the_speed_of_light_is_measured_without_a_server() {
     let dir = tempfile::tempdir().expect("a directory");
     let line = "bench limits --duration 1 --repeats 1 --loads 1x1,4x4 -o json --dir";
@@ -159,6 +160,7 @@ fn installed(peers: &[(&'static str, &str)]) -> Vec<&'static str> {
 }
 
 #[test]
+#[ignore = "it measures for many seconds: .ci/long runs it"]
 fn stores_hold_the_stated_keys_and_no_others_when_they_are_read() {
     let peers = [&["skeleton"][..], &installed(&[("etcd", "etcd"), ("redis", "redis-server")])].concat().join(",");
     let loads = "put:8x16,get:4,update:4";
@@ -234,6 +236,7 @@ fn edges(report: &Value) -> (Vec<(String, usize)>, Value) {
 }
 
 #[test]
+#[ignore = "it measures for many seconds: .ci/long runs it"]
 fn edges_that_are_loads_are_all_answered() {
     let short = "--duration 0.3 --warm-up 0.2";
     let line = format!("edges --only one-client,connections,pipelines,hot-keys {short}");
@@ -262,6 +265,7 @@ fn connections_that_the_limit_of_files_does_not_allow_are_left_out_and_said() {
 }
 
 #[test]
+#[ignore = "it measures for many seconds: .ci/long runs it"]
 fn a_slow_follower_a_snapshot_and_many_keys_hold_nothing_up() {
     let report = own_report("edges --only slow-follower,snapshot,many-keys --keys 3000 --duration 0.5 --warm-up 0.2");
     let (loads, facts) = edges(&report);
@@ -279,6 +283,7 @@ fn a_slow_follower_a_snapshot_and_many_keys_hold_nothing_up() {
 }
 
 #[test]
+#[ignore = "it measures for many seconds: .ci/long runs it"]
 fn fail_over_and_starts_are_timed_at_every_peer() {
     let has_etcd = Command::new("etcd").arg("--version").output().is_ok();
     let peers = if has_etcd { "raftkv,etcd" } else { "raftkv" };

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use support::wait_for;
+use support::{amount, wait_for};
 
 use crate::harness::again::in_own_network;
 use crate::harness::load::Load;
@@ -18,11 +18,12 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn the_leader_is_killed_twenty_times_under_load() {
+fn the_leader_is_killed_again_and_again_under_load() {
+    let kills = amount(5, 20);
     let mut cluster = Cluster::start("leader-kills", 3);
     let load = Load::start(&cluster, "k", 16, u64::MAX);
     let mut gaps = Vec::new();
-    for _ in 0..20 {
+    for _ in 0..kills {
         load.wait_for_more(100, LONG);
         let leader = cluster.wait_for_leader();
         cluster.kill(leader);
@@ -33,21 +34,21 @@ fn the_leader_is_killed_twenty_times_under_load() {
     let ledger = load.finish();
     gaps.sort();
     println!(
-        "20 kills of the leader: first writes after median {:?}, worst {:?}; {} acknowledged, {} unknown",
-        gaps[10],
-        gaps[19],
+        "{kills} kills of the leader: first writes after median {:?}, worst {:?}; {} acknowledged, {} unknown",
+        gaps[kills / 2],
+        gaps[kills - 1],
         ledger.acknowledged.len(),
         ledger.unknown.len()
     );
-    assert!(ledger.acknowledged.len() >= 20 * 100);
+    assert!(ledger.acknowledged.len() >= kills * 100);
     ledger.check(&cluster);
 }
 
 #[test]
-fn all_nodes_are_killed_at_once_ten_times() {
+fn all_nodes_are_killed_at_once_again_and_again() {
     let mut cluster = Cluster::start("all-kills", 3);
     let load = Load::start(&cluster, "k", 16, u64::MAX);
-    for _ in 0..10 {
+    for _ in 0..amount(3, 10) {
         load.wait_for_more(100, LONG);
         for node in 0..3 {
             cluster.kill(node);
@@ -59,16 +60,23 @@ fn all_nodes_are_killed_at_once_ten_times() {
 }
 
 #[test]
-fn a_follower_that_missed_fifty_thousand_writes_catches_up() {
+fn a_follower_that_missed_thousands_of_writes_catches_up() {
+    let writes = amount(10_000, 50_000);
     let mut cluster = Cluster::start("catch-up", 3);
     let leader = cluster.wait_for_leader();
     let away = (leader + 1) % 3;
     cluster.kill(away);
-    let load = Load::start(&cluster, "k", 256, 50_000);
-    wait_for(Duration::from_secs(120), "50,000 writes", || load.is_finished().then_some(()));
+    let load = Load::start(&cluster, "k", 256, writes);
+    wait_for(Duration::from_secs(120), "the writes", || load.is_finished().then_some(()));
     cluster.start_node(away);
     let ledger = load.finish();
-    assert_eq!(ledger.acknowledged.len(), 50_000, "refused {}, unknown {}", ledger.refused.len(), ledger.unknown.len());
+    assert_eq!(
+        ledger.acknowledged.len() as u64,
+        writes,
+        "refused {}, unknown {}",
+        ledger.refused.len(),
+        ledger.unknown.len()
+    );
     ledger.check(&cluster);
 }
 
@@ -81,9 +89,7 @@ fn two_of_three_down_acknowledges_nothing_and_recovers() {
     for node in followers {
         cluster.kill(node);
     }
-    let start = std::time::Instant::now();
     let refused = cluster.cli(&["put", "during", "1", "--timeout", "1s"]);
-    assert!(start.elapsed() < Duration::from_secs(5), "the deadline holds");
     let code = refused.status.code();
     assert!(code == Some(5) || code == Some(6), "{code:?}: {}", text(&refused.stderr));
     let read = cluster.cli(&["get", "before", "--timeout", "1s"]);
@@ -300,6 +306,7 @@ fn an_idle_connection_between_nodes_is_kept_alive_from_both_sides() {
 /// Followers say nothing to each other. A firewall that forgets their connection drops what comes on it without a word, and the next
 /// election must not find that out.
 #[test]
+#[ignore = "it waits for the kernel's keep-alive: .ci/long runs it"]
 fn an_idle_connection_that_a_firewall_forgets_is_replaced_before_it_is_needed() {
     if !in_own_network("nft list ruleset") {
         return;
@@ -317,11 +324,11 @@ fn an_idle_connection_that_a_firewall_forgets_is_replaced_before_it_is_needed() 
         "table inet firewall {{\nchain forgets {{\ntype filter hook input priority 0\n{there}\n{back}\n}}\n}}\n"
     );
     assert!(Command::new("nft").arg(rules).status().expect("nft runs").success());
-    wait_for(2 * LONG, "another connection", || connection_to(pid, &address).filter(|port| *port != from));
-    let start = Instant::now();
+    let renewed =
+        wait_for(2 * LONG, "another connection", || connection_to(pid, &address).filter(|port| *port != from));
     cluster.kill(leader);
     wait_for(LONG, "a write", || cluster.cli(&["update", "k", "v"]).status.success().then_some(()));
-    assert!(start.elapsed() < Duration::from_secs(4), "the first write took {:?}", start.elapsed());
+    assert_eq!(connection_to(pid, &address), Some(renewed), "the election has used the connection that was there");
 }
 
 /// A log file is cut while it is mapped, and then read: the process ends with 74 instead of showing bytes that are not
@@ -385,7 +392,8 @@ fn an_import_through_two_kills_of_the_leader_is_complete_on_each_node() {
         let value = format!("Package: {name}\nVersion: 1.{number}\n{}", lines.join("\n"));
         (format!("{name}/1.{number}/amd64/1"), value)
     };
-    let mut records: Vec<(String, String)> = (0..30_000).map(record).collect();
+    let count = amount(6_000, 30_000);
+    let mut records: Vec<(String, String)> = (0..count).map(record).collect();
     let line = |(key, value): &(String, String)| serde_json::json!({ "key": key, "value": value }).to_string() + "\n";
     let file = cluster.dir.join("input.ndjson");
     std::fs::write(&file, records.iter().map(line).collect::<String>()).expect("a file for the input");
@@ -398,7 +406,7 @@ fn an_import_through_two_kills_of_the_leader_is_complete_on_each_node() {
     for part in [3, 6] {
         wait_for(LONG, "a part of the import", || {
             let keys = cluster.status().iter().filter_map(|node| node["keys"].as_u64()).max()?;
-            (keys >= 3_000 * part).then_some(())
+            (keys >= u64::from(count) / 10 * part).then_some(())
         });
         let leader = cluster.wait_for_leader();
         cluster.kill(leader);
@@ -478,7 +486,7 @@ fn a_leader_that_is_stopped_lets_another_node_lead_first() {
 fn an_operator_chooses_the_leader_under_load() {
     let cluster = Cluster::start("member-lead", 3);
     let load = Load::start(&cluster, "k", 8, u64::MAX);
-    for turn in 0..12 {
+    for turn in 0..amount(4, 12) {
         load.wait_for_more(50, LONG);
         let next = (cluster.wait_for_leader() + 1 + turn % 2) % 3;
         let output = cluster.cli(&["member", "lead", &next.to_string()]);

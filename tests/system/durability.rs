@@ -60,6 +60,15 @@ fn threads(folder: &Path, node: usize) -> Vec<Vec<Call>> {
         .collect()
 }
 
+/// The keys that occur in a call's arguments. The keys are sorted, equally long and begin alike, so one pass finds all of them.
+fn keys_in<'a>(call: &'a Call, keys: &'a [String]) -> impl Iterator<Item = &'a String> {
+    let key_at = move |(at, _): (usize, &str)| {
+        let text = call.arguments.get(at..at + keys[0].len())?;
+        keys.binary_search_by(|key| key.as_str().cmp(text)).ok().map(|place| &keys[place])
+    };
+    call.arguments.match_indices(char::from(keys[0].as_bytes()[0])).filter_map(key_at)
+}
+
 /// For each key: when a sync that covers its log write had returned on this node.
 fn synced_at(calls: &[Vec<Call>], keys: &[String]) -> BTreeMap<String, f64> {
     let mut synced = BTreeMap::new();
@@ -68,8 +77,7 @@ fn synced_at(calls: &[Vec<Call>], keys: &[String]) -> BTreeMap<String, f64> {
         for call in thread.iter().filter(|call| call.ok) {
             match call.name.as_str() {
                 "pwrite64" | "pwritev" | "pwritev2" => {
-                    let inside = keys.iter().filter(|key| call.arguments.contains(key.as_str()));
-                    written.extend(inside.map(|key| (call.fd, key.clone())));
+                    written.extend(keys_in(call, keys).map(|key| (call.fd, key.clone())));
                 }
                 "fdatasync" | "fsync" => {
                     for (_, key) in written.extract_if(.., |(fd, _)| *fd == call.fd) {
@@ -92,7 +100,7 @@ fn answered_at(calls: &[Vec<Call>], keys: &[String]) -> BTreeMap<String, f64> {
         for call in thread.iter().filter(|call| call.ok) {
             match call.name.as_str() {
                 "read" | "readv" | "recvfrom" | "recvmsg" => {
-                    if let Some(key) = keys.iter().find(|key| call.arguments.contains(key.as_str())) {
+                    if let Some(key) = keys_in(call, keys).next() {
                         waiting = Some((call.fd, key.clone()));
                     }
                 }
@@ -198,9 +206,10 @@ fn no_reply_leaves_before_two_syncs_that_cover_it() {
     if !have_strace() {
         return;
     }
-    let verdict = trace_writes("strace-order", 1000, Setup::default());
+    let writes = support::amount(200, 1000);
+    let verdict = trace_writes("strace-order", writes, Setup::default());
     println!("{} replies, {} before two covering syncs", verdict.replies, verdict.early.len());
-    assert_eq!(verdict.replies, 1000, "the traces show every reply");
+    assert_eq!(verdict.replies, writes, "the traces show every reply");
     assert!(verdict.early.is_empty(), "replies that left too early: {:?}", verdict.early);
 }
 

@@ -242,17 +242,17 @@ fn sum_of(cluster: &Cluster, key: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// 50,000 increments by four clients that send every fifth request twice or elsewhere as well, while leaders are killed.
+/// Up to 50,000 increments by four clients that send every fifth request twice or elsewhere as well, while leaders are killed.
 #[test]
-fn t92_fifty_thousand_increments_through_copies_and_kills_make_the_exact_sum() {
+fn t92_increments_through_copies_and_kills_make_the_exact_sum() {
     const CLIENTS: u64 = 4;
-    const EACH: u64 = 12_500;
+    let each: u64 = support::amount(2_500, 12_500);
     let mut cluster = Cluster::start("increments", 3);
     let clients: Vec<_> = (1..=CLIENTS)
         .map(|seed| {
             let mut client = Incrementer::new(&cluster, b"sum", seed * 0x9e37_79b9);
             std::thread::spawn(move || {
-                client.run(EACH);
+                client.run(each);
                 client
             })
         })
@@ -263,7 +263,7 @@ fn t92_fifty_thousand_increments_through_copies_and_kills_make_the_exact_sum() {
         let before = applied(&cluster).unwrap_or(0);
         wait_for(LONG, "progress, or the end", || {
             let finished = clients.iter().all(|client| client.is_finished());
-            (finished || applied(&cluster) >= Some(before + 4_000)).then_some(())
+            (finished || applied(&cluster) >= Some(before + each / 3)).then_some(())
         });
         let leader = cluster.wait_for_leader();
         cluster.kill(leader);
@@ -271,18 +271,18 @@ fn t92_fifty_thousand_increments_through_copies_and_kills_make_the_exact_sum() {
         kills += 1;
     }
     let clients: Vec<Incrementer> = clients.into_iter().map(|client| client.join().expect("it ends")).collect();
-    assert_eq!(sum_of(&cluster, "sum"), (CLIENTS * EACH).to_string());
+    assert_eq!(sum_of(&cluster, "sum"), (CLIENTS * each).to_string());
     let mut sums: Vec<i64> = Vec::new();
     for client in &clients {
         let sum = |(body, _): &(Brought, u64)| if let Brought::Number(sum) = body { *sum } else { panic!("{body:?}") };
         sums.extend(client.answers.values().map(sum));
     }
     sums.sort_unstable();
-    assert!(sums.into_iter().eq(1..=(CLIENTS * EACH) as i64), "every sum was answered to one increment");
+    assert!(sums.into_iter().eq(1..=(CLIENTS * each) as i64), "every sum was answered to one increment");
     let (requests, copies) =
         clients.iter().fold((0, 0), |(requests, copies), client| (requests + client.requests, copies + client.copies));
-    println!("{} increments: {requests} requests, {copies} drawn copies, {kills} kills", CLIENTS * EACH);
-    assert!(copies * 100 >= 15 * CLIENTS * EACH, "{copies} copies");
+    println!("{} increments: {requests} requests, {copies} drawn copies, {kills} kills", CLIENTS * each);
+    assert!(copies * 100 >= 15 * CLIENTS * each, "{copies} copies");
     cluster.wait_caught_up();
     let first = cluster.local_export(0);
     assert!((1..3).all(|node| cluster.local_export(node) == first), "all nodes hold the same");

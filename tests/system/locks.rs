@@ -114,7 +114,7 @@ fn c52_a_holder_that_was_stopped_is_refused_by_its_token() {
 /// stand still until their lock is another's. With the token as a condition, the counter equals the number of acknowledged writes.
 #[test]
 fn c52_a_guarded_counter_is_right_while_holders_are_stopped_at_random() {
-    const WORKERS: usize = 16;
+    let workers = support::amount(6, 16);
     // Each holder waits between its read and its write, until the test closes its input.
     const SCRIPT: &str = r#"
 trap '' TERM
@@ -129,15 +129,15 @@ echo $? >> codes
 "#;
     let cluster = Cluster::start("jepsen", 3);
     say(&cluster, &["put", "sum", "0"]);
-    let (seed, endpoints) = (std::process::id(), cluster.endpoints());
-    let mut random = SplitMix64::new(seed.into());
+    let (seed, endpoints) = (support::seed(), cluster.endpoints());
+    let mut random = SplitMix64::new(seed);
     let finish = |mut worker: Child| {
         drop(worker.stdin.take());
         signal(&worker, libc::SIGCONT);
         wait_exit(&mut worker);
     };
     let (mut stopped, mut stale) = (Vec::new(), 0);
-    for number in 0..WORKERS {
+    for number in 0..workers {
         let name = number.to_string();
         let arguments = ["lock", "guard", "--ttl", "2s", "--", "sh", "-c", SCRIPT, raftkv(), &endpoints, &name];
         let spawn = || command(&cluster, &arguments).stdin(Stdio::piped()).spawn().expect("the client runs");
@@ -152,7 +152,7 @@ echo $? >> codes
         // Former holders wake while this one has the lock.
         stopped.extract_if(.., |_| random.draw().is_multiple_of(2)).for_each(finish);
         signal(&worker, libc::SIGSTOP);
-        if number == 0 || number + 1 < WORKERS && random.draw().is_multiple_of(3) {
+        if number == 0 || number + 1 < workers && random.draw().is_multiple_of(3) {
             stopped.push(worker);
             stale += 1;
         } else {

@@ -156,7 +156,7 @@ fn c38_a_copied_disk_is_refused_while_and_after_the_original_runs() {
 #[test]
 fn c34_damage_anywhere_heals() {
     let count = std::env::var("RAFTKV_DAMAGES").ok().and_then(|count| count.parse().ok()).unwrap_or(3);
-    let mut random = SplitMix64::new(std::process::id().into());
+    let mut random = SplitMix64::new(support::seed());
     let mut cluster = Cluster::start("anywhere", 3);
     let mut ledger = Ledger::default();
     for round in 0..count {

@@ -286,7 +286,7 @@ fn bytes_in(dir: &Path) -> u64 {
 /// what was written. On a loaded machine an interval is longer than its setting, so all is measured in intervals.
 #[test]
 fn under_constant_load_the_disk_does_not_fill_up() {
-    const INTERVALS: u64 = 90;
+    let intervals = support::amount(40, 90);
     let cluster = cluster("snapshot-disk", 3, &["--snapshot-log-bytes", "256KiB"]);
     let _updates = updates(&cluster);
     let mut largest = [0; 3];
@@ -294,7 +294,7 @@ fn under_constant_load_the_disk_does_not_fill_up() {
         for (node, largest) in largest.iter_mut().enumerate() {
             *largest = bytes_in(&cluster.data(node)).max(*largest);
         }
-        (0..3).all(|node| counter(&cluster, node, "snapshots_taken") >= INTERVALS).then_some(())
+        (0..3).all(|node| counter(&cluster, node, "snapshots_taken") >= intervals).then_some(())
     });
     // A leader keeps eight intervals for a slow follower (`SNAPSHOTS_HELD_MAX`), beside the one that grows; three snapshots
     // and the segments at the log's ends are less than five more.
@@ -414,7 +414,7 @@ fn strangers_on_a_snapshot_connection_harm_nobody() {
     check(&load.finish(), &cluster);
 }
 
-/// Where a snapshot ends, as its header says (`src/kv/snapshot`).
+/// Where a snapshot ends, as its header says (`engine/src/kv/snapshot`).
 fn position_in(file: &Path) -> (EntryId, Chain) {
     let bytes = std::fs::read(file).expect("a snapshot");
     let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));

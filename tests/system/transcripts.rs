@@ -1,4 +1,4 @@
-//! Transcripts: what is typed, and exactly what is said. `RAFTKV_BLESS=1 cargo test --test transcripts` writes them anew; the
+//! Transcripts: what is typed, and exactly what is said. `RAFTKV_BLESS=1 cargo test --workspace transcripts::` writes them anew; the
 //! difference is then read like any other.
 //!
 //! ```text

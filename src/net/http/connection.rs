@@ -9,6 +9,7 @@ use engine::time::{Span, Time};
 use super::{parse, Answer, Parsed, Request};
 use crate::net::sockets::Socket;
 use crate::net::stream::{read_once, Received, Stream};
+use crate::net::timeout::timeout;
 
 /// A connection.
 pub struct Connection {
@@ -140,7 +141,7 @@ impl Connection {
     fn begin_answer(&mut self, now: Time, answer: &Answer, is_head: bool, is_last: bool) {
         answer.write(is_head, !is_last, &mut self.output);
         self.stage = Stage::Answering { is_last };
-        self.deadline = now + Span::millis(limits::ADMIN_ANSWER_MS);
+        self.deadline = now + timeout(limits::ADMIN_ANSWER_MS);
     }
 
     /// True: the answer is sent.

@@ -21,6 +21,7 @@ use super::{process, IoLoop};
 use crate::net::connection::{Connection, Filled};
 use crate::net::sockets::{Key, Socket};
 use crate::net::stream::Stream;
+use crate::net::timeout::timeout;
 use crate::server::passwords::caller_of;
 use crate::system;
 pub(super) use backlog::Backlog;
@@ -108,7 +109,7 @@ impl Client {
             is_starved: false,
             ends: false,
             read_closed: false,
-            patience_end: now + Span::millis(limits::CLIENT_PATIENCE_MS),
+            patience_end: now + timeout(limits::CLIENT_PATIENCE_MS),
             silence_end: Time::NEVER,
         }
     }
@@ -122,7 +123,7 @@ impl Client {
     fn starve(&mut self, now: Time) {
         self.is_starved = true;
         if self.patience_end == Time::NEVER && !self.connection.incoming.untaken().is_empty() {
-            self.patience_end = now + Span::millis(limits::CLIENT_PATIENCE_MS);
+            self.patience_end = now + timeout(limits::CLIENT_PATIENCE_MS);
         }
     }
 
@@ -238,7 +239,7 @@ impl IoLoop {
         if !client.connection.holds_input() {
             client.patience_end = Time::NEVER;
         } else if client.patience_end == Time::NEVER {
-            client.patience_end = now + Span::millis(limits::CLIENT_PATIENCE_MS);
+            client.patience_end = now + timeout(limits::CLIENT_PATIENCE_MS);
         }
     }
 

@@ -29,7 +29,7 @@ const ELSEWHERE: &[(Bug, &str)] = &[
 (Bug::LastAdministratorGoes, "administrators stay; `c60_adding_users_changes_nothing_*`"),
 (Bug::RangeCheckedAtItsStart, "tenants keep to their range; `c61_a_request_needs_its_permission_*`"),
 (Bug::AnyPasswordRecognised, "nobody has a password; `c62_only_the_current_password_*`"),
-    (Bug::OneCopyMeta, "one file must rot before the next store; `src/wal/tests/meta_rules.rs`"),
+    (Bug::OneCopyMeta, "one file must rot before the next store; `engine/src/wal/tests/meta_rules.rs`"),
     (
         Bug::TornBodyAccepted,
         "a body longer than a sector, torn and not cut before; `t95_torn_tail_each_subset_of_sectors`",
@@ -103,8 +103,8 @@ pub struct Hunt {
     pub bugs: Vec<Bug>,
     pub first_seed: u64,
     pub ranges: usize,
-    /// Processor time of one thread for one range.
-    pub dose: Duration,
+    /// The most seeds that are tried in one range.
+    pub seeds: u64,
     pub jobs: u64,
     pub profile: fn(u64) -> Profile,
     /// The file whose table gets the rows; those of the current sources stay and are not hunted again.
@@ -168,7 +168,7 @@ impl Hunt {
         let began = processor_time();
         let mut seeds = 0;
         let failure = loop {
-            if processor_time() - began > self.dose {
+            if seeds == self.seeds {
                 return Catch::NotFound { seeds };
             }
             let seed = task.first + seeds;
@@ -303,6 +303,6 @@ fn processor_time() -> Duration {
 
 /// What was hunted in: the tree of the sources, as git names it.
 fn sources() -> String {
-    let output = std::process::Command::new("git").args(["rev-parse", "--short=7", "HEAD:src"]).output();
+    let output = std::process::Command::new("git").args(["rev-parse", "--short=7", "HEAD:engine"]).output();
     output.map_or_else(|_| "unknown".to_owned(), |output| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

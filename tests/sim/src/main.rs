@@ -1,4 +1,4 @@
-//! The simulator on its own: `cargo run --profile sim --example raftkv-sim -- --seeds 1000`. See `main.rs` for what it does.
+//! The simulator on its own: `cargo run --profile sim -p raftkv-sim -- --seeds 1000`. See `lib.rs` for what it does.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -24,7 +24,7 @@ struct Args {
     /// The first seed; drawn if it is not given. Without --seeds and --minutes only this one is run.
     #[arg(long)]
     seed: Option<u64>,
-    /// How many seeds to run.
+    /// How many seeds to run; with --hunt, the most for each range.
     #[arg(long)]
     seeds: Option<u64>,
     /// Run seeds for so many minutes.
@@ -60,15 +60,11 @@ struct Args {
     #[cfg(debug_assertions)]
     #[arg(long, default_value_t = 3)]
     ranges: usize,
-    /// Seconds of processor time of one thread that a range may take.
-    #[cfg(debug_assertions)]
-    #[arg(long, default_value_t = 1_200)]
-    dose: u64,
     /// The file whose table gets a row for each bug; rows of the current sources are not hunted again.
     #[cfg(debug_assertions)]
     #[arg(long)]
     report: Option<std::path::PathBuf>,
-    /// Make the failing run of this seed small, and print it as a scenario (tests/simulation/scenarios).
+    /// Make the failing run of this seed small, and print it as a scenario (tests/sim/scenarios).
     #[arg(long, requires = "seed")]
     shrink: bool,
     /// Replay a scenario.
@@ -191,14 +187,18 @@ fn told(result: Result<runs::Summary, String>) -> ExitCode {
     }
 }
 
+/// The most seeds of one range of a hunt, unless `--seeds` says otherwise.
+#[cfg(debug_assertions)]
+const HUNTED_SEEDS: u64 = 200;
+
 #[cfg(debug_assertions)]
 fn hunt(args: Args, profile: fn(u64) -> Profile, first_seed: u64) -> ExitCode {
-    let Args { bug: mut bugs, ranges, dose, jobs, report, .. } = args;
+    let Args { bug: mut bugs, ranges, seeds, jobs, report, .. } = args;
     if bugs.is_empty() {
         bugs.extend(engine::sabotage::Bug::ALL);
     }
-    let dose = Duration::from_secs(dose);
-    match (hunt::Hunt { bugs, first_seed, ranges, dose, jobs: jobs.max(1), profile, report }).run() {
+    let seeds = seeds.unwrap_or(HUNTED_SEEDS);
+    match (hunt::Hunt { bugs, first_seed, ranges, seeds, jobs: jobs.max(1), profile, report }).run() {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     }

@@ -1,48 +1,43 @@
-//! The fuzz targets of `fuzz/`, on random inputs and on the committed corpus: what libFuzzer found stays mended.
+//! The fuzz targets on random inputs and on the committed corpus, so that what libFuzzer has found stays fixed.
+#![allow(clippy::disallowed_methods, reason = "the corpus is files")]
 
-use proptest::prelude::*;
-use support::fuzz as targets;
+use std::path::Path;
 
-/// Inputs that look like something: runs of zeroes, ones and small numbers among noise.
-fn inputs() -> impl Strategy<Value = Vec<u8>> {
-    let byte = prop_oneof![3 => any::<u8>(), 3 => 0_u8..8, 1 => Just(0_u8), 1 => Just(0xff_u8)];
-    proptest::collection::vec(byte, 0..400)
-}
+use engine::random::SplitMix64;
 
-macro_rules! smoke {
-    ($($target:ident: $cases:literal,)*) => {$(
-        proptest! {
-            #![proptest_config(ProptestConfig { cases: $cases, failure_persistence: None, ..ProptestConfig::default() })]
-
-            #[test]
-            fn $target(data in inputs()) {
-                targets::$target(&data);
-            }
-        }
-    )*
-
-        #[test]
-        fn the_corpus() {
-            let all: &[(&str, fn(&[u8]))] = &[$((stringify!($target), targets::$target),)*];
-            for (name, target) in all {
-                let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(name);
-                let mut inputs = 0;
-                for item in std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display())) {
-                    let path = item.expect("the folder can be listed").path();
-                    let mut data = Vec::new();
-                    let mut file = std::fs::OpenOptions::new().read(true).open(&path).expect("it can be read");
-                    std::io::Read::read_to_end(&mut file, &mut data).expect("it can be read");
-                    target(&data);
-                    inputs += 1;
-                }
-                assert!(inputs > 0, "{name} has a corpus");
-                println!("{name}: {inputs} inputs");
-            }
-        }
+/// An input that looks like something: zeroes, ones and small numbers among noise.
+fn input(random: &mut SplitMix64) -> Vec<u8> {
+    let length = random.draw() % 400;
+    let byte = |_| match random.draw().to_le_bytes() {
+        [kind, noise, ..] if kind % 8 < 3 => noise,
+        [kind, noise, ..] if kind % 8 < 6 => noise % 8,
+        [kind, ..] if kind % 8 == 6 => 0,
+        _ => 0xff,
     };
+    (0..length).map(byte).collect()
 }
 
-smoke! {
+fn run(name: &str, target: fn(&[u8]), cases: usize) {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(name);
+    let files = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let corpus: Vec<_> = files.map(|file| std::fs::read(file.expect("a file").path()).expect("an input")).collect();
+    assert!(!corpus.is_empty(), "{name} has a corpus");
+    let mut random = SplitMix64::new(support::seed());
+    for input in corpus.into_iter().chain((0..cases).map(|_| input(&mut random))) {
+        assert!(std::panic::catch_unwind(|| target(&input)).is_ok(), "{name} fails on {input:?}");
+    }
+}
+
+macro_rules! targets {
+    ($($target:ident: $cases:literal,)*) => {$(
+        #[test]
+        fn $target() {
+            run(stringify!($target), support::fuzz::$target, support::amount($cases / 4, $cases));
+        }
+    )*};
+}
+
+targets! {
     client_frame: 20_000,
     peer_frame: 20_000,
     log_recovery: 300,

@@ -3,9 +3,7 @@
 use raftkv_sim::profile::{self, Profile};
 use raftkv_sim::runs::{self, run_all, run_scheduled, Plan};
 use raftkv_sim::scenario::Scenario;
-
-/// Seeds that always run.
-const SEEDS: u64 = 60;
+use support::amount;
 
 fn number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
@@ -15,7 +13,7 @@ fn number(name: &str) -> Option<u64> {
 #[test]
 fn seeds() {
     let first = number("RAFTKV_SEED");
-    let count = number("RAFTKV_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
+    let count = number("RAFTKV_SEEDS").unwrap_or(if first.is_some() { 1 } else { amount(20, 60) });
     let first = first.unwrap_or(0);
     let totals =
         run_all(Plan { first, seeds: Some(count), end: None, increments: None, jobs: 2, profile: Profile::short });
@@ -27,7 +25,7 @@ fn seeds() {
 
 #[test]
 fn beyond_the_promise_no_answer_is_wrong() {
-    let count = number("RAFTKV_SEEDS").unwrap_or(SEEDS / 3);
+    let count = number("RAFTKV_SEEDS").unwrap_or(amount(6, 20));
     let first = number("RAFTKV_SEED").unwrap_or(0);
     let profile = Profile::short_beyond;
     let totals = run_all(Plan { first, seeds: Some(count), end: None, increments: None, jobs: 2, profile });
@@ -51,8 +49,14 @@ fn c14_clocks_beyond_the_margin_make_a_read_stale() {
 /// Copied, sent elsewhere, given up and asked about: in the end each counter is the sum of its increments.
 #[test]
 fn every_increment_counts_once() {
-    let plan =
-        Plan { first: 0, seeds: None, end: None, increments: Some(4_000), jobs: 2, profile: Profile::short_counting };
+    let plan = Plan {
+        first: 0,
+        seeds: None,
+        end: None,
+        increments: Some(amount(1_000, 4_000)),
+        jobs: 2,
+        profile: Profile::short_counting,
+    };
     let totals = run_all(plan);
     println!("{totals}");
     assert!(totals.failures.is_empty(), "the first: {}", totals.failures[0]);
@@ -60,7 +64,7 @@ fn every_increment_counts_once() {
 
 #[test]
 fn a_recorded_schedule_makes_the_same_run() {
-    for seed in 0..5 {
+    for seed in 0..amount(2, 5) {
         let profile = Profile::short(seed);
         let (drawn, schedule) = run_scheduled(profile.clone(), None);
         let text = Scenario { profile, schedule, bug: None }.to_string();
@@ -117,6 +121,20 @@ mod sabotage {
     }
 
     #[test]
+    fn sabotage_of_each_layer_is_found() {
+        let names = include_str!("../bugs.txt").lines();
+        for bug in names.map(|name| Bug::named(name).expect("it is a bug")) {
+            arm(Some(bug));
+            let found = (0..100).map(Profile::short).find(|profile| runs::run(profile.clone()).is_err());
+            arm(None);
+            let profile = found.unwrap_or_else(|| panic!("no seed finds {bug:?}"));
+            println!("seed {} finds {bug:?}", profile.seed);
+            runs::run(profile).expect("without the bug nothing is wrong");
+        }
+    }
+
+    #[test]
+    #[ignore = "it runs a seed 300 times: .ci/long runs it"]
     fn sabotage_is_shrunk_to_a_few_faults() {
         let bug = Bug::ReadWithoutRound;
         arm(Some(bug));

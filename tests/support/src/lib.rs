@@ -22,3 +22,17 @@ pub fn wait_for<T>(limit: Duration, what: &str, mut ready: impl FnMut() -> Optio
         std::thread::park_timeout(Duration::from_millis(5));
     }
 }
+
+/// The amount of work for a test: `small` by default, `full` with `RAFTKV_AMOUNT=full`, as `.ci/long` sets it.
+pub fn amount<T>(small: T, full: T) -> T {
+    if std::env::var_os("RAFTKV_AMOUNT").is_some_and(|amount| amount == "full") {
+        full
+    } else {
+        small
+    }
+}
+
+/// The seed of a test that draws at random. It is that of the property tests: fixed in `.cargo/config.toml`, fresh in `.ci/long`.
+pub fn seed() -> u64 {
+    std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("PROPTEST_RNG_SEED is a number"))
+}

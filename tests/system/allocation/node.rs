@@ -1,6 +1,7 @@
 //! The threads of a warm node do not call the global allocator for an operation. The test binary runs the nodes, because its allocator
 //! counts by the kind of the calling thread.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use client::{Client, Completion, Pipeline, Settings, Submission, Token};
@@ -8,6 +9,7 @@ use engine::limits::RAFT_TAIL_BYTES_MAX;
 use protocol::command::Command;
 use protocol::reply::NodeStatus;
 use protocol::request::Request;
+use support::amount;
 use support::resp::Resp;
 
 use super::counting::{self, Calls, Counts, COUNTS, HOT};
@@ -20,8 +22,8 @@ const KEYS: u64 = 1_000;
 const VALUE: [u8; 256] = [7; 256];
 const NODES: usize = 3;
 /// What is counted, by all connections; and what is done before.
-const OPERATIONS: u64 = 200_000;
-const WARM_UP: u64 = 40_000;
+static OPERATIONS: LazyLock<u64> = LazyLock::new(|| amount(12_000, 200_000));
+static WARM_UP: LazyLock<u64> = LazyLock::new(|| amount(9_000, 40_000));
 /// Values that are written first, more than recent entries ever take: arenas and queues grow with what is under way.
 const FILLING: [u8; 3_900] = [7; 3_900];
 const FILL: u64 = RAFT_TAIL_BYTES_MAX as u64 / FILLING.len() as u64 * 6 / 5;
@@ -45,8 +47,8 @@ fn operations_cost_no_allocation() {
     let mut connections = cluster.connections();
     run_all(&mut connections, 0, FILL, fill);
     for (name, request) in [("update", update as Make), ("get", get), ("insert", insert)] {
-        run_all(&mut connections, 0, WARM_UP, request);
-        count(name, &cluster, &mut probe, || run_all(&mut connections, WARM_UP, OPERATIONS, request));
+        run_all(&mut connections, 0, *WARM_UP, request);
+        count(name, &cluster, &mut probe, || run_all(&mut connections, *WARM_UP, *OPERATIONS, request));
     }
     // Writes at every node, so that two thirds are forwarded. Reads at the leader, as above: a follower allocates for each read index.
     let mut all: Vec<_> = (0..NODES).map(|node| Resp::connect(cluster.cluster.ports.redis(node))).collect();
@@ -55,8 +57,8 @@ fn operations_cost_no_allocation() {
     let reads = ["GET k", "GET j", "MGET k n", "EXISTS a", "TTL k", "PING"];
     for (name, nodes, commands) in [("SET", 0..NODES, writes), ("GET", leader..leader + 1, reads)] {
         let (connections, packet) = (&mut all[nodes], commands.repeat(50));
-        run_redis(connections, WARM_UP, &packet);
-        count(name, &cluster, &mut probe, || run_redis(connections, OPERATIONS, &packet));
+        run_redis(connections, *WARM_UP, &packet);
+        count(name, &cluster, &mut probe, || run_redis(connections, *OPERATIONS, &packet));
     }
 }
 
@@ -104,7 +106,7 @@ impl Seen {
         }
         let [io, raft, wal] = &self.calls;
         let mapped = io.mapped + raft.mapped + wal.mapped;
-        let inserts = if name == "insert" { OPERATIONS } else { 0 };
+        let inserts = if name == "insert" { *OPERATIONS } else { 0 };
         assert!(mapped <= inserts / 1_000 + 1, "{name}: node {node} mapped {mapped} times");
     }
 
@@ -115,9 +117,9 @@ impl Seen {
                 "{name:6} node {node} {:4}  taken {}: {:.4} an operation, given {:.4}; mapped {:.3} per 1,000",
                 format!("{kind:?}").to_lowercase(),
                 calls.taken,
-                per(calls.taken, OPERATIONS),
-                per(calls.given, OPERATIONS),
-                per(calls.mapped * 1_000, OPERATIONS),
+                per(calls.taken, *OPERATIONS),
+                per(calls.given, *OPERATIONS),
+                per(calls.mapped * 1_000, *OPERATIONS),
             );
         }
     }

@@ -24,6 +24,14 @@ pub struct Setup {
     pub flags: Vec<String>,
 }
 
+impl Setup {
+    /// The nodes close connections with an unfinished request, or with an unread admin page, five times sooner.
+    pub fn with_short_timeouts(mut self) -> Setup {
+        self.env.push(("TEST_TIMEOUT_DIVISOR".to_owned(), "5".to_owned()));
+        self
+    }
+}
+
 /// A cluster of children; all are killed and the directory is removed when it is dropped (kept after a failure).
 #[derive(Debug)]
 pub struct Cluster {
@@ -69,7 +77,12 @@ impl Cluster {
 
     /// A running cluster with a leader.
     pub fn start(name: &str, size: usize) -> Cluster {
-        let mut cluster = Cluster::prepare(name, size, Setup::default());
+        Cluster::start_with(name, size, Setup::default())
+    }
+
+    /// The same, with flags or variables for every node.
+    pub fn start_with(name: &str, size: usize, setup: Setup) -> Cluster {
+        let mut cluster = Cluster::prepare(name, size, setup);
         cluster.start_all();
         cluster.wait_for_leader();
         cluster

@@ -229,7 +229,7 @@ fn a_server_goes_on_behind_half_a_line() {
     let log = logs(name).join("log");
     wait_for_text(&log, "leads in term");
     cluster.kill(0);
-    // As a power cut leaves it; that a kill leaves the same is shown by tests/logging_burst.rs.
+    // As a power cut leaves it; that a kill leaves the same is shown by crashes.rs.
     let text = read(&log);
     fs::write(&log, &text[..text.len() - 10]).expect("cut");
     cluster.start_node(0);

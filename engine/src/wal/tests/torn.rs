@@ -59,7 +59,7 @@ impl Torn {
 fn t95_torn_tail_at_each_byte() {
     let torn = Torn::new([40, 16, 24]);
     let mut seen = [0; 4];
-    for at in torn.start as usize..torn.end as usize {
+    for at in (torn.start as usize..torn.end as usize).step_by(crate::amount(5, 1)) {
         let mut cut = torn.after.clone();
         cut[at..].copy_from_slice(&torn.before[at..]);
         seen[torn.start_with(&cut)] += 1;
@@ -111,12 +111,12 @@ fn t95_damage_below_the_watermark_is_refused() {
     let end = rig.end();
     rig.wal = None;
     let idle_batch = end.offset - record::BATCH_BYTES;
-    let mut refused = 0;
+    let (mut refused, step) = (0, crate::amount(13, 1));
     for sequence in 1..=end.segment {
         let path = Rig::segment_path(sequence);
         let last = if sequence == end.segment { idle_batch } else { SEGMENT };
         let zero_end = rig.disk.contents(&path).unwrap()[..last as usize].iter().rposition(|byte| *byte != 0).unwrap();
-        for at in (0..64).chain(record::RECORDS_AT..=zero_end as u64) {
+        for at in (0..64).chain((record::RECORDS_AT..=zero_end as u64).step_by(step)) {
             if (60..64).contains(&at) {
                 continue; // reserved in the segment header
             }
@@ -128,7 +128,7 @@ fn t95_damage_below_the_watermark_is_refused() {
             refused += 1;
         }
     }
-    assert!(refused > 20_000 && end.segment > 2, "{refused} places in {} segments", end.segment);
+    assert!(refused * step > 20_000 && end.segment > 2, "{refused} places in {} segments", end.segment);
     // The Batch that carries D is not covered itself: without it the log is whole all the same.
     rig.disk.flip_bits(&Rig::segment_path(end.segment), idle_batch + 9, 1);
     rig.reopen();

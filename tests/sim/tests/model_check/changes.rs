@@ -92,6 +92,7 @@ fn voters_are_removed() {
 }
 
 #[test]
+#[ignore = "it has a million events: .ci/long runs it"]
 fn a_node_is_admitted_and_votes_and_others_are_removed() {
     let narrow = Bounds { left: Left { changes: 3, ..QUIET }, ..PROMPT };
     let slow = Bounds { writes: 1, ..narrow };
@@ -111,6 +112,7 @@ fn a_learner_gets_its_vote_while_the_leader_changes() {
 }
 
 #[test]
+#[ignore = "it has a million events: .ci/long runs it"]
 fn two_leaders_remove_a_voter_each() {
     let left = Left { timeouts: 1, changes: 1, ..QUIET };
     let narrow = Bounds { term: 3, left, ..PROMPT };
