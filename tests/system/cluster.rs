@@ -395,23 +395,23 @@ fn an_import_through_two_kills_of_the_leader_is_complete_on_each_node() {
     let count = amount(6_000, 30_000);
     let mut records: Vec<(String, String)> = (0..count).map(record).collect();
     let line = |(key, value): &(String, String)| serde_json::json!({ "key": key, "value": value }).to_string() + "\n";
-    let file = cluster.dir.join("input.ndjson");
-    std::fs::write(&file, records.iter().map(line).collect::<String>()).expect("a file for the input");
-    let mut import = std::process::Command::new(crate::harness::raftkv())
-        .args(["--endpoints", &cluster.endpoints(), "import"])
-        .arg(&file)
-        .stdout(std::process::Stdio::null())
+    let mut import = Command::new(raftkv())
+        .args(["--endpoints", &cluster.endpoints(), "import", "-"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
         .spawn()
         .expect("the import starts");
-    for part in [3, 6] {
-        wait_for(LONG, "a part of the import", || {
-            let keys = cluster.status().iter().filter_map(|node| node["keys"].as_u64()).max()?;
-            (keys >= u64::from(count) / 10 * part).then_some(())
-        });
+    let mut input = import.stdin.take().expect("a pipe");
+    // A third is much more than the pipe holds, so the import is at work when the leader is killed.
+    for (part, third) in records.chunks(records.len() / 3).enumerate() {
         let leader = cluster.wait_for_leader();
-        cluster.kill(leader);
-        cluster.start_node(leader);
+        input.write_all(third.iter().map(line).collect::<String>().as_bytes()).expect("the import reads");
+        if part < 2 {
+            cluster.kill(leader);
+            cluster.start_node(leader);
+        }
     }
+    drop(input);
     let ended =
         wait_for(Duration::from_secs(90), "the import ends", || import.try_wait().expect("a child can be asked"));
     assert!(ended.success(), "{ended}");

@@ -22,8 +22,8 @@ const KEYS: u64 = 1_000;
 const VALUE: [u8; 256] = [7; 256];
 const NODES: usize = 3;
 /// What is counted, by all connections; and what is done before.
-static OPERATIONS: LazyLock<u64> = LazyLock::new(|| amount(12_000, 200_000));
-static WARM_UP: LazyLock<u64> = LazyLock::new(|| amount(9_000, 40_000));
+static OPERATIONS: LazyLock<u64> = LazyLock::new(|| amount(20_000, 200_000));
+static WARM_UP: LazyLock<u64> = LazyLock::new(|| amount(20_000, 40_000));
 /// Values that are written first, more than recent entries ever take: arenas and queues grow with what is under way.
 const FILLING: [u8; 3_900] = [7; 3_900];
 const FILL: u64 = RAFT_TAIL_BYTES_MAX as u64 / FILLING.len() as u64 * 6 / 5;

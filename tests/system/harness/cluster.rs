@@ -25,9 +25,9 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// The nodes close connections with an unfinished request, or with an unread admin page, five times sooner.
+    /// The nodes close connections with an unfinished request, or with an unread admin page, three times sooner.
     pub fn with_short_timeouts(mut self) -> Setup {
-        self.env.push(("TEST_TIMEOUT_DIVISOR".to_owned(), "5".to_owned()));
+        self.env.push(("TEST_TIMEOUT_DIVISOR".to_owned(), "3".to_owned()));
         self
     }
 }

@@ -3,7 +3,7 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use protocol::command::Command;
 use protocol::format::{Hello, HelloReply};
@@ -106,6 +106,7 @@ fn client(endpoints: Vec<String>, timeout_ms: u64) -> Client {
     Client::new(Settings { timeout, ..Settings::new(endpoints) }).expect("a client")
 }
 
+/// The tests of the machine show in virtual time how soon it is found.
 #[test]
 fn a_leader_that_is_named_by_an_address_of_another_network_is_found_among_the_endpoints() {
     // Nobody listens; and a name that no name server knows here.
@@ -113,9 +114,7 @@ fn a_leader_that_is_named_by_an_address_of_another_network_is_found_among_the_en
         let (follower, leader) = (follower(&inside), leader());
         let mut client = client(vec![follower, leader.clone()], 5000);
         for _ in 0..2 {
-            let started = Instant::now();
             client.put(b"k", b"v").expect("the leader is among the endpoints");
-            assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
             let answered = client.pipeline().last_answered();
             assert_eq!(client.pipeline().address(answered), leader);
         }
