@@ -2,6 +2,7 @@
 //!
 //! A bug is *found* if fresh seeds of the one default profile violate an invariant, in each of several disjoint ranges, while
 //! the same seeds are clean without the bug. There is no seed list, profile or scenario for any bug.
+#![allow(clippy::disallowed_methods, reason = "the report is a file")]
 
 use std::fmt::Write as _;
 use std::path::PathBuf;

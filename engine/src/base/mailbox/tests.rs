@@ -137,7 +137,7 @@ mod threads {
     }
 }
 
-/// The shipped code under every interleaving that loom reaches; `cargo test --lib loom` with `--cfg loom`.
+/// The shipped code under every interleaving that loom reaches; `.ci/loom` runs it.
 #[cfg(loom)]
 mod loom_models {
     use super::*;

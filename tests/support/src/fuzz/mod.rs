@@ -1,5 +1,5 @@
 //! What is fuzzed: each target takes any bytes and must neither panic nor use more memory than the input allows.
-//! `fuzz/fuzz_targets` gives them to libFuzzer, `tests/sim/tests/fuzz.rs` to proptest and to the corpus.
+//! `fuzz/fuzz_targets` gives them to libFuzzer, `tests/sim/tests/fuzz.rs` to random inputs and to the corpus.
 
 mod disk;
 mod frames;
