@@ -233,6 +233,7 @@ pub struct Recorder {
 
 impl Recorder {
     /// Adds one.
+    #[inline]
     pub fn count(&mut self, counter: Counter) {
         self.add(counter, 1);
     }

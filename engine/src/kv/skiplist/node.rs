@@ -95,6 +95,7 @@ pub(super) struct Wanted<'k> {
 }
 
 impl<'k> Wanted<'k> {
+    #[inline]
     pub(super) fn new(key: &'k [u8]) -> Self {
         Self { key, prefix: Self::prefix_of(key) }
     }
@@ -113,6 +114,7 @@ impl<'k> Wanted<'k> {
         Mark { prefix: self.prefix, bytes: self.key.len(), end }
     }
 
+    #[inline]
     fn prefix_of(key: &[u8]) -> u64 {
         if let Some(first) = key.first_chunk() {
             return u64::from_be_bytes(*first);
@@ -175,6 +177,7 @@ impl<'a> NodeRef<'a> {
         header
     }
 
+    #[inline]
     fn tower(self, level: usize) -> &'a AtomicPtr<Node> {
         assert!(level < usize::from(self.header().height), "a tower is not taller than its node");
         // SAFETY: the tower begins behind the header and has `height` initialised pointers, `level` is one of them, and
@@ -186,6 +189,7 @@ impl<'a> NodeRef<'a> {
         usize::from(self.header().height)
     }
 
+    #[inline]
     pub(super) fn key(self) -> &'a [u8] {
         let header = self.header();
         // SAFETY: the key lies behind the tower, `key_bytes` long, and is never written again.
@@ -208,6 +212,7 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The next node on `level`. Acquire, partner of [`NodeRef::set_next`]: its header, tower and key are initialised.
+    #[inline]
     pub(super) fn next(self, level: usize) -> Option<NodeRef<'a>> {
         let next = NonNull::new(self.tower(level).load(Ordering::Acquire))?;
         // SAFETY: it is linked, so it lives as long as this one (module text).
@@ -216,6 +221,7 @@ impl<'a> NodeRef<'a> {
 
     /// Asks the processor to fetch what a walk on `level` reads of the node: its header, one pointer of its tower
     /// and, as a rule, the start of its key, which lie in one cache line or two.
+    #[inline]
     pub(super) fn prefetch(self, level: usize) {
         let tower = self.node.as_ptr().wrapping_add(1).cast::<AtomicPtr<Node>>();
         prefetch(self.node.as_ptr().cast());
@@ -223,6 +229,7 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The same for what is read of the node that a walk ends at: its key, and the header of its newest version.
+    #[inline]
     pub(super) fn prefetch_found(self) {
         let header = self.header();
         let tower = self.node.as_ptr().wrapping_add(1).cast::<AtomicPtr<Node>>();
@@ -240,6 +247,7 @@ impl<'a> NodeRef<'a> {
 
     /// The newest version; None in the head only. Acquire, partner of [`NodeRef::set_newest`]: this version, and all
     /// older ones, are initialised.
+    #[inline]
     pub(super) fn newest(self) -> Option<VersionRef<'a>> {
         let newest = NonNull::new(self.header().newest.load(Ordering::Acquire))?;
         // SAFETY: it is linked, so it lives as long as the node does for us (module text).
@@ -370,6 +378,7 @@ fn is_less(a: &[u8], b: &[u8]) -> bool {
 }
 
 #[cfg(all(target_arch = "x86_64", not(loom), not(miri)))]
+#[inline]
 pub(super) fn prefetch(address: *const i8) {
     // SAFETY: a hint; it faults on no address and changes nothing.
     unsafe { std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address) }

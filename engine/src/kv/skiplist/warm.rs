@@ -59,6 +59,7 @@ impl<'a, 'k> Lanes<'a, 'k> {
     }
 
     /// Walks them all to their ends. Tells `passed`, with the lane, the last node before its key on each level.
+    #[inline]
     pub(super) fn walk(&mut self, mut passed: impl FnMut(usize, usize, NodeRef<'a>)) {
         // Lanes that have not arrived, in any order.
         let mut walking: [usize; LANES] = array::from_fn(|lane| lane);
@@ -78,6 +79,7 @@ impl<'a, 'k> Lanes<'a, 'k> {
     }
 
     /// One step to the right, or down past all levels that stop at the same node. False: it has arrived.
+    #[inline]
     fn step(&mut self, lane: usize, passed: &mut impl FnMut(usize, usize, NodeRef<'a>)) -> bool {
         let next = self.next[lane];
         if let Some(next) = next.filter(|next| next.is_before(&self.wanted[lane])) {
@@ -100,6 +102,7 @@ impl<'a, 'k> Lanes<'a, 'k> {
         }
     }
 
+    #[inline]
     fn look(&mut self, lane: usize) {
         let level = self.level[lane];
         self.next[lane] = self.node[lane].next(level);
