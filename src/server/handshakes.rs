@@ -26,6 +26,7 @@ use crate::net::port::{Port, Speech};
 use crate::net::refusals::{self, Cause};
 use crate::net::sockets::{Key, Ready, Socket, Sockets};
 use crate::net::stream::{read_once, Received, Remote, Stream};
+use crate::net::timeout::timeout;
 use crate::net::tls::{self, Mode};
 use crate::system;
 
@@ -192,7 +193,7 @@ impl HandshakeLoop {
                     self.close(key);
                 }
             }
-            let deadline = now + Span::millis(bounds::HANDSHAKE_MS);
+            let deadline = now + timeout(bounds::HANDSHAKE_MS);
             self.insert(Pending { stream, stage: Stage::Silent, deadline, seat: self.seats.take() });
         }
     }

@@ -286,7 +286,7 @@ fn requests_cut_anywhere_and_sent_together_are_answered_in_order() {
 /// Heads that never end, and more connections than there may be: each costs itself only, and a newcomer is served.
 #[test]
 fn slow_and_many_connections_block_nobody() {
-    let cluster = Cluster::start("admin-slow", 1);
+    let cluster = Cluster::start_with("admin-slow", 1, Setup::default().with_short_timeouts());
     let mut slow = connect(&cluster, 0);
     slow.write_all(b"GET /metrics HTTP/1.1\r\nHost: h\r\n").expect("the server reads");
     let mut many: Vec<TcpStream> = (0..300).map(|_| connect(&cluster, 0)).collect();

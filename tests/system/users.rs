@@ -32,7 +32,10 @@ fn client(endpoints: &str, access: Access) -> Client {
 
 /// A cluster with [`USERS`], whose `default` has nothing; and its administrator.
 fn restricted(name: &str, size: usize) -> (Cluster, Client) {
-    let cluster = Cluster::start(name, size);
+    restrict(Cluster::start(name, size))
+}
+
+fn restrict(cluster: Cluster) -> (Cluster, Client) {
     cluster.wait_caught_up();
     let mut anybody = client(&cluster.endpoints(), Access::default());
     for user in USERS {
@@ -154,7 +157,8 @@ fn c62_nothing_behind_a_refused_login_is_executed() {
 
 #[test]
 fn strangers_get_no_entry_no_large_buffer_and_little_time() {
-    let (cluster, mut admin) = restricted("users-strangers", 1);
+    let (cluster, mut admin) =
+        restrict(Cluster::start_with("users-strangers", 1, Setup::default().with_short_timeouts()));
     let address = cluster.ports.client(0);
     let before = admin.status_of(&address).expect("a status").commit_index;
     for command in [Command::OpenSession, Command::OfferSession, Command::Update { key: b"k/1", value: b"v" }] {

@@ -65,7 +65,7 @@ impl Socket for Connection {
 impl Connection {
     /// A connection that was accepted.
     pub fn new(now: Time, stream: Stream) -> Connection {
-        let deadline = now + Span::millis(limits::ADMIN_HEAD_MS);
+        let deadline = now + timeout(limits::ADMIN_HEAD_MS);
         Connection { stream, stage: Stage::Open, input: Vec::new(), output: Vec::new(), sent: 0, deadline }
     }
 
@@ -115,7 +115,7 @@ impl Connection {
             let is_first = self.input.is_empty();
             match self.fill()? {
                 Filled::Some if is_first && !self.input.is_empty() => {
-                    self.deadline = now + Span::millis(limits::ADMIN_HEAD_MS)
+                    self.deadline = now + timeout(limits::ADMIN_HEAD_MS)
                 }
                 Filled::Some => {}
                 Filled::Nothing => return Ok(Some(Parsed::Incomplete)),
@@ -167,8 +167,8 @@ impl Connection {
             self.deadline = now + Span::millis(limits::ADMIN_DRAIN_MS);
         } else {
             self.stage = Stage::Open;
-            let patience_ms = if self.input.is_empty() { limits::ADMIN_IDLE_MS } else { limits::ADMIN_HEAD_MS };
-            self.deadline = now + Span::millis(patience_ms);
+            let limit_ms = if self.input.is_empty() { limits::ADMIN_IDLE_MS } else { limits::ADMIN_HEAD_MS };
+            self.deadline = now + timeout(limit_ms);
         }
         Ok(())
     }

@@ -124,7 +124,7 @@ fn c55_requests_that_share_a_record_and_wait_for_credits_are_all_answered() {
 fn c56_stalled_handshakes_are_bounded_and_end_and_keep_no_peer_out() {
     raftkv::system::raise_file_limit();
     let authority = Holder::authority();
-    let (cluster, own) = (start(prepare("tls-stalled", 1, &authority, &[])), authority.node());
+    let (cluster, own) = (start(prepare("tls-stalled", 1, &authority, &[]).with_short_timeouts()), authority.node());
     let connect = |address: String| secure(&address, &authority, Some(&own));
     let mut open = connect(cluster.ports.client(0));
     greet(&mut open).expect("an answer");

@@ -6,12 +6,13 @@ use engine::kv::Users;
 use engine::limits;
 use engine::node::replies;
 use engine::node::requests::{deny, kind_of, Heard, Login, Needs};
-use engine::time::{Span, Time};
+use engine::time::Time;
 use protocol::reply::{Reason, Status};
 use protocol::RequestId;
 
 use super::{Client, IoLoop, Stage, Stopped};
 use crate::net::sockets::Key;
+use crate::net::timeout::timeout;
 use crate::server::passwords::{Attempt, Verdict};
 
 /// Verdicts on their way back from the passwords thread; at most one per login that waited there.
@@ -142,7 +143,7 @@ impl IoLoop {
         let stranger = |(key, client): (Key, &mut Client)| client.is_stranger(users).then_some((client.opened, key));
         let mut strangers: Vec<(Time, Key)> = self.clients.iter_mut().filter_map(stranger).collect();
         strangers.sort_unstable_by_key(|(opened, _)| *opened);
-        let late = strangers.partition_point(|(opened, _)| *opened + Span::millis(limits::STRANGER_PATIENCE_MS) <= now);
+        let late = strangers.partition_point(|(opened, _)| *opened + timeout(limits::STRANGER_PATIENCE_MS) <= now);
         let beyond = strangers.len().saturating_sub(limits::STRANGERS_MAX);
         let barred = |(key, client): (Key, &mut Client)| {
             (client.stage != Stage::Greeting && self.process.is_barred(client.connection.stream(), users))
