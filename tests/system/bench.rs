@@ -177,6 +177,7 @@ fn stores_hold_the_stated_keys_and_no_others_when_they_are_read() {
 }
 
 #[test]
+#[ignore = "it measures for many seconds: .ci/long runs it"]
 fn the_generator_stands_beside_redis_own_tool() {
     if installed(&[("redis", "redis-server"), ("redis", "redis-benchmark")]).len() < 2 {
         eprintln!("SKIPPED the_generator_stands_beside_redis_own_tool: Redis is not installed");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::{Client, Number, Settings};
 use protocol::command::Command;
@@ -342,8 +342,8 @@ fn t94_a_request_that_is_sent_everywhere_over_and_over_does_not_circle() {
     let commit = |cluster: &Cluster| cluster.status().iter().filter_map(|node| node["commit_index"].as_u64()).max();
     cluster.wait_caught_up();
     let before = commit(&cluster);
-    let start = Instant::now();
-    wait_for(LONG, "some rounds of the leader", || (start.elapsed() > Duration::from_millis(300)).then_some(()));
+    // Each of these reads takes a round of the leader, or its lease.
+    (0..3).for_each(|_| cluster.wait_caught_up());
     assert_eq!(commit(&cluster), before, "nothing is proposed by itself");
 }
 

@@ -142,7 +142,7 @@ fn filled_and_freed(kind: Kind) {
     let Some((mut cluster, _mounts)) = start(kind) else { return };
     assert!(cluster.cli(&["put", "kept", "value"]).status.success());
     assert!(cluster.cli(&["put", "removed", "value"]).status.success());
-    let load = Load::start(&cluster, "load", 16, u64::MAX);
+    let load = Load::paced(&cluster, "load", 16);
     load.wait_for_more(200, LONG);
     assert_eq!(cluster.has_direct_file(0), kind.is_direct, "direct I/O on {}", kind.name);
 

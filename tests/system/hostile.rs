@@ -534,7 +534,7 @@ fn idle_connections_do_not_take_the_logs_files() {
     command.stderr(std::fs::File::create(&log).expect("a file for the log"));
     let mut server = Killed(command.spawn().expect("the server starts"));
     cluster.wait_for_leader();
-    let load = Load::start(&cluster, "k", 16, u64::MAX);
+    let load = Load::paced(&cluster, "k", 16);
     load.wait_for_more(100, LONG);
     let address = cluster.ports.client(0).parse().expect("an address");
     let idle: Vec<TcpStream> =

@@ -43,7 +43,7 @@ fn has_vote(cluster: &Cluster, node: usize) -> bool {
 #[test]
 fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
     let mut cluster = Cluster::start_founders("members", 3, 5);
-    let load = Load::start(&cluster, "k", 16, u64::MAX);
+    let load = Load::paced(&cluster, "k", 16);
     load.wait_for_more(500, LONG);
     for node in [3, 4] {
         start_waiting(&mut cluster, node);
@@ -97,7 +97,7 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
 #[test]
 fn c34_a_damaged_disk_heals_by_itself() {
     let mut cluster = Cluster::start("damaged", 3);
-    let load = Load::start(&cluster, "k", 16, u64::MAX);
+    let load = Load::paced(&cluster, "k", 16);
     load.wait_for_more(2_000, LONG);
     let node = (cluster.wait_for_leader() + 1) % 3;
     cluster.kill(node);
@@ -124,7 +124,7 @@ fn c34_a_damaged_disk_heals_by_itself() {
 #[test]
 fn c38_a_copied_disk_is_refused_while_and_after_the_original_runs() {
     let mut cluster = Cluster::start("copied", 3);
-    let load = Load::start(&cluster, "k", 4, u64::MAX);
+    let load = Load::paced(&cluster, "k", 4);
     load.wait_for_more(200, LONG);
     let node = (cluster.wait_for_leader() + 1) % 3;
     cluster.kill(node);
@@ -238,7 +238,7 @@ fn damage(data: &Path, is_cut: bool, random: &mut SplitMix64) -> String {
 #[test]
 fn one_node_grows_to_seven_one_by_one_and_three_leave() {
     let mut cluster = Cluster::start_founders("grown", 1, 7);
-    let load = Load::start(&cluster, "k", 4, u64::MAX);
+    let load = Load::paced(&cluster, "k", 4);
     for node in 1..7 {
         load.wait_for_more(50, LONG);
         start_waiting(&mut cluster, node);
@@ -281,7 +281,7 @@ fn wait_until_moved(cluster: &Cluster, node: usize) {
 #[test]
 fn all_nodes_move_while_the_cluster_is_written_to() {
     let mut cluster = Cluster::start_founders("moved", 3, 6);
-    let load = Load::start(&cluster, "k", 4, u64::MAX);
+    let load = Load::paced(&cluster, "k", 4);
     for node in 0..3 {
         load.wait_for_more(200, LONG);
         cluster.signal(node, libc::SIGTERM);

@@ -116,7 +116,7 @@ fn received(cluster: &Cluster, node: usize) -> Option<u64> {
 #[test]
 fn a_follower_whose_entries_are_gone_comes_back_through_a_snapshot() {
     let mut cluster = cluster("snapshot-install", 3, &["--snapshot-log-bytes", "128KiB"]);
-    let load = Load::start(&cluster, "k", 1, u64::MAX);
+    let load = Load::paced(&cluster, "k", 1);
     load.wait_for_more(100, LONG);
     let leader = cluster.wait_for_leader();
     let away = (leader + 1) % 3;
@@ -148,7 +148,7 @@ fn a_receiver_that_is_killed_goes_on_where_it_was() {
     let leader = cluster.wait_for_leader();
     let away = (leader + 1) % 3;
     cluster.kill(away);
-    let load = Load::start(&cluster, "k", 4, u64::MAX);
+    let load = Load::paced(&cluster, "k", 4);
     cut_off(&cluster, &[leader, (leader + 2) % 3]);
     cluster.start_node(away);
     let had = wait_for(LONG, "half of the file is there", || received(&cluster, away).filter(|bytes| *bytes > 1 << 20));
@@ -171,7 +171,7 @@ fn a_sender_that_is_killed_serves_the_rest_when_it_is_back() {
     let leader = cluster.wait_for_leader();
     let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.kill(away);
-    let load = Load::start(&cluster, "k", 4, u64::MAX);
+    let load = Load::paced(&cluster, "k", 4);
     cut_off(&cluster, &[leader]);
     cluster.kill(other);
     cluster.start_node(away);
@@ -194,7 +194,7 @@ fn a_change_of_the_leader_during_a_transfer_is_survived() {
     let leader = cluster.wait_for_leader();
     let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.kill(away);
-    let load = Load::start(&cluster, "k", 4, u64::MAX);
+    let load = Load::paced(&cluster, "k", 4);
     cut_off(&cluster, &[leader, other]);
     cluster.start_node(away);
     wait_for(LONG, "a part of the file is there", || received(&cluster, away).filter(|bytes| *bytes > 1 << 19));
@@ -208,7 +208,7 @@ fn a_change_of_the_leader_during_a_transfer_is_survived() {
 #[test]
 fn a_snapshot_taken_by_hand_on_any_node_can_be_verified() {
     let cluster = cluster("snapshot-take", 3, &BY_HAND);
-    let load = Load::start(&cluster, "k", 16, u64::MAX);
+    let load = Load::paced(&cluster, "k", 16);
     load.wait_for_more(200, LONG);
     for node in 0..3 {
         let file = file_of(&cluster, node, take(&cluster, node));
@@ -238,7 +238,7 @@ fn flip(path: &Path) {
 #[test]
 fn a_rotten_snapshot_costs_nothing_and_two_are_refused_in_words() {
     let mut cluster = cluster("snapshot-rot", 1, &BY_HAND);
-    let load = Load::start(&cluster, "k", 16, u64::MAX);
+    let load = Load::paced(&cluster, "k", 16);
     load.wait_for_more(100, LONG);
     fill(&cluster, 500);
     let older = take(&cluster, 0);
@@ -346,7 +346,7 @@ fn ends(stream: &mut TcpStream) -> bool {
 #[test]
 fn strangers_on_a_snapshot_connection_harm_nobody() {
     let mut cluster = cluster("snapshot-hostile", 3, &BY_HAND);
-    let load = Load::start(&cluster, "k", 4, u64::MAX);
+    let load = Load::paced(&cluster, "k", 4);
     load.wait_for_more(50, LONG);
     let index = take(&cluster, 0);
     let format = format_of(&cluster);

@@ -90,7 +90,7 @@ fn c45_each_watcher_is_told_every_change_once_whatever_is_killed() {
         })
         .collect();
     let events: u64 = std::env::var("RAFTKV_WATCHED").map_or(10_000, |events| events.parse().expect("a number"));
-    let load = Load::start(&cluster, "k", 16, u64::MAX);
+    let load = Load::paced(&cluster, "k", 16);
     for round in 0..3 {
         load.wait_for_more(events / 10, LONG);
         let node = if round == 1 { (cluster.wait_for_leader() + 1) % 3 } else { cluster.wait_for_leader() };

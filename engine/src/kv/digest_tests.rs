@@ -177,7 +177,7 @@ fn copied(store: &Store) -> Restored {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: if cfg!(miri) { 2 } else { 64 },
+        cases: if cfg!(miri) { 2 } else { crate::amount(16, 64) },
         failure_persistence: None,
         ..ProptestConfig::default()
     })]

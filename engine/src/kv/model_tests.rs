@@ -309,7 +309,7 @@ fn check<'a>(
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: if cfg!(miri) { 3 } else { 400 },
+        cases: if cfg!(miri) { 3 } else { crate::amount(100, 400) },
         failure_persistence: None,
         ..ProptestConfig::default()
     })]

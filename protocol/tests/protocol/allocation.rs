@@ -48,7 +48,7 @@ fn asked(frame: &[u8]) -> usize {
 fn lying_lengths_and_counts_cost_nothing() {
     let mut runner = TestRunner::deterministic();
     for &kind in Kind::ALL {
-        for _ in 0..30 {
+        for _ in 0..crate::amount(4, 30) {
             let payload = Sample::any(kind).new_tree(&mut runner).unwrap().current().encode().split_off(16);
             for at in 0..payload.len().saturating_sub(3) {
                 for lie in [u32::MAX, 0x7fff_ffff, 0x00ff_ffff, 0x0001_0000] {

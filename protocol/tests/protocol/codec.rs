@@ -295,7 +295,7 @@ fn entry_headers_round_trip_and_refuse_what_is_reserved() {
 }
 
 proptest! {
-    #![proptest_config(Config { cases: 20_000, failure_persistence: None, ..Config::default() })]
+    #![proptest_config(Config { cases: crate::amount(4_000, 20_000), failure_persistence: None, ..Config::default() })]
 
     #[test]
     fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {

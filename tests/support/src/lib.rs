@@ -11,15 +11,17 @@ use std::time::{Duration, Instant};
 
 pub use ports::Ports;
 
-/// Asks `ready` until it has an answer; panics at the deadline. Between two looks it waits for a moment, not for an event.
+/// Polls `ready` until it has an answer; panics at the deadline. The longer it has waited the less often it polls, because a poll may start a
+/// process.
 pub fn wait_for<T>(limit: Duration, what: &str, mut ready: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + limit;
+    let start = Instant::now();
     loop {
         if let Some(found) = ready() {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited {limit:?} for: {what}");
-        std::thread::park_timeout(Duration::from_millis(5));
+        let waited = start.elapsed();
+        assert!(waited < limit, "waited {limit:?} for: {what}");
+        std::thread::park_timeout((waited / 4).clamp(Duration::from_millis(5), Duration::from_millis(200)));
     }
 }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
+use client::{Client, Role, Settings};
 use serde_json::Value;
 use support::{wait_for, Ports};
 
@@ -25,7 +26,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// The nodes close connections with an unfinished request, or with an unread admin page, three times sooner.
+    /// The nodes close stalled connections three times sooner.
     pub fn with_short_timeouts(mut self) -> Setup {
         self.env.push(("TEST_TIMEOUT_DIVISOR".to_owned(), "3".to_owned()));
         self
@@ -91,6 +92,12 @@ impl Cluster {
     /// Flags of every node from its next start on.
     pub fn set_flags(&mut self, flags: &[&str]) {
         self.setup.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+    }
+
+    /// [`Setup::with_short_timeouts`] for every node from its next start on.
+    pub fn with_short_timeouts(mut self) -> Cluster {
+        self.setup = self.setup.clone().with_short_timeouts();
+        self
     }
 
     pub fn start_all(&mut self) {
@@ -219,6 +226,15 @@ impl Cluster {
     }
 
     pub fn leader(&self) -> Option<usize> {
+        if self.client_flags.is_empty() {
+            // Tests poll this, and a process costs twenty times as much as the library.
+            let endpoints = (0..self.size).map(|node| self.ports.client(node)).collect();
+            let settings = Settings { timeout: Duration::from_secs(1), ..Settings::new(endpoints) };
+            let reports = Client::new(settings).expect("a client").status_all();
+            let leaders = reports.into_iter().filter_map(|report| report.status.ok());
+            let newest = leaders.filter(|status| status.role == Role::Leader).max_by_key(|status| status.term);
+            return newest.map(|status| status.id.0 as usize);
+        }
         let leads = |node: &&Value| node["role"] == "leader";
         let status = self.status();
         let newest = status.iter().filter(leads).max_by_key(|node| node["term"].as_u64());

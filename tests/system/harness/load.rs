@@ -30,35 +30,54 @@ pub struct Ledger {
 /// A running writer of unique keys.
 #[derive(Debug)]
 pub struct Load {
-    stop: Arc<AtomicBool>,
-    acknowledged: Arc<AtomicU64>,
+    shared: Arc<Shared>,
     thread: JoinHandle<Ledger>,
 }
 
+#[derive(Debug, Default)]
+struct Shared {
+    stop: AtomicBool,
+    acknowledged: AtomicU64,
+    /// The writer runs at full speed until so many writes are acknowledged. After that it sends one burst per [`PACE`].
+    wanted: AtomicU64,
+}
+
+const PACE: Duration = Duration::from_millis(50);
+
 impl Load {
-    /// Starts writing `PREFIX/NUMBER` with `depth` requests in flight, until it is stopped or `count` were acknowledged.
+    /// Starts writing `PREFIX/NUMBER` at full speed with `depth` requests in flight, until it is stopped or `count` were acknowledged.
     pub fn start(cluster: &Cluster, prefix: &str, depth: usize, count: u64) -> Load {
-        Load::start_with(cluster, Access::default(), prefix, depth, count)
+        Load::spawn(cluster, Access::default(), prefix, depth, count, u64::MAX)
+    }
+
+    /// Starts a writer that leaves the processor to other tests: it runs at full speed only during [`Load::wait_for_more`], or with
+    /// `RAFTKV_AMOUNT=full`.
+    pub fn paced(cluster: &Cluster, prefix: &str, depth: usize) -> Load {
+        Load::paced_with(cluster, Access::default(), prefix, depth)
     }
 
     /// The same, with TLS or a login.
-    pub fn start_with(cluster: &Cluster, access: Access, prefix: &str, depth: usize, count: u64) -> Load {
+    pub fn paced_with(cluster: &Cluster, access: Access, prefix: &str, depth: usize) -> Load {
+        Load::spawn(cluster, access, prefix, depth, u64::MAX, support::amount(0, u64::MAX))
+    }
+
+    fn spawn(cluster: &Cluster, access: Access, prefix: &str, depth: usize, count: u64, wanted: u64) -> Load {
         let endpoints = (0..cluster.size).map(|node| cluster.ports.client(node)).collect();
         let prefix = prefix.to_owned();
-        let stop = Arc::new(AtomicBool::new(false));
-        let acknowledged = Arc::new(AtomicU64::new(0));
-        let (stopped, counter) = (Arc::clone(&stop), Arc::clone(&acknowledged));
-        let thread = std::thread::spawn(move || write(endpoints, access, &prefix, depth, count, &stopped, &counter));
-        Load { stop, acknowledged, thread }
+        let shared = Arc::new(Shared { wanted: wanted.into(), ..Shared::default() });
+        let writer = Arc::clone(&shared);
+        let thread = std::thread::spawn(move || write(endpoints, access, &prefix, depth, count, &writer));
+        Load { shared, thread }
     }
 
     pub fn acknowledged(&self) -> u64 {
-        self.acknowledged.load(Ordering::Acquire)
+        self.shared.acknowledged.load(Ordering::Acquire)
     }
 
     /// Waits until more writes were acknowledged than now, `n` more; gives the time that took.
     pub fn wait_for_more(&self, n: u64, limit: Duration) -> Duration {
         let (start, before) = (Instant::now(), self.acknowledged());
+        self.shared.wanted.fetch_max(before + n, Ordering::Release);
         support::wait_for(limit, "acknowledged writes", || (self.acknowledged() >= before + n).then_some(()));
         start.elapsed()
     }
@@ -68,34 +87,34 @@ impl Load {
     }
 
     pub fn finish(self) -> Ledger {
-        self.stop.store(true, Ordering::Release);
+        self.shared.stop.store(true, Ordering::Release);
         self.thread.join().expect("the writer ends")
     }
 }
 
-fn write(
-    endpoints: Vec<String>,
-    access: Access,
-    prefix: &str,
-    depth: usize,
-    count: u64,
-    stop: &AtomicBool,
-    acknowledged: &AtomicU64,
-) -> Ledger {
+fn write(endpoints: Vec<String>, access: Access, prefix: &str, depth: usize, count: u64, shared: &Shared) -> Ledger {
     let settings = Settings { timeout: Duration::from_secs(10), ..Settings::new(endpoints) };
     let mut pipeline = Pipeline::with_access(settings, access).expect("a client");
     let mut ledger = Ledger::default();
     let (mut next, mut told) = (0_u64, 0_u64);
+    let mut next_burst = Instant::now();
     loop {
-        let ending = stop.load(Ordering::Acquire) || next >= count;
-        while !ending && pipeline.pending() < depth && next < count {
+        let ending = shared.stop.load(Ordering::Acquire) || next >= count;
+        let is_due = told < shared.wanted.load(Ordering::Acquire) || Instant::now() >= next_burst;
+        if is_due {
+            next_burst = Instant::now() + PACE;
+        }
+        while is_due && !ending && pipeline.pending() < depth && next < count {
             let (key, value) = (format!("{prefix}/{next:07}"), format!("value {next}"));
             let command = Command::Put { key: key.as_bytes(), value: value.as_bytes() };
             pipeline.submit(Submission::new(Token(next), Request::Write(command)));
             next += 1;
         }
-        if ending && pipeline.pending() == 0 {
-            return ledger;
+        if pipeline.pending() == 0 {
+            if ending {
+                return ledger;
+            }
+            std::thread::park_timeout(PACE / 5);
         }
         let mut done = |completion: Completion<'_>| {
             let number = completion.token.0;
@@ -112,7 +131,7 @@ fn write(
             assert!(list.insert(key, value).is_none(), "told twice about {number}");
         };
         pipeline.poll(Duration::from_millis(20), &mut done).expect("the client can wait");
-        acknowledged.store(told, Ordering::Release);
+        shared.acknowledged.store(told, Ordering::Release);
     }
 }
 

@@ -40,12 +40,12 @@ fn c54_from_off_to_require_without_a_failed_request() {
             load.wait_for_more(10, LONG);
         }
     };
-    let plain = Load::start(&cluster, "plain", 2, u64::MAX);
+    let plain = Load::paced(&cluster, "plain", 2);
     roll(&mut cluster, "accept", &plain);
     assert_eq!(counter(&cluster, 2, "tls_handshakes"), 0);
     roll(&mut cluster, "prefer", &plain);
     assert!(counter(&cluster, 2, "tls_handshakes") >= 2);
-    let secure = Load::start_with(&cluster, authority.client().access(&authority.pem), "secure", 2, u64::MAX);
+    let secure = Load::paced_with(&cluster, authority.client().access(&authority.pem), "secure", 2);
     let plain = assert_no_request_failed(plain);
     cluster.client_flags = with_tls;
     roll(&mut cluster, "require", &secure);
@@ -76,7 +76,7 @@ fn c58_twenty_rotations_and_a_new_authority_without_a_failed_request() {
         (0..3).for_each(|node| renew(cluster, node, authority));
         load.wait_for_more(10, LONG);
     };
-    let load = Load::start_with(&cluster, clients.client().access(&both), "key", 2, u64::MAX);
+    let load = Load::paced_with(&cluster, clients.client().access(&both), "key", 2);
     (0..10).for_each(|_| rotate(&cluster, &old, &load));
 
     // Node 2 knows only the old authority, and has to connect anew with nodes whose files name only the new one.

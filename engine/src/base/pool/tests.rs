@@ -148,7 +148,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(if cfg!(miri) { 4 } else { 256 }))]
+    #![proptest_config(ProptestConfig::with_cases(if cfg!(miri) { 4 } else { crate::amount(64, 256) }))]
 
     /// Whatever is taken and given back where: contents stay, the budget holds, nothing is lost.
     #[test]

@@ -265,7 +265,7 @@ fn outcomes() -> impl Strategy<Value = Outcome> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: crate::amount(64, 256), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn records_say_all_that_counts(

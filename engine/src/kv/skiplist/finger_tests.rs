@@ -86,7 +86,7 @@ fn check_fingers(list: &List, fingers: &Fingers) {
 fn every_tall_node_has_a_finger_whatever_comes_and_goes() {
     let mut random = SplitMix64::new(7);
     let mut rig = Rig::new();
-    let keys = if cfg!(miri) { 300 } else { 60_000 };
+    let keys = if cfg!(miri) { 300 } else { crate::amount(15_000, 60_000) };
     let rounds = if cfg!(miri) { 4 } else { 10 };
     for round in 0..rounds {
         // Mostly more at first, mostly fewer then, nearly nothing at the end.
@@ -197,7 +197,9 @@ fn a_built_list_has_its_fingers_in_full_chunks() {
 #[test]
 #[cfg_attr(miri, ignore = "takes hours there")]
 fn keys_that_are_written_again_get_shortcuts_up_to_a_bound() {
-    for (keys, remembered) in [(10_000, 9_800..=10_000), (400_000, 280_000..=327_680)] {
+    for (keys, remembered) in
+        [(10_000, 9_800..=10_000), (400_000, 280_000..=327_680)].into_iter().take(crate::amount(1, 2))
+    {
         let mut rig = Rig::new();
         for expected in [0..=0, remembered] {
             (0..keys).for_each(|number| rig.change(format!("key:{number:012}").as_bytes(), false));

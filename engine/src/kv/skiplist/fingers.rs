@@ -246,7 +246,7 @@ impl Fingers {
         count_before(&self.firsts, &self.sequels, |chunk| self.chunks[chunk].node(0), wanted, &self.guesses[0])
     }
 
-    #[cfg(test)]
+    #[cfg(all(test, not(loom)))]
     pub(super) fn keys(&self) -> Vec<Vec<u8>> {
         let nodes = self.chunks.iter().enumerate().flat_map(|(number, chunk)| {
             assert_eq!((chunk.prefixes[0], chunk.sequels[0]), (self.firsts[number], self.sequels[number]));
@@ -260,7 +260,7 @@ impl Fingers {
             .collect()
     }
 
-    #[cfg(test)]
+    #[cfg(all(test, not(loom)))]
     pub(super) fn chunks(&self) -> usize {
         self.chunks.len()
     }

@@ -56,7 +56,8 @@ impl Leader {
             if self.now_us == commits_at {
                 tally.writes += group.len() as u64;
                 let returning = group.drain(..).filter(|returns| *returns).count() as u64;
-                let busy_until = arrivals.iter().filter(|_| self.client_us > 0).map(|Reverse((us, _))| *us).max();
+                let last_arrival = || arrivals.iter().map(|Reverse((us, _))| *us).max();
+                let busy_until = (self.client_us > 0).then(last_arrival).flatten();
                 let first = busy_until.unwrap_or(0).max(commits_at + round_trip_us);
                 arrivals.extend((0..returning).map(|nth| Reverse((first + (3 + self.client_us) * nth, true))));
                 commits_at = u64::MAX;

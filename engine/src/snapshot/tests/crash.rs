@@ -58,7 +58,7 @@ impl Life {
             disk.power_cut(salt * 1_000 + seed);
             disk
         };
-        (0..8).map(cut).chain([self.rig.disk.duplicate()])
+        (0..crate::amount(2, 8)).map(cut).chain([self.rig.disk.duplicate()])
     }
 }
 
@@ -89,7 +89,7 @@ fn a_crash_at_each_operation_of_taking_leaves_the_old_or_the_new() {
             assert_eq!(snapshots.newest(), Some(next));
         }
     }
-    assert!(found.iter().all(|&found| found > 3), "old and new are both seen: {found:?}");
+    assert!(found.iter().all(|&found| found > crate::amount(0, 3)), "old and new are both seen: {found:?}");
 }
 
 /// The transfer goes on where it was, as far as that reached the disk, whatever happens to it on the way.
@@ -131,6 +131,6 @@ fn a_crash_at_each_operation_of_receiving_leaves_the_old_or_the_new() {
             assert_eq!(state_of(restored), life.next);
         }
     }
-    assert!(found.iter().all(|&found| found > 3), "old and new are both seen: {found:?}");
-    assert!(resumed > 30, "{resumed} transfers went on");
+    assert!(found.iter().all(|&found| found > crate::amount(0, 3)), "old and new are both seen: {found:?}");
+    assert!(resumed > crate::amount(10, 30), "{resumed} transfers went on");
 }

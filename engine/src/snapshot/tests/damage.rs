@@ -22,8 +22,8 @@ fn path(summary: &Summary) -> PathBuf {
 #[test]
 fn a_damaged_newest_is_set_aside_for_the_one_before() {
     let (rig, [first, second], [state, _]) = two();
-    let mut noticed_at_open = 0;
-    for offset in 0..second.bytes {
+    let (mut noticed_at_open, step) = (0, crate::amount(7, 1));
+    for offset in (0..second.bytes).step_by(step) {
         let disk = rig.disk.duplicate();
         disk.flip_bits(&path(&second), offset, 1 << (offset % 8));
         let damaged = Rig::on(disk);
@@ -36,7 +36,7 @@ fn a_damaged_newest_is_set_aside_for_the_one_before() {
         assert_eq!(names, [name(&path(&first)), format!("{}.damaged", name(&path(&second)))]);
         assert_eq!(damaged.open().expect("a start").newest(), Some(first), "what was set aside stays there");
     }
-    assert!((100..500).contains(&noticed_at_open), "{noticed_at_open} bits of header and footer");
+    assert!((100..500).contains(&(noticed_at_open * step)), "{noticed_at_open} bits of header and footer");
 }
 
 /// A file of a later version of the format is whole: it is not set aside, and nothing older is used in its place.

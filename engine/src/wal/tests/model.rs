@@ -107,7 +107,7 @@ fn check_read(wal: &Wal, durable: &[Entry], from: u64, bytes_max: usize) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: crate::amount(50, 200), ..ProptestConfig::default() })]
 
     #[test]
     fn the_log_is_a_vector(steps in prop::collection::vec(step(), 1..60)) {

@@ -88,7 +88,8 @@ fn t95_torn_tail_each_subset_of_sectors() {
     let sectors = torn.end.div_ceil(SECTOR) - first;
     assert!((9..=12).contains(&sectors), "{sectors} sectors");
     let mut seen = [0; 4];
-    for subset in 0..1u64 << sectors {
+    // From the whole set down.
+    for subset in (0..1u64 << sectors).rev().step_by(crate::amount(7, 1)) {
         let mut bytes = torn.before.clone();
         for sector in (0..sectors).filter(|sector| subset >> sector & 1 == 1) {
             let range = ((first + sector) * SECTOR) as usize..((first + sector + 1) * SECTOR) as usize;

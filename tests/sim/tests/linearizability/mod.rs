@@ -122,7 +122,7 @@ fn mutated_histories_are_rejected() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: support::amount(1_000, 4_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// On tiny histories, right and wrong, the search says what trying every order says.
     #[test]

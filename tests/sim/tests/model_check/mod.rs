@@ -61,8 +61,10 @@ fn search(start: Start, bounds: Bounds, commit_notice: Span) -> Result<Explored,
 fn holds(name: &str, start: Start, narrow: Bounds, wide: &[Bounds]) -> Explored {
     let deep = std::env::var("RAFTKV_MODEL").is_ok_and(|depth| depth == "deep");
     let mut seen = Explored::default();
+    let notices = [("at once", Span::ZERO), ("later", NOTICE)];
+    let notices = &notices[..support::amount(1 + usize::from(deep), 2)];
     for bounds in std::iter::once(&narrow).chain(wide.iter().filter(|_| deep)) {
-        for (told, commit_notice) in [("at once", Span::ZERO), ("later", NOTICE)] {
+        for &(told, commit_notice) in notices {
             let found = search(start, *bounds, commit_notice);
             seen = found.unwrap_or_else(|violation| panic!("{name}, {bounds}: {violation}"));
             println!("{name}: {bounds}, commits told {told}: {seen}");
