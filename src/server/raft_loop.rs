@@ -238,7 +238,7 @@ impl RaftLoop {
         if begins {
             self.replica.about_to_stop(now);
         }
-        if !self.replica.is_handing_over() {
+        if self.replica.may_stop() {
             if let Some(tell) = self.handed_over.take() {
                 let _ = tell.send(()); // nobody waits for it any more
             }

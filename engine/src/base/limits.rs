@@ -94,9 +94,9 @@ pub const SESSION_RESULTS_BYTES_MAX: usize = 16 * 1024;
 /// How long a leader waits for more keys to come to their end before it removes some, in milliseconds.
 pub const KEYS_ENDED_WAIT_MS: u64 = 10;
 
-/// While keys or leases wait for their end, an entry says what time it is at least so often, in milliseconds: the next leader goes on
-/// from there (C-51).
-pub const LOG_TIME_SILENCE_MS: u64 = 60_000;
+/// An idle leader logs the time after a tenth of the nearest deadline, within these bounds, in milliseconds. The next leader continues from
+/// the last entry (C-51).
+pub const LOG_TIME_SILENCE_MS: std::ops::RangeInclusive<u64> = 1_000..=60_000;
 
 /// How long a leader gathers what keeps leases alive, in milliseconds (C-44): short beside the shortest lease.
 pub const LEASES_GATHERED_MS: u64 = 100;
@@ -329,9 +329,12 @@ pub const PEER_YIELD_MS: u64 = 1_000;
 pub const PEER_CHECK_MS: u64 = 30_000;
 /// Two connections of the same nodes have crossed if they were opened within this, in milliseconds; then one of them counts for both.
 pub const PEER_CROSSING_MS: u64 = 2_000;
-/// Two processes that say for so long that they have the same disk do have it, in milliseconds: one is a copy. A connection of a
-/// process that has ended is closed long before.
-pub const PEER_TWIN_MS: u64 = 60_000;
+/// A process at another address than its member's counts as moved when the recorded address has been silent for so long, in milliseconds (C-77).
+pub const PEER_MOVED_MS: u64 = 5_000;
+/// A probe of an address that fails within this time was refused; a later failure is silence. In milliseconds.
+pub const PEER_PROBE_REFUSED_MS: u64 = 1_000;
+/// A new cluster gives way to an older one with the same addresses for so long after it was formed, in milliseconds (C-40).
+pub const FOUNDED_LATELY_MS: u64 = 60_000;
 /// A node that says that its data is damaged gets a new copy after it was silent for so long, in milliseconds.
 pub const DAMAGED_SILENCE_MS: u64 = 3_000;
 /// Wait after a refusal, in milliseconds: an operator has to do something first.

@@ -93,6 +93,13 @@ mod switch {
         OldVersionIgnored, "old-version-ignored", "members change though one of them does not know changes (C-36)";
         AddressUnchecked, "address-unchecked", "the cluster takes a member's new address before anybody has reached it there (C-37)";
         OldDiskAccepted, "old-disk-accepted", "a disk that was copied, or restored from a backup, is taken for the member's (C-38)";
+        FollowerEndsCopy, "follower-ends-copy", "a follower ends a process whose list of starts lacks one that it knows (C-38)";
+        UnacceptedStartRecorded, "unaccepted-start-recorded", "a start is recorded before a leader has accepted it (C-38)";
+        FirstCallerIsOriginal, "first-caller-is-original", "a process at another address is admitted without a probe of the recorded one (C-77)";
+        RollbackIgnored, "rollback-ignored", "a log that shrinks within one start goes unnoticed (C-78)";
+        ReplacedWithoutDelay, "replaced-without-delay", "a new data directory replaces a long-lost one as soon as it appears (C-33)";
+        ReadyBeforeVote, "ready-before-vote", "a node is ready before its vote is committed (C-32)";
+        FoundersIgnoreRival, "founders-ignore-rival", "empty founders form a cluster beside the one that they belonged to (C-40)";
         SecondClusterServes, "second-cluster-serves", "a lost member that has formed a cluster of its own goes on serving (C-40)";
         // replication
         AnswerBeforeSync, "answer-early", "everything that waits for a sync leaves before it (C-10)";
@@ -133,6 +140,7 @@ mod switch {
         CreditAtDeadline, "credit-at-deadline", "a 504 at the deadline returns the credit (C-26)";
         CreditLost, "credit-lost", "the credit of a read does not come back if its client has left (C-26)";
         LogTimeFromWallClock, "log-time-from-wall-clock", "log time is the leader's wall clock (C-25)";
+        LogTimeCatchesUp, "log-time-catches-up", "log time runs a tenth faster than real time (C-25)";
         LogTimeStartsAnew, "log-time-starts-anew", "a new leader's log time starts from its wall clock (C-25)";
         // In tools/client, which has a switch of its own: whoever arms this arms that one too.
         UncertainIsDefinite, "uncertain-is-definite", "the client says \"not applied\" though an attempt had an unknown end (C-24)";
@@ -150,6 +158,7 @@ mod switch {
         // keys that end, transactions, watches
         EndedKeyFound, "ended-key-found", "a command finds a key whose time has passed (C-50)";
         LogTimeWithoutMajority, "log-time-without-majority", "log time goes on while no majority makes progress (C-51)";
+        IdleTimeNotLogged, "idle-time-not-logged", "an idle leader logs the time only once a minute (C-51)";
         FloorStays, "floor-stays", "a single write whose result has left is executed again (C-53)";
         VoteReachesOtherDisk, "vote-reaches-other-disk", "a vote is sent to another disk of the candidate (C-31)";
         UnreadWatchIsTold, "unread-watch-is-told", "changes pile up for a client that does not read (C-47)";

@@ -326,7 +326,7 @@ impl Raft {
         }
     }
 
-    /// The wall clock, in milliseconds since the Unix epoch; only log time looks at it (C-25).
+    /// The wall clock, in milliseconds since the Unix epoch; only a cluster's first entry takes it (C-25).
     pub fn set_wall_clock(&mut self, wall_clock: LogTime) {
         self.wall_clock = wall_clock;
     }
@@ -400,7 +400,7 @@ impl Raft {
     /// Leader: the cluster's time now (C-25); an entry that were appended now would have it.
     pub fn log_time(&self, now: Time) -> Option<LogTime> {
         match &self.role {
-            Role::Leader(leader) => Some({ leader.clock }.advance(now, self.wall_clock)),
+            Role::Leader(leader) => Some({ leader.clock }.advance(now)),
             _ => None,
         }
     }

@@ -16,7 +16,7 @@ impl Raft {
     /// Appends to the log of a leader. Sets log time (C-25) and chain (C-8).
     pub(super) fn append_as_leader(&mut self, now: Time, proposal: Proposal) -> Result<EntryId, ProposeError> {
         let leader_known = self.leader();
-        let (term, wall) = (self.hard_state.term, self.wall_clock);
+        let term = self.hard_state.term;
         let Role::Leader(leader) = &mut self.role else {
             return Err(ProposeError::NotLeader { leader: leader_known });
         };
@@ -29,11 +29,7 @@ impl Raft {
         let id = EntryId { term, index: self.log.last().index.next() };
         let mut header = EntryHeader {
             id,
-            log_time: leader.clock.advance(now, wall).max(sabotage!(
-                LogTimeFromWallClock,
-                self.log.end().log_time,
-                protocol::LogTime(0)
-            )),
+            log_time: sabotage!(LogTimeFromWallClock, leader.clock.advance(now).max(self.log.end().log_time), self.wall_clock),
             session: proposal.session,
             sequence: proposal.sequence,
             user: proposal.user,

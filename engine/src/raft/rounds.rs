@@ -140,7 +140,7 @@ impl Raft {
     pub(super) fn begin_round_if_due(&mut self, now: Time) {
         let committed_own = sabotage!(ReadBeforeOwnCommit, self.has_committed_in_own_term(), true);
         let (heartbeat, patience) = (self.settings.tuning.heartbeat, self.settings.tuning.election_timeout_min);
-        let (commit, wall, span) = (self.commit, self.wall_clock, self.lease_span());
+        let (commit, span) = (self.commit, self.lease_span());
         let Role::Leader(leader) = &mut self.role else { return };
         let heartbeat_due = now >= leader.heartbeat_at;
         let reads_due = committed_own && !leader.reads.arrived.is_empty() && leader.reads.waiting.is_empty();
@@ -156,7 +156,7 @@ impl Raft {
             if confirmed > leader.confirmed_round {
                 leader.confirmed_round = confirmed;
                 let is_idle = leader.uncommitted.is_empty();
-                leader.clock.confirm(now, wall, patience, (!is_idle).then_some(commit));
+                leader.clock.confirm(now, patience, (!is_idle).then_some(commit));
             }
             leader.heartbeat_round = leader.round;
             leader.heartbeat_at = now + heartbeat;
@@ -223,10 +223,9 @@ impl Raft {
     }
 }
 
-/// The cluster's time as a leader tells it (C-25): its last entry's log time, plus the boot-time clock, drawn towards its
-/// wall clock by at most a tenth of the time elapsed. Never backwards. Time that passes while no majority confirms a round, or while
-/// the log does not get on, does not count, but for an election timeout (C-51): sessions and keys must not end because disks hang or
-/// machines sleep.
+/// Log time on a leader (C-25): the log time of its last entry, plus the time on the boot clock since. It never runs backwards, and never
+/// faster than real time. While no majority confirms a round, or the log makes no progress, only an election timeout counts (C-51): leases and
+/// keys must not expire because disks hang or machines sleep.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogClock {
     value_ns: u64,
@@ -248,8 +247,8 @@ impl LogClock {
     }
 
     /// A majority has confirmed a round. `waits`: there are entries that are not committed, above this one.
-    pub(super) fn confirm(&mut self, now: Time, wall: LogTime, patience: Span, waits: Option<Index>) {
-        self.advance(now, wall);
+    pub(super) fn confirm(&mut self, now: Time, patience: Span, waits: Option<Index>) {
+        self.advance(now);
         if waits.is_none_or(|commit| commit != self.moved.1) {
             self.moved = (now, waits.unwrap_or_default());
         }
@@ -258,13 +257,10 @@ impl LogClock {
         }
     }
 
-    pub(super) fn advance(&mut self, now: Time, wall: LogTime) -> LogTime {
+    pub(super) fn advance(&mut self, now: Time) -> LogTime {
         let Span(elapsed) = sabotage!(LogTimeWithoutMajority, now.min(self.until), now).since(self.at);
-        let target = wall.0.saturating_mul(NS_PER_MS);
-        let even = self.value_ns.saturating_add(elapsed);
-        let pull = elapsed / 10;
-        let drawn = target.clamp(even.saturating_sub(pull), even.saturating_add(pull));
-        self.value_ns = sabotage!(LogTimeFromWallClock, drawn, target);
+        let elapsed = sabotage!(LogTimeCatchesUp, elapsed, elapsed + elapsed / 10);
+        self.value_ns = self.value_ns.saturating_add(elapsed);
         self.at = self.at.max(now);
         LogTime(self.value_ns / NS_PER_MS)
     }
@@ -337,28 +333,18 @@ mod tests {
     }
 
     #[test]
-    fn c25_a_wall_clock_that_jumps_moves_log_time_by_a_tenth_at_most() {
-        let hour = 3_600_000;
-        for jump in [-hour, hour] {
-            let wall = LogTime((1_700_000_000_000_i64 + jump).unsigned_abs());
-            let mut clock = LogClock::new(Time(0), LogTime(1_700_000_000_000), false, wall, Span::secs(10));
-            let after = clock.advance(Time(0) + Span::secs(10), wall).0 - 1_700_000_000_000;
-            assert!((9_000..=11_000).contains(&after), "{jump}: {after}");
+    fn c25_log_time_runs_at_the_rate_of_real_time_whatever_the_wall_clock_says() {
+        let (last, hour) = (1_700_000_000_000, 3_600_000);
+        for wall in [last - hour, last, last + hour] {
+            let mut clock = LogClock::new(Time(0), LogTime(last), false, LogTime(wall), Span::secs(10));
+            assert_eq!(clock.advance(Time(0) + Span::secs(10)), LogTime(last + 10_000));
         }
     }
 
     #[test]
-    fn c25_log_time_never_runs_backwards_and_only_an_empty_log_takes_the_wall_clock() {
+    fn c25_only_an_empty_log_takes_the_wall_clock() {
         let mut clock = LogClock::new(Time(5), LogTime(0), true, LogTime(77), Span::secs(1));
-        assert_eq!(clock.advance(Time(5), LogTime(1)), LogTime(77));
-        let mut before = LogTime(0);
-        for step in 0..1000 {
-            let value = clock.advance(Time(step * 1_000_000), LogTime(step % 7));
-            assert!(value >= before);
-            before = value;
-        }
-        let behind = LogClock::new(Time(0), LogTime(50), false, LogTime(9_999), Span::secs(1));
-        assert_eq!(behind.value_ns / NS_PER_MS, 50);
+        assert_eq!(clock.advance(Time(5)), LogTime(77));
     }
 
     /// Log time after so many milliseconds in which a round is confirmed every 100 ms, but for those in `silent`; entries wait for
@@ -367,24 +353,23 @@ mod tests {
         let patience = Span::secs(1);
         let mut clock = LogClock::new(Time(0), LogTime(0), false, LogTime(0), patience);
         for at in (100..=ms).step_by(100) {
-            let (now, wall) = (Time(0) + Span::millis(at), LogTime(at));
+            let now = Time(0) + Span::millis(at);
             if !silent.contains(&at) {
-                clock.confirm(now, wall, patience, stuck.contains(&at).then_some(Index(7)));
+                clock.confirm(now, patience, stuck.contains(&at).then_some(Index(7)));
             }
         }
-        clock.advance(Time(0) + Span::millis(ms), LogTime(ms)).0
+        clock.advance(Time(0) + Span::millis(ms)).0
     }
 
     #[test]
     fn c51_time_counts_only_while_a_majority_gets_on() {
         assert_eq!(passed(60_000, 0..0, 0..0), 60_000);
-        // All machines sleep, or nobody answers, for half a minute: an election timeout of it counts. Then log time, which is behind the
-        // wall clock, goes a tenth faster.
+        // All machines sleep, or nobody answers, for half a minute: an election timeout of it counts.
         let slept = passed(60_000, 10_000..40_000, 0..0);
-        assert!((30_000..=34_000).contains(&slept), "{slept}");
+        assert!((30_000..=31_100).contains(&slept), "{slept}");
         // Rounds are confirmed, and the disks hang.
         let stuck = passed(60_000, 0..0, 10_000..40_000);
-        assert!((30_000..=35_000).contains(&stuck), "{stuck}");
+        assert!((30_000..=32_100).contains(&stuck), "{stuck}");
     }
 
     #[cfg(debug_assertions)]
@@ -392,5 +377,6 @@ mod tests {
     fn sabotage_of_log_time_is_noticed() {
         use crate::sabotage::{must_fail, Bug};
         must_fail(c51_time_counts_only_while_a_majority_gets_on, Bug::LogTimeWithoutMajority);
+        must_fail(c25_log_time_runs_at_the_rate_of_real_time_whatever_the_wall_clock_says, Bug::LogTimeCatchesUp);
     }
 }

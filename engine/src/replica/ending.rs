@@ -7,7 +7,7 @@ use protocol::{EntryId, EntryKind, LogTime};
 use super::level::Raised;
 use super::{Phase, Replica};
 use crate::limits;
-use crate::raft::Proposal;
+use crate::raft::{Proposal, Raft};
 use crate::time::{Span, Time};
 
 /// Removals that the leader appends.
@@ -43,8 +43,10 @@ impl Replica {
         }
         // A few that end together go together.
         let removal = LogTime(end.0.saturating_add(limits::KEYS_ENDED_WAIT_MS));
-        let sign = LogTime(raft.last_log_time().0.saturating_add(limits::LOG_TIME_SILENCE_MS));
-        let due = removal.min(sign);
+        let last = raft.last_log_time().0;
+        let (least, most) = limits::LOG_TIME_SILENCE_MS.into_inner();
+        let silence = sabotage!(IdleTimeNotLogged, (end.0.saturating_sub(last) / 10).clamp(least, most), most);
+        let due = removal.min(LogTime(last.saturating_add(silence)));
         if log_time < due {
             self.ending.next = now + Span::millis(due.0 - log_time.0);
             return false;
@@ -54,6 +56,12 @@ impl Replica {
             self.ending.next = now + Span::millis(limits::KEYS_ENDED_WAIT_MS);
         }
         is_told
+    }
+
+    /// Leader: whether the last entry that logs the time has yet to reach this node's disk.
+    pub(super) fn is_logging_time(&self) -> bool {
+        let is_pending = |(raft, id): (&Raft, EntryId)| raft.is_leader() && id.index > raft.durable_index();
+        self.raft().zip(self.ending.last[0]).is_some_and(is_pending)
     }
 
     /// Leader: appends the entry. False: it cannot now.

@@ -266,7 +266,7 @@ impl Replica {
         self.formation.is_settled() && configuration.is_voter(id) && configuration.names(id, incarnation)
     }
 
-    /// The wall clock, once per batch. Only a cluster's first entry and the drift of log time look at it (C-25).
+    /// The wall clock, once per batch. Only a cluster's first entry takes it (C-25).
     pub fn set_wall_clock(&mut self, wall_clock: LogTime) {
         self.wall_clock = wall_clock;
         if let Phase::Member(raft) = &mut self.phase {

@@ -21,6 +21,15 @@ impl Replica {
     pub fn about_to_stop(&mut self, now: Time) {
         self.is_stopping = true;
         self.hand_over(now);
+        // Without a successor, too, the next leader continues from the last entry (C-51).
+        if !self.is_handing_over() && self.raft().is_some_and(Raft::is_leader) && self.store.next_end().is_some() {
+            self.tell_time(now);
+        }
+    }
+
+    /// Whether everything that [`Replica::about_to_stop`] began has ended.
+    pub fn may_stop(&self) -> bool {
+        !self.is_handing_over() && !self.is_logging_time()
     }
 
     /// Lets whoever suits best lead. Watch [`Replica::is_handing_over`].

@@ -16,7 +16,7 @@ use crate::oracle::violated;
 use crate::world::World;
 
 /// Log time may run ahead by a tenth of the time elapsed, and is in milliseconds.
-const LOG_TIME_SLACK_MS: u64 = 10;
+const LOG_TIME_SLACK_MS: i64 = 10;
 
 /// The largest entry of the simulated clients, batches included.
 const ENTRY_BYTES_MAX: usize = 32 * 1024;
@@ -35,8 +35,10 @@ pub struct Watch {
     leads: BTreeMap<u32, (u64, Time)>,
     /// Since when the log of a node has been writing what it writes.
     writes: BTreeMap<u32, Time>,
-    /// The first committed entry's log time, and the last one's.
-    log_time: Option<(LogTime, LogTime)>,
+    /// The log time of the last committed entry, and the least that log time has been ahead of true time, in milliseconds.
+    log_time: Option<(LogTime, i64)>,
+    /// When each uncommitted entry was created, by index and term.
+    created: std::collections::BTreeMap<(u64, u64), Span>,
     /// A millisecond, and the number of its first event.
     millisecond: (u64, u64),
 }
@@ -209,19 +211,28 @@ impl World {
         }
     }
 
-    /// C-25: log time never falls, and does not run faster than a tenth more than time.
+    /// Notes the true time at which new entries were created.
+    pub fn note_creation(&mut self, append: &raft::Append) {
+        let (now, commit) = (self.elapsed(), self.oracle.commit_index());
+        for entry in append.entries.iter().filter(|entry| entry.header.id.index.0 > commit) {
+            self.watch.created.entry((entry.header.id.index.0, entry.header.id.term.0)).or_insert(now);
+        }
+    }
+
+    /// C-25: log time never falls, and between any two entries it rises by no more than the true time on the fastest clock. Deadlines are log
+    /// times, so nothing expires early.
     pub fn check_log_time(&mut self, id: u32, from: u64, to: u64) {
         for index in from + 1..=to {
-            let time = self.oracle.committed(index).header.log_time;
-            let (first, last) = self.watch.log_time.unwrap_or((time, time));
-            let fastest = self.elapsed().as_millis() * (1_000_000 + self.profile.drift_ppm) / 1_000_000;
-            let most = fastest * 11 / 10 + LOG_TIME_SLACK_MS;
-            if time < last || time.0 - first.0 > most {
-                let text =
-                    format!("{time:?} at {index}, after {last:?}, {} ms after the start", self.elapsed().as_millis());
+            let header = self.oracle.committed(index).header;
+            let Some(created) = self.watch.created.remove(&(index, header.id.term.0)) else { continue };
+            let fastest = created.as_millis() * (1_000_000 + self.profile.drift_ppm) / 1_000_000;
+            let (time, lead) = (header.log_time, header.log_time.0.cast_signed() - fastest.cast_signed());
+            let (last, least_lead) = self.watch.log_time.unwrap_or((time, lead));
+            if time < last || lead > least_lead + LOG_TIME_SLACK_MS {
+                let text = format!("{time:?} at {index}, after {last:?}, has gained {} ms", lead - least_lead);
                 violated("C-25: log time goes with time", id, text);
             }
-            self.watch.log_time = Some((first, time));
+            self.watch.log_time = Some((time, lead.min(least_lead)));
         }
     }
 }

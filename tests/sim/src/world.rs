@@ -471,6 +471,7 @@ impl World {
             }
             if let Some(append) = effects.append.take() {
                 self.nodes[id as usize].damage.is_covered_once |= append.base.is_some();
+                self.note_creation(&append);
                 self.oracle.appended(id, &append);
                 self.append(id, append);
             }

@@ -174,7 +174,7 @@ impl Shared {
 /// How often who waits looks whether it still should.
 pub(crate) const LOOK: Duration = Duration::from_millis(100);
 
-/// The cluster's clock may run a tenth fast.
+/// Log time runs up to a tenth fast on older servers, and clocks differ in rate.
 fn relied_on(ttl: Duration) -> Duration {
     ttl * 9 / 10
 }

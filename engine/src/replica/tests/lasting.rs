@@ -155,25 +155,46 @@ fn c51_the_next_leader_goes_on_with_the_time_of_the_one_before() {
     rig.ask(0, Request::Lead { reply_to: reply_to(1), member: Some(NodeId(2)) });
     rig.pass(Span::ZERO);
     assert!(rig.leads(2));
-    // The clock of these nodes' machines stands still, so log time goes a tenth slower.
     let now = rig.replicas[2].raft().expect("formed").last_log_time();
-    assert!((45_000..=50_000).contains(&(now.0 - began.0)), "{now:?} after {began:?}");
+    assert_eq!(now.0 - began.0, 50_000);
     rig.wait(Span::secs(48));
     assert_eq!(rig.replicas[2].store().keys(), 1);
-    rig.wait(Span::secs(16));
+    rig.wait(Span::secs(3));
     assert_eq!(rig.replicas[2].store().keys(), 0);
 }
 
-/// Whoever leads after a crash knows the time but for a minute.
+/// The next leader continues from the last entry, so a crash prolongs a key by the time since that entry.
 #[test]
-fn c51_an_idle_leader_writes_down_the_time_once_a_minute() {
-    let mut rig = Rig::led(3);
+fn c51_an_idle_leader_logs_the_time_after_a_tenth_of_the_nearest_deadline() {
+    for (ttl_ms, silence_ms) in [(5_000, 1_000), (120_000, 12_000), (1_000_000, 60_000)] {
+        let mut rig = Rig::led(3);
+        rig.write_lasting(b"a", ttl_ms);
+        let written = rig.applied();
+        rig.wait(Span::millis(silence_ms - 50));
+        assert_eq!(rig.applied(), written, "a key of {ttl_ms} ms");
+        rig.wait(Span::millis(100));
+        assert_eq!(rig.applied(), written.next(), "a key of {ttl_ms} ms");
+    }
+}
+
+#[test]
+fn c51_a_leader_without_a_successor_logs_the_time_before_it_stops() {
+    let mut rig = Rig::led(1);
     rig.write_lasting(b"a", 1_000_000);
-    let written = rig.applied();
-    rig.wait(Span::secs(60));
-    assert_eq!(rig.applied(), written);
-    rig.wait(Span::secs(150));
-    assert_eq!(rig.applied().0, written.0 + 3);
+    let began = rig.replicas[0].raft().expect("formed").last_log_time();
+    rig.wait(Span::secs(50));
+    rig.replicas[0].about_to_stop(rig.now);
+    assert!(!rig.replicas[0].may_stop(), "the entry is not durable");
+    rig.settle();
+    assert!(rig.replicas[0].may_stop());
+    assert_eq!(rig.replicas[0].raft().expect("formed").last_log_time().0 - began.0, 50_000);
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn sabotage_of_the_logged_time_is_noticed() {
+    use crate::sabotage::{must_fail, Bug};
+    must_fail(c51_an_idle_leader_logs_the_time_after_a_tenth_of_the_nearest_deadline, Bug::IdleTimeNotLogged);
 }
 
 #[test]

@@ -373,7 +373,7 @@ fn c25_log_time_across_leaders_and_wall_clocks() {
         let now = net.clock(leader).0 / 1_000_000;
         if let Some((earlier, at)) = before.filter(|_| turn % 5 != 0) {
             let elapsed = now - at;
-            let range = elapsed * 9 / 10 - 1..=elapsed * 11 / 10 + 1;
+            let range = elapsed - 1..=elapsed + 1;
             assert!(range.contains(&(time - earlier)), "turn {turn}: {} in {elapsed} ms", time - earlier);
         }
         assert!(before.is_none_or(|(earlier, _)| time >= earlier && time < earlier + HOUR_MS / 2), "turn {turn}");
