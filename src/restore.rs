@@ -20,7 +20,7 @@ use log::warn;
 use protocol::format::{Format, Member};
 use protocol::{ClusterId, NodeId};
 
-pub use diverged::{mark as mark_diverged, mark_removed};
+pub use diverged::{mark as mark_diverged, mark_removed, mark_stale};
 
 /// Says that the directory's files are being written.
 const MARKER: &str = "RESTORING";
@@ -275,6 +275,11 @@ pub fn is_node_file(name: &Path) -> bool {
     begins_with(name, &NODE_FILES)
 }
 
+/// Whether this is a segment or a meta file: a running node must not lose one (C-76).
+pub fn is_log_or_meta(name: &Path) -> bool {
+    begins_with(name, &[LOG_FILES, "meta-"]) && name.extension().is_none()
+}
+
 fn begins_with(name: &Path, beginnings: &[&str]) -> bool {
     name.to_str().is_some_and(|name| beginnings.iter().any(|beginning| name.starts_with(beginning)))
 }
@@ -290,6 +295,13 @@ pub fn refuse_unfinished(disk: &Disk, dir: &Path) -> Result<(), String> {
             "the cluster has removed this node's disk ({} says how). To have the node back, start it with a new data directory \
              and --join, and admit it with `raftkv member add`",
             dir.join(diverged::REMOVED).display()
+        ));
+    }
+    if names.iter().any(|name| name == Path::new(diverged::STALE)) {
+        return Err(format!(
+            "this data directory is a copy, or was rolled back, and must not vote ({} says how that was found). Start the node with \
+             the original. If that is lost, remove this directory: `raftkv member replace` then admits the new one",
+            dir.join(diverged::STALE).display()
         ));
     }
     if !names.iter().any(|name| name == Path::new(MARKER)) {

@@ -107,7 +107,8 @@ pub struct Hello {
     pub node: NodeId,
     /// The life of the sender's disk; peers only.
     pub incarnation: Incarnation,
-    /// Peers only: the initial member list, while unformatted (C-17); empty otherwise.
+    /// Peers only. A node without a cluster sends its initial member list (C-17). A member sends itself; if it has dialled, it adds the member
+    /// that it means to reach, then all others, then the leader once more if it knows one (C-40).
     pub initial_members: Vec<Member>,
     /// Peers only.
     pub life: Life,

@@ -63,4 +63,5 @@ pub const VERSION_MIN: u16 = 1;
 pub const VERSION_MAX: u16 = 1;
 /// Optional features that this code knows. 1: TIMEOUT_NOW lets a member campaign (C-39). 2: members change (C-28 to C-36). 3: keys
 /// end by themselves, transactions, single-write sessions (C-44 to C-53). 4: read leases, users, commands of the Redis port.
-pub const FEATURE_LEVEL: u32 = 4;
+/// 5: nodes report accepted starts (C-38); nothing that is stored depends on it.
+pub const FEATURE_LEVEL: u32 = 5;

@@ -74,7 +74,7 @@ settings! {
     /// Wait until an existing cluster admits this node, and look for it at these members' addresses for peers [default: form a cluster of --peers]
     #[arg(long, env = "RAFTKV_JOIN", value_parser = reader::<Addresses>("join"), value_name = "HOST:PORT,...")]
     join: Addresses,
-    /// A member whose disk was not seen for so long is replaced by the one that the node has now; `never`: only by `member replace` [default: 5m]
+    /// A member's disk is replaced when its node has run with another one for so long; `never`: only by `member replace` [default: 5m]
     #[arg(long, env = "RAFTKV_REPLACE_LOST_DISK", value_parser = reader::<Patience>("replace-lost-disk"), value_name = "TIME")]
     replace_lost_disk: Patience,
     /// `hold`: store nothing that the version before an upgrade cannot read, and refuse what would need it; `auto`: use what all members know [default: auto]
@@ -113,7 +113,7 @@ settings! {
     /// Threads that serve clients [default: 1]
     #[arg(long, env = "RAFTKV_IO_THREADS", value_parser = reader::<u16>("io-threads"), value_name = "N")]
     io_threads: u16,
-    /// A silent leader is replaced after one to two of these [default: 1s]
+    /// A silent leader is replaced after 1 to 1.5 of these [default: 1s]
     #[arg(long, env = "RAFTKV_ELECTION_TIMEOUT", value_parser = reader::<Millis>("election-timeout"), value_name = "TIME")]
     election_timeout: Millis,
     /// Time between two signs of life of a leader [default: 100ms]

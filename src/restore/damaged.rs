@@ -90,8 +90,7 @@ pub fn mark(disk: &Disk, dir: &Path, former: Former, why: &str) -> Result<(), Wa
 }
 
 /// The node votes again: what was set aside is not needed any more.
-pub fn forget(dir: &Path) {
-    let disk = Disk::real();
+pub fn forget(disk: &Disk, dir: &Path) {
     let aside = dir.join(ASIDE);
     let forget = || -> io::Result<()> {
         // An operator may have taken it away.

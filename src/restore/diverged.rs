@@ -16,6 +16,8 @@ use super::{remove, RestoreError, RestoredNode};
 pub(super) const MARKER: &str = "DIVERGED";
 /// The same of a node that was removed.
 pub(super) const REMOVED: &str = "REMOVED";
+/// The same of a copy or a rollback (C-38).
+pub(super) const STALE: &str = "STALE";
 const SNAPSHOTS: &str = "snapshot-";
 /// What the operator does.
 const REMEDY: &str =
@@ -23,15 +25,15 @@ const REMEDY: &str =
                       `raftkv snapshot restore good.snap` and this node's settings, and start the node";
 
 /// The node stops because of what `why` says. Gives back what is to be said to the operator.
-pub fn mark(dir: &Path, why: &str) -> String {
-    if !write_mark(dir, MARKER, why) {
+pub fn mark(disk: &Disk, dir: &Path, why: &str) -> String {
+    if !write_mark(disk, dir, MARKER, why) {
         error!("the node must not be started before its state was replaced");
     }
     format!("{why}. {REMEDY}")
 }
 
-fn write_mark(dir: &Path, name: &str, why: &str) -> bool {
-    let (disk, path) = (Disk::real(), dir.join(name));
+fn write_mark(disk: &Disk, dir: &Path, name: &str, why: &str) -> bool {
+    let path = dir.join(name);
     let written = disk.create(&path).and_then(|file| file.write_at(0, why.as_bytes()).and_then(|()| file.sync()));
     let written = written.and_then(|()| disk.sync_dir(dir));
     if let Err(error) = &written {
@@ -51,8 +53,16 @@ pub(super) fn refusal(dir: &Path) -> String {
 }
 
 /// The cluster has removed this node's disk, as `why` says: no start goes on with it. Gives back what is to be said.
-pub fn mark_removed(dir: &Path, why: String) -> String {
-    write_mark(dir, REMOVED, &why);
+pub fn mark_removed(disk: &Disk, dir: &Path, why: String) -> String {
+    write_mark(disk, dir, REMOVED, &why);
+    why
+}
+
+/// The data directory is a copy or was rolled back, as `why` says. Gives that back.
+pub fn mark_stale(disk: &Disk, dir: &Path, why: String) -> String {
+    if !write_mark(disk, dir, STALE, &why) {
+        error!("the node must not be started with this data directory again");
+    }
     why
 }
 

@@ -8,6 +8,7 @@ use engine::space::Space;
 use engine::wal;
 use protocol::format::Format;
 
+use super::process::Process;
 use super::settings::Config;
 use super::StartError;
 use crate::restore;
@@ -16,6 +17,8 @@ use crate::system;
 
 /// The files of a node, read.
 pub(super) struct Opened {
+    /// Anchored at the data directory (C-76).
+    pub(super) disk: Disk,
     pub(super) storage: Storage,
     pub(super) space: Space,
     /// What a restored node forms; none once it belongs to a cluster (C-42).
@@ -27,7 +30,11 @@ pub(super) struct Opened {
 /// Reads everything. What cannot be believed is refused in words (78).
 pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
     let refused = |text| StartError { exit_code: exit::REFUSED, text };
-    let (disk, dir) = (Disk::real(), &config.data);
+    let dir = &config.data;
+    let disk = Disk::anchored(dir, restore::is_log_or_meta).map_err(|failed| {
+        let error = wal::WalError::from(failed);
+        StartError { exit_code: error.exit_code(), text: error.to_string() }
+    })?;
     restore::refuse_unfinished(&disk, dir).map_err(refused)?;
     let mut options = wal::Options::new(config.id, system::random().map_err(super::cannot_start)?);
     options.segment_bytes = config.segment_bytes;
@@ -49,7 +56,7 @@ pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
     let storage = opened?;
     let beginning = storage.beginning.as_ref();
     let formation = beginning.map(|beginning| restore::formation(dir, &config.members, beginning));
-    Ok(Opened { formation: formation.transpose().map_err(refused)?, storage, space, former })
+    Ok(Opened { formation: formation.transpose().map_err(refused)?, disk, storage, space, former })
 }
 
 /// The disk has lost what it acknowledged. Other nodes have it; a node that has no others keeps what there is.
@@ -65,11 +72,10 @@ fn start_anew(disk: &Disk, config: &Config, why: &StorageError) -> Result<Former
         .map_err(|error| refused(&format!("It cannot be set aside: {error}")))
 }
 
-/// The leader misses entries that this start took for a torn tail: they were synced, and then damaged (C-34). Only a start can set
-/// data aside, so the process starts again. Returns if that fails, with how to end.
-pub(super) fn restart_as_damaged(config: &Config, former: Former) -> Stop {
-    let why = "the end of the log is damaged: it lacks entries that this node has acknowledged";
-    let (exit_code, text) = match damaged::mark(&Disk::real(), &config.data, former, why) {
+/// The node is to go on with a new disk, because of `why` (C-33, C-34). Only a start can set data aside, so the process starts again. Returns
+/// if that fails, with how to end.
+pub(super) fn restart_with_new_disk(process: &Process, former: Former, why: &str) -> Stop {
+    let (exit_code, text) = match damaged::mark(&process.disk, &process.config.data, former, why) {
         Err(error) => (exit::REFUSED, format!("{why}. It cannot be set aside: {error}")),
         Ok(()) => {
             crate::logging::flush(std::time::Duration::from_secs(1));

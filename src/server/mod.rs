@@ -115,7 +115,7 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     #[cfg(debug_assertions)]
     arm_sabotage();
     touch_memory_ahead();
-    let boot::Opened { storage, space, formation, former } = boot::open(&config)?;
+    let boot::Opened { disk, storage, space, formation, former } = boot::open(&config)?;
     let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, .. } = storage;
     let for_clients = listen_clients(&config)?;
     let for_peers = listen(Port::Peers, &config.listen_peer)?;
@@ -137,7 +137,7 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let snapshot_reader = store.reader();
     let settings = config.of_replica(incarnation, &starts, formation, former, system::random).map_err(cannot_start)?;
     let replica = Replica::new(now, settings, recovered, store);
-    let process = Arc::new(Process::new(config, build(hooks.commit), now, replica.published(), files));
+    let process = Arc::new(Process::new(config, disk, build(hooks.commit), now, replica.published(), files));
     let snapshot_options = SnapshotOptions {
         taker: Taker { node: process.config.id, incarnation },
         bytes_per_second: process.config.snapshot_bytes_per_second,

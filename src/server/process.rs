@@ -3,6 +3,7 @@
 use std::io::Write as _;
 use std::sync::Arc;
 
+use engine::disk::Disk;
 use engine::kv::Users;
 use engine::limits;
 use engine::metrics::{Metrics, Recorder};
@@ -34,6 +35,8 @@ pub(super) const BARRED: &str =
 pub(super) struct Process {
     /// As the process was started.
     pub(super) config: Config,
+    /// Anchored at the data directory (C-76).
+    pub(super) disk: Disk,
     /// The version, commit and formats of this program.
     pub(super) build: Build,
     /// What SIGHUP changes.
@@ -58,7 +61,14 @@ pub(super) struct Process {
 
 impl Process {
     /// `files`: how many it may open.
-    pub(super) fn new(config: Config, build: Build, started: Time, published: Arc<Published>, files: usize) -> Process {
+    pub(super) fn new(
+        config: Config,
+        disk: Disk,
+        build: Build,
+        started: Time,
+        published: Arc<Published>,
+        files: usize,
+    ) -> Process {
         // Clients must not take the files that the log and the peers need.
         let for_tls = if config.tls.is_some() { limits::tls::OPEN_FILES_KEPT } else { 0 };
         let kept = limits::OPEN_FILES_KEPT + for_tls + 2 * usize::from(config.io_threads);
@@ -76,6 +86,7 @@ impl Process {
             hosts: Hosts::bounded(config.clients_per_address),
             clients_max: files.saturating_sub(kept).max(1),
             config,
+            disk,
             build,
         }
     }

@@ -364,20 +364,10 @@ impl RaftLoop {
     fn dispatch(&mut self, now: Time, effects: &mut Effects, seen: &mut Seen) -> bool {
         for _ in 0..limits::EFFECT_ROUNDS_MAX {
             self.replica.effects(now, effects);
-            if let Some(mut stop) = effects.stop.take() {
-                let data = &self.process.config.data;
-                stop.text = match stop.mark {
-                    Some(Mark::Diverged) => restore::mark_diverged(data, &stop.text),
-                    Some(Mark::Removed) => restore::mark_removed(data, stop.text),
-                    Some(Mark::ShortLog) if self.is_torn => {
-                        let own = self.replica.hello();
-                        let former = restore::damaged::Former { cluster: own.cluster, incarnation: own.incarnation };
-                        end(&super::boot::restart_as_damaged(&self.process.config, former))
-                    }
-                    Some(Mark::ShortLog) | None => stop.text,
-                };
-                end(&stop);
+            if let Some(stop) = effects.stop.take() {
+                self.stop(stop);
             }
+            effects.notices.drain(..).for_each(|notice| info!("{notice}"));
             effects.warnings.drain(..).for_each(|warning| self.peers.complain(now, warning));
             seen.look_at_append(effects);
             self.append(effects);
@@ -413,6 +403,27 @@ impl RaftLoop {
             }
         }
         true
+    }
+
+    /// Marks the data directory and ends the process, or restarts it with a new disk.
+    fn stop(&self, Stop { exit_code, text, mark }: Stop) -> ! {
+        let (disk, data) = (&self.process.disk, &self.process.config.data);
+        let renew = |why: &str| -> ! {
+            let own = self.replica.hello();
+            let former = restore::damaged::Former { cluster: own.cluster, incarnation: own.incarnation };
+            end(&super::boot::restart_with_new_disk(&self.process, former, why))
+        };
+        let text = match mark {
+            Some(Mark::Diverged) => restore::mark_diverged(disk, data, &text),
+            Some(Mark::Removed) => restore::mark_removed(disk, data, text),
+            Some(Mark::Replaced) => renew(&text),
+            Some(Mark::ShortLog) if self.is_torn => {
+                renew("the end of the log is damaged: it lacks entries that this node has acknowledged")
+            }
+            Some(Mark::ShortLog | Mark::Stale) => restore::mark_stale(disk, data, text),
+            None => text,
+        };
+        end(&Stop { exit_code, text, mark })
     }
 
     /// The append goes to the wal before anything else is done, so that its sync runs beside the rest.
@@ -476,8 +487,8 @@ fn begin_to_follow(
     }
 }
 
-/// An impossible state: say it and end the process.
-fn end(stop: &Stop) -> ! {
+/// Says why, and ends the process.
+pub(super) fn end(stop: &Stop) -> ! {
     error!("stopping: {}", stop.text);
     logging::say(format_args!("{}", stop.text));
     logging::end_process(stop.exit_code)

@@ -120,37 +120,6 @@ fn c34_a_damaged_disk_heals_by_itself() {
     ledger.check(&cluster);
 }
 
-/// A copy of a data directory, as a backup of the machine has it, must not vote in place of the original.
-#[test]
-fn c38_a_copied_disk_is_refused_while_and_after_the_original_runs() {
-    let mut cluster = Cluster::start("copied", 3);
-    let load = Load::paced(&cluster, "k", 4);
-    load.wait_for_more(200, LONG);
-    let node = (cluster.wait_for_leader() + 1) % 3;
-    cluster.kill(node);
-    let (data, copy) = (cluster.data(node), cluster.dir.join("copy"));
-    copy_files(&data, &copy);
-    cluster.start_node(node);
-    load.wait_for_more(200, LONG);
-    cluster.wait_caught_up();
-
-    // The copy, in place of the original.
-    cluster.kill(node);
-    std::fs::rename(&data, cluster.dir.join("original")).expect("it is there");
-    std::fs::rename(&copy, &data).expect("it is there");
-    cluster.start_node(node);
-    wait_for(LONG, "the others say that it is a copy", || {
-        let notes: Vec<String> = cluster.status().iter().map(Value::to_string).collect();
-        notes.iter().any(|notes| notes.contains("is a copy, or was restored from a backup")).then_some(())
-    });
-    cluster.kill(node);
-    std::fs::remove_dir_all(&data).expect("it is there");
-    std::fs::rename(cluster.dir.join("original"), &data).expect("it is there");
-    cluster.start_node(node);
-    let ledger = load.finish();
-    ledger.check(&cluster);
-}
-
 /// Wherever a disk of a follower is damaged, its node is whole again without an operator. `RAFTKV_DAMAGES` says how often;
 /// two of seven damages cut a file off, the others flip a bit.
 #[test]
@@ -317,14 +286,4 @@ fn holds(cluster: &Cluster, acknowledged: &BTreeMap<String, String>) -> bool {
     assert!(export.status.success(), "{}", String::from_utf8_lossy(&export.stderr));
     let state = parse_export(&export.stdout);
     acknowledged.iter().all(|(key, value)| state.get(key) == Some(value))
-}
-
-fn copy_files(from: &Path, to: &Path) {
-    std::fs::create_dir(to).expect("it is new");
-    for file in std::fs::read_dir(from).expect("it is there") {
-        let file = file.expect("it can be listed").path();
-        if file.is_file() {
-            std::fs::copy(&file, to.join(file.file_name().expect("a file"))).expect("there is space");
-        }
-    }
 }

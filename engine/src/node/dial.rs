@@ -48,6 +48,11 @@ impl Dial {
         }
     }
 
+    /// Whether the attempt under way goes to the first address.
+    pub fn is_at_first_address(&self) -> bool {
+        self.next == 0
+    }
+
     /// When the next attempt is due.
     pub fn due(&self) -> Time {
         self.due

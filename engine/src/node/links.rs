@@ -9,18 +9,21 @@
 //! Of two nodes that have no connection the one with the higher id dials at once, the other one a second later: it may be the only
 //! one that knows of the other. If their attempts cross, that of the higher id counts.
 
+mod originals;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
-use protocol::format::{Hello, HelloReply, Member, Purpose, Refusal, Start};
+use protocol::format::{Hello, HelloReply, Member, Purpose, Refusal};
 use protocol::reply::Reason;
-use protocol::{ClusterId, NodeId};
+use protocol::NodeId;
 
 use super::dial::{Attempt, Dial};
-use super::greeting::{check_answer, greet_node, refused_as};
+use super::greeting::{check_answer, greet_node};
 use crate::limits;
-use crate::replica::{self, Input, Replica};
+use crate::replica::{Input, Replica};
 use crate::time::{Span, Time};
+use originals::{Claim, Probed};
 
 /// All connections of a node with others, by `K`.
 #[derive(Debug)]
@@ -34,19 +37,8 @@ pub struct Links<K> {
     members: Vec<Member>,
     /// As this node's settings name them, which may know better where they are.
     configured: Vec<Member>,
-    /// Processes that have called while another one with the same disk was connected (C-38).
-    twins: Vec<Twin>,
-}
-
-/// A process, and since when it has called.
-#[derive(Debug)]
-struct Twin {
-    node: NodeId,
-    /// Its start's.
-    number: u64,
-    since: Time,
-    /// Both run: this one has a copy.
-    is_copy: bool,
+    /// Processes that were checked against their member's recorded address, or wait for that (C-77).
+    claims: Vec<Claim>,
 }
 
 /// Whom this node connects with.
@@ -59,6 +51,8 @@ pub enum Target {
     /// The same node, where it says that it is: the cluster knows another address of it, and takes this one only once somebody has
     /// reached it there (C-37).
     Check(NodeId),
+    /// Whichever process answers at this member's recorded address: that one has the original disk (C-77).
+    Original(NodeId),
 }
 
 impl fmt::Display for Target {
@@ -67,6 +61,7 @@ impl fmt::Display for Target {
             Target::Node(node) => write!(f, "node {node}"),
             Target::Join(number) => write!(f, "address {} of --join", number + 1),
             Target::Check(node) => write!(f, "node {node} at its new address"),
+            Target::Original(node) => write!(f, "node {node} at its recorded address"),
         }
     }
 }
@@ -80,6 +75,8 @@ struct Route<K> {
     connection: Option<K>,
     /// The node has refused this one lately: it may do so again before a connection counts.
     is_doubted: bool,
+    /// When the last attempt began.
+    called: Time,
 }
 
 #[derive(Debug)]
@@ -146,7 +143,7 @@ impl<K: Copy + Ord> Links<K> {
     /// A node without connections. `configured`: the members of its settings; `join`: addresses at which it looks for a cluster.
     pub fn new(own: NodeId, configured: Vec<Member>, join: &[String], seed: u64) -> Self {
         let (connections, routes, members) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let mut links = Self { own, seed, connections, routes, members, configured, twins: Vec::new() };
+        let mut links = Self { own, seed, connections, routes, members, configured, claims: Vec::new() };
         for (target, address) in (0..).map(Target::Join).zip(join) {
             links.add_route(target, address, Time(0));
         }
@@ -174,6 +171,7 @@ impl<K: Copy + Ord> Links<K> {
     pub fn call(&mut self, now: Time) -> Option<Call> {
         let has_cluster = self.has_cluster();
         let route = self.routes.iter_mut().find(|route| route.wants_call(has_cluster) && route.dial.is_due(now))?;
+        route.called = now;
         Some(Call { target: route.target, attempt: route.dial.start() })
     }
 
@@ -181,6 +179,10 @@ impl<K: Copy + Ord> Links<K> {
     pub fn dial_failed(&mut self, now: Time, target: Target) {
         if let Some(route) = self.route(target) {
             route.dial.failed(now);
+            let is_refused = now.since(route.called) < Span::millis(limits::PEER_PROBE_REFUSED_MS);
+            if let Target::Original(node) = target {
+                self.judge_claims(now, node, if is_refused { Probed::Vacant } else { Probed::Silent });
+            }
         }
     }
 
@@ -199,15 +201,12 @@ impl<K: Copy + Ord> Links<K> {
         let connection = self.connections.get_mut(&key)?;
         let Stage::Connecting(target) = connection.stage else { return None };
         connection.stage = Stage::Asked(target);
-        // Asks without taking the place of the connection that counts.
-        let is_check = matches!(target, Target::Check(_));
-        let purpose = if is_check { Purpose::Snapshot } else { Purpose::Peer };
-        let mut hello = Hello { purpose, ..replica.hello() };
-        if let (Target::Node(node), true) = (target, hello.cluster != ClusterId(0)) {
-            // Whom it means: a node that was lost and stands alone learns that it is missed (C-40).
-            hello.initial_members.extend(self.members.iter().find(|member| member.id == node).cloned());
-        }
-        Some(hello)
+        Some(match target {
+            Target::Node(node) => replica.hello_to(node),
+            Target::Join(_) => replica.hello(),
+            // Asks without taking the place of the connection that counts.
+            Target::Check(_) | Target::Original(_) => Hello { purpose: Purpose::Snapshot, ..replica.hello() },
+        })
     }
 
     /// How far the connection is.
@@ -224,12 +223,13 @@ impl<K: Copy + Ord> Links<K> {
     pub fn all(&self) -> impl Iterator<Item = (NodeId, Option<K>)> + Clone + '_ {
         self.routes.iter().filter_map(|route| match route.target {
             Target::Node(node) => Some((node, route.connection)),
-            Target::Join(_) | Target::Check(_) => None,
+            Target::Join(_) | Target::Check(_) | Target::Original(_) => None,
         })
     }
 
     /// The HELLO of a node that has connected.
     pub fn hello(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> Answered<K> {
+        replica.called(now, &hello);
         let greeted = self.refuse_copy(&hello).and_then(|()| greet_node(&hello, replica));
         let Some(connection) = self.connections.get_mut(&key) else { return (None, Verdict::Wait) };
         let answer = match greeted {
@@ -247,7 +247,7 @@ impl<K: Copy + Ord> Links<K> {
             self.connections.remove(&key);
             return (Some(answer), Verdict::Snapshot(hello.node));
         }
-        if let Some(why) = self.is_surplus(now, key, &hello, replica) {
+        if let Some(why) = self.is_unproven(now, &hello, false).or_else(|| self.is_surplus(now, key, &hello, replica)) {
             self.connections.get_mut(&key).expect("seen above").stage = Stage::Closing;
             return (Some(HelloReply::Refused(Refusal::new(Reason::None, why))), Verdict::Close);
         }
@@ -264,8 +264,10 @@ impl<K: Copy + Ord> Links<K> {
     /// The answer to this node's own HELLO.
     pub fn answer(&mut self, now: Time, key: K, answer: HelloReply, replica: &mut Replica) -> Answered<K> {
         let Some(Stage::Asked(asked)) = self.stage(key) else { return (None, Verdict::Wait) };
-        if let Target::Check(node) = asked {
-            return (None, self.checked(now, node, &answer, replica));
+        match asked {
+            Target::Check(node) => return (None, self.checked(now, node, &answer, replica)),
+            Target::Original(node) => return (None, self.probed(now, key, node, &answer, replica)),
+            Target::Node(_) | Target::Join(_) => {}
         }
         let hello = match answer {
             HelloReply::Accepted(hello) => hello,
@@ -280,6 +282,10 @@ impl<K: Copy + Ord> Links<K> {
             }
             replica.step(now, Input::Refused { hello, text: refusal.text.clone() });
             return (Some(HelloReply::Refused(refusal)), Verdict::Close);
+        }
+        let is_recorded_address = self.route(asked).is_some_and(|route| route.dial.is_at_first_address());
+        if let Some(why) = self.is_unproven(now, &hello, is_recorded_address && asked == Target::Node(hello.node)) {
+            return (None, Verdict::Drop(why));
         }
         if self.is_surplus(now, key, &hello, replica).is_some() {
             return (None, Verdict::Drop("another connection counts"));
@@ -352,7 +358,6 @@ impl<K: Copy + Ord> Links<K> {
                 if let Some(route) = self.route(Target::Node(node)).filter(|route| route.connection == Some(key)) {
                     route.connection = None;
                     route.dial.lost(now);
-                    self.twins.retain(|twin| twin.node != node || twin.is_copy);
                     self.forget_strangers();
                     replica.step(now, Input::Disconnected(node));
                 }
@@ -432,7 +437,7 @@ impl<K: Copy + Ord> Links<K> {
     }
 
     /// Why the node's other connection counts and not this one, if so.
-    fn is_surplus(&mut self, now: Time, key: K, hello: &Hello, replica: &Replica) -> Option<&'static str> {
+    fn is_surplus(&self, now: Time, key: K, hello: &Hello, replica: &Replica) -> Option<&'static str> {
         let old = self.of(hello.node).and_then(|key| self.connections.get(&key))?;
         let new = self.connections.get(&key)?;
         let known = old.hello.as_ref()?;
@@ -442,38 +447,9 @@ impl<K: Copy + Ord> Links<K> {
             let is_stray = is_member(known) && !is_member(hello);
             return sabotage!(StrayTakesPlace, is_stray, false).then_some("another disk of this node is connected");
         }
-        if let (Some(theirs), Some(Start { number, .. })) = (known.life.now(), hello.life.now()) {
-            if theirs.number != number {
-                self.note_twin(now, hello.node, number);
-                // That of a process that has ended is closed before the next one calls; of a machine that was lost, soon.
-                return Some("another process with this disk is connected: this one is taken when that has ended");
-            }
-        }
         let of_higher = |connection: &Connection| connection.is_dialled == (self.own > hello.node);
         let have_crossed = now.since(old.at) < Span::millis(limits::PEER_CROSSING_MS);
         (have_crossed && of_higher(old) && !of_higher(new)).then_some("the attempts to connect have crossed")
-    }
-
-    fn note_twin(&mut self, now: Time, node: NodeId, number: u64) {
-        match self.twins.iter_mut().find(|twin| twin.number == number) {
-            Some(twin) => twin.is_copy |= now.since(twin.since) >= Span::millis(limits::PEER_TWIN_MS),
-            None => {
-                if self.twins.len() == limits::PEER_STRANGERS_MAX {
-                    self.twins.remove(0);
-                }
-                self.twins.push(Twin { node, number, since: now, is_copy: false });
-            }
-        }
-    }
-
-    /// A copy stays out once it is known, also when the original is gone for a moment.
-    fn refuse_copy(&self, hello: &Hello) -> Result<(), Refusal> {
-        let is_copy = self.twins.iter().any(|twin| twin.is_copy && hello.life.numbers.contains(&twin.number));
-        if is_copy {
-            Err(refused_as(&replica::Refusal::Outrun(hello.node)))
-        } else {
-            Ok(())
-        }
     }
 
     fn add(&mut self, now: Time, key: K, stage: Stage, is_dialled: bool) {
@@ -485,10 +461,10 @@ impl<K: Copy + Ord> Links<K> {
         let (number, yields) = match target {
             Target::Node(node) => (u64::from(node.0), node > self.own),
             Target::Join(number) => (u64::MAX - u64::from(number), false),
-            Target::Check(node) => (u64::from(node.0) << 32, false),
+            Target::Check(node) | Target::Original(node) => (u64::from(node.0) << 32, false),
         };
         let dial = Dial::new(now, address.to_owned(), yields, self.seed ^ number);
-        self.routes.push(Route { target, dial, connection: None, is_doubted: false });
+        self.routes.push(Route { target, dial, connection: None, is_doubted: false, called: now });
         self.routes.sort_by_key(|route| route.target);
     }
 
@@ -507,6 +483,7 @@ impl<K: Copy + Ord> Links<K> {
             Target::Node(node) => members.iter().any(|member| member.id == node) || route.connection.is_some(),
             Target::Join(_) => true,
             Target::Check(node) => is_connected(node),
+            Target::Original(node) => members.iter().any(|member| member.id == node),
         };
         let stay: Vec<bool> = routes.iter().map(stays).collect();
         let mut stay = stay.into_iter();

@@ -298,7 +298,10 @@ impl Raft {
     pub(super) fn connected(&mut self, now: Time, peer: NodeId) {
         self.links.insert(peer);
         if let Role::Leader(leader) = &mut self.role {
-            leader.progress(peer).map(Progress::link_changed);
+            if let Some(progress) = leader.progress(peer) {
+                progress.is_rolled_back = false;
+                progress.link_changed();
+            }
         }
         self.boot_early(now);
     }

@@ -195,6 +195,14 @@ impl Raft {
         Ok(id)
     }
 
+    /// Whether this node is due to vote, and its vote is not known to be committed (C-32).
+    pub fn awaits_vote(&self) -> bool {
+        let (id, incarnation) = (self.settings.id, self.settings.incarnation);
+        let committed = self.committed_configuration();
+        let learner = committed.learners.iter().find(|learner| learner.member.id == id);
+        !committed.names(id, incarnation) || learner.is_some_and(|learner| learner.is_to_vote || self.is_voter())
+    }
+
     /// The node has a vote, as far as it knows.
     pub(super) fn is_voter(&self) -> bool {
         self.configuration().is_voter(self.settings.id)

@@ -21,6 +21,7 @@ pub mod quorum;
 mod random;
 mod ready;
 mod replication;
+mod rollbacks;
 mod room;
 mod rounds;
 mod snapshot;
@@ -178,6 +179,10 @@ pub struct Leader {
     /// Somebody else is to lead.
     transfer: Option<Transfer>,
     pace: Pace,
+    /// The voters that elected it.
+    electors: Vec<NodeId>,
+    /// A follower that holds more of this term than this leader does (C-78).
+    outrun_by: Option<NodeId>,
 }
 
 impl Campaign {
@@ -222,6 +227,8 @@ impl Leader {
             comparison: None,
             transfer: None,
             pace: Pace::default(),
+            electors: raft.electors(),
+            outrun_by: None,
         }
     }
 
@@ -555,7 +562,7 @@ impl Raft {
         }
         match message {
             Message::PreVote { .. } | Message::Format(_) | Message::Watched => {}
-            Message::Forward { .. } | Message::ForwardReply { .. } => {}
+            Message::Forward { .. } | Message::ForwardReply { .. } | Message::AcceptedStart { .. } => {}
             Message::TimeoutNow => self.told_to_lead(from),
             Message::PreVoteReply { granted } => self.pre_vote_answered(now, from, term, granted),
             Message::RequestVote { last, transfer } => self.asked_for_vote(now, from, last, transfer),

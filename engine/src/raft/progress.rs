@@ -17,6 +17,10 @@ pub(super) struct Progress {
     pub(super) votes: bool,
     /// The highest entry known to be durable there and equal to the leader's.
     pub(super) matched: Index,
+    /// The leader's round when `matched` last rose.
+    pub(super) matched_in: Round,
+    /// It has lost entries up to `matched` (C-78).
+    pub(super) is_rolled_back: bool,
     /// The next entry to send.
     pub(super) next: Index,
     pub(super) state: State,
@@ -119,6 +123,8 @@ impl Progress {
             incarnation,
             votes: true,
             matched: Index(0),
+            matched_in: Round(0),
+            is_rolled_back: false,
             next: last.next(),
             state: State::Probe { outstanding: None, sent_to: last },
             echoed: Round(0),

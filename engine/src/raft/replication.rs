@@ -29,7 +29,11 @@ impl Raft {
         let id = EntryId { term, index: self.log.last().index.next() };
         let mut header = EntryHeader {
             id,
-            log_time: sabotage!(LogTimeFromWallClock, leader.clock.advance(now).max(self.log.end().log_time), self.wall_clock),
+            log_time: sabotage!(
+                LogTimeFromWallClock,
+                leader.clock.advance(now).max(self.log.end().log_time),
+                self.wall_clock
+            ),
             session: proposal.session,
             sequence: proposal.sequence,
             user: proposal.user,
@@ -263,7 +267,10 @@ impl Raft {
         let (round, promised_until) = (leader.round, leader.lease.reliable_until(&reply, span));
         let Some(progress) = leader.progress(from) else { return };
         if reply.round > round || reply.matched > last.index {
-            // It claims what was never sent: no honest follower does.
+            // It claims what this process has never sent.
+            if sabotage!(RollbackIgnored, reply.matched > last.index, false) {
+                leader.outrun_by = Some(from);
+            }
             return;
         }
         progress.heard = now;
@@ -272,7 +279,11 @@ impl Raft {
         }
         progress.echoed = progress.echoed.max(reply.round);
         progress.promised_until = progress.promised_until.max(promised_until);
+        progress.is_rolled_back |= progress.is_rollback(&reply);
         let news = progress.acknowledge(now, reply.matched, base);
+        if news {
+            progress.matched_in = round;
+        }
         if let Some(RejectHint { rejected, hint }) = reply.reject {
             let current = match &progress.state {
                 State::Probe { outstanding, .. } => outstanding.is_some() && rejected == progress.next.previous(),

@@ -37,7 +37,7 @@ pub struct Settings {
     pub life: Life,
     /// The newest start of each other member, as far as this disk knows (C-38).
     pub seen: Vec<Seen>,
-    /// A voter's disk counts as lost when it was not seen for so long and the node has another one (C-33); none: only when an
+    /// A voter's disk counts as lost when its node has been here with another one for so long (C-33); none: only when an
     /// operator says so.
     pub replace_lost_after: Option<Span>,
     /// Random, new for every process: marks its views, so that a restarted node knows none of them (C-21).
@@ -395,6 +395,8 @@ pub struct Effects {
     pub disconnect: Vec<NodeId>,
     /// For the text log: things an operator should know, each said once.
     pub warnings: Vec<String>,
+    /// For the server log: changes that the cluster makes by itself.
+    pub notices: Vec<String>,
     /// An impossible state: say it and end the process.
     pub stop: Option<Stop>,
     /// There is more to do without further input: call again after handing these on.
@@ -419,7 +421,11 @@ pub enum Mark {
     Diverged,
     /// The cluster has removed this disk (C-35).
     Removed,
-    /// Its log lacks what it has acknowledged. If this start has cut a torn tail off, that was damage (C-34).
+    /// The cluster has replaced this disk: the node goes on with a new one (C-33).
+    Replaced,
+    /// It is a copy, or was rolled back (C-38).
+    Stale,
+    /// Its log lacks what it has acknowledged. If this start has cut a torn tail off, that was damage (C-34); otherwise it is stale.
     ShortLog,
 }
 
@@ -596,6 +602,7 @@ impl Effects {
         self.members = None;
         self.disconnect.clear();
         self.warnings.clear();
+        self.notices.clear();
         self.stop = None;
         self.more = false;
     }

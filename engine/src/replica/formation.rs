@@ -5,19 +5,23 @@
 //! to have it. HELLO says "formatted" as soon as a Format is *being* stored: a node that is about to belong to one cluster
 //! must not be counted into another.
 
+mod rivals;
+mod starts;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::configuration::{Configuration, MEMBERS_LEVEL};
 use protocol::format::{Format, Hello, Member, Purpose};
-use protocol::message::{Envelope, Message};
+use protocol::message::{Envelope, Message, ACCEPTED_START_LEVEL};
 use protocol::{ClusterId, Incarnation, NodeId, Term};
 
-use super::effects::{Seen, Settings};
+use super::effects::Settings;
 use super::lives::Lives;
 use super::refusal::Refusal;
 use crate::limits::{ADDRESS_BYTES_MAX, FORMAT_RESEND_MS, MEMBERS_MAX, WAITING_KEPT_MS};
 use crate::time::{Span, Time};
+use rivals::Rivals;
 
 /// This node's part in the formation, and what it knows of its peers' part.
 #[derive(Debug)]
@@ -44,6 +48,7 @@ pub(super) struct Formation {
     turned_away: BTreeMap<Option<NodeId>, String>,
     /// Another cluster counts with a former disk of this node, which has formed one of its own meanwhile (C-40).
     shadowed_by: Option<String>,
+    rivals: Rivals,
     /// Members that were reached at other addresses than the cluster knows.
     moved: Vec<Member>,
     /// Who was refused and may be admitted, the last one last.
@@ -59,6 +64,8 @@ pub struct Waiting {
     pub has_data: bool,
     /// The disk that the node had before, if it says that this one is no more (C-34).
     pub(super) former: Incarnation,
+    /// When it appeared.
+    pub(super) since: Time,
     /// When it was last refused.
     pub(super) seen: Time,
 }
@@ -86,6 +93,9 @@ struct Connection {
     cluster: ClusterId,
     /// When it is due to be given the Format (again).
     gift_due: Time,
+    /// This node's start was reported over it, and the peer's was recorded if this node led (C-38).
+    is_start_reported: bool,
+    is_start_accepted: bool,
 }
 
 /// What a peer's message is to this node.
@@ -118,6 +128,7 @@ impl Formation {
             refusals: BTreeMap::new(),
             turned_away: BTreeMap::new(),
             shadowed_by: None,
+            rivals: Rivals::default(),
             moved: Vec::new(),
             waiting: Vec::new(),
         };
@@ -130,6 +141,7 @@ impl Formation {
     /// From now on this node belongs to a cluster.
     fn decide(&mut self, stage: Formed) {
         self.stage = stage;
+        self.rivals = Rivals::default();
         let first = Arc::new(self.format().map(Configuration::of).unwrap_or_default());
         self.set_configuration(&first, &first);
     }
@@ -143,7 +155,10 @@ impl Formation {
         (self.configuration, self.committed) = (configuration.clone(), committed.clone());
         self.members = configuration.members().cloned().collect();
         self.members.sort();
-        self.links.values().for_each(|link| self.lives.note(&link.hello, configuration));
+        // A disk's start is recorded only once it is a member.
+        for link in self.links.values_mut() {
+            (link.is_start_reported, link.is_start_accepted) = (false, false);
+        }
         self.waiting.retain(|waiting| !configuration.names(waiting.member.id, waiting.member.incarnation));
         self.note_connected_strangers();
         self.moved.retain(|moved| self.members.iter().any(|known| is_elsewhere(known, moved)));
@@ -242,22 +257,12 @@ impl Formation {
         }
     }
 
-    /// A member's disk was here before, with another process.
-    pub(super) fn is_another_start(&self, hello: &Hello) -> bool {
-        self.lives.is_another_start(hello)
-    }
-
-    /// The newest start of each other member, if one is new.
-    pub(super) fn take_seen(&mut self) -> Option<Vec<Seen>> {
-        self.lives.take_news()
-    }
-
     pub(super) fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
         if hello.node == self.id {
             return Err(Refusal::OwnNumber(hello.node));
         }
-        if self.lives.is_outrun(hello) {
-            return Err(Refusal::Outrun(hello.node));
+        if self.lives.missing_start(hello).is_some() {
+            return Err(Refusal::MissingStart(hello.node));
         }
         match self.format() {
             Some(format) => self.admit_to_cluster(format, hello),
@@ -277,7 +282,12 @@ impl Formation {
             theirs if theirs != format.cluster => {
                 return Err(Refusal::OtherCluster { node, theirs, own: self.id, ours: format.cluster });
             }
-            _ if is_removed => return Err(Refusal::Removed(node)),
+            _ if is_removed => {
+                let successor = member.filter(|_| !is_member && hello.feature_level >= ACCEPTED_START_LEVEL);
+                return Err(
+                    successor.map_or(Refusal::Removed(node), |by| Refusal::Replaced { node, by: by.incarnation })
+                );
+            }
             _ if hello.feature_level < self.configuration.level => return Err(Refusal::OldVersion(node)),
             _ if hello.feature_level >= MEMBERS_LEVEL => return Ok(()),
             _ => {}
@@ -321,9 +331,13 @@ impl Formation {
             // It may be a member of which this node has not heard yet, or one whose disk was replaced while it was away.
             self.note_waiting(now, hello);
         }
-        let link = Connection { hello: hello.clone(), cluster: hello.cluster, gift_due: now };
+        let (cluster, gift_due) = (hello.cluster, now);
+        let link =
+            Connection { hello: hello.clone(), cluster, gift_due, is_start_reported: false, is_start_accepted: false };
         self.links.insert(hello.node, link);
-        self.lives.note(hello, &self.configuration);
+        if hello.life.now().is_none() {
+            self.lives.accept(hello, &self.configuration);
+        }
     }
 
     /// Returns whether there was a connection.
@@ -364,8 +378,9 @@ impl Formation {
     fn look_for_shadow(&mut self, hello: &Hello) -> bool {
         let is_alone = self.format().is_some() && self.configuration.members().count() == 1;
         let is_meant = |member: &Member| member.id == self.id && member.incarnation != self.incarnation;
+        let called = hello.initial_members.iter().find(|member| member.id != hello.node);
         let is_other = ![ClusterId(0), self.cluster()].contains(&hello.cluster);
-        let is_shadow = is_alone && is_other && hello.initial_members.iter().any(is_meant);
+        let is_shadow = is_alone && is_other && called.is_some_and(is_meant);
         let is_shadow = sabotage!(SecondClusterServes, is_shadow, false);
         if is_shadow {
             self.shadowed_by = Some(format!(
@@ -391,12 +406,14 @@ impl Formation {
         let own = hello.initial_members.iter().find(is_its).filter(|_| hello.incarnation != Incarnation(0));
         let Some(own) = own else { return false };
         let member = Member { incarnation: hello.incarnation, ..own.clone() };
+        let earlier = self.waiting.iter().find(|waiting| waiting.member == member && waiting.is_current(now));
+        let since = earlier.map_or(now, |earlier| earlier.since);
         self.waiting.retain(|waiting| waiting.member.id != hello.node);
         if self.waiting.len() == MEMBERS_MAX {
             self.waiting.remove(0);
         }
         let (has_data, former) = (hello.cluster != ClusterId(0), hello.life.former);
-        self.waiting.push(Waiting { member, has_data, former, seen: now });
+        self.waiting.push(Waiting { member, has_data, former, since, seen: now });
         true
     }
 
@@ -409,7 +426,7 @@ impl Formation {
     /// Why this node belongs to no cluster, if others refuse it.
     pub(super) fn obstacle(&self) -> Option<&String> {
         let refused = self.turned_away.values().next().filter(|_| self.format().is_none());
-        self.shadowed_by.as_ref().or(refused)
+        self.shadowed_by.as_ref().or(self.rivals.reason()).or(refused)
     }
 
     /// Where a node listens for others: as the cluster knows, or of a node that this one does not know yet, as it says itself (C-31).
@@ -520,6 +537,9 @@ impl Formation {
         {
             return None;
         }
+        if self.rivals.reason().is_some() {
+            return None;
+        }
         let members = self.initial_members.iter().map(|member| {
             let incarnation = self.links.get(&member.id).map_or(self.incarnation, |link| link.hello.incarnation);
             Member { incarnation, ..member.clone() }
@@ -570,7 +590,7 @@ impl Formation {
     pub(super) fn next_deadline(&self) -> Time {
         let durable = matches!(self.stage, Formed::Formatted(_));
         if !sabotage!(FormatLeavesEarly, durable, self.format().is_some()) {
-            return Time::NEVER;
+            return self.rivals.deadline();
         }
         let unformatted = self.links.values().filter(|link| self.awaits_format(link));
         unformatted.map(|link| link.gift_due).min().unwrap_or(Time::NEVER)
@@ -616,7 +636,7 @@ impl Formation {
         if self.lives.own.former != NEW && self.format().is_none() {
             notes.push("its data was damaged and is set aside: the cluster's leader gives it a new copy".to_owned());
         }
-        notes.extend(self.shadowed_by.clone());
+        notes.extend(self.shadowed_by.as_ref().or(self.rivals.reason()).cloned());
         notes.extend(self.turned_away.values().cloned());
         notes
     }

@@ -1,8 +1,9 @@
-//! Which process has run last with each member's disk (C-38). A data directory that was copied, or restored from a backup, has
+//! The newest start of each member's disk that a leader has accepted (C-38). A data directory that was copied, or restored from a backup, has
 //! forgotten what was acknowledged since: it must not vote.
 
 use protocol::configuration::Configuration;
-use protocol::format::{Hello, Life};
+use protocol::format::{Hello, Life, Start};
+use protocol::NodeId;
 
 use super::effects::Seen;
 
@@ -19,36 +20,46 @@ impl Lives {
         Self { own, seen, is_news: false }
     }
 
-    /// The disk has run since, elsewhere: this is a copy, or an old one.
-    pub(super) fn is_outrun(&self, hello: &Hello) -> bool {
-        let seen = self.seen.iter().find(|seen| (seen.node, seen.incarnation) == (hello.node, hello.incarnation));
-        sabotage!(OldDiskAccepted, seen.is_some_and(|seen| !hello.life.includes(seen.start)), false)
+    /// The recorded start of this disk, if the process lacks it: then the disk is a copy, or was restored from a backup.
+    pub(super) fn missing_start(&self, hello: &Hello) -> Option<Seen> {
+        let missing = self.of(hello).filter(|seen| lacks(&hello.life, seen.start));
+        sabotage!(OldDiskAccepted, missing, None)
     }
 
-    /// The disk is known, and this is another process.
+    /// Whether the disk is known, and this is another process than the recorded one.
     pub(super) fn is_another_start(&self, hello: &Hello) -> bool {
-        let mut seen = self.seen.iter();
-        let known = seen.find(|seen| (seen.node, seen.incarnation) == (hello.node, hello.incarnation));
-        known.is_some_and(|known| hello.life.now().is_some_and(|now| now != known.start))
+        self.of(hello).is_some_and(|known| hello.life.now().is_some_and(|now| now != known.start))
     }
 
-    /// A disk is here. What strangers' disks live through is not remembered.
-    pub(super) fn note(&mut self, hello: &Hello, configuration: &Configuration) {
-        if !configuration.names(hello.node, hello.incarnation) {
+    /// Records the start of a process that a leader has accepted. A start that the process lacks is never overwritten.
+    pub(super) fn accept(&mut self, hello: &Hello, configuration: &Configuration) {
+        if configuration.names(hello.node, hello.incarnation) && self.missing_start(hello).is_none() {
+            let seen = hello.life.now().map(|start| Seen { node: hello.node, incarnation: hello.incarnation, start });
+            self.record(hello.node, seen, configuration);
+        }
+    }
+
+    /// Replaces what is recorded of a member. None: its version counts no starts, so nothing is to be expected of its next one.
+    pub(super) fn record(&mut self, node: NodeId, seen: Option<Seen>, configuration: &Configuration) {
+        if seen == self.seen.iter().find(|seen| seen.node == node).copied() {
             return;
         }
-        let seen = hello.life.now().map(|start| Seen { node: hello.node, incarnation: hello.incarnation, start });
-        if seen == self.seen.iter().find(|seen| seen.node == hello.node).copied() {
-            return;
-        }
-        // Without a start it is of an earlier version, or cannot tell: nothing is to be expected of its next one.
-        self.seen.retain(|known| configuration.names(known.node, known.incarnation) && known.node != hello.node);
+        self.seen.retain(|known| configuration.names(known.node, known.incarnation) && known.node != node);
         self.seen.extend(seen);
         self.is_news = true;
     }
 
-    /// For the disk, if there is something new.
+    /// The records to store, if they have changed.
     pub(super) fn take_news(&mut self) -> Option<Vec<Seen>> {
         std::mem::take(&mut self.is_news).then(|| self.seen.clone())
     }
+
+    fn of(&self, hello: &Hello) -> Option<Seen> {
+        self.seen.iter().find(|seen| (seen.node, seen.incarnation) == (hello.node, hello.incarnation)).copied()
+    }
+}
+
+/// Whether a disk has provably not had this start. A list of one start was begun anew, and proves nothing.
+pub(super) fn lacks(life: &Life, start: Start) -> bool {
+    life.numbers.len() > 1 && !life.includes(start)
 }

@@ -3,13 +3,11 @@
 
 use protocol::configuration::{Configuration, Learner, RemovedDisk, MEMBERS_LEVEL};
 use protocol::format::Member;
-use protocol::reply::Reason;
 use protocol::{EntryId, Incarnation, NodeId};
 
-use super::effects::{Change, Completion, Effects, Mark, MemberChange, NotChanged, ReplyTo, Stop};
+use super::effects::{Change, Completion, Effects, MemberChange, NotChanged, ReplyTo};
 use super::formation::Waiting;
 use super::{Phase, Replica};
-use crate::exit;
 use crate::limits;
 use crate::raft::{ChangeRefused, Raft};
 use crate::time::{Span, Time};
@@ -25,6 +23,8 @@ pub(super) struct Changing {
     pub(super) move_attempts: u32,
     /// Not before this: the others need time to reach it there.
     next_move_attempt: Time,
+    /// When the countdown of a replacement is logged next.
+    next_countdown: Time,
     /// The log says that `cluster-level = hold` keeps a change from being made.
     has_warned_of_hold: bool,
 }
@@ -61,7 +61,9 @@ impl Replica {
         let Phase::Member(raft) = &self.phase else { return };
         if raft.is_leader() && raft.is_configuration_committed() && raft.transferring().is_none() {
             if let Some(change) = self.change_due(now, raft) {
+                let notice = describe(&change);
                 let was_made = self.change_members(now, &Change { change, is_rehearsal: false });
+                effects.notices.extend(matches!(was_made, Ok(Some(_))).then_some(notice));
                 effects.more |= was_made.is_ok();
                 let is_held = was_made == Err(NotChanged::LevelHeld);
                 if !std::mem::replace(&mut self.changing.has_warned_of_hold, is_held) && is_held {
@@ -96,18 +98,23 @@ impl Replica {
         has_begun
     }
 
-    /// Another node says that this one's disk was removed from the cluster, or has forgotten what it acknowledged: it ends, and must
-    /// not vote.
-    pub(super) fn stop_if_removed(&mut self, reason: Reason, text: &str) {
-        if matches!(reason, Reason::Outrun | Reason::ShortLog) && self.formation.format().is_some() {
-            let text = format!("{text}. This node ends");
-            // At other addresses it is a copy, which must not take the place of the original.
-            let mark = (reason == Reason::ShortLog && !self.formation.has_moved()).then_some(Mark::ShortLog);
-            self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text, mark });
-        }
-        if reason == Reason::Removed {
-            let text = format!("{text}. This node ends; its data is kept");
-            self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text, mark: Some(Mark::Removed) });
+    /// Leader: the new disks that wait to replace a voter's lost one, each with the earliest time for that (C-33).
+    pub(super) fn replacements(&self, now: Time) -> impl Iterator<Item = (&Waiting, Time)> {
+        let delay = self.settings.replace_lost_after.filter(|_| self.raft().is_some_and(Raft::is_leader));
+        self.formation.waits_now(now).filter_map(move |waiting| {
+            let mut voters = self.formation.configuration().voters.iter();
+            let lost = voters.find(|voter| voter.id == waiting.member.id)?;
+            let is_delayed = waiting.former != lost.incarnation && !self.formation.is_here(lost);
+            Some((waiting, waiting.since + delay.filter(|_| is_delayed)?))
+        })
+    }
+
+    /// Leader: logs the countdown for a node with a new disk, once a minute.
+    pub(super) fn announce_replacement(&mut self, now: Time, node: NodeId) {
+        let due = self.replacements(now).find(|(waiting, _)| waiting.member.id == node).map(|(_, due)| due);
+        if let Some(due) = due.filter(|_| now >= self.changing.next_countdown) {
+            self.changing.next_countdown = now + Span::secs(60);
+            self.outbox.warnings.push(countdown(node, due.since(now)));
         }
     }
 
@@ -117,6 +124,9 @@ impl Replica {
         let (configuration, committed) = (raft.configuration(), raft.committed_configuration());
         if self.formation.knows(configuration, committed) {
             return;
+        }
+        if configuration.level > self.formation.configuration().level {
+            effects.notices.push(format!("the cluster's feature level is {} from now on", configuration.level));
         }
         let removed = self.formation.set_configuration(configuration, committed);
         effects.members = Some(self.formation.members().to_vec());
@@ -142,7 +152,11 @@ impl Replica {
                 return !self.formation.is_here(member) && raft.is_silent(now, member.id, patience);
             }
             let patience = match configuration.is_voter(member.id) {
-                true => self.settings.replace_lost_after,
+                // The operator's time to mount the volume begins when the new disk appears.
+                true => self
+                    .settings
+                    .replace_lost_after
+                    .filter(|delay| sabotage!(ReplacedWithoutDelay, now.since(waiting.since) >= *delay, true)),
                 false => Some(self.settings.tuning.election_timeout_min), // it has no vote to lose
             };
             !self.formation.is_here(member) && patience.is_some_and(|patience| raft.is_silent(now, member.id, patience))
@@ -245,6 +259,29 @@ impl Replica {
 
     fn answer_change(&mut self, reply_to: ReplyTo, result: Result<(), NotChanged>) {
         self.outbox.completions.push((reply_to.io_loop, Completion::Changed { reply_to, result }));
+    }
+}
+
+/// The note for `status` and the log while a new disk waits to replace a lost one.
+pub(super) fn countdown(node: NodeId, left: Span) -> String {
+    format!(
+        "node {node} has a new data directory, which replaces its former one in {} s; to keep that, mount its volume before then",
+        left.as_millis().div_ceil(1000)
+    )
+}
+
+/// The log line for a change that the leader makes by itself.
+fn describe(change: &MemberChange) -> String {
+    match change {
+        MemberChange::Admit { member: Member { id, incarnation, .. }, .. } => format!(
+            "replacing the data directory of node {id} by disk {:016x}: it gets a copy of the data, then its vote",
+            incarnation.0
+        ),
+        MemberChange::Promote { node, .. } => format!("node {node} has caught up, and gets its vote"),
+        MemberChange::Move { member: Member { id, client_address, peer_address, .. } } => {
+            format!("node {id} has moved to {client_address}/{peer_address}")
+        }
+        MemberChange::Remove { node, .. } => format!("removing node {node}"),
     }
 }
 

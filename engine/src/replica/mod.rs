@@ -44,6 +44,7 @@ mod relay;
 mod requests;
 mod room;
 mod snapshots;
+mod stale;
 mod transfer;
 mod views;
 mod waiting;
@@ -93,8 +94,6 @@ use waiting::WaitingWrites;
 
 /// The number of the append that stores the Format; raft's own begin above it.
 const FORMAT_SEQUENCE: raft::AppendSequence = raft::AppendSequence(0);
-/// The feature level of nodes that end on [`Refusal::ShortLog`].
-const SHORT_LOG_LEVEL: u32 = 3;
 
 /// One node's consensus, state machine and waiting answers. See the module's head.
 pub struct Replica {
@@ -222,24 +221,6 @@ impl Replica {
         replica
     }
 
-    /// Whether a peer with this HELLO may connect (C-17). For both directions: also the answer to our own HELLO is checked.
-    pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
-        self.formation.admit(hello)?;
-        let has_forgotten = |raft: &Raft| {
-            // Of a later term than this leader's, it may have replaced what it acknowledged here.
-            let has_less = hello.life.durable < raft.acknowledged_by(hello.node);
-            has_less && hello.life.term <= raft.term() && self.formation.is_another_start(hello)
-        };
-        match self.raft() {
-            Some(raft) if sabotage!(OldDiskAccepted, has_forgotten(raft), false) => {
-                let is_copy = self.formation.connected_disks().any(|disk| disk == (hello.node, hello.incarnation));
-                let may_heal = !is_copy && hello.feature_level >= SHORT_LOG_LEVEL;
-                Err(if may_heal { Refusal::ShortLog(hello.node) } else { Refusal::Outrun(hello.node) })
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// What this node says first on a peer connection.
     pub fn hello(&self) -> Hello {
         let mut hello = self.formation.hello();
@@ -247,6 +228,21 @@ impl Replica {
             (hello.life.term, hello.life.durable) = (raft.term(), raft.durable_index());
         }
         hello
+    }
+
+    /// The same for a member that this node dials: it also lists the members, by which empty founders notice their cluster (C-40).
+    pub fn hello_to(&self, node: NodeId) -> Hello {
+        let mut hello = self.hello();
+        self.formation.address(&mut hello, node, self.raft().and_then(Raft::leader));
+        hello
+    }
+
+    /// A node has dialled this one, whether it is admitted or not.
+    pub fn called(&mut self, now: Time, hello: &Hello) {
+        if self.formation.note_caller(now, hello) {
+            self.outbox.warnings.extend(self.formation.obstacle().cloned());
+            self.names_changed = true;
+        }
     }
 
     /// Whether this life of a node's disk is a member, as far as this node knows.
@@ -283,7 +279,7 @@ impl Replica {
             Input::Disconnected(node) => self.disconnected(now, node),
             Input::Refused { hello, text } => self.refused(now, &hello, text),
             Input::TurnedAway { by, reason, text } => {
-                self.stop_if_removed(reason, &text);
+                self.stop_if_unfit(reason, &text);
                 self.names_changed |= self.formation.turned_away(by, text.clone());
                 self.outbox.warnings.push(text);
             }
@@ -322,6 +318,7 @@ impl Replica {
         self.send_relayed(now);
         std::mem::swap(effects, &mut self.outbox);
         if matches!(self.phase, Phase::Forming) {
+            self.names_changed |= self.formation.forget_rival(now);
             self.try_to_form(now, effects);
         } else {
             self.propose_waiting(now);
@@ -334,6 +331,7 @@ impl Replica {
             self.settle_leadership(now, effects);
             self.settle_transfer(now, effects);
             self.tend_members(now, effects);
+            self.tend_starts(effects);
             effects.more |= self.remove_ended_if_due(now);
             self.answer_reads(effects);
             self.announce_watches(effects);
@@ -433,6 +431,9 @@ impl Replica {
         match envelope.message {
             Message::Format(_) => {}
             Message::Watched => self.record(),
+            Message::AcceptedStart { node, incarnation, start } => {
+                self.start_reported(envelope.from, Seen { node, incarnation, start });
+            }
             Message::Forward { number, write } => self.forwarded(now, envelope.from, envelope.term, number, write),
             Message::ForwardReply { number, verdict } => self.relay.judge(now, envelope.from, number, verdict),
             Message::TimeoutNow if self.is_stopping => {}
@@ -471,6 +472,8 @@ impl Replica {
     fn refused(&mut self, now: Time, hello: &Hello, text: String) {
         self.names_changed |= self.formation.refused(now, hello, text.clone());
         self.outbox.warnings.push(text);
+        self.report_refused(hello);
+        self.announce_replacement(now, hello.node);
     }
 
     /// Another node's Format has arrived and this node has none.
@@ -496,6 +499,7 @@ impl Replica {
 
     /// The Format is decided: it goes to the disk, and what depends on it waits there (C-10, C-17).
     fn store_format(&mut self, now: Time, format: Format) {
+        self.formation.note_founded(now);
         for (hello, refusal) in self.formation.strangers() {
             self.outbox.disconnect.push(hello.node);
             self.refused(now, &hello, refusal.to_string());
@@ -557,6 +561,7 @@ impl Replica {
                 leader: raft.leader(),
                 leader_commit: raft.leader_commit(),
                 needs_snapshot: raft.needs_snapshot(),
+                awaits_vote: sabotage!(ReadyBeforeVote, raft.awaits_vote(), false),
                 commit: raft.commit_index(),
                 applied: self.store.applied(),
                 durable: raft.durable_index(),
@@ -584,6 +589,7 @@ impl Replica {
                 waiting: self.formation.waiting().to_vec(),
                 connected: self.formation.connected_disks().chain([own]).collect(),
                 refusals: self.formation.refusals(),
+                replacements: self.replacements(now).map(|(waiting, due)| (waiting.clone(), due)).collect(),
                 notes: self.formation.notes(),
                 obstacle: self.formation.obstacle().cloned(),
             };

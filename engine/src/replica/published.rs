@@ -13,6 +13,7 @@ use protocol::{ClusterId, Incarnation, Index, LogTime, NodeId, Term};
 use super::access::PublishedUsers;
 use super::digests::PublishedDigests;
 use super::formation::Waiting;
+use super::members::countdown;
 use super::read_lease::ReadLease;
 use crate::kv::sessions::SessionCounts;
 use crate::limits;
@@ -30,6 +31,7 @@ pub struct Published {
     leaderless_since: AtomicU64,
     leader_commit: AtomicU64,
     needs_snapshot: AtomicBool,
+    awaits_vote: AtomicBool,
     commit: AtomicU64,
     log_time: AtomicU64,
     log_time_at: AtomicU64,
@@ -71,6 +73,8 @@ pub(crate) struct Names {
     pub(crate) connected: Vec<(NodeId, Incarnation)>,
     /// Who was refused, and when.
     pub(crate) refusals: Vec<(Time, String)>,
+    /// New disks that replace lost ones, and when.
+    pub(crate) replacements: Vec<(Waiting, Time)>,
     pub(crate) notes: Vec<String>,
     /// Why this node cannot become a member, if others refuse it.
     pub(crate) obstacle: Option<String>,
@@ -85,6 +89,7 @@ pub(crate) struct Numbers {
     pub(crate) leader: Option<NodeId>,
     pub(crate) leader_commit: Option<Index>,
     pub(crate) needs_snapshot: bool,
+    pub(crate) awaits_vote: bool,
     pub(crate) commit: Index,
     pub(crate) applied: Index,
     pub(crate) durable: Index,
@@ -134,6 +139,7 @@ impl Published {
             leaderless_since: AtomicU64::new(now.0),
             leader_commit: AtomicU64::new(0),
             needs_snapshot: AtomicBool::new(false),
+            awaits_vote: AtomicBool::new(false),
             commit: AtomicU64::new(0),
             log_time: AtomicU64::new(0),
             log_time_at: AtomicU64::new(now.0),
@@ -269,9 +275,17 @@ impl Published {
         self.paused.load(Ordering::Relaxed)
     }
 
-    /// Whether the node serves reads and knows where writes go: a leader is known, and about all that it has committed is applied
-    /// here. Err: why not.
+    /// Whether the node serves, and the next one may be stopped: it has caught up, and has its vote if it is due to get one. Err: why not.
     pub fn ready(&self) -> Result<(), String> {
+        self.caught_up()?;
+        match self.awaits_vote.load(Ordering::Relaxed) {
+            true => Err("catching up: this node's vote is not committed yet".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether a leader is known, and nearly everything that it has committed is applied here.
+    fn caught_up(&self) -> Result<(), String> {
         if self.cluster().0 == 0 {
             return Err(self.why_not_formed());
         }
@@ -294,7 +308,7 @@ impl Published {
 
     /// Whether the node has no vote yet and is catching up: its state may be from any time in the cluster's past.
     pub fn is_joining(&self) -> bool {
-        self.role() == Role::Learner && self.leader().is_some() && self.ready().is_err()
+        self.role() == Role::Learner && self.leader().is_some() && self.caught_up().is_err()
     }
 
     /// Entries that the leader has committed and this node has not applied; 0 while that is not known.
@@ -381,6 +395,8 @@ impl Published {
         // Who asks no more is forgotten.
         let refused = names.refusals.iter().filter(|(at, _)| now.since(*at) < Span::millis(limits::WAITING_KEPT_MS));
         let mut notes: Vec<String> = names.notes.iter().chain(refused.map(|(_, text)| text)).cloned().collect();
+        let replacements = names.replacements.iter().filter(|(waiting, _)| waiting.is_current(now));
+        notes.extend(replacements.map(|(waiting, due)| countdown(waiting.member.id, due.since(now))));
         let since = self.leaderless_since.load(Ordering::Relaxed);
         if self.cluster().0 != 0 && since != Time::NEVER.0 {
             notes.push(format!("no leader for {:.1} s", now.since(Time(since)).as_millis() as f64 / 1e3));
@@ -408,6 +424,7 @@ impl Published {
         self.standing.store(numbers.standing as u8, Ordering::Release); // partner: `standing`
         self.term.store(numbers.term.0, Ordering::Relaxed);
         self.leader_commit.store(numbers.leader_commit.unwrap_or_default().0, Ordering::Relaxed);
+        self.awaits_vote.store(numbers.awaits_vote, Ordering::Relaxed);
         self.needs_snapshot.store(numbers.needs_snapshot, Ordering::Relaxed);
         self.commit.store(numbers.commit.0, Ordering::Relaxed);
         self.applied.store(numbers.applied.0, Ordering::Relaxed);

@@ -18,6 +18,17 @@ pub enum Refusal {
     Waits(NodeId),
     /// Its disk was removed from the cluster (C-35).
     Removed(NodeId),
+    /// Its disk was replaced by another one, which votes (C-33).
+    Replaced {
+        /// Who.
+        node: NodeId,
+        /// The member's disk.
+        by: Incarnation,
+    },
+    /// Its disk lacks a start that this node has recorded, and only a leader decides what follows (C-38).
+    MissingStart(NodeId),
+    /// Another process with its disk answers at the member's recorded address (C-77).
+    Copy(NodeId),
     /// The cluster has come to need what its version does not know (C-36).
     OldVersion(NodeId),
     /// The disk has forgotten what it acknowledged: it was copied, or restored from a backup (C-38).
@@ -95,7 +106,8 @@ impl Refusal {
         match self {
             Refusal::OtherCluster { .. } | Refusal::NotRestored { .. } => Reason::WrongCluster,
             Refusal::Removed(_) => Reason::Removed,
-            Refusal::Outrun(_) => Reason::Outrun,
+            Refusal::Replaced { .. } => Reason::Replaced,
+            Refusal::Outrun(_) | Refusal::Copy(_) => Reason::Outrun,
             Refusal::ShortLog(_) => Reason::ShortLog,
             Refusal::OldVersion(_) => Reason::Version,
             _ => Reason::None,
@@ -109,6 +121,9 @@ impl Refusal {
             | Refusal::NotAMember(node)
             | Refusal::Waits(node)
             | Refusal::Removed(node)
+            | Refusal::Replaced { node, .. }
+            | Refusal::MissingStart(node)
+            | Refusal::Copy(node)
             | Refusal::OldVersion(node)
             | Refusal::Outrun(node)
             | Refusal::ShortLog(node)
@@ -142,6 +157,22 @@ impl fmt::Display for Refusal {
                 f,
                 "refused node {node}: its disk was removed from the cluster; to have the node back, start it with a new data directory \
                  and --join, and admit it with `raftkv member add {node}`"
+            ),
+            Refusal::Replaced { node, by } => write!(
+                f,
+                "refused node {node}: the cluster has replaced this data directory by a new one, disk {:016x}. The member's current \
+                 data was written to that one; if a volume was mounted late, it lies beneath the mount point",
+                by.0
+            ),
+            Refusal::MissingStart(node) => write!(
+                f,
+                "refused node {node} for now: its data directory lacks a start that the cluster has accepted, so it may be a copy or \
+                 a backup. A leader that was elected without it decides"
+            ),
+            Refusal::Copy(node) => write!(
+                f,
+                "refused node {node}: its data directory is a copy, and the original runs at the address of node {node}. For a drill, \
+                 use `raftkv snapshot restore` with other addresses"
             ),
             Refusal::OldVersion(node) => {
                 write!(f, "refused node {node}: its version of raftkv is older than this cluster allows; start a newer one")

@@ -19,6 +19,7 @@ mod members;
 mod read_lease;
 mod relay;
 mod snapshots;
+mod stale;
 mod transfer;
 
 struct Rig {

@@ -614,6 +614,15 @@ fn peer_messages() -> Vec<(&'static str, &'static str, Sample)> {
         ("timeout_now", "Campaign now.", message(Message::TimeoutNow)),
         ("watched", "Clients watch at the sender.", message(Message::Watched)),
         (
+            "accepted_start",
+            "A leader has accepted start 3, whose number is 9, of disk 7 of node 2.",
+            message(Message::AcceptedStart {
+                node: NodeId(2),
+                incarnation: Incarnation(7),
+                start: raftkv_protocol::format::Start { count: 3, number: 9 },
+            }),
+        ),
+        (
             "forward",
             "Write 7, of user 2: open a session.",
             message(Message::Forward {

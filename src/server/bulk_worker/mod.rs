@@ -18,17 +18,18 @@ use engine::node::old_entries;
 use engine::node::snapshots::SnapshotWorker;
 use engine::node::starts::Starts;
 use engine::raft::ReadLog;
-use engine::replica::{Input, NotTaken, Seen, TakeSnapshot};
+use engine::replica::{Input, NotTaken, Seen, Stop, TakeSnapshot};
 use engine::space::Space;
 use engine::time::{Span, Time};
 use engine::wal::{LogReader, Preparer, Wal};
+use engine::{exit, limits};
 use log::warn;
 use mio::{Events, Poll};
 
 use super::peers::Fetcher;
 use super::process::Process;
 use super::threads::{spawn, Place};
-use super::wal_loop;
+use super::{raft_loop, wal_loop};
 use crate::background::{Background, Task};
 use crate::net::peer::PeerConnection;
 use crate::net::sockets::WAKER;
@@ -66,6 +67,8 @@ pub(super) struct BulkWorker {
     snapshots: SnapshotWorker,
     starts: Starts,
     room: Rooms,
+    /// When the data directory is checked next.
+    directory_due: Time,
     serving: Serving,
     fetching: Fetching,
     links: Links,
@@ -99,6 +102,7 @@ impl BulkWorker {
             snapshots,
             starts,
             room: Rooms::new(space, process.clone(), wal.preparer()),
+            directory_due: Time(0),
             serving: Serving::new(registry()?)?,
             fetching: Fetching::new(registry()?, process.certificates.clone()),
             links,
@@ -126,7 +130,7 @@ impl BulkWorker {
             self.take_jobs(now);
             self.take_clients(now);
             self.prepare();
-            next = self.turn(now);
+            next = self.turn(now).min(self.check_directory(now));
             self.send_inputs();
         }
     }
@@ -191,7 +195,7 @@ impl BulkWorker {
                     Job::Free(state) => snapshots.free(state),
                     Job::Drop(state) => drop(state),
                     Job::Remember(seen) => self.starts.remember(seen),
-                    Job::Forget => damaged::forget(&self.process.config.data),
+                    Job::Forget => damaged::forget(&self.process.disk, &self.process.config.data),
                 }
             }
         }
@@ -211,6 +215,22 @@ impl BulkWorker {
             }
             Err(error) => wal_loop::fail(&error),
         }
+    }
+
+    /// Ends the process if the data directory, or a file of the log, was removed or replaced (C-76). Returns when it checks next.
+    fn check_directory(&mut self, now: Time) -> Time {
+        if now >= self.directory_due {
+            self.directory_due = now + Span::millis(limits::DIRECTORY_CHECK_MS);
+            if let Some(path) = self.process.disk.displaced() {
+                let text = format!(
+                    "{} was removed, replaced or hidden by a mount while this node used it. Its copy of the last second's writes may \
+                     be lost; start the node again",
+                    path.display()
+                );
+                raft_loop::end(&Stop { exit_code: exit::TRY_AGAIN, text, mark: None });
+            }
+        }
+        self.directory_due
     }
 
     /// One step of everything that is under way. Returns when the next one is due.

@@ -336,7 +336,7 @@ impl World {
     }
 
     /// Whose disk this was, if a file still says it.
-    fn former(&self, id: u32) -> Option<(ClusterId, Incarnation)> {
+    pub fn former(&self, id: u32) -> Option<(ClusterId, Incarnation)> {
         wal::whose(&Disk::virtual_(self.nodes[id as usize].disk.clone()), Path::new(DATA))
     }
 

@@ -437,7 +437,7 @@ impl World {
             let process = self.nodes[id as usize].process.as_mut().expect("it runs");
             let mut effects = std::mem::take(&mut process.effects);
             process.replica.effects(local, &mut effects);
-            if let Some(Stop { mark: Some(Mark::Removed), text, .. }) = &effects.stop {
+            if let Some(Stop { mark: Some(mark @ (Mark::Removed | Mark::Replaced)), text, .. }) = &effects.stop {
                 let own = self.nodes[id as usize].incarnation().expect("it runs");
                 let members = self.oracle.configuration();
                 if !members.as_ref().is_some_and(|members| members.has_removed(NodeId(id), own)) {
@@ -445,9 +445,14 @@ impl World {
                 }
                 engine::mark!("simulation: removed");
                 let back_after = Span::millis(self.random.between(10, 5_000));
-                return self.start_anew(id, back_after);
+                let former = self.former(id).filter(|_| *mark == Mark::Replaced);
+                self.start_anew(id, back_after);
+                self.nodes[id as usize].former = former;
+                return;
             }
-            if let Some(Stop { exit_code: exit::REFUSED, mark: None | Some(Mark::ShortLog), text }) = &effects.stop {
+            if let Some(Stop { exit_code: exit::REFUSED, mark: Some(Mark::Stale | Mark::ShortLog), text }) =
+                &effects.stop
+            {
                 // C-38: it has an old disk, and is told so.
                 if self.nodes[id as usize].damage.out != Some(Out::Forgetful) {
                     violated("C-38: only an old disk is refused as one", id, text.clone());

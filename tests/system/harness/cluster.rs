@@ -275,7 +275,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for node in 0..self.size {
+        for node in 0..self.children.len() {
             self.kill(node);
         }
         if std::thread::panicking() {

@@ -186,7 +186,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         std::fs::write(&path, vec![7u8; 3 * 4096 + 5]).unwrap();
-        let file = super::super::real::open(&path).unwrap();
+        let file = super::super::real::Files::default().open(&path).unwrap();
         file.sync_data().unwrap();
         let dropped = drop_cache(&file).unwrap();
         assert!(matches!(dropped, Dropped::Yes | Dropped::Verified | Dropped::Unverified));
@@ -210,7 +210,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         std::fs::write(&path, vec![7u8; 64 * 4096]).unwrap();
-        let file = super::super::real::open(&path).unwrap();
+        let file = super::super::real::Files::default().open(&path).unwrap();
         file.sync_data().unwrap();
         let cached = |pages: Vec<bool>| pages.into_iter().filter(|&cached| cached).count();
         let before = cached(resident_pages(&file).unwrap());

@@ -11,8 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
 
+use rustix::fs::AtFlags;
+
 use crate::limits;
 
+mod anchor;
 mod cache;
 mod direct;
 mod memory;
@@ -53,7 +56,7 @@ pub struct FreeSpace {
 
 #[derive(Clone, Debug)]
 enum Inner {
-    Real,
+    Real(real::Files),
     Virtual(VirtualDisk),
 }
 
@@ -154,7 +157,21 @@ enum LockInner {
 impl Disk {
     /// The operating system's files.
     pub fn real() -> Disk {
-        Disk { inner: Inner::Real, counts: Arc::default(), reserve: None }
+        Disk { inner: Inner::Real(real::Files::default()), counts: Arc::default(), reserve: None }
+    }
+
+    /// The operating system's files, with `dir` created if necessary and opened once: paths below it stay in that directory (C-76).
+    /// [`Disk::displaced`] watches the files for whose relative names `is_vital` holds.
+    pub fn anchored(dir: &Path, is_vital: fn(&Path) -> bool) -> Result<Disk, Failed> {
+        Ok(Disk { inner: Inner::Real(real::Files::anchored(dir, is_vital)?), ..Disk::real() })
+    }
+
+    /// The path of the anchored directory, or of a vital file in it, if somebody else has removed or replaced it.
+    pub fn displaced(&self) -> Option<PathBuf> {
+        match &self.inner {
+            Inner::Real(files) => files.displaced(),
+            Inner::Virtual(_) => None,
+        }
     }
 
     /// The files of a virtual disk.
@@ -180,7 +197,7 @@ impl Disk {
     /// Creates a directory and what is missing above it, durably. Fine if it exists.
     pub fn create_dir(&self, dir: &Path) -> Result<(), Failed> {
         match &self.inner {
-            Inner::Real => real::create_dir(dir),
+            Inner::Real(files) => files.create_dir(dir),
             Inner::Virtual(_) => Ok(()), // directories exist by themselves there
         }
     }
@@ -189,7 +206,7 @@ impl Disk {
     pub fn create(&self, path: &Path) -> io::Result<File> {
         let inner = self.make_name(|| {
             Ok(match &self.inner {
-                Inner::Real => FileInner::Real(real::create(path)?),
+                Inner::Real(files) => FileInner::Real(files.create(path)?),
                 Inner::Virtual(disk) => FileInner::Virtual(disk.create(path)?),
             })
         })?;
@@ -199,7 +216,7 @@ impl Disk {
     /// Opens a file for reading and writing; it must exist.
     pub fn open(&self, path: &Path) -> io::Result<File> {
         let inner = match &self.inner {
-            Inner::Real => FileInner::Real(real::open(path)?),
+            Inner::Real(files) => FileInner::Real(files.open(path)?),
             Inner::Virtual(disk) => FileInner::Virtual(disk.open(path)?),
         };
         Ok(self.file(inner))
@@ -208,7 +225,7 @@ impl Disk {
     /// Opens a file for reading only; it must exist.
     pub fn open_to_read(&self, path: &Path) -> io::Result<File> {
         let inner = match &self.inner {
-            Inner::Real => FileInner::Real(std::fs::File::open(path)?),
+            Inner::Real(files) => FileInner::Real(files.open_to_read(path)?),
             Inner::Virtual(disk) => FileInner::Virtual(disk.open_to_read(path)?),
         };
         Ok(self.file(inner))
@@ -218,16 +235,28 @@ impl Disk {
     pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         debug_assert_eq!(from.parent(), to.parent(), "renames stay in their directory");
         self.make_name(|| match &self.inner {
-            Inner::Real => std::fs::rename(from, to),
+            Inner::Real(files) => files.rename(from, to),
             Inner::Virtual(disk) => disk.rename(from, to),
         })
+    }
+
+    /// Renames within one directory, and fails if the new name exists. The caller holds the directory's lock.
+    pub fn rename_new(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let exists = match &self.inner {
+            Inner::Real(files) => files.exists(to),
+            Inner::Virtual(disk) => disk.exists(to),
+        };
+        if exists {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        self.rename(from, to)
     }
 
     /// Moves a file into another directory of the same file system, under its name.
     pub fn move_to(&self, path: &Path, dir: &Path) -> io::Result<()> {
         let to = dir.join(path.file_name().unwrap_or_default());
         match &self.inner {
-            Inner::Real => std::fs::rename(path, to),
+            Inner::Real(files) => files.rename(path, &to),
             Inner::Virtual(disk) => disk.rename(path, &to),
         }
     }
@@ -235,7 +264,7 @@ impl Disk {
     /// Removes an empty directory.
     pub fn remove_dir(&self, dir: &Path) -> io::Result<()> {
         match &self.inner {
-            Inner::Real => std::fs::remove_dir(dir),
+            Inner::Real(files) => files.unlink(dir, AtFlags::REMOVEDIR),
             Inner::Virtual(_) => Ok(()), // directories exist by themselves there
         }
     }
@@ -243,7 +272,7 @@ impl Disk {
     /// Removes a name.
     pub fn unlink(&self, path: &Path) -> io::Result<()> {
         match &self.inner {
-            Inner::Real => std::fs::remove_file(path),
+            Inner::Real(files) => files.unlink(path, AtFlags::empty()),
             Inner::Virtual(disk) => disk.unlink(path),
         }
     }
@@ -252,7 +281,7 @@ impl Disk {
     pub fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.counts.syncs.fetch_add(1, Relaxed);
         match &self.inner {
-            Inner::Real => std::fs::File::open(dir)?.sync_all(),
+            Inner::Real(files) => files.open_to_read(dir)?.sync_all(),
             Inner::Virtual(disk) => disk.sync_dir(dir),
         }
     }
@@ -260,7 +289,7 @@ impl Disk {
     /// The files in a directory, sorted; names only.
     pub fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
         match &self.inner {
-            Inner::Real => real::list(dir),
+            Inner::Real(files) => files.list(dir),
             Inner::Virtual(disk) => disk.list(dir),
         }
     }
@@ -268,7 +297,7 @@ impl Disk {
     /// What can still be added below `dir`.
     pub fn free_space(&self, dir: &Path) -> io::Result<FreeSpace> {
         match &self.inner {
-            Inner::Real => real::free_space(dir),
+            Inner::Real(files) => files.free_space(dir),
             Inner::Virtual(disk) => Ok(disk.free_space()),
         }
     }
@@ -289,7 +318,7 @@ impl Disk {
     /// Locks a directory, which must exist, against every other process and handle.
     pub fn lock_dir(&self, dir: &Path) -> Result<DirLock, LockError> {
         let inner = match &self.inner {
-            Inner::Real => LockInner::Real { _lock: real::lock_dir(dir)? },
+            Inner::Real(files) => LockInner::Real { _lock: files.lock_dir(dir)? },
             Inner::Virtual(disk) => LockInner::Virtual { _lock: disk.lock_dir(dir)? },
         };
         Ok(DirLock { _inner: Arc::new(inner) })

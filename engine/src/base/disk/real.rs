@@ -1,14 +1,19 @@
 //! The operating system's files.
 
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::ffi::OsStr;
+use std::fs::{self, DirBuilder};
 use std::io;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use rustix::fs::{flock, statvfs, FlockOperation};
+use rustix::fs::{flock, fstatvfs, mkdirat, openat, renameat, statat, unlinkat};
+use rustix::fs::{AtFlags, Dir, FileType, FlockOperation, Mode, OFlags, CWD};
 use rustix::io::Errno;
 
+use super::anchor::Anchor;
 use super::{Failed, FreeSpace, LockError};
 
 /// The file that a running server holds locked.
@@ -17,7 +22,7 @@ const LOCK_FILE: &str = "LOCK";
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 
-pub(super) fn create_dir(dir: &Path) -> Result<(), Failed> {
+fn create_dir(dir: &Path) -> Result<(), Failed> {
     let parent = match dir.parent() {
         Some(parent) if parent != Path::new("") => parent,
         Some(_) => Path::new("."),
@@ -63,24 +68,117 @@ fn sync_dir(dir: &Path) -> Result<(), Failed> {
     opened.sync_all().map_err(Failed::to("sync", dir))
 }
 
-pub(super) fn create(path: &Path) -> io::Result<fs::File> {
-    OpenOptions::new().read(true).write(true).create_new(true).mode(FILE_MODE).open(path)
+/// The names of the operating system's files. Those in an anchored directory are resolved from its descriptor.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Files {
+    anchor: Option<Arc<Anchor>>,
 }
 
-pub(super) fn open(path: &Path) -> io::Result<fs::File> {
-    OpenOptions::new().read(true).write(true).open(path)
-}
+impl Files {
+    pub(super) fn anchored(dir: &Path, is_vital: fn(&Path) -> bool) -> Result<Files, Failed> {
+        create_dir(dir)?;
+        Ok(Files { anchor: Some(Arc::new(Anchor::open(dir, is_vital).map_err(Failed::to("open", dir))?)) })
+    }
 
-pub(super) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut names = Vec::new();
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        if entry.file_type()?.is_file() {
-            names.push(PathBuf::from(entry.file_name()));
+    pub(super) fn displaced(&self) -> Option<PathBuf> {
+        self.anchor.as_ref()?.displaced()
+    }
+
+    pub(super) fn create_dir(&self, dir: &Path) -> Result<(), Failed> {
+        let Some((anchor, name)) = self.anchor.as_ref().and_then(|anchor| anchor.resolve(dir)) else {
+            return create_dir(dir);
+        };
+        match mkdirat(anchor, name, Mode::from_raw_mode(DIR_MODE)) {
+            Ok(()) | Err(Errno::EXIST) if name == Path::new(".") => Ok(()),
+            Ok(()) | Err(Errno::EXIST) => {
+                rustix::fs::fsync(anchor).map_err(|error| Failed::to("sync", dir)(error.into()))
+            }
+            Err(error) => Err(Failed::to("create", dir)(error.into())),
         }
     }
-    names.sort();
-    Ok(names)
+
+    pub(super) fn create(&self, path: &Path) -> io::Result<fs::File> {
+        self.open_with(path, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL).inspect(|_| self.remember(path))
+    }
+
+    pub(super) fn open(&self, path: &Path) -> io::Result<fs::File> {
+        self.open_with(path, OFlags::RDWR).inspect(|_| self.remember(path))
+    }
+
+    pub(super) fn open_to_read(&self, path: &Path) -> io::Result<fs::File> {
+        self.open_with(path, OFlags::RDONLY)
+    }
+
+    pub(super) fn exists(&self, path: &Path) -> bool {
+        let (dir, name) = self.resolve(path);
+        statat(dir, name, AtFlags::SYMLINK_NOFOLLOW).is_ok()
+    }
+
+    pub(super) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.forget(from);
+        self.forget(to);
+        let ((from_dir, from_name), (to_dir, to_name)) = (self.resolve(from), self.resolve(to));
+        renameat(from_dir, from_name, to_dir, to_name)?;
+        self.remember(to);
+        Ok(())
+    }
+
+    pub(super) fn unlink(&self, path: &Path, flags: AtFlags) -> io::Result<()> {
+        self.forget(path);
+        let (dir, name) = self.resolve(path);
+        Ok(unlinkat(dir, name, flags)?)
+    }
+
+    pub(super) fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+        let opened = self.open_with(dir, OFlags::RDONLY | OFlags::DIRECTORY)?;
+        let mut names = Vec::new();
+        for entry in Dir::read_from(&opened)? {
+            let entry = entry?;
+            let kind = match entry.file_type() {
+                // Not every file system stores the kind in the directory.
+                FileType::Unknown => {
+                    FileType::from_raw_mode(statat(&opened, entry.file_name(), AtFlags::SYMLINK_NOFOLLOW)?.st_mode)
+                }
+                kind => kind,
+            };
+            if kind == FileType::RegularFile {
+                names.push(PathBuf::from(OsStr::from_bytes(entry.file_name().to_bytes())));
+            }
+        }
+        names.sort();
+        Ok(names)
+    }
+
+    pub(super) fn free_space(&self, dir: &Path) -> io::Result<FreeSpace> {
+        let stat = fstatvfs(self.open_with(dir, OFlags::PATH)?)?;
+        // A file system without a fixed number of files says 0 of 0.
+        let files = if stat.f_files == 0 { u64::MAX } else { stat.f_favail };
+        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+        Ok(FreeSpace { bytes: bytes(stat.f_bavail), total: bytes(stat.f_blocks), files })
+    }
+
+    pub(super) fn lock_dir(&self, dir: &Path) -> Result<Lock, LockError> {
+        let path = dir.join(LOCK_FILE);
+        lock(self.open_with(&path, OFlags::RDWR | OFlags::CREATE).map_err(Failed::to("open", &path))?, &path)
+    }
+
+    fn open_with(&self, path: &Path, flags: OFlags) -> io::Result<fs::File> {
+        let (dir, name) = self.resolve(path);
+        let open = || openat(dir, name, flags | OFlags::CLOEXEC, Mode::from_raw_mode(FILE_MODE));
+        Ok(rustix::io::retry_on_intr(open)?.into())
+    }
+
+    fn resolve<'a>(&'a self, path: &'a Path) -> (BorrowedFd<'a>, &'a Path) {
+        self.anchor.as_ref().and_then(|anchor| anchor.resolve(path)).unwrap_or((CWD, path))
+    }
+
+    fn remember(&self, path: &Path) {
+        self.anchor.iter().for_each(|anchor| anchor.remember(path));
+    }
+
+    fn forget(&self, path: &Path) {
+        self.anchor.iter().for_each(|anchor| anchor.forget(path));
+    }
 }
 
 /// `posix_fallocate`: where the file system cannot do it, the library writes into each block.
@@ -96,14 +194,6 @@ pub(super) fn allocate(file: &fs::File, bytes: u64) -> io::Result<()> {
     }
 }
 
-pub(super) fn free_space(dir: &Path) -> io::Result<FreeSpace> {
-    let stat = statvfs(dir)?;
-    // A file system without a fixed number of files says 0 of 0.
-    let files = if stat.f_files == 0 { u64::MAX } else { stat.f_favail };
-    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-    Ok(FreeSpace { bytes: bytes(stat.f_bavail), total: bytes(stat.f_blocks), files })
-}
-
 /// A directory's locked file.
 #[derive(Debug)]
 pub(super) struct Lock(fs::File);
@@ -115,19 +205,16 @@ impl Drop for Lock {
     }
 }
 
-pub(super) fn lock_dir(dir: &Path) -> Result<Lock, LockError> {
-    let path = dir.join(LOCK_FILE);
-    let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(FILE_MODE).open(&path);
-    let file = opened.map_err(Failed::to("open", &path))?;
+fn lock(file: fs::File, path: &Path) -> Result<Lock, LockError> {
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(Lock(file)),
         Err(Errno::WOULDBLOCK) => Err(LockError::Held),
         Err(error @ (Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS)) => {
             let error = io::Error::from(error);
             let words = format!("its file system gives no locks ({error}); keep the data on a local disk");
-            Err(Failed::to("lock", &path)(io::Error::new(io::ErrorKind::Unsupported, words)).into())
+            Err(Failed::to("lock", path)(io::Error::new(io::ErrorKind::Unsupported, words)).into())
         }
-        Err(error) => Err(Failed::to("lock", &path)(error.into()).into()),
+        Err(error) => Err(Failed::to("lock", path)(error.into()).into()),
     }
 }
 
@@ -146,6 +233,14 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
+
+    fn lock_dir(dir: &Path) -> Result<Lock, LockError> {
+        Files::default().lock_dir(dir)
+    }
+
+    fn create(path: &Path) -> io::Result<fs::File> {
+        Files::default().create(path)
+    }
 
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).expect("it exists").permissions().mode() & 0o777

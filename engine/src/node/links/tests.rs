@@ -2,7 +2,7 @@
 
 use protocol::format::{Format, Life};
 use protocol::message::{Envelope, Message};
-use protocol::{EntryId, Incarnation, Term};
+use protocol::{ClusterId, EntryId, Incarnation, Term};
 
 use super::*;
 use crate::kv::Store;
@@ -152,42 +152,76 @@ fn c31_a_vote_never_reaches_another_disk_of_the_candidate() {
     }
 }
 
-/// C-38: a copy is started while the original runs; and a node that was really started again is taken as soon as its former
-/// process is gone.
-#[test]
-fn c38_a_copy_does_not_take_the_place_of_a_process_that_runs() {
-    let mut rig = Rig::new();
-    let (original, _) = rig.accept(rig.hello(2, 3));
-    rig.now += Span::secs(100);
-    let (_, answer) = rig.accept(rig.hello(2, 4));
-    assert!(refusal(&answer).contains("another process with this disk"));
-    let (_, answer) = rig.dial(Target::Node(NodeId(2)), rig.hello(2, 4));
-    assert_eq!(answer.1, Verdict::Drop("another connection counts"));
-    assert_eq!(rig.links.of(NodeId(2)), Some(original));
-
-    rig.links.closed(rig.now, original, &mut rig.replica);
-    let (restarted, answer) = rig.accept(rig.hello(2, 4));
-    assert_eq!(answer.1, Verdict::Up { node: NodeId(2), instead_of: None });
-    rig.links.closed(rig.now, restarted, &mut rig.replica);
-    let (_, answer) = rig.accept(rig.hello(2, 3));
-    assert!(refusal(&answer).contains("is a copy, or was restored from a backup"), "{}", refusal(&answer));
+/// Node 2 in this start, at another address than the recorded one.
+fn elsewhere(rig: &Rig, start: u64) -> Hello {
+    Hello { initial_members: vec![Member { peer_address: "new:2".to_owned(), ..member(2) }], ..rig.hello(2, start) }
 }
 
-/// C-38: two processes that go on saying that they have the same disk do have it: the later one never takes the place of the other.
+const ORIGINAL: Target = Target::Original(NodeId(2));
+
+/// A drill copy reaches a node that has just restarted before the original does.
 #[test]
-fn c38_a_copy_that_called_while_the_original_ran_stays_out() {
+fn c77_the_original_is_the_process_at_the_recorded_address() {
     let mut rig = Rig::new();
-    let (original, _) = rig.accept(rig.hello(2, 3));
-    for _ in 0..2 {
-        rig.now += Span::secs(61);
-        let (_, answer) = rig.accept(rig.hello(2, 4));
+    let (_, answer) = rig.accept(elsewhere(&rig, 4));
+    assert!(refusal(&answer).contains("it is at a new address"));
+    assert!(rig.calls().contains(&ORIGINAL));
+    rig.dial(ORIGINAL, rig.hello(2, 3));
+    assert!(!rig.calls().contains(&ORIGINAL), "the claim is decided");
+    rig.now += Span::secs(100);
+    let (_, answer) = rig.accept(elsewhere(&rig, 4));
+    assert!(refusal(&answer).contains("is a copy, and the original runs"), "it stays out while the original is away");
+    assert!(matches!(rig.accept(rig.hello(2, 3)).1 .1, Verdict::Up { .. }));
+}
+
+/// Both name the recorded address: a copy on a machine with the same settings, or a process that has died without closing its connection.
+#[test]
+fn c77_of_two_processes_the_one_that_answers_stays_whoever_called_first() {
+    for (first, second) in [(3, 4), (4, 3)] {
+        let mut rig = Rig::new();
+        let (key, _) = rig.accept(rig.hello(2, first));
+        let (_, answer) = rig.accept(rig.hello(2, second));
         assert!(refusal(&answer).contains("another process with this disk"));
+        assert!(rig.calls().contains(&ORIGINAL));
+        rig.dial(ORIGINAL, rig.hello(2, 3));
+        assert_eq!(rig.links.of(NodeId(2)), (first == 3).then_some(key));
+        assert_eq!(rig.links.late(rig.now).contains(&key), first != 3, "the caller closes the copy's connection");
+        assert!(refusal(&rig.accept(rig.hello(2, 4)).1).contains("is a copy"));
+        rig.now += Span::secs(10);
+        assert!(matches!(rig.accept(rig.hello(2, 3)).1 .1, Verdict::Up { .. }));
     }
-    rig.links.closed(rig.now, original, &mut rig.replica);
-    for start in [4, 5] {
-        let (_, answer) = rig.accept(rig.hello(2, start));
-        assert!(refusal(&answer).contains("is a copy, or was restored from a backup"), "{}", refusal(&answer));
+}
+
+/// The process that answers may have ended since, and the later caller may be its successor.
+#[test]
+fn c77_a_probe_decides_nothing_about_a_process_that_called_after_it_began() {
+    let mut rig = Rig::new();
+    rig.accept(elsewhere(&rig, 4));
+    assert!(rig.calls().contains(&ORIGINAL));
+    rig.now += Span::millis(1);
+    rig.accept(elsewhere(&rig, 5));
+    rig.dial(ORIGINAL, rig.hello(2, 3));
+    assert!(refusal(&rig.accept(elsewhere(&rig, 5)).1).contains("it is at a new address"));
+}
+
+#[test]
+fn c77_a_process_has_moved_once_the_recorded_address_refuses_or_stays_silent() {
+    for (probe_ms, probes) in [(1, 1), (3_000, 2)] {
+        let mut rig = Rig::new();
+        for _ in 0..probes {
+            assert!(refusal(&rig.accept(elsewhere(&rig, 4)).1).contains("it is at a new address"));
+            assert!(rig.calls().contains(&ORIGINAL));
+            rig.now += Span::millis(probe_ms);
+            rig.links.dial_failed(rig.now, ORIGINAL);
+            rig.now += Span::millis(50);
+        }
+        assert!(matches!(rig.accept(elsewhere(&rig, 4)).1 .1, Verdict::Up { .. }));
     }
+    let mut rig = Rig::new();
+    rig.accept(elsewhere(&rig, 4));
+    rig.calls();
+    rig.dial(ORIGINAL, Hello { incarnation: Incarnation(9), ..rig.hello(2, 1) });
+    assert!(matches!(rig.accept(elsewhere(&rig, 4)).1 .1, Verdict::Up { .. }), "another disk is there");
 }
 
 /// A connection that a node refuses after its answer does not count again at once.
@@ -206,8 +240,10 @@ fn who_has_refused_this_node_is_doubted() {
 #[test]
 fn c37_a_node_is_looked_for_where_it_says_that_it_is() {
     let mut rig = Rig::new();
-    let moved = Member { peer_address: "new:2".to_owned(), ..member(2) };
-    let hello = Hello { initial_members: vec![moved], ..rig.hello(2, 1) };
+    let hello = elsewhere(&rig, 1);
+    rig.accept(hello.clone());
+    rig.calls();
+    rig.links.dial_failed(rig.now, ORIGINAL);
     let (key, _) = rig.accept(hello.clone());
     assert!(rig.calls().contains(&Target::Check(NodeId(2))));
     let (_, answer) = rig.dial(Target::Check(NodeId(2)), hello);
@@ -222,5 +258,5 @@ fn sabotage_of_the_connections_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
     must_fail(a_stray_disk_does_not_take_the_place_of_a_members, Bug::StrayTakesPlace);
     must_fail(c31_a_vote_never_reaches_another_disk_of_the_candidate, Bug::VoteReachesOtherDisk);
-    must_fail(c38_a_copy_does_not_take_the_place_of_a_process_that_runs, Bug::OldDiskAccepted);
+    must_fail(c77_the_original_is_the_process_at_the_recorded_address, Bug::FirstCallerIsOriginal);
 }

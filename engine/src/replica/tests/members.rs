@@ -72,7 +72,7 @@ impl Rig {
         configuration.voters.iter().map(|voter| (voter.id.0, voter.incarnation.0)).collect()
     }
 
-    fn cut_off(&mut self, node: u32) {
+    pub(super) fn cut_off(&mut self, node: u32) {
         for other in (0..self.replicas.len()).filter(|other| *other != node as usize) {
             self.replicas[other].step(self.now, Input::Disconnected(NodeId(node)));
         }
@@ -168,6 +168,93 @@ fn c33_a_lost_disk_is_replaced_when_it_was_missed_for_long_enough() {
     let removed = RemovedDisk { node: NodeId(2), incarnation: Incarnation(102), is_final: true };
     assert_eq!(configuration.removed, [removed]);
     assert!(configuration.has_removed(NodeId(2), Incarnation(102)), "the old disk is told when it comes back");
+}
+
+/// The node was down for long, and boots without its volume.
+#[test]
+fn c33_the_time_to_mount_a_volume_begins_when_the_empty_disk_appears() {
+    let mut rig = Rig::unformed_with(3, |settings| settings.replace_lost_after = Some(Span::secs(5)));
+    rig.lead();
+    let old = rig.replicas[2].hello();
+    rig.waiting(2, 999);
+    rig.cut_off(2);
+    (0..200).for_each(|_| rig.pass(Span::millis(50)));
+    let call_for = |rig: &mut Rig, calls| {
+        for _ in 0..calls {
+            rig.connect(0, 2).expect_err("its disk is another one");
+            rig.pass(Span::millis(200));
+        }
+    };
+    call_for(&mut rig, 10);
+    let countdown = |left| format!("node 2 has a new data directory, which replaces its former one in {left} s;");
+    assert!(rig.warnings.iter().any(|warning| warning.starts_with(&countdown(5))), "{:?}", rig.warnings);
+    let notes = rig.replicas[0].published().notes(rig.now);
+    assert!(notes.iter().any(|note| note.starts_with(&countdown(3))), "{notes:?}");
+    call_for(&mut rig, 15);
+    assert_eq!(rig.voters(0), [(0, 100), (1, 101)]);
+
+    rig.connect(0, 2).expect("a member without a vote");
+    (0..40).for_each(|_| rig.pass(Span::millis(50)));
+    assert_eq!(rig.replicas[0].admit(&old), Err(Refusal::Replaced { node: NodeId(2), by: Incarnation(999) }));
+    let of_older_version = Hello { feature_level: 4, ..old };
+    assert_eq!(rig.replicas[0].admit(&of_older_version), Err(Refusal::Removed(NodeId(2))));
+}
+
+#[test]
+fn c32_a_node_that_is_due_to_vote_is_ready_only_with_its_vote() {
+    for is_to_vote in [true, false] {
+        let mut rig = Rig::led(3);
+        rig.waiting(3, 103);
+        rig.change(0, MemberChange::Admit { member: member(3, 103), is_to_vote });
+        rig.connect(0, 3).expect("it is a member");
+        for _ in 0..40 {
+            rig.pass(Span::millis(50));
+            let is_ready = rig.replicas[3].published().ready().is_ok();
+            assert!(!is_ready || !is_to_vote || rig.replicas[3].votes_for_good());
+        }
+        assert_eq!(rig.replicas[3].published().ready(), Ok(()));
+    }
+}
+
+/// Node 5 of a cluster that has grown from nodes 0 to 2 calls node 0. `claimed`: the founders that are its members.
+fn rival(claimed: &[u32], has_leader: bool) -> Hello {
+    let founders = claimed.iter().map(|id| member(*id, 500 + u64::from(*id)));
+    let members = [member(5, 0)].into_iter().chain(founders).chain(has_leader.then(|| member(5, 505)));
+    let (cluster, node, incarnation) = (ClusterId(8), NodeId(5), Incarnation(505));
+    Hello { cluster, node, incarnation, initial_members: members.collect(), ..Hello::client() }
+}
+
+#[test]
+fn c40_founders_wait_while_another_cluster_claims_most_of_them() {
+    for (claimed, waits) in [(&[0, 2][..], true), (&[0], false)] {
+        let mut rig = Rig::unformed(3);
+        rig.replicas[0].called(rig.now, &rival(claimed, false));
+        rig.pass(Span::secs(9));
+        assert_eq!(rig.replicas[0].raft().is_none(), waits);
+        assert_eq!(rig.replicas[0].published().why_not_formed().contains("node 5 of cluster"), waits);
+        rig.pass(Span::secs(1));
+        assert!(rig.replicas[0].raft().is_some(), "it has stopped calling");
+    }
+}
+
+#[test]
+fn c40_a_new_cluster_gives_way_to_a_led_one_in_its_first_minute() {
+    for (age_s, has_leader, serves) in [(59, true, false), (59, false, true), (61, true, true)] {
+        let mut rig = Rig::led(3);
+        (0..20 * age_s).for_each(|_| rig.pass(Span::millis(50)));
+        rig.replicas[0].called(rig.now, &rival(&[0, 1, 2], has_leader));
+        rig.write(0, 1, PATIENCE);
+        rig.settle();
+        let refused = WriteResult::NotExecuted { reason: Reason::Forming, leader: None };
+        assert_eq!(rig.take_done() != [write(1, refused, true)], serves, "{age_s} s, {has_leader}");
+    }
+}
+
+#[test]
+fn c40_a_member_that_dials_lists_all_members_and_its_leader() {
+    let rig = Rig::led(4);
+    let listed = rig.replicas[1].hello_to(NodeId(2)).initial_members;
+    assert_eq!(listed.iter().map(|member| member.id.0).collect::<Vec<_>>(), [1, 2, 0, 3, 0]);
 }
 
 #[test]
@@ -277,7 +364,7 @@ fn a_new_leader_asks_for_patience_until_it_has_heard_its_voters() {
 
 #[test]
 fn c38_a_short_log_counts_as_damage_only_at_the_members_own_addresses() {
-    for (address, mark) in [("node-2:7400", Some(Mark::ShortLog)), ("original:7400", None)] {
+    for (address, mark) in [("node-2:7400", Some(Mark::ShortLog)), ("original:7400", Some(Mark::Stale))] {
         let mut rig = Rig::led(3);
         rig.change(0, MemberChange::Move { member: Member { client_address: address.to_owned(), ..member(2, 102) } });
         let refused = Input::TurnedAway { by: Some(NodeId(0)), reason: Reason::ShortLog, text: String::new() };
@@ -409,4 +496,7 @@ fn sabotage_of_the_members_is_noticed() {
     must_fail(c35_a_removed_node_is_told_and_ends, Bug::RemovedIsHeard);
     must_fail(c36_the_first_change_waits_for_all_versions, Bug::OldVersionIgnored);
     must_fail(c40_who_is_missed_elsewhere_serves_nobody, Bug::SecondClusterServes);
+    must_fail(c40_founders_wait_while_another_cluster_claims_most_of_them, Bug::FoundersIgnoreRival);
+    must_fail(c33_the_time_to_mount_a_volume_begins_when_the_empty_disk_appears, Bug::ReplacedWithoutDelay);
+    must_fail(c32_a_node_that_is_due_to_vote_is_ready_only_with_its_vote, Bug::ReadyBeforeVote);
 }

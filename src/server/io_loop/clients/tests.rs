@@ -38,7 +38,14 @@ struct Rig {
 impl Rig {
     fn new() -> Rig {
         let published = Arc::new(Published::new(system::now()));
-        let process = Arc::new(Process::new(settings(), crate::server::build("test"), system::now(), published, 1_000));
+        let process = Arc::new(Process::new(
+            settings(),
+            engine::disk::Disk::real(),
+            crate::server::build("test"),
+            system::now(),
+            published,
+            1_000,
+        ));
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         listener.set_nonblocking(true).expect("a listener");
         let address = listener.local_addr().expect("an address");

@@ -47,6 +47,9 @@ const LEFT_OUT: &[&str] = &[
     "near_since",
     // Nobody wants a lease: it rests on lengths of time, which the model does not have.
     "lease",
+    // Only the replica asks, for its checks of copied disks.
+    "electors",
+    "matched_in",
     // The same all the time, or only shown.
     "settings",
     "campaigns",

@@ -1,0 +1,164 @@
+//! Of two processes with one disk, the original is the one that answers at the member's recorded address (C-77).
+//!
+//! A process that names another address, or calls while another process with its disk is connected, opens a *claim*. It is not admitted while
+//! the recorded address is probed. If another process answers there, the claimant is a copy, or has ended: it cannot be the successor of a
+//! process that answered after it had called.
+
+use protocol::format::{Hello, HelloReply, Member, Refusal, Start};
+use protocol::reply::Reason;
+use protocol::NodeId;
+
+use super::{Connection, Links, Stage, Target, Verdict};
+use crate::limits;
+use crate::node::greeting::refused_as;
+use crate::replica::{self, Replica};
+use crate::time::{Span, Time};
+
+/// A process that claims to have a member's disk.
+#[derive(Debug)]
+pub(super) struct Claim {
+    node: NodeId,
+    start: Start,
+    state: State,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// It has waited for a probe since then.
+    Open(Time),
+    /// No other process answered at the recorded address then.
+    Upheld(Time),
+    Copy,
+}
+
+/// The result of a probe.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Probed {
+    /// A process with the member's disk answered. Older versions name no start.
+    Answered(Option<Start>),
+    /// The address refuses connections, or has another disk.
+    Vacant,
+    Silent,
+}
+
+impl<K: Copy + Ord> Links<K> {
+    /// A copy stays out once it is known, also while the original is gone.
+    pub(super) fn refuse_copy(&self, hello: &Hello) -> Result<(), Refusal> {
+        match self.state_of(hello) {
+            Some(State::Copy) => Err(refused_as(&replica::Refusal::Copy(hello.node))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Why this process must wait for a probe, if it must. `is_at_recorded_address`: this node has just reached it there.
+    pub(super) fn is_unproven(
+        &mut self,
+        now: Time,
+        hello: &Hello,
+        is_at_recorded_address: bool,
+    ) -> Option<&'static str> {
+        let (node, start, recorded) = (hello.node, hello.life.now()?, self.member_with(hello)?.peer_address.clone());
+        let why = match self.connected_as(node).filter(|known| known.incarnation == hello.incarnation) {
+            Some(known) => {
+                let connected = known.life.now().filter(|connected| *connected != start)?;
+                self.open_claim(now, node, connected);
+                "another process with this disk is connected: this one is taken when that has ended"
+            }
+            None => {
+                let said = hello.initial_members.iter().find(|member| member.id == node)?;
+                let is_fresh = |at| now.since(at) < Span::millis(limits::WAITING_KEPT_MS);
+                let has_moved = matches!(self.state_of(hello), Some(State::Upheld(at)) if is_fresh(at));
+                if is_at_recorded_address
+                    || said.peer_address == recorded
+                    || sabotage!(FirstCallerIsOriginal, has_moved, true)
+                {
+                    return None;
+                }
+                "it is at a new address, and is taken once nobody answers for it at the former one"
+            }
+        };
+        self.open_claim(now, node, start);
+        if self.route(Target::Original(node)).is_none() {
+            self.add_route(Target::Original(node), &recorded, now);
+        }
+        Some(why)
+    }
+
+    /// Somebody has answered at the recorded address of `node`.
+    pub(super) fn probed(
+        &mut self,
+        now: Time,
+        key: K,
+        node: NodeId,
+        answer: &HelloReply,
+        replica: &mut Replica,
+    ) -> Verdict<K> {
+        self.connections.get_mut(&key).expect("it has a stage").stage = Stage::Closing;
+        let probed = match answer {
+            HelloReply::Accepted(hello) if hello.node == node && self.member_with(hello).is_some() => {
+                Probed::Answered(hello.life.now())
+            }
+            HelloReply::Refused(refusal) if refusal.reason != Reason::WrongCluster => Probed::Silent,
+            HelloReply::Accepted(_) | HelloReply::Refused(_) => Probed::Vacant,
+        };
+        if let Some(route) = self.route(Target::Original(node)) {
+            route.dial.failed(now);
+            self.judge_claims(now, node, probed);
+        }
+        let is_copy = self.connected_as(node).is_some_and(|known| self.state_of(known) == Some(State::Copy));
+        if let Some(copy) = self.of(node).filter(|_| is_copy) {
+            self.closed(now, copy, replica);
+            // `late` hands it to the caller, which closes it.
+            self.connections
+                .insert(copy, Connection { stage: Stage::Closing, is_dialled: false, at: now, hello: None });
+        }
+        Verdict::Drop("it has answered")
+    }
+
+    /// Decides the claims that were open when the probe began. Probes go on while any is open.
+    pub(super) fn judge_claims(&mut self, now: Time, node: NodeId, probed: Probed) {
+        let Some(began) = self.route(Target::Original(node)).map(|route| route.called) else { return };
+        for claim in self.claims.iter_mut().filter(|claim| claim.node == node) {
+            claim.state = match (claim.state, probed) {
+                (State::Open(since), _) if since > began => continue,
+                (State::Open(_), Probed::Answered(original)) if original != Some(claim.start) => State::Copy,
+                (State::Open(since), Probed::Silent) if now.since(since) < Span::millis(limits::PEER_MOVED_MS) => {
+                    continue
+                }
+                (State::Open(_), _) => State::Upheld(now),
+                (State::Upheld(_) | State::Copy, _) => continue,
+            };
+        }
+        if !self.claims.iter().any(|claim| claim.node == node && matches!(claim.state, State::Open(_))) {
+            self.routes.retain(|route| route.target != Target::Original(node));
+        }
+    }
+
+    fn open_claim(&mut self, now: Time, node: NodeId, start: Start) {
+        match self.claims.iter_mut().find(|claim| (claim.node, claim.start) == (node, start)) {
+            Some(Claim { state: state @ State::Upheld(_), .. }) => *state = State::Open(now),
+            Some(_) => {}
+            None => {
+                if self.claims.len() == limits::PEER_STRANGERS_MAX {
+                    self.claims.remove(0);
+                }
+                self.claims.push(Claim { node, start, state: State::Open(now) });
+            }
+        }
+    }
+
+    fn state_of(&self, hello: &Hello) -> Option<State> {
+        let is_its = |claim: &&Claim| claim.node == hello.node && Some(claim.start) == hello.life.now();
+        self.claims.iter().find(is_its).map(|claim| claim.state)
+    }
+
+    /// The member whose disk this is.
+    fn member_with(&self, hello: &Hello) -> Option<&Member> {
+        self.members.iter().find(|member| (member.id, member.incarnation) == (hello.node, hello.incarnation))
+    }
+
+    /// The HELLO of the process that is connected as this node.
+    fn connected_as(&self, node: NodeId) -> Option<&Hello> {
+        self.connections.get(&self.of(node)?)?.hello.as_ref()
+    }
+}

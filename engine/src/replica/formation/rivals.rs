@@ -1,0 +1,102 @@
+//! Founders that start with empty data directories must not form a second cluster beside the one that has grown from them (C-40).
+//!
+//! A member that dials lists the members of its cluster in HELLO. It is a *rival* if that list has a majority of the founders' numbers and
+//! addresses, with other disks.
+
+use protocol::format::{Hello, Member};
+use protocol::{ClusterId, NodeId};
+
+use super::{mark, Formation, NEW};
+use crate::limits;
+use crate::time::{Span, Time};
+
+/// What a founder knows of an older cluster.
+#[derive(Debug, Default)]
+pub(super) struct Rivals {
+    /// Until when no cluster is formed, and why.
+    claim: Option<(Time, String)>,
+    /// When this process joined a newly formed cluster.
+    founded: Option<Time>,
+}
+
+impl Rivals {
+    /// Why no cluster is formed now.
+    pub(super) fn reason(&self) -> Option<&String> {
+        self.claim.as_ref().map(|(_, why)| why)
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.claim.as_ref().map_or(Time::NEVER, |(until, _)| *until)
+    }
+}
+
+impl Formation {
+    /// The HELLO for a member that this node dials. It lists this node, that member, all others, and the leader once more.
+    pub(in crate::replica) fn address(&self, hello: &mut Hello, to: NodeId, leader: Option<NodeId>) {
+        let member = |id| self.members.iter().find(move |member| member.id == id);
+        let Some(called) = member(to).filter(|_| self.format().is_some()) else { return };
+        let others = self.members.iter().filter(|member| ![self.id, to].contains(&member.id));
+        hello.initial_members.extend([called].into_iter().chain(others).chain(leader.and_then(member)).cloned());
+    }
+
+    /// This process has just got its cluster.
+    pub(in crate::replica) fn note_founded(&mut self, now: Time) {
+        let is_founder = self.configuration.names(self.id, self.incarnation);
+        self.rivals.founded = is_founder.then_some(now);
+    }
+
+    /// Looks at the HELLO of a node that has dialled. True: it is a rival, and something has changed.
+    pub(in crate::replica) fn note_caller(&mut self, now: Time, hello: &Hello) -> bool {
+        if !sabotage!(FoundersIgnoreRival, self.is_rival(hello), false) {
+            return false;
+        }
+        let address = hello.initial_members.iter().find(|member| member.id == hello.node);
+        let caller = format!(
+            "node {} of cluster {:016x}, at {}, has most of this node's `peers` as members with other data directories",
+            hello.node,
+            hello.cluster.0,
+            address.map_or("an unknown address", |member| &member.peer_address).escape_debug()
+        );
+        if self.format().is_none() {
+            let why = format!(
+                "no new cluster is formed: {caller}. Mount the volumes of these nodes, or wait until that cluster replaces them; \
+                 for a new cluster, stop that node"
+            );
+            self.rivals.claim = Some((now + Span::millis(limits::WAITING_KEPT_MS), why));
+            return true;
+        }
+        let is_new = self.rivals.founded.is_some_and(|at| now.since(at) < Span::millis(limits::FOUNDED_LATELY_MS));
+        if is_new && names_leader(&hello.initial_members) {
+            self.shadowed_by = Some(format!(
+                "this node has formed a second cluster, and serves nobody: {caller}. Stop the nodes of this cluster, and mount \
+                 their volumes, or remove their data directories and start them with --join"
+            ));
+        }
+        self.is_shadow()
+    }
+
+    /// Forgets a rival that has stopped calling. True: there was one.
+    pub(in crate::replica) fn forget_rival(&mut self, now: Time) -> bool {
+        self.rivals.claim.take_if(|(until, _)| *until <= now).is_some()
+    }
+
+    /// A founder that has a cluster keeps the others from forming one anyway (C-17). Restored nodes replace a cluster on purpose.
+    fn is_rival(&self, hello: &Hello) -> bool {
+        let founders = &self.initial_members;
+        let is_claimed = |founder: &&Member| {
+            let is_same = |member: &Member| (member.id, &member.peer_address) == (founder.id, &founder.peer_address);
+            hello.initial_members.iter().any(is_same)
+        };
+        let names_this_disk = |member: &Member| (member.id, member.incarnation) == (self.id, self.incarnation);
+        ![ClusterId(0), self.cluster()].contains(&hello.cluster)
+            && !self.joins
+            && mark(founders) == NEW
+            && founders.iter().all(|founder| founder.id != hello.node)
+            && !hello.initial_members.iter().any(names_this_disk)
+            && 2 * founders.iter().filter(is_claimed).count() > founders.len()
+    }
+}
+
+fn names_leader(members: &[Member]) -> bool {
+    members.split_last().is_some_and(|(last, others)| others.iter().any(|member| member.id == last.id))
+}

@@ -1,0 +1,67 @@
+//! The starts of connected peers (C-38): which of them are recorded, and what is reported to whom.
+
+use protocol::format::Hello;
+use protocol::message::{Envelope, Message, ACCEPTED_START_LEVEL};
+use protocol::NodeId;
+
+use super::Formation;
+use crate::replica::lives::lacks;
+use crate::replica::Seen;
+
+impl Formation {
+    /// Whether a member's disk is recorded with another process than this one.
+    pub(in crate::replica) fn is_another_start(&self, hello: &Hello) -> bool {
+        self.lives.is_another_start(hello)
+    }
+
+    /// The records to store, if they have changed.
+    pub(in crate::replica) fn take_seen(&mut self) -> Option<Vec<Seen>> {
+        self.lives.take_news()
+    }
+
+    /// A leader has accepted this process, which reports its start once per connection. A leader also records the starts of its peers.
+    pub(in crate::replica) fn report_start(&mut self, leads: bool, messages: &mut Vec<Envelope>) {
+        let mut uninformed = Vec::new(); // allocates only after a new connection
+        for (node, link) in self.links.iter_mut().filter(|(_, link)| link.cluster.0 != 0) {
+            if sabotage!(UnacceptedStartRecorded, leads, true) && !std::mem::replace(&mut link.is_start_accepted, true)
+            {
+                self.lives.accept(&link.hello, &self.configuration);
+            }
+            if !std::mem::replace(&mut link.is_start_reported, true) {
+                uninformed.push(*node);
+            }
+        }
+        if let Some(start) = self.lives.own.now() {
+            let own = Seen { node: self.id, incarnation: self.incarnation, start };
+            messages.extend(uninformed.into_iter().filter_map(|to| self.report(to, own)));
+        }
+    }
+
+    /// The report for the leader about a process that lacks a recorded start.
+    pub(in crate::replica) fn report_missing_start(&self, hello: &Hello, leader: NodeId) -> Option<Envelope> {
+        self.report(leader, self.lives.missing_start(hello)?)
+    }
+
+    /// A peer reports that a leader has accepted its own start.
+    pub(in crate::replica) fn take_own_report(&mut self, seen: Seen) {
+        if let Some(link) = self.links.get(&seen.node).filter(|link| link.hello.life.now() == Some(seen.start)) {
+            self.lives.accept(&link.hello, &self.configuration);
+        }
+    }
+
+    /// A peer reports another member's start. True: the connected process with that disk lacks it, and is refused from now on.
+    pub(in crate::replica) fn take_evidence(&mut self, seen: Seen) -> bool {
+        let hello = self.links.get(&seen.node).map(|link| &link.hello);
+        let is_stale =
+            hello.is_some_and(|hello| hello.incarnation == seen.incarnation && lacks(&hello.life, seen.start));
+        if is_stale {
+            self.lives.record(seen.node, Some(seen), &self.configuration);
+        }
+        is_stale
+    }
+
+    fn report(&self, to: NodeId, Seen { node, incarnation, start }: Seen) -> Option<Envelope> {
+        let message = Message::AcceptedStart { node, incarnation, start };
+        self.knows_level(to, ACCEPTED_START_LEVEL).then(|| self.envelope(to, message))
+    }
+}

@@ -1,0 +1,91 @@
+//! Data directories that have forgotten what they acknowledged: copies, backups and rollbacks (C-38, C-78). Only a leader declares one stale
+//! by its history; `node/links/originals.rs` does so by the address.
+
+use protocol::format::Hello;
+use protocol::reply::Reason;
+use protocol::NodeId;
+
+use super::effects::{Effects, Mark, Seen, Stop};
+use super::{Phase, Refusal, Replica};
+use crate::exit;
+use crate::raft::Raft;
+
+/// The feature level of nodes that end on [`Refusal::ShortLog`].
+const SHORT_LOG_LEVEL: u32 = 3;
+
+impl Replica {
+    /// Whether a peer with this HELLO may connect (C-17). The answer to this node's own HELLO is checked too.
+    pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
+        let leads = sabotage!(FollowerEndsCopy, self.raft().is_some_and(Raft::is_leader), true);
+        match self.formation.admit(hello) {
+            Err(Refusal::MissingStart(node)) if leads => Err(Refusal::Outrun(node)),
+            Ok(()) if sabotage!(OldDiskAccepted, self.has_forgotten(hello), false) => {
+                let is_copy = self.formation.connected_disks().any(|disk| disk == (hello.node, hello.incarnation));
+                let may_heal = !is_copy && hello.feature_level >= SHORT_LOG_LEVEL;
+                Err(if may_heal { Refusal::ShortLog(hello.node) } else { Refusal::Outrun(hello.node) })
+            }
+            admitted => admitted,
+        }
+    }
+
+    /// Leader: whether the disk lacks entries that it has acknowledged in this term. A low HELLO of the known process proves nothing, because
+    /// it may have been sent before the acknowledgement.
+    fn has_forgotten(&self, hello: &Hello) -> bool {
+        let Some(raft) = self.raft().filter(|_| self.is_member(hello.node, hello.incarnation)) else { return false };
+        // In a later term than this leader's, it may have replaced what it acknowledged here.
+        let has_less = hello.life.durable < raft.acknowledged_by(hello.node) && hello.life.term <= raft.term();
+        match self.formation.is_another_start(hello) {
+            true => has_less,
+            false => hello.life.now().is_some() && raft.rolled_back().any(|node| node == hello.node),
+        }
+    }
+
+    /// Reports this node's start once a leader has accepted it, and acts on rollbacks that Raft has found.
+    pub(super) fn tend_starts(&mut self, effects: &mut Effects) {
+        let Phase::Member(raft) = &self.phase else { return };
+        if raft.leader().is_some() {
+            self.formation.report_start(raft.is_leader(), &mut effects.messages);
+        }
+        // It gets the refusal when it connects again.
+        effects.disconnect.extend(raft.rolled_back().filter(|node| self.formation.knows_level(*node, SHORT_LOG_LEVEL)));
+        if let Some(follower) = raft.outrun_by() {
+            let text = format!(
+                "node {follower} holds entries that this node wrote as the leader of term {} and does not have any more: its data \
+                 directory, or its whole machine, was rolled back. This node ends",
+                raft.term()
+            );
+            effects.stop = Some(Stop { exit_code: exit::REFUSED, text, mark: Some(Mark::Stale) });
+        }
+    }
+
+    /// A peer reports a start that a leader has accepted.
+    pub(super) fn start_reported(&mut self, from: NodeId, seen: Seen) {
+        let decides = self.raft().is_some_and(|raft| raft.was_elected_without(seen.node));
+        if from == seen.node {
+            self.formation.take_own_report(seen);
+        } else if decides && self.formation.take_evidence(seen) {
+            self.outbox.disconnect.push(seen.node);
+        }
+    }
+
+    /// This node has refused a process. If that lacks a recorded start, the leader learns of it.
+    pub(super) fn report_refused(&mut self, hello: &Hello) {
+        let leader = self.raft().and_then(Raft::leader);
+        self.outbox.messages.extend(leader.and_then(|leader| self.formation.report_missing_start(hello, leader)));
+    }
+
+    /// Another node has refused this one. A disk that is stale, replaced or removed must not vote, so the process ends.
+    pub(super) fn stop_if_unfit(&mut self, reason: Reason, text: &str) {
+        // At other addresses it is a copy, which must not take the member's place as a new disk.
+        let may_renew = !self.formation.has_moved();
+        let (mark, outcome) = match reason {
+            Reason::Outrun | Reason::ShortLog if self.formation.format().is_none() => return,
+            Reason::ShortLog if may_renew => (Mark::ShortLog, ". This node ends"),
+            Reason::Outrun | Reason::ShortLog => (Mark::Stale, ". This node ends"),
+            Reason::Replaced if may_renew && self.raft().is_some() => (Mark::Replaced, ""),
+            Reason::Replaced | Reason::Removed => (Mark::Removed, ". This node ends; its data is kept"),
+            _ => return,
+        };
+        self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text: format!("{text}{outcome}"), mark: Some(mark) });
+    }
+}
