@@ -14,28 +14,28 @@ use crate::harness::{raftkv, Cluster};
 const LONG: Duration = Duration::from_secs(60);
 
 /// `raftkv ARGUMENTS`, in a process group of its own, in the cluster's directory.
-fn command(cluster: &Cluster, arguments: &[&str]) -> Command {
+pub fn command(cluster: &Cluster, arguments: &[&str]) -> Command {
     let mut command = Command::new(raftkv());
     command.args(["--endpoints", &cluster.endpoints()]).args(arguments).stdin(Stdio::null()).process_group(0);
     command.current_dir(&cluster.dir);
     command
 }
 
-fn start(cluster: &Cluster, arguments: &[&str]) -> Child {
+pub fn start(cluster: &Cluster, arguments: &[&str]) -> Child {
     command(cluster, arguments).spawn().expect("the client runs")
 }
 
-/// A signal for a whole process group.
-fn signal(child: &Child, signal: i32) {
+/// A signal for raftkv's process group. Its command has a group of its own.
+pub fn signal(child: &Child, signal: i32) {
     // SAFETY: the group is that of a child that was not waited for.
     assert_eq!(unsafe { libc::kill(-child.id().cast_signed(), signal) }, 0);
 }
 
-fn wait_exit(child: &mut Child) -> Option<i32> {
+pub fn wait_exit(child: &mut Child) -> Option<i32> {
     wait_for(LONG, "it ends", || child.try_wait().expect("a child can be asked")).code()
 }
 
-fn read(cluster: &Cluster, name: &str) -> String {
+pub fn read(cluster: &Cluster, name: &str) -> String {
     fs::read_to_string(cluster.dir.join(name)).unwrap_or_default().trim().to_owned()
 }
 
@@ -43,7 +43,7 @@ fn has(cluster: &Cluster, key: &str) -> bool {
     cluster.cli(&["get", key]).status.success()
 }
 
-fn say(cluster: &Cluster, arguments: &[&str]) -> String {
+pub fn say(cluster: &Cluster, arguments: &[&str]) -> String {
     let said = cluster.cli(arguments);
     assert!(said.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&said.stderr));
     String::from_utf8_lossy(&said.stdout).trim().to_owned()
@@ -96,15 +96,16 @@ fn prepare(directory: &Path) {
 fn c52_a_holder_that_was_stopped_is_refused_by_its_token() {
     let cluster = Cluster::start("fence", 3);
     prepare(&cluster.dir);
-    let slow = INCREMENT.replace("WORK", "trap '' TERM; touch holds; until [ -e go ]; do :; done");
-    let mut first = start(&cluster, &["lock", "counter", "--ttl", "2s", "--", "sh", "-c", &slow]);
+    let slow = INCREMENT.replace("WORK", "trap '' TERM; touch holds; read -r _");
+    let arguments = ["lock", "counter", "--ttl", "2s", "--", "sh", "-c", &slow];
+    let mut first = command(&cluster, &arguments).stdin(Stdio::piped()).spawn().expect("the client runs");
     wait_for(LONG, "the first has the lock", || cluster.dir.join("holds").exists().then_some(()));
     signal(&first, libc::SIGSTOP);
-    fs::write(cluster.dir.join("go"), "").expect("a file");
     let quick = INCREMENT.replace("WORK", "");
     let mut second = start(&cluster, &["lock", "counter", "--ttl", "2s", "--", "sh", "-c", &quick]);
     assert_eq!(wait_exit(&mut second), Some(0));
     assert_eq!((&*read(&cluster, "counter"), &*read(&cluster, "refused")), ("1", ""));
+    drop(first.stdin.take());
     signal(&first, libc::SIGCONT);
     assert_eq!(wait_exit(&mut first), Some(6), "the lock was lost meanwhile");
     assert_eq!((&*read(&cluster, "counter"), &*read(&cluster, "refused")), ("1", "write"));
@@ -189,19 +190,6 @@ fn c52_one_holds_a_lock_at_a_time() {
     assert_eq!(read(&cluster, "wrong"), "");
     let tokens: Vec<u64> = read(&cluster, "done").lines().map(|token| token.parse().expect("a number")).collect();
     assert!(tokens.is_sorted(), "tokens rise: {tokens:?}");
-}
-
-/// What is told to the process that holds the lock is told to the command.
-#[test]
-fn a_command_that_holds_a_lock_hears_that_it_is_to_end() {
-    let cluster = Cluster::start("signals", 1);
-    let script = "trap 'echo told > told; exit 7' TERM; touch holds; while :; do sleep 0.05; done";
-    let mut holder = start(&cluster, &["lock", "counter", "--", "sh", "-c", script]);
-    wait_for(LONG, "it has the lock", || cluster.dir.join("holds").exists().then_some(()));
-    // SAFETY: the child was not waited for.
-    assert_eq!(unsafe { libc::kill(holder.id().cast_signed(), libc::SIGTERM) }, 0);
-    assert_eq!(wait_exit(&mut holder), Some(7));
-    assert_eq!(read(&cluster, "told"), "told");
 }
 
 #[test]

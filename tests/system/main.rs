@@ -18,6 +18,7 @@ mod full_disk;
 mod harness;
 mod hostile;
 mod input;
+mod jobs;
 mod layers;
 mod locks;
 mod logging;

@@ -3,8 +3,10 @@
 use std::fs::File;
 use std::io::Read as _;
 use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use clap::Args;
 use client::{Access, Denial, Tls, TlsError};
@@ -47,26 +49,82 @@ pub struct AccessArgs {
     loaded: OnceLock<Access>,
 }
 
+/// A user and its password.
+type Login = (String, Vec<u8>);
+/// Inode, size and change time of a file: they differ once it was replaced or written.
+type Stamp = (u64, u64, i64, i64);
+
+fn stamp(path: &Path) -> Option<Stamp> {
+    let file = existing_or_intended(path, true).ok()?.metadata().ok().filter(|file| file.is_file())?;
+    Some((file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
+}
+
 impl AccessArgs {
-    /// Reads the files and the password.
+    /// Reads the files and the password. Files that change are read again for the next connection.
     pub(crate) fn load(&self) -> Result<Access, Report> {
         if let Some(access) = self.loaded.get() {
             return Ok(access.clone());
         }
-        let mut access = self.without_login()?;
-        if let Some((user, password)) = self.login()? {
-            access = access.with_login(&user, &password);
+        let stamps = self.stamps();
+        let login = self.login()?;
+        let mut access = self.with_login(login.as_ref())?;
+        if !stamps.is_empty() {
+            // The closure only reads the flags, so a panic cannot leave them half changed.
+            let (flags, last) = (AssertUnwindSafe(self.clone()), Mutex::new((stamps, access.clone())));
+            access = access.renewed_by(move || {
+                let (mut last, stamps) = (last.lock().unwrap_or_else(PoisonError::into_inner), flags.stamps());
+                // Files that are being replaced may not fit together yet: the last good credentials stay in use.
+                if let Some(Ok(renewed)) = (stamps != last.0).then(|| flags.reread(login.as_ref(), &last.1)) {
+                    *last = (stamps, renewed);
+                }
+                last.1.clone()
+            });
+        }
+        Ok(self.loaded.get_or_init(|| access).clone())
+    }
+
+    fn with_login(&self, login: Option<&Login>) -> Result<Access, Report> {
+        Ok(self.assemble(self.tls()?, login))
+    }
+
+    fn assemble(&self, tls: Option<Tls>, login: Option<&Login>) -> Access {
+        let mut access = tls.map_or_else(Access::default, |tls| Access::default().with_tls(tls));
+        if let Some((user, password)) = login {
+            access = access.with_login(user, password);
         }
         if self.allow_unencrypted_password {
             access = access.allow_unencrypted_password();
         }
-        Ok(self.loaded.get_or_init(|| access).clone())
+        access
+    }
+
+    /// Reads the regular files again. What came from a pipe, a variable or the prompt is kept.
+    fn reread(&self, login: Option<&Login>, last: &Access) -> Result<Access, Report> {
+        let is_file = |path: &PathBuf| stamp(path).is_some();
+        let login = if self.password_file.as_ref().is_some_and(is_file) { self.login()? } else { login.cloned() };
+        let tls = if self.tls_files().all(|path| is_file(&path)) { self.tls()? } else { last.tls().cloned() };
+        Ok(self.assemble(tls, login.as_ref()))
+    }
+
+    /// One stamp for each regular file that holds credentials.
+    fn stamps(&self) -> Vec<Stamp> {
+        self.tls_files().chain(self.password_file.clone()).filter_map(|path| stamp(&path)).collect()
+    }
+
+    fn tls_files(&self) -> impl Iterator<Item = PathBuf> {
+        [self.tls_ca.clone(), self.tls_cert.clone(), self.key_file()].into_iter().flatten()
+    }
+
+    fn key_file(&self) -> Option<PathBuf> {
+        let certificate = self.tls_cert.as_ref()?;
+        let beside = || existing_or_intended(&certificate.with_extension("key"), true).ok().filter(|key| key.exists());
+        Some(self.tls_key.clone().or_else(beside).unwrap_or_else(|| certificate.clone()))
     }
 
     /// No login, whatever the variables say.
     pub(crate) fn anonymous(authority: Option<PathBuf>) -> Result<Self, Report> {
         let flags = Self::default().trusting(authority);
-        Ok(Self { loaded: flags.without_login()?.into(), ..flags })
+        Ok(Self { loaded: flags.with_login(None)?.into(), ..flags })
     }
 
     /// The same credentials for a cluster whose authority is known; none: it has no TLS.
@@ -74,10 +132,6 @@ impl AccessArgs {
         let (tls_cert, tls_key) =
             if authority.is_some() { (self.tls_cert.clone(), self.tls_key.clone()) } else { (None, None) };
         Self { tls_ca: authority, tls_cert, tls_key, tls_server_name: None, loaded: OnceLock::new(), ..self.clone() }
-    }
-
-    fn without_login(&self) -> Result<Access, Report> {
-        Ok(self.tls()?.map_or_else(Access::default, |tls| Access::default().with_tls(tls)))
     }
 
     fn tls(&self) -> Result<Option<Tls>, Report> {
@@ -94,11 +148,8 @@ impl AccessArgs {
         };
         let mut tls =
             Tls::new(&read_pem("--tls-ca", authority)?).map_err(|error| unfit("--tls-ca", authority, error))?;
-        if let Some(certificate) = &self.tls_cert {
+        if let Some((certificate, key)) = self.tls_cert.as_ref().zip(self.key_file()) {
             let chain = read_pem("--tls-cert", certificate)?;
-            let beside =
-                || existing_or_intended(&certificate.with_extension("key"), true).ok().filter(|key| key.exists());
-            let key = self.tls_key.clone().or_else(beside).unwrap_or_else(|| certificate.clone());
             tls = tls.with_certificate(&chain, &read_pem("--tls-key", &key)?).map_err(|error| match error {
                 TlsError::Key(_) => unfit("--tls-key", &key, error),
                 _ => unfit("--tls-cert", certificate, error),
@@ -112,7 +163,7 @@ impl AccessArgs {
         Ok(Some(tls))
     }
 
-    fn login(&self) -> Result<Option<(String, Vec<u8>)>, Report> {
+    fn login(&self) -> Result<Option<Login>, Report> {
         let variable = std::env::var_os("RAFTKV_PASSWORD");
         let Some(user) = &self.user else {
             if self.password_file.is_some() || variable.is_some() {

@@ -305,6 +305,9 @@ pub struct LockArgs {
     /// Give up if it is not free after this; 0s = at once [default: wait as long as it takes]
     #[arg(long, value_name = "TIME", value_parser = parse_wait)]
     pub wait: Option<Duration>,
+    /// After a signal to stop, kill the command if it still runs so much later [default: wait for it]
+    #[arg(long, value_name = "TIME", value_parser = parse_wait)]
+    pub kill_after: Option<Duration>,
     /// What to run; it is ended if the lock is lost
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub command: Vec<OsString>,
@@ -321,6 +324,9 @@ pub struct ElectArgs {
     /// A leader that is not heard of for so long is none any more
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_lease)]
     pub ttl: u64,
+    /// After a signal to stop, kill the command if it still runs so much later [default: wait for it]
+    #[arg(long, value_name = "TIME", value_parser = parse_wait)]
+    pub kill_after: Option<Duration>,
     /// Run this while leading; it is ended if another may lead
     #[arg(last = true, requires = "value", value_name = "COMMAND")]
     pub command: Vec<OsString>,

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::{BufWriter, Write as _};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{ExitCode, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use client::{Event, Index, Removal, Start, Watch, WatchOptions};
@@ -10,8 +10,10 @@ use protocol::reply::Effect;
 use serde_json::{json, Value};
 
 use crate::args::{Globals, Output, WatchArgs};
+use crate::child::Launcher;
 use crate::report::Report;
 use crate::scan::range;
+use crate::signals::{self, Signals};
 use crate::{endpoints_of_one_cluster, json, output, records, text};
 
 /// How long one wait for events lasts; the loop around it never ends by itself.
@@ -20,6 +22,9 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const QUIET: Duration = Duration::from_secs(3);
 /// Before a command that has failed is run again: the first time, and at most.
 const RETRY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
+/// After a run, the changes that came meanwhile are collected for at most so long, or until none comes for [`BACKLOG_GAP`].
+const BACKLOG: Duration = Duration::from_secs(1);
+const BACKLOG_GAP: Duration = Duration::from_millis(20);
 /// Between two attempts to find a node.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -97,6 +102,13 @@ impl Events<'_> {
         }
     }
 
+    /// An event that has arrived already, unless `until` has passed. An error comes again with the next call of [`Events::next`].
+    fn next_at_once(&mut self, until: Instant) -> Option<Event> {
+        let event = (Instant::now() < until).then(|| self.watch.next(BACKLOG_GAP))?.ok()??;
+        self.heard = Instant::now();
+        Some(event)
+    }
+
     /// Begins anew, with all keys.
     fn renew(&mut self) {
         self.options.start = Start::State;
@@ -105,52 +117,66 @@ impl Events<'_> {
     }
 }
 
-/// Runs the command once for the state, then after changes; what changes meanwhile makes it run once more. If it fails, it is run
-/// again with all keys: a change that it did not take in would be missing for ever.
+/// Runs the command once for the state, then after changes. Changes during a run trigger one more run. If the command fails, it is run again
+/// with all keys: a change that it did not process would be missing for ever.
 fn run_each(events: &mut Events<'_>, command: &[OsString]) -> Result<ExitCode, Report> {
-    let mut lines = Vec::new();
-    let mut pause = RETRY[0];
+    let launcher = Launcher::new(command)?;
+    let (mut lines, mut pause) = (Vec::new(), RETRY[0]);
+    let mut backlog_until = Instant::now();
     loop {
-        match events.next()? {
-            Event::Complete(_) if lines.is_empty() => {}
-            Event::Complete(_) if run_once(command, &lines, pause)? => {
-                lines.clear();
-                pause = RETRY[0];
-            }
-            Event::Complete(_) => {
-                std::thread::sleep(pause);
-                pause = RETRY[1].min(pause * 2);
-                lines.clear();
-                events.renew();
-            }
-            event => {
-                if event == Event::Reset {
-                    lines.clear();
+        // Until the changes are complete, and none are left that arrived during the last run.
+        let mut event = events.next()?;
+        loop {
+            match &event {
+                Event::Complete(_) => match events.next_at_once(backlog_until) {
+                    Some(next) => event = next,
+                    None => break,
+                },
+                change => {
+                    if *change == Event::Reset {
+                        lines.clear();
+                    }
+                    lines.push(object(change).to_string());
+                    event = events.next()?;
                 }
-                lines.push(object(&event).to_string());
             }
+        }
+        if lines.is_empty() {
+            continue;
+        }
+        let status = run_once(&launcher, std::mem::take(&mut lines))?;
+        if status.success() {
+            (pause, backlog_until) = (RETRY[0], Instant::now() + BACKLOG);
+        } else {
+            let program = command[0].to_string_lossy();
+            eprintln!("`{program}` ended with {status}; it runs again in {} s, with all keys", pause.as_secs());
+            std::thread::sleep(pause);
+            pause = RETRY[1].min(pause * 2);
+            events.renew();
         }
     }
 }
 
-/// False: it has failed.
-fn run_once(command: &[OsString], lines: &[String], pause: Duration) -> Result<bool, Report> {
-    let (program, arguments) = command.split_first().expect("there is a command");
-    let failed = |error: std::io::Error| {
-        Report::local(format!("`{}` cannot be run: {error}", program.to_string_lossy()), Effect::None)
+/// Runs the command with these lines as its input. A signal to stop is passed on, and ends this process once the command's group has ended.
+fn run_once(launcher: &Launcher<'_>, lines: Vec<String>) -> Result<ExitStatus, Report> {
+    let signals = Signals::block_for_child();
+    let mut job = launcher.start(|command| command.stdin(Stdio::piped()))?;
+    let mut input = BufWriter::new(job.input.take().expect("it is piped"));
+    // A command that does not read its input has no use for it.
+    let feed = move || drop(lines.iter().try_for_each(|line| writeln!(input, "{line}")).and_then(|()| input.flush()));
+    let fed = std::thread::Builder::new().name("input".to_owned()).spawn(feed);
+    fed.map_err(|error| Report::local(format!("the command's input cannot be written: {error}"), Effect::None))?;
+    let mut stop = None;
+    let status = loop {
+        stop = job.tend(&signals, PAUSE).or(stop);
+        if let Some(status) = job.status().filter(|_| stop.is_none() || job.is_over()) {
+            break status;
+        }
     };
-    let mut child = Command::new(program).args(arguments).stdin(Stdio::piped()).spawn().map_err(failed)?;
-    if let Some(input) = child.stdin.take() {
-        let mut input = BufWriter::new(input);
-        // A command that does not read its input has no use for it.
-        let _ = lines.iter().try_for_each(|line| writeln!(input, "{line}")).and_then(|()| input.flush());
-    }
-    let status = child.wait().map_err(failed)?;
-    if !status.success() {
-        let program = program.to_string_lossy();
-        eprintln!("`{program}` ended with {status}; it runs again in {} s, with all keys", pause.as_secs());
-    }
-    Ok(status.success())
+    drop(job);
+    stop.into_iter().for_each(signals::deliver);
+    signals.unblock();
+    Ok(status)
 }
 
 fn line(event: &Event) -> String {

@@ -11,6 +11,7 @@ mod access;
 mod args;
 mod batch;
 mod certificate;
+mod child;
 mod dashes;
 mod dev;
 mod digits;

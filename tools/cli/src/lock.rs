@@ -1,7 +1,6 @@
 //! lock and elect: a command that runs while a session holds a name.
 
-use std::ffi::OsString;
-use std::process::{Child, Command, ExitCode, ExitStatus};
+use std::process::{ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
 
 use client::{Lock, Session, Settings};
@@ -9,23 +8,13 @@ use protocol::reply::{Effect, Reason};
 use serde_json::json;
 
 use crate::args::{ElectArgs, Globals, LockArgs, Output};
+use crate::child::{Launcher, GRACE};
 use crate::report::Report;
-use crate::signals::{bound, Event, Signals};
+use crate::signals::Signals;
 use crate::{connect, endpoints_of_one_cluster, exit, json, output, settings_of, text};
 
 /// How often it is looked whether the command has ended and the session lasts.
 const LOOK: Duration = Duration::from_millis(100);
-/// A command that is told to end has so long.
-const PATIENCE: Duration = Duration::from_secs(5);
-
-/// Why a command was not left to run to its end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stopped {
-    /// This process was told to end.
-    Asked,
-    /// The session may have ended.
-    Lost,
-}
 
 pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, Report> {
     let name = text::parse_key(&arguments.name).map_err(Report::usage)?.bytes;
@@ -33,8 +22,9 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
     let wanted = Wanted { name: &name, value: who.as_bytes(), ttl: arguments.ttl, wait: arguments.wait };
     let settings = settings_of(globals, endpoints_of_one_cluster(globals)?);
     let access = globals.access.load()?;
-    let signals = Signals::block();
-    match wanted.hold(&settings, &access, &signals, |lock| run(&signals, lock, &arguments.command))? {
+    let signals = Signals::block_for_child();
+    let launcher = Launcher::new(&arguments.command)?;
+    match wanted.hold(&settings, &access, &signals, |lock| run(&signals, lock, &launcher, arguments.kill_after))? {
         Ok(code) => Ok(code),
         Err(GaveUp::Stopped) => Err(Report {
             name: "STOPPED".to_owned(),
@@ -62,10 +52,11 @@ pub(crate) fn elect(globals: &Globals, arguments: &ElectArgs) -> Result<ExitCode
     let wanted = Wanted { name: &name, value: &value, ttl: arguments.ttl, wait: None };
     let settings = settings_of(globals, endpoints_of_one_cluster(globals)?);
     let access = globals.access.load()?;
-    let signals = Signals::block();
-    let held = wanted.hold(&settings, &access, &signals, |lock| match &arguments.command[..] {
-        [] => lead(globals, &signals, lock, &name),
-        command => run(&signals, lock, command),
+    let signals = Signals::block_for_child();
+    let launcher = (!arguments.command.is_empty()).then(|| Launcher::new(&arguments.command)).transpose()?;
+    let held = wanted.hold(&settings, &access, &signals, |lock| match &launcher {
+        None => lead(globals, &signals, lock, &name),
+        Some(launcher) => run(&signals, lock, launcher, arguments.kill_after),
     })?;
     // Who is told to end before it leads has done what it was to do.
     Ok(held.unwrap_or(ExitCode::from(exit::DONE)))
@@ -80,13 +71,12 @@ fn lead(globals: &Globals, signals: &Signals, lock: &Lock<'_>, name: &[u8]) -> R
             json!({ "ok": true, "did": "elected", "name": json::from_bytes(name), "token": token.0 }).to_string()
         }
     })?;
-    loop {
-        match signals.wait_for(LOOK) {
-            Some(Event::Stop) => return Ok(ExitCode::from(exit::DONE)),
-            _ if !lock.is_held() => return Err(lost(name)),
-            _ => {}
+    while !signals.is_stopped_within(LOOK) {
+        if !lock.is_held() {
+            return Err(lost(name));
         }
     }
+    Ok(ExitCode::from(exit::DONE))
 }
 
 /// A lock, and how it is to be had.
@@ -120,7 +110,7 @@ impl Wanted<'_> {
         loop {
             let mut gave_up = None;
             let mut goes_on = || {
-                if signals.wait_for(Duration::ZERO) == Some(Event::Stop) {
+                if signals.is_stopped_within(Duration::ZERO) {
                     gave_up = Some(GaveUp::Stopped);
                 } else if until.is_some_and(|until| Instant::now() >= until) {
                     gave_up = gave_up.or(Some(GaveUp::TimeIsUp));
@@ -176,44 +166,39 @@ fn show_leader(globals: &Globals, name: &[u8]) -> Result<ExitCode, Report> {
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// Runs the command while the lock is held. Its exit code is this process's.
-fn run(signals: &Signals, lock: &Lock<'_>, command: &[OsString]) -> Result<ExitCode, Report> {
-    let (program, arguments) = command.split_first().expect("there is a command");
-    let failed = |error: std::io::Error| {
-        Report::local(format!("`{}` cannot be run: {error}", program.to_string_lossy()), Effect::None)
-    };
-    let mut child = Command::new(program);
-    child.args(arguments).env("RAFTKV_LOCK_TOKEN", lock.token().to_string());
-    child.env("RAFTKV_LOCK_KEY", text::show(lock.key()));
-    let mut child = bound(&mut child).spawn().map_err(failed)?;
-    let mut stopped: Option<(Stopped, Instant)> = None;
+/// Runs the command, and holds the lock until its whole process group has ended. The command's exit code is this process's.
+fn run(
+    signals: &Signals,
+    lock: &Lock<'_>,
+    launcher: &Launcher<'_>,
+    kill_after: Option<Duration>,
+) -> Result<ExitCode, Report> {
+    let plain = std::str::from_utf8(lock.key()).ok().filter(|key| !key.contains('\0'));
+    let mut job = launcher.start(|command| {
+        command
+            .env("RAFTKV_LOCK_TOKEN", lock.token().to_string())
+            .env("RAFTKV_LOCK_KEY", plain.map_or_else(|| text::show(lock.key()), str::to_owned))
+            .env("RAFTKV_LOCK_KEY_JSON", json::from_bytes(lock.key()).to_string())
+    })?;
+    let (mut is_lost, mut kill_at) = (false, None::<Instant>);
     loop {
-        if let Some(status) = child.try_wait().map_err(failed)? {
-            return match stopped {
-                Some((Stopped::Lost, _)) => Err(lost(lock.key())),
-                _ => Ok(ExitCode::from(code(status))),
-            };
+        let is_asked = job.tend(signals, LOOK).is_some();
+        // The loss may have come while this process was suspended, and the command was not.
+        let has_just_lost = !is_lost && !lock.is_held();
+        is_lost |= has_just_lost;
+        if let Some(status) = job.status().filter(|_| job.is_over()) {
+            return if is_lost { Err(lost(lock.key())) } else { Ok(ExitCode::from(code(status))) };
         }
-        let event = signals.wait_for(LOOK);
-        let why = match event {
-            Some(Event::Stop) => Some(Stopped::Asked),
-            _ if !lock.is_held() => Some(Stopped::Lost),
-            _ => None,
-        };
-        match (&stopped, why) {
-            (None, Some(why)) => {
-                tell(&child, libc::SIGTERM);
-                stopped = Some((why, Instant::now()));
-            }
-            (Some((_, since)), _) if since.elapsed() > PATIENCE => tell(&child, libc::SIGKILL),
-            _ => {}
+        if has_just_lost {
+            job.interrupt(libc::SIGTERM);
+        }
+        let delays = [has_just_lost.then_some(GRACE), kill_after.filter(|_| is_asked)];
+        kill_at =
+            delays.into_iter().flatten().filter_map(|delay| Instant::now().checked_add(delay)).chain(kill_at).min();
+        if kill_at.is_some_and(|at| Instant::now() >= at) {
+            job.interrupt(libc::SIGKILL);
         }
     }
-}
-
-fn tell(child: &Child, signal: i32) {
-    // SAFETY: the child was not waited for, so its number is its own.
-    unsafe { libc::kill(child.id().cast_signed(), signal) };
 }
 
 fn code(status: ExitStatus) -> u8 {
@@ -226,8 +211,8 @@ fn lost(name: &[u8]) -> Report {
     Report {
         name: "LOCK_LOST".to_owned(),
         exit: exit::UNKNOWN,
-        hint: "what was done after that counts only where RAFTKV_LOCK_TOKEN was checked; the session was closed, or \
-               not kept alive in time: `raftkv status` shows how the cluster is"
+        hint: "what was done after that counts only where RAFTKV_LOCK_TOKEN was checked; the key was removed, or its \
+               session was closed or not kept alive in time: `raftkv status` shows how the cluster is"
             .to_owned(),
         ..Report::local(format!("`{}` may be somebody else's by now", text::name(name)), Effect::Unknown)
     }

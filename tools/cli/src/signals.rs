@@ -1,33 +1,40 @@
-//! What a command in the foreground waits for: a child that ended, or a signal to stop.
+//! Signals that a command in the foreground takes one by one, instead of being ended by them.
 
 use std::mem::MaybeUninit;
 use std::process::Command;
+use std::time::Duration;
 
-/// Why the wait ended.
+use libc::{c_int, SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2, SIGWINCH};
+
+/// Signals that ask a process to end.
+const STOPS: [c_int; 4] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT];
+/// Further signals that are meant for a child.
+const OTHERS: [c_int; 5] = [SIGUSR1, SIGUSR2, SIGWINCH, SIGTSTP, SIGCONT];
+
+/// A signal that has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// SIGCHLD.
     Child,
-    /// SIGINT, SIGTERM or SIGHUP.
-    Stop,
+    /// One that asks this process to end.
+    Stop(c_int),
+    Other(c_int),
 }
 
-/// The signals, blocked: only [`Signals::wait`] takes them.
+/// Signals that are blocked in this thread, and in those that it starts.
 pub(crate) struct Signals {
     set: libc::sigset_t,
 }
 
-/// Lets a command take its signals, since it would inherit what is blocked here, and tells it to end when this process is gone.
+/// Unblocks the command's signals, which it would inherit, and sends it SIGTERM when this process is gone.
 pub(crate) fn bound(command: &mut Command) -> &mut Command {
     use std::os::unix::process::CommandExt as _;
-    let parent = std::process::id();
+    let (parent, none) = (std::process::id(), set_of([]));
     let prepare = move || {
-        let mut none = MaybeUninit::<libc::sigset_t>::uninit();
-        // SAFETY: sigemptyset initialises the set before it is used; all of these calls may be made between fork and exec.
+        // SAFETY: the set is initialised; all of these calls may be made between fork and exec.
         let (error, now) = unsafe {
-            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGTERM);
-            libc::sigemptyset(none.as_mut_ptr());
-            (libc::pthread_sigmask(libc::SIG_SETMASK, none.as_ptr(), std::ptr::null_mut()), libc::getppid())
+            libc::prctl(libc::PR_SET_PDEATHSIG, SIGTERM);
+            (libc::pthread_sigmask(libc::SIG_SETMASK, &none, std::ptr::null_mut()), libc::getppid())
         };
         match error {
             0 if now.cast_unsigned() == parent => Ok(()),
@@ -40,42 +47,101 @@ pub(crate) fn bound(command: &mut Command) -> &mut Command {
 }
 
 impl Signals {
-    /// Call while this is the only thread. Start processes with [`bound`].
+    /// Takes SIGINT, SIGTERM, SIGHUP and SIGCHLD, even if they are ignored. Call it while this is the only thread, and start processes with
+    /// [`bound`].
     pub(crate) fn block() -> Self {
-        let mut set = MaybeUninit::<libc::sigset_t>::uninit();
-        // SAFETY: sigemptyset initialises the set before it is used; all pointers are valid for their calls.
-        let set = unsafe {
-            libc::sigemptyset(set.as_mut_ptr());
-            for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGCHLD] {
-                libc::sigaddset(set.as_mut_ptr(), signal);
-            }
-            libc::pthread_sigmask(libc::SIG_BLOCK, set.as_ptr(), std::ptr::null_mut());
-            set.assume_init()
-        };
+        Self::of([SIGINT, SIGTERM, SIGHUP, SIGCHLD])
+    }
+
+    /// Takes SIGCHLD and the signals that are passed on to a child. One that is ignored, as under `nohup`, stays ignored.
+    pub(crate) fn block_for_child() -> Self {
+        Self::of(STOPS.into_iter().chain(OTHERS).filter(|signal| !is_ignored(*signal)).chain([SIGCHLD]))
+    }
+
+    fn of(signals: impl IntoIterator<Item = c_int>) -> Self {
+        let set = set_of(signals);
+        mask(libc::SIG_BLOCK, &set);
         Self { set }
     }
 
-    /// The same, for so long at most.
-    pub(crate) fn wait_for(&self, patience: std::time::Duration) -> Option<Event> {
-        let seconds = patience.as_secs().try_into().unwrap_or(libc::time_t::MAX);
-        let timeout = libc::timespec { tv_sec: seconds, tv_nsec: patience.subsec_nanos().into() };
+    /// Lets the signals have their usual effect on this thread again.
+    pub(crate) fn unblock(self) {
+        mask(libc::SIG_UNBLOCK, &self.set);
+    }
+
+    /// The next signal, if one arrives in time.
+    pub(crate) fn wait_for(&self, timeout: Duration) -> Option<Event> {
+        let seconds = timeout.as_secs().try_into().unwrap_or(libc::time_t::MAX);
+        let timeout = libc::timespec { tv_sec: seconds, tv_nsec: timeout.subsec_nanos().into() };
         // SAFETY: the set is initialised, and the timeout is valid; nobody wants to know more of the signal.
         match unsafe { libc::sigtimedwait(&self.set, std::ptr::null_mut(), &timeout) } {
-            libc::SIGCHLD => Some(Event::Child),
-            signal if signal > 0 => Some(Event::Stop),
+            SIGCHLD => Some(Event::Child),
+            signal if STOPS.contains(&signal) => Some(Event::Stop(signal)),
+            signal if signal > 0 => Some(Event::Other(signal)),
             _ => None,
         }
     }
 
     pub(crate) fn wait(&self) -> Event {
-        let mut signal = 0;
-        // SAFETY: the set is initialised and `signal` valid for one integer.
-        let error = unsafe { libc::sigwait(&self.set, &mut signal) };
-        assert_eq!(error, 0, "sigwait fails only for an invalid set");
-        if signal == libc::SIGCHLD {
-            Event::Child
-        } else {
-            Event::Stop
+        loop {
+            if let Some(event) = self.wait_for(Duration::from_secs(3600)) {
+                return event;
+            }
         }
     }
+
+    /// Whether this process is asked to end in time. For the time without a child: other signals have their usual effect.
+    pub(crate) fn is_stopped_within(&self, timeout: Duration) -> bool {
+        match self.wait_for(timeout) {
+            Some(Event::Stop(_)) => return true,
+            Some(Event::Other(signal)) if signal != SIGCONT => deliver(signal),
+            _ => {}
+        }
+        false
+    }
+}
+
+/// Lets a signal have its usual effect on this process, blocked or not. After one that suspends, this returns when the process continues.
+pub(crate) fn deliver(signal: c_int) {
+    let before = mask(libc::SIG_UNBLOCK, &set_of([signal]));
+    // SAFETY: the call takes a number and touches no memory.
+    unsafe { libc::raise(signal) };
+    mask(libc::SIG_SETMASK, &before);
+}
+
+/// Runs `act` with one more signal blocked.
+pub(crate) fn without<T>(signal: c_int, act: impl FnOnce() -> T) -> T {
+    let before = mask(libc::SIG_BLOCK, &set_of([signal]));
+    let result = act();
+    mask(libc::SIG_SETMASK, &before);
+    result
+}
+
+pub(crate) fn is_ignored(signal: c_int) -> bool {
+    let mut action = MaybeUninit::<libc::sigaction>::zeroed();
+    // SAFETY: without a new action the call only writes the current one, and zeroes are a valid `sigaction` too.
+    unsafe {
+        libc::sigaction(signal, std::ptr::null(), action.as_mut_ptr());
+        action.assume_init().sa_sigaction == libc::SIG_IGN
+    }
+}
+
+fn set_of(signals: impl IntoIterator<Item = c_int>) -> libc::sigset_t {
+    let mut set = MaybeUninit::<libc::sigset_t>::zeroed();
+    // SAFETY: sigemptyset initialises the set before it is used.
+    unsafe {
+        libc::sigemptyset(set.as_mut_ptr());
+        for signal in signals {
+            libc::sigaddset(set.as_mut_ptr(), signal);
+        }
+        set.assume_init()
+    }
+}
+
+/// Changes this thread's mask, and returns the former one.
+fn mask(how: c_int, set: &libc::sigset_t) -> libc::sigset_t {
+    let mut before = set_of([]);
+    // SAFETY: both sets are initialised.
+    unsafe { libc::pthread_sigmask(how, set, &mut before) };
+    before
 }

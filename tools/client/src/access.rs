@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +34,11 @@ pub struct Access {
     tls: Option<Tls>,
     login: Option<Arc<Login>>,
     allows_unencrypted_password: bool,
+    renewal: Option<Renewal>,
 }
+
+#[derive(Clone)]
+struct Renewal(Arc<dyn Fn() -> Access + Send + Sync + RefUnwindSafe>);
 
 struct Login {
     user: String,
@@ -65,6 +70,18 @@ impl Access {
         Self { allows_unencrypted_password: true, ..self }
     }
 
+    /// Asks `renew` for the credentials of each new connection, so that a long-running client uses renewed certificates and passwords. It is
+    /// called on the thread that connects. A [`crate::Transport`] of the caller's own does not ask it.
+    #[must_use]
+    pub fn renewed_by(self, renew: impl Fn() -> Access + Send + Sync + RefUnwindSafe + 'static) -> Self {
+        Self { renewal: Some(Renewal(Arc::new(renew))), ..self }
+    }
+
+    /// The credentials for a connection that is opened now.
+    pub(crate) fn current(&self) -> Access {
+        self.renewal.as_ref().map_or_else(|| self.clone(), |Renewal(renew)| renew())
+    }
+
     /// The TLS settings, if connections are encrypted.
     pub fn tls(&self) -> Option<&Tls> {
         self.tls.as_ref()
@@ -93,6 +110,12 @@ impl Access {
             return Err(Denied::new(Denial::UnencryptedPassword, why));
         }
         Ok(())
+    }
+}
+
+impl fmt::Debug for Renewal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Renewal").finish_non_exhaustive()
     }
 }
 

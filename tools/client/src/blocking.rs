@@ -46,7 +46,10 @@ impl Connection {
                 stream.set_write_timeout(Some(patience))?;
                 (Transport::plain(Socket::Unix(stream)), Access::default())
             }
-            None => (dial(endpoint, access, patience)?, access.clone()),
+            None => {
+                let access = access.current();
+                (dial(endpoint, &access, patience)?, access)
+            }
         };
         let mut connection = Self { stream, input: Vec::new(), taken: 0, heard: Instant::now() };
         let mut out = Vec::new();

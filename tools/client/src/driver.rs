@@ -237,7 +237,14 @@ impl Pipeline {
         };
         let now = self.now();
         let deadline = Time(now.0.saturating_add(span(timeout.unwrap_or(self.settings.timeout)).0));
-        self.machine.step(now, Input::Submit { token, kind, deadline, only });
+        match request {
+            Request::Write(Command::OpenLease { .. } | Command::KeepLeases(_) | Command::CloseLease { .. })
+                if repeatable =>
+            {
+                self.machine.submit_urgent(now, token, deadline, only);
+            }
+            _ => self.machine.step(now, Input::Submit { token, kind, deadline, only }),
+        }
         self.act();
     }
 
@@ -375,7 +382,7 @@ impl Pipeline {
     fn open(&mut self, connection: ConnectionId, addresses: io::Result<Vec<SocketAddr>>) {
         let host = host_of(self.machine.address(connection.endpoint)).to_owned();
         let link = addresses.and_then(|addresses| {
-            let route = Route { host, addresses: addresses.into(), access: self.access.clone() };
+            let route = Route { host, addresses: addresses.into(), access: self.access.current() };
             Link::open(connection, route, self.cluster_at(connection.endpoint), self.poll.registry())
         });
         self.keep(connection, link);

@@ -47,6 +47,7 @@ mod access;
 mod address;
 mod blocking;
 mod client;
+mod clock;
 mod denial;
 mod driver;
 mod error;

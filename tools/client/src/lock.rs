@@ -1,6 +1,8 @@
 //! Locks and elections: one holder at a time, in the order of arrival.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "waiting needs a clock")]
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use protocol::command::Operation;
@@ -26,6 +28,8 @@ pub struct Lock<'s> {
     client: Client,
     key: Vec<u8>,
     token: Index,
+    /// Set when the key was removed. The thread that watches the key ends when this is dropped.
+    is_removed: Arc<AtomicBool>,
 }
 
 impl<'s> Lock<'s> {
@@ -59,7 +63,7 @@ impl<'s> Lock<'s> {
         }
         let token = queue_up(&mut client, session, &key, value).inspect_err(|error| session.undo(&key, error))?;
         // From here on the place in the queue is given back when this is dropped.
-        let lock = Self { session, client, key, token };
+        let lock = Self { session, client, key, token, is_removed: Arc::default() };
         lock.wait(settings, name, goes_on)
     }
 
@@ -73,9 +77,10 @@ impl<'s> Lock<'s> {
         &self.key
     }
 
-    /// Whether it is certainly held now; see [`Session::is_alive`].
+    /// Whether it is held now: its session is alive ([`Session::is_alive`]), and its key was not seen to be removed. A removal by somebody
+    /// else is noticed a moment later, and only while a node can be reached.
     pub fn is_held(&self) -> bool {
-        self.session.is_alive()
+        self.session.is_alive() && !self.is_removed.load(Ordering::Relaxed)
     }
 
     /// Changes the value that others read; the token stays. False: the lock is lost, and nothing was written.
@@ -105,11 +110,16 @@ impl<'s> Lock<'s> {
                 return Err(lost());
             }
             let before = waiting.iter().rfind(|item| item.entry.create_revision < self.token);
-            let Some(before) = before else { return Ok(Some(self)) };
+            let key = before.map_or(&self.key, |before| &before.key);
             let start = Start::After(revision);
-            let options =
-                WatchOptions { from: before.key.clone(), to: [&before.key[..], &[0]].concat(), start, keys_only: true };
+            let options = WatchOptions { from: key.clone(), to: [&key[..], &[0]].concat(), start, keys_only: true };
             let mut watch = Watch::with_access(settings.endpoints.clone(), options, self.session.access().clone());
+            if before.is_none() {
+                let (token, is_removed) = (self.token, Arc::downgrade(&self.is_removed));
+                let thread = std::thread::Builder::new().name("lock".to_owned());
+                thread.spawn(move || guard(watch, token, &is_removed)).map_err(|error| Error::cannot_wait(&error))?;
+                return Ok(Some(self));
+            }
             loop {
                 if !self.session.is_alive() {
                     return Err(lost());
@@ -138,6 +148,35 @@ impl<'s> Lock<'s> {
 impl Drop for Lock<'_> {
     fn drop(&mut self) {
         self.session.give_up(&mut self.client, std::mem::take(&mut self.key), self.token);
+    }
+}
+
+/// Watches the key of a held lock until it is removed or created anew, or the lock is dropped. A broken watch is no loss.
+fn guard(mut watch: Watch, token: Index, is_removed: &Weak<AtomicBool>) {
+    // A lock that is held for a moment costs no connection. The watch begins at its revision all the same.
+    std::thread::sleep(LOOK);
+    let mut is_known = true;
+    while is_removed.strong_count() > 0 {
+        let is_lost = match watch.next(10 * LOOK) {
+            Ok(Some(Event::Removed { .. })) => true,
+            Ok(Some(Event::Written { entry, .. })) => {
+                is_known = true;
+                entry.create_revision != token
+            }
+            Ok(Some(Event::Reset)) => {
+                is_known = false;
+                false
+            }
+            Ok(Some(Event::Complete(_))) => !is_known,
+            Ok(None) => false,
+            Err(_) => {
+                std::thread::sleep(10 * LOOK);
+                false
+            }
+        };
+        if let Some(is_removed) = is_removed.upgrade().filter(|_| is_lost) {
+            return is_removed.store(true, Ordering::Relaxed);
+        }
     }
 }
 

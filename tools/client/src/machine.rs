@@ -103,6 +103,17 @@ impl Machine {
                 self.replied(now, connection, request, &answer);
             }
         }
+        self.advance(now);
+    }
+
+    /// Submits a repeatable operation on a lease. Each attempt has a timeout, after which another node is asked (C-44).
+    pub(crate) fn submit_urgent(&mut self, now: Time, token: Token, deadline: Time, only: Option<EndpointId>) {
+        self.submit(now, token, Kind::Repeatable, deadline, only);
+        self.waiting.back_mut().expect("it was just queued").is_urgent = true;
+        self.advance(now);
+    }
+
+    fn advance(&mut self, now: Time) {
         self.end_denied();
         self.keep_session(now);
         self.number_writes(now);
@@ -522,19 +533,31 @@ impl Machine {
             self.sent.iter().filter(|(_, operation)| due(operation) <= now).map(|(request, _)| *request).collect();
         for request in late {
             let mut operation = self.sent.remove(&request).expect("just listed");
-            let at = operation.attempt.take().map(|(connection, _)| connection.endpoint);
+            let connection = operation.attempt.take().map(|(connection, _)| connection);
             operation.cause = Cause::Deadline;
             operation.uncertain |= operation.kind != Kind::Read;
             if operation.deadline <= now {
                 self.fail(operation);
             } else {
-                if at == Some(self.endpoints.preferred()) {
-                    self.endpoints.prefer_another(now);
+                if let Some(connection) = connection {
+                    self.leave_silent(now, connection, operation.is_urgent);
                 }
-                self.again(operation, now);
+                self.again(Operation { timeouts: operation.timeouts + 1, ..operation }, now);
             }
         }
         self.alarm = self.sent.values().map(due).min().map_or(self.alarm, |next| self.alarm.min(next));
+    }
+
+    /// An attempt has timed out. An urgent one also closes its connection, if nothing else uses that: followers go on naming a frozen leader
+    /// for a while, and a new connection shows sooner than a request whether it is back.
+    fn leave_silent(&mut self, now: Time, connection: ConnectionId, is_urgent: bool) {
+        let is_used = self.sent.values().any(|other| other.attempt.is_some_and(|(on, _)| on == connection));
+        if is_urgent && !is_used {
+            self.actions.push_back(Action::Disconnect(connection));
+            self.mark_down(now, connection.endpoint);
+        } else if connection.endpoint == self.endpoints.preferred() {
+            self.endpoints.prefer_another(now);
+        }
     }
 
     fn expire_waiting(&mut self, now: Time) {
@@ -593,7 +616,8 @@ impl Machine {
 
     fn connect(&mut self, now: Time, target: EndpointId) {
         let connection = self.endpoints.connect(now, target);
-        self.alarm = self.alarm.min(now.plus(self.settings.connect_timeout));
+        let timeout = now.plus(self.settings.connect_timeout);
+        self.alarm = self.alarm.min(self.endpoints.next_deadline(now).map_or(timeout, |due| due.min(timeout)));
         self.actions.push_back(Action::Connect(connection));
     }
 

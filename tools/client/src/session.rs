@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use protocol::command::Operation;
 use protocol::reply::{Effect, Fate, Reason, Status};
@@ -12,7 +12,8 @@ use protocol::{Index, SessionId};
 
 use crate::access::Access;
 use crate::client::Client;
-use crate::driver::{deadline, Settings};
+use crate::clock::uptime;
+use crate::driver::Settings;
 use crate::error::{Error, More};
 use crate::machine::Number;
 
@@ -34,8 +35,8 @@ struct Shared {
 
 #[derive(Debug)]
 struct State {
-    /// Until then the session is there for certain.
-    until: Instant,
+    /// Until this [`uptime`] the session exists for certain.
+    until: Duration,
     is_lost: bool,
     /// Its owner has no use for it any more.
     ends: bool,
@@ -70,7 +71,7 @@ impl Session {
     /// The same with TLS or a login. The session belongs to that user.
     pub fn open_with(settings: Settings, access: Access, ttl: Duration) -> Result<Self, Error> {
         let mut client = Client::with_access(settings, access.clone()).map_err(|error| Error::cannot_wait(&error))?;
-        let sent = Instant::now();
+        let sent = uptime();
         let id = client.open_lease(ttl)?.id;
         let state = Mutex::new(State {
             until: sent + relied_on(ttl),
@@ -129,22 +130,23 @@ impl Session {
     /// process may stand still behind this call.
     pub fn is_alive(&self) -> bool {
         let state = self.shared.lock();
-        !state.is_lost && Instant::now() < state.until
+        !state.is_lost && uptime() < state.until
     }
 
     /// Waits until the session is not certain to be there any more, at most for so long. True: that is so.
     pub fn wait_lost(&self, patience: Duration) -> bool {
-        let end = deadline(patience);
+        let end = uptime().saturating_add(patience);
         let mut state = self.shared.lock();
         loop {
-            let now = Instant::now();
+            let now = uptime();
             if state.is_lost || now >= state.until {
                 return true;
             }
             if now >= end {
                 return false;
             }
-            let left = end.min(state.until) - now;
+            // The wait itself does not count suspend.
+            let left = LOOK.min(end.min(state.until) - now);
             state = self.shared.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
         }
     }
@@ -195,13 +197,13 @@ fn keep(shared: &Shared, mut client: Client, id: SessionId, ttl: Duration) {
         }
         let left = state.left.clone();
         drop(state);
-        let sent = Instant::now();
+        let sent = uptime();
         let kept = client.keep_lease(id);
         let mut state = shared.lock();
         match &kept {
             Ok(()) => state.until = sent + relied_on(ttl),
             Err(error) => {
-                state.is_lost = error.reason == Reason::SessionExpired || Instant::now() >= state.until;
+                state.is_lost = error.reason == Reason::SessionExpired || uptime() >= state.until;
                 pause = Duration::from_millis(200).min(ttl / 10);
             }
         }
@@ -213,10 +215,10 @@ fn keep(shared: &Shared, mut client: Client, id: SessionId, ttl: Duration) {
         }
         if kept.is_ok() {
             // Left keys get the time until the next keep-alive.
-            let in_time = left.iter().take_while(|_| sent.elapsed() < ttl / 3);
+            let in_time = left.iter().take_while(|_| uptime() < sent + ttl / 3);
             let gone: Vec<&Left> = in_time.filter(|left| release(&mut client, id, left).is_ok()).collect();
             shared.lock().left.retain(|left| !gone.contains(&left));
-            pause = (ttl / 3).saturating_sub(sent.elapsed());
+            pause = (sent + ttl / 3).saturating_sub(uptime());
         }
     }
 }

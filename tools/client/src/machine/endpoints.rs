@@ -8,8 +8,8 @@ const ENDPOINTS_MAX: usize = 64;
 /// Pause before an endpoint that could not be reached is tried again: doubles up to the maximum.
 const REDIAL_MIN: Span = Span(5_000_000);
 const REDIAL_MAX: Span = Span(500_000_000);
-/// How long a leader that was named may take to connect before the other endpoints are asked as well: the address may be one
-/// that leads somewhere only inside the cluster's network. The delay between two attempts that RFC 8305 recommends.
+/// How long the preferred endpoint may take to connect before the others are tried as well: its node may hang, or its address may lead
+/// somewhere only inside the cluster's network. This is the delay between two attempts that RFC 8305 recommends.
 const HEAD_START: Span = Span(250_000_000);
 
 /// All endpoints of a client.
@@ -18,7 +18,7 @@ pub(super) struct Endpoints {
     all: Vec<Endpoint>,
     /// Where operations without an endpoint of their own go: the leader, as far as is known.
     preferred: EndpointId,
-    /// How the preferred endpoint was found, while it is one that was named as the leader and is not open yet.
+    /// How the preferred endpoint was found, while it is connecting.
     followed: Option<Followed>,
 }
 
@@ -54,10 +54,10 @@ pub(super) enum Link {
     Down(Time),
 }
 
-/// A leader that was named, and is being connected to.
+/// The head start of the preferred endpoint.
 #[derive(Clone, Copy, Debug)]
 struct Followed {
-    /// Who named it.
+    /// The endpoint that named it as the leader, or else itself.
     by: EndpointId,
     /// When the other endpoints are asked instead.
     until: Time,
@@ -157,6 +157,9 @@ impl Endpoints {
         let at = self.of_mut(endpoint);
         at.life += 1;
         at.link = Link::Connecting(now);
+        if endpoint == self.preferred && self.all.len() > 1 {
+            self.followed.get_or_insert(Followed { by: endpoint, until: now.plus(HEAD_START) });
+        }
         self.connection(endpoint)
     }
 
@@ -164,8 +167,11 @@ impl Endpoints {
         let at = self.of_mut(endpoint);
         (at.link, at.failures, at.is_unreached) = (Link::Open, 0, false);
         (at.was_open, at.denied, at.useless) = (true, None, None);
-        if endpoint == self.preferred {
-            self.followed = None;
+        // Of greetings that race, the first one wins. A leader that was named keeps its head start.
+        let is_named = self.followed.is_some_and(|followed| followed.by != self.preferred);
+        let wins = !is_named && matches!(self.link(self.preferred), Link::Connecting(_));
+        if endpoint == self.preferred || wins {
+            (self.preferred, self.followed) = (endpoint, None);
         }
     }
 
@@ -190,6 +196,8 @@ impl Endpoints {
         if let Link::Connecting(since) = &mut self.of_mut(endpoint).link {
             *since = since.plus(more);
         }
+        // It has answered HELLO, so it does not hang.
+        self.followed.take_if(|followed| followed.by == endpoint && endpoint == self.preferred);
     }
 
     pub(super) fn denied(&mut self, now: Time, endpoint: EndpointId) {
@@ -235,7 +243,7 @@ impl Endpoints {
         matches!(self.link(endpoint), Link::Down(until) if until <= now)
     }
 
-    /// Goes on elsewhere if the leader that was named has had its time to connect; its connection may still open.
+    /// Goes on elsewhere if the preferred endpoint has had its time to connect; its connection may still open.
     pub(super) fn expire(&mut self, now: Time) {
         if self.followed.is_some_and(|followed| followed.until <= now) {
             self.prefer_another(now);

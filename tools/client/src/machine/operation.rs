@@ -26,6 +26,10 @@ pub(super) struct Operation {
     pub(super) deadline: Time,
     pub(super) only: Option<EndpointId>,
     pub(super) attempts: u32,
+    /// Attempts that got no answer in time.
+    pub(super) timeouts: u32,
+    /// It opens, renews or closes a lease: it must not wait for a silent node until its deadline.
+    pub(super) is_urgent: bool,
     /// Answers that sent it elsewhere; they slow down.
     pub(super) refusals: u32,
     /// An attempt may have been executed.
@@ -52,6 +56,8 @@ impl Operation {
             deadline,
             only,
             attempts: 0,
+            timeouts: 0,
+            is_urgent: false,
             refusals: 0,
             uncertain: false,
             not_before: now,
@@ -74,8 +80,8 @@ impl Operation {
         match (self.kind, self.number) {
             (Kind::Read, _) => since.plus(patience),
             (Kind::Repeatable, None) if matches!(self.what, What::Own(_)) => since.plus(patience),
-            (_, Some(_)) => since.plus(Span(doubled(patience, self.attempts - 1, ATTEMPT_MAX))),
-            (Kind::Repeatable | Kind::Write, None) => Time(u64::MAX),
+            (Kind::Repeatable | Kind::Write, None) if !self.is_urgent => Time(u64::MAX),
+            _ => since.plus(Span(doubled(patience, self.timeouts, ATTEMPT_MAX))),
         }
     }
 }

@@ -477,3 +477,21 @@ fn patience_begins_anew_with_the_first_operation_after_an_idle_time() {
     let sent = send(&rig.step(Input::Connected(connection)));
     assert!(answered(&rig.reply(sent, Status::Ok, Reason::None, None)));
 }
+
+#[test]
+fn a_first_endpoint_that_hangs_costs_only_its_head_start() {
+    let mut rig = Rig::new();
+    let (began, first) = (rig.now, connect(&rig.submit(1, Kind::Write)));
+    let second = connect(&rig.wait());
+    assert_eq!((second.endpoint, rig.now.0 - began.0), (EndpointId(1), 250 * MS));
+    assert_eq!(send(&rig.step(Input::Connected(second))).0, second);
+    assert_eq!(rig.step(Input::Connected(first)), [], "only greetings race");
+}
+
+#[test]
+fn a_slow_first_endpoint_is_used_if_it_answers_first() {
+    let mut rig = Rig::new();
+    let first = connect(&rig.submit(1, Kind::Read));
+    connect(&rig.wait());
+    assert_eq!(send(&rig.step(Input::Connected(first))).0, first);
+}

@@ -1,0 +1,186 @@
+//! The one way to run a user's command, for `lock`, `elect` and `watch` (C-79).
+//!
+//! The command gets a process group of its own, so that signals reach the programs that a script starts. It gets the terminal when it uses it.
+
+mod guardian;
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::{ChildStdin, Command, ExitStatus};
+use std::time::Duration;
+
+use libc::{c_int, pid_t, SIGCHLD, SIGCONT, SIGTSTP, SIGTTIN, SIGTTOU};
+use protocol::reply::Effect;
+
+use crate::report::Report;
+use crate::signals::{self, Event, Signals};
+use guardian::Guardian;
+
+/// How long a process group has between SIGTERM and SIGKILL when its lock is lost, or when this process is killed.
+pub(crate) const GRACE: Duration = Duration::from_secs(5);
+
+/// Starts one command at a time.
+pub(crate) struct Launcher<'a> {
+    command: &'a [OsString],
+    guardian: Guardian,
+    /// This process inherited an ignored SIGCHLD, and so does the command.
+    ignores_children: bool,
+}
+
+/// A running command and its process group.
+pub(crate) struct Job<'a> {
+    guardian: &'a Guardian,
+    /// The group has the id of the command's own process.
+    group: pid_t,
+    /// Of the command's own process.
+    status: Option<ExitStatus>,
+    pub(crate) input: Option<ChildStdin>,
+    /// The terminal, while the group is in its foreground.
+    terminal: Option<File>,
+}
+
+impl<'a> Launcher<'a> {
+    /// Call it before connections are opened: the guardian would keep them open.
+    pub(crate) fn new(command: &'a [OsString]) -> Result<Self, Report> {
+        let ignores_children = signals::is_ignored(SIGCHLD);
+        // SAFETY: both calls take numbers and touch no memory. With SIGCHLD ignored, no exit status could be read; as a subreaper this
+        // process collects the command's orphans, which would otherwise stay in its group as zombies.
+        unsafe {
+            libc::signal(SIGCHLD, libc::SIG_DFL);
+            libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1);
+        }
+        let guardian = Guardian::start().map_err(|error| cannot_run(command, &error))?;
+        Ok(Self { command, guardian, ignores_children })
+    }
+
+    /// Starts the command; `prepare` sets its variables and input. Block [`Signals::block_for_child`] first.
+    pub(crate) fn start(&self, prepare: impl FnOnce(&mut Command) -> &mut Command) -> Result<Job<'_>, Report> {
+        let (program, arguments) = self.command.split_first().expect("there is a command");
+        let mut command = Command::new(program);
+        signals::bound(prepare(&mut command).args(arguments).process_group(0));
+        if self.ignores_children {
+            let ignore = || {
+                // SAFETY: the call takes numbers, and may be made between fork and exec.
+                unsafe { libc::signal(SIGCHLD, libc::SIG_IGN) };
+                Ok(())
+            };
+            // SAFETY: the closure allocates nothing and takes no lock.
+            unsafe { command.pre_exec(ignore) };
+        }
+        #[allow(clippy::zombie_processes, reason = "`Job::reap` waits for every child")]
+        let mut child = command.spawn().map_err(|error| cannot_run(self.command, &error))?;
+        let group = child.id().cast_signed();
+        self.guardian.guard(Some(group));
+        Ok(Job { guardian: &self.guardian, group, status: None, input: child.stdin.take(), terminal: None })
+    }
+}
+
+impl Job<'_> {
+    /// Waits for a signal and passes it on. Returns it if it asks this process to end.
+    pub(crate) fn tend(&mut self, signals: &Signals, timeout: Duration) -> Option<c_int> {
+        let event = signals.wait_for(timeout);
+        self.reap();
+        match event? {
+            Event::Child => None,
+            Event::Other(signal) => {
+                self.signal(signal);
+                None
+            }
+            Event::Stop(signal) => {
+                self.interrupt(signal);
+                Some(signal)
+            }
+        }
+    }
+
+    /// The status of the command's own process, once that has ended.
+    pub(crate) fn status(&self) -> Option<ExitStatus> {
+        self.status
+    }
+
+    /// Whether every process of the group has ended.
+    pub(crate) fn is_over(&self) -> bool {
+        self.status.is_some() && !signal_group(self.group, 0)
+    }
+
+    /// Sends a signal that a suspended group acts on too.
+    pub(crate) fn interrupt(&self, signal: c_int) {
+        self.signal(signal);
+        self.signal(SIGCONT);
+    }
+
+    fn signal(&self, signal: c_int) {
+        signal_group(self.group, signal);
+    }
+
+    /// Collects all children that have ended, and follows the command when the terminal suspends it.
+    fn reap(&mut self) {
+        loop {
+            let mut status = 0;
+            // SAFETY: the call writes one integer.
+            let pid = unsafe { libc::waitpid(-1, &mut status, libc::WNOHANG | libc::WUNTRACED) };
+            let status = ExitStatus::from_raw(status);
+            match status.stopped_signal() {
+                _ if pid <= 0 => return,
+                None if pid == self.group => self.status = Some(status),
+                // SAFETY: the call takes a number and touches no memory.
+                Some(signal) if unsafe { libc::getpgid(pid) } == self.group => self.suspended(signal),
+                _ => {}
+            }
+        }
+    }
+
+    fn suspended(&mut self, signal: c_int) {
+        match signal {
+            SIGTTIN | SIGTTOU if self.lend_terminal() => self.signal(SIGCONT),
+            // The shell must see its job suspended. Its SIGCONT is passed on like any other signal.
+            SIGTTIN | SIGTTOU | SIGTSTP => {
+                self.take_terminal_back();
+                signals::deliver(signal);
+            }
+            _ => {}
+        }
+    }
+
+    /// Puts the group into the terminal's foreground. False: this process is not there itself.
+    fn lend_terminal(&mut self) -> bool {
+        let Ok(terminal) = File::open("/dev/tty") else { return false };
+        let descriptor = terminal.as_raw_fd();
+        // SAFETY: the calls take a descriptor that `terminal` keeps open, and touch no memory.
+        let is_lent = unsafe {
+            let foreground = libc::tcgetpgrp(descriptor);
+            foreground == self.group || foreground == libc::getpgrp() && libc::tcsetpgrp(descriptor, self.group) == 0
+        };
+        self.terminal = is_lent.then_some(terminal);
+        is_lent
+    }
+
+    fn take_terminal_back(&mut self) {
+        if let Some(terminal) = self.terminal.take() {
+            // SAFETY: the calls take a descriptor that `terminal` keeps open, and touch no memory.
+            signals::without(SIGTTOU, || unsafe { libc::tcsetpgrp(terminal.as_raw_fd(), libc::getpgrp()) });
+        }
+    }
+}
+
+impl Drop for Job<'_> {
+    fn drop(&mut self) {
+        self.take_terminal_back();
+        self.guardian.guard(None);
+    }
+}
+
+/// Signals a process group; 0 only asks. False: the group has no process any more. May be called after a fork.
+fn signal_group(group: pid_t, signal: c_int) -> bool {
+    // SAFETY: the call takes numbers and touches no memory. The id of a group is not reused while the group has a process, and callers stop
+    // once it has none.
+    let is_sent = unsafe { libc::kill(-group, signal) } == 0;
+    is_sent || io::Error::last_os_error().raw_os_error() == Some(libc::EPERM)
+}
+
+fn cannot_run(command: &[OsString], error: &io::Error) -> Report {
+    Report::local(format!("`{}` cannot be run: {error}", command[0].to_string_lossy()), Effect::None)
+}

@@ -1,0 +1,74 @@
+//! A process that ends the command's group when raftkv is killed. The kernel would signal only the command's own process, and the programs
+//! that it has started would go on beside the next holder of the lock.
+
+use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
+use std::time::Duration;
+
+use libc::pid_t;
+
+use super::{signal_group, GRACE};
+
+const POLL: Duration = Duration::from_millis(50);
+
+/// The guardian reads the ids of process groups from a pipe, 0 for none. When the pipe closes, it ends the last one.
+pub(super) struct Guardian {
+    pid: pid_t,
+    pipe: Option<PipeWriter>,
+}
+
+impl Guardian {
+    pub(super) fn start() -> io::Result<Guardian> {
+        let (reader, writer) = io::pipe()?;
+        // SAFETY: the child only makes system calls that are safe after a fork, allocates nothing, and never returns.
+        match unsafe { libc::fork() } {
+            -1 => Err(io::Error::last_os_error()),
+            0 => {
+                drop(writer);
+                stand_guard(reader)
+            }
+            pid => Ok(Guardian { pid, pipe: Some(writer) }),
+        }
+    }
+
+    /// This group is to end with this process.
+    pub(super) fn guard(&self, group: Option<pid_t>) {
+        if let Some(mut pipe) = self.pipe.as_ref() {
+            let _ = pipe.write_all(&group.unwrap_or(0).to_ne_bytes()); // somebody has killed the guardian
+        }
+    }
+}
+
+impl Drop for Guardian {
+    fn drop(&mut self) {
+        self.pipe = None;
+        // SAFETY: the call takes a child's id, and no status is asked for.
+        unsafe { libc::waitpid(self.pid, std::ptr::null_mut(), 0) };
+    }
+}
+
+fn stand_guard(mut pipe: PipeReader) -> ! {
+    // SAFETY: the calls take numbers and touch no memory. In a group of its own the guardian survives a kill of raftkv's group; without the
+    // standard streams it keeps no pipeline open.
+    unsafe {
+        libc::setpgid(0, 0);
+        for stream in 0..3 {
+            libc::close(stream);
+        }
+    }
+    let (mut group, mut bytes) = (0, [0; size_of::<pid_t>()]);
+    while pipe.read_exact(&mut bytes).is_ok() {
+        group = pid_t::from_ne_bytes(bytes);
+    }
+    if group > 0 && signal_group(group, libc::SIGTERM) {
+        signal_group(group, libc::SIGCONT);
+        let has_ended = (0..GRACE.as_millis() / POLL.as_millis()).any(|_| {
+            std::thread::sleep(POLL);
+            !signal_group(group, 0)
+        });
+        if !has_ended {
+            signal_group(group, libc::SIGKILL);
+        }
+    }
+    // SAFETY: it ends the process without running what belongs to the parent.
+    unsafe { libc::_exit(0) }
+}
