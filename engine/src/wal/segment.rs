@@ -141,7 +141,7 @@ impl Unfinished {
         page.begin(0, header.len()).extend_from_slice(&header);
         self.file.append(&mut page).map_err(WalError::io("write", &self.path))?;
         self.sync()?;
-        disk.rename_new(&self.path, &path).map_err(WalError::io("rename to", &path))?;
+        disk.rename(&self.path, &path).map_err(WalError::io("rename to", &path))?;
         self.path = path;
         sabotage!(NoDirectorySync, disk.sync_dir(dir), Ok(())).map_err(WalError::sync(dir))
     }

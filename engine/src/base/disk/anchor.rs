@@ -101,7 +101,7 @@ mod tests {
         fs::create_dir(&data).expect("created");
         fs::write(data.join("log-1"), "the volume's").expect("written");
         disk.create(&data.join("log-1.tmp")).expect("created");
-        disk.rename_new(&data.join("log-1.tmp"), &data.join("log-1")).expect("renamed");
+        disk.rename(&data.join("log-1.tmp"), &data.join("log-1")).expect("renamed");
         disk.sync_dir(&data).expect("synced");
         assert_eq!(disk.list(&data).expect("listed"), [Path::new("log-1")]);
         assert_eq!(fs::read(data.join("log-1")).expect("read"), b"the volume's");
@@ -115,7 +115,6 @@ mod tests {
         let (disk, path) = (anchored(base.path()), |name: &str| base.path().join(name));
         let _open = ["log-1", "log-2", "log-3", "other"].map(|name| disk.create(&path(name)).expect("created"));
         disk.unlink(&path("log-1")).expect("removed");
-        disk.rename_new(&path("log-2"), &path("log-3")).expect_err("a segment never replaces a file");
         disk.rename(&path("log-2"), &path("log-3")).expect("renamed");
         fs::remove_file(path("other")).expect("removed");
         assert_eq!(disk.displaced(), None);

@@ -240,18 +240,6 @@ impl Disk {
         })
     }
 
-    /// Renames within one directory, and fails if the new name exists. The caller holds the directory's lock.
-    pub fn rename_new(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let exists = match &self.inner {
-            Inner::Real(files) => files.exists(to),
-            Inner::Virtual(disk) => disk.exists(to),
-        };
-        if exists {
-            return Err(io::ErrorKind::AlreadyExists.into());
-        }
-        self.rename(from, to)
-    }
-
     /// Moves a file into another directory of the same file system, under its name.
     pub fn move_to(&self, path: &Path, dir: &Path) -> io::Result<()> {
         let to = dir.join(path.file_name().unwrap_or_default());

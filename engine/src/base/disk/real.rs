@@ -109,11 +109,6 @@ impl Files {
         self.open_with(path, OFlags::RDONLY)
     }
 
-    pub(super) fn exists(&self, path: &Path) -> bool {
-        let (dir, name) = self.resolve(path);
-        statat(dir, name, AtFlags::SYMLINK_NOFOLLOW).is_ok()
-    }
-
     pub(super) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.forget(from);
         self.forget(to);

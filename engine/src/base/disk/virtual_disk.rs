@@ -253,10 +253,6 @@ impl VirtualDisk {
         Ok(self.handle(&state, inode))
     }
 
-    pub(super) fn exists(&self, path: &Path) -> bool {
-        self.lock().names.contains_key(path)
-    }
-
     fn handle(&self, state: &State, inode: u64) -> Handle {
         let opened = state.inodes[&inode].opened.clone();
         Handle { disk: self.clone(), inode, generation: state.generation, _opened: opened }
