@@ -70,9 +70,9 @@ impl Progress {
         }
     }
 
-    /// It has not said that it lacks room.
-    pub(super) fn has_enough_room(&self) -> bool {
-        matches!(self.room, None | Some(Room::Enough))
+    /// Whether it can take what the leader can, and at least removals.
+    pub(super) fn is_no_fuller_than(&self, leader: Room) -> bool {
+        self.room.unwrap_or_default() <= leader.min(Room::Removals)
     }
 
     /// A follower whose log has no room is not needed while a majority has some. It is sent no entries then, so that its votes

@@ -107,6 +107,10 @@ impl Raft {
             self.log.restart(end, self.commit);
             self.snapshots.ends.clear();
         }
+        // The sender may have moved on to a later term. The leader of an earlier one would take these entries for a rollback (C-78).
+        if end.id.term > self.term() {
+            self.follow(now, end.id.term, None);
+        }
         self.cover_configurations(now, index, configuration, kept);
         self.snapshots.note(end, bytes);
         (self.applied, self.delivered) = (index, index);

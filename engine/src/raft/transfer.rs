@@ -40,7 +40,7 @@ impl Raft {
         }
     }
 
-    /// Leader: who could lead next, each with the last entry known to be durable there: connected, heard lately, with room, and
+    /// Leader: who could lead next, each with the last entry known to be durable there: connected, heard lately, no fuller, and
     /// following the log closely.
     pub fn successors(&self, now: Time) -> impl Iterator<Item = (NodeId, Index)> + '_ {
         let patience = self.settings.tuning.election_timeout_min;
@@ -52,7 +52,7 @@ impl Raft {
             peer.votes
                 && self.links.contains(&peer.id)
                 && now.since(peer.heard) < patience
-                && peer.has_enough_room()
+                && peer.is_no_fuller_than(self.rooms.own)
                 && peer.follows_closely()
         };
         peers.iter().filter(is_fit).map(|peer| (peer.id, peer.matched))

@@ -46,7 +46,7 @@ impl Replica {
         let last = raft.last_log_time().0;
         let (least, most) = limits::LOG_TIME_SILENCE_MS.into_inner();
         let silence = sabotage!(IdleTimeNotLogged, (end.0.saturating_sub(last) / 10).clamp(least, most), most);
-        let due = removal.min(LogTime(last.saturating_add(silence)));
+        let due = Some(LogTime(last.saturating_add(silence))).filter(|time| *time < end).unwrap_or(removal);
         if log_time < due {
             self.ending.next = now + Span::millis(due.0 - log_time.0);
             return false;

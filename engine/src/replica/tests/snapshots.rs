@@ -393,6 +393,10 @@ fn a_snapshot_of_another_cluster_is_not_installed() {
     rig.settle();
     assert_eq!(rig.replicas[2].store().applied(), Index(10));
     assert!(rig.replicas[2].is_member(NodeId(1), Incarnation(101)), "the members are those that the node knows");
+    assert!(
+        rig.replicas[2].raft().is_some_and(|raft| raft.term() >= protocol::Term(9)),
+        "C-78: it takes the snapshot's term"
+    );
 }
 
 /// The whole way: a follower that was away is sent to the leader's snapshot, takes its state, and goes on with entries.

@@ -71,6 +71,7 @@ fn c41_a_leader_without_room_makes_way_for_those_who_have_some() {
     net.run(ET.times(12));
     assert_eq!((net.leader(), net.term(leader)), (Some(leader), term));
     assert_eq!(net.raft(leader).room(), Room::NoGrowth);
+    assert_eq!(net.raft(leader).successors(net.now).count(), 2, "an operator can still let another node lead");
 }
 
 #[test]
