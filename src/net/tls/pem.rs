@@ -37,23 +37,7 @@ impl PemFile {
 
     /// All sections of one kind, at least one. `what` names the kind.
     pub fn sections<T: PemObject>(&self, what: &str) -> Result<Vec<T>, FileError> {
-        if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, _, 0, ..] | [0, _, 0, ..] = self.bytes[..] {
-            return Err(self.error("it is UTF-16 or UTF-32; save it as UTF-8"));
-        }
-        if let [0x30, ..] = self.bytes[..] {
-            if std::str::from_utf8(&self.bytes).is_err() {
-                return Err(self.error("it is DER or PKCS#12; convert it to PEM"));
-            }
-        }
-        // Joined files have byte order marks inside or lack a line end between them; pasted ones are indented.
-        let text = String::from_utf8_lossy(&self.bytes).replace('\u{feff}', "").replace("----------", "-----\n-----");
-        let text: String = text.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect();
-        match T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<T>, _>>() {
-            Ok(sections) if !sections.is_empty() => Ok(sections),
-            _ if text.contains("ENCRYPTED") => Err(self.error("it has a passphrase; remove that with `openssl pkey`")),
-            Ok(_) => Err(self.error(format!("it contains no {what} in PEM"))),
-            Err(_) => Err(self.error("a PEM section is cut off or damaged; copy the file again")),
-        }
+        client::pem::sections(&self.bytes, what).map_err(|why| self.error(why))
     }
 
     /// An error about this file.

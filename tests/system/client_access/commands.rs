@@ -38,7 +38,7 @@ fn flags_and_variables_work_or_are_refused_by_name() {
     shell.run("get k --tls-cert app1.crt", 2, "need --tls-ca");
     shell.run("get k --tls-ca missing.crt", 2, "--tls-ca missing.crt: ");
     shell.run("get k --tls-ca binary.crt", 2, "it is DER");
-    shell.run("get k --tls-ca ca.key", 2, "BEGIN CERTIFICATE");
+    shell.run("get k --tls-ca ca.key", 2, "no certificate in PEM");
     shell.run("--tls-ca windows.crt get hello --tls-cert both.pem", 0, "hello");
     shell.variables.push(("RAFTKV_TLS_CA", "ca.crt".to_owned()));
     shell.write("records", r#"{"key":"k","value":"v"}"#);

@@ -121,6 +121,10 @@ impl Denied {
             }
             ExpiredContext { .. } => (Denial::NodeCertificate, "has expired".to_owned()),
             NotValidYetContext { .. } => (Denial::NodeCertificate, "is not valid yet".to_owned()),
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+                (Denial::NodeCertificate, "is signed with an unsupported algorithm".to_owned())
+            }
             other => (Denial::NodeCertificate, format!("cannot be accepted: {other}")),
         };
         Self::new(denial, format!("the node's certificate {why}"))

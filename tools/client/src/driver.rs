@@ -164,6 +164,10 @@ const SPARE_MAX: usize = 1024;
 const NAMES: mio::Token = mio::Token(usize::MAX >> 1);
 const EVENTS: usize = 64;
 
+// TLS connections hide their state behind trait objects, which would take these auto traits from programs that rely on them.
+impl std::panic::UnwindSafe for Pipeline {}
+impl std::panic::RefUnwindSafe for Pipeline {}
+
 impl Pipeline {
     /// A pipeline without connections; they open when the first operation wants one.
     ///

@@ -145,9 +145,11 @@ impl Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = self.endpoint.as_deref().map(|endpoint| format!(" at {endpoint}")).unwrap_or_default();
+        let status = self.status.to_string();
+        let status = status.split_once(' ').map_or(&*status, |(_number, words)| words);
         match self.cause {
-            Cause::Answered if !self.message.is_empty() => write!(f, "{}{at}: {}", self.status, self.message),
-            Cause::Answered => write!(f, "{}{at} ({})", self.status, self.reason),
+            Cause::Answered if !self.message.is_empty() => write!(f, "{status}{at}: {}", self.message),
+            Cause::Answered => write!(f, "{status}{at} ({})", self.reason),
             Cause::Unreachable => write!(f, "no node could be reached; the last tried{at}"),
             Cause::Deadline if self.reason != Reason::None => {
                 write!(f, "the deadline passed; the last answer{at}: {}", self.reason)

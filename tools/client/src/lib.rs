@@ -56,6 +56,8 @@ mod link;
 mod lock;
 pub mod machine;
 mod names;
+#[doc(hidden)]
+pub mod pem;
 mod queue;
 #[cfg(all(feature = "sabotage", debug_assertions))]
 pub mod sabotage;

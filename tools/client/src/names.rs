@@ -1,10 +1,9 @@
 //! Look-ups of names, in threads of their own: a name server may be silent for longer than an operation may take.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::sync::mpsc::{channel, Receiver, Sender};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use mio::{Registry, Waker};
 
@@ -22,8 +21,8 @@ pub(crate) struct Names {
 #[derive(Debug)]
 struct Resolver {
     waker: Arc<Waker>,
-    sender: Sender<Found>,
-    found: Receiver<Found>,
+    /// Not a channel, whose receiver would keep a client from being `Sync`.
+    found: Arc<Mutex<VecDeque<Found>>>,
 }
 
 type Found = (EndpointId, io::Result<Vec<SocketAddr>>);
@@ -58,13 +57,12 @@ impl Names {
             Some(link) => link,
             none => none.insert(Resolver::new(registry, token)?),
         };
-        let (waker, sender, address) = (Arc::clone(&link.waker), link.sender.clone(), address.to_owned());
+        let (waker, queue, address) = (Arc::clone(&link.waker), Arc::clone(&link.found), address.to_owned());
         std::thread::Builder::new().name("name".to_owned()).spawn(move || {
             let found = address.to_socket_addrs().map(Iterator::collect);
-            // Nobody may be there any more: then nobody wants to know.
-            if sender.send((endpoint, found)).is_ok() {
-                let _ = waker.wake();
-            }
+            queue.lock().unwrap_or_else(PoisonError::into_inner).push_back((endpoint, found));
+            // The pipeline may be gone by now.
+            let _ = waker.wake();
         })?;
         self.under_way.insert(endpoint, Some(connection));
         Ok(Known::Later)
@@ -80,7 +78,8 @@ impl Names {
     /// The next answer for a connection that still waits for it.
     pub(crate) fn next(&mut self) -> Option<(ConnectionId, io::Result<Vec<SocketAddr>>)> {
         loop {
-            let (endpoint, found) = self.link.as_ref()?.found.try_recv().ok()?;
+            let (endpoint, found) =
+                self.link.as_ref()?.found.lock().unwrap_or_else(PoisonError::into_inner).pop_front()?;
             if let Some(Some(connection)) = self.under_way.remove(&endpoint) {
                 return Some((connection, found));
             }
@@ -90,7 +89,6 @@ impl Names {
 
 impl Resolver {
     fn new(registry: &Registry, token: mio::Token) -> io::Result<Self> {
-        let (sender, found) = channel();
-        Ok(Self { waker: Arc::new(Waker::new(registry, token)?), sender, found })
+        Ok(Self { waker: Arc::new(Waker::new(registry, token)?), found: Arc::default() })
     }
 }

@@ -1,14 +1,15 @@
 //! The authorities that a client trusts, and the certificate that it presents.
 
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
 use crate::denial::{Denial, Denied};
+use crate::pem;
 
 /// TLS settings of a client. A node's certificate must come from one of the authorities and name the host that was dialled.
 #[derive(Clone)]
@@ -91,36 +92,17 @@ fn server_name(host: &str) -> Result<ServerName<'static>, String> {
         .map_err(|_| format!("`{host}` is neither a DNS name nor an IP address"))
 }
 
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    match CertificateDer::pem_slice_iter(without_mark(pem)).collect::<Result<Vec<_>, _>>() {
-        Ok(found) if found.is_empty() => Err(missing(pem, "CERTIFICATE")),
-        Ok(found) => Ok(found),
-        // The parser's errors quote their input, which may be a key.
-        Err(_) => Err("its PEM text is damaged or cut off".to_owned()),
-    }
+fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    pem::sections(text, "certificate")
 }
 
-fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
-    PrivateKeyDer::from_pem_slice(without_mark(pem)).map_err(|_| {
-        if String::from_utf8_lossy(pem).contains("ENCRYPTED") {
-            "it is encrypted; `openssl pkey` removes the passphrase".to_owned()
-        } else {
-            missing(pem, "PRIVATE KEY")
-        }
-    })
+fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
+    pem::sections(text, "private key").map(|mut keys| keys.remove(0))
 }
 
-fn without_mark(pem: &[u8]) -> &[u8] {
-    pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem)
-}
-
-fn missing(pem: &[u8], section: &str) -> String {
-    match pem {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "it is UTF-16; save it as UTF-8".to_owned(),
-        [0x30, 0x80..=0x83, ..] => "it is DER or PKCS #12; convert it to PEM".to_owned(),
-        _ => format!("it has no complete PEM section `BEGIN {section}`"),
-    }
-}
+// The configuration never changes once it is shared. rustls hides that behind trait objects.
+impl UnwindSafe for Tls {}
+impl RefUnwindSafe for Tls {}
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -81,7 +81,9 @@ impl Operation {
             (Kind::Read, _) => since.plus(patience),
             (Kind::Repeatable, None) if matches!(self.what, What::Own(_)) => since.plus(patience),
             (Kind::Repeatable | Kind::Write, None) if !self.is_urgent => Time(u64::MAX),
-            _ => since.plus(Span(doubled(patience, self.timeouts, ATTEMPT_MAX))),
+            // Redirects to a frozen leader must not make an urgent operation patient.
+            _ if self.is_urgent => since.plus(Span(doubled(patience, self.timeouts, ATTEMPT_MAX))),
+            _ => since.plus(Span(doubled(patience, self.attempts - 1, ATTEMPT_MAX))),
         }
     }
 }

@@ -165,9 +165,8 @@ fn a_leader_whose_address_swallows_packets_is_looked_for_elsewhere_meanwhile() {
     let third = connect(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("inside:9")));
     assert_eq!(third.endpoint, EndpointId(2));
     // Slow, but there: from now on it is asked.
-    assert_eq!(rig.step(Input::Connected(inside)), []);
-    let sent = send(&rig.step(Input::Connected(third)));
-    let sent = send(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("inside:9")));
+    let sent = send(&rig.step(Input::Connected(inside)));
+    assert_eq!(rig.step(Input::Connected(third)), []);
     assert_eq!(sent.0, inside);
     assert!(answered(&rig.reply(sent, Status::Ok, Reason::None, None)));
 }
@@ -444,11 +443,9 @@ fn patience_with_a_cluster_that_is_not_there_ends_early() {
 fn a_connection_that_does_not_open_is_given_up() {
     let mut rig = Rig::new();
     let connection = connect(&rig.submit(1, Kind::Write));
-    let actions = rig.wait();
+    assert_ne!(connect(&rig.wait()).endpoint, connection.endpoint, "another one is tried meanwhile");
+    let actions = [rig.wait(), rig.wait(), rig.wait()].concat();
     assert!(actions.contains(&Action::Disconnect(connection)), "{actions:?}");
-    assert!(actions
-        .iter()
-        .any(|action| matches!(action, Action::Connect(next) if next.endpoint != connection.endpoint)));
 }
 
 /// A caller that is busy between two submissions has not looked at its sockets: what it waits for may have come.

@@ -1,5 +1,6 @@
 //! Tests of the client, against scripted nodes.
 
+mod auto_traits;
 mod fetch;
 mod machine;
 mod pipeline;

@@ -200,7 +200,7 @@ fn at_its_deadline_a_write_is_unknown_and_its_number_is_told() {
     let (mut rig, sent) = Rig::open();
     let end = loop {
         let actions = rig.wait();
-        if !actions.iter().any(|action| matches!(action, Action::Send { .. } | Action::Connect(_))) {
+        if actions.iter().any(|action| matches!(action, Action::Done { .. })) {
             break failure(&actions);
         }
     };

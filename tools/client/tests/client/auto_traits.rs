@@ -1,0 +1,20 @@
+//! Auto traits are part of the public interface: a private field can take them away.
+
+use std::panic::{RefUnwindSafe, UnwindSafe};
+
+use raftkv_client::*;
+
+fn is_thread_safe<T: Send + Sync + Unpin>() {}
+
+fn has_all<T: Send + Sync + Unpin + UnwindSafe + RefUnwindSafe>() {}
+
+/// The compiler checks this.
+#[test]
+fn public_types_keep_their_auto_traits() {
+    macro_rules! check {
+        ($check:ident: $($name:ty),*) => { $($check::<$name>();)* };
+    }
+    check!(has_all: Client, Pipeline, Settings, Access, Tls, TlsError, Error, Denial, Entry, Written, NodeReport);
+    check!(has_all: ScanOptions, ScanItem, Election, Queue, WatchOptions, Event, Decision);
+    check!(is_thread_safe: Session, Lock<'static>, Watch);
+}
