@@ -2,7 +2,7 @@
 
 use engine::limits::tls::EXPIRY_WARNING_S;
 use jiff::Timestamp;
-use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
+use x509_parser::prelude::{FromDer as _, GeneralName, GeneralSubtree, NameConstraints, X509Certificate};
 
 /// When a certificate is valid, in seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +58,34 @@ pub fn names(der: &[u8]) -> Vec<String> {
     let mut names: Vec<(u8, &str)> = common.chain(alternative).collect();
     names.sort_by_key(|(rank, _)| *rank);
     names.into_iter().map(|(_, name)| name.to_owned()).collect()
+}
+
+/// The names that may stand for a user. Path validation applies name constraints only to alternative names of the constrained kind, so a
+/// confined issuer could put any user into the common name. Here every name must be one that all issuers may use.
+pub fn user_names(own: &[u8], issuers: &[impl AsRef<[u8]>]) -> Vec<String> {
+    let mut names = names(own);
+    for issuer in issuers.iter().filter_map(|der| parse(der.as_ref())) {
+        let Some(constraints) = issuer.name_constraints().ok().flatten() else { continue };
+        let NameConstraints { permitted_subtrees, excluded_subtrees } = constraints.value;
+        let covers = |subtrees: &Option<Vec<GeneralSubtree<'_>>>, name: &str| {
+            let is_below =
+                |tree: &GeneralSubtree<'_>| matches!(tree.base, GeneralName::DNSName(base) if is_in_domain(name, base));
+            subtrees.as_ref().map(|subtrees| subtrees.iter().any(is_below))
+        };
+        names.retain(|name| {
+            covers(permitted_subtrees, name) != Some(false) && covers(excluded_subtrees, name) != Some(true)
+        });
+    }
+    names
+}
+
+/// Whether `name` is a DNS name in a constraint's domain. A leading dot leaves the domain itself out.
+fn is_in_domain(name: &str, domain: &str) -> bool {
+    let (name, domain) = (name.to_ascii_lowercase(), domain.to_ascii_lowercase());
+    let is_dns_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    let is_boundary =
+        |before: &str| before.is_empty() || before.ends_with('.') || domain.is_empty() || domain.starts_with('.');
+    is_dns_name && name.strip_suffix(&domain).is_some_and(is_boundary)
 }
 
 /// None: it is malformed.

@@ -1,5 +1,6 @@
 //! A node's certificate files, checked against each other: the other nodes would accept what passes (C-58).
 
+use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::slice;
 use std::sync::Arc;
@@ -73,7 +74,8 @@ impl Contents {
             .filter(|(authority, _)| verify_issued(slice::from_ref(authority), own, intermediates, now).is_ok())
             .unzip();
         let of_issuer = validities.into_iter().max_by_key(|validity| validity.ends);
-        let of_all = key.cert.iter().filter_map(|der| Validity::of(der)).chain(of_issuer);
+        let path = needed(&issuers, own, intermediates, now);
+        let of_all = path.iter().chain([own]).filter_map(|der| Validity::of(der)).chain(of_issuer);
         let validity = of_all.min_by_key(|validity| validity.ends).expect("the verifier has parsed the chain");
         let identity = Identity { key: Arc::new(key), issuers };
         Ok(Material { contents: self, validity, identity, trust, client_authorities })
@@ -102,6 +104,25 @@ impl Material {
         let (Ok(own), Ok(name)) = ((&self.identity.key.cert[0]).try_into(), host.try_into()) else { return false };
         rustls::client::verify_server_name(&own, &name).is_ok()
     }
+}
+
+/// The intermediates without those that verification does not need, such as an expired cross-certificate. Of two that would do, the one that
+/// ends later is kept.
+fn needed<'a>(
+    issuers: &[Authority],
+    own: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'a>],
+    now: UnixTime,
+) -> Vec<CertificateDer<'a>> {
+    let mut path = intermediates.to_vec();
+    path.sort_by_key(|der| Reverse(Validity::of(der).map(|validity| validity.ends)));
+    for position in (0..path.len()).rev() {
+        let spare = path.remove(position);
+        if verify_issued(issuers, own, &path, now).is_err() {
+            path.insert(position, spare);
+        }
+    }
+    path
 }
 
 fn why_no_node(error: &Error, own: &[u8], cluster_name: &str) -> String {

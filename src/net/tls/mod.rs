@@ -19,7 +19,7 @@ use std::path::PathBuf;
 
 use rustls::pki_types::DnsName;
 
-pub use certificate::Validity;
+pub use certificate::{user_names, Validity};
 pub use credentials::Credentials;
 pub use material::{Contents, Material};
 pub use pem::FileError;

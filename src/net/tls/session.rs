@@ -106,7 +106,7 @@ impl Session {
     pub(in crate::net) fn handshake(&mut self) -> io::Result<bool> {
         while self.flush()? {
             if !self.state().is_handshaking() {
-                self.names = self.chain().first().map(|own| certificate::names(own));
+                self.names = self.chain().split_first().map(|(own, issuers)| certificate::user_names(own, issuers));
                 return Ok(true);
             }
             if self.allowance == 0 {

@@ -40,6 +40,9 @@ pub fn flaw(error: &CertificateError) -> String {
         InvalidPurpose | InvalidPurposeContext { .. } => {
             "has the wrong extended key usage: nodes need serverAuth, clients clientAuth".to_owned()
         }
+        UnsupportedSignatureAlgorithmContext { .. } | UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "is signed with an unsupported algorithm; use SHA-256 or SHA-384 with ECDSA or RSA, or Ed25519".to_owned()
+        }
         BadEncoding => "is malformed".to_owned(),
         Other(cause) => format!("cannot be used ({cause}); it must be X.509 version 3, and not an authority's own"),
         other => format!("cannot be used: {other}"),

@@ -3,9 +3,10 @@
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
-use raftkv::net::tls::Validity;
+use raftkv::net::tls::{user_names, Validity};
+use rcgen::{date_time_ymd, GeneralSubtree, NameConstraints};
 
-use super::pki::{load, load_as, of_node, params, Holder};
+use super::pki::{load, load_as, of_authority, of_node, params, Holder};
 use super::{cli, counter, file_flags, get, prepare, secure, start, status, until};
 use crate::harness::{raftkv, Cluster};
 
@@ -126,4 +127,30 @@ fn c58_status_tells_of_the_expiry_and_of_files_that_do_not_match() {
     renewed.install(&cluster.dir, 0, &authority.pem);
     until("the files are loaded without a signal", || notes() == "[]");
     assert!(cli(&cluster, &["status"]).contains("4096-01-01"));
+}
+
+#[test]
+fn an_expired_certificate_that_the_path_does_not_need_is_no_problem() {
+    let authority = Holder::authority();
+    let node = authority.node();
+    let spare =
+        Holder::authority().issue(of_authority("former"), |params| params.not_after = date_time_ymd(2001, 1, 1));
+    let material = load([&(node.pem.clone() + &spare.pem), &node.key, &authority.pem], None).expect("it is good");
+    assert_eq!(material.validity, node.material(&authority, None).validity);
+}
+
+#[test]
+fn a_confined_issuer_names_no_user_outside_its_domain() {
+    let team = Holder::authority().issue(of_authority("team"), |params| {
+        let permitted_subtrees = vec![GeneralSubtree::DnsName("team.example".to_owned())];
+        params.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+    });
+    let names = |common_name| {
+        let chain = team.issue(params(common_name, &["app.team.example"]), |_| {}).chain();
+        user_names(&chain[0], &chain[1..])
+    };
+    for outside in ["admin", "admin.ops.example", "myteam.example", "root@x.team.example"] {
+        assert_eq!(names(outside), ["app.team.example"]);
+    }
+    assert_eq!(names("Ci.Team.example"), ["Ci.Team.example", "app.team.example"]);
 }
