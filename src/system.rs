@@ -6,7 +6,7 @@ use std::mem::MaybeUninit;
 use std::os::unix::process::CommandExt as _;
 
 use engine::limits;
-use engine::time::Time;
+use engine::time::{Span, Time};
 use rustix::rand::{getrandom, GetRandomFlags};
 use rustix::time::{clock_gettime, ClockId};
 
@@ -28,6 +28,17 @@ pub fn restart() -> io::Error {
 pub fn wall_clock_ms() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The processor time of this process, in user mode and in the kernel.
+pub fn cpu_time() -> [Span; 2] {
+    let mut usage = std::mem::MaybeUninit::<libc::rusage>::zeroed();
+    // SAFETY: the call writes to one valid rusage, of which zeroes are a value too.
+    let usage = unsafe {
+        libc::getrusage(libc::RUSAGE_SELF, usage.as_mut_ptr());
+        usage.assume_init()
+    };
+    [usage.ru_utime, usage.ru_stime].map(|time| Span::micros((time.tv_sec * 1_000_000 + time.tv_usec).cast_unsigned()))
 }
 
 /// 64 bits of the kernel's entropy.

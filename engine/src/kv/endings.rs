@@ -14,6 +14,16 @@ pub(super) struct Endings {
     owned: BTreeMap<SessionId, BTreeSet<Box<[u8]>>>,
     /// Of the keys above.
     key_bytes: usize,
+    deadline_sum: u128,
+}
+
+/// The keys that expire at a deadline.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Deadlines {
+    /// How many they are.
+    pub keys: u64,
+    /// Their mean deadline; 0 without any.
+    pub mean: LogTime,
 }
 
 /// What a key takes here beside itself: its place in a tree, which is about three quarters full.
@@ -34,6 +44,11 @@ impl Endings {
         };
         self.key_bytes += usize::from(is_there) * (PLACE_BYTES + key.len());
         self.key_bytes -= usize::from(was_there) * (PLACE_BYTES + key.len());
+        let deadline = |ends, counts| match ends {
+            Ends::At(LogTime(time)) if counts => u128::from(time),
+            _ => 0,
+        };
+        self.deadline_sum = self.deadline_sum + deadline(after, is_there) - deadline(before, was_there);
     }
 
     /// A session may own keys from now on.
@@ -58,6 +73,11 @@ impl Endings {
         self.deadlines.first().map(|(time, key)| (*time, &**key))
     }
 
+    pub(super) fn summary(&self) -> Deadlines {
+        let keys = self.deadlines.len() as u64;
+        Deadlines { keys, mean: LogTime(self.deadline_sum.checked_div(keys.into()).unwrap_or(0) as u64) }
+    }
+
     /// All deadlines, the earliest first.
     pub(super) fn deadlines(&self) -> impl Iterator<Item = LogTime> + '_ {
         self.deadlines.iter().map(|(time, _)| *time)
@@ -66,7 +86,8 @@ impl Endings {
     /// Forgets the first key whose deadline has passed; the caller removes it.
     pub(super) fn pop_expired(&mut self, log_time: LogTime) -> Option<Box<[u8]>> {
         self.first().filter(|(time, _)| *time <= log_time)?;
-        let (_, key) = self.deadlines.pop_first()?;
+        let (time, key) = self.deadlines.pop_first()?;
+        self.deadline_sum -= u128::from(time.0);
         self.key_bytes -= PLACE_BYTES + key.len();
         Some(key)
     }
@@ -94,7 +115,9 @@ mod tests {
         endings.moved(b"c", never, at(3));
         endings.moved(b"a", never, at(5));
         assert_eq!(endings.first(), Some((LogTime(3), &b"c"[..])));
+        assert_eq!(endings.summary(), Deadlines { keys: 3, mean: LogTime(4) });
         endings.moved(b"c", at(3), with);
+        assert_eq!(endings.summary(), Deadlines { keys: 2, mean: LogTime(5) });
         assert_eq!(endings.first(), Some((LogTime(5), &b"a"[..])));
         assert_eq!((endings.owned_by(SessionId(7)), endings.owned_by(SessionId(8))), (Some(1), None));
         endings.moved(b"a", at(5), never);

@@ -44,6 +44,7 @@ mod view;
 use std::sync::Arc;
 
 use changes::Cause;
+pub use endings::Deadlines;
 use endings::Endings;
 use operations::Applying;
 use protocol::command::{Command, SINGLE_WRITE_LEVEL};
@@ -233,6 +234,11 @@ impl Store {
     pub fn next_end(&self) -> Option<LogTime> {
         let first = self.endings.first().map(|(time, _)| time);
         [first, self.sessions.first_lease_ends()].into_iter().flatten().min()
+    }
+
+    /// The keys that expire at a deadline.
+    pub fn deadlines(&self) -> Deadlines {
+        self.endings.summary()
     }
 
     /// Whether more keys are past their deadline than one entry removes.

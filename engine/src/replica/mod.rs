@@ -566,6 +566,7 @@ impl Replica {
                 applied: self.store.applied(),
                 durable: raft.durable_index(),
                 keys: self.store.keys(),
+                deadlines: self.store.deadlines(),
                 sessions: self.store.sessions().counts(),
                 state: self.snapshots.size(self.store.bytes()),
                 room: raft.room(),

@@ -16,6 +16,7 @@ use super::formation::Waiting;
 use super::members::countdown;
 use super::read_lease::ReadLease;
 use crate::kv::sessions::SessionCounts;
+use crate::kv::Deadlines;
 use crate::limits;
 use crate::time::{Span, Time};
 
@@ -40,6 +41,8 @@ pub struct Published {
     durable: AtomicU64,
     cluster: AtomicU64,
     keys: AtomicU64,
+    /// The fields of [`Deadlines`].
+    deadlines: [AtomicU64; 2],
     sessions: AtomicU64,
     sessions_expired: AtomicU64,
     requests_repeated: AtomicU64,
@@ -94,6 +97,7 @@ pub(crate) struct Numbers {
     pub(crate) applied: Index,
     pub(crate) durable: Index,
     pub(crate) keys: u64,
+    pub(crate) deadlines: Deadlines,
     pub(crate) sessions: SessionCounts,
     pub(crate) state: StateSize,
     pub(crate) paused: bool,
@@ -148,6 +152,7 @@ impl Published {
             durable: AtomicU64::new(0),
             cluster: AtomicU64::new(0),
             keys: AtomicU64::new(0),
+            deadlines: Default::default(),
             sessions: AtomicU64::new(0),
             sessions_expired: AtomicU64::new(0),
             requests_repeated: AtomicU64::new(0),
@@ -244,6 +249,12 @@ impl Published {
     /// Keys that exist.
     pub fn keys(&self) -> u64 {
         self.keys.load(Ordering::Relaxed)
+    }
+
+    /// Its keys that expire at a deadline.
+    pub fn deadlines(&self) -> Deadlines {
+        let [keys, mean] = self.deadlines.each_ref().map(|number| number.load(Ordering::Relaxed));
+        Deadlines { keys, mean: LogTime(mean) }
     }
 
     /// Its sessions: open, expired since it started, and requests that got their first result again.
@@ -430,6 +441,8 @@ impl Published {
         self.applied.store(numbers.applied.0, Ordering::Relaxed);
         self.durable.store(numbers.durable.0, Ordering::Relaxed);
         self.keys.store(numbers.keys, Ordering::Relaxed);
+        self.deadlines[0].store(numbers.deadlines.keys, Ordering::Relaxed);
+        self.deadlines[1].store(numbers.deadlines.mean.0, Ordering::Relaxed);
         self.sessions.store(numbers.sessions.open, Ordering::Relaxed);
         self.sessions_expired.store(numbers.sessions.expired, Ordering::Relaxed);
         self.requests_repeated.store(numbers.sessions.repeated, Ordering::Relaxed);

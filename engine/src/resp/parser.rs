@@ -88,7 +88,12 @@ impl Parser {
     fn array<'a>(&mut self, bytes: &'a [u8], bounds: Bounds) -> Result<Parsed<'a>, Malformed> {
         let more = Ok(Parsed::Needs(bytes.len() + 1));
         let count_max = bounds.command_bytes / ARGUMENT_BYTES_MIN;
-        let Some((count, first)) = length(bytes, count_max, Malformed::Count)? else { return more };
+        // Like Redis, take an array of negative length for an empty one.
+        let head = length(bytes, count_max, Malformed::Count).or_else(|wrong| match bytes {
+            [_, b'-', ..] => Ok(length(&bytes[1..], usize::MAX, wrong)?.map(|(_, len)| (0, len + 1))),
+            _ => Err(wrong),
+        });
+        let Some((count, first)) = head? else { return more };
         self.checked = self.checked.max(first);
         while self.arguments < count {
             let rest = &bytes[self.checked..];

@@ -1,9 +1,9 @@
 //! CLIENT, and the list of a node's Redis connections that it shows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::call::Call;
-use super::compiler::{take, Keyword};
+use super::compiler::{integer, take, Keyword};
 use super::errors::{self, Done, Halt};
 use super::{locked, Choices};
 use crate::limits::redis::NAME_BYTES_MAX;
@@ -84,16 +84,35 @@ pub(super) fn client(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> D
             Some(name) => _ = call.out().bulk(name),
             None => _ = call.out().null(),
         },
-        (b"list", 0) if call.is_administrator() => {
-            let lines: String = locked(&call.shared.cards).open.iter().map(|(id, card)| card.line(*id, now)).collect();
-            call.out().text(&lines);
-        }
-        (b"info" | b"list", 0) => {
+        (b"list", _) => return list(call, arguments),
+        (b"info", 0) => {
             let line = call.edit_card(|card| card.line(id, now));
             call.out().text(&line);
         }
         _ => return set(call, subcommand, arguments),
     }
+    Ok(())
+}
+
+/// CLIENT LIST [TYPE type | ID id ...]. Every connection has the type `normal`.
+fn list(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
+    let (own, now, filter) = (call.client.id, call.turn.now, arguments.next().map(Keyword::of));
+    let ids: Option<BTreeSet<i64>> = match (filter.as_ref().map(Keyword::bytes), arguments.len()) {
+        (None, _) => None,
+        (Some(b"id"), 1..) => Some(arguments.map(integer).collect::<Done<_>>()?),
+        (Some(b"type"), 1) => match Keyword::of(arguments.next().unwrap_or_default()).bytes() {
+            b"normal" => None,
+            b"master" | b"replica" | b"slave" | b"pubsub" => Some(BTreeSet::new()),
+            _ => return Err(Halt::failed("ERR Unknown client type")),
+        },
+        _ => return Err(errors::SYNTAX),
+    };
+    call.edit_card(|_| ());
+    let sees_all = call.is_administrator();
+    let is_shown = |id: u64| (sees_all || id == own) && ids.as_ref().is_none_or(|ids| ids.contains(&id.cast_signed()));
+    let line = |(id, card): (&u64, &Card)| is_shown(*id).then(|| card.line(*id, now));
+    let lines: String = locked(&call.shared.cards).open.iter().filter_map(line).collect();
+    call.out().text(&lines);
     Ok(())
 }
 

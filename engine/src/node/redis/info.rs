@@ -1,9 +1,12 @@
 //! A node's description of itself: INFO, CONFIG GET, TIME, KV.STATUS.
 
+use std::sync::atomic::Ordering;
+
 use super::call::Call;
 use super::compiler::{take, Keyword};
 use super::errors::{self, Done, Halt};
 use super::{locked, topology, Mode};
+use crate::kv::Deadlines;
 use crate::limits::redis::DATABASES;
 use crate::resp::{glob, Arguments};
 
@@ -13,13 +16,21 @@ pub(super) const REDIS_VERSION: &str = "7.0.0";
 pub(super) fn info(call: &mut Call<'_, '_>, wanted: Arguments<'_>) -> Done {
     let published = call.turn.table.published();
     let (clients, connections) = locked(&call.shared.cards).counts();
+    let uptime = call.turn.now.since(call.shared.started).as_millis() / 1000;
     let server = format!(
-        "redis_version:{REDIS_VERSION} raftkv_version:{} redis_mode:{} run_id:{} uptime_in_seconds:{}",
+        "redis_version:{REDIS_VERSION} raftkv_version:{} redis_mode:{} os:Linux arch_bits:{} \
+         multiplexing_api:epoll run_id:{} uptime_in_seconds:{uptime} uptime_in_days:{}",
         env!("CARGO_PKG_VERSION"),
         call.mode_name(),
+        usize::BITS,
         topology::node_name(published, call.shared.settings.id),
-        call.turn.now.since(call.shared.started).as_millis() / 1000,
+        uptime / 86_400,
     );
+    let [user, system] =
+        call.shared.settings.cpu_time.map_or([0.0; 2], |read| read().map(|time| time.as_micros() as f64 / 1e6));
+    let commands = call.shared.commands.load(Ordering::Relaxed);
+    let Deadlines { keys: expiring, mean } = published.deadlines();
+    let mean_ttl = mean.0.saturating_sub(published.log_time(call.turn.now).0);
     let role = if call.takes_writes() { "master" } else { "slave" };
     // Lines are separated by spaces here.
     let sections = [
@@ -27,10 +38,14 @@ pub(super) fn info(call: &mut Call<'_, '_>, wanted: Arguments<'_>) -> Done {
         ("Clients", format!("connected_clients:{clients} blocked_clients:0")),
         ("Memory", format!("used_memory:{} maxmemory_policy:noeviction", published.state().bytes)),
         ("Persistence", "loading:0 aof_enabled:1".to_owned()),
-        ("Stats", format!("total_connections_received:{connections} evicted_keys:0")),
+        (
+            "Stats",
+            format!("total_connections_received:{connections} total_commands_processed:{commands} evicted_keys:0"),
+        ),
         ("Replication", format!("role:{role} master_repl_offset:{}", published.applied().0)),
+        ("CPU", format!("used_cpu_sys:{system:.6} used_cpu_user:{user:.6}")),
         ("Cluster", format!("cluster_enabled:{}", u8::from(call.client.mode == Mode::Cluster))),
-        ("Keyspace", format!("db0:keys={}", published.keys())),
+        ("Keyspace", format!("db0:keys={},expires={expiring},avg_ttl={mean_ttl}", published.keys())),
     ];
     let is_named = |name: &str| wanted.clone().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
     let wants_all = wanted.len() == 0 || ["all", "default", "everything"].into_iter().any(is_named);

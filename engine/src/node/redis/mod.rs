@@ -30,6 +30,7 @@ mod transaction;
 mod walk;
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use protocol::forward::Verdict;
@@ -70,6 +71,8 @@ pub struct Settings {
     pub may_flush_db0: bool,
     /// By [`Mode`]: the distance of its port from the port for clients, which is taken to be the same on all nodes.
     pub port_offsets: [i32; 2],
+    /// Reads the processor time of the process, in user mode and in the kernel.
+    pub cpu_time: Option<fn() -> [Span; 2]>,
 }
 
 /// State that all io threads of a node share. Commands about keys do not touch its locks.
@@ -80,6 +83,8 @@ pub struct Shared {
     cursors: Mutex<cursors::Cursors>,
     scripts: scripts::Loaded,
     cards: Mutex<cards::Cards>,
+    /// Commands that were taken, added once for each turn of a connection.
+    commands: AtomicU64,
 }
 
 /// One io thread's front end.
@@ -207,10 +212,22 @@ pub enum Step {
 }
 
 impl Shared {
+    /// Counts commands for INFO.
+    pub fn count_commands(&self, commands: u32) {
+        self.commands.fetch_add(commands.into(), Ordering::Relaxed);
+    }
+
     /// `random` keeps cursors of other nodes and of earlier processes from being taken for this one's.
     pub fn new(settings: Settings, started: Time, random: u64) -> Shared {
         let cursors = Mutex::new(cursors::Cursors::new(random));
-        Shared { settings, started, cursors, scripts: scripts::Loaded::default(), cards: Mutex::default() }
+        Shared {
+            settings,
+            started,
+            cursors,
+            scripts: scripts::Loaded::default(),
+            cards: Mutex::default(),
+            commands: AtomicU64::new(0),
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use protocol::program::Property;
 
 use super::call::Call;
 use super::compiler::Unit::{Millis, Seconds, UnixMillis, UnixSeconds};
-use super::compiler::{Compiler, Keyword};
+use super::compiler::{take, Compiler, Keyword};
 use super::errors::{self, Done, Halt};
 use super::shape::Shape;
 use super::strings::look;
@@ -12,7 +12,7 @@ use super::subscriptions::Kind::{Channel, Pattern};
 use super::{
     access, cards, connection, info, keys, scripts, strings, subscriptions, topology, transaction, walk, Step,
 };
-use crate::resp::{Arguments, Writer};
+use crate::resp::{glob, Arguments, Writer};
 use Run::{Alone, Control, Local, Pipelined, Read, Write};
 
 pub(super) type Compile = fn(&mut Compiler<'_>, Arguments<'_>) -> Done<Shape>;
@@ -168,6 +168,10 @@ fn command(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
     match (Keyword::of(subcommand).bytes(), arguments.len()) {
         (b"count", 0) => out.integer(COMMANDS.len() as i64),
         (b"list", 0) => COMMANDS.iter().fold(out.array(COMMANDS.len()), |out, command| out.bulk(command.name)),
+        (b"list", 3) => {
+            let listed = filtered(arguments)?;
+            listed.iter().fold(out.array(listed.len()), |out, command| out.bulk(command.name))
+        }
         (b"info", 0) => COMMANDS.iter().map(Some).fold(out.array(COMMANDS.len()), describe),
         (b"info", count) => arguments.map(named).fold(out.array(count), describe),
         (b"docs", count) => {
@@ -187,11 +191,28 @@ fn command(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
     Ok(())
 }
 
+/// The commands that `FILTERBY kind value` selects. There are no modules, and the only categories are read and write.
+fn filtered(mut arguments: Arguments<'_>) -> Done<Vec<&'static Command>> {
+    let [word, kind, value] = take(&mut arguments)?;
+    let value = value.to_ascii_lowercase();
+    let is_wanted: fn(&Command, &[u8]) -> bool = match (Keyword::of(word).bytes(), Keyword::of(kind).bytes()) {
+        (b"filterby", b"pattern") => |command, pattern| glob::matches(pattern, command.name.as_bytes()),
+        (b"filterby", b"aclcat") => {
+            |command, category| matches!((command.run, category), (Read(_), b"read") | (Write(_), b"write"))
+        }
+        (b"filterby", b"module") => |_, _| false,
+        _ => return Err(errors::SYNTAX),
+    };
+    Ok(COMMANDS.iter().filter(|command| is_wanted(command, &value)).collect())
+}
+
 fn describe<'w, 'o>(out: &'w mut Writer<'o>, command: Option<&Command>) -> &'w mut Writer<'o> {
     let Some(command) = command else { return out.null() };
     out.array(10).bulk(command.name).integer(command.arity.into());
     match command.run {
         Read(_) => out.array(1).status("readonly"),
+        // A script's keys follow their count, so no position describes them.
+        Write(_) if command.name.starts_with("eval") => out.array(2).status("write").status("movablekeys"),
         Write(_) => out.array(1).status("write"),
         _ => out.array(0),
     };

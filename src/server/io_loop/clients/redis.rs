@@ -117,6 +117,7 @@ impl IoLoop {
             connection: requests::Connection { id: id_of(key), owed, out: outgoing.out() },
             has_unread,
         };
+        let allowed = *left;
         let step = loop {
             if *left == 0 || turn.connection.out.len() - before >= limits::CLIENT_OUT_BYTES_MAX {
                 break Step::Again;
@@ -130,6 +131,7 @@ impl IoLoop {
             *left = left.saturating_sub(commands);
             self.recorder.add(Counter::Requests, commands.into());
         };
+        self.process.redis.count_commands(allowed - *left);
         if outgoing.out().len() > before {
             self.unsent.note(key, client);
         }
