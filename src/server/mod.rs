@@ -39,6 +39,7 @@ mod process;
 mod raft_loop;
 mod running;
 mod settings;
+mod slow_disk;
 mod stop;
 mod threads;
 mod wal_loop;

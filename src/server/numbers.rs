@@ -59,9 +59,11 @@ pub(super) const TABLE: &[Row] = &[
     gauge("uptime_seconds", "Since the process started.", |process, now| {
         Value::Fraction(now.since(process.started).as_millis() as f64 / 1e3)
     }),
-    gauge("ready", "1 = /readyz says yes: a leader is known and this node has caught up.", |process, _| {
-        is(process.ready().is_ok())
-    }),
+    gauge(
+        "ready",
+        "1 = /readyz says yes: a leader is known, and this node has caught up and awaits no vote.",
+        |process, _| is(process.ready().is_ok()),
+    ),
     gauge("is_leader", "1 = this node leads.", |process, _| is(process.published.role() == Role::Leader)),
     gauge("has_leader", "1 = this node knows a leader.", |process, _| is(process.published.leader().is_some())),
     gauge("term", "The node's term.", |process, _| Value::Number(process.published.term().0)),
@@ -78,6 +80,10 @@ pub(super) const TABLE: &[Row] = &[
         Value::Number(process.published.behind())
     }),
     gauge("keys", "Keys that exist.", |process, _| Value::Number(process.published.keys())),
+    gauge("keys_expiring", "Keys that have a time to live.", |process, _| {
+        Value::Number(process.published.deadlines().keys)
+    })
+    .in_status("keys_expiring"),
     gauge(
         "state_equal_index",
         "The last index at which this node's state is known to be that of a majority; 0 = none since the start.",

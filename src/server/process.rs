@@ -20,6 +20,7 @@ use super::gauges::Gauges;
 use super::numbers;
 use super::passwords::Passwords;
 use super::settings::{Config, Live};
+use super::slow_disk::SlowDisk;
 use crate::background::{Background, Task};
 use crate::logging;
 use crate::net::hosts::Hosts;
@@ -47,6 +48,7 @@ pub(super) struct Process {
     pub(super) passwords: Passwords,
     pub(super) gauges: Gauges,
     pub(super) background: Background,
+    pub(super) slow_disk: Arc<SlowDisk>,
     /// Of the clients' read buffers.
     pub(super) pool: Pool,
     /// None: TLS is off.
@@ -80,6 +82,7 @@ impl Process {
             metrics: Metrics::default(),
             gauges: Gauges::new(started, config.io_threads, config.credits),
             background: logging::background(),
+            slow_disk: Arc::default(),
             pool: Pool::new(config.pool_bytes),
             certificates: config.tls.as_ref().map(Certificates::new).map(Arc::new),
             started,
@@ -123,7 +126,9 @@ impl Process {
         // An index and its digest in one counter: `raftkv verify` never takes one for that of another index.
         counters
             .extend(published.digests.own().map(|(index, digest)| (format!("state_digest_at_{}", index.0), digest)));
+        counters.extend(self.live.counters(&self.config));
         let mut notes = published.notes(now);
+        notes.extend(self.slow_disk.note(now));
         notes.extend(Task::ALL.into_iter().filter_map(|task| self.failure(task)));
         notes.extend(self.certificates.iter().flat_map(|certificates| certificates.notes()));
         NodeStatus {

@@ -53,7 +53,7 @@ impl Server {
         if reloaded.contains(&"log") {
             logging::set_filter(new.logging.filter.clone());
         }
-        self.process.live.set(&new);
+        self.process.live.set(&new, &restart);
         if let Some(certificates) = &self.process.certificates {
             certificates.reload(new.tls.as_ref().map(|tls| &tls.files));
         }

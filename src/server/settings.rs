@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicU8, AtomicUsize, Ordering};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use engine::limits;
 use engine::node::redis;
@@ -18,6 +18,7 @@ use crate::logging;
 use crate::net::listen::ListenAt;
 use crate::net::tls::{Credentials, Files, Mode};
 use crate::restore::damaged::Former;
+use crate::system;
 
 /// A valid configuration. Nothing behind this point asks again.
 #[derive(Clone, Debug)]
@@ -162,7 +163,7 @@ impl Config {
         let offset = |at: &Option<ListenAt>| Some(port(at.as_ref()?)? - port(&self.listen_client)?);
         let RedisConfig { ref listen, leader_wait, may_flush_db0 } = self.redis;
         let port_offsets = listen.each_ref().map(|at| offset(at).unwrap_or(0));
-        redis::Settings { id: self.id, leader_wait, may_flush_db0, port_offsets }
+        redis::Settings { id: self.id, leader_wait, may_flush_db0, port_offsets, cpu_time: Some(system::cpu_time) }
     }
 
     /// The keys whose values differ. Where a default follows from another key, only that one is named.
@@ -246,6 +247,8 @@ pub(super) struct Live {
     state_bytes_max: AtomicU64,
     is_level_held: AtomicBool,
     reads_by: AtomicU8,
+    /// Settings that have changed, and take effect only at a restart.
+    awaiting_restart: Mutex<Vec<&'static str>>,
 }
 
 impl Live {
@@ -257,6 +260,7 @@ impl Live {
             state_bytes_max: AtomicU64::new(config.state_bytes_max),
             is_level_held: AtomicBool::new(config.is_level_held),
             reads_by: AtomicU8::new(config.reads_by as u8),
+            awaiting_restart: Mutex::default(),
         }
     }
 
@@ -294,8 +298,26 @@ impl Live {
         protocol::frame::client_frame_bytes_max(limits::KEY_BYTES_MAX, self.value_bytes_max())
     }
 
+    /// Counters for `status`: the settings that clients notice, to be compared between nodes, and those that await a restart.
+    pub(super) fn counters(&self, started: &Config) -> Vec<(String, u64)> {
+        let client_certs = started.tls.as_ref().map(|tls| tls.credentials.policy.requires_client_certs.into());
+        let settings = [
+            ("key_bytes_max", Some(self.key_bytes_max() as u64)),
+            ("value_bytes_max", Some(self.value_bytes_max() as u64)),
+            ("cluster_level", Some(self.is_level_held().into())),
+            ("tls_client_certs", client_certs),
+            ("redis_flush_db0", started.redis.is_on().then_some(started.redis.may_flush_db0.into())),
+        ];
+        let settings = settings.into_iter().filter_map(|(key, value)| Some((format!("setting_{key}"), value?)));
+        let awaiting = self.awaiting_restart.lock().unwrap_or_else(PoisonError::into_inner);
+        settings
+            .chain(awaiting.iter().map(|key| (format!("restart_for_{}", key.replace(['-', ' '], "_")), 1)))
+            .collect()
+    }
+
     /// The values of `new` count from the next request on.
-    pub(super) fn set(&self, new: &Config) {
+    pub(super) fn set(&self, new: &Config, awaiting_restart: &[&'static str]) {
+        *self.awaiting_restart.lock().unwrap_or_else(PoisonError::into_inner) = awaiting_restart.to_vec();
         self.key_bytes_max.store(new.key_bytes_max, Ordering::Relaxed);
         self.value_bytes_max.store(new.value_bytes_max, Ordering::Relaxed);
         self.state_bytes_max.store(new.state_bytes_max, Ordering::Relaxed);

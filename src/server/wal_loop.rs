@@ -18,6 +18,7 @@ use protocol::message::Envelope;
 use protocol::Entry;
 
 use super::process::Process;
+use super::slow_disk::SlowDisk;
 use super::threads::{spawn, Place, Running};
 use crate::background::{Background, Task};
 use crate::logging;
@@ -55,6 +56,7 @@ pub(super) struct WalLoop {
     bulk_worker: Arc<Parking>,
     recorder: Recorder,
     background: Background,
+    slow_disk: Arc<SlowDisk>,
 }
 
 /// Part of an append that has joined the group.
@@ -75,7 +77,8 @@ impl WalLoop {
         process: &Process,
     ) -> WalLoop {
         let (recorder, background) = (process.recorder(), process.background.clone());
-        WalLoop { writer: LogWriter::new(wal), appends, persisted, place, bulk_worker, recorder, background }
+        let (writer, slow_disk) = (LogWriter::new(wal), process.slow_disk.clone());
+        WalLoop { writer, appends, persisted, place, bulk_worker, recorder, background, slow_disk }
     }
 
     /// Starts the thread.
@@ -160,6 +163,7 @@ impl WalLoop {
         };
         let end = system::now();
         self.background.succeeded(Task::WriteLog);
+        self.slow_disk.synced(start, end);
         let sync_us = micros(end - start);
         self.recorder.add(Counter::Syncs, u64::from(synced.syncs));
         self.recorder.add(Counter::BytesAppended, synced.bytes);
@@ -315,6 +319,7 @@ mod tests {
         let metrics = Metrics::default();
         place.stop.ask(); // ends once nothing is queued
         WalLoop {
+            slow_disk: Arc::default(),
             writer: LogWriter::new(wal),
             appends: appends_in,
             persisted,

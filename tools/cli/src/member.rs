@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use client::Client;
+use client::{Address, Client};
 use protocol::format::Member;
 use protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
 use protocol::reply::{Effect, Role};
@@ -103,10 +103,15 @@ impl Cluster {
         // Earlier versions do not say who votes: all members do.
         let is_old = self.members.members.is_empty();
         let votes = |id: &u32| self.state(*id).map_or(is_old, |state| state.vote == Vote::Has);
-        // Of a node that denies this client access, the others' word counts.
+        let leads = |row: &Row| row.status.as_ref().is_some_and(|status| status.role == Role::Leader);
+        let has_leader = self.rows.iter().any(leads);
+        // A node that answers clients is of no use while the leader does not hear it.
         let is_up = |row: &Row| {
-            serves(row)
-                || row.denied.is_some() && row.id.and_then(|id| self.state(id)).is_some_and(|state| state.is_connected)
+            let is_connected = row.id.and_then(|id| self.state(id)).is_some_and(|state| state.is_connected);
+            match serves(row) {
+                true => is_connected || leads(row) || !has_leader || is_old,
+                false => is_connected && row.denied.is_some(),
+            }
         };
         self.rows.iter().filter_map(|row| Some((row.id.filter(votes)?, is_up(row)))).collect()
     }
@@ -218,7 +223,10 @@ fn admission(cluster: &Cluster, node: &WaitingNode) -> String {
             format!("another machine also says that it is node {id}: give it a number of its own")
         }
         Some(_) if cluster.tolerated().is_none() => {
-            format!("node {id} has a new disk, which can be admitted once a majority answers")
+            format!(
+                "node {id} has a new disk, which can be admitted once a majority answers\n\
+                 if a majority is lost for good, see `raftkv recover --help`"
+            )
         }
         Some(_) => format!("node {id} has a new disk, which waits to be admitted: raftkv member replace {id}"),
     }
@@ -235,28 +243,33 @@ fn admit(
 ) -> Result<(), Report> {
     let cluster = look(client, false)?;
     let waiting = cluster.members.waiting.iter().find(|node| node.member.id.0 == id);
+    if !replaces && cluster.state(id).is_some() {
+        let (what, hint) = match waiting {
+            Some(_) => (
+                format!("node {id} is a member, with another disk"),
+                format!("if that disk is lost, `raftkv member replace {id}` admits the new one"),
+            ),
+            None => (
+                format!("node {id} is a member already"),
+                "a new node needs a number of its own; `raftkv member list` shows those in use".to_owned(),
+            ),
+        };
+        return Err(refused("IS_A_MEMBER", exit::CONFLICT, what, hint));
+    }
     let Some(WaitingNode { member, .. }) = waiting else {
         let what = match cluster.state(id) {
-            Some(_) if replaces => format!("node {id} has no other disk that waits to be admitted"),
-            Some(_) => format!("node {id} is a member already"),
+            Some(_) => format!("node {id} has no other disk that waits to be admitted"),
             None => format!("no node {id} waits to be admitted"),
         };
         let peers: Vec<&str> = cluster.members.members.iter().map(|state| state.member.peer_address.as_str()).collect();
-        let hint = match cluster.state(id) {
-            Some(_) if !replaces => "a new node needs a number of its own; `raftkv member list` shows those in use".to_owned(),
-            _ => format!(
-                "start it with an empty directory, and say it again: raftkv serve --id {id} --data DIR --join {} --listen-client \
-                 HOST:PORT --listen-peer HOST:PORT",
-                peers.join(",")
-            ),
-        };
+        let hint = format!(
+            "start it with an empty directory, and say it again: raftkv serve --id {id} --data DIR --join {} --listen-client \
+             HOST:PORT --listen-peer HOST:PORT",
+            peers.join(",")
+        );
         return Err(refused("NO_SUCH_NODE", exit::NOT_FOUND, what, hint));
     };
-    if !replaces && cluster.state(id).is_some() {
-        let what = format!("node {id} is a member, with another disk");
-        let hint = format!("if that disk is lost, `raftkv member replace {id}` admits the new one");
-        return Err(refused("IS_A_MEMBER", exit::CONFLICT, what, hint));
-    }
+    check_reachable(&cluster.members, id, [&member.client_address, &member.peer_address])?;
     let member = member.clone();
     let (client_address, peer_address) = (&*member.client_address, &*member.peer_address);
     let action = MemberAction::Admit { is_to_vote, client_address, peer_address };
@@ -269,6 +282,27 @@ fn admit(
     let now = look(client, false)?;
     let vote = now.state(id).map_or(Vote::Gets, |state| state.vote);
     said(globals, id, if vote == Vote::Has { "is a member with a vote" } else { "is a member without a vote" }, &now)
+}
+
+/// Refuses a loopback address while no other member has one: on other machines it would lead to the wrong process.
+fn check_reachable(members: &Members, id: u32, [client, peer]: [&str; 2]) -> Result<(), Report> {
+    let is_loopback = |address: &str| {
+        Address::parse(address).is_ok_and(|address| match address.ip() {
+            Some(ip) => ip.to_canonical().is_loopback(),
+            None => address.host.eq_ignore_ascii_case("localhost"),
+        })
+    };
+    let others: Vec<&Member> = members.members.iter().map(|state| &state.member).filter(|it| it.id.0 != id).collect();
+    let check = |setting: &str, address: &str, of: fn(&Member) -> &str| {
+        if !is_loopback(address) || others.is_empty() || others.iter().any(|other| is_loopback(of(other))) {
+            return Ok(());
+        }
+        let what = format!("node {id} would be known at {address}, which other machines cannot reach");
+        let hint = format!("set its `{setting}` to an address of its machine, and start it again");
+        Err(refused("LOOPBACK_ADDRESS", exit::CONFLICT, what, hint))
+    };
+    check("advertise-client", client, |member| &member.client_address)?;
+    check("advertise-peer", peer, |member| &member.peer_address)
 }
 
 /// Shows how far a new member is until it has caught up.
@@ -308,6 +342,9 @@ fn change(
         let hint = "`raftkv member list` shows who is".to_owned();
         return Err(refused("NO_SUCH_NODE", exit::NOT_FOUND, format!("node {id} is no member"), hint));
     };
+    if let MemberAction::Move { client_address, peer_address } = action {
+        check_reachable(&cluster.members, id, [client_address, peer_address])?;
+    }
     let change = MemberChange { action, is_rehearsal, node: state.member.id, incarnation: state.member.incarnation };
     client.change_members(change).map_err(|error| Report::of(&error, &format!("node {id}")))?;
     if is_rehearsal {
@@ -370,5 +407,44 @@ fn role(role: Role) -> &'static str {
         Role::Candidate => "candidate",
         Role::Learner => "learner",
         _ => "follower",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::reply::NodeStatus;
+    use protocol::Incarnation;
+
+    use super::*;
+
+    /// Three voters on `host`; node 0 leads, and hears the first `heard`.
+    fn cluster(host: &str, heard: u32) -> Cluster {
+        let state = |id| {
+            let (client_address, peer_address) = (format!("{host}:74{id}0"), format!("{host}:74{id}1"));
+            let member = Member { id: NodeId(id), incarnation: Incarnation(1), client_address, peer_address };
+            MemberState { member, vote: Vote::Has, is_connected: id < heard, matched: None }
+        };
+        let row = |id| {
+            let role = if id == 0 { Role::Leader } else { Role::Follower };
+            let status = NodeStatus { id: NodeId(id), cluster: ClusterId(1), role, ..NodeStatus::default() };
+            Row { id: Some(id), address: String::new(), status: Some(status), denied: None }
+        };
+        let members = Members { members: (0..3).map(state).collect(), ..Members::default() };
+        Cluster { rows: (0..3).map(row).collect(), members }
+    }
+
+    #[test]
+    fn only_voters_that_the_leader_hears_count() {
+        assert_eq!([3, 2, 1].map(|heard| cluster("db", heard).tolerated()), [Some(1), Some(0), None]);
+    }
+
+    #[test]
+    fn a_loopback_address_is_refused_unless_another_member_has_one() {
+        let check = |host, addresses| check_reachable(&cluster(host, 3).members, 3, addresses).map_err(|it| it.name);
+        for addresses in [["127.0.0.1:1", "db4:2"], ["db4:1", "[::1]:2"], ["localhost:1", "db4:2"]] {
+            assert_eq!(check("db", addresses), Err("LOOPBACK_ADDRESS".to_owned()));
+            assert_eq!(check("127.0.0.1", addresses), Ok(()));
+        }
+        assert_eq!(check("db", ["db4:1", "db4:2"]), Ok(()));
     }
 }

@@ -53,7 +53,14 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, only_known: bool) -> R
 /// What the node at the first endpoint says of itself. Whatever it says, it is alive.
 pub(crate) fn run_local(client: &mut Client, globals: &Globals) -> Result<ExitCode, Report> {
     let address = crate::endpoints(globals).swap_remove(0);
-    let status = client.status_of(&address).map_err(|error| Report::of(&error, "status"))?;
+    // A container's health check has the node's environment, and no login: the node's socket needs none.
+    let through_socket =
+        |client: &mut Client| client.status_of(&format!("unix:{}", std::env::var("RAFTKV_DATA").ok()?)).ok();
+    let status = match client.status_of(&address) {
+        Err(error) if error.denial().is_some() => through_socket(client).ok_or(error),
+        answer => answer,
+    };
+    let status = status.map_err(|error| Report::of(&error, "status"))?;
     let row = Row { id: Some(status.id.0), address, status: Some(status), denied: None };
     output::line(&match globals.output {
         Output::Json => row_as_json(&row).to_string(),
@@ -78,15 +85,20 @@ pub(crate) fn look(client: &mut Client, globals: &Globals, only_known: bool) -> 
 
 /// Nodes by id; `only_known` leaves out addresses that nobody answers at and nobody names.
 pub(crate) fn rows(reports: &[NodeReport], only_known: bool) -> Vec<Row> {
-    let mut named = BTreeMap::new();
-    for member in reports.iter().filter_map(|report| report.status.as_ref().ok()).flat_map(|status| &status.members) {
-        named.insert(member.client_address.clone(), member.id.0);
+    let statuses = || reports.iter().filter_map(|report| report.status.as_ref().ok());
+    let is_formed = statuses().any(|status| status.cluster.0 != 0);
+    // A node without a cluster lists its `peers`, which may name nodes that were removed long ago.
+    let (mut named, mut outdated) = (BTreeMap::new(), BTreeMap::new());
+    for status in statuses() {
+        let names = if is_formed && status.cluster.0 == 0 { &mut outdated } else { &mut named };
+        names.extend(status.members.iter().map(|member| (member.client_address.clone(), member.id.0)));
     }
     let row = |report: &NodeReport| {
         let status = report.status.as_ref().ok().cloned();
         let id = status.as_ref().map(|status| status.id.0).or_else(|| named.get(&report.address).copied());
         let denied = report.status.as_ref().err().filter(|error| error.denial().is_some()).map(no_access);
-        (id.is_some() || !only_known).then(|| Row { id, address: report.address.clone(), status, denied })
+        let is_shown = id.is_some() || !only_known && !outdated.contains_key(&report.address);
+        is_shown.then(|| Row { id, address: report.address.clone(), status, denied })
     };
     let mut rows: Vec<Row> = reports.iter().filter_map(row).collect();
     // One node may be asked under two addresses.
@@ -115,7 +127,7 @@ pub(crate) fn node_as_json(status: &NodeStatus) -> Value {
 
 fn as_json(rows: &[Row]) -> Value {
     let nodes: Vec<Value> = rows.iter().map(row_as_json).collect();
-    json!({ "schema": SCHEMA, "nodes": nodes, "problems": health::problems(rows) })
+    json!({ "schema": SCHEMA, "nodes": nodes, "problems": health::problems(rows), "warnings": health::warnings(rows) })
 }
 
 fn row_as_json(row: &Row) -> Value {
@@ -204,6 +216,52 @@ mod tests {
         let all = rows(&reports, false);
         assert_eq!((all.len(), problems(&all)), (4, Vec::new()));
         assert_eq!(problems(&rows(&reports[..3], false)), ["down: node h:9"], "it may be node 2's, behind a tunnel");
+    }
+
+    fn changed(mut report: NodeReport, change: impl FnOnce(&mut NodeStatus)) -> NodeReport {
+        change(report.status.as_mut().expect("it answers"));
+        report
+    }
+
+    fn with_empty_disk(id: u32) -> NodeReport {
+        changed(node(id, Role::Follower), |status| (status.cluster, status.leader) = (ClusterId(0), None))
+    }
+
+    #[test]
+    fn a_removed_node_does_not_return_through_the_settings_of_an_empty_one() {
+        let empty = changed(with_empty_disk(2), |status| status.members.push(member(9)));
+        let rows = rows(&[node(0, Role::Leader), node(1, Role::Follower), empty, down("h:9")], false);
+        assert_eq!(rows.iter().map(|row| row.id).collect::<Vec<_>>(), [Some(0), Some(1), Some(2)]);
+    }
+
+    #[test]
+    fn a_majority_of_empty_disks_leads_to_recover() {
+        let advice = "node 1 has a new disk: `raftkv member replace 1`".to_owned();
+        let survivor = changed(node(0, Role::Follower), |status| status.notes.push(advice));
+        let said = problems(&rows(&[survivor.clone(), with_empty_disk(1), with_empty_disk(2)], true)).join("\n");
+        assert!(said.contains("nodes 1, 2") && said.contains("raftkv recover") && !said.contains("replace"), "{said}");
+        let said = problems(&rows(&[survivor, with_empty_disk(1), down("h:2")], true)).join("\n");
+        assert!(!said.contains("recover"), "node 2 may still have its data: {said}");
+    }
+
+    #[test]
+    fn settings_that_differ_or_await_a_restart_are_warnings() {
+        let with = |id, role, counters: &[(&str, u64)]| {
+            let counters = counters.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
+            changed(node(id, role), |status| status.counters = counters)
+        };
+        let reports = [
+            with(0, Role::Leader, &[("setting_key_bytes_max", 9), ("setting_tls_client_certs", 1)]),
+            with(1, Role::Follower, &[("setting_key_bytes_max", 9), ("setting_tls_client_certs", 0)]),
+            with(2, Role::Follower, &[("restart_for_io_threads", 1)]),
+        ];
+        let rows = rows(&reports, true);
+        let expected = [
+            "`tls-client-certs` differs: node 1 against node 0; clients notice which of them serves",
+            "node 2: a restart is needed for `io-threads`",
+        ];
+        assert_eq!((problems(&rows), health::warnings(&rows)), (Vec::new(), expected.map(str::to_owned).into()));
+        assert!(view::text(&rows, false).starts_with("`tls-client-certs` differs"));
     }
 
     #[test]

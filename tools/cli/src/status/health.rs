@@ -1,5 +1,7 @@
 //! What is not as it should be in a cluster, one sentence each.
 
+use std::collections::BTreeMap;
+
 use protocol::reply::{MemberStatus, NodeStatus, Role};
 
 use super::Row;
@@ -24,12 +26,54 @@ pub(super) fn problems(rows: &[Row]) -> Vec<String> {
             problems.push(format!("node {}: catching up, {behind} entries behind", status.id));
         }
     }
-    let notes = notes(&statuses, &problems);
+    let mut notes = notes(&statuses, &problems);
+    if let Some(lost) = lost_majority(&statuses) {
+        // A replacement needs a majority.
+        notes.retain(|note| !note.contains("member replace"));
+        problems.push(lost);
+    }
     problems.extend(notes);
     if problems.is_empty() && !is_formed(&statuses) {
         problems.push("the cluster is not formed yet".to_owned());
     }
     problems
+}
+
+/// Findings that do not change the exit code, because every rolling change of a setting passes through them.
+pub(super) fn warnings(rows: &[Row]) -> Vec<String> {
+    let mut settings: BTreeMap<String, BTreeMap<u64, Vec<String>>> = BTreeMap::new();
+    let mut restarts: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for status in rows.iter().filter_map(|row| row.status.as_ref()) {
+        for (name, value) in &status.counters {
+            let key = |prefix| Some(name.strip_prefix::<&str>(prefix)?.replace('_', "-"));
+            if let Some(key) = key("setting_") {
+                settings.entry(key).or_default().entry(*value).or_default().push(status.id.to_string());
+            } else if let Some(key) = key("restart_for_") {
+                restarts.entry(key).or_default().push(status.id.to_string());
+            }
+        }
+    }
+    let differences = settings.iter().filter(|(_, values)| values.len() > 1).map(|(key, values)| {
+        let groups: Vec<String> = values.values().map(|nodes| named(nodes)).collect();
+        format!("`{key}` differs: {}; clients notice which of them serves", groups.join(" against "))
+    });
+    let restarts = restarts.iter().map(|(key, nodes)| format!("{}: a restart is needed for `{key}`", named(nodes)));
+    differences.chain(restarts).collect()
+}
+
+/// So many members answer from empty disks that the others can never be a majority.
+fn lost_majority(statuses: &[&NodeStatus]) -> Option<String> {
+    let members = &statuses.iter().find(|status| status.cluster.0 != 0)?.members;
+    let is_empty = |member: &&MemberStatus| statuses.iter().any(|it| it.id == member.id && it.cluster.0 == 0);
+    let empty: Vec<String> = members.iter().filter(is_empty).map(|member| member.id.to_string()).collect();
+    let is_lost = !empty.is_empty() && 2 * empty.len() >= members.len();
+    (is_lost && statuses.iter().all(|status| status.role != Role::Leader)).then(|| {
+        format!(
+            "no majority has data: the data directories of {} are empty. Mount their volumes; if those are lost, `raftkv recover` \
+             saves what is left",
+            named(&empty)
+        )
+    })
 }
 
 /// What the nodes say themselves and is not known yet, each thing once with all who say it.

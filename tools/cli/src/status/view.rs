@@ -13,7 +13,7 @@ const ADDRESS: usize = 7;
 
 /// Everything.
 pub(super) fn text(rows: &[Row], colour: bool) -> String {
-    let headline = match health::problems(rows).as_slice() {
+    let headline = match [health::problems(rows), health::warnings(rows)].concat().as_slice() {
         [] => paint("all is well", "32", colour),
         problems => paint(&problems.iter().map(|problem| wrap(problem)).collect::<Vec<_>>().join("\n"), "33", colour),
     };
@@ -76,7 +76,7 @@ fn cells(row: &Row, committed: u64) -> Vec<String> {
         row.id.map_or_else(|| "?".to_owned(), |id| id.to_string()),
         role(row).to_owned(),
         told(&|status| short(status.term.0)),
-        told(&|status| short(status.commit_index.0)),
+        told(&|status| revision(status.commit_index.0)),
         told(&|status| short(committed.saturating_sub(status.applied_index.0))),
         told(&|status| short(status.keys)),
         told(&|status| uptime(status.uptime_ms)),
@@ -90,6 +90,15 @@ fn version(build: &Build) -> String {
     }
     let formats: Vec<String> = build.formats.iter().map(|(name, version)| format!("{name} {version}")).collect();
     format!("version {} ({}; {})", build.version, build.commit, formats.join(", "))
+}
+
+/// Every digit counts: after a restore, revisions begin at 10^12.
+fn revision(number: u64) -> String {
+    if number < 10_u64.pow(15) {
+        number.to_string()
+    } else {
+        short(number)
+    }
 }
 
 /// A number in at most seven letters: with a unit where it is longer.
@@ -224,5 +233,6 @@ mod tests {
     fn numbers_grow_into_units() {
         let table = [(0, "0"), (9_999_999, "9999999"), (10_000_000, "10.00M"), (u64::MAX, "18.45E")];
         assert!(table.iter().all(|(number, words)| short(*number) == *words));
+        assert_eq!(revision(1_000_000_000_007), "1000000000007");
     }
 }

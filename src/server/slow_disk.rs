@@ -1,0 +1,73 @@
+//! Notices a disk whose syncs are slow, for `status` and the log.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
+
+use engine::time::{Span, Time};
+use log::warn;
+
+/// A sync that takes so long is slow, in milliseconds.
+const SLOW_MS: u64 = 250;
+/// So many slow syncs in a row make a slow disk. Healthy disks have single ones.
+const SLOW_SYNCS: u32 = 5;
+/// An idle node repeats its finding for so long, and the log gets it at most this often, in seconds.
+const MEMORY_S: u64 = 60;
+
+/// The newest run of slow syncs. Only the log's thread writes it.
+#[derive(Debug, Default)]
+pub(super) struct SlowDisk {
+    in_a_row: AtomicU32,
+    last_ms: AtomicU64,
+    last_ended: AtomicU64,
+    next_warning: AtomicU64,
+}
+
+impl SlowDisk {
+    /// Records a sync. A fast one costs one load.
+    pub(super) fn synced(&self, start: Time, end: Time) {
+        let (ms, in_a_row) = ((end - start).as_millis(), self.in_a_row.load(Relaxed));
+        if ms < SLOW_MS {
+            if in_a_row > 0 {
+                self.in_a_row.store(0, Relaxed);
+            }
+            return;
+        }
+        self.last_ms.store(ms, Relaxed);
+        self.last_ended.store(end.0, Relaxed);
+        self.in_a_row.store(in_a_row.saturating_add(1), Relaxed);
+        if let Some(note) = self.note(end).filter(|_| end.0 >= self.next_warning.load(Relaxed)) {
+            self.next_warning.store((end + Span::secs(MEMORY_S)).0, Relaxed);
+            warn!("{note}");
+        }
+    }
+
+    /// The finding, while it is current.
+    pub(super) fn note(&self, now: Time) -> Option<String> {
+        let is_current = now.since(Time(self.last_ended.load(Relaxed))) < Span::secs(MEMORY_S);
+        (is_current && self.in_a_row.load(Relaxed) >= SLOW_SYNCS).then(|| {
+            let ms = self.last_ms.load(Relaxed);
+            format!("the disk is slow: a sync takes {ms} ms, and writes may wait for it; `raftkv bench storage` measures a disk")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_of_slow_syncs_is_reported_until_a_fast_one_or_a_quiet_minute() {
+        let (disk, mut now) = (SlowDisk::default(), Time(0));
+        let mut after = |durations: &[u64]| {
+            for ms in durations {
+                disk.synced(now, now + Span::millis(*ms));
+                now = now + Span::millis(*ms);
+            }
+            [now, now + Span::secs(60)].map(|at| disk.note(at))
+        };
+        assert_eq!(after(&[900, 900, 900, 900, 1, 400, 400, 400, 400]), [None, None]);
+        let [note, later] = after(&[400]);
+        assert!(note.is_some_and(|note| note.contains("400 ms")) && later.is_none());
+        assert_eq!(after(&[1]), [None, None]);
+    }
+}
