@@ -10,6 +10,7 @@ mod logging;
 mod machine;
 mod memory;
 mod paths;
+mod preflight;
 mod settings;
 mod source;
 mod template;

@@ -4,6 +4,7 @@
 
 pub mod background;
 pub mod config;
+pub mod inspect;
 pub mod logging;
 pub mod net;
 pub mod recover;

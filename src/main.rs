@@ -12,9 +12,10 @@ use notation::{forget_empty_variables, forget_variables_of_clients};
 use protocol::reply::Build;
 use protocol::Index;
 use raftkv::config::{self, ConfigCommand, IdentityArgs, ServeArgs};
+use raftkv::inspect;
 use raftkv::logging;
 use raftkv::recover;
-use raftkv::restore::{self, NewNode, Source};
+use raftkv::restore::{self, NewNode, RestoreError, Source};
 use raftkv::server::{self, Hooks};
 use raftkv::system;
 
@@ -75,12 +76,12 @@ enum SnapshotVerb {
     Take(cli::TakeArgs),
     /// Show what a file says of itself in its header and footer
     Inspect {
-        /// A file that `snapshot save` has written, or one of a node's data directory
+        /// A file that `snapshot save` has written, or one of a node's data directory; - = standard input
         file: PathBuf,
     },
     /// Read all of a file and compare every checksum; exit code 9 if it is damaged
     Verify {
-        /// A file that `snapshot save` has written, or one of a node's data directory
+        /// A file that `snapshot save` has written, or one of a node's data directory; - = standard input
         file: PathBuf,
     },
 }
@@ -101,7 +102,7 @@ enum RecoverVerb {
         dir: PathBuf,
         /// The file to write; it must not exist
         file: PathBuf,
-        /// Leave out the writes behind this revision [default: the last one that the node has]
+        /// Leave out the writes after this revision [default: the last one that the node has]
         #[arg(long, value_name = "REVISION")]
         until: Option<u64>,
     },
@@ -192,7 +193,7 @@ const RECOVER_SAVE_EXAMPLES: &str = "\
 Examples:
   raftkv recover save d1 last.snap   all that node 1 had
   raftkv recover save d1 last.snap --until 9000
-                                     without the writes behind revision 9000";
+                                     without the writes after revision 9000";
 
 const SAVE_EXAMPLES: &str = "\
 Examples:
@@ -315,14 +316,14 @@ fn measure(globals: &cli::Globals, run: impl FnOnce(&bench::Environment) -> Exit
 }
 
 fn run_snapshot(verb: &SnapshotVerb, globals: &cli::Globals) -> ExitCode {
-    let report = match verb {
-        SnapshotVerb::Save(arguments) => return cli::save_snapshot(arguments, globals, check_snapshot),
-        SnapshotVerb::Restore { file, node } => return restore(file, node, globals),
-        SnapshotVerb::Take(arguments) => return cli::take_snapshot(arguments, globals),
-        SnapshotVerb::Inspect { file } => snapshot::inspect(file),
-        SnapshotVerb::Verify { file } => snapshot::verify(file),
-    };
-    ExitCode::from(snapshot::show(report, globals.output == cli::Output::Json))
+    let as_json = globals.output == cli::Output::Json;
+    match verb {
+        SnapshotVerb::Save(arguments) => cli::save_snapshot(arguments, globals, check_snapshot),
+        SnapshotVerb::Restore { file, node } => restore(file, node, globals),
+        SnapshotVerb::Take(arguments) => cli::take_snapshot(arguments, globals),
+        SnapshotVerb::Inspect { file } => inspect::run(file, false, as_json).into(),
+        SnapshotVerb::Verify { file } => inspect::run(file, true, as_json).into(),
+    }
 }
 
 /// Begins to check a snapshot's file as it comes.
@@ -336,16 +337,13 @@ fn check_snapshot() -> cli::SnapshotCheck {
 
 fn restore(file: &Path, node: &IdentityArgs, globals: &cli::Globals) -> ExitCode {
     let as_json = globals.output == cli::Output::Json;
-    let identity = match config::identity(node.clone()) {
+    let identity = match config::identity(node.clone(), restore::has_diverged) {
         Ok(identity) => identity,
         Err(error) => return refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
     };
-    let source = match file == Path::new("-") {
-        true => Source::Stream(Box::new(std::io::stdin())),
-        false => Source::File(file.to_owned()),
-    };
     let config::Identity { id, data, members } = identity.clone();
-    match restore::restore(source, &NewNode { id, data, members }, system::random) {
+    let source = Source::open(file).map_err(RestoreError::Disk);
+    match source.and_then(|source| restore::restore(source, &NewNode { id, data, members }, system::random)) {
         Ok(restored) if as_json => cli::print(&restored.json().to_string()),
         Ok(restored) => {
             let next = identity.next_step(node.config.as_deref());
@@ -450,10 +448,14 @@ mod tests {
             ("SET", "update"),
             ("incr", "increment"),
             ("health", "status"),
+            ("endpoint", "status"),
+            ("backup", "snapshot"),
         ] {
             let said = typed(&format!("raftkv --timeout 5s {word} k")).err().expect("refused").to_string();
             assert!(said.contains(&format!("tip: a similar subcommand exists: '{command}'")), "{word}: {said}");
         }
+        let said = typed("raftkv --cacert ca.crt status").err().expect("refused").to_string();
+        assert!(said.contains("a similar argument exists: '--tls-ca'"), "{said}");
         let said = typed("raftkv version").err().expect("refused").to_string();
         assert!(said.contains("tip: `raftkv --version` shows it"), "{said}");
         let said = typed("raftkv log list").err().expect("refused").to_string();

@@ -13,8 +13,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use engine::disk::{DirLock, Disk, Failed, LockError};
-use engine::limits;
-use engine::snapshot::{Backup, SnapshotError, Summary, Taker};
+use engine::snapshot::{read_stream, Backup, SnapshotError, Summary, Taker};
 use engine::wal::{self, Directory, WalError};
 use log::warn;
 use protocol::format::{Format, Member};
@@ -37,6 +36,24 @@ pub enum Source {
     File(PathBuf),
     /// Anything that can be read once.
     Stream(Box<dyn Read>),
+}
+
+impl Source {
+    /// `-` is standard input. A pipe or a device is read as a stream.
+    pub fn open(path: &Path) -> Result<Source, Failed> {
+        if path == Path::new("-") {
+            return Ok(Source::Stream(Box::new(io::stdin())));
+        }
+        match path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+            true => Ok(Source::Stream(Box::new(std::fs::File::open(path).map_err(Failed::to("open", path))?))),
+            false => Ok(Source::File(path.to_owned())),
+        }
+    }
+}
+
+/// Whether the node in this directory has stopped because its state differs from its cluster's (C-43).
+pub fn has_diverged(dir: &Path) -> bool {
+    diverged::is_marked(&Disk::real(), dir)
 }
 
 /// Whose directory is to be made.
@@ -184,24 +201,17 @@ fn begin(disk: &Disk, dir: &Path) -> Result<DirLock, RestoreError> {
     Ok(lock)
 }
 
-/// Writes a stream to a file of the directory, and verifies it there.
+/// Writes a stream to a file of the directory, and stops at its first wrong byte.
 fn spool(disk: &Disk, dir: &Path, source: Source) -> Result<Backup, RestoreError> {
-    let Source::Stream(mut stream) = source else { unreachable!("a file was verified") };
+    let Source::Stream(stream) = source else { unreachable!("a file was verified") };
     let path = dir.join(SPOOL);
     let file = disk.create(&path).map_err(RestoreError::io("create", &path))?;
-    let mut bytes = vec![0; limits::SNAPSHOT_BLOCK_BYTES];
     let mut written = 0;
-    loop {
-        match stream.read(&mut bytes) {
-            Ok(0) => break,
-            Ok(read) => {
-                file.write_at(written, &bytes[..read]).map_err(RestoreError::io("write", &path))?;
-                written += read as u64;
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(RestoreError::io("read", Path::new("standard input"))(error)),
-        }
-    }
+    read_stream(stream, Path::new("the input"), |bytes| {
+        file.write_at(written, bytes).map_err(RestoreError::io("write", &path))?;
+        written += bytes.len() as u64;
+        Ok::<_, RestoreError>(())
+    })?;
     Ok(Backup::open(disk, &path)?)
 }
 

@@ -8,7 +8,7 @@ use serde_json::{json, Map, Value};
 use super::logging::LogSinks;
 use super::source::{ServeArgs, Typed};
 use super::template::{descriptions, template, toml_value};
-use super::{check, ConfigError};
+use super::{check, preflight, ConfigError};
 use crate::logging::Output;
 use crate::server::Config;
 
@@ -50,7 +50,9 @@ pub fn run(
         ConfigCommand::Template => Ok(template().trim_end().to_owned()),
         ConfigCommand::Check(mut args) => {
             args.note_variables(matches, empty);
-            let config = check(&Typed::read(*args)?)?;
+            let mut config = check(&Typed::read(*args)?)?;
+            preflight::check_ports(&config)?;
+            config.warnings.extend(preflight::unreadable_key(&config));
             Ok(if as_json { verdict_as_json(&config).to_string() } else { verdict(&config) })
         }
         ConfigCommand::Show { origin, mut args } => {
@@ -65,10 +67,14 @@ pub fn run(
 fn verdict(config: &Config) -> String {
     let admin = config.listen_admin.as_ref().map_or_else(|| "nowhere".to_owned(), |admin| admin.at.to_string());
     let warnings = config.warnings.iter().map(|warning| format!("warning: {warning}\n"));
+    let place = if config.join.is_empty() {
+        format!(" of {}", config.members.len())
+    } else {
+        ", which joins a cluster".to_owned()
+    };
     let verdict = format!(
-        "all is well: node {} of {}\n  clients  {}\n  peers    {}\n  admin    {admin}\n  data     {}",
+        "all is well: node {}{place}\n  clients  {}\n  peers    {}\n  admin    {admin}\n  data     {}",
         config.id,
-        config.members.len(),
         config.listen_client,
         config.listen_peer,
         config.data.display()

@@ -55,11 +55,21 @@ pub struct Identity {
     pub members: Vec<Member>,
 }
 
-/// Reads and checks who this node is, and nothing else.
-pub fn identity(args: IdentityArgs) -> Result<Identity, ConfigError> {
+/// Reads and checks who the node of a restore is, and nothing else. `has_diverged` looks at its data directory.
+pub fn identity(args: IdentityArgs, has_diverged: fn(&Path) -> bool) -> Result<Identity, ConfigError> {
     let IdentityArgs { data, id, peers, config, variables, empty } = args;
     let settings = Settings { data, id, peers, ..Settings::default() };
-    Identity::of(&Typed::read(ServeArgs::new(config, settings, variables, empty))?, &mut Vec::new())
+    let typed = Typed::read(ServeArgs::new(config, settings, variables, empty))?;
+    let identity = Identity::of(&typed, &mut Vec::new())?;
+    // A node that has diverged stays in its cluster; any other restore founds one.
+    if typed.settings.join.is_some() && !has_diverged(&identity.data) {
+        return Err(ConfigError::Refused(format!(
+            "{} waits for a cluster that exists, and a restore makes a new one: replace it by the same `peers` on every machine, \
+             with all of today's members",
+            typed.name("join")
+        )));
+    }
+    Ok(identity)
 }
 
 impl Identity {

@@ -6,6 +6,7 @@ use std::io::Cursor;
 use engine::disk::VirtualDisk;
 use engine::kv::sessions::Origin;
 use engine::kv::{Contents, Restored, Store};
+use engine::limits;
 use engine::snapshot::{self, Progress, Snapshots};
 use engine::wal::Wal;
 use protocol::command::Command;

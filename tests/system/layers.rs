@@ -29,12 +29,13 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("raft", &["protocol", "time", "limits", "random"]),
     ("kv", &["protocol", "pool", "limits"]),
     ("wal", &["protocol", "disk", "limits", "random", "exit"]),
-    ("net", &["protocol", "pool", "mailbox", "limits", "time", "exit", "logging"]),
+    ("net", &["protocol", "pool", "mailbox", "limits", "time", "exit", "logging", "client"]),
     ("resp", &["limits"]),
     ("space", &["protocol", "disk", "limits"]),
     ("replica", &["raft", "kv", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),
     ("restore", &["protocol", "disk", "limits", "wal", "snapshot"]),
+    ("inspect", &["snapshot", "restore"]),
     ("recover", &["protocol", "disk", "kv", "wal", "replica", "snapshot", "restore", "notation"]),
     (
         "node",
@@ -76,8 +77,8 @@ const ROOMS: &[(&str, &[&str])] = &[
     (
         "main",
         &[
-            "config", "logging", "server", "system", "restore", "recover", "snapshot", "protocol", "limits", "cli",
-            "client", "bench", "notation",
+            "config", "logging", "server", "system", "inspect", "restore", "recover", "snapshot", "protocol", "limits",
+            "cli", "client", "bench", "notation",
         ],
     ),
     ("client", &["protocol"]),

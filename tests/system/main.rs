@@ -24,6 +24,7 @@ mod locks;
 mod logging;
 mod members;
 mod names;
+mod operators;
 mod protocol;
 mod protocol_page;
 mod published;

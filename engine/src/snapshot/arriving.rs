@@ -1,6 +1,12 @@
 //! Checking a file's bytes as they come.
 
-use crate::kv::snapshot::{Damaged, Decoder, Footer, Header, Piece};
+use std::io::{ErrorKind, Read};
+use std::path::Path;
+
+use super::error::READ;
+use super::SnapshotError;
+use crate::kv::snapshot::{Damaged, Decoder, Footer, Header, Piece, Reason};
+use crate::limits;
 
 /// What is known of a file of which a part has come, from its first byte on.
 #[derive(Debug, Default)]
@@ -51,6 +57,30 @@ impl Arriving {
     pub(super) fn footer(&self) -> Option<&Footer> {
         self.footer.as_ref()
     }
+}
+
+/// Reads a snapshot from a stream, and stops at the first wrong byte. `keep` gets the bytes; `name` is for errors.
+pub fn read_stream<E: From<SnapshotError>>(
+    mut stream: impl Read,
+    name: &Path,
+    mut keep: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(Header, Footer), E> {
+    let (mut arriving, mut buffer) = (Arriving::default(), vec![0; limits::SNAPSHOT_BLOCK_BYTES]);
+    let damaged = |damaged| SnapshotError::damaged(name, damaged);
+    loop {
+        let bytes = match stream.read(&mut buffer) {
+            Ok(0) => break,
+            Ok(read) => &buffer[..read],
+            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+            Err(error) => return Err(SnapshotError::io(READ, name)(error).into()),
+        };
+        arriving.push(bytes).map_err(damaged)?;
+        if let Some(footer) = arriving.footer().filter(|_| !arriving.pending.is_empty()) {
+            return Err(damaged(Damaged { offset: footer.bytes, reason: Reason::Trailing }).into());
+        }
+        keep(bytes)?;
+    }
+    Ok(arriving.header.zip(arriving.footer).ok_or_else(|| damaged(arriving.decoder.truncated()))?)
 }
 
 /// Remembers what both ends of the file say.

@@ -1,16 +1,17 @@
 //! What a snapshot file says about itself, for people.
 
 use std::fmt;
-use std::io::{self, Write};
+use std::io::Read;
 use std::path::Path;
 
+use protocol::LogTime;
 use serde_json::{json, Value};
 
 use crate::disk::Disk;
 use crate::kv::snapshot::{Header, Piece};
 
 use super::reading::Reading;
-use super::{SnapshotError, Summary};
+use super::{read_stream, SnapshotError, Summary};
 
 /// What a file is.
 #[derive(Clone, Debug)]
@@ -31,32 +32,10 @@ pub fn verify(file: &Path) -> Result<Report, SnapshotError> {
     verify_on(&Disk::real(), file)
 }
 
-/// Prints what was found, or why nothing was, and gives the exit code: 9 if the file is damaged.
-pub fn show(report: Result<Report, SnapshotError>, json: bool) -> u8 {
-    let error = match report {
-        Ok(report) if json => return print(&report.json().to_string()),
-        Ok(report) => return print(&report.to_string()),
-        Err(error) => error,
-    };
-    let (name, exit) = match error {
-        SnapshotError::Damaged { .. } => ("DAMAGED", 9),
-        _ => ("LOCAL", 1),
-    };
-    let hint = error.hint();
-    let what = error.to_string();
-    match json {
-        false => eprintln!("error[{name}]: {what}\nhint: {hint}"),
-        true => eprintln!("{}", json!({ "ok": false, "code": name, "exit": exit, "message": what, "hint": hint })),
-    }
-    exit
-}
-
-/// A reader that has gone away, as `head` does, is no error.
-fn print(text: &str) -> u8 {
-    match writeln!(io::stdout(), "{text}") {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => 1,
-        _ => 0,
-    }
+/// Reads and checks all of a stream; `name` is for errors.
+pub fn verify_stream(stream: impl Read, name: &Path) -> Result<Report, SnapshotError> {
+    let (header, footer) = read_stream(stream, name, |_| Ok::<_, SnapshotError>(()))?;
+    Ok(Report { summary: Summary::new(&header, &footer), header, verified: true })
 }
 
 pub(super) fn inspect_on(disk: &Disk, file: &Path) -> Result<Report, SnapshotError> {
@@ -77,6 +56,11 @@ pub(super) fn verify_on(disk: &Disk, file: &Path) -> Result<Report, SnapshotErro
 }
 
 impl Report {
+    /// The log time of its last entry.
+    pub fn log_time(&self) -> LogTime {
+        self.summary.position.log_time
+    }
+
     /// As one JSON object.
     pub fn json(&self) -> Value {
         let Summary { cluster, position, bytes, keys, sessions, hash } = &self.summary;

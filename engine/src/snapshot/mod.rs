@@ -37,9 +37,9 @@ use crate::limits;
 
 use reading::Reading;
 
-pub use arriving::Arriving;
+pub use arriving::{read_stream, Arriving};
 pub use error::SnapshotError;
-pub use inspect::{inspect, show, verify, Report};
+pub use inspect::{inspect, verify, verify_stream, Report};
 pub use loading::Loading;
 pub use looking::{load, write, Newest};
 pub use receiving::{Offer, Receiving};

@@ -64,7 +64,7 @@ struct NewArgs {
     /// How long it is valid; no longer than the authority
     #[arg(long, default_value_t = 365, value_parser = value_parser!(u32).range(1..=DAYS_MAX), value_name = "N")]
     days: u32,
-    /// Replace the files if they exist
+    /// Replace the files if they exist; without --host and --cluster-name, a node keeps its names
     #[arg(long)]
     force: bool,
 }
@@ -89,11 +89,19 @@ fn issue_one(new: &NewArgs, dir: &Path, globals: &Globals) -> Result<ExitCode, R
             Report::usage(format!("`{name}` is the name of the authority's files")).hinting("choose another name")
         );
     }
-    let names = if new.node { names_of_node(new)? } else { Vec::new() };
-    let holder = if new.node { Holder::Node(&names) } else { Holder::User };
     let (authority, pair) = (Pair::authority(dir), Pair::of(dir, name));
+    let mut names = if new.node { names_of_node(new)? } else { Vec::new() };
+    let mut dropped: Vec<String> = pair.hosts().into_iter().filter(|host| !names.contains(host)).collect();
+    // A plain renewal keeps the names at which clients reach the node.
+    if new.node && new.host.is_empty() && cluster_name == CLUSTER_NAME {
+        names.append(&mut dropped);
+    }
+    let holder = if new.node { Holder::Node(&names) } else { Holder::User };
     let issued = authority.read_authority()?.issue(name, holder, new.days)?;
     pair.write(&issued, if new.force { Existing::Replace } else { Existing::Refuse("--force replaces it") })?;
+    if !dropped.is_empty() {
+        eprintln!("note: unlike the former certificate, this one is not valid for {}", dropped.join(", "));
+    }
     let flags = format!("--tls-ca {} --tls-cert {}", authority.certificate.display(), pair.certificate.display());
     if new.node {
         let next = format!(

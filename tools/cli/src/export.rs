@@ -35,6 +35,9 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
     if count == 0 {
         note_pattern(globals, arguments.prefix.as_deref());
     }
+    if count > 0 && globals.output == Output::Text {
+        note_deadlines(client, before.as_ref());
+    }
     let Some(status) = before else { return Ok(ExitCode::from(exit::DONE)) };
     if let Some(why) = doubt(&status, revision) {
         return Err(Report {
@@ -52,6 +55,18 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
         Output::Json => eprintln!("{}", json!({ "ok": true, "keys": count, "applied_index": revision })),
     }
     Ok(ExitCode::from(exit::DONE))
+}
+
+/// Says that records carry no time to live, if any key has one. `own`: the status of the only node that may be asked.
+fn note_deadlines(client: &mut Client, own: Option<&NodeStatus>) {
+    let asked = || {
+        let first = client.pipeline().settings().endpoints.first()?.clone();
+        client.status_of(&first).ok()
+    };
+    let counters = own.cloned().or_else(asked).map(|status| status.counters).unwrap_or_default();
+    if counters.iter().any(|(name, keys)| name == "keys_expiring" && *keys > 0) {
+        eprintln!("note: the store has keys with a time to live, which `export` drops;\n      `raftkv snapshot save` keeps it");
+    }
 }
 
 /// The node's status once it has applied what it knew to be committed, or when `patience` ends.

@@ -9,7 +9,7 @@ use protocol::Index;
 use serde_json::json;
 
 use crate::args::Output;
-use crate::{access, exit};
+use crate::{access, exit, text};
 
 /// Something went wrong, ready to be shown.
 #[derive(Debug)]
@@ -153,7 +153,8 @@ impl Report {
             Effect::Applied => "applied",
             Effect::Unknown => "unknown (it may have been applied, or may yet be)",
         };
-        format!("error[{}]: {}\neffect: {effect}\nhint: {}", self.name, self.what, self.hint)
+        let whole = format!("error[{}]: {}\neffect: {effect}\nhint: {}", self.name, self.what, self.hint);
+        whole.lines().map(text::printable).collect::<Vec<_>>().join("\n")
     }
 
     fn json(&self) -> String {
@@ -390,5 +391,11 @@ mod tests {
         assert_eq!(object["exit"], 5);
         assert_eq!(object["effect"], "none");
         assert_eq!(object["ok"], false);
+    }
+
+    #[test]
+    fn words_from_files_and_nodes_cannot_steer_the_terminal() {
+        assert!(Report::usage("a\x1b[2J\x07").text().starts_with("error[USAGE]: a\\u{1b}[2J\\u{7}\n"));
+        assert_eq!(text::excerpt("a\nimported 1 keys"), "a\\nimported 1 keys");
     }
 }

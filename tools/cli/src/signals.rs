@@ -101,6 +101,21 @@ impl Signals {
     }
 }
 
+/// Runs `clean_up` when a signal asks this process to end, and then lets the signal end it. Call it while this is the only thread.
+pub(crate) fn before_stop(clean_up: impl FnOnce() + Send + 'static) {
+    let signals = Signals::of(STOPS.into_iter().filter(|signal| !is_ignored(*signal)));
+    let set = signals.set;
+    let waiter = std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
+        if let Event::Stop(signal) = signals.wait() {
+            clean_up();
+            deliver(signal);
+        }
+    });
+    if waiter.is_err() {
+        mask(libc::SIG_UNBLOCK, &set);
+    }
+}
+
 /// Lets a signal have its usual effect on this process, blocked or not. After one that suspends, this returns when the process continues.
 pub(crate) fn deliver(signal: c_int) {
     let before = mask(libc::SIG_UNBLOCK, &set_of([signal]));

@@ -14,16 +14,18 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("cas", &["compare-and-set", "compare-and-swap", "swap"]),
     ("increment", &["incr", "incrby", "inc", "decr", "decrement"]),
     ("batch", &["multi", "exec"]),
-    ("export", &["dump", "backup"]),
-    ("import", &["load", "restore"]),
-    ("status", &["health", "info", "members", "nodes", "cluster", "ping"]),
+    ("export", &["dump"]),
+    ("import", &["load"]),
+    ("snapshot", &["backup", "restore", "save"]),
+    ("verify", &["hashkv", "check"]),
+    ("status", &["health", "info", "members", "nodes", "cluster", "ping", "endpoint", "alarm"]),
     ("transaction", &["txn"]),
     ("watch", &["follow", "subscribe", "tail"]),
     ("lock", &["mutex"]),
     ("elect", &["election", "campaign"]),
     ("ttl", &["expire"]),
     ("session", &["lease"]),
-    ("member", &["leader", "transfer", "promote"]),
+    ("member", &["leader", "transfer", "promote", "move-leader", "operator"]),
     ("user", &["acl", "auth", "role", "whoami", "passwd", "grant", "revoke"]),
     ("certificate", &["cert", "certs", "tls"]),
     ("serve", &["server", "start", "run", "daemon", "node"]),
@@ -33,8 +35,26 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("man", &["manual"]),
 ];
 
-/// Lets an error about an unknown command name the one that was meant, if the word is one that others use for it.
+/// Flags of etcdctl, Consul and redis-cli.
+const FLAGS: &[(&str, &[&str])] = &[
+    ("--tls-ca", &["--cacert", "--ca-file", "--trusted-ca-file"]),
+    ("--tls-cert", &["--cert", "--cert-file", "--client-cert"]),
+    ("--tls-key", &["--key", "--key-file", "--client-key"]),
+    ("--endpoints", &["--http-addr", "--host"]),
+    ("--output", &["--write-out", "--format"]),
+    ("--timeout", &["--command-timeout", "--dial-timeout"]),
+];
+
+/// Lets an error about an unknown command or flag name the one that was meant, if the word is one that others use for it.
 pub fn suggest<'a>(error: &mut Error, whole: &Command, mut typed: impl Iterator<Item = &'a OsStr>) {
+    if let (ErrorKind::UnknownArgument, Some(ContextValue::String(flag))) =
+        (error.kind(), error.get(ContextKind::InvalidArg))
+    {
+        if let Some((meant, _)) = FLAGS.iter().find(|(_, flags)| flags.contains(&flag.as_str())) {
+            error.insert(ContextKind::SuggestedArg, ContextValue::String((*meant).to_owned()));
+        }
+        return;
+    }
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return };
     let word = word.clone();
     if word == "version" {

@@ -121,9 +121,21 @@ pub(crate) fn name(bytes: &[u8]) -> String {
 /// The beginning of what somebody wrote, for a message that says what is wrong with it.
 pub(crate) fn excerpt(text: &str) -> String {
     match text.char_indices().nth(EXCERPT_LETTERS_MAX) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_owned(),
+        Some((end, _)) => format!("{}...", printable(&text[..end])),
+        None => printable(text),
     }
+}
+
+/// The text with its control characters written as escapes, so that it cannot steer a terminal or forge a line.
+pub(crate) fn printable(text: &str) -> String {
+    let mut printable = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter.is_control() {
+            true => printable.extend(letter.escape_default()),
+            false => printable.push(letter),
+        }
+    }
+    printable
 }
 
 /// Whether this, typed, could mean something else than its letters.

@@ -193,12 +193,12 @@ impl TypedCondition {
     fn read(object: &Map<String, Value>) -> Result<Self, String> {
         only(object, &["key", "exists", "revision", "create_revision", "version", "owner", "value", "is"])?;
         let key = bytes(object, "key")?;
-        let is = match object.get("is").map(|is| is.as_str().unwrap_or_default()) {
-            None | Some("=") => Comparison::Equal,
-            Some("!=") => Comparison::Unequal,
-            Some("<") => Comparison::Less,
-            Some(">") => Comparison::Greater,
-            Some(_) => return Err("\"is\" is one of \"=\", \"!=\", \"<\" and \">\"".to_owned()),
+        let (is, or_equal) = match object.get("is").map(|is| is.as_str().unwrap_or_default()) {
+            None | Some("=" | "==") => (Comparison::Equal, false),
+            Some("!=") => (Comparison::Unequal, false),
+            Some(sign @ ("<" | "<=")) => (Comparison::Less, sign == "<="),
+            Some(sign @ (">" | ">=")) => (Comparison::Greater, sign == ">="),
+            Some(_) => return Err("\"is\" is one of =, !=, <, <=, > and >=".to_owned()),
         };
         if let Some(exists) = object.get("exists") {
             let exists = exists.as_bool().ok_or("\"exists\" is true or false")?;
@@ -220,7 +220,29 @@ impl TypedCondition {
                 "it says nothing of the key: exists, revision, create_revision, version, owner or value".to_owned()
             );
         };
-        Ok(Self { key, fact, is })
+        let condition = Self { key, fact, is };
+        if or_equal {
+            condition.or_equal()
+        } else {
+            Ok(condition)
+        }
+    }
+
+    /// Moves the bound by one step, since the protocol has only strict comparisons. No number of a key reaches `u64::MAX`.
+    fn or_equal(mut self) -> Result<Self, String> {
+        use TypedFact::{CreateRevision, Owner, Revision, Value, Version};
+        match (&mut self.fact, self.is) {
+            (Value(value), Comparison::Less) => value.push(0),
+            (Value(_), _) => return Err("a value has no \">=\": use \"<\", and swap \"then\" and \"else\"".to_owned()),
+            (Revision(bound) | CreateRevision(bound) | Version(bound) | Owner(bound), is) => {
+                (self.is, *bound) = match (is, bound.checked_sub(1)) {
+                    (Comparison::Less, _) => (is, bound.saturating_add(1)),
+                    (_, Some(below)) => (is, below),
+                    (_, None) => (Comparison::Less, u64::MAX),
+                };
+            }
+        }
+        Ok(self)
     }
 
     fn borrow(&self) -> Condition<'_> {
@@ -322,6 +344,21 @@ mod tests {
     }
 
     #[test]
+    fn comparisons_with_equality_become_strict_ones() {
+        use Comparison::{Equal, Greater, Less};
+        for (typed, fact, is) in [
+            (r#""version":5,"is":"==""#, Fact::Version(5), Equal),
+            (r#""version":5,"is":">=""#, Fact::Version(4), Greater),
+            (r#""version":0,"is":">=""#, Fact::Version(u64::MAX), Less),
+            (r#""version":5,"is":"<=""#, Fact::Version(6), Less),
+            (r#""value":"v","is":"<=""#, Fact::Value(b"v\0"), Less),
+        ] {
+            let text = format!(r#"{{"if":[{{"key":"a",{typed}}}],"then":[{{"op":"get","key":"a"}}]}}"#);
+            assert_eq!(parse(text.as_bytes()).expect(typed).conditions[0].borrow(), Condition { key: b"a", fact, is });
+        }
+    }
+
+    #[test]
     fn what_is_wrong_is_named_with_its_place() {
         for (text, word) in [
             ("", "there is nothing in it"),
@@ -336,7 +373,8 @@ mod tests {
             (r#"{"then":[{"op":"get","key":"a","ttl":"1s"}]}"#, "no field \"ttl\""),
             (r#"{"then":[{"op":"put","key":"a","value":"","ttl":"1s","owner":1}]}"#, "not both"),
             (r#"{"if":[{"key":"a"}],"then":[]}"#, "\"if\", 1: it says nothing"),
-            (r#"{"if":[{"key":"a","version":1,"is":"=="}],"then":[]}"#, "\"is\" is one of"),
+            (r#"{"if":[{"key":"a","version":1,"is":"=>"}],"then":[]}"#, "\"is\" is one of"),
+            (r#"{"if":[{"key":"a","value":"1","is":">="}],"then":[]}"#, "a value has no"),
         ] {
             let error = parse(text.as_bytes()).map(|_| ()).expect_err(text);
             assert!(error.contains(word), "{text}: {error}");

@@ -2,10 +2,12 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
+use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use protocol::reply::Effect;
+use x509_parser::prelude::{parse_x509_pem, GeneralName};
 
 use super::issue::{Authority, Issued};
 use crate::access::read_pem;
@@ -46,6 +48,26 @@ impl Pair {
         Authority::parse(&read(&self.certificate)?, &read(&self.key)?).map_err(|why| {
             Report::usage(format!("the authority in {} cannot sign: {why}", self.dir.display())).hinting(hint)
         })
+    }
+
+    /// The DNS names and IP addresses of the certificate; none if it cannot be read.
+    pub(super) fn hosts(&self) -> Vec<String> {
+        let host = |name: &GeneralName<'_>| match *name {
+            GeneralName::DNSName(name) => super::parse_host(name).ok(),
+            GeneralName::IPAddress(bytes) => {
+                let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+                Some(v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?.to_string())
+            }
+            _ => None,
+        };
+        let read = || {
+            let text = read_pem("the certificate", &self.certificate).ok()?;
+            let (_, pem) = parse_x509_pem(&text).ok()?;
+            let certificate = pem.parse_x509().ok()?;
+            let names = certificate.subject_alternative_name().ok()??;
+            Some(names.value.general_names.iter().filter_map(host).collect())
+        };
+        read().unwrap_or_default()
     }
 
     /// Writes both files durably. Only the owner can read the key, from its first byte on.

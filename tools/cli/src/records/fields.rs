@@ -21,6 +21,9 @@ const HEADER: &str = "header";
 /// What stands beside it.
 const BESIDE_LIST: &[&str] = &[HEADER, "count", "more"];
 
+/// No record has nearly so many fields.
+const FIELDS_MAX: usize = 64;
+
 /// So much of an object is looked at again to explain what is wrong with it.
 const EXPLAINED_BYTES_MAX: usize = 4096;
 
@@ -74,7 +77,7 @@ impl<'de> Deserialize<'de> for Plain {
                 let mut list: Vec<(String, Value)> = Vec::with_capacity(2);
                 while let Some((name, value)) = map.next_entry::<String, Value>()? {
                     let is_plain = name != LIST && name != HEADER && list.iter().all(|(known, _)| *known != name);
-                    if !is_plain {
+                    if !is_plain || list.len() == FIELDS_MAX {
                         return Err(A::Error::custom("to be read with care"));
                     }
                     list.push((name, value));
@@ -167,6 +170,11 @@ impl<'de> Visitor<'de> for Object<'_> {
             if fields.find(&name).is_some() {
                 return Err(A::Error::custom(format!("the field \"{}\" stands there twice", text::excerpt(&name))));
             }
+            if fields.list.len() == FIELDS_MAX {
+                return Err(A::Error::custom(format!(
+                    "an object with more than {FIELDS_MAX} fields is no record; `jq -c 'to_entries[]'` makes a record of each field"
+                )));
+            }
             let value = if self.may_hold_list && name == LIST {
                 map.next_value_seed(List { place: self.place, take: &mut *self.take })?;
                 Value::Null
@@ -179,6 +187,9 @@ impl<'de> Visitor<'de> for Object<'_> {
         let holds_list = self.may_hold_list && [LIST, HEADER].iter().any(|name| fields.find(name).is_some());
         if !holds_list {
             return (self.take)(fields).map_err(A::Error::custom);
+        }
+        if fields.find("more") == Some(&Value::Bool(true)) {
+            return Err(A::Error::custom("the list is cut off (\"more\":true); export it again without --limit"));
         }
         let unknown = fields.names().find(|name| *name != LIST && !BESIDE_LIST.contains(name));
         match unknown {

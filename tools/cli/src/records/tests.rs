@@ -264,3 +264,10 @@ fn what_raftkv_prints_can_be_imported() {
         assert_eq!(pairs(show_row(key, value).as_bytes()), expected, "scan");
     }
 }
+
+#[test]
+fn an_object_of_many_fields_and_a_cut_off_export_of_etcd_are_refused() {
+    let fields: Vec<String> = (0..65).map(|number| format!("\"k{number}\":1")).collect();
+    assert!(wrong(format!("{{{}}}", fields.join(","))).contains("more than 64 fields"));
+    assert!(wrong(r#"{"header":{},"kvs":[],"more":true,"count":5000}"#).contains("cut off"));
+}

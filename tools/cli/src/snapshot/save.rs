@@ -51,6 +51,7 @@ pub(crate) fn save(
     let address = source(client, globals, arguments)?;
     let before = if arguments.local { Some(local(client, globals, &address)?) } else { None };
     let mut target = Target::open(&arguments.file)?;
+    target.give_up_on_signals();
     let mut progress = Progress::new();
     let revision = match &before {
         Some(status) => Ok(status.applied_index),

@@ -88,6 +88,14 @@ impl Target {
         }
     }
 
+    /// Removes what was written if a signal ends the process: with dates in the names, no later save would replace it.
+    pub(super) fn give_up_on_signals(&self) {
+        if let Target::File { partial, .. } = self {
+            let partial = partial.clone();
+            crate::signals::before_stop(move || drop(std::fs::remove_file(partial)));
+        }
+    }
+
     /// It came to nothing: removes what was written.
     pub(super) fn give_up(self) {
         if let Target::File { partial, .. } = &self {

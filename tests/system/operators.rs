@@ -1,0 +1,79 @@
+//! Steps of an operator that must neither mislead nor lock anybody out.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use support::wait_for;
+
+use crate::harness::{raftkv, Cluster, Setup};
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// Exit code and all output of a line of `sh`, in which `$0` is the program.
+fn shell(dir: &Path, line: &str) -> (i32, String) {
+    let output = Command::new("sh").args(["-c", line, raftkv()]).current_dir(dir).stdin(Stdio::null()).output();
+    let output = output.expect("the shell runs");
+    (
+        output.status.code().expect("an exit"),
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
+}
+
+#[track_caller]
+fn expect(dir: &Path, line: &str, code: i32, words: &str) {
+    let (exit, said) = shell(dir, line);
+    assert!(exit == code && said.contains(words), "{line}: exit code {exit}: {said}");
+}
+
+#[test]
+fn backups_pass_through_pipes_and_a_restore_refuses_the_settings_of_an_added_node() {
+    let cluster = Cluster::start("operators-pipes", 1);
+    let (dir, kv) = (&cluster.dir, format!("$0 --endpoints {}", cluster.endpoints()));
+    expect(dir, &format!("{kv} update k v --ttl 1h && {kv} snapshot save b"), 0, "");
+    expect(dir, &format!("{kv} export"), 0, "time to live");
+    expect(dir, &format!("{kv} member add 0"), 4, "is a member already");
+    expect(dir, "$0 snapshot inspect b", 0, "last write   20");
+    expect(dir, "cat b | $0 snapshot verify /dev/stdin", 0, "every byte");
+    expect(dir, "cat b b | $0 snapshot verify -", 9, "DAMAGED");
+    expect(dir, "head -c 100 b | $0 snapshot inspect -", 9, "DAMAGED");
+    expect(dir, "cat b | $0 snapshot restore /dev/stdin --data new --id 0", 0, "restored 1 keys");
+    expect(dir, "$0 snapshot restore /dev/zero --data endless --id 0", 9, "DAMAGED");
+    fs::write(dir.join("added.toml"), "id = 3\ndata = \"added\"\njoin = [\"127.0.0.1:1\"]\n").expect("a file");
+    expect(dir, "$0 snapshot restore b --config added.toml", 78, "`peers`");
+    expect(dir, "$0 config check --config added.toml", 0, "node 3, which joins");
+    expect(dir, "$0 config check --id 0 --data d --listen-probes 127.0.0.1:7400", 78, "7400");
+}
+
+#[test]
+fn a_backup_that_is_ended_by_a_signal_leaves_no_file() {
+    let mut cluster = Cluster::prepare("operators-signal", 1, Setup::default());
+    cluster.set_flags(&["--snapshot-bytes-per-second", "1MiB"]);
+    cluster.start_all();
+    cluster.wait_for_leader();
+    let fill = format!(
+        "for k in 1 2 3 4; do head -c 1000000 /dev/urandom | $0 --endpoints {} put $k -; done",
+        cluster.endpoints()
+    );
+    expect(&cluster.dir, &fill, 0, "");
+    let (file, partial) = (cluster.dir.join("b"), cluster.dir.join("b.partial"));
+    let mut save = Command::new(raftkv());
+    let mut save =
+        save.args(["--endpoints", &cluster.endpoints(), "snapshot", "save"]).arg(&file).spawn().expect("it runs");
+    wait_for(LONG, "the transfer begins", || {
+        (file.exists() || partial.metadata().is_ok_and(|it| it.len() > 0)).then_some(())
+    });
+    shell(&cluster.dir, &format!("kill {}", save.id()));
+    save.wait().expect("it ends");
+    assert!(!partial.exists());
+}
+
+#[test]
+fn a_renewed_certificate_keeps_its_names_or_says_which_it_drops() {
+    let cluster = Cluster::prepare("operators-renewal", 1, Setup::default());
+    let new = "$0 certificate new db1 --node";
+    expect(&cluster.dir, &format!("$0 certificate new-authority && {new} --host kv.example,10.0.0.9"), 0, "");
+    expect(&cluster.dir, &format!("{new} --force"), 0, "::1, kv.example, 10.0.0.9");
+    expect(&cluster.dir, &format!("{new} --force --host kv.example"), 0, "not valid for 10.0.0.9");
+}
