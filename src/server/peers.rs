@@ -295,7 +295,7 @@ impl Peers {
         if let Err(error) = &stream {
             self.complain(now, format!("cannot connect to {target} at {address}: {error}"));
         }
-        self.dialled(now, target, stream.ok());
+        self.dialled(now, target, stream);
     }
 
     /// Connections that the handshake thread has dialled.
@@ -307,7 +307,7 @@ impl Peers {
                 debug!("no connection with {target}: {error}");
                 self.complain_of_tls(now, target, error);
             }
-            self.dialled(now, target, stream.ok());
+            self.dialled(now, target, stream);
         }
     }
 
@@ -318,8 +318,11 @@ impl Peers {
         }
     }
 
-    fn dialled(&mut self, now: Time, target: Target, stream: Option<Stream>) {
-        match stream.and_then(|stream| self.add(now, stream)) {
+    fn dialled(&mut self, now: Time, target: Target, stream: io::Result<Stream>) {
+        if stream.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+            self.links.nobody_listens(now, target);
+        }
+        match stream.ok().and_then(|stream| self.add(now, stream)) {
             Some(key) => self.links.dialled(now, key, target),
             None => self.links.dial_failed(now, target),
         }
@@ -351,7 +354,14 @@ impl Peers {
                     }
                 }
                 Ok(false) => {}
-                Err(error) => self.close(now, key, replica, &error.to_string()),
+                Err(error) => {
+                    if let (io::ErrorKind::ConnectionRefused, Some(Stage::Connecting(target))) =
+                        (error.kind(), self.links.stage(key))
+                    {
+                        self.links.nobody_listens(now, target);
+                    }
+                    self.close(now, key, replica, &error.to_string());
+                }
             }
         }
     }

@@ -333,8 +333,6 @@ pub const PEER_CROSSING_MS: u64 = 2_000;
 pub const PEER_MOVED_MS: u64 = 5_000;
 /// Time between two checks that the data directory and its log are still in place, in milliseconds (C-76).
 pub const DIRECTORY_CHECK_MS: u64 = 1_000;
-/// A probe of an address that fails within this time was refused; a later failure is silence. In milliseconds.
-pub const PEER_PROBE_REFUSED_MS: u64 = 1_000;
 /// A new cluster gives way to an older one with the same addresses for so long after it was formed, in milliseconds (C-40).
 pub const FOUNDED_LATELY_MS: u64 = 60_000;
 /// A node that says that its data is damaged gets a new copy after it was silent for so long, in milliseconds.

@@ -179,9 +179,8 @@ impl<K: Copy + Ord> Links<K> {
     pub fn dial_failed(&mut self, now: Time, target: Target) {
         if let Some(route) = self.route(target) {
             route.dial.failed(now);
-            let is_refused = now.since(route.called) < Span::millis(limits::PEER_PROBE_REFUSED_MS);
             if let Target::Original(node) = target {
-                self.judge_claims(now, node, if is_refused { Probed::Vacant } else { Probed::Silent });
+                self.judge_claims(now, node, Probed::Silent);
             }
         }
     }

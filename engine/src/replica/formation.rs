@@ -283,7 +283,15 @@ impl Formation {
                 return Err(Refusal::OtherCluster { node, theirs, own: self.id, ours: format.cluster });
             }
             _ if is_removed => {
-                let successor = member.filter(|_| !is_member && hello.feature_level >= ACCEPTED_START_LEVEL);
+                // A retired machine, whose number has gone to another one, must keep its data and stay out.
+                let is_here = |member: &&Member| {
+                    hello
+                        .initial_members
+                        .iter()
+                        .any(|said| (said.id, &said.peer_address) == (node, &member.peer_address))
+                };
+                let successor =
+                    member.filter(is_here).filter(|_| !is_member && hello.feature_level >= ACCEPTED_START_LEVEL);
                 return Err(
                     successor.map_or(Refusal::Removed(node), |by| Refusal::Replaced { node, by: by.incarnation })
                 );

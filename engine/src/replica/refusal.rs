@@ -100,6 +100,9 @@ pub enum Refusal {
     },
 }
 
+/// Marks the text of a refusal that is to be stored (C-38). Followers of older versions give the same reason on weaker evidence.
+pub(super) const FOR_GOOD: &str = " for good: ";
+
 impl Refusal {
     /// Why, for a program.
     pub fn reason(&self) -> Reason {
@@ -171,7 +174,7 @@ impl fmt::Display for Refusal {
             ),
             Refusal::Copy(node) => write!(
                 f,
-                "refused node {node}: its data directory is a copy, and the original runs at the address of node {node}. For a drill, \
+                "refused node {node}{FOR_GOOD}its data directory is a copy, and the original runs at the address of node {node}. For a drill, \
                  use `raftkv snapshot restore` with other addresses"
             ),
             Refusal::OldVersion(node) => {
@@ -179,7 +182,7 @@ impl fmt::Display for Refusal {
             }
             Refusal::Outrun(node) => write!(
                 f,
-                "refused node {node}: its data directory is a copy, or was restored from a backup, and lacks what node {node} has \
+                "refused node {node}{FOR_GOOD}its data directory is a copy, or was restored from a backup, and lacks what node {node} has \
                  acknowledged since. Start it with the original. If that is lost, remove this directory: `raftkv member replace \
                  {node}` then admits the new disk"
             ),

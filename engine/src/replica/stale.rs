@@ -6,6 +6,7 @@ use protocol::reply::Reason;
 use protocol::NodeId;
 
 use super::effects::{Effects, Mark, Seen, Stop};
+use super::refusal::FOR_GOOD;
 use super::{Phase, Refusal, Replica};
 use crate::exit;
 use crate::raft::Raft;
@@ -80,12 +81,13 @@ impl Replica {
         let may_renew = !self.formation.has_moved();
         let (mark, outcome) = match reason {
             Reason::Outrun | Reason::ShortLog if self.formation.format().is_none() => return,
-            Reason::ShortLog if may_renew => (Mark::ShortLog, ". This node ends"),
-            Reason::Outrun | Reason::ShortLog => (Mark::Stale, ". This node ends"),
-            Reason::Replaced if may_renew && self.raft().is_some() => (Mark::Replaced, ""),
-            Reason::Replaced | Reason::Removed => (Mark::Removed, ". This node ends; its data is kept"),
+            Reason::ShortLog if may_renew => (Some(Mark::ShortLog), ". This node ends"),
+            Reason::Outrun if !text.contains(FOR_GOOD) => (None, ". This node ends"),
+            Reason::Outrun | Reason::ShortLog => (Some(Mark::Stale), ". This node ends"),
+            Reason::Replaced if may_renew && self.raft().is_some() => (Some(Mark::Replaced), ""),
+            Reason::Replaced | Reason::Removed => (Some(Mark::Removed), ". This node ends; its data is kept"),
             _ => return,
         };
-        self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text: format!("{text}{outcome}"), mark: Some(mark) });
+        self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text: format!("{text}{outcome}"), mark });
     }
 }

@@ -345,7 +345,7 @@ fn c75_a_connection_has_a_bounded_number_of_series_under_way() {
 fn lists_of_clients_and_commands_take_their_filters() {
     let mut rig = Rig::new();
     rig.check("CLIENT LIST TYPE normal; CLIENT LIST TYPE odd; CLIENT LIST ID x", "id=...; -ERR...; -ERR...");
-    assert_eq!(rig.ask(0, "CLIENT LIST ID 999999"), rig.ask(0, "ECHO \"\""));
+    assert_eq!(rig.ask(0, "CLIENT LIST ID 999999"), "");
     rig.check("COMMAND LIST FILTERBY PATTERN EVAL*; COMMAND LIST FILTERBY MODULE json", "[evalsha...eval]; []");
     rig.check("COMMAND INFO eval", "...movablekeys...");
     rig.check("INFO", "...arch_bits:64...total_commands_processed:...used_cpu_user:...expires=0,avg_ttl=0...");

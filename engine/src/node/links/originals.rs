@@ -6,7 +6,7 @@
 
 use protocol::format::{Hello, HelloReply, Member, Refusal, Start};
 use protocol::reply::Reason;
-use protocol::NodeId;
+use protocol::{Index, NodeId, Term};
 
 use super::{Connection, Links, Stage, Target, Verdict};
 use crate::limits;
@@ -19,7 +19,15 @@ use crate::time::{Span, Time};
 pub(super) struct Claim {
     node: NodeId,
     start: Start,
+    progress: Progress,
     state: State,
+}
+
+/// The term and the durable index of a process.
+type Progress = (Term, Index);
+
+fn progress(hello: &Hello) -> Progress {
+    (hello.life.term, hello.life.durable)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +43,7 @@ enum State {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Probed {
     /// A process with the member's disk answered. Older versions name no start.
-    Answered(Option<Start>),
+    Answered(Option<Start>, Progress),
     /// The address refuses connections, or has another disk.
     Vacant,
     Silent,
@@ -61,7 +69,7 @@ impl<K: Copy + Ord> Links<K> {
         let why = match self.connected_as(node).filter(|known| known.incarnation == hello.incarnation) {
             Some(known) => {
                 let connected = known.life.now().filter(|connected| *connected != start)?;
-                self.open_claim(now, node, connected);
+                self.open_claim(now, node, connected, progress(known));
                 "another process with this disk is connected: this one is taken when that has ended"
             }
             None => {
@@ -77,11 +85,18 @@ impl<K: Copy + Ord> Links<K> {
                 "it is at a new address, and is taken once nobody answers for it at the former one"
             }
         };
-        self.open_claim(now, node, start);
+        self.open_claim(now, node, start, progress(hello));
         if self.route(Target::Original(node)).is_none() {
             self.add_route(Target::Original(node), &recorded, now);
         }
         Some(why)
+    }
+
+    /// The target's machine has refused the connection, so nobody listens there. No other failure proves that.
+    pub fn nobody_listens(&mut self, now: Time, target: Target) {
+        if let Target::Original(node) = target {
+            self.judge_claims(now, node, Probed::Vacant);
+        }
     }
 
     /// Somebody has answered at the recorded address of `node`.
@@ -96,7 +111,7 @@ impl<K: Copy + Ord> Links<K> {
         self.connections.get_mut(&key).expect("it has a stage").stage = Stage::Closing;
         let probed = match answer {
             HelloReply::Accepted(hello) if hello.node == node && self.member_with(hello).is_some() => {
-                Probed::Answered(hello.life.now())
+                Probed::Answered(hello.life.now(), progress(hello))
             }
             HelloReply::Refused(refusal) if refusal.reason != Reason::WrongCluster => Probed::Silent,
             HelloReply::Accepted(_) | HelloReply::Refused(_) => Probed::Vacant,
@@ -121,7 +136,13 @@ impl<K: Copy + Ord> Links<K> {
         for claim in self.claims.iter_mut().filter(|claim| claim.node == node) {
             claim.state = match (claim.state, probed) {
                 (State::Open(since), _) if since > began => continue,
-                (State::Open(_), Probed::Answered(original)) if original != Some(claim.start) => State::Copy,
+                (State::Open(_), Probed::Answered(other, progress)) if other != Some(claim.start) => {
+                    // This node may have missed a move, and the former machine may run again: a claimant that is ahead only waits.
+                    if claim.progress > progress {
+                        continue;
+                    }
+                    State::Copy
+                }
                 (State::Open(since), Probed::Silent) if now.since(since) < Span::millis(limits::PEER_MOVED_MS) => {
                     continue
                 }
@@ -134,7 +155,7 @@ impl<K: Copy + Ord> Links<K> {
         }
     }
 
-    fn open_claim(&mut self, now: Time, node: NodeId, start: Start) {
+    fn open_claim(&mut self, now: Time, node: NodeId, start: Start, progress: Progress) {
         match self.claims.iter_mut().find(|claim| (claim.node, claim.start) == (node, start)) {
             Some(Claim { state: state @ State::Upheld(_), .. }) => *state = State::Open(now),
             Some(_) => {}
@@ -142,7 +163,7 @@ impl<K: Copy + Ord> Links<K> {
                 if self.claims.len() == limits::PEER_STRANGERS_MAX {
                     self.claims.remove(0);
                 }
-                self.claims.push(Claim { node, start, state: State::Open(now) });
+                self.claims.push(Claim { node, start, progress, state: State::Open(now) });
             }
         }
     }

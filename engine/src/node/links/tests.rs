@@ -206,14 +206,17 @@ fn c77_a_probe_decides_nothing_about_a_process_that_called_after_it_began() {
 
 #[test]
 fn c77_a_process_has_moved_once_the_recorded_address_refuses_or_stays_silent() {
-    for (probe_ms, probes) in [(1, 1), (3_000, 2)] {
+    for (is_refused, probes) in [(true, 1), (false, 3)] {
         let mut rig = Rig::new();
         for _ in 0..probes {
             assert!(refusal(&rig.accept(elsewhere(&rig, 4)).1).contains("it is at a new address"));
             assert!(rig.calls().contains(&ORIGINAL));
-            rig.now += Span::millis(probe_ms);
+            if is_refused {
+                rig.links.nobody_listens(rig.now, ORIGINAL);
+            }
+            // Any other failure is silence, however fast it comes.
             rig.links.dial_failed(rig.now, ORIGINAL);
-            rig.now += Span::millis(50);
+            rig.now += Span::millis(2_600);
         }
         assert!(matches!(rig.accept(elsewhere(&rig, 4)).1 .1, Verdict::Up { .. }));
     }
@@ -222,6 +225,18 @@ fn c77_a_process_has_moved_once_the_recorded_address_refuses_or_stays_silent() {
     rig.calls();
     rig.dial(ORIGINAL, Hello { incarnation: Incarnation(9), ..rig.hello(2, 1) });
     assert!(matches!(rig.accept(elsewhere(&rig, 4)).1 .1, Verdict::Up { .. }), "another disk is there");
+}
+
+/// This node has missed the member's move, and the former machine runs again with an outdated directory.
+#[test]
+fn c77_a_process_that_is_ahead_of_the_one_at_the_recorded_address_is_not_ended() {
+    let mut rig = Rig::new();
+    let mut moved = elsewhere(&rig, 4);
+    moved.life.term = Term(9);
+    rig.accept(moved.clone());
+    assert!(rig.calls().contains(&ORIGINAL));
+    rig.dial(ORIGINAL, rig.hello(2, 3));
+    assert!(refusal(&rig.accept(moved).1).contains("it is at a new address"));
 }
 
 /// A connection that a node refuses after its answer does not count again at once.
@@ -243,7 +258,7 @@ fn c37_a_node_is_looked_for_where_it_says_that_it_is() {
     let hello = elsewhere(&rig, 1);
     rig.accept(hello.clone());
     rig.calls();
-    rig.links.dial_failed(rig.now, ORIGINAL);
+    rig.links.nobody_listens(rig.now, ORIGINAL);
     let (key, _) = rig.accept(hello.clone());
     assert!(rig.calls().contains(&Target::Check(NodeId(2))));
     let (_, answer) = rig.dial(Target::Check(NodeId(2)), hello);

@@ -47,10 +47,11 @@ impl Drop for Guardian {
 }
 
 fn stand_guard(mut pipe: PipeReader) -> ! {
-    // SAFETY: the calls take numbers and touch no memory. In a group of its own the guardian survives a kill of raftkv's group; without the
+    // SAFETY: the calls take numbers and a constant string. With a group and a name of its own the guardian survives a kill of raftkv's; without the
     // standard streams it keeps no pipeline open.
     unsafe {
         libc::setpgid(0, 0);
+        libc::prctl(libc::PR_SET_NAME, c"lock-guardian".as_ptr());
         for stream in 0..3 {
             libc::close(stream);
         }
