@@ -40,6 +40,7 @@ pub enum Source {
 
 impl Source {
     /// `-` is standard input. A pipe or a device is read as a stream.
+    #[allow(clippy::disallowed_types, reason = "a pipe is no file of a disk")]
     pub fn open(path: &Path) -> Result<Source, Failed> {
         if path == Path::new("-") {
             return Ok(Source::Stream(Box::new(io::stdin())));

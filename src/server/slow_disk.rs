@@ -61,7 +61,7 @@ mod tests {
         let mut after = |durations: &[u64]| {
             for ms in durations {
                 disk.synced(now, now + Span::millis(*ms));
-                now = now + Span::millis(*ms);
+                now += Span::millis(*ms);
             }
             [now, now + Span::secs(60)].map(|at| disk.note(at))
         };

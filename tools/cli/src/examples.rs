@@ -43,7 +43,7 @@ Form:
             {\"op\":\"remove\",\"key\":\"b\"}],
    \"else\": [{\"op\":\"get\",\"key\":\"b\"}]}
 Conditions: exists, revision, create_revision, version, owner or value; with
-  \"is\":\"!=\", \"<\" or \">\" they compare otherwise than equal.
+  \"is\":\"!=\", \"<\", \"<=\", \">\" or \">=\" they compare otherwise than equal.
 Steps: get, put, update, remove, cas (revision), increment (by), keep (only
   changes how long it lasts); \"ttl\" or \"owner\" say when the key ends;
   \"optional\":true goes on if the step is refused.";
