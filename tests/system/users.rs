@@ -14,7 +14,7 @@ use protocol::{ClusterId, Group, Incarnation, Index, Kind, NodeId, RequestId, Se
 use support::wait_for;
 
 use crate::harness::raw::{encoded, greeted, read_frame, FRAME_BYTES_MAX};
-use crate::harness::{Cluster, Setup};
+use crate::harness::{raftkv, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
 const PASSWORD: &str = "canary-password";
@@ -259,4 +259,36 @@ fn c63_c64_pages_need_a_user_actions_are_audited_and_no_secret_shows() {
         std::process::Command::new("grep").args(["-rqF", text]).arg(cluster.data(0)).status().expect("grep").success()
     };
     assert_eq!(["canary-value", PASSWORD].map(found), [true, false]);
+}
+
+#[test]
+fn a_health_check_in_the_nodes_environment_needs_no_login() {
+    let (cluster, _admin) = restricted("users-health", 1);
+    let mut check = std::process::Command::new(raftkv());
+    check.args(["--endpoints", &cluster.endpoints(), "status", "--local"]).env_remove("RAFTKV_DATA");
+    assert!(!check.output().expect("it runs").status.success());
+    assert!(check.env("RAFTKV_DATA", cluster.data(0)).output().expect("it runs").status.success());
+}
+
+#[test]
+fn a_long_running_command_reads_a_renewed_password_when_it_reconnects() {
+    let (mut cluster, mut admin) = restricted("users-renewed", 1);
+    let (password, told) = (cluster.dir.join("password"), cluster.dir.join("told"));
+    std::fs::write(&password, PASSWORD).expect("a file");
+    let mut watch = std::process::Command::new(raftkv());
+    watch
+        .args(["--endpoints", &cluster.endpoints(), "--timeout", "60s", "--user", "read", "--password-file"])
+        .arg(&password);
+    watch.args(["watch", "k/canary-key", "--current"]).stdout(std::fs::File::create(&told).expect("a file"));
+    let mut watch = watch.spawn().expect("it runs");
+    let is_told = |value| std::fs::read_to_string(&told).is_ok_and(|text| text.contains(value)).then_some(());
+    wait_for(LONG, "the first value", || is_told("canary-value"));
+
+    std::fs::write(&password, "another-password").expect("a file");
+    admin.set_password("read", Some(b"another-password")).expect("the user is there");
+    cluster.kill(0);
+    cluster.start_node(0);
+    wait_for(LONG, "a write", || admin.update(b"k/canary-key", b"later-value").ok());
+    wait_for(LONG, "the later value", || is_told("later-value"));
+    watch.kill().and_then(|()| watch.wait()).expect("it ends");
 }
