@@ -15,7 +15,7 @@ use crate::node::ELECTION_TIMEOUT_MIN;
 use crate::oracle::violated;
 use crate::world::World;
 
-/// Log time may run ahead by a tenth of the time elapsed, and is in milliseconds.
+/// Log time and true time are rounded to milliseconds.
 const LOG_TIME_SLACK_MS: i64 = 10;
 
 /// The largest entry of the simulated clients, batches included.
@@ -211,11 +211,17 @@ impl World {
         }
     }
 
-    /// Notes the true time at which new entries were created.
-    pub fn note_creation(&mut self, append: &raft::Append) {
+    /// Notes the true time at which a leader has created its newest entries. A paused one hands them to its log later.
+    pub fn note_creation(&mut self, id: u32) {
         let (now, commit) = (self.elapsed(), self.oracle.commit_index());
-        for entry in append.entries.iter().filter(|entry| entry.header.id.index.0 > commit) {
-            self.watch.created.entry((entry.header.id.index.0, entry.header.id.term.0)).or_insert(now);
+        let raft = self.nodes[id as usize].process.as_ref().and_then(|process| process.replica.raft());
+        let Some((raft, first)) = raft.and_then(|raft| Some((raft, raft.leads_from()?))) else { return };
+        for index in (first.0.max(commit + 1)..=raft.last().index.0).rev() {
+            let key = (index, raft.term().0);
+            if self.watch.created.contains_key(&key) {
+                break;
+            }
+            self.watch.created.insert(key, now);
         }
     }
 
@@ -227,6 +233,9 @@ impl World {
             let Some(created) = self.watch.created.remove(&(index, header.id.term.0)) else { continue };
             let fastest = created.as_millis() * (1_000_000 + self.profile.drift_ppm) / 1_000_000;
             let (time, lead) = (header.log_time, header.log_time.0.cast_signed() - fastest.cast_signed());
+            if crate::verbose() {
+                println!("             {:?} was created at {} ms, with {time:?}", header.id, created.as_millis());
+            }
             let (last, least_lead) = self.watch.log_time.unwrap_or((time, lead));
             if time < last || lead > least_lead + LOG_TIME_SLACK_MS {
                 let text = format!("{time:?} at {index}, after {last:?}, has gained {} ms", lead - least_lead);

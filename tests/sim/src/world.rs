@@ -324,6 +324,7 @@ impl World {
         let local = node.local(now);
         if let Some(process) = &mut node.process {
             process.replica.hand_over(local);
+            self.note_creation(id);
             self.wake(id, now + Span(1));
         }
     }
@@ -474,9 +475,9 @@ impl World {
             if crate::verbose() {
                 effects.warnings.iter().for_each(|warning| println!("             node {id} warns: {warning}"));
             }
+            self.note_creation(id);
             if let Some(append) = effects.append.take() {
                 self.nodes[id as usize].damage.is_covered_once |= append.base.is_some();
-                self.note_creation(&append);
                 self.oracle.appended(id, &append);
                 self.append(id, append);
             }
