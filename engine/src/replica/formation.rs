@@ -642,7 +642,10 @@ impl Formation {
             ));
         }
         if self.lives.own.former != NEW && self.format().is_none() {
-            notes.push("its data was damaged and is set aside: the cluster's leader gives it a new copy".to_owned());
+            notes.push(
+                "its data was damaged or outdated, and is set aside: the cluster's leader gives it a new copy"
+                    .to_owned(),
+            );
         }
         notes.extend(self.shadowed_by.as_ref().or(self.rivals.reason()).cloned());
         notes.extend(self.turned_away.values().cloned());

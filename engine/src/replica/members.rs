@@ -265,7 +265,7 @@ impl Replica {
 /// The note for `status` and the log while a new disk waits to replace a lost one.
 pub(super) fn countdown(node: NodeId, left: Span) -> String {
     format!(
-        "node {node} has a new data directory, which replaces its former one in {} s; to keep that, mount its volume before then",
+        "node {node} has a new data directory, which replaces its former one in {} s; to keep the former one, mount its volume before then",
         left.as_millis().div_ceil(1000)
     )
 }

@@ -101,7 +101,7 @@ pub enum Refusal {
 }
 
 /// Marks the text of a refusal that is to be stored (C-38). Followers of older versions give the same reason on weaker evidence.
-pub(super) const FOR_GOOD: &str = " for good: ";
+pub(super) const FOR_GOOD: &str = "That directory is refused for good";
 
 impl Refusal {
     /// Why, for a program.
@@ -174,17 +174,17 @@ impl fmt::Display for Refusal {
             ),
             Refusal::Copy(node) => write!(
                 f,
-                "refused node {node}{FOR_GOOD}its data directory is a copy, and the original runs at the address of node {node}. For a drill, \
-                 use `raftkv snapshot restore` with other addresses"
+                "refused node {node}: its data directory is a copy, and the original runs at the address of node {node}, unharmed. \
+                 {FOR_GOOD}. For a drill, use `raftkv snapshot restore` with other addresses"
             ),
             Refusal::OldVersion(node) => {
                 write!(f, "refused node {node}: its version of raftkv is older than this cluster allows; start a newer one")
             }
             Refusal::Outrun(node) => write!(
                 f,
-                "refused node {node}{FOR_GOOD}its data directory is a copy, or was restored from a backup, and lacks what node {node} has \
-                 acknowledged since. Start it with the original. If that is lost, remove this directory: `raftkv member replace \
-                 {node}` then admits the new disk"
+                "refused node {node}: its data directory is a copy, or was restored from a backup, and lacks what node {node} has \
+                 acknowledged since. {FOR_GOOD}. Start the node with the directory that it last ran with. If that is lost, remove \
+                 this one: `raftkv member replace {node}` then admits the new disk"
             ),
             Refusal::ShortLog(node) => write!(
                 f,

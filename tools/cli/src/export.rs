@@ -65,7 +65,7 @@ fn note_deadlines(client: &mut Client, own: Option<&NodeStatus>) {
     };
     let counters = own.cloned().or_else(asked).map(|status| status.counters).unwrap_or_default();
     if counters.iter().any(|(name, keys)| name == "keys_expiring" && *keys > 0) {
-        eprintln!("note: the store has keys with a time to live, which `export` drops;\n      `raftkv snapshot save` keeps it");
+        eprintln!("note: some keys in the store have a time to live; `export` writes none,\n      `raftkv snapshot save` does");
     }
 }
 

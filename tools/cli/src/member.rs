@@ -243,8 +243,12 @@ fn admit(
 ) -> Result<(), Report> {
     let cluster = look(client, false)?;
     let waiting = cluster.members.waiting.iter().find(|node| node.member.id.0 == id);
-    if !replaces && cluster.state(id).is_some() {
+    if let Some(state) = cluster.state(id).filter(|_| !replaces) {
         let (what, hint) = match waiting {
+            None if state.vote == Vote::Lacks => (
+                format!("node {id} is a member already, without a vote"),
+                format!("`raftkv member promote {id}` gives it one"),
+            ),
             Some(_) => (
                 format!("node {id} is a member, with another disk"),
                 format!("if that disk is lost, `raftkv member replace {id}` admits the new one"),
@@ -262,6 +266,11 @@ fn admit(
             None => format!("no node {id} waits to be admitted"),
         };
         let peers: Vec<&str> = cluster.members.members.iter().map(|state| state.member.peer_address.as_str()).collect();
+        if cluster.state(id).is_some_and(|state| state.is_connected) {
+            let hint =
+                "it runs with the data directory that the cluster knows, so there is nothing to replace".to_owned();
+            return Err(refused("NO_SUCH_NODE", exit::NOT_FOUND, what, hint));
+        }
         let hint = format!(
             "start it with an empty directory, and say it again: raftkv serve --id {id} --data DIR --join {} --listen-client \
              HOST:PORT --listen-peer HOST:PORT",

@@ -257,7 +257,7 @@ mod tests {
         ];
         let rows = rows(&reports, true);
         let expected = [
-            "`tls-client-certs` differs: node 1 against node 0; clients notice which of them serves",
+            "`tls-client-certs` differs: node 1 against node 0; give all nodes the same value",
             "node 2: a restart is needed for `io-threads`",
         ];
         assert_eq!((problems(&rows), health::warnings(&rows)), (Vec::new(), expected.map(str::to_owned).into()));

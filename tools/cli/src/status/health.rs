@@ -55,7 +55,7 @@ pub(super) fn warnings(rows: &[Row]) -> Vec<String> {
     }
     let differences = settings.iter().filter(|(_, values)| values.len() > 1).map(|(key, values)| {
         let groups: Vec<String> = values.values().map(|nodes| named(nodes)).collect();
-        format!("`{key}` differs: {}; clients notice which of them serves", groups.join(" against "))
+        format!("`{key}` differs: {}; give all nodes the same value", groups.join(" against "))
     });
     let restarts = restarts.iter().map(|(key, nodes)| format!("{}: a restart is needed for `{key}`", named(nodes)));
     differences.chain(restarts).collect()
