@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use engine::time::{Span, Time};
 use log::warn;
 
-/// A sync that takes so long is slow, in milliseconds.
+/// The duration from which a sync counts as slow, in milliseconds.
 const SLOW_MS: u64 = 250;
-/// So many slow syncs in a row make a slow disk. Healthy disks have single ones.
+/// The number of consecutive slow syncs after which a disk is reported. Healthy disks have single ones.
 const SLOW_SYNCS: u32 = 5;
 /// An idle node repeats its finding for so long, and the log gets it at most this often, in seconds.
 const MEMORY_S: u64 = 60;

@@ -340,7 +340,7 @@ fn all_keys_expire_at_every_peer() {
     let (report, peers) = beside_etcd("expiry --keys 2345 --ttl 3 --rate 100 --duration 0.2");
     for peer in (0..peers).map(|place| &report["peers"][place]) {
         assert_eq!(median(&peer["expiring"], "removed"), 2345.0, "{peer}");
-        // Log time may run a tenth fast (C-25); a slow machine only makes it later.
+        // A slow machine only makes the expiry later.
         assert!(median(&peer["expiring"], "last_gone_ms") > -1000.0, "the keys live until their deadline: {peer}");
         [&peer["alone"], &peer["expiring"]].into_iter().for_each(assert_puts_were_measured);
     }

@@ -19,7 +19,7 @@ pub(super) struct Progress {
     pub(super) matched: Index,
     /// The leader's round when `matched` last rose.
     pub(super) matched_in: Round,
-    /// It has lost entries up to `matched` (C-78).
+    /// The follower has lost entries that it had acknowledged (C-78).
     pub(super) is_rolled_back: bool,
     /// The next entry to send.
     pub(super) next: Index,

@@ -423,7 +423,7 @@ pub enum Mark {
     Removed,
     /// The cluster has replaced this disk: the node goes on with a new one (C-33).
     Replaced,
-    /// It is a copy, or was rolled back (C-38).
+    /// The data directory is a copy, or was rolled back (C-38).
     Stale,
     /// Its log lacks what it has acknowledged. If this start has cut a torn tail off, that was damage (C-34); otherwise it is stale.
     ShortLog,

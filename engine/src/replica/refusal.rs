@@ -20,7 +20,7 @@ pub enum Refusal {
     Removed(NodeId),
     /// Its disk was replaced by another one, which votes (C-33).
     Replaced {
-        /// Who.
+        /// The refused node.
         node: NodeId,
         /// The member's disk.
         by: Incarnation,

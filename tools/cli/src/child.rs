@@ -35,7 +35,7 @@ pub(crate) struct Job<'a> {
     guardian: &'a Guardian,
     /// The group has the id of the command's own process.
     group: pid_t,
-    /// Of the command's own process.
+    /// The exit status of the command's own process.
     status: Option<ExitStatus>,
     pub(crate) input: Option<ChildStdin>,
     /// The terminal, while the group is in its foreground.

@@ -1,4 +1,4 @@
-//! Of two processes with one disk, the original is the one that answers at the member's recorded address (C-77).
+//! The check for copies by address (C-77): the original disk is that of the process which answers at the member's recorded address.
 //!
 //! A process that names another address, or calls while another process with its disk is connected, opens a *claim*. It is not admitted while
 //! the recorded address is probed. If another process answers there, the claimant is a copy, or has ended: it cannot be the successor of a
@@ -32,7 +32,7 @@ fn progress(hello: &Hello) -> Progress {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// It has waited for a probe since then.
+    /// The claim has waited for a probe since this time.
     Open(Time),
     /// No other process answered at the recorded address then.
     Upheld(Time),
@@ -99,7 +99,7 @@ impl<K: Copy + Ord> Links<K> {
         }
     }
 
-    /// Somebody has answered at the recorded address of `node`.
+    /// Handles the answer to a probe of the recorded address of `node`.
     pub(super) fn probed(
         &mut self,
         now: Time,

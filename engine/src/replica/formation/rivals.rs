@@ -10,7 +10,7 @@ use super::{mark, Formation, NEW};
 use crate::limits;
 use crate::time::{Span, Time};
 
-/// What a founder knows of an older cluster.
+/// A founder's record of calls from an older cluster.
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
     /// Until when no cluster is formed, and why.

@@ -61,7 +61,7 @@ pub(super) fn warnings(rows: &[Row]) -> Vec<String> {
     differences.chain(restarts).collect()
 }
 
-/// So many members answer from empty disks that the others can never be a majority.
+/// The problem to report if the members that still have data can never be a majority.
 fn lost_majority(statuses: &[&NodeStatus]) -> Option<String> {
     let members = &statuses.iter().find(|status| status.cluster.0 != 0)?.members;
     let is_empty = |member: &&MemberStatus| statuses.iter().any(|it| it.id == member.id && it.cluster.0 == 0);

@@ -28,7 +28,7 @@ pub(super) struct Operation {
     pub(super) attempts: u32,
     /// Attempts that got no answer in time.
     pub(super) timeouts: u32,
-    /// It opens, renews or closes a lease: it must not wait for a silent node until its deadline.
+    /// The operation opens, renews or closes a lease, so it must not wait for a silent node until its deadline.
     pub(super) is_urgent: bool,
     /// Answers that sent it elsewhere; they slow down.
     pub(super) refusals: u32,
@@ -81,7 +81,7 @@ impl Operation {
             (Kind::Read, _) => since.plus(patience),
             (Kind::Repeatable, None) if matches!(self.what, What::Own(_)) => since.plus(patience),
             (Kind::Repeatable | Kind::Write, None) if !self.is_urgent => Time(u64::MAX),
-            // Redirects to a frozen leader must not make an urgent operation patient.
+            // Redirects to a frozen leader must not lengthen an urgent operation's timeout.
             _ if self.is_urgent => since.plus(Span(doubled(patience, self.timeouts, ATTEMPT_MAX))),
             _ => since.plus(Span(doubled(patience, self.attempts - 1, ATTEMPT_MAX))),
         }
