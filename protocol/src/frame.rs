@@ -83,12 +83,17 @@ impl<'a> Frame<'a> {
     /// The kind, after a check that the checksum covers what that kind prescribes.
     pub(crate) fn checked_kind(&self) -> Result<Kind, DecodeError> {
         let kind = self.kind()?;
-        let head = kind.head_bytes().unwrap_or(self.payload.len());
+        self.check_covered(kind.head_bytes().unwrap_or(self.payload.len()))?;
+        Ok(kind)
+    }
+
+    /// Checks that the checksum covers the first `head` bytes of the payload, and no others.
+    pub(crate) fn check_covered(&self, head: usize) -> Result<(), DecodeError> {
         let expected = COVERED_MIN + u32::try_from(head).expect("heads and received payloads are shorter than 4 GiB");
         if self.covered != expected {
             return Err(DecodeError::Covered { covered: self.covered, expected });
         }
-        Ok(kind)
+        Ok(())
     }
 }
 
@@ -137,20 +142,31 @@ pub fn split(bytes: &[u8], max: usize) -> Result<Option<(Frame<'_>, usize)>, Fra
 /// Appends a frame: its header, then what `payload` writes. `payload_len` counts the whole payload; of a kind with a
 /// head, `payload` may write the head alone (the rest follows by another way), of all others it writes everything.
 pub(crate) fn write<B: Out>(kind: Kind, payload_len: usize, out: &mut B, payload: impl FnOnce(&mut B)) {
+    write_numbered(kind as u8, kind.head_bytes().unwrap_or(payload_len), payload_len, out, payload);
+}
+
+/// As [`write`], for any number. The checksum covers the first `head` bytes of the payload.
+#[inline]
+pub(crate) fn write_numbered<B: Out>(
+    number: u8,
+    head: usize,
+    payload_len: usize,
+    out: &mut B,
+    payload: impl FnOnce(&mut B),
+) {
     let start = out.written().len();
-    let head = kind.head_bytes().unwrap_or(payload_len);
     let length = u32::try_from(payload_len + HEADER_BYTES - LENGTH_BYTES).expect("a frame is shorter than 4 GiB");
     let covered = COVERED_MIN + u32::try_from(head).expect("a head is shorter than its frame");
     out.put_u32_le(length);
     out.put_u32_le(0);
     out.put_u32_le(covered);
-    out.put_u8(kind as u8);
+    out.put_u8(number);
     out.put_slice(&[0, 0, 0]);
     payload(out);
     let frame = &mut out.written()[start..];
     assert!(
         frame.len() == HEADER_BYTES + payload_len || frame.len() == HEADER_BYTES + head,
-        "a {kind} frame has the length that was announced"
+        "frame {number:#04x} has the length that was announced"
     );
     let checksum = crc32c::crc32c_append(length, &frame[COVERED_FROM..COVERED_FROM + covered as usize]);
     LittleEndian::write_u32(&mut frame[4..8], checksum);

@@ -136,8 +136,6 @@ kinds! {
     Forward = 0xd2, "FORWARD";
     /// [`crate::message::Message::ForwardReply`].
     ForwardReply = 0xd3, "FORWARD_REPLY";
-    /// [`crate::message::Message::AcceptedStart`].
-    AcceptedStart = 0xd4, "ACCEPTED_START";
     /// [`crate::snapshot::Transfer::Fetch`].
     SnapshotFetch = 0xe0, "SNAPSHOT_FETCH";
     /// [`crate::snapshot::Transfer::Chunk`].

@@ -45,6 +45,7 @@ pub mod repeated;
 pub mod reply;
 pub mod request;
 pub mod snapshot;
+pub mod starts;
 mod text;
 pub mod transaction;
 pub mod users;
@@ -63,5 +64,6 @@ pub const VERSION_MIN: u16 = 1;
 pub const VERSION_MAX: u16 = 1;
 /// Optional features that this code knows. 1: TIMEOUT_NOW lets a member campaign (C-39). 2: members change (C-28 to C-36). 3: keys
 /// end by themselves, transactions, single-write sessions (C-44 to C-53). 4: read leases, users, commands of the Redis port.
-/// 5: nodes report accepted starts (C-38); nothing that is stored depends on it.
+/// 5: nodes report accepted starts (C-38), forward programs with Unix times (C-72) and draw the id of a restored cluster (C-42); the log
+/// never requires it.
 pub const FEATURE_LEVEL: u32 = 5;

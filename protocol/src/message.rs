@@ -1,7 +1,7 @@
 //! Peer messages: what one node's Raft says to another's.
 
 use crate::entry::{Chain, Entry, EntryId};
-use crate::format::{Format, Start};
+use crate::format::Format;
 use crate::forward::{Verdict, Write};
 use crate::ids::{ClusterId, Incarnation, Index, NodeId, Round, Term};
 use crate::kind::Kind;
@@ -15,8 +15,6 @@ pub const APPEND_ENTRIES_HEAD_BYTES: usize = ENVELOPE_HEADER_BYTES + 72;
 pub const WATCHED_LEVEL: u32 = 3;
 /// The feature level of nodes that keep the promise of a lease span (C-14). Older ones echo the span all the same.
 pub const READ_LEASE_LEVEL: u32 = 4;
-/// The feature level of nodes that know [`Message::AcceptedStart`].
-pub const ACCEPTED_START_LEVEL: u32 = 5;
 
 /// One message between two nodes, with what every peer message carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,16 +84,6 @@ pub enum Message {
     Format(Format),
     /// Clients watch at the sender, and may go on at the receiver: it is to record changes (C-45). Not part of Raft.
     Watched,
-    /// A leader has accepted this start of a member's disk (C-38). A node sends its own start to each peer. It sends another member's to the
-    /// leader when a process with that disk lacks the start. Not part of Raft.
-    AcceptedStart {
-        /// The member.
-        node: NodeId,
-        /// Its disk.
-        incarnation: Incarnation,
-        /// The start.
-        start: Start,
-    },
     /// A client's write, for the leader of the envelope's term (C-69). Not part of Raft.
     Forward {
         /// Chosen by the sender; unique among its writes.
@@ -221,7 +209,6 @@ impl Message {
             Self::TimeoutNow => Kind::TimeoutNow,
             Self::Format(_) => Kind::Format,
             Self::Watched => Kind::Watched,
-            Self::AcceptedStart { .. } => Kind::AcceptedStart,
             Self::Forward { .. } => Kind::Forward,
             Self::ForwardReply { .. } => Kind::ForwardReply,
         }

@@ -22,7 +22,8 @@ use mio::event::Event;
 use mio::Poll;
 use protocol::format::{Member, Refusal};
 use protocol::message::Envelope;
-use protocol::{FrameError, NodeId};
+use protocol::starts::StartReport;
+use protocol::{DecodeError, FrameError, NodeId};
 
 use super::handshakes::{self, Dialler};
 use super::names::{self, LookUp};
@@ -183,6 +184,15 @@ impl Peers {
         }
     }
 
+    /// Queues the report of a start, if its receiver is connected.
+    pub(super) fn report_start(&mut self, to: NodeId, report: &StartReport) {
+        let Some(key) = self.links.of(to) else { return };
+        let mut frame = Vec::new();
+        report.encode(&mut frame);
+        self.connections[key].socket.send_frames(frame);
+        note(&mut self.unsent, key);
+    }
+
     /// Each other member, with the unsent bytes of its connection, if there is one.
     pub(super) fn queued(&self) -> impl Iterator<Item = (NodeId, Option<u64>)> + '_ {
         self.links.all().map(|(node, key)| (node, key.map(|key| self.connections[key].socket.queued() as u64)))
@@ -212,11 +222,8 @@ impl Peers {
     /// Dials what is due, gives up what took too long, and gives back memory that was not used.
     pub(super) fn timers(&mut self, now: Time, replica: &mut Replica, names: &mut Vec<LookUp>) {
         for key in self.links.late(now) {
-            match self.links.stage(key) {
-                // It has not refused this node again.
-                Some(Stage::Doubted) => self.trust(now, key, replica),
-                _ => self.close(now, key, replica, "no answer in time"),
-            }
+            let answered = self.links.time_out(now, key, replica);
+            self.answer(now, key, answered, replica);
         }
         if now >= self.settles {
             self.settles = now + Span::millis(limits::SWEEP_MS);
@@ -407,7 +414,10 @@ impl Peers {
                     let Peers { arena, recorder, trace, .. } = self;
                     return take_messages(now, &mut connection.socket, (peer, watch), replica, arena, recorder, trace);
                 }
-                Some(Stage::Connecting(_) | Stage::Closing) | None => return Ok(()),
+                Some(Stage::Held) if !connection.socket.untaken().is_empty() => {
+                    return Err(Wrong::Senseless("it sent more before its HELLO was answered".to_owned()));
+                }
+                Some(Stage::Connecting(_) | Stage::Held | Stage::Closing) | None => return Ok(()),
                 Some(stage) => {
                     if !self.take_greeting(now, key, stage, replica)? {
                         return Ok(());
@@ -432,7 +442,11 @@ impl Peers {
             }
             // Out of this thread's poll, into the bulk worker's.
             Verdict::Snapshot(node) => {
-                let fetcher = self.take_out(key).map(|socket| Fetcher { node, socket });
+                let fetcher = self.take_out(key).map(|mut socket| {
+                    // A probe only wants the answer, and the bulk worker may be busy. It meets any error again.
+                    let _ = socket.flush();
+                    Fetcher { node, socket }
+                });
                 self.fetchers.extend(fetcher);
             }
             Verdict::Drop(why) => self.close(now, key, replica, why),
@@ -498,15 +512,21 @@ fn take_messages(
 ) -> Result<(), Wrong> {
     let mut spare = Vec::new();
     let senseless = |error: FrameError| Wrong::Senseless(error.to_string());
+    let unreadable = |error: &DecodeError| Wrong::Senseless(format!("node {peer} sent what cannot be read: {error}"));
     while let Some(frame) = socket.next_frame(limits::PEER_FRAME_BYTES_MAX).map_err(senseless)? {
         recorder.count(Counter::PeerFrames);
+        if frame.number() == StartReport::NUMBER {
+            let report = StartReport::decode(&frame).map_err(|error| unreadable(&error))?;
+            replica.step(now, Input::StartReported { from: peer, report });
+            continue;
+        }
         if spare.capacity() == 0 {
             spare = replica.spare();
         }
         let envelope = Envelope::decode_with(&frame, &mut spare, |body| arena.keep(body));
         let envelope = envelope.map_err(|error| match refusal_in(&frame) {
             Some(refusal) => Wrong::TurnedAway(refusal),
-            None => Wrong::Senseless(format!("node {peer} sent what cannot be read: {error}")),
+            None => unreadable(&error),
         })?;
         if envelope.from != peer {
             return Err(Wrong::Senseless(format!("node {peer} sent a message as node {}", envelope.from)));

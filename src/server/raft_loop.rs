@@ -371,6 +371,7 @@ impl RaftLoop {
             effects.warnings.drain(..).for_each(|warning| self.peers.complain(now, warning));
             seen.look_at_append(effects);
             self.append(effects);
+            effects.start_reports.drain(..).for_each(|(to, report)| self.peers.report_start(to, &report));
             for envelope in effects.messages.drain(..) {
                 self.peers.send(&envelope);
                 if let Message::AppendEntries(append) = envelope.message {

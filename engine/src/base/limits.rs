@@ -331,6 +331,8 @@ pub const PEER_CHECK_MS: u64 = 30_000;
 pub const PEER_CROSSING_MS: u64 = 2_000;
 /// A process at another address than its member's counts as moved when the recorded address has been silent for so long, in milliseconds (C-77).
 pub const PEER_MOVED_MS: u64 = 5_000;
+/// How long the answer to a HELLO waits for the probe of the caller's recorded address, in milliseconds (C-77).
+pub const PEER_HOLD_MS: u64 = 1_000;
 /// Time between two checks that the data directory and its log are still in place, in milliseconds (C-76).
 pub const DIRECTORY_CHECK_MS: u64 = 1_000;
 /// A new cluster gives way to an older one with the same addresses for so long after it was formed, in milliseconds (C-40).

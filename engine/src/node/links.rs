@@ -3,7 +3,8 @@
 //!
 //! ```text
 //!  this node dials:   Connecting --TCP answers, HELLO--> Asked --HELLO_REPLY--> Up
-//!  another one does:  Accepted --HELLO, answered--> Up, or first Doubted if it has refused this node lately
+//!  another one does:  Accepted --HELLO, answered--> Up; first Held while its recorded address is probed,
+//!                                                       and Doubted if it has refused this node lately
 //! ```
 //!
 //! Of two nodes that have no connection the one with the higher id dials at once, the other one a second later: it may be the only
@@ -99,6 +100,8 @@ pub enum Stage {
     Asked(Target),
     /// Somebody has connected; the HELLO is missing.
     Accepted,
+    /// The other side has said HELLO, and the answer waits for a probe of its recorded address (C-77).
+    Held,
     /// The other side has said HELLO and may refuse the answer.
     Doubted,
     /// Admitted in both directions.
@@ -229,6 +232,11 @@ impl<K: Copy + Ord> Links<K> {
     /// The HELLO of a node that has connected.
     pub fn hello(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> Answered<K> {
         replica.called(now, &hello);
+        self.greet(now, key, hello, replica)
+    }
+
+    /// Answers a HELLO, or holds it once for a probe.
+    fn greet(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> Answered<K> {
         let greeted = self.refuse_copy(&hello).and_then(|()| greet_node(&hello, replica));
         let Some(connection) = self.connections.get_mut(&key) else { return (None, Verdict::Wait) };
         let answer = match greeted {
@@ -246,7 +254,14 @@ impl<K: Copy + Ord> Links<K> {
             self.connections.remove(&key);
             return (Some(answer), Verdict::Snapshot(hello.node));
         }
-        if let Some(why) = self.is_unproven(now, &hello, false).or_else(|| self.is_surplus(now, key, &hello, replica)) {
+        let unproven = self.is_unproven(now, &hello, false, replica);
+        let connection = self.connections.get_mut(&key).expect("seen above");
+        if unproven.is_some() && connection.stage == Stage::Accepted {
+            (connection.stage, connection.hello) = (Stage::Held, Some(hello));
+            connection.at = now + Span::millis(limits::PEER_HOLD_MS);
+            return (None, Verdict::Wait);
+        }
+        if let Some(why) = unproven.or_else(|| self.is_surplus(now, key, &hello, replica)) {
             self.connections.get_mut(&key).expect("seen above").stage = Stage::Closing;
             return (Some(HelloReply::Refused(Refusal::new(Reason::None, why))), Verdict::Close);
         }
@@ -283,7 +298,9 @@ impl<K: Copy + Ord> Links<K> {
             return (Some(HelloReply::Refused(refusal)), Verdict::Close);
         }
         let is_recorded_address = self.route(asked).is_some_and(|route| route.dial.is_at_first_address());
-        if let Some(why) = self.is_unproven(now, &hello, is_recorded_address && asked == Target::Node(hello.node)) {
+        if let Some(why) =
+            self.is_unproven(now, &hello, is_recorded_address && asked == Target::Node(hello.node), replica)
+        {
             return (None, Verdict::Drop(why));
         }
         if self.is_surplus(now, key, &hello, replica).is_some() {
@@ -320,6 +337,20 @@ impl<K: Copy + Ord> Links<K> {
     pub fn trusted(&mut self, now: Time, key: K, replica: &mut Replica) -> Verdict<K> {
         let hello = self.connections.get_mut(&key).and_then(|connection| connection.hello.take());
         hello.map_or(Verdict::Wait, |hello| self.up(now, key, hello, replica))
+    }
+
+    /// Decides a connection that [`Links::late`] has named.
+    pub fn time_out(&mut self, now: Time, key: K, replica: &mut Replica) -> Answered<K> {
+        match self.connections.get_mut(&key) {
+            // The other side has not refused this node again.
+            Some(Connection { stage: Stage::Doubted, .. }) => (None, self.trusted(now, key, replica)),
+            Some(Connection { stage: Stage::Held, hello, at, .. }) => {
+                let hello = hello.take().expect("a held connection has said HELLO");
+                *at = now + Span::millis(limits::PEER_GREETING_MS);
+                self.greet(now, key, hello, replica)
+            }
+            _ => (None, Verdict::Drop("no answer in time")),
+        }
     }
 
     /// The other side has refused this node, at once or after this node's answer.
@@ -362,12 +393,12 @@ impl<K: Copy + Ord> Links<K> {
                 }
             }
             Stage::Connecting(target) | Stage::Asked(target) => self.dial_failed(now, target),
-            Stage::Accepted | Stage::Doubted | Stage::Closing => {}
+            Stage::Accepted | Stage::Held | Stage::Doubted | Stage::Closing => {}
         }
         Some(stage)
     }
 
-    /// Connections that were given their time: those of [`Stage::Doubted`] are [`Links::trusted`], others end.
+    /// Connections whose wait is over; each is for [`Links::time_out`].
     pub fn late(&self, now: Time) -> Vec<K> {
         let is_late = |connection: &Connection| !matches!(connection.stage, Stage::Up(_)) && connection.at <= now;
         self.connections.iter().filter(|(_, connection)| is_late(connection)).map(|(key, _)| *key).collect()
@@ -378,9 +409,11 @@ impl<K: Copy + Ord> Links<K> {
         self.connections.remove(&key);
     }
 
-    /// The oldest of those that have said nothing, if there are too many (C-26).
+    /// The oldest of those that have not been answered, if there are too many (C-26).
     pub fn surplus_stranger(&self) -> Option<K> {
-        let strangers = || self.connections.iter().filter(|(_, connection)| connection.stage == Stage::Accepted);
+        let strangers = || {
+            self.connections.iter().filter(|(_, connection)| matches!(connection.stage, Stage::Accepted | Stage::Held))
+        };
         let is_full = strangers().count() >= limits::PEER_STRANGERS_MAX;
         strangers().min_by_key(|(_, connection)| connection.at).map(|(key, _)| *key).filter(|_| is_full)
     }

@@ -562,7 +562,7 @@ impl Raft {
         }
         match message {
             Message::PreVote { .. } | Message::Format(_) | Message::Watched => {}
-            Message::Forward { .. } | Message::ForwardReply { .. } | Message::AcceptedStart { .. } => {}
+            Message::Forward { .. } | Message::ForwardReply { .. } => {}
             Message::TimeoutNow => self.told_to_lead(from),
             Message::PreVoteReply { granted } => self.pre_vote_answered(now, from, term, granted),
             Message::RequestVote { last, transfer } => self.asked_for_vote(now, from, last, transfer),

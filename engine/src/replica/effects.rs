@@ -9,6 +9,7 @@ use protocol::members::MemberAction;
 use protocol::message::{Envelope, Room};
 use protocol::reply::{OpenLease, Reason};
 use protocol::request::ViewId;
+use protocol::starts::StartReport;
 use protocol::{
     Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Position, RequestId, Sequence, SessionId, UserId,
 };
@@ -273,6 +274,13 @@ pub enum Input {
     Tick,
     /// A peer's message, from an admitted connection.
     Peer(Envelope),
+    /// A peer's report of a start, from an admitted connection (C-38).
+    StartReported {
+        /// The peer.
+        from: NodeId,
+        /// The report.
+        report: StartReport,
+    },
     /// A connection to a peer is up: its HELLO was admitted and ours was sent. A second one replaces the first.
     Connected(Hello),
     /// The peer has no connection any more.
@@ -375,6 +383,8 @@ pub struct Effects {
     pub append: Option<raft::Append>,
     /// May be sent at once.
     pub messages: Vec<Envelope>,
+    /// Reports of starts, each with its receiver. They may be sent at once.
+    pub start_reports: Vec<(NodeId, StartReport)>,
     /// Answers, with the io loop that each belongs to. What they speak of is already published.
     pub completions: Vec<(u16, Completion)>,
     /// For the bulk worker.
@@ -593,6 +603,7 @@ impl Effects {
     pub fn clear(&mut self) {
         self.append = None;
         self.messages.clear();
+        self.start_reports.clear();
         self.completions.clear();
         self.read_log.clear();
         self.take_snapshot = None;

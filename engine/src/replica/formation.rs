@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 use protocol::configuration::{Configuration, MEMBERS_LEVEL};
 use protocol::format::{Format, Hello, Member, Purpose};
-use protocol::message::{Envelope, Message, ACCEPTED_START_LEVEL};
+use protocol::message::{Envelope, Message};
+use protocol::starts::START_REPORT_LEVEL;
 use protocol::{ClusterId, Incarnation, NodeId, Term};
 
 use super::effects::Settings;
@@ -291,7 +292,7 @@ impl Formation {
                         .any(|said| (said.id, &said.peer_address) == (node, &member.peer_address))
                 };
                 let successor =
-                    member.filter(is_here).filter(|_| !is_member && hello.feature_level >= ACCEPTED_START_LEVEL);
+                    member.filter(is_here).filter(|_| !is_member && hello.feature_level >= START_REPORT_LEVEL);
                 return Err(
                     successor.map_or(Refusal::Removed(node), |by| Refusal::Replaced { node, by: by.incarnation })
                 );

@@ -31,6 +31,11 @@ impl Lives {
         self.of(hello).is_some_and(|known| hello.life.now().is_some_and(|now| now != known.start))
     }
 
+    /// Whether this process is the recorded one.
+    pub(super) fn is_recorded(&self, hello: &Hello) -> bool {
+        self.of(hello).is_some_and(|known| hello.life.now() == Some(known.start))
+    }
+
     /// Records the start of a process that a leader has accepted. A start that the process lacks is never overwritten.
     pub(super) fn accept(&mut self, hello: &Hello, configuration: &Configuration) {
         if configuration.names(hello.node, hello.incarnation) && self.missing_start(hello).is_none() {

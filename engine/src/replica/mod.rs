@@ -275,6 +275,7 @@ impl Replica {
         match input {
             Input::Tick => self.tick(now),
             Input::Peer(envelope) => self.peer(now, envelope),
+            Input::StartReported { from, report } => self.start_reported(from, report),
             Input::Connected(hello) => self.connected(now, &hello),
             Input::Disconnected(node) => self.disconnected(now, node),
             Input::Refused { hello, text } => self.refused(now, &hello, text),
@@ -431,9 +432,6 @@ impl Replica {
         match envelope.message {
             Message::Format(_) => {}
             Message::Watched => self.record(),
-            Message::AcceptedStart { node, incarnation, start } => {
-                self.start_reported(envelope.from, Seen { node, incarnation, start });
-            }
             Message::Forward { number, write } => self.forwarded(now, envelope.from, envelope.term, number, write),
             Message::ForwardReply { number, verdict } => self.relay.judge(now, envelope.from, number, verdict),
             Message::TimeoutNow if self.is_stopping => {}

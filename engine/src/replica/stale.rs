@@ -3,6 +3,7 @@
 
 use protocol::format::Hello;
 use protocol::reply::Reason;
+use protocol::starts::StartReport;
 use protocol::NodeId;
 
 use super::effects::{Effects, Mark, Seen, Stop};
@@ -29,6 +30,11 @@ impl Replica {
         }
     }
 
+    /// Whether a leader has accepted this very process, as far as this node knows.
+    pub fn is_accepted(&self, hello: &Hello) -> bool {
+        self.formation.is_recorded(hello)
+    }
+
     /// Leader: whether the disk lacks entries that it has acknowledged in this term. A low HELLO of the known process proves nothing, because
     /// it may have been sent before the acknowledgement.
     fn has_forgotten(&self, hello: &Hello) -> bool {
@@ -45,7 +51,7 @@ impl Replica {
     pub(super) fn tend_starts(&mut self, effects: &mut Effects) {
         let Phase::Member(raft) = &self.phase else { return };
         if raft.leader().is_some() {
-            self.formation.report_start(raft.is_leader(), &mut effects.messages);
+            self.formation.report_start(raft.is_leader(), &mut effects.start_reports);
         }
         // It gets the refusal when it connects again.
         effects.disconnect.extend(raft.rolled_back().filter(|node| self.formation.knows_level(*node, SHORT_LOG_LEVEL)));
@@ -60,7 +66,12 @@ impl Replica {
     }
 
     /// A peer reports a start that a leader has accepted.
-    pub(super) fn start_reported(&mut self, from: NodeId, seen: Seen) {
+    pub(super) fn start_reported(&mut self, from: NodeId, report: StartReport) {
+        let StartReport { cluster, node, incarnation, start } = report;
+        if cluster != self.formation.cluster() {
+            return self.published.count_refused_message();
+        }
+        let seen = Seen { node, incarnation, start };
         let decides = self.raft().is_some_and(|raft| raft.was_elected_without(seen.node));
         if from == seen.node {
             self.formation.take_own_report(seen);
@@ -72,7 +83,7 @@ impl Replica {
     /// This node has refused a process. If that lacks a recorded start, the leader learns of it.
     pub(super) fn report_refused(&mut self, hello: &Hello) {
         let leader = self.raft().and_then(Raft::leader);
-        self.outbox.messages.extend(leader.and_then(|leader| self.formation.report_missing_start(hello, leader)));
+        self.outbox.start_reports.extend(leader.and_then(|leader| self.formation.report_missing_start(hello, leader)));
     }
 
     /// Another node has refused this one. A disk that is stale, replaced or removed must not vote, so the process ends.

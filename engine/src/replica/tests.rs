@@ -163,6 +163,13 @@ impl Rig {
                     messages.extend(append.waiting);
                     self.handed.extend(append.entries);
                 }
+                for (to, report) in effects.start_reports.drain(..) {
+                    let (from, to) = (NodeId(node as u32), to.0 as usize);
+                    if !self.cut.contains(&node) && !self.cut.contains(&to) {
+                        self.replicas[to].step(self.now, Input::StartReported { from, report });
+                        busy = true;
+                    }
+                }
                 for envelope in messages {
                     let to = envelope.to.0 as usize;
                     if !self.cut.contains(&node) && !self.cut.contains(&to) {

@@ -5,7 +5,7 @@ use bytes::{BufMut, Bytes};
 use super::entry::verify_body;
 use crate::entry::{Chain, Entry, EntryHeader, EntryId};
 use crate::error::{ChainError, DecodeError};
-use crate::format::{Format, Start};
+use crate::format::Format;
 use crate::forward::{Verdict, Write};
 use crate::frame::{self, Frame, Out, HEADER_BYTES};
 use crate::ids::{ClusterId, Incarnation, Index, NodeId, Round, Term};
@@ -110,7 +110,7 @@ impl Message {
             Self::RequestVote { .. } | Self::ReadIndexReply { .. } => 24,
             Self::AppendEntries(_) => APPEND_ENTRIES_HEAD_BYTES - ENVELOPE_HEADER_BYTES,
             Self::AppendReply(_) => 80,
-            Self::InstallSnapshot(_) | Self::AcceptedStart { .. } => 32,
+            Self::InstallSnapshot(_) => 32,
             Self::TimeoutNow | Self::Watched => 0,
             Self::Forward { write, .. } => 8 + write.encoded_len(),
             Self::ForwardReply { verdict, .. } => 8 + verdict.encoded_len(),
@@ -140,13 +140,6 @@ impl Message {
                 out.put_u64_le(offer.bytes);
             }
             Self::TimeoutNow | Self::Watched => {}
-            Self::AcceptedStart { node, incarnation, start } => {
-                out.put_u32_le(node.0);
-                out.put_bytes(0, 4);
-                out.put_u64_le(incarnation.0);
-                out.put_u64_le(start.count);
-                out.put_u64_le(start.number);
-            }
             Self::Forward { number, write } => {
                 out.put_u64_le(*number);
                 write.encode(out);
@@ -182,13 +175,6 @@ impl Message {
             Kind::InstallSnapshot => Self::InstallSnapshot(SnapshotOffer::decode(term, fields)?),
             Kind::TimeoutNow => Self::TimeoutNow,
             Kind::Watched => Self::Watched,
-            Kind::AcceptedStart => {
-                let node = NodeId(fields.u32("node")?);
-                fields.zeroes(4, "reserved")?;
-                let incarnation = Incarnation(fields.u64("incarnation")?);
-                let start = Start { count: fields.u64("start count")?, number: fields.u64("start number")? };
-                Self::AcceptedStart { node, incarnation, start }
-            }
             Kind::Forward => Self::Forward { number: fields.u64("number")?, write: Write::decode(fields, keep)? },
             Kind::ForwardReply => {
                 Self::ForwardReply { number: fields.u64("number")?, verdict: Verdict::decode(fields, keep)? }

@@ -614,15 +614,6 @@ fn peer_messages() -> Vec<(&'static str, &'static str, Sample)> {
         ("timeout_now", "Campaign now.", message(Message::TimeoutNow)),
         ("watched", "Clients watch at the sender.", message(Message::Watched)),
         (
-            "accepted_start",
-            "A leader has accepted start 3, whose number is 9, of disk 7 of node 2.",
-            message(Message::AcceptedStart {
-                node: NodeId(2),
-                incarnation: Incarnation(7),
-                start: raftkv_protocol::format::Start { count: 3, number: 9 },
-            }),
-        ),
-        (
             "forward",
             "Write 7, of user 2: open a session.",
             message(Message::Forward {
@@ -688,6 +679,20 @@ fn frames_are_encoded_as_committed() {
     for kind in Kind::ALL {
         assert!(kinds.contains(kind), "{kind} has no test vector");
     }
+}
+
+#[test]
+fn the_report_of_a_start_is_encoded_as_committed() {
+    use raftkv_protocol::starts::StartReport;
+    let start = raftkv_protocol::format::Start { count: 3, number: 9 };
+    let report =
+        StartReport { cluster: ClusterId(0x1122_3344_5566_7788), node: NodeId(2), incarnation: Incarnation(7), start };
+    let mut bytes = Vec::new();
+    report.encode(&mut bytes);
+    let (frame, _) = split(&bytes, 100).unwrap().unwrap();
+    assert_eq!(StartReport::decode(&frame), Ok(report));
+    let note = "A leader has accepted start 3, whose number is 9, of disk 7 of node 2.";
+    check("starts.txt", "The report of a start.", &[Vector { name: "start_report", note, bytes }]);
 }
 
 #[test]

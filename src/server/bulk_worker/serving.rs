@@ -44,6 +44,7 @@ struct Served {
     connection: serve::Connection,
     /// The poll has said something, or there is more than one turn took.
     ready: bool,
+    has_asked: bool,
 }
 
 impl Socket for Served {
@@ -64,7 +65,7 @@ impl Serving {
         let mut output = Vec::new();
         let connection = snapshots.server.open(now, peer, &mut output);
         socket.send_frames(output);
-        let link = Served { asker, name, socket, connection, ready: true };
+        let link = Served { asker, name, socket, connection, ready: true, has_asked: false };
         if let Err((error, Served { name, connection, .. })) = self.links.insert(Some(Patience::SNAPSHOT), link) {
             warn!("cannot serve a snapshot to {name}: {error}");
             snapshots.server.close(connection);
@@ -86,8 +87,16 @@ impl Serving {
             match self.links[key].turn(now, snapshots) {
                 Ok(wanted) => next = next.min(wanted),
                 Err(why) => {
-                    let (Served { name, connection, .. }, _) = self.links.take(key).expect("it was looked at");
-                    self.ends.tell(now, Level::Info, format!("{name} fetches no snapshot from here any more: {why}"));
+                    let (Served { name, connection, has_asked, .. }, _) =
+                        self.links.take(key).expect("it was looked at");
+                    // A probe of this node's address asks for nothing (C-77).
+                    if has_asked {
+                        self.ends.tell(
+                            now,
+                            Level::Info,
+                            format!("{name} fetches no snapshot from here any more: {why}"),
+                        );
+                    }
                     snapshots.server.close(connection);
                 }
             }
@@ -122,6 +131,7 @@ impl Served {
         let mut turn = None;
         loop {
             if let Some(frame) = self.socket.next_frame(limits::SNAPSHOT_FRAME_BYTES_MAX).map_err(text)? {
+                self.has_asked = true;
                 self.asker.check()?;
                 let mut output = Vec::new();
                 server.answer(now, &mut self.connection, &frame, shared, &mut output)?;

@@ -1,7 +1,7 @@
 //! The first frames of a connection between nodes, as bytes. What they decide: [`engine::node::links`].
 
 use engine::limits;
-use engine::node::links::Stage;
+use engine::node::links::{Answered, Stage};
 use engine::replica::Replica;
 use engine::time::Time;
 use protocol::format::{Hello, HelloReply, Purpose, Refusal};
@@ -36,7 +36,7 @@ impl Peers {
         Hello::recognise(socket.untaken()).map_err(|error| senseless(&error))?;
         let frame = socket.next_frame(Hello::FRAME_BYTES_MAX).map_err(|error| senseless(&error))?;
         let Some(frame) = frame else { return Ok(false) };
-        let (reply, verdict) = if let Stage::Asked(_) = stage {
+        let answered = if let Stage::Asked(_) = stage {
             let answer = HelloReply::decode(&frame).map_err(|error| senseless(&error))?;
             self.links.answer(now, key, answer, replica)
         } else {
@@ -46,12 +46,17 @@ impl Peers {
             }
             self.links.hello(now, key, hello, replica)
         };
-        if let Some(reply) = reply {
-            self.connections[key].socket.send_hello_reply(&reply);
+        self.answer(now, key, answered, replica);
+        Ok(true)
+    }
+
+    /// Queues the answer to a HELLO, if there is one, and does what was decided.
+    pub(super) fn answer(&mut self, now: Time, key: Key, (reply, verdict): Answered<Key>, replica: &mut Replica) {
+        if let Some((reply, connection)) = reply.zip(self.connections.get_mut(key)) {
+            connection.socket.send_hello_reply(&reply);
             note(&mut self.unsent, key);
         }
         self.carry_out(now, key, verdict, replica);
-        Ok(true)
     }
 
     /// What came makes no sense.

@@ -222,7 +222,7 @@ impl Oracle {
         let seen = self.seen.entry(node).or_default();
         match &envelope.message {
             Message::PreVote { .. } | Message::PreVoteReply { .. } | Message::Format(_) | Message::Watched => return,
-            Message::Forward { .. } | Message::ForwardReply { .. } | Message::AcceptedStart { .. } => return,
+            Message::Forward { .. } | Message::ForwardReply { .. } => return,
             Message::RequestVoteReply { granted: true } => Self::vote(&mut self.votes, node, term, envelope.to),
             Message::RequestVote { .. } => Self::vote(&mut self.votes, node, term, envelope.from),
             Message::AppendEntries(_) => Self::leads(&mut self.leaders, node, term),

@@ -5,7 +5,8 @@ use engine::replica::Input;
 use engine::time::{Span, Time};
 use protocol::format::{Hello, HelloReply};
 use protocol::message::Envelope;
-use protocol::{split, Group};
+use protocol::starts::StartReport;
+use protocol::{split, Group, NodeId};
 
 use crate::connections::FRAME_BYTES_MAX;
 use crate::network::ConnectionNumber;
@@ -49,11 +50,8 @@ impl World {
         let late = self.nodes[id as usize].process.as_ref().expect("it runs").links.late(now);
         for connection in late {
             let process = self.nodes[id as usize].process.as_mut().expect("it runs");
-            let verdict = match process.links.stage(connection) {
-                Some(Stage::Doubted) => process.links.trusted(now, connection, &mut process.replica),
-                _ => Verdict::Drop("no answer in time"),
-            };
-            self.carry_out(id, now, connection, verdict);
+            let answered = process.links.time_out(now, connection, &mut process.replica);
+            self.answer(id, now, connection, answered);
         }
         while let Some(Call { target, attempt }) =
             self.nodes[id as usize].process.as_mut().expect("it runs").links.call(now)
@@ -68,13 +66,12 @@ impl World {
         }
     }
 
-    /// A message leaves, if its receiver is connected.
-    pub fn transmit(&mut self, envelope: &Envelope) {
-        let from = envelope.from.0;
+    /// A frame leaves, if its receiver is connected.
+    pub fn transmit(&mut self, from: u32, to: NodeId, encode: impl FnOnce(&mut Vec<u8>)) {
         let process = self.nodes[from as usize].process.as_ref();
-        let Some(connection) = process.and_then(|process| process.links.of(envelope.to)) else { return };
+        let Some(connection) = process.and_then(|process| process.links.of(to)) else { return };
         let mut frame = Vec::new();
-        envelope.encode(&mut frame);
+        encode(&mut frame);
         self.network.send(&mut self.queue, from, connection, frame);
     }
 
@@ -90,7 +87,7 @@ impl World {
         let (links, replica) = (&mut process.links, &mut process.replica);
         let stage = links.stage(connection);
         if frame.kind().is_ok_and(|kind| kind.group() == Group::Hello) {
-            let (reply, verdict): Answered<ConnectionNumber> = match (stage, HelloReply::decode(&frame)) {
+            let answered = match (stage, HelloReply::decode(&frame)) {
                 (Some(Stage::Asked(_)), Ok(answer)) => links.answer(now, connection, answer, replica),
                 (Some(Stage::Accepted), _) => {
                     links.hello(now, connection, Hello::decode(&frame).expect("nodes understand each other"), replica)
@@ -101,24 +98,39 @@ impl World {
                 // The connection has ended here.
                 _ => return,
             };
-            if let Some(reply) = reply {
-                self.greet(id, connection, |out| reply.encode(out));
-            }
-            return self.carry_out(id, now, connection, verdict);
+            return self.answer(id, now, connection, answered);
         }
         if stage == Some(Stage::Doubted) {
             let verdict = links.trusted(now, connection, replica);
             self.carry_out(id, now, connection, verdict);
         }
         let process = self.nodes[id as usize].process.as_mut().expect("it runs");
-        let is_up = matches!(process.links.stage(connection), Some(Stage::Up(_)));
-        if is_up || self.network.are_late_bytes_taken(id) {
+        let stage = process.links.stage(connection);
+        if frame.number() == StartReport::NUMBER {
+            let report = StartReport::decode(&frame).expect("nodes understand each other");
+            if let Some(Stage::Up(from)) = stage {
+                process.replica.step(now, Input::StartReported { from, report });
+            }
+        } else if matches!(stage, Some(Stage::Up(_))) || self.network.are_late_bytes_taken(id) {
             let envelope =
                 Envelope::decode(&frame, bytes::Bytes::copy_from_slice).expect("nodes understand each other");
             self.note_heard(id, &envelope);
             let process = self.nodes[id as usize].process.as_mut().expect("it runs");
             process.replica.step(now, Input::Peer(envelope));
         }
+    }
+
+    fn answer(
+        &mut self,
+        id: u32,
+        now: Time,
+        connection: ConnectionNumber,
+        (reply, verdict): Answered<ConnectionNumber>,
+    ) {
+        if let Some(reply) = reply {
+            self.greet(id, connection, |out| reply.encode(out));
+        }
+        self.carry_out(id, now, connection, verdict);
     }
 
     fn carry_out(&mut self, id: u32, now: Time, connection: ConnectionNumber, verdict: Verdict<ConnectionNumber>) {
@@ -143,7 +155,7 @@ impl World {
     }
 
     /// Ends the connection with a node, because its replica wants that.
-    pub fn disconnect(&mut self, id: u32, now: Time, peer: protocol::NodeId) {
+    pub fn disconnect(&mut self, id: u32, now: Time, peer: NodeId) {
         let process = self.nodes[id as usize].process.as_mut().expect("it runs");
         if let Some(connection) = process.links.of(peer) {
             self.carry_out(id, now, connection, Verdict::Drop("it does not belong to this cluster"));

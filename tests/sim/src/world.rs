@@ -482,6 +482,9 @@ impl World {
                 self.append(id, append);
             }
             self.observe(id);
+            for (to, report) in effects.start_reports.drain(..) {
+                self.transmit(id, to, |out| report.encode(out));
+            }
             for envelope in effects.messages.drain(..) {
                 self.send(envelope);
             }
@@ -662,7 +665,7 @@ impl World {
         if self.random.chance(PROMISES_ON_DISK) {
             self.check_promise_on_disk(&envelope);
         }
-        self.transmit(&envelope);
+        self.transmit(envelope.from.0, envelope.to, |out| envelope.encode(out));
     }
 
     fn fault(&mut self) {

@@ -1,7 +1,7 @@
 //! The check for copies by address (C-77): the original disk is that of the process which answers at the member's recorded address.
 //!
-//! A process that names another address, or calls while another process with its disk is connected, opens a *claim*. It is not admitted while
-//! the recorded address is probed. If another process answers there, the claimant is a copy, or has ended: it cannot be the successor of a
+//! A process opens a *claim* if no leader is known to have accepted it, if it names another address, or if another process with its disk is
+//! connected. It is not admitted while the recorded address is probed. If another process answers there, the claimant is a copy, or has ended: it cannot be the successor of a
 //! process that answered after it had called.
 
 use protocol::format::{Hello, HelloReply, Member, Refusal, Start};
@@ -64,6 +64,7 @@ impl<K: Copy + Ord> Links<K> {
         now: Time,
         hello: &Hello,
         is_at_recorded_address: bool,
+        replica: &Replica,
     ) -> Option<&'static str> {
         let (node, start, recorded) = (hello.node, hello.life.now()?, self.member_with(hello)?.peer_address.clone());
         let why = match self.connected_as(node).filter(|known| known.incarnation == hello.incarnation) {
@@ -75,14 +76,20 @@ impl<K: Copy + Ord> Links<K> {
             None => {
                 let said = hello.initial_members.iter().find(|member| member.id == node)?;
                 let is_fresh = |at| now.since(at) < Span::millis(limits::WAITING_KEPT_MS);
-                let has_moved = matches!(self.state_of(hello), Some(State::Upheld(at)) if is_fresh(at));
+                let is_upheld = matches!(self.state_of(hello), Some(State::Upheld(at)) if is_fresh(at));
+                let has_moved = said.peer_address != recorded;
                 if is_at_recorded_address
-                    || said.peer_address == recorded
-                    || sabotage!(FirstCallerIsOriginal, has_moved, true)
+                    || !has_moved && replica.is_accepted(hello)
+                    || sabotage!(FirstCallerIsOriginal, is_upheld, true)
                 {
                     return None;
                 }
-                "it is at a new address, and is taken once nobody answers for it at the former one"
+                match has_moved {
+                    true => "it is at a new address, and is taken once nobody answers for it at the former one",
+                    false => {
+                        "it does not answer at its own peer address, and is taken once nobody else has answered there"
+                    }
+                }
             }
         };
         self.open_claim(now, node, start, progress(hello));
@@ -149,6 +156,15 @@ impl<K: Copy + Ord> Links<K> {
                 (State::Open(_), _) => State::Upheld(now),
                 (State::Upheld(_) | State::Copy, _) => continue,
             };
+        }
+        let is_decided = |hello: &Hello| hello.node == node && !matches!(self.state_of(hello), Some(State::Open(_)));
+        let waits = |connection: &Connection| {
+            connection.stage == Stage::Held && connection.hello.as_ref().is_some_and(is_decided)
+        };
+        let released: Vec<K> =
+            self.connections.iter().filter(|(_, connection)| waits(connection)).map(|(key, _)| *key).collect();
+        for key in released {
+            self.connections.get_mut(&key).expect("it was just found").at = now;
         }
         if !self.claims.iter().any(|claim| claim.node == node && matches!(claim.state, State::Open(_))) {
             self.routes.retain(|route| route.target != Target::Original(node));

@@ -1,13 +1,13 @@
 //! Connections between nodes, without sockets: node 1 of a cluster of three, and what others say to it.
 
-use protocol::format::{Format, Life};
+use protocol::format::{Format, Life, Start};
 use protocol::message::{Envelope, Message};
 use protocol::{ClusterId, EntryId, Incarnation, Term};
 
 use super::*;
 use crate::kv::Store;
 use crate::raft;
-use crate::replica::{Effects, Recovered, Settings};
+use crate::replica::{Effects, Recovered, Seen, Settings};
 
 /// A connection of node 1.
 type Key = u32;
@@ -31,7 +31,10 @@ struct Rig {
 impl Rig {
     fn new() -> Rig {
         let format = Format { cluster: ClusterId(7), members: (0..3).map(member).collect() };
-        let settings = Settings { id: NodeId(1), incarnation: Incarnation(101), ..Settings::for_tests() };
+        // A leader has accepted the first start of each disk.
+        let start = Start { count: 1, number: 1 };
+        let seen = [0, 2].map(|id| Seen { node: NodeId(id), incarnation: member(id).incarnation, start }).to_vec();
+        let settings = Settings { id: NodeId(1), incarnation: Incarnation(101), seen, ..Settings::for_tests() };
         let log = raft::Recovered::empty(&format);
         let replica = Replica::new(
             Time(0),
@@ -51,8 +54,17 @@ impl Rig {
         Hello { node, incarnation, life, initial_members: vec![member(id)], ..self.replica.hello() }
     }
 
-    /// Somebody connects and says this.
+    /// Somebody connects and says this. If the answer is held, no probe ends in time.
     fn accept(&mut self, hello: Hello) -> (Key, Answered<Key>) {
+        match self.call_in(hello) {
+            (key, _) if self.links.stage(key) == Some(Stage::Held) => {
+                (key, self.links.time_out(self.now, key, &mut self.replica))
+            }
+            answered => answered,
+        }
+    }
+
+    fn call_in(&mut self, hello: Hello) -> (Key, Answered<Key>) {
         self.next += 1;
         self.links.accepted(self.now, self.next);
         (self.next, self.links.hello(self.now, self.next, hello, &mut self.replica))
@@ -171,7 +183,26 @@ fn c77_the_original_is_the_process_at_the_recorded_address() {
     rig.now += Span::secs(100);
     let (_, answer) = rig.accept(elsewhere(&rig, 4));
     assert!(refusal(&answer).contains("is a copy, and the original runs"), "it stays out while the original is away");
-    assert!(matches!(rig.accept(rig.hello(2, 3)).1 .1, Verdict::Up { .. }));
+    assert!(matches!(rig.dial(Target::Node(NodeId(2)), rig.hello(2, 3)).1 .1, Verdict::Up { .. }));
+}
+
+/// The caller names the recorded address: it is the member after a restart, or a clone of its machine.
+#[test]
+fn c77_a_process_that_no_leader_has_accepted_is_answered_after_the_probe() {
+    for (at_the_address, is_admitted) in [(4, true), (3, false)] {
+        let mut rig = Rig::new();
+        let (key, answer) = rig.call_in(rig.hello(2, 4));
+        assert_eq!((answer.0, rig.links.stage(key), rig.links.late(rig.now)), (None, Some(Stage::Held), vec![]));
+        assert!(rig.calls().contains(&ORIGINAL));
+        rig.dial(ORIGINAL, rig.hello(2, at_the_address));
+        assert_eq!(rig.links.late(rig.now), [key]);
+        let answer = rig.links.time_out(rig.now, key, &mut rig.replica);
+        assert!(if is_admitted {
+            matches!(answer.1, Verdict::Up { .. })
+        } else {
+            refusal(&answer).contains("is a copy")
+        });
+    }
 }
 
 /// Both name the recorded address: a copy on a machine with the same settings, or a process that has died without closing its connection.
@@ -179,6 +210,9 @@ fn c77_the_original_is_the_process_at_the_recorded_address() {
 fn c77_of_two_processes_the_one_that_answers_stays_whoever_called_first() {
     for (first, second) in [(3, 4), (4, 3)] {
         let mut rig = Rig::new();
+        rig.accept(rig.hello(2, first));
+        rig.calls();
+        rig.links.nobody_listens(rig.now, ORIGINAL);
         let (key, _) = rig.accept(rig.hello(2, first));
         let (_, answer) = rig.accept(rig.hello(2, second));
         assert!(refusal(&answer).contains("another process with this disk"));
@@ -188,7 +222,7 @@ fn c77_of_two_processes_the_one_that_answers_stays_whoever_called_first() {
         assert_eq!(rig.links.late(rig.now).contains(&key), first != 3, "the caller closes the copy's connection");
         assert!(refusal(&rig.accept(rig.hello(2, 4)).1).contains("is a copy"));
         rig.now += Span::secs(10);
-        assert!(matches!(rig.accept(rig.hello(2, 3)).1 .1, Verdict::Up { .. }));
+        assert!(matches!(rig.dial(Target::Node(NodeId(2)), rig.hello(2, 3)).1 .1, Verdict::Up { .. }));
     }
 }
 
@@ -274,4 +308,5 @@ fn sabotage_of_the_connections_is_noticed() {
     must_fail(a_stray_disk_does_not_take_the_place_of_a_members, Bug::StrayTakesPlace);
     must_fail(c31_a_vote_never_reaches_another_disk_of_the_candidate, Bug::VoteReachesOtherDisk);
     must_fail(c77_the_original_is_the_process_at_the_recorded_address, Bug::FirstCallerIsOriginal);
+    must_fail(c77_a_process_that_no_leader_has_accepted_is_answered_after_the_probe, Bug::FirstCallerIsOriginal);
 }

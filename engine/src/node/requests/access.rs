@@ -63,7 +63,7 @@ impl Needs {
             HelloReply | Refusal | Reply | Events | SnapshotChunk | SnapshotGone => return None,
             PreVote | PreVoteReply | RequestVote | RequestVoteReply | AppendEntries | AppendReply => return None,
             ReadIndex | ReadIndexReply | TimeoutNow | InstallSnapshot | Format | Watched => return None,
-            Forward | ForwardReply | AcceptedStart => return None,
+            Forward | ForwardReply => return None,
         })
     }
 }

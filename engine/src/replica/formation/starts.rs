@@ -1,7 +1,7 @@
 //! The starts of connected peers (C-38): which of them are recorded, and what is reported to whom.
 
 use protocol::format::Hello;
-use protocol::message::{Envelope, Message, ACCEPTED_START_LEVEL};
+use protocol::starts::{StartReport, START_REPORT_LEVEL};
 use protocol::NodeId;
 
 use super::Formation;
@@ -14,13 +14,18 @@ impl Formation {
         self.lives.is_another_start(hello)
     }
 
+    /// Whether this process is the one that is recorded with its disk.
+    pub(in crate::replica) fn is_recorded(&self, hello: &Hello) -> bool {
+        self.lives.is_recorded(hello)
+    }
+
     /// The records to store, if they have changed.
     pub(in crate::replica) fn take_seen(&mut self) -> Option<Vec<Seen>> {
         self.lives.take_news()
     }
 
     /// A leader has accepted this process, which reports its start once per connection. A leader also records the starts of its peers.
-    pub(in crate::replica) fn report_start(&mut self, leads: bool, messages: &mut Vec<Envelope>) {
+    pub(in crate::replica) fn report_start(&mut self, leads: bool, reports: &mut Vec<(NodeId, StartReport)>) {
         let mut uninformed = Vec::new(); // allocates only after a new connection
         for (node, link) in self.links.iter_mut().filter(|(_, link)| link.cluster.0 != 0) {
             if sabotage!(UnacceptedStartRecorded, leads, true) && !std::mem::replace(&mut link.is_start_accepted, true)
@@ -33,12 +38,16 @@ impl Formation {
         }
         if let Some(start) = self.lives.own.now() {
             let own = Seen { node: self.id, incarnation: self.incarnation, start };
-            messages.extend(uninformed.into_iter().filter_map(|to| self.report(to, own)));
+            reports.extend(uninformed.into_iter().filter_map(|to| self.report(to, own)));
         }
     }
 
     /// The report for the leader about a process that lacks a recorded start.
-    pub(in crate::replica) fn report_missing_start(&self, hello: &Hello, leader: NodeId) -> Option<Envelope> {
+    pub(in crate::replica) fn report_missing_start(
+        &self,
+        hello: &Hello,
+        leader: NodeId,
+    ) -> Option<(NodeId, StartReport)> {
         self.report(leader, self.lives.missing_start(hello)?)
     }
 
@@ -60,8 +69,8 @@ impl Formation {
         is_stale
     }
 
-    fn report(&self, to: NodeId, Seen { node, incarnation, start }: Seen) -> Option<Envelope> {
-        let message = Message::AcceptedStart { node, incarnation, start };
-        self.knows_level(to, ACCEPTED_START_LEVEL).then(|| self.envelope(to, message))
+    fn report(&self, to: NodeId, Seen { node, incarnation, start }: Seen) -> Option<(NodeId, StartReport)> {
+        self.knows_level(to, START_REPORT_LEVEL)
+            .then_some((to, StartReport { cluster: self.cluster(), node, incarnation, start }))
     }
 }

@@ -2,6 +2,7 @@
 
 use protocol::format::Life;
 use protocol::message::{AppendReply, RejectHint};
+use protocol::starts::StartReport;
 
 use super::*;
 
@@ -61,9 +62,9 @@ fn c38_a_leader_that_was_elected_without_a_process_decides_on_a_followers_eviden
         let mut rig = cluster();
         let (original, copy) = (process(&rig, suspect, &[1, 2, 3]), process(&rig, suspect, &[1, 2, 7]));
         let (node, incarnation, start) = (original.node, original.incarnation, original.life.now().expect("a start"));
+        let report = StartReport { cluster: original.cluster, node, incarnation, start };
         rig.replicas[witness].step(rig.now, Input::Connected(original));
-        let report = sent_by(&rig, suspect, witness as u32, Message::AcceptedStart { node, incarnation, start });
-        rig.replicas[witness].step(rig.now, report);
+        rig.replicas[witness].step(rig.now, Input::StartReported { from: node, report });
         rig.replicas[witness].step(rig.now, Input::Disconnected(node));
         rig.cut.insert(suspect);
         rig.replicas[0].step(rig.now, Input::Connected(copy.clone()));

@@ -247,7 +247,6 @@ impl Sample {
             | Kind::InstallSnapshot
             | Kind::TimeoutNow
             | Kind::Watched
-            | Kind::AcceptedStart
             | Kind::Forward
             | Kind::ForwardReply
             | Kind::Format => envelope(kind).prop_map(Self::Envelope).boxed(),

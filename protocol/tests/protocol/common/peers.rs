@@ -71,12 +71,6 @@ fn message(kind: Kind) -> BoxedStrategy<Message> {
             .boxed(),
         Kind::TimeoutNow => Just(Message::TimeoutNow).boxed(),
         Kind::Watched => Just(Message::Watched).boxed(),
-        Kind::AcceptedStart => any::<(u32, u64, u64, u64)>()
-            .prop_map(|(node, disk, count, number)| {
-                let start = raftkv_protocol::format::Start { count, number };
-                Message::AcceptedStart { node: NodeId(node), incarnation: Incarnation(disk), start }
-            })
-            .boxed(),
         Kind::Forward => (any::<(u64, u32, u64, u64)>(), value())
             .prop_map(|((number, user, session, sequence), body)| {
                 let (user, session, sequence) = (UserId(user), SessionId(session), Sequence(sequence));
