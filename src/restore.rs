@@ -73,7 +73,7 @@ pub struct NewNode {
 pub struct RestoredNode {
     /// The backup.
     pub source: Summary,
-    /// The cluster that the node is to form.
+    /// The provisional id of the cluster that the node is to form: the same on all of its founders.
     pub cluster: ClusterId,
 }
 
@@ -101,8 +101,8 @@ impl fmt::Display for RestoredNode {
         }
         write!(
             f,
-            "restored {keys} keys as of revision {} of cluster {:016x}, for the new cluster {:016x}",
-            position.id.index, cluster.0, self.cluster.0
+            "restored {keys} keys as of revision {} of cluster {:016x}, for a new cluster whose id will begin with {:04x}",
+            position.id.index, cluster.0, self.cluster.0 >> 48
         )
     }
 }

@@ -82,7 +82,8 @@ pub enum Command<'a> {
         /// Milliseconds of log time.
         ttl_ms: u64,
     },
-    /// Removes what has come to its end, as much as one entry may (C-50). Only leaders write it.
+    /// Removes what has come to its end, as much as one entry may (C-50). Only leaders write it. The entry's sequence, unless it is 0,
+    /// is the Unix time that its log time stands for (C-72).
     RemoveEnded,
     /// Uses these leases, and does nothing else.
     KeepLeases(Leases<'a>),
@@ -98,6 +99,9 @@ pub enum Command<'a> {
     ChangeUsers(UserChange<'a>),
     /// String operations at one revision (C-66). Only servers write it.
     Program(Program<'a>),
+    /// A program with [Unix times](crate::program::UNIX_TIME), on its way to the leader. The log only holds what [`Program::as_of`] makes of it
+    /// (C-72).
+    DatedProgram(Program<'a>),
 }
 
 /// What changes one key: a command, or a part of a batch. Each is the [`Command`] of the same name.
@@ -198,7 +202,7 @@ impl<'a> Command<'a> {
             Self::KeepLeases(_) | Self::CloseLease { .. } => KEEP_LEASES_LEVEL,
             Self::OfferSession => SINGLE_WRITE_LEVEL,
             Self::ChangeUsers(_) => USERS_LEVEL,
-            Self::Program(_) => PROGRAM_LEVEL,
+            Self::Program(_) | Self::DatedProgram(_) => PROGRAM_LEVEL,
             _ => 0,
         }
     }

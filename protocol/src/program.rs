@@ -9,6 +9,11 @@ pub const PROGRAM_LEVEL: u32 = 4;
 /// Most instructions of one program.
 pub const INSTRUCTIONS_MAX: usize = 16 * 1024;
 
+/// The feature level of leaders that take a forwarded [`Command::DatedProgram`](crate::command::Command::DatedProgram).
+pub const DATED_LEVEL: u32 = 5;
+/// Marks a time of a dated program as milliseconds since 1970.
+pub const UNIX_TIME: u64 = 1 << 63;
+
 /// 1 to [`INSTRUCTIONS_MAX`] instructions, encoded and checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Program<'a> {
@@ -21,6 +26,7 @@ pub struct Program<'a> {
 pub struct ProgramBuilder {
     encoded: Vec<u8>,
     count: usize,
+    is_dated: bool,
 }
 
 /// Iterator over a program.
@@ -120,6 +126,24 @@ impl<'a> Program<'a> {
         Instructions { rest: self.encoded, key: &[] }
     }
 
+    /// A dated program as it is executed at `unix_ms`: its times count from then, and a key whose time has passed is removed.
+    pub fn as_of(&self, unix_ms: u64) -> ProgramBuilder {
+        let (mut relative, mut last_key) = (ProgramBuilder::default(), &[][..]);
+        for instruction in self.instructions() {
+            let op = match (instruction.op, instruction.op.unix_time().map(|time| time.saturating_sub(unix_ms))) {
+                (Op::Test(Test::EndsBefore(_)), Some(ms)) => Op::Test(Test::EndsBefore(ms.cast_signed())),
+                (Op::Test(Test::EndsAfter(_)), Some(ms)) => Op::Test(Test::EndsAfter(ms.cast_signed())),
+                (_, Some(0)) => Op::Remove,
+                (Op::Set(value, _), Some(ms)) => Op::Set(value, ms),
+                (_, Some(ms)) => Op::Expire(ms),
+                (op, None) => op,
+            };
+            let is_repeated = std::mem::replace(&mut last_key, instruction.key) == instruction.key;
+            relative.push(Instruction { key: if is_repeated { &[] } else { instruction.key }, op, ..instruction });
+        }
+        relative
+    }
+
     /// All keys that it names, each with the operation on it.
     pub fn keys(&self) -> impl Iterator<Item = (&'a [u8], Op<'a>)> {
         self.instructions().flat_map(|Instruction { key, op, .. }| {
@@ -130,6 +154,16 @@ impl<'a> Program<'a> {
 }
 
 impl Op<'_> {
+    /// The operation's time without its mark, if it has the mark [`UNIX_TIME`].
+    #[inline]
+    pub fn unix_time(&self) -> Option<u64> {
+        match *self {
+            Self::Set(_, time) | Self::Expire(time) => time.checked_sub(UNIX_TIME),
+            Self::Test(Test::EndsBefore(time) | Test::EndsAfter(time)) => time.cast_unsigned().checked_sub(UNIX_TIME),
+            _ => None,
+        }
+    }
+
     /// Whether it can change its key.
     pub fn writes(&self) -> bool {
         !matches!(self, Self::Test(_) | Self::Stop | Self::Get(_))
@@ -151,18 +185,25 @@ impl ProgramBuilder {
         assert!(self.count > 0 || !instruction.key.is_empty(), "the first instruction names its key");
         instruction.encode(&mut self.encoded);
         self.count += 1;
+        self.is_dated |= instruction.op.unix_time().is_some();
     }
 
     /// Appends the instructions of another builder.
     pub fn extend(&mut self, other: &ProgramBuilder) {
         self.encoded.extend_from_slice(&other.encoded);
         self.count += other.count;
+        self.is_dated |= other.is_dated;
     }
 
     /// Forgets all instructions.
     pub fn clear(&mut self) {
         self.encoded.clear();
-        self.count = 0;
+        (self.count, self.is_dated) = (0, false);
+    }
+
+    /// Whether a time has the mark [`UNIX_TIME`].
+    pub fn is_dated(&self) -> bool {
+        self.is_dated
     }
 
     /// Instructions so far.

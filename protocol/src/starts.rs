@@ -2,8 +2,6 @@
 //!
 //! The frame has no [`Kind`](crate::Kind): programs match that enum and [`Message`](crate::message::Message) exhaustively, so neither can grow.
 
-use bytes::BufMut;
-
 use crate::error::DecodeError;
 use crate::format::Start;
 use crate::frame::{self, Frame, Out};

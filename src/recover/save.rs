@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use engine::disk::Disk;
 use engine::kv::snapshot::Header;
-use engine::kv::Store;
+use engine::kv::{Restored, Store};
 use engine::replica;
 use engine::snapshot::{self, Summary};
 use protocol::Index;
@@ -64,8 +64,8 @@ pub(super) fn save_on(
 /// The state after the entry `until`, and what its snapshot says of itself.
 fn replay(disk: &Disk, survivor: &Survivor, until: Index, boot: u64) -> Result<(Header, Store), RecoverError> {
     let restored = survivor.snapshot.as_ref().map(|backup| snapshot::load(disk, backup.path())).transpose()?;
-    let mut store = restored.map_or_else(Store::new, Store::restore);
     let mut position = survivor.certain();
+    let mut store = restored.map_or_else(Store::new, |restored| Store::restore(Restored { position, ..restored }));
     survivor.uncertain(|entries| {
         let entries = &entries[..entries.partition_point(|entry| entry.header.id.index <= until)];
         replica::replay(&mut store, entries).map_err(RecoverError::Impossible)?;

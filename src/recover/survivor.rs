@@ -45,7 +45,7 @@ impl Survivor {
         let empty = || RecoverError::Empty(dir.to_owned());
         let format = frozen.meta().format.clone().ok_or_else(empty)?;
         let newest = Newest::find(disk, dir, format.cluster)?;
-        let position = newest.found.as_ref().map(|backup| backup.summary().position);
+        let position = newest.found.as_ref().and_then(|backup| backup.position_in(format.cluster));
         let log = match (frozen.log(position), newest.damaged.into_iter().next()) {
             // The log begins where the damaged one ends.
             (Err(WalError::Uncovered { .. }), Some(damaged)) => return Err(damaged.into()),
@@ -63,7 +63,7 @@ impl Survivor {
 
     /// Up to here the node knew that everything is committed; it may be so for later entries.
     pub(super) fn certain(&self) -> Position {
-        self.snapshot.as_ref().map_or(self.log.base, |backup| backup.summary().position)
+        self.snapshot.as_ref().and_then(|backup| backup.position_in(self.format.cluster)).unwrap_or(self.log.base)
     }
 
     /// The members, if they have ever changed.

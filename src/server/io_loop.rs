@@ -224,7 +224,11 @@ impl IoLoop {
     fn sleep(&mut self, events: &mut Events) {
         let accepts = self.clients.listeners.due();
         let has_output = !self.unsent.keys.is_empty() || !self.backlog.is_empty() || self.table.has_logins();
-        let busy = accepts == Time(0) || !self.readable.is_empty() || has_output || self.resumable;
+        let busy = accepts == Time(0)
+            || !self.readable.is_empty()
+            || has_output
+            || self.resumable
+            || self.table.has_unasked_reads();
         let alarm = self.table.next_deadline();
         let timeout = if busy || !self.may_sleep() {
             Some(Duration::ZERO)

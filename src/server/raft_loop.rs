@@ -206,7 +206,7 @@ impl RaftLoop {
             self.replica.set_state_bytes_max(self.process.live.state_bytes_max());
             self.replica.set_level_held(self.process.live.is_level_held());
             self.replica.set_reads_by(self.process.live.reads_by());
-            self.replica.set_wall_clock(LogTime(system::wall_clock_ms()));
+            self.replica.set_wall_clock(now, LogTime(system::wall_clock_ms()));
             events.iter().filter(|event| event.token() != WAKER).for_each(|event| self.peers.ready(event));
             self.peers.read(now, &mut self.replica);
             self.hand_over_fetchers();

@@ -93,6 +93,10 @@ pub const KEYS_ENDED_PER_ENTRY: usize = 1024;
 pub const SESSION_RESULTS_BYTES_MAX: usize = 16 * 1024;
 /// How long a leader waits for more keys to come to their end before it removes some, in milliseconds.
 pub const KEYS_ENDED_WAIT_MS: u64 = 10;
+/// The offset between log time and the wall clock is logged anew when it is so far off, in milliseconds (C-72).
+pub const CLOCK_OFFSET_ERROR_MS_MAX: u64 = 100;
+/// Overdue keys that one entry names for the reads that wait for their removal (C-50). Their longest form fits any frame.
+pub const OVERDUE_KEYS_PER_ENTRY: usize = 64;
 
 /// An idle leader logs the time after a tenth of the nearest deadline, within these bounds, in milliseconds. The next leader continues from
 /// the last entry (C-51).
@@ -604,6 +608,8 @@ pub const SNAPSHOTS_KEPT: usize = 2;
 /// Damaged snapshots that stay, set aside for people; older ones go: each may be as large as the state.
 pub const SNAPSHOTS_DAMAGED_KEPT: usize = 2;
 /// Revisions between a backup and the first write of a cluster restored from it: more than the old cluster can have given out
-/// since (at 100,000 writes in a second, 115 days), and few enough that JSON's numbers hold thousands of restores. In decimal
-/// notation the last twelve digits go on as they were.
+/// since (at 100,000 writes in a second, 115 days), and few enough that JSON's numbers hold thousands of restores.
 pub const RESTORE_REVISIONS_SKIPPED: u64 = 1_000_000_000_000;
+/// Further revisions that a restore skips for each millisecond since the backup's log time, so that a second restore of one backup repeats
+/// none of the first (C-42). A year adds 3 * 10^12.
+pub const RESTORE_REVISIONS_PER_MS: u64 = 100;

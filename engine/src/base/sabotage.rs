@@ -94,6 +94,8 @@ mod switch {
         AddressUnchecked, "address-unchecked", "the cluster takes a member's new address before anybody has reached it there (C-37)";
         OldDiskAccepted, "old-disk-accepted", "a disk that was copied, or restored from a backup, is taken for the member's (C-38)";
         FollowerEndsCopy, "follower-ends-copy", "a follower ends a process whose list of starts lacks one that it knows (C-38)";
+        RestoreRepeats, "restore-repeats", "each restore of one backup forms the same cluster (C-42)";
+        OverdueKeyRead, "overdue-key-read", "a read returns a key that is past its deadline (C-50)";
         UnacceptedStartRecorded, "unaccepted-start-recorded", "a start is recorded before a leader has accepted it (C-38)";
         FirstCallerIsOriginal, "first-caller-is-original", "a process at another address is admitted without a probe of the recorded one (C-77)";
         RollbackIgnored, "rollback-ignored", "a log that shrinks within one start goes unnoticed (C-78)";

@@ -26,6 +26,7 @@ mod numbers;
 mod operations;
 mod outcome;
 mod program;
+pub mod provisional;
 #[cfg(all(test, not(loom)))]
 mod replace_tests;
 mod restored;
@@ -91,9 +92,13 @@ impl Store {
         Self::over(Builder::new().finish(Index(0)), Sessions::default(), Arc::default())
     }
 
-    /// The state that a snapshot holds, at start.
+    /// The state that a snapshot holds, at start. Its position is beyond the file's if that is [`provisional`].
     pub fn restore(restored: Restored) -> Self {
-        Self::over(restored.built, Sessions::restore(restored.sessions), restored.users)
+        let mut store = Self::over(restored.built, Sessions::restore(restored.sessions), restored.users);
+        if restored.position.id.index > store.applied() {
+            store.publish(restored.position.id.index);
+        }
+        store
     }
 
     /// Puts the state of a snapshot in place of this one, in one step (C-19): readers see the old state or the new one, and

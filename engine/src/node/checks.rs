@@ -115,7 +115,7 @@ fn check_session(header: &RequestHeader, request: &Request<'_>) -> Result<(), Re
 /// What only leaders write, and times that no lease has.
 fn check_command(command: &Command<'_>) -> Result<(), Refused> {
     match command {
-        Command::RemoveEnded | Command::Program(_) => {
+        Command::RemoveEnded | Command::Program(_) | Command::DatedProgram(_) => {
             Err((Status::BadRequest, Reason::UnknownKind, "clients do not send this command"))
         }
         Command::OpenLease { ttl_ms } if !limits::LEASE_MS.contains(ttl_ms) => Err((

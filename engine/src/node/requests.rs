@@ -12,6 +12,7 @@
 
 mod access;
 mod answers;
+mod overdue;
 mod read_lease;
 mod relayed;
 #[cfg(test)]
@@ -40,6 +41,7 @@ use crate::replica::{Change, ConnectionId, KnownUsers, Published, ReplyTo, Reque
 use crate::time::{Span, Time};
 pub use access::{deny, deny_unread, Login, Needs};
 pub use answers::{Answer, SnapshotEnd};
+pub use overdue::is_overdue;
 pub use read_lease::Permitted;
 pub use relayed::Heard;
 
@@ -66,6 +68,7 @@ pub struct RequestTable {
     collected: Vec<Read>,
     /// Reads that wait for the permission with this token.
     waiting: BTreeMap<u64, Vec<Read>>,
+    overdue: overdue::Overdue,
     /// No read that waits for a permission has its deadline before this.
     next_deadline: Time,
     /// Permitted scans that wait for a view.
@@ -160,6 +163,8 @@ struct Read {
     request: RequestId,
     want: Want,
     deadline: Time,
+    /// A key that is past its deadline is removed first (C-50).
+    minds_deadline: bool,
 }
 
 #[derive(Debug)]
@@ -200,6 +205,7 @@ impl RequestTable {
             keys: Arena::default(),
             collected: Vec::new(),
             waiting: BTreeMap::new(),
+            overdue: overdue::Overdue::default(),
             next_deadline: Time::NEVER,
             views: BTreeMap::new(),
             next_token: 0,
@@ -341,7 +347,8 @@ impl RequestTable {
             Wire::Scan(scan) => Want::Scan(Box::new(PendingScan::new(&scan, |key| self.keys.keep(key)))),
             _ => unreachable!("it was refused above"),
         };
-        let read = Read { connection: connection.id, request: header.request, want, deadline };
+        let minds_deadline = header.read_mode != ReadMode::Local;
+        let read = Read { minds_deadline, ..Read::new(connection.id, header.request, want, deadline) };
         self.lend_credit(connection.owed);
         let may_look = header.read_mode == ReadMode::Local || read.is_of_view();
         if may_look || sabotage!(ViewBeforePermission, false, read.is_scan()) {
@@ -379,6 +386,7 @@ impl RequestTable {
     /// Call it when all frames of a turn were taken: asks for one permission for the turn's reads.
     pub fn end_turn(&mut self, batch: &mut Vec<Request>) -> Option<ExplainedRead> {
         self.pages.end_turn();
+        self.remove_overdue(batch);
         let deadline = self.collected.iter().map(|read| read.deadline).max()?;
         let token = self.token();
         let collected = std::mem::replace(&mut self.collected, self.spare.pop().unwrap_or_default());
@@ -470,6 +478,10 @@ impl Owed {
 }
 
 impl Read {
+    fn new(connection: ConnectionId, request: RequestId, want: Want, deadline: Time) -> Read {
+        Read { connection, request, want, deadline, minds_deadline: false }
+    }
+
     fn is_scan(&self) -> bool {
         matches!(self.want, Want::Scan(_))
     }

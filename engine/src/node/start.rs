@@ -8,7 +8,7 @@ use std::sync::Arc;
 use log::info;
 use protocol::configuration::Configuration;
 use protocol::format::Format;
-use protocol::Incarnation;
+use protocol::{Incarnation, Position};
 
 use crate::disk::Disk;
 use crate::exit;
@@ -62,14 +62,17 @@ pub fn open(log: &Disk, snapshots: &Disk, dir: &Path, mut options: wal::Options)
     let is_restored = directory.meta().is_restored();
     let loaded = load(&directory, &mut snapshots, dir)?;
     let beginning = loaded.as_ref().filter(|_| is_restored).map(|(_, restored)| restored.format.clone());
+    let applied = loaded.as_ref().map(|(_, restored)| restored.position);
     let file = loaded.as_ref().map(|(summary, _)| SnapshotFile { position: summary.position, bytes: summary.bytes });
-    options.snapshot = file.map(|file| file.position);
+    // A file with a provisional position is offered to nobody.
+    let file = file.filter(|file| Some(file.position) == applied);
+    options.snapshot = applied;
     let configuration = loaded.as_ref().and_then(|(_, restored)| restored.configuration.clone());
     let store = loaded.map_or_else(Store::new, |(_, restored)| Store::restore(restored));
     let (wal, found) = Wal::open_in(directory, options).map_err(|error| of_log(error, log, dir))?;
     let starts = Starts::open(log, dir);
     let (incarnation, is_torn) = (found.meta.incarnation, found.is_torn);
-    let recovered = for_replica(found, file, configuration);
+    let recovered = for_replica(found, applied, file, configuration);
     Ok(Storage { wal, snapshots, store, recovered, incarnation, starts, beginning, is_torn })
 }
 
@@ -100,13 +103,14 @@ fn load(
 /// `configuration`: that of the snapshot, if the members had changed.
 fn for_replica(
     found: wal::Recovered,
+    applied: Option<Position>,
     snapshot: Option<SnapshotFile>,
     configuration: Option<Arc<Configuration>>,
 ) -> replica::Recovered {
     let of_format = || Arc::new(found.meta.format.as_ref().map(Configuration::of).unwrap_or_default());
     let log = raft::Recovered {
         hard_state: found.meta.hard_state,
-        applied: snapshot.map_or(found.base, |file| file.position),
+        applied: applied.unwrap_or(found.base),
         base: found.base,
         runs: found.runs.into_iter().map(|(term, first)| raft::TermRun { term, first }).collect(),
         last: found.last,

@@ -115,7 +115,10 @@ impl Replica {
     }
 
     fn execute(&mut self, entry: &Entry, command: Option<&Command<'_>>) -> Result<Option<Reply>, String> {
-        let log_time = sabotage!(ExpiryByWallClock, entry.header.log_time, self.wall_clock);
+        let log_time = sabotage!(ExpiryByWallClock, entry.header.log_time, self.clock.wall(Time(0)));
+        if let Some(Command::RemoveEnded) = command {
+            self.clock.note_applied(&entry.header);
+        }
         let reply = execute(&mut self.store, EntryHeader { log_time, ..entry.header }, command, &entry.body)?;
         sabotage!(WriteCountedTwice: {
             if let Some(command) = command {

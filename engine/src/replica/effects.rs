@@ -30,7 +30,7 @@ pub struct Settings {
     /// of its backup (C-42). Counts only until the node has a Format.
     pub initial_members: Vec<Member>,
     /// The non-zero identity that a new cluster gets if this node is the one that forms it: random, or on a restored node the
-    /// one that its snapshot names.
+    /// provisional one that its snapshot names.
     pub cluster_if_formed: ClusterId,
     /// The node never forms a cluster: it waits until one admits it (C-32).
     pub joins: bool,
@@ -74,7 +74,7 @@ pub struct Recovered {
     /// The log and the hard state. Without a Format the log is empty, and only looked at if there is a snapshot.
     pub log: raft::Recovered,
     /// The snapshot that the state machine was restored from; it ends at the log's [`applied`](raft::Recovered::applied).
-    /// Without a Format: the beginning of a restored cluster, in which the log goes on behind it.
+    /// Without a Format: the beginning of a restored cluster, at its provisional position. None once that cluster has drawn its id.
     pub snapshot: Option<SnapshotFile>,
     /// The entries of the log that change users.
     pub user_changes: Vec<protocol::Entry>,

@@ -2,7 +2,7 @@
 //! somebody waits for it (C-51).
 
 use protocol::command::Command;
-use protocol::{EntryId, EntryKind, LogTime};
+use protocol::{EntryId, EntryKind, LogTime, Sequence};
 
 use super::level::Raised;
 use super::{Phase, Replica};
@@ -47,7 +47,7 @@ impl Replica {
         let (least, most) = limits::LOG_TIME_SILENCE_MS.into_inner();
         let silence = sabotage!(IdleTimeNotLogged, (end.0.saturating_sub(last) / 10).clamp(least, most), most);
         let due = Some(LogTime(last.saturating_add(silence))).filter(|time| *time < end).unwrap_or(removal);
-        if log_time < due {
+        if log_time < due && !self.clock.is_due(now, raft.term(), log_time) {
             self.ending.next = now + Span::millis(due.0 - log_time.0);
             return false;
         }
@@ -73,7 +73,11 @@ impl Replica {
         let mut body = Vec::with_capacity(command.encoded_len());
         command.encode(&mut body);
         let Phase::Member(raft) = &mut self.phase else { return false };
-        let Ok(id) = raft.propose(now, Proposal::own(EntryKind::Command, body)) else { return false };
+        let Some(log_time) = raft.log_time(now) else { return false };
+        let unix_ms = self.clock.unix_ms(now, raft.term(), log_time);
+        let proposal = Proposal { sequence: Sequence(unix_ms), ..Proposal::own(EntryKind::Command, body) };
+        let Ok(id) = raft.propose(now, proposal) else { return false };
+        self.clock.note_appended(id.term, log_time, unix_ms);
         self.ending.last = [Some(id), self.ending.last[0]];
         true
     }

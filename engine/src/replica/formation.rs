@@ -20,6 +20,7 @@ use protocol::{ClusterId, Incarnation, NodeId, Term};
 use super::effects::Settings;
 use super::lives::Lives;
 use super::refusal::Refusal;
+use crate::kv::provisional;
 use crate::limits::{ADDRESS_BYTES_MAX, FORMAT_RESEND_MS, MEMBERS_MAX, WAITING_KEPT_MS};
 use crate::time::{Span, Time};
 use rivals::Rivals;
@@ -323,9 +324,7 @@ impl Formation {
             }
             ClusterId(0) => self.compare_lists(hello),
             // A restored node knows which cluster it is to belong to.
-            theirs if mark(&self.initial_members) != NEW && theirs != self.cluster_if_formed => {
-                Err(Refusal::NotRestored { node, theirs, own })
-            }
+            theirs if self.is_restored_for_other_than(theirs) => Err(Refusal::NotRestored { node, theirs, own }),
             _ => Ok(()),
         }
     }
@@ -511,6 +510,7 @@ impl Formation {
         if !sabotage!(SecondFormatTaken, unformatted, true) {
             return Err("this node has one");
         }
+        let is_restored_for_other = self.is_restored_for_other_than(format.cluster);
         let link = self.links.get_mut(&envelope.from).ok_or("its sender is not connected")?;
         if link.hello.incarnation != envelope.incarnation {
             return Err("it was sent by another life of its sender");
@@ -518,13 +518,11 @@ impl Formation {
         if format.cluster == ClusterId(0) || envelope.cluster != format.cluster {
             return Err("it is not its sender's own");
         }
-        if format.cluster != self.cluster_if_formed {
-            if mark(&self.initial_members) != NEW {
-                return Err("this node was restored for another cluster");
-            }
-            if self.lives.own.former != NEW {
-                return Err("this node's damaged data is another cluster's");
-            }
+        if is_restored_for_other {
+            return Err("this node was restored for another cluster");
+        }
+        if format.cluster != self.cluster_if_formed && self.lives.own.former != NEW {
+            return Err("this node's damaged data is another cluster's");
         }
         // Who was admitted later is not named: a member that knows of that gives the Format only then (C-32).
         let is_admitted = link.hello.feature_level >= MEMBERS_LEVEL && link.hello.cluster == format.cluster;
@@ -540,8 +538,8 @@ impl Formation {
         Ok(format.clone())
     }
 
-    /// Creates the cluster's Format if it is this node's turn and all have met.
-    pub(super) fn create(&mut self) -> Option<Format> {
+    /// Creates the cluster's Format if it is this node's turn and all have met. `drawn`: the id for a restored cluster (C-42).
+    pub(super) fn create(&mut self, drawn: Option<ClusterId>) -> Option<Format> {
         if self.joins || !matches!(self.stage, Formed::Unformatted) || !self.is_lowest() || !self.all_met_unformatted()
         {
             return None;
@@ -553,7 +551,9 @@ impl Formation {
             let incarnation = self.links.get(&member.id).map_or(self.incarnation, |link| link.hello.incarnation);
             Member { incarnation, ..member.clone() }
         });
-        let format = Format { cluster: self.cluster_if_formed, members: members.collect() };
+        let takes_drawn = self.links.values().all(|link| link.hello.feature_level >= provisional::DRAWN_ID_LEVEL);
+        let cluster = drawn.filter(|_| takes_drawn).unwrap_or(self.cluster_if_formed);
+        let format = Format { cluster, members: members.collect() };
         assert!(names(&format, self.id, self.incarnation), "the flags name this node");
         self.decide(Formed::Storing(format.clone()));
         Some(format)
@@ -713,6 +713,10 @@ impl Formation {
             false if theirs != ours => Err(Refusal::OtherBackup { node, theirs, own: self.id, ours }),
             false => Err(Refusal::OtherMembers { node, own: self.id }),
         }
+    }
+
+    fn is_restored_for_other_than(&self, cluster: ClusterId) -> bool {
+        mark(&self.initial_members) != NEW && !provisional::becomes(self.cluster_if_formed, cluster)
     }
 
     fn lowest(&self) -> NodeId {

@@ -23,6 +23,7 @@ mod apply;
 mod ballots;
 #[cfg(debug_assertions)]
 mod broken;
+mod clock;
 mod digests;
 mod effects;
 mod ending;
@@ -54,10 +55,11 @@ use std::sync::Arc;
 use protocol::configuration::Configuration;
 use protocol::format::{Format, Hello};
 use protocol::message::{Envelope, Message};
-use protocol::{ClusterId, Entry, Incarnation, LogTime, NodeId};
+use protocol::{ClusterId, Entry, Incarnation, LogTime, NodeId, Position};
 
 pub use access::KnownUsers;
 pub use apply::replay;
+pub use clock::as_of;
 pub use digests::PublishedDigests;
 pub use effects::{
     Change, Completion, ConnectionId, Effects, FetchSnapshot, Input, Mark, MemberChange, NotChanged, NotLed, NotTaken,
@@ -70,11 +72,12 @@ pub use published::{Published, Standing, StateSize};
 pub use read_lease::{ReadLease, ReadsBy};
 pub use refusal::Refusal;
 
-use crate::kv::Store;
+use crate::kv::{provisional, Store};
 use crate::limits;
 use crate::raft::{self, Raft};
 use crate::time::Time;
 use ballots::Ballots;
+use clock::Clock;
 use ending::Ending;
 use formation::{Formation, Sender};
 pub use groups::Hold;
@@ -134,7 +137,7 @@ pub struct Replica {
     digest_interval: u64,
     /// As of the last [`Replica::effects`].
     leader: Option<NodeId>,
-    wall_clock: LogTime,
+    clock: Clock,
     published: Arc<Published>,
     /// Names or notes have changed since they were published.
     names_changed: bool,
@@ -195,7 +198,7 @@ impl Replica {
             is_level_held: false,
             digest_interval: limits::DIGEST_INTERVAL,
             leader: None,
-            wall_clock: LogTime(0),
+            clock: Clock::default(),
             published: Arc::new(Published::new(now)),
             names_changed: true,
             outbox: Effects::default(),
@@ -262,9 +265,9 @@ impl Replica {
         self.formation.is_settled() && configuration.is_voter(id) && configuration.names(id, incarnation)
     }
 
-    /// The wall clock, once per batch. Only a cluster's first entry takes it (C-25).
-    pub fn set_wall_clock(&mut self, wall_clock: LogTime) {
-        self.wall_clock = wall_clock;
+    /// The wall clock, once per batch. Log time takes it only for a cluster's first entry (C-25).
+    pub fn set_wall_clock(&mut self, now: Time, wall_clock: LogTime) {
+        self.clock.set(now, wall_clock);
         if let Phase::Member(raft) = &mut self.phase {
             raft.set_wall_clock(wall_clock);
         }
@@ -303,6 +306,7 @@ impl Replica {
             Input::SnapshotDamaged { last, why } => self.snapshot_damaged(last, &why),
             Input::Room(room) => self.set_disk_room(room),
             Input::SnapshotServed { to, last } => {
+                self.clock.is_wanted = true;
                 if let Phase::Member(raft) = &mut self.phase {
                     raft.snapshot_served(now, to, last);
                 }
@@ -448,6 +452,7 @@ impl Replica {
             return self.refused(now, hello, refusal.to_string());
         }
         self.formation.connected(now, hello);
+        self.clock.is_wanted = true;
         self.names_changed = true;
         if let (Phase::Member(raft), true) = (&mut self.phase, self.formation.has_member(node)) {
             raft.step(now, raft::Input::Connected(node));
@@ -486,7 +491,12 @@ impl Replica {
     }
 
     fn try_to_form(&mut self, now: Time, effects: &mut Effects) {
-        if let Some(format) = self.formation.create() {
+        let Settings { cluster_if_formed, seed, .. } = self.settings;
+        let draw = |file: &SnapshotFile| {
+            provisional::draw(cluster_if_formed, file.position.log_time, self.clock.wall(now), seed)
+        };
+        let drawn = self.beginning.as_ref().map(|(_, file)| draw(file));
+        if let Some(format) = self.formation.create(drawn) {
             self.store_format(now, format);
             std::mem::swap(&mut effects.append, &mut self.outbox.append);
             effects.members = self.outbox.members.take();
@@ -504,6 +514,7 @@ impl Replica {
         }
         self.outbox.members = Some(self.formation.members().to_vec());
         self.outbox.append = Some(raft::Append {
+            base: self.beginning.as_ref().map(|(_, file)| self.first_position(file, &format)),
             format: Some(format),
             waiting: self.formation.announcement(now),
             ..raft::Append::empty(FORMAT_SEQUENCE)
@@ -517,7 +528,13 @@ impl Replica {
         let (log, newest) = match self.beginning.take() {
             Some((log, file)) => {
                 let configuration = Arc::new(Configuration::of(&format));
-                (raft::Recovered { configuration, ..log }, Some(file))
+                let base = self.first_position(&file, &format);
+                if base.id.index > self.store.applied() {
+                    self.store.publish(base.id.index);
+                }
+                // A file with a provisional position is offered to nobody.
+                let newest = Some(file).filter(|file| file.position == base);
+                (raft::Recovered { configuration, applied: base, base, last: base, ..log }, newest)
             }
             None => (raft::Recovered::empty(&format), None),
         };
@@ -531,11 +548,16 @@ impl Replica {
         }
     }
 
+    /// Where the log of a restored cluster begins (C-42).
+    fn first_position(&self, restored: &SnapshotFile, format: &Format) -> Position {
+        provisional::position((self.settings.cluster_if_formed, restored.position), format.cluster)
+    }
+
     fn join(&mut self, now: Time, format: &Format, log: raft::Recovered, newest: Option<SnapshotFile>) {
         assert_eq!(log.applied.id.index, self.store.applied(), "the state machine is where the snapshot ends");
         let applied = log.applied;
         let mut raft = Raft::new(now, self.settings.raft(format), log);
-        raft.set_wall_clock(self.wall_clock);
+        raft.set_wall_clock(self.clock.wall(now));
         if let Some(file) = newest {
             raft.snapshot_taken(applied, file.bytes);
         }
@@ -574,6 +596,7 @@ impl Replica {
             };
             self.published.set_numbers(now, &numbers);
             self.published.set_log_time(now, raft.log_time(now), self.snapshots.log_time());
+            self.published.set_clock_offset(self.clock.applied);
             self.publish_digest(raft);
         } else {
             self.published.set_paused(self.relay.is_full());

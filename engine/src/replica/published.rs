@@ -1,6 +1,6 @@
 //! What any thread may read of a replica: numbers in atomics, names behind a lock that is held only to take hold of them.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
 
 use protocol::configuration::Configuration;
@@ -37,6 +37,8 @@ pub struct Published {
     log_time: AtomicU64,
     log_time_at: AtomicU64,
     applied_log_time: AtomicU64,
+    /// [`NO_OFFSET`] until an entry has told it.
+    clock_offset: AtomicI64,
     applied: AtomicU64,
     durable: AtomicU64,
     cluster: AtomicU64,
@@ -120,6 +122,7 @@ pub enum Standing {
 
 /// Stands for "no leader" in the atomic; node ids have 32 bits.
 const NOBODY: u64 = u64::MAX;
+const NO_OFFSET: i64 = i64::MIN;
 
 /// How large the state machine is, and how far its newest snapshot is behind it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -148,6 +151,7 @@ impl Published {
             log_time: AtomicU64::new(0),
             log_time_at: AtomicU64::new(now.0),
             applied_log_time: AtomicU64::new(0),
+            clock_offset: AtomicI64::new(NO_OFFSET),
             applied: AtomicU64::new(0),
             durable: AtomicU64::new(0),
             cluster: AtomicU64::new(0),
@@ -239,6 +243,15 @@ impl Published {
             self.log_time.store(leader.unwrap_or(applied).0, Ordering::Relaxed);
             self.log_time_at.store(now.0, Ordering::Relaxed);
         }
+    }
+
+    /// Unix time minus log time, in milliseconds, as the log has it (C-72).
+    pub fn clock_offset(&self) -> Option<i64> {
+        Some(self.clock_offset.load(Ordering::Relaxed)).filter(|offset| *offset != NO_OFFSET)
+    }
+
+    pub(super) fn set_clock_offset(&self, offset: Option<i64>) {
+        self.clock_offset.store(offset.unwrap_or(NO_OFFSET), Ordering::Relaxed);
     }
 
     /// Its cluster; 0 = not formed yet.

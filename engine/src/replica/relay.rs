@@ -11,10 +11,11 @@ use bytes::Bytes;
 use protocol::command::Command;
 use protocol::forward::{Verdict, Write, FORWARD_LEVEL};
 use protocol::message::{Envelope, Message};
+use protocol::program::DATED_LEVEL;
 use protocol::reply::Reason;
 use protocol::{Entry, NodeId, RequestId, Term};
 
-use super::{Completion, ConnectionId, Effects, Replica, ReplyTo, Request, WriteResult};
+use super::{as_of, Completion, ConnectionId, Effects, Replica, ReplyTo, Request, WriteResult};
 use crate::kv::Executed;
 use crate::limits::redis::WRITE_MS;
 use crate::time::{Span, Time};
@@ -65,10 +66,13 @@ impl Replica {
         let route = self.route();
         let (true, Some(Route { leader, term })) = (self.relay.queue.tend(now, route), route) else { return };
         while let Some((number, slot)) = self.relay.queue.send() {
-            let (write, body_checksum) = (slot.write.clone(), slot.body_checksum);
+            let (mut write, body_checksum) = (slot.write.clone(), slot.body_checksum);
             if leader == self.settings.id {
                 self.propose_relayed(now, leader, number, write, body_checksum);
             } else if self.formation.knows_level(leader, FORWARD_LEVEL) {
+                if Command::is_dated(&write.body) && !self.formation.knows_level(leader, DATED_LEVEL) {
+                    write.body = as_of(&write.body, self.clock.wall(now).0);
+                }
                 let envelope = self.formation.envelope(leader, Message::Forward { number, write });
                 self.outbox.messages.push(Envelope { term, ..envelope });
             } else {
@@ -81,7 +85,13 @@ impl Replica {
     pub(super) fn forwarded(&mut self, now: Time, from: NodeId, term: Term, number: u64, write: Write) {
         let reason = match Command::decode(&write.body) {
             _ if self.route() != Some(Route { leader: self.settings.id, term }) => Reason::NotLeader,
-            Ok(Command::Program(_) | Command::OpenSession | Command::CloseSession) => {
+            Ok(
+                Command::Program(_)
+                | Command::DatedProgram(_)
+                | Command::Transaction(_)
+                | Command::OpenSession
+                | Command::CloseSession,
+            ) => {
                 let body_checksum = Entry::checksum(&write.body);
                 return self.propose_relayed(now, from, number, write, body_checksum);
             }

@@ -196,6 +196,9 @@ impl Replica {
 
     /// Puts the write into the log, or answers it; gives it back if raft has no room.
     pub(super) fn propose(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
+        if Command::is_dated(&write.proposal.body) {
+            return self.propose_dated(now, write);
+        }
         if let Some(result) = self.screen(&write.proposal) {
             let reply_to = write.reply_to;
             self.outbox.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));

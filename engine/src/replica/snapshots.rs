@@ -70,9 +70,9 @@ impl Snapshots {
         self.applied.log_time
     }
 
-    /// As found at boot: `applied` is where `newest` ends, if there is one.
+    /// As found at boot: `applied` is where `newest` ends, if there is one. A restored state has none, and gets one at once.
     pub(super) fn new(applied: Position, newest: Option<SnapshotFile>) -> Self {
-        Self { applied, newest, ..Self::default() }
+        Self { applied, newest, is_owed: newest.is_none() && applied.id.index > Index(0), ..Self::default() }
     }
 
     /// For everybody to see, beside the state's bytes.

@@ -7,7 +7,7 @@ mod inline;
 mod parser;
 mod writer;
 
-pub use parser::{take_get, Arguments, Bounds, Malformed, Parsed, Parser};
+pub use parser::{take_get, Arguments, Bounds, Malformed, Parsed, Parser, Skipper};
 pub use writer::{Version, Writer};
 
 /// Hash slots of Redis Cluster.

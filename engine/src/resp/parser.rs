@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::inline;
-use crate::limits::redis::SHORT_COMMAND_BYTES_MAX;
+use crate::limits::redis::{SHORT_COMMAND_BYTES_MAX, SKIPPED_ARGUMENT_BYTES_MAX};
 
 /// Digits of a length; more than any bound needs.
 const DIGITS_MAX: usize = 9;
@@ -124,6 +124,42 @@ impl Parser {
         scratch.clear();
         let left = inline::split(&bytes[..end], scratch).ok_or(Malformed::Quotes)?;
         Ok(Parsed::Command(Arguments { rest: scratch, left }, end + 1))
+    }
+}
+
+/// Passes over one command in array form without keeping any of it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Skipper {
+    /// Arguments that have not begun; none before the first line.
+    arguments: Option<usize>,
+    /// Bytes that are left of the current argument, with its line end.
+    bytes: usize,
+}
+
+impl Skipper {
+    /// How many of `bytes` belong to the command. A part of a length's line is left for the next call.
+    pub fn skip(&mut self, bytes: &[u8]) -> Result<usize, Malformed> {
+        let mut at = 0;
+        loop {
+            let passed = self.bytes.min(bytes.len() - at);
+            (at, self.bytes) = (at + passed, self.bytes - passed);
+            if at == bytes.len() || self.is_done() {
+                return Ok(at);
+            }
+            if bytes[at] != if self.arguments.is_some() { b'$' } else { b'*' } {
+                return Err(Malformed::Marker(bytes[at]));
+            }
+            let max = SKIPPED_ARGUMENT_BYTES_MAX;
+            let Some((number, line)) = length(&bytes[at..], max, Malformed::Length(max))? else { return Ok(at) };
+            at += line;
+            (self.arguments, self.bytes) =
+                self.arguments.map_or((Some(number), 0), |left| (Some(left - 1), number + 2));
+        }
+    }
+
+    /// Whether the whole command has passed.
+    pub fn is_done(&self) -> bool {
+        (self.arguments, self.bytes) == (Some(0), 0)
     }
 }
 

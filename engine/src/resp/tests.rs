@@ -54,3 +54,16 @@ fn the_look_ahead_finds_whole_gets_and_stops_at_anything_else() {
     let mut bytes = &pipeline[..];
     assert_eq!(std::iter::from_fn(|| super::take_get(&mut bytes)).collect::<Vec<_>>(), [b"0123456789"; 2]);
 }
+
+#[test]
+fn a_command_is_skipped_in_pieces_of_any_size() {
+    let stream = b"*3\r\n$3\r\nSET\r\n$12\r\n*1\r\n$2\r\nab\r\n\r\n$0\r\n\r\nPING\r\n";
+    for piece in 1..stream.len() {
+        let (mut skipper, mut taken, mut arrived) = (Skipper::default(), 0, 0);
+        while !skipper.is_done() {
+            arrived = stream.len().min(arrived + piece);
+            taken += skipper.skip(&stream[taken..arrived]).expect("it is well-formed");
+        }
+        assert_eq!(&stream[taken..], b"PING\r\n");
+    }
+}

@@ -30,7 +30,7 @@ impl Newest {
         // Indexes have one length, so names are ordered as they are.
         for path in names.iter().filter(is_whole).rev().map(|name| dir.join(name)) {
             match Backup::open(disk, &path) {
-                Ok(backup) if backup.summary().cluster != cluster => {
+                Ok(backup) if backup.position_in(cluster).is_none() => {
                     let theirs = backup.summary().cluster;
                     return Err(SnapshotError::Foreign { path, cluster: theirs, expected: cluster });
                 }

@@ -32,7 +32,7 @@ use std::path::{Path, PathBuf};
 use protocol::{ClusterId, Index, Position};
 
 use crate::disk::Disk;
-use crate::kv::Restored;
+use crate::kv::{provisional, Restored};
 use crate::limits;
 
 use reading::Reading;
@@ -121,15 +121,23 @@ impl Snapshots {
 
     /// Reads the newest snapshot that can be read, all of it. Damaged ones are set aside, with a warning, and the one before
     /// is tried. One of another cluster than `cluster` is an error; `None` takes any, and the caller compares
-    /// [`Summary::cluster`] before it uses it.
+    /// [`Summary::cluster`] before it uses it. The summary is the file's; [`Restored::position`] is the one in the log of `cluster`.
     pub fn load_newest(&mut self, cluster: Option<ClusterId>) -> Result<Option<(Summary, Restored)>, SnapshotError> {
         while let Some(Kept { summary, path, .. }) = self.kept.last() {
             let summary = *summary;
-            if let Some(expected) = cluster.filter(|&cluster| cluster != summary.cluster) {
-                return Err(SnapshotError::Foreign { path: path.clone(), cluster: summary.cluster, expected });
+            let foreign = |expected| SnapshotError::Foreign { path: path.clone(), cluster: summary.cluster, expected };
+            if let Some(expected) = cluster.filter(|&cluster| !provisional::becomes(summary.cluster, cluster)) {
+                return Err(foreign(expected));
             }
             match Loading::begin(self, summary.position.id.index).and_then(Loading::run) {
-                Ok(restored) => return Ok(Some((summary, restored))),
+                Ok(restored) => {
+                    let cluster = cluster.unwrap_or(summary.cluster);
+                    let position = restore::position_in(cluster, &restored.format, restored.position);
+                    return Ok(Some((
+                        summary,
+                        Restored { position: position.ok_or_else(|| foreign(cluster))?, ..restored },
+                    )));
+                }
                 Err(error) if error.is_rot() => self.set_aside(summary.position.id.index, &error)?,
                 Err(error) => return Err(error),
             }

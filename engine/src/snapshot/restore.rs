@@ -1,7 +1,7 @@
 //! A snapshot of one cluster as the beginning of another (C-42): verified, then written anew for the new cluster.
 //!
-//! The new file differs from its source in the header alone: another cluster, other members, and a position that is
-//! [`limits::RESTORE_REVISIONS_SKIPPED`] further on. Keys, their revisions, users, sessions and log time are carried over.
+//! The new file differs from its source in the header alone: other members, and the [`provisional`] id and position of the new cluster.
+//! Keys, their revisions, users, sessions and log time are carried over.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use protocol::format::{Format, Member};
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, Position, Term};
 
 use crate::disk::Disk;
+use crate::kv::provisional;
 use crate::kv::snapshot::{fold, Damaged, Header, Piece, Reason};
 use crate::limits;
 
@@ -64,6 +65,11 @@ impl Backup {
     /// What the file says of itself.
     pub fn summary(&self) -> Summary {
         self.summary
+    }
+
+    /// Where the state stands in the log of `cluster`; none if it is another cluster's.
+    pub fn position_in(&self, cluster: ClusterId) -> Option<Position> {
+        position_in(cluster, &self.header.format, self.header.position)
     }
 
     /// The members at its position, if they have changed since the cluster was formed.
@@ -123,6 +129,12 @@ pub fn is_beginning(format: &Format) -> bool {
     let mark = format.members.first().map(|member| member.incarnation);
     format.members.iter().all(|member| Some(member.incarnation) == mark)
         && format.cluster == cluster_of(&format.members)
+}
+
+/// Where the state of a snapshot with this Format and position stands in the log of `cluster`; none if it is another cluster's.
+pub(super) fn position_in(cluster: ClusterId, format: &Format, position: Position) -> Option<Position> {
+    let is_own = format.cluster == cluster || is_beginning(format) && provisional::becomes(format.cluster, cluster);
+    is_own.then(|| provisional::position((format.cluster, position), cluster))
 }
 
 fn cluster_of(members: &[Member]) -> ClusterId {

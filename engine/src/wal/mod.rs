@@ -276,13 +276,15 @@ impl Wal {
         self.poison_on_error(pushed)
     }
 
-    /// Adds a restart of the log behind `base` to the group: a snapshot that ends there is durable (C-5).
+    /// Adds a restart of the log behind `base` to the group: a snapshot that ends there is durable (C-5). In the group with the Format it
+    /// is where the log of a restored cluster begins (C-42).
     pub fn push_base(&mut self, base: Position) -> Result<(), WalError> {
         self.refuse_if_poisoned()?;
-        if self.writer.is_none() {
-            return Err(WalError::impossible("a Base before the cluster's Format is durable"));
+        match (&self.writer, self.next_meta.as_ref().and_then(owner)) {
+            (Some(_), _) => self.group.add_base(base),
+            (None, Some(_)) => self.beginning = Some(base),
+            (None, None) => return Err(WalError::impossible("a Base before the cluster's Format")),
         }
-        self.group.add_base(base);
         Ok(())
     }
 

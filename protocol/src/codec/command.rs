@@ -48,13 +48,14 @@ const CLOSE_LEASE: u8 = 15;
 pub(crate) const OFFER_SESSION: u8 = 16;
 const CHANGE_USERS: u8 = 17;
 const PROGRAM: u8 = 20;
+const DATED_PROGRAM: u8 = 21;
 
 impl<'a> Command<'a> {
     /// Bytes that [`Command::encode`] appends.
     pub fn encoded_len(&self) -> usize {
         match self {
             Self::Batch(batch) => COMMAND_HEADER_BYTES + batch.encoded.len(),
-            Self::Program(program) => COMMAND_HEADER_BYTES + program.encoded.len(),
+            Self::Program(program) | Self::DatedProgram(program) => COMMAND_HEADER_BYTES + program.encoded.len(),
             Self::OpenSession | Self::OfferSession | Self::CloseSession | Self::KeepAlive | Self::RemoveEnded => {
                 COMMAND_HEADER_BYTES
             }
@@ -76,6 +77,10 @@ impl<'a> Command<'a> {
             }
             Self::Program(program) => {
                 put_head(out, PROGRAM, program.count as usize, 0);
+                out.put_slice(program.encoded);
+            }
+            Self::DatedProgram(program) => {
+                put_head(out, DATED_PROGRAM, program.count as usize, 0);
                 out.put_slice(program.encoded);
             }
             Self::OpenSession => put_head(out, OPEN_SESSION, 0, 0),
@@ -123,8 +128,15 @@ impl<'a> Command<'a> {
 
     /// Whether this encoded command is a program with stored values among its results.
     pub fn returns_values(encoded: &[u8]) -> bool {
-        let Ok(Command::Program(program)) = Command::decode(encoded) else { return false };
+        let Ok(Command::Program(program) | Command::DatedProgram(program)) = Command::decode(encoded) else {
+            return false;
+        };
         program.instructions().any(|one| one.op == Op::Get(Property::Value))
+    }
+
+    /// Whether this encoded command is [`Command::DatedProgram`].
+    pub fn is_dated(encoded: &[u8]) -> bool {
+        encoded.first() == Some(&DATED_PROGRAM)
     }
 
     /// Whether this encoded command is [`Command::OfferSession`].
@@ -147,7 +159,7 @@ impl<'a> Command<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
         let kind = fields.u8("command kind")?;
-        if !(PUT..=CHANGE_USERS).contains(&kind) && kind != PROGRAM {
+        if !(PUT..=CHANGE_USERS).contains(&kind) && !(PROGRAM..=DATED_PROGRAM).contains(&kind) {
             return Err(DecodeError::UnknownCommand(kind));
         }
         if (PUT..=INCREMENT).contains(&kind) {
@@ -163,6 +175,9 @@ impl<'a> Command<'a> {
         }
         if kind == PROGRAM {
             return Program::decode(count, fields).map(Self::Program);
+        }
+        if kind == DATED_PROGRAM {
+            return Program::decode(count, fields).map(Self::DatedProgram);
         }
         if kind == TRANSACTION {
             return Transaction::decode(count, fields).map(Self::Transaction);

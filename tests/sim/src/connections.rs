@@ -104,6 +104,7 @@ impl Connections {
             is_first
         };
         !self.batch.is_empty()
+            || self.table.has_unasked_reads()
             || self.redis.as_ref().is_some_and(RedisClient::wants_turn)
             || self.open.values().any(|open| open.owed.has_postponed())
             || self.unread.iter().any(|(connection, frame)| is_first(connection) && self.table.may_take(frame))

@@ -168,9 +168,9 @@ impl Model {
             },
             Command::Program(program) => {
                 let mut reported = None;
-                for instruction in program.instructions() {
+                for instruction in program.instructions().filter(|instruction| instruction.op.writes()) {
                     let Instruction { key, op: Op::Set(value, _), .. } = instruction else {
-                        unreachable!("Redis clients only set")
+                        unreachable!("Redis clients only set and get")
                     };
                     if let Some(first) = self.set_by_redis.insert(value.to_vec(), revision.0) {
                         violated(
@@ -181,7 +181,8 @@ impl Model {
                     }
                     reported.get_or_insert(self.operate(revision.0, now, &Command::Update { key, value }));
                 }
-                reported.expect("a program has an instruction")
+                let is_list = program.instructions().any(|instruction| !instruction.op.writes());
+                reported.filter(|_| !is_list).unwrap_or(Outcome::Decided { held: true })
             }
             Command::RemoveEnded => {
                 self.remove_ended(revision.0, now);

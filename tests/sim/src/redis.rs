@@ -37,8 +37,8 @@ pub struct RedisClient {
     asked: VecDeque<(&'static str, Option<String>)>,
     /// The commands of the last packet.
     commands: u64,
-    /// The key of the command before in this packet, if that was a SET: one of another key may share its revision.
-    last_set: Option<&'static str>,
+    /// The keys that this packet has set at the revision `floor`: a SET of another key may share that (C-75).
+    set_at_floor: Vec<&'static str>,
     /// No reply is from before this revision: that of any answer before the packet, or of the reply before.
     floor: u64,
     next_packet: Time,
@@ -60,7 +60,7 @@ impl RedisClient {
             asked: VecDeque::new(),
             commands: 0,
             floor: 0,
-            last_set: None,
+            set_at_floor: Vec::new(),
             next_packet: Time(0),
             predates_users: None,
         }
@@ -80,7 +80,7 @@ impl RedisClient {
             return;
         }
         (self.next_packet, self.floor) = (now + Span(self.random.around(PAUSE.0)), oracle.floor());
-        self.last_set = None;
+        self.set_at_floor.clear();
         self.predates_users.get_or_insert(oracle.model.permissions.are_initial());
         self.commands = self.random.between(1, COMMANDS_PER_PACKET_MAX);
         for _ in 0..self.commands {
@@ -127,8 +127,6 @@ impl RedisClient {
                 && self.predates_users == Some(true)
                 && oracle.model.permissions.are_restricted();
             let (key, value) = self.asked.pop_front().expect("each reply has its command");
-            let may_share =
-                std::mem::replace(&mut self.last_set, value.as_ref().map(|_| key)).is_some_and(|last| last != key);
             match value {
                 Some(value) if is_refused || is_denied => oracle.never_written(value.into_bytes()),
                 Some(_) if reply.starts_with("-ERR outcome unknown") => {
@@ -137,16 +135,29 @@ impl RedisClient {
                 Some(value) if reply == "+OK" => {
                     engine::mark!("simulation: Redis write answered");
                     let revision = revision_of(&value, node, oracle);
+                    let may_share = !self.set_at_floor.is_empty() && !self.set_at_floor.contains(&key);
                     oracle.answered(node, revision, self.floor, !may_share);
+                    if revision > self.floor {
+                        self.set_at_floor.clear();
+                    }
+                    self.set_at_floor.push(key);
                     self.floor = revision;
                 }
                 Some(value) => violated("answers make sense", node, format!("{reply} for SET {value}")),
                 None if is_refused => {}
                 None => {
                     let revision = if reply == "nil" { 0 } else { revision_of(&reply, node, oracle) };
-                    let least = oracle.model.at(key.as_bytes(), self.floor).map_or(0, |stored| stored.revision);
+                    // A later SET of this key may share the revision of the SET before this read.
+                    let is_shared = !self.set_at_floor.is_empty() && !self.set_at_floor.contains(&key);
+                    let least = oracle
+                        .model
+                        .at(key.as_bytes(), self.floor - u64::from(is_shared))
+                        .map_or(0, |stored| stored.revision);
                     oracle.answered(node, revision, least, false);
-                    self.floor = self.floor.max(revision);
+                    if revision > self.floor {
+                        self.floor = revision;
+                        self.set_at_floor.clear();
+                    }
                 }
             }
         }

@@ -48,7 +48,7 @@ const MARKS: &[&str] = &[
     "raft: transfer given up",
     "replica: writes held back for a snapshot",
     "simulation: Redis write answered",
-    "redis: a SET joined a series",
+    "redis: a command joined a series",
     "simulation: Redis write unknown",
     "simulation: an old disk is refused",
     "simulation: damage refused",

@@ -400,7 +400,7 @@ impl World {
             return;
         }
         process.next_run = Time::NEVER;
-        process.replica.set_wall_clock(wall_clock);
+        process.replica.set_wall_clock(local, wall_clock);
         let inbox = std::mem::take(&mut process.inbox);
         for arrived in inbox {
             self.take_arrived(id, local, arrived);

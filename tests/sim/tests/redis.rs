@@ -14,6 +14,7 @@ fn c65_a_read_sees_the_writes_before_it_and_none_behind() {
         "SET x 1; GET x; DEL x; GET x; INCR x; PING; INCR x; NO; GET x",
         "+OK; 1; :1; nil; :1; +PONG; :2; -ERR...; 2",
     );
+    rig.check("SET y 1; GET y", "+OK; 1");
     let counted: Vec<_> = (1..=100).map(|n| format!(":{n}")).collect();
     rig.check(&["INCR more-than-credits"; 100].join("; "), &counted.join("; "));
     rig.check(
@@ -231,8 +232,12 @@ fn c74_refusals_have_the_words_that_clients_look_for() {
     rig.check("HELLO 3; GET k; CONFIG GET appendonly", "{server redis...proto :3...}; _; {appendonly yes}");
     assert!(rig
         .send(0, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048577\r\n")
-        .starts_with(b"-ERR Protocol error: invalid bulk length"));
-    assert!(rig.is_closed);
+        .starts_with(b"-ERR an argument is longer than 1048576 bytes"));
+    assert!(rig.send(0, &[b'v'; 1_048_577]).is_empty());
+    assert_eq!(rig.send(0, b"\r\nPING\r\n"), b"+PONG\r\n", "the connection stays");
+    assert!(
+        rig.send(0, b"*1\r\n$536870913\r\n").starts_with(b"-ERR Protocol error: invalid bulk length") && rig.is_closed
+    );
     assert!(rig.send(1, b"POST / HTTP/1.1\r\n\r\nSET k v\r\n").is_empty() && rig.is_closed);
 }
 
@@ -280,6 +285,7 @@ fn every_command_is_documented() {
 fn sabotage_of_each_rule_is_noticed() {
     use engine::sabotage::{must_fail, Bug};
     must_fail(c65_a_read_sees_the_writes_before_it_and_none_behind, Bug::ReadOvertakesWrite);
+    must_fail(c50_a_read_waits_for_one_entry_that_removes_its_overdue_keys, Bug::OverdueKeyRead);
     must_fail(c65_each_packet_needs_its_own_permission, Bug::PermitOutlivesPacket);
     must_fail(c66_watch_compares_revisions, Bug::ProgramTestHolds);
     must_fail(c67_each_write_gets_its_own_error_and_the_connection_stays, Bug::UnknownIsLoading);
@@ -298,11 +304,15 @@ fn c75_pipelined_sets_of_different_keys_share_an_entry() {
     for (commands, entries) in [
         ("SET a 1; SETEX b 9 2; PSETEX c 5 3; set d 4 EX 7; MGET a b c d; PTTL a; PTTL b; PTTL c; PTTL d", 1),
         ("SET a 1; SET b 1; SET a 2; SET b 2; MGET a b", 2),
-        ("SET a 1; SET x 1; GET b; SET b 1; SET y 1; SELECT 1; SET c 1; SET d 1; MGET a c d", 3),
+        ("SET a 1; SET x 1; GET b; SET b 1; SET y 1; SELECT 1; SET c 1; SET d 1; MGET a c d", 2),
+        ("SET a 1; GET a; SET b 2; TTL b; EXISTS a c; INCR c; GET c; DEL d; GET a", 1),
+        ("SET a 1; GET a; SET a 2; GET a; SET a 3; GET a", 3),
+        ("INCR a; GET a; INCR b; GET b; SET c 1 NX; GET c", 2),
+        ("SET a 1; GET a; KV.CAS a 1 x; KV.REV a; APPEND a y; GET a", 3),
         ("SET a 1; SET b 1 XX; DBSIZE", 2),
         ("SET a 1; SET b 1 GET; DBSIZE", 2),
         ("SET a 1; SET b 1 KEEPTTL; DBSIZE", 2),
-        ("SET a 1; SET b 1 EXAT 1; DBSIZE", 2),
+        ("SET a 1; SET b 1 EXAT 1; DBSIZE", 1),
         ("SET a 1; SET b 1; SET c; SET d 1; SET e 1; SET f 1 EX 0; SET g 1; DBSIZE", 3),
         ("SET a 1; SET a 2; SET b 1; DBSIZE", 3),
         ("SET a 1; MULTI; SET b 1; SET c 1; DISCARD; DBSIZE", 1),
@@ -331,6 +341,30 @@ fn c75_a_series_takes_whole_commands_and_each_gets_its_verdict() {
     rig.verdict = Some(Verdict::Unknown(Reason::LeaderChanged));
     let replies = replies(rig.send(0, &packet));
     assert!(replies.len() == 3 && replies.iter().all(|reply| reply.starts_with("-ERR outcome unknown")), "{replies:?}");
+}
+
+#[test]
+fn c75_reads_of_a_series_are_never_unknown_and_large_values_stay_out() {
+    let mut rig = Rig::new();
+    rig.check(
+        &format!("SET a {0}; SET b {0}; GET a; GET b; SET c 1", "v".repeat(600_000)),
+        "+OK; +OK; v...; v...; +OK",
+    );
+    rig.check("SET c 1; GET a; GET b; SET d 1", "+OK; v...; v...; +OK");
+    rig.verdict = Some(Verdict::Unknown(Reason::LeaderChanged));
+    rig.check("SET c 1; GET c; SET d 1", "-ERR outcome unknown...; -ERR unavailable...; -ERR outcome unknown...");
+}
+
+#[test]
+fn c50_a_read_waits_for_one_entry_that_removes_its_overdue_keys() {
+    let mut rig = Rig::new();
+    rig.check("SET a 1 PX 5; SET b 1 PX 5; SET c 1 PX 5; SET d 1 PX 5; SET later 1 PX 6", "+OK...");
+    rig.log_time = LogTime(5);
+    rig.check("GET later; MGET a later b; EXISTS a b", "1; [nil 1 nil]; :0");
+    assert_eq!(rig.store.applied(), Index(2), "other reads cost no entry");
+    rig.check("WATCH c; MULTI; INCR n; EXEC", "+OK; +OK; +QUEUED; [:1]");
+    rig.verdict = Some(Verdict::NotExecuted(Reason::NoSpace));
+    rig.check("GET d", "1");
 }
 
 #[test]

@@ -178,6 +178,7 @@ impl Rig {
 }
 
 fn apply(store: &mut Store, Write { user, session, sequence, body }: Write, log_time: LogTime) -> Verdict {
+    let body = if Command::is_dated(&body) { engine::replica::as_of(&body, WALL_CLOCK_MS) } else { body };
     let (revision, command) = (store.applied().next(), Command::decode(&body).expect("a command"));
     let Reply::Executed(executed) = store.execute(revision, Origin { session, sequence, user, log_time }, &command)
     else {

@@ -36,6 +36,8 @@ pub const FORWARD_RETRY_MS: u64 = 20;
 
 /// Bytes of one command: the largest read buffer.
 pub const COMMAND_BYTES_MAX: usize = POOL_CLASS_BYTES[POOL_CLASS_BYTES.len() - 1];
+/// The longest argument that is skipped after its refusal, in bytes: Redis' own limit. A longer one closes the connection.
+pub const SKIPPED_ARGUMENT_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// Bytes of an inline command, and of any command before a required login: the smallest read buffer.
 pub const SHORT_COMMAND_BYTES_MAX: usize = POOL_CLASS_BYTES[0];
 /// Unsent replies of one connection at which its further commands wait, in bytes. Many clients send a whole pipeline before they read.
@@ -44,10 +46,12 @@ pub const OUT_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub const REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A write that returns values waits while its connection has so many writes under way: each may bring a megabyte.
 pub const VALUE_WRITES_MAX: usize = 8;
-/// Pipelined SETs that share one entry, and one credit.
+/// Pipelined commands that share one entry, and one credit.
 pub const SERIES_COMMANDS_MAX: usize = 32;
 /// Their bytes: an entry of this size still lies in an arena's block.
 pub const SERIES_BYTES_MAX: usize = super::COPIED_COMMAND_BYTES_MAX - 64;
+/// Bytes that the values which a series reads are expected to have: far below the bound of a program, since they may grow meanwhile.
+pub const SERIES_READ_BYTES_MAX: usize = PROGRAM_READ_BYTES_MAX / 4;
 /// A series waits for all of its connection's writes if they are so many: each of its commands may bring a line of error.
 pub const SERIES_UNDER_WAY_MAX: usize = 512;
 /// Writes under way that an idle connection keeps memory for.
@@ -70,3 +74,5 @@ pub const CURSOR_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub const SCRIPTS_MAX: usize = 1024;
 /// Longest text that may be a known script, in bytes.
 pub const SCRIPT_BYTES_MAX: usize = 8 * 1024;
+/// Unknown scripts that a process names in its log.
+pub const UNKNOWN_SCRIPTS_LOGGED_MAX: usize = 64;

@@ -12,7 +12,8 @@ use super::table::{self, Compile, Run};
 use super::{Awaited, Client, Permit, Scratch, Shared, Step, Turn};
 use crate::kv;
 use crate::limits::{self, redis};
-use crate::resp::{Arguments, Bounds, Malformed, Writer};
+use crate::node::requests::is_overdue;
+use crate::resp::{Arguments, Bounds, Malformed, Parser, Skipper, Writer};
 
 /// A session and a sequence in it; zeroes for an ordinary write.
 pub(super) type Numbered = (SessionId, Sequence);
@@ -42,6 +43,14 @@ impl Call<'_, '_> {
                 self.fail(&halt);
             }
         }
+        self.count_taken(before);
+        None
+    }
+
+    /// The commands are taken; their replies begin at `before`.
+    #[inline]
+    fn count_taken(&mut self, before: usize) {
+        self.client.has_awaited_removal = false;
         if self.client.choices.muted > 0 {
             self.client.choices.muted -= 1;
             self.turn.connection.out.truncate(before);
@@ -50,15 +59,34 @@ impl Call<'_, '_> {
             // Every other command has waited for the writes before it.
             self.client.pipeline.add(self.commands, !self.client.writes.is_empty());
         }
-        None
     }
 
-    pub(super) fn refuse_stream(&mut self, malformed: Malformed) -> Step {
+    /// Refuses the command that `bytes` begin with. One that is only too long is skipped: a client sends all of it before it reads, and
+    /// would never see the error if the connection were closed.
+    pub(super) fn refuse_stream(&mut self, malformed: Malformed, bytes: &[u8]) -> Step {
         if self.after_writes().is_err() {
             return Step::Waits;
         }
-        self.out().error(&format!("ERR Protocol error: {malformed}"));
-        Step::Close
+        let mut skipper = Skipper::default();
+        let skipped = skipper.skip(bytes).ok().filter(|_| !self.must_log_in());
+        let (text, bytes) = match (malformed, skipped) {
+            (Malformed::Length(max), Some(bytes)) => {
+                (format!("ERR an argument is longer than {max} bytes; not executed"), bytes)
+            }
+            (Malformed::TooLong(max), Some(bytes)) => {
+                (format!("ERR the command is longer than {max} bytes; not executed, split it"), bytes)
+            }
+            _ => {
+                self.out().error(&format!("ERR Protocol error: {malformed}"));
+                return Step::Close;
+            }
+        };
+        let before = self.turn.connection.out.len();
+        self.fail(&Halt::refused(text));
+        self.count_taken(before);
+        (self.client.parser, self.client.skipper) =
+            (Parser::default(), Some(skipper).filter(|skipper| !skipper.is_done()));
+        Step::Taken { bytes, commands: 1 }
     }
 
     pub(super) fn bounds(&mut self) -> Bounds {
@@ -126,15 +154,25 @@ impl Call<'_, '_> {
     }
 
     pub(super) fn propose_program(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
-        self.check_size(self.scratch.program.count(), self.scratch.program.bytes())?;
         let brings_value = |one: Instruction<'_>| one.op == Op::Get(Property::Value);
         if self.client.writes.len() >= redis::VALUE_WRITES_MAX && self.scratch.program.instructions().any(brings_value)
         {
             self.after_writes()?;
         }
+        let copies = |one: Instruction<'_>| matches!(one.op, Op::Append(..) | Op::Rename(_));
+        self.client.has_large_write |= matches!(shape, Shape::Appended | Shape::Renamed | Shape::List(_))
+            && self.scratch.program.instructions().any(copies);
+        self.propose_now(shape, numbered)
+    }
+
+    /// As [`Call::propose_program`], however many writes are under way.
+    pub(super) fn propose_now(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
+        self.check_size(self.scratch.program.count(), self.scratch.program.bytes())?;
         let Scratch { program, bytes, .. } = self.scratch;
+        let command = if program.is_dated() { Command::DatedProgram } else { Command::Program };
         bytes.clear();
-        Command::Program(program.program().expect("a command names a key")).encode(bytes);
+        command(program.program().expect("a command names a key")).encode(bytes);
+        self.client.has_large_write |= bytes.len() > redis::SERIES_BYTES_MAX;
         self.propose(shape, numbered)
     }
 
@@ -187,7 +225,9 @@ impl Call<'_, '_> {
                 let compiled = compiled.and_then(|shape| self.check_route().map(|()| shape));
                 if is_queued {
                     self.queue(compiled)
-                } else if matches!(compiled, Ok(Shape::Ok)) {
+                } else if matches!(compiled, Ok(Shape::Ok))
+                    || matches!(command.run, Run::Read(_)) && !self.client.writes.is_empty()
+                {
                     self.execute_series(&mut compiled?)
                 } else {
                     self.execute(&mut compiled?)
@@ -221,6 +261,23 @@ impl Call<'_, '_> {
         }
     }
 
+    /// Halts once, until an entry has removed those keys of the program in the scratch that are past their deadline (C-50).
+    pub(super) fn without_overdue_keys(&mut self) -> Done {
+        let Turn { now, table, pinned, connection, .. } = self.turn;
+        let log_time = table.published().log_time(*now);
+        let keys = self.scratch.program.instructions().map(|one| one.key);
+        let mut overdue = keys.filter(|key| is_overdue(pinned.found(key), || log_time)).peekable();
+        if self.client.has_awaited_removal || overdue.peek().is_none() {
+            return Ok(());
+        }
+        if table.credits() == 0 {
+            return Err(Halt::Step(Step::Paused));
+        }
+        table.ask_permit_without(overdue, *now + self.shared.settings.leader_wait, connection);
+        (self.client.permit, self.client.has_awaited_removal) = (Permit::Asked, true);
+        Err(Halt::Step(Step::Waits))
+    }
+
     /// Answers a program of look-ups, all at one revision.
     fn read(&mut self, shape: &Shape) -> Done {
         self.permitted()?;
@@ -234,15 +291,19 @@ impl Call<'_, '_> {
             table.scanned(program.count() as u64);
             pinned.warm(program.instructions().map(|one| one.key));
         }
-        let mut bytes = 0;
+        let (mut bytes, mut has_overdue, before) = (0, false, connection.out.len());
         let mut results = program.instructions().map_while(|Instruction { key, op, .. }| {
             let (Op::Get(wanted), found) = (op, pinned.found(key)) else { return None };
+            has_overdue |= is_overdue(found, || log_time);
             bytes += found.filter(|_| wanted == Property::Value).map_or(0, |found| found.versioned.value.len());
             (bytes <= redis::REPLY_BYTES_MAX).then(|| kv::property(wanted, found, log_time))
         });
         shape.write(&mut results, &mut Writer::new(connection.out, self.client.choices.version));
         if bytes > redis::REPLY_BYTES_MAX {
             return Err(errors::too_long("ask for fewer keys at a time"));
+        }
+        if has_overdue {
+            self.without_overdue_keys().inspect_err(|_| self.turn.connection.out.truncate(before))?;
         }
         Ok(())
     }

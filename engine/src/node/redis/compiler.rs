@@ -1,6 +1,6 @@
-//! Builds the program of one command: prefixes its keys (C-70), checks sizes, and makes times relative (C-72).
+//! Builds the program of one command: prefixes its keys (C-70), checks sizes, and reads times (C-72).
 
-use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When};
+use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When, UNIX_TIME};
 
 use super::call::Call;
 use super::errors::{self, Done, Halt};
@@ -9,7 +9,9 @@ use crate::kv;
 use crate::limits::redis::DATABASES;
 use crate::limits::KEY_BYTES_MAX;
 use crate::node::checks::SizeLimits;
+use crate::replica::Published;
 use crate::resp::Arguments;
+use crate::time::Time;
 
 /// The prefixes of the keys, by database.
 pub(super) const PREFIXES: [&str; DATABASES as usize] = [
@@ -31,7 +33,9 @@ pub(super) struct Compiler<'c> {
     pub(super) name: &'static str,
     pub(super) sizes: SizeLimits,
     pub(super) scripts: &'c Loaded,
-    pub(super) wall_clock: fn() -> u64,
+    wall_clock: fn() -> u64,
+    now: Time,
+    published: &'c Published,
     prefix: &'static [u8],
     program: &'c mut ProgramBuilder,
     /// The key of the following instructions, with its prefix.
@@ -50,6 +54,8 @@ impl<'c> Compiler<'c> {
             sizes: call.turn.table.sizes(),
             scripts: &call.shared.scripts,
             wall_clock: call.turn.wall_clock,
+            now: call.turn.now,
+            published: call.turn.table.published(),
             prefix: call.prefix(),
             program: &mut call.scratch.program,
             key: &mut call.scratch.bytes,
@@ -115,19 +121,26 @@ impl<'c> Compiler<'c> {
         self.report(When::Always, Op::Rename(&to));
     }
 
-    /// Milliseconds from now until the stated time; 0 or less if it has passed.
-    pub(super) fn time(&self, text: &[u8], unit: Unit) -> Done<i64> {
+    /// The stated time as instructions have it: milliseconds from their entry, or a marked Unix time. 0 is the past.
+    pub(super) fn time(&self, text: &[u8], unit: Unit) -> Done<u64> {
         let factor = if matches!(unit, Unit::Seconds | Unit::UnixSeconds) { 1000 } else { 1 };
-        let (ms, now) = (integer(text)?.checked_mul(factor), (self.wall_clock)().cast_signed());
-        let left = match unit {
-            Unit::Seconds | Unit::Millis => ms.filter(|ms| ms.checked_add(now).is_some()),
-            Unit::UnixSeconds | Unit::UnixMillis => ms.map(|at| at.saturating_sub(sabotage!(WallTimeKept, now, 0))),
-        };
-        left.ok_or_else(|| self.invalid_time())
+        let ms = integer(text)?.checked_mul(factor).ok_or_else(|| self.invalid_time())?;
+        match unit {
+            _ if ms <= 0 => Ok(0),
+            Unit::UnixSeconds | Unit::UnixMillis => Ok(ms.cast_unsigned() | sabotage!(WallTimeKept, UNIX_TIME, 0)),
+            _ if ms.checked_add_unsigned((self.wall_clock)()).is_none() => Err(self.invalid_time()),
+            Unit::Seconds | Unit::Millis => Ok(ms.cast_unsigned()),
+        }
+    }
+
+    /// Unix time minus log time, in milliseconds: as the log has it, or else by this node's clock.
+    pub(super) fn clock_offset(&self) -> i64 {
+        let estimate = || (self.wall_clock)().wrapping_sub(self.published.log_time(self.now).0).cast_signed();
+        self.published.clock_offset().unwrap_or_else(estimate)
     }
 
     /// The same where the stated number must be positive.
-    pub(super) fn positive_time(&self, text: &[u8], unit: Unit) -> Done<i64> {
+    pub(super) fn positive_time(&self, text: &[u8], unit: Unit) -> Done<u64> {
         if integer(text)? <= 0 {
             return Err(self.invalid_time());
         }
@@ -147,19 +160,19 @@ impl<'c> Compiler<'c> {
     }
 }
 
-/// Lets a key end in so many milliseconds, or removes it if that time has passed.
-pub(super) fn expire(ms: i64) -> Op<'static> {
-    if ms > 0 {
-        Op::Expire(ms.cast_unsigned())
+/// Lets a key expire at a [time](Compiler::time), or removes it if that has passed.
+pub(super) fn expire(time: u64) -> Op<'static> {
+    if time > 0 {
+        Op::Expire(time)
     } else {
         Op::Remove
     }
 }
 
 /// The same with a new value.
-pub(super) fn set_for(value: &[u8], ms: i64) -> Op<'_> {
-    if ms > 0 {
-        Op::Set(value, ms.cast_unsigned())
+pub(super) fn set_for(value: &[u8], time: u64) -> Op<'_> {
+    if time > 0 {
+        Op::Set(value, time)
     } else {
         Op::Remove
     }

@@ -68,7 +68,9 @@ pub(super) fn expire(program: &mut Compiler<'_>, mut arguments: Arguments<'_>, u
     }
     let (ms, mut when) = (program.time(time, unit)?, Always);
     program.on(key);
-    for (is_asked, test) in [(nx || xx, Test::Expires), (gt, Test::EndsBefore(ms)), (lt, Test::EndsAfter(ms))] {
+    for (is_asked, test) in
+        [(nx || xx, Test::Expires), (gt, Test::EndsBefore(ms.cast_signed())), (lt, Test::EndsAfter(ms.cast_signed()))]
+    {
         if is_asked {
             program.quiet(when, Op::Test(test));
             when = if nx { Failed } else { Held };
@@ -86,11 +88,13 @@ pub(super) fn persist(program: &mut Compiler<'_>, mut arguments: Arguments<'_>) 
 
 /// TTL, PTTL, EXPIRETIME and PEXPIRETIME.
 pub(super) fn ttl(program: &mut Compiler<'_>, key: Arguments<'_>, unit: Unit) -> Done<Shape> {
-    let (since, unit): (fn() -> u64, _) = match unit {
-        Unit::Seconds => (|| 0, 1000),
-        Unit::Millis => (|| 0, 1),
-        Unit::UnixSeconds => (program.wall_clock, 1000),
-        Unit::UnixMillis => (program.wall_clock, 1),
-    };
-    look(program, key, Property::TimeLeft, Shape::Time { since, unit })
+    let ms = if matches!(unit, Unit::Seconds | Unit::UnixSeconds) { 1000 } else { 1 };
+    match unit {
+        Unit::Seconds | Unit::Millis => look(program, key, Property::TimeLeft, Shape::TimeLeft { unit: ms }),
+        // Only a found value comes with the log time of its deadline.
+        Unit::UnixSeconds | Unit::UnixMillis => {
+            let offset = program.clock_offset();
+            look(program, key, Property::Value, Shape::Deadline { offset, unit: ms })
+        }
+    }
 }

@@ -6,7 +6,7 @@
 //!                                 it writes:      Request::Relay --> evaluated at apply --> verdict --> shape --> reply
 //! ```
 //!
-//! Only writes are ever under way. Every other command stays in the read buffer until it can be answered, and holds up those behind it:
+//! Only writes, and the reads in their series, are ever under way. Every other command stays in the read buffer until it can be answered, and holds up those behind it:
 //! that keeps replies in order, and a read from seeing later writes, without a copy or a queue of replies (C-65).
 
 mod access;
@@ -44,7 +44,7 @@ use crate::limits;
 use crate::limits::redis::WRITES_KEPT;
 use crate::random::SplitMix64;
 use crate::replica::Request;
-use crate::resp::{self, Parsed, Parser, Version, Writer};
+use crate::resp::{self, Parsed, Parser, Skipper, Version, Writer};
 use crate::time::{Span, Time};
 use call::Call;
 use pipeline::Pipeline;
@@ -116,6 +116,8 @@ pub struct Client {
     id: u64,
     mode: Mode,
     parser: Parser,
+    /// The rest of a command that was refused for its length.
+    skipper: Option<Skipper>,
     choices: Choices,
     permit: Permit,
     login: access::Login,
@@ -128,6 +130,10 @@ pub struct Client {
     has_written: bool,
     /// Since then a SET has found no other to make a series with: looking again would parse many commands twice.
     has_lone_set: bool,
+    /// A value may have become large since the last read permission, so its pinned size says nothing.
+    has_large_write: bool,
+    /// The command at the front of the read buffer has waited for the removal of overdue keys.
+    has_awaited_removal: bool,
     /// The node knows all users that are older than this connection.
     has_caught_up: bool,
     transaction: Option<transaction::Transaction>,
@@ -164,7 +170,7 @@ enum Permit {
 #[derive(Debug)]
 struct Awaited {
     shape: Shape,
-    /// So many commands get its reply: more than one for a series.
+    /// So many commands get its reply: more than one for a series of SETs.
     commands: u32,
     is_muted: bool,
     /// The database that a transaction selects if it is executed.
@@ -250,6 +256,7 @@ impl FrontEnd {
             id: locked(&self.shared.cards).add(now, address),
             mode,
             parser: Parser::default(),
+            skipper: None,
             choices: Choices::default(),
             permit: Permit::None,
             login: access::Login::None,
@@ -258,6 +265,8 @@ impl FrontEnd {
             drains: false,
             has_written: false,
             has_lone_set: false,
+            has_large_write: false,
+            has_awaited_removal: false,
             has_caught_up: false,
             transaction: None,
             watched: ProgramBuilder::default(),
@@ -289,6 +298,15 @@ impl FrontEnd {
         if bytes.is_empty() {
             return Step::Needs(1);
         }
+        if let Some(skipper) = &mut client.skipper {
+            let skipped = skipper.skip(bytes);
+            client.skipper.take_if(|skipper| skipper.is_done());
+            return match skipped {
+                Ok(0) => Step::Needs(bytes.len() + 1),
+                Ok(bytes) => Step::Taken { bytes, commands: 0 },
+                Err(_) => Step::Close,
+            };
+        }
         let mut call =
             Call { shared: &self.shared, scratch: &mut self.scratch, client, turn, behind: &[], commands: 1 };
         let bounds = call.bounds();
@@ -299,7 +317,7 @@ impl FrontEnd {
                 call.run(arguments)
                     .unwrap_or(Step::Taken { bytes: bytes.len() - call.behind.len(), commands: call.commands })
             }
-            Err(malformed) => call.refuse_stream(malformed),
+            Err(malformed) => call.refuse_stream(malformed, bytes),
         };
         let held = client.watched.bytes()
             + client.transaction.as_ref().map_or(0, transaction::Transaction::bytes)
@@ -320,7 +338,7 @@ impl Client {
     pub fn hear(&mut self, heard: Heard, has_more: bool, out: &mut Vec<u8>) -> bool {
         let waited = self.waits();
         match heard {
-            Heard::Permit(Ok(())) => self.permit = Permit::Granted,
+            Heard::Permit(Ok(())) => (self.permit, self.has_large_write) = (Permit::Granted, false),
             Heard::Permit(Err(reason)) => self.refuse(reason),
             Heard::Login(result) => self.login = access::Login::Ended(result),
             Heard::Verdict(verdict) => {

@@ -2,7 +2,7 @@
 
 mod forms;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use ring::digest::{digest, SHA1_FOR_LEGACY_USE_ONLY as SHA1};
@@ -12,7 +12,7 @@ use super::compiler::{integer, take, Compiler, Keyword};
 use super::errors::{self, Done, Halt};
 use super::locked;
 use super::shape::Shape;
-use crate::limits::redis::{SCRIPTS_MAX, SCRIPT_BYTES_MAX};
+use crate::limits::redis::{SCRIPTS_MAX, SCRIPT_BYTES_MAX, UNKNOWN_SCRIPTS_LOGGED_MAX};
 use crate::resp::Arguments;
 use forms::{Form, KNOWN};
 
@@ -21,31 +21,46 @@ type Sha = [u8; 40];
 
 /// The scripts that a node was sent, by the SHA-1 of their exact text. Clients send a forgotten one again.
 #[derive(Debug, Default)]
-pub(super) struct Loaded(Mutex<BTreeMap<Sha, Form>>);
+pub(super) struct Loaded {
+    known: Mutex<BTreeMap<Sha, Form>>,
+    /// The unknown scripts that were logged.
+    logged: Mutex<BTreeSet<Sha>>,
+}
 
 impl Loaded {
     fn find(&self, name: &[u8]) -> Option<Form> {
         let name = Sha::try_from(name).ok()?.map(|digit| digit.to_ascii_lowercase());
-        locked(&self.0).get(&name).copied()
+        locked(&self.known).get(&name).copied()
     }
 
     fn load(&self, text: &[u8]) -> Done<(Sha, Form)> {
         const UNKNOWN: &str =
             "ERR raftkv runs no Lua, and this is none of the lock and rate-limit scripts that it knows; use \
                                DELEX key IFEQ value, SET key value IFEQ old, or transactions (WATCH, MULTI, EXEC)";
-        let name = (text.len() <= SCRIPT_BYTES_MAX).then(|| sha(text)).ok_or(Halt::refused(UNKNOWN))?;
+        let name = sha(text);
         if let Some(form) = self.find(&name) {
             return Ok((name, form));
         }
-        let normal = sha(&normalised(text));
-        let known = KNOWN.iter().find(|(known, _)| sabotage!(AnyScriptRuns, **known == normal, true));
-        let (_, form) = *known.ok_or(Halt::refused(UNKNOWN))?;
-        let mut loaded = locked(&self.0);
+        let normal = (text.len() <= SCRIPT_BYTES_MAX).then(|| sha(&normalised(text)));
+        let Some(&(_, form)) = KNOWN.iter().find(|(known, _)| sabotage!(AnyScriptRuns, Some(**known) == normal, true))
+        else {
+            self.log_once(name);
+            return Err(Halt::refused(UNKNOWN));
+        };
+        let mut loaded = locked(&self.known);
         if loaded.len() >= SCRIPTS_MAX {
             loaded.clear();
         }
         loaded.insert(name, form);
         Ok((name, form))
+    }
+
+    /// Some libraries swallow the error, so the log may be the only trace.
+    fn log_once(&self, name: Sha) {
+        let mut logged = locked(&self.logged);
+        if logged.len() < UNKNOWN_SCRIPTS_LOGGED_MAX && logged.insert(name) {
+            log::warn!("refused a Lua script that raftkv does not know; its SHA-1 is {}", name.escape_ascii());
+        }
     }
 }
 
@@ -68,7 +83,7 @@ pub(super) fn script(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> D
             arguments.fold(out.array(count), |out, name| out.integer(scripts.find(name).is_some().into()))
         }
         (b"flush", 0 | 1) => {
-            locked(&scripts.0).clear();
+            locked(&scripts.known).clear();
             out.status("OK")
         }
         _ => return Err(errors::unknown_subcommand(subcommand, "SCRIPT LOAD, EXISTS and FLUSH")),

@@ -1,9 +1,10 @@
 //! How the results of a program become the reply of its command.
 
 use protocol::forward::Verdict;
-use protocol::transaction::{Results, StepResult};
+use protocol::reply::Reason;
+use protocol::transaction::{Ends, Results, StepResult};
 
-use super::errors;
+use super::errors::{self, Halt};
 use crate::resp::Writer;
 
 /// A reply. Each takes one result, unless it says otherwise.
@@ -24,8 +25,12 @@ pub(super) enum Shape {
     Integer,
     /// The length after APPEND.
     Appended,
-    /// The time left, after the time that `since` tells, in units of so many milliseconds.
-    Time { since: fn() -> u64, unit: i64 },
+    /// The time left, in units of so many milliseconds.
+    TimeLeft { unit: i64 },
+    /// The deadline of a found value plus this offset, in units of so many milliseconds.
+    Deadline { offset: i64, unit: i64 },
+    /// The number if it is positive, else 0.
+    Positive,
     /// This number if the instruction took effect, else 0.
     Flag(usize),
     /// How many of so many results found their key and were not skipped.
@@ -40,10 +45,31 @@ pub(super) enum Shape {
     List(Vec<Shape>),
     /// A reply that is known already, and takes no result.
     Literal(Vec<u8>),
+    /// OK, without a result.
+    Done,
+    /// One reply for each command of a series (C-75).
+    Series(Vec<Part>),
+}
+
+/// A command of a series.
+#[derive(Clone, Debug)]
+pub(super) struct Part {
+    pub(super) shape: Shape,
+    pub(super) is_read: bool,
 }
 
 impl Shape {
     pub(super) fn write_verdict(&self, verdict: &Verdict, is_alone: bool, out: &mut Writer<'_>) {
+        if let (Self::Series(parts), Verdict::NotExecuted(_) | Verdict::Unknown(_)) = (self, verdict) {
+            // A read has no effect, and the values of a series outgrow their bound only if another client enlarges them meanwhile.
+            let is_too_large = *verdict == Verdict::NotExecuted(Reason::ResultsTooLarge);
+            return parts.iter().for_each(|part| match part.is_read || is_too_large {
+                true => {
+                    Halt::Unavailable("it shared an entry with other commands, and that has failed").write(false, out)
+                }
+                false => part.shape.write_verdict(verdict, false, out),
+            });
+        }
         match verdict {
             Verdict::One(result) => self.write(&mut std::iter::once(*result), out),
             Verdict::Many(results) => {
@@ -56,7 +82,7 @@ impl Shape {
         }
     }
 
-    /// Writes exactly one reply, whatever the results are: a session may bring those of another command.
+    /// Writes exactly one reply for each command, whatever the results are: a session may bring those of another command.
     pub(super) fn write<'r>(&self, results: &mut impl Iterator<Item = StepResult<'r>>, out: &mut Writer<'_>) {
         let mut next = || results.next().unwrap_or(StepResult::Missing);
         match self {
@@ -80,6 +106,8 @@ impl Shape {
                 shapes.iter().for_each(|shape| shape.write(results, out));
             }
             Self::Literal(reply) => out.bytes.extend_from_slice(reply),
+            Self::Done => _ = out.status("OK"),
+            Self::Series(parts) => parts.iter().for_each(|part| part.shape.write(results, out)),
             _ => self.write_one(next(), out),
         }
     }
@@ -97,9 +125,14 @@ impl Shape {
             (Self::Range(..), _) => out.bulk(""),
             (Self::Type, _) => out.status(if result == Missing { "none" } else { "string" }),
             (Self::Flag(number), _) => out.integer(if took_effect(result) { *number as i64 } else { 0 }),
-            (Self::Time { since, unit }, Number { sum: left @ 0.., .. }) => {
-                out.integer(left.saturating_add(since().cast_signed() + unit / 2) / unit)
+            (Self::TimeLeft { unit }, Number { sum: left @ 0.., .. }) => {
+                out.integer(left.saturating_add(unit / 2) / unit)
             }
+            (Self::Deadline { offset, unit }, Found { ends: Ends::At(time), .. }) => {
+                out.integer(offset.saturating_add_unsigned(time.0).saturating_add(unit / 2) / unit)
+            }
+            (Self::Deadline { .. }, _) => out.integer(if result == Missing { -2 } else { -1 }),
+            (Self::Positive, Number { sum, .. }) => out.integer(sum.max(0)),
             (_, Number { sum, .. }) => out.integer(sum),
             (Self::Appended, Overflow) => out.error("ERR string exceeds maximum allowed size (value-bytes-max)"),
             (_, Overflow) => out.error("ERR increment or decrement would overflow"),

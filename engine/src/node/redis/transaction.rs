@@ -130,6 +130,7 @@ pub(super) fn watch(call: &mut Call<'_, '_>, keys: Arguments<'_>) -> Done {
 fn note_revisions(call: &mut Call<'_, '_>) -> Done {
     call.permitted()?;
     call.check_reads()?;
+    call.without_overdue_keys()?;
     call.check_held()?;
     let (watched, more) = (&call.client.watched, &call.scratch.program);
     call.check_size(watched.count() + 2 * more.count(), watched.bytes() + more.bytes())?;

@@ -107,7 +107,7 @@ impl RequestTable {
         let deadline = now + Span::millis(limits::LOGIN_CONFIRMATION_MS);
         self.lend_credit(connection.owed);
         self.next_deadline = self.next_deadline.min(deadline);
-        self.collected.push(Read { connection: connection.id, request, want: Want::Login(Box::new(login)), deadline });
+        self.collected.push(Read::new(connection.id, request, Want::Login(Box::new(login)), deadline));
     }
 
     /// Whether [`RequestTable::take_logins`] has any.

@@ -5,6 +5,7 @@ use protocol::reply::{OpenLease, Reason, ReplyBody};
 use protocol::request::ViewId;
 use protocol::{Index, NodeId, RequestId};
 
+use super::overdue::{is_overdue, OVERDUE};
 use super::{deny, Connection, Login, Needs, Owed, Postponed, Read, RequestTable, Want};
 use crate::kv::Pinned;
 use crate::limits;
@@ -52,6 +53,9 @@ impl RequestTable {
         }
         match completion {
             Completion::Credit(credits) => self.credits += credits,
+            Completion::Relayed { reply_to, .. } if reply_to.connection == OVERDUE => {
+                self.removed_overdue(reply_to.request)
+            }
             Completion::Relayed { reply_to, verdict } => due.push(Answer(Due::Relayed(reply_to, verdict))),
             Completion::Write { reply_to, result, credit } => {
                 self.credits += u32::from(credit);
@@ -132,11 +136,16 @@ impl RequestTable {
             return;
         }
         let reason = if self.published.leader().is_some() { Reason::Deadline } else { Reason::NoLeader };
-        for reads in self.waiting.values_mut() {
+        for reads in self.waiting.values_mut().chain(self.overdue.reads()) {
             let late = reads.extract_if(.., |read| read.deadline <= now);
             due.extend(late.map(|read| Answer(Due::Refused(read, reason, None))));
         }
-        let waiting = self.waiting.values().flatten().chain(&self.collected);
+        let waiting = self
+            .waiting
+            .values()
+            .flatten()
+            .chain(&self.collected)
+            .chain(self.overdue.reads().flat_map(|reads| &*reads));
         self.next_deadline = waiting.map(|read| read.deadline).min().unwrap_or(Time::NEVER);
     }
 
@@ -278,9 +287,30 @@ impl RequestTable {
                 replies::body(connection.out, read.request, pinned.applied(), ReplyBody::Users(list));
             }
             Want::Login(login) => self.logins.push(Login { is_confirmed: true, ..Login::clone(login) }),
-            Want::Get(key) => {
-                let receipt = self.receipt_of(self.reply_to(read.connection, read.request));
-                replies::value(connection.out, read.request, pinned.get(key), pinned.applied(), &receipt);
+            Want::Get(key) | Want::End(key) => {
+                let (found, log_time) = (pinned.found(key), || self.published.log_time(self.now));
+                if read.minds_deadline && is_overdue(found, log_time) {
+                    let key = key.clone();
+                    return self.await_removal(read, [key]);
+                }
+                if let Want::End(_) = read.want {
+                    replies::key_end(
+                        connection.out,
+                        read.request,
+                        found.map(|found| found.ends),
+                        log_time(),
+                        pinned.applied(),
+                    );
+                } else {
+                    let receipt = self.receipt_of(self.reply_to(read.connection, read.request));
+                    replies::value(
+                        connection.out,
+                        read.request,
+                        found.map(|found| found.versioned),
+                        pinned.applied(),
+                        &receipt,
+                    );
+                }
             }
             Want::Watch(watch) => {
                 let (id, (range, start)) = (WatchId::new(read.connection, read.request), &**watch);
@@ -303,11 +333,6 @@ impl RequestTable {
                 replies::read_refused(connection.out, read.request, Reason::Overload, None, &self.published)
             }
             Want::Permit => unreachable!("answers to Redis connections go through `hear`"),
-            Want::End(key) => {
-                let ends = pinned.found(key).map(|found| found.ends);
-                let log_time = self.published.log_time(self.now);
-                replies::key_end(connection.out, read.request, ends, log_time, pinned.applied());
-            }
             Want::Scan(scan) => match scan.view {
                 Some(view) => self.answer_view(&read, scan, view, connection, pinned, batch),
                 None if self.pages.answer_whole(connection.out, read.request, scan, pinned) => {}

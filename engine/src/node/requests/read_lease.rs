@@ -37,7 +37,7 @@ impl RequestTable {
             self.complete(Completion::Read { token, result: Ok(Index(0)) }, due);
         }
         due.extend(self.collected.drain(..).map(Answer::leased));
-        self.next_deadline = Time::NEVER;
+        self.next_deadline = self.overdue.reads().flatten().map(|read| read.deadline).min().unwrap_or(Time::NEVER);
         if let Some(((reply_to, taken), node)) = self.explained.take().zip(self.published.leader()) {
             self.set_receipt(reply_to, receipt::of_lease_read(node, taken, now));
         }

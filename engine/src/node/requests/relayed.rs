@@ -53,7 +53,7 @@ impl RequestTable {
         self.now = now;
         self.lend_credit(connection.owed);
         self.next_deadline = self.next_deadline.min(deadline);
-        self.collected.push(Read { connection: connection.id, request: RequestId(0), want: Want::Permit, deadline });
+        self.collected.push(Read::new(connection.id, RequestId(0), Want::Permit, deadline));
     }
 
     /// Takes an encoded command that waits for a leader until `deadline`, after [`RequestTable::may_write`] has allowed it.

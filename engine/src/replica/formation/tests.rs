@@ -50,37 +50,37 @@ fn format_of_three() -> Format {
     let mut lowest = node(0, 10, 3, None);
     connect(&mut lowest, &mut node(1, 11, 3, None));
     connect(&mut lowest, &mut node(2, 12, 3, None));
-    lowest.create().expect("all have met")
+    lowest.create(None).expect("all have met")
 }
 
 #[test]
 fn c17_the_lowest_forms_only_when_all_have_met() {
     let mut nodes: Vec<Formation> = (0..3).map(|id| node(id, 10 + u64::from(id), 3, None)).collect();
-    assert_eq!(nodes[0].create(), None);
+    assert_eq!(nodes[0].create(None), None);
     assert_eq!(nodes[0].notes(), ["waiting for 2 of 3: nodes 1, 2"]);
     let [zero, one, two] = &mut nodes[..] else { unreachable!() };
     connect(zero, one);
-    assert_eq!(zero.create(), None);
+    assert_eq!(zero.create(None), None);
     assert_eq!(zero.notes(), ["waiting for 1 of 3: node 2"]);
     connect(one, two);
-    assert_eq!(one.create(), None, "it is not the lowest");
+    assert_eq!(one.create(None), None, "it is not the lowest");
     assert_eq!(one.notes(), ["all nodes are here: waiting for node 0 to form the cluster"]);
     connect(zero, two);
     zero.disconnected(NodeId(1));
-    assert_eq!(zero.create(), None, "a connection that was there does not count");
+    assert_eq!(zero.create(None), None, "a connection that was there does not count");
     connect(zero, one);
-    let format = zero.create().expect("all are here");
+    let format = zero.create(None).expect("all are here");
     assert_eq!(format.cluster, ClusterId(1010));
     let disks: Vec<u64> = format.members.iter().map(|member| member.incarnation.0).collect();
     assert_eq!(disks, [10, 11, 12]);
-    assert_eq!(zero.create(), None, "only one is ever created");
+    assert_eq!(zero.create(None), None, "only one is ever created");
     assert_eq!(zero.hello().cluster, format.cluster, "it counts as soon as it is decided");
 }
 
 #[test]
 fn a_single_node_forms_by_itself() {
     let mut single = node(0, 10, 1, None);
-    let format = single.create().expect("nobody else is to be met");
+    let format = single.create(None).expect("nobody else is to be met");
     assert_eq!(format.members.len(), 1);
     assert_eq!(single.announcement(NOW), []);
 }
@@ -99,7 +99,7 @@ fn c17_a_formatted_peer_keeps_the_lowest_from_forming() {
     );
     connect(&mut zero, &mut two);
     zero.connected(NOW, &one.hello());
-    assert_eq!(zero.create(), None, "node 1 is formatted");
+    assert_eq!(zero.create(None), None, "node 1 is formatted");
     connect(&mut one, &mut two);
     let mut gifts = Vec::new();
     one.give(NOW, &mut gifts);
@@ -258,11 +258,13 @@ fn restored(id: u32, mark: u64, cluster: u64) -> Formation {
         id: NodeId(id),
         incarnation: Incarnation(10 + u64::from(id)),
         initial_members: initial_members.collect(),
-        cluster_if_formed: ClusterId(cluster),
+        cluster_if_formed: ClusterId(cluster << 48),
         ..Settings::for_tests()
     };
     Formation::new(&settings, None)
 }
+
+const DRAWN: ClusterId = ClusterId(500 << 48 | 99);
 
 #[test]
 fn c42_nodes_of_one_backup_form_its_cluster() {
@@ -271,11 +273,19 @@ fn c42_nodes_of_one_backup_form_its_cluster() {
     connect(zero, one);
     connect(one, two);
     connect(zero, two);
-    let format = zero.create().expect("all are here");
-    assert_eq!(format.cluster, ClusterId(500));
+    let format = zero.create(Some(DRAWN)).expect("all are here");
+    assert_eq!(format.cluster, DRAWN);
     let disks: Vec<u64> = format.members.iter().map(|member| member.incarnation.0).collect();
     assert_eq!(disks, [10, 11, 12], "the mark is no incarnation");
     one.offered(&envelope(&format, 0, 10, 1), &format).expect("it is the cluster that it was restored for");
+}
+
+#[test]
+fn c42_a_founder_of_an_earlier_version_gets_the_id_that_it_was_restored_for() {
+    let mut zero = restored(0, 77, 500);
+    zero.connected(NOW, &restored(1, 77, 500).hello());
+    zero.connected(NOW, &Hello { feature_level: 4, ..restored(2, 77, 500).hello() });
+    assert_eq!(zero.create(Some(DRAWN)).expect("all are here").cluster, ClusterId(500 << 48));
 }
 
 #[test]
@@ -328,11 +338,11 @@ fn c34_nodes_that_have_lost_their_data_form_no_cluster() {
         let refusal = Refusal::NoCluster { node: other.id, own: zero.id };
         assert_eq!(zero.admit(&other.hello()), Err(refusal), "each waits for a cluster");
     }
-    assert_eq!(zero.create(), None);
+    assert_eq!(zero.create(None), None);
     // Nor does a new node form one with them.
     let mut new = node(0, 30, 3, None);
     assert_eq!(new.admit(&one.hello()), Err(Refusal::HasCluster { node: one.id, own: new.id }));
-    assert_eq!(new.create(), None);
+    assert_eq!(new.create(None), None);
 }
 
 #[cfg(debug_assertions)]

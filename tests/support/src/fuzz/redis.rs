@@ -48,26 +48,24 @@ fn commands(bytes: &[u8], mut end: usize) -> (Vec<Vec<Vec<u8>>>, Option<Malforme
 pub fn redis_commands(data: &[u8]) {
     let [names, words] = [NAMES, WORDS].map(|all| all.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     let (mut input, mut single, mut packet, mut replies) = (Input(data), rig::Rig::new(), Vec::new(), Vec::new());
-    let (mut follows_set, mut has_series) = (false, false);
     while !input.is_empty() {
         let mut command = vec![names[usize::from(input.byte()) % names.len()]];
         command.extend((0..input.below(5)).map(|_| words[usize::from(input.byte()) % words.len()]));
         let bytes = resp::encode(&command);
         let reply = rig::replies(single.send(0, &bytes));
         assert_eq!(reply.len(), 1, "{}", bytes.escape_ascii());
-        let is_set = matches!(command[0], b"set" | b"mset") && reply[0] == "+OK";
-        has_series |= std::mem::replace(&mut follows_set, is_set) && is_set;
         replies.extend(reply);
         packet.extend(bytes);
     }
-    let pipelined = rig::replies(rig::Rig::new().send(0, &packet));
+    let mut together = rig::Rig::new();
+    let pipelined = rig::replies(together.send(0, &packet));
     if replies.len() > 1 {
         replies.iter_mut().for_each(word_for_a_pipeline);
     }
     // A series takes one revision for several commands (C-75), and these commands show or compare revisions.
     let tells_revisions =
         [&b"kv."[..], b"info"].iter().any(|name| packet.windows(name.len()).any(|bytes| bytes == *name));
-    if has_series && tells_revisions {
+    if together.store.applied() != single.store.applied() && tells_revisions {
         assert_eq!(pipelined.len(), replies.len());
     } else {
         assert_eq!(pipelined, replies);

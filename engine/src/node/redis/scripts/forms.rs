@@ -36,6 +36,11 @@ pub(super) static KNOWN: &[(&Sha, Form)] = &[
     (b"add55a5216bb8b2ac89d381b43cab17e01074ac9", OneKey(renew)),
     // redsync
     (b"08e2de7fbde503fa8f7733707d5ece3d6d804efd", OneKey(release_or_missing)),
+    // pottery: Redlock
+    (b"3f251da8099c0decaf32f347e407a2728de809db", OneKey(time_held)),
+    // redis-semaphore: Mutex
+    (b"5da8caccece477fab11a0724f6c34a266ab65f08", OneKey(release)),
+    (b"14619301787c6360046a974d30b0cee055f2a811", OneKey(renew)),
     // redlock
     (b"f14c4d39c6b54ea9c8eaf1a2b46e290282b7ba79", AllKeys(acquire_all)),
     (b"436aef7398e1893f2610b38d7ecb472d92f1fdd8", AllKeys(renew_all)),
@@ -73,6 +78,13 @@ fn release_or_missing(program: &mut Compiler<'_>, arguments: Arguments<'_>) -> D
     release(program.get(Property::Length), arguments).map(|_| Shape::CountFromMinusOne(2))
 }
 
+/// The milliseconds that the token's lock has left; 0 if it does not hold one.
+fn time_held(program: &mut Compiler<'_>, mut arguments: Arguments<'_>) -> Done<Shape> {
+    let [token] = take(&mut arguments)?;
+    program.test(Test::ValueIs(token)).report(Held, Op::Get(Property::TimeLeft));
+    Ok(Shape::Positive)
+}
+
 fn renew(program: &mut Compiler<'_>, mut arguments: Arguments<'_>) -> Done<Shape> {
     let [token, ms] = take(&mut arguments)?;
     let ms = program.time(ms, Unit::Millis)?;
@@ -92,9 +104,10 @@ fn renew_if_positive(program: &mut Compiler<'_>, arguments: Arguments<'_>) -> Do
 /// Adds to an existing deadline, or replaces it.
 fn extend(program: &mut Compiler<'_>, mut arguments: Arguments<'_>) -> Done<Shape> {
     let [token, ms] = take(&mut arguments)?;
-    let op = match (program.time(ms, Unit::Millis)?, arguments.next()) {
-        (ms @ 0.., Some(b"0")) => Op::Extend(ms.cast_unsigned()),
-        (ms @ 1.., _) => expire(ms),
+    let time = program.time(ms, Unit::Millis)?;
+    let op = match (integer(ms)?, arguments.next()) {
+        (0.., Some(b"0")) => Op::Extend(time),
+        (1.., _) => expire(time),
         // The versions of this script disagree on what that means.
         _ => return Err(Halt::failed("ERR a lock is extended by a positive time")),
     };

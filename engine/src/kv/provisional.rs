@@ -1,0 +1,71 @@
+//! The id and the first revision of a restored cluster (C-42).
+//!
+//! A restore cannot draw them, because each founder is restored by itself. Its snapshot names a *provisional* id and position. The lowest
+//! founder draws the id when the cluster forms, and the position follows from that id, so the Format alone tells every node where its log begins:
+//!
+//! ```text
+//! id XOR provisional id:  | 16 zero bits | 10 random bits, not all zero | 38 bits: ticks from the backup's log time to the formation |
+//! ```
+//!
+//! Earlier versions form the cluster with the provisional id, and its log begins at the provisional position.
+
+use protocol::{Chain, ClusterId, EntryId, Index, LogTime, Position};
+
+use super::snapshot::fold;
+use crate::limits::RESTORE_REVISIONS_PER_MS;
+
+/// The feature level of founders that take a drawn id.
+pub const DRAWN_ID_LEVEL: u32 = 5;
+const TICK_MS: u64 = 10;
+/// Enough for 87 years.
+const TICK_BITS: u32 = 38;
+const TICKS_MAX: u64 = (1 << TICK_BITS) - 1;
+const RANDOM_BITS: u32 = 10;
+
+/// The id of a cluster that forms at `wall_clock` from a backup of `log_time`.
+pub fn draw(provisional: ClusterId, log_time: LogTime, wall_clock: LogTime, random: u64) -> ClusterId {
+    let ticks = (wall_clock.0.saturating_sub(log_time.0) / TICK_MS).min(TICKS_MAX);
+    let random = 1 + random % ((1 << RANDOM_BITS) - 1);
+    let drawn = Some(provisional.0 ^ (random << TICK_BITS | ticks)).filter(|id| *id != 0);
+    sabotage!(RestoreRepeats, drawn.map_or(provisional, ClusterId), provisional)
+}
+
+/// Whether nodes that were restored for `provisional` can have formed `cluster`.
+pub fn becomes(provisional: ClusterId, cluster: ClusterId) -> bool {
+    (provisional.0 ^ cluster.0) >> (TICK_BITS + RANDOM_BITS) == 0
+}
+
+/// Where the log of `cluster` begins, given the `provisional` id and position.
+pub fn position((provisional, at): (ClusterId, Position), cluster: ClusterId) -> Position {
+    if cluster == provisional {
+        return at;
+    }
+    let skipped = ((provisional.0 ^ cluster.0) & TICKS_MAX) * TICK_MS * RESTORE_REVISIONS_PER_MS;
+    let id = EntryId { index: Index(at.id.index.0 + skipped), ..at.id };
+    Position { id, chain: Chain(fold(Chain::origin(cluster).0, &at.chain.0.to_le_bytes())), ..at }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PROVISIONAL: ClusterId = ClusterId(0x1122_3344_5566_7788);
+
+    #[test]
+    fn c42_a_later_formation_begins_a_hundred_revisions_further_for_each_millisecond() {
+        let at = Position { log_time: LogTime(5_000), ..Position::origin(PROVISIONAL) };
+        let formed = |ms| draw(PROVISIONAL, at.log_time, LogTime(ms), 7);
+        let first_revision = |ms| position((PROVISIONAL, at), formed(ms)).id.index.0;
+        assert_eq!([0, 5_000, 6_000, 5_000 + 86_400_000].map(first_revision), [0, 0, 100_000, 8_640_000_000]);
+        assert!([0, u64::MAX].map(formed).iter().all(|id| *id != PROVISIONAL && becomes(PROVISIONAL, *id)));
+        assert!(!becomes(PROVISIONAL, ClusterId(0x1123_3344_5566_7788)));
+        assert_eq!(position((PROVISIONAL, at), PROVISIONAL), at, "an earlier version has formed the cluster");
+    }
+
+    #[cfg(debug_assertions)]
+    #[test]
+    fn sabotage_of_the_drawn_id_is_noticed() {
+        use crate::sabotage::{must_fail, Bug};
+        must_fail(c42_a_later_formation_begins_a_hundred_revisions_further_for_each_millisecond, Bug::RestoreRepeats);
+    }
+}
