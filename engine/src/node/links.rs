@@ -231,6 +231,10 @@ impl<K: Copy + Ord> Links<K> {
 
     /// The HELLO of a node that has connected.
     pub fn hello(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> Answered<K> {
+        // A HELLO may be waiting before the process's first turn, and the check for copies needs the recorded addresses (C-77).
+        if let Some(raft) = replica.raft().filter(|_| self.members.is_empty()) {
+            self.set_members(now, &Vec::from_iter(raft.configuration().members().cloned()));
+        }
         replica.called(now, &hello);
         self.greet(now, key, hello, replica)
     }

@@ -205,6 +205,14 @@ fn c77_a_process_that_no_leader_has_accepted_is_answered_after_the_probe() {
     }
 }
 
+#[test]
+fn c77_a_hello_before_the_first_turn_waits_for_the_probe_too() {
+    let mut rig = Rig { links: Links::new(NodeId(1), Vec::new(), &[], 1), ..Rig::new() };
+    let (key, _) = rig.call_in(rig.hello(2, 4));
+    assert_eq!(rig.links.stage(key), Some(Stage::Held));
+    assert!(rig.calls().contains(&ORIGINAL));
+}
+
 /// Both name the recorded address: a copy on a machine with the same settings, or a process that has died without closing its connection.
 #[test]
 fn c77_of_two_processes_the_one_that_answers_stays_whoever_called_first() {
