@@ -11,7 +11,9 @@ use rustix::event::{poll, PollFd, PollFlags, Timespec};
 use super::front::{Front, Route};
 use super::FRONT;
 
-/// How long an end waits for a log, or a standard error, that does not move.
+/// How long an end waits for a log that makes no progress. A busy disk or processor stalls it for some tenths of a second.
+const LOG_STALL: Duration = Duration::from_secs(1);
+/// How long last words wait for standard error.
 const PATIENCE: Duration = Duration::from_millis(200);
 
 /// From here on, a panic in any thread prints where and why, flushes the log and ends the process with exit code 70:
@@ -74,10 +76,10 @@ impl fmt::Write for Words {
     }
 }
 
-/// Ends the process, with what was logged written for as long as the sinks take it: within 200 ms if they are stuck, within
+/// Ends the process, with what was logged written for as long as the sinks take it: within a second if they are stuck, within
 /// [`limits::LOG_FLUSH_MS_MAX`] in any case. No destructor runs.
 pub fn end_process(code: i32) -> ! {
-    super::flush(PATIENCE);
+    super::flush(LOG_STALL);
     end_process_at_once(code)
 }
 
@@ -91,7 +93,7 @@ pub fn end_process_at_once(code: i32) -> ! {
 /// for a synchronous log, which has nothing queued.
 pub fn flush_in_signal_handler() {
     if let Some(Route::Queue(queue)) = FRONT.get().map(Front::route) {
-        queue.flush(PATIENCE);
+        queue.flush(LOG_STALL);
     }
 }
 
