@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use engine::exit;
 use engine::limits;
+use engine::limits::memory::Budgets;
 use engine::time::Span;
 use notation::{conflict, plain};
 pub use notation::{Millis, Peers, Size};
@@ -30,7 +31,7 @@ use protocol::NodeId;
 
 use crate::server::{Config, ReadsBy};
 pub use commands::{run, ConfigCommand};
-pub use identity::{identity, Identity, IdentityArgs};
+pub use identity::{endpoints, identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
 pub use settings::Settings;
 use source::Typed;
@@ -126,17 +127,27 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
     let value_bytes_max = size(typed, "value-bytes-max", settings.value_bytes_max, limits::VALUE_BYTES)?;
     let io_threads = settings.io_threads.unwrap_or(1);
     let credits = settings.credits.unwrap_or(limits::CREDITS);
-    let pool_bytes = size(typed, "pool-bytes", settings.pool_bytes, limits::POOL_BYTES)?;
     let tls = tls::load(typed, id, &members, &mut warnings)?;
     let redis = listen::redis(typed, &mut warnings)?;
     let shape = limits::memory::Shape {
         io_threads,
         members: members.len(),
         credits,
-        pool_bytes,
+        pool_bytes: size(typed, "pool-bytes", settings.pool_bytes, limits::POOL_BYTES)?,
         has_tls: tls.is_some(),
         has_redis: redis.is_on(),
     };
+    let memory = memory::available();
+    let budgets = memory.map_or(Budgets::UNLIMITED, |memory| Budgets::within(memory, &shape));
+    let state_bytes_max = settings.state_bytes_max.or(Some(Size(budgets.state)));
+    let state_bytes_max = size(typed, "state-bytes-max", state_bytes_max, limits::STATE_BYTES)?;
+    if let Some(memory) = memory.filter(|memory| *memory <= state_bytes_max) {
+        warnings.push(format!(
+            "{} is more than the {} MiB of memory that this process may have: it would be killed before it refuses writes",
+            typed.name("state-bytes-max"),
+            memory >> 20
+        ));
+    }
     Ok(Config {
         id,
         data,
@@ -157,8 +168,10 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
         credits: bounded(typed, "credits", credits, credits.into())?,
         clients_per_address: settings.clients_per_address.unwrap_or(0),
         may_dump_core: settings.core_dumps.unwrap_or(true),
-        pool_bytes: pool_bytes as usize,
-        state_bytes_max: state_bytes_max(typed, &shape)?,
+        memory,
+        budgets,
+        pool_bytes: settings.pool_bytes.map_or(budgets.pool, |_| shape.pool_bytes) as usize,
+        state_bytes_max,
         snapshot_log_bytes: size(typed, "snapshot-log-bytes", settings.snapshot_log_bytes, limits::SNAPSHOT_LOG_BYTES)?,
         snapshot_bytes_per_second: size(
             typed,
@@ -284,12 +297,6 @@ fn replace_lost_after(typed: &Typed) -> Result<Option<Span>, ConfigError> {
         Patience::Never => Ok(None),
         Patience::For(time) => bounded(typed, "replace-lost-disk", time, time.0).map(|time| Some(Span::millis(time.0))),
     }
-}
-
-/// As it was said, or what this process's memory leaves.
-fn state_bytes_max(typed: &Typed, shape: &limits::memory::Shape) -> Result<u64, ConfigError> {
-    let left = || memory::available().map(|memory| Size(limits::memory::state_bytes(memory, shape)));
-    size(typed, "state-bytes-max", typed.settings.state_bytes_max.or_else(left), limits::STATE_BYTES)
 }
 
 /// Whole pages, and room for the largest entry beside the headers.

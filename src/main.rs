@@ -108,6 +108,9 @@ enum RecoverVerb {
     },
 }
 
+/// The settings file of the Debian package.
+const PACKAGE_SETTINGS: &str = "/etc/raftkv/raftkv.toml";
+
 /// Set by `build.rs`.
 const COMMIT: &str = env!("RAFTKV_COMMIT");
 
@@ -227,7 +230,7 @@ fn main() -> ExitCode {
     }
     system::fail_beyond_file_size_limit();
     let typed: Vec<OsString> = std::env::args_os().collect();
-    let (Line { globals, command }, matches) = match parse(&typed) {
+    let (Line { mut globals, command }, matches) = match parse(&typed) {
         Ok(parsed) => parsed,
         Err(error) if error.use_stderr() && wants_json(typed.iter().cloned()) => {
             return cli::usage_as_json(&one_line(&error.to_string()));
@@ -253,15 +256,36 @@ fn main() -> ExitCode {
             run_snapshot(&args.verb, &globals)
         }
         Command::Recover(verb) => recover(&verb, &globals),
-        Command::Client(command) => cli::run(command, &globals, || cli::fit(Line::command())),
+        Command::Client(command) => {
+            if let cli::ClientCommand::Status { config, .. } = &command {
+                match own_cluster(config.as_deref(), &globals) {
+                    Ok(found) => found.into_iter().for_each(|addresses| globals.set_endpoints(addresses)),
+                    Err(error) => return refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
+                }
+            }
+            cli::run(command, &globals, || cli::fit(Line::command()))
+        }
     }
+}
+
+/// The addresses of the cluster that this machine's node belongs to: by the named settings file, or else by the package's.
+fn own_cluster(named: Option<&Path>, globals: &cli::Globals) -> Result<Option<Vec<String>>, config::ConfigError> {
+    match named {
+        Some(file) if !globals.has_endpoints_flag() => return config::endpoints(file).map(Some),
+        _ if !globals.endpoints.is_empty() => return Ok(None),
+        _ => {}
+    }
+    #[allow(clippy::disallowed_types, reason = "a client command looks for the local cluster")]
+    let is_local_cluster_there =
+        || cli::endpoints(globals).iter().any(|address| std::net::TcpStream::connect(address).is_ok());
+    Ok(config::endpoints(Path::new(PACKAGE_SETTINGS)).ok().filter(|_| !is_local_cluster_there()))
 }
 
 /// The command line, and what clap matched of it. Where it has an unknown flag that can be none, or bytes that are not
 /// UTF-8, keys and values are looked at once more.
 fn parse(words: &[OsString]) -> Result<(Line, ArgMatches), clap::Error> {
     let parse = |words: &[OsString]| {
-        let matches = cli::fit(Line::command()).try_get_matches_from(words)?;
+        let matches = cli::abridge(cli::fit(Line::command())).try_get_matches_from(words)?;
         Ok((Line::from_arg_matches(&matches)?, matches))
     };
     let takes_text = |line: &Line| matches!(&line.command, Command::Client(command) if command.takes_text());
@@ -485,6 +509,18 @@ mod tests {
             for line in examples.lines() {
                 assert!(line.chars().count() <= 80, "{path}: {line}");
             }
+        }
+    }
+
+    #[test]
+    fn each_subcommand_has_examples_of_its_own() {
+        for (path, command) in
+            all_commands().into_iter().filter(|(path, command)| path.split(' ').count() > 2 && !command.is_hide_set())
+        {
+            let examples = command.get_before_help().map(ToString::to_string).unwrap_or_default();
+            let words = path.trim_start_matches("raftkv");
+            let first = examples.lines().nth(1).unwrap_or_default();
+            assert!(examples.starts_with("Examples:\n") && first.contains(words), "{path}: {examples}");
         }
     }
 

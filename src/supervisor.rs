@@ -6,9 +6,16 @@ use std::io;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use engine::time::{Span, Time};
 use log::warn;
+
+/// The time between two looks at a start that is loading.
+const LOADING_CHECK: Duration = Duration::from_secs(5);
+/// The processor time between two looks that counts as progress; a process that waits for a hung disk uses less.
+const LOADING_PROGRESS: Span = Span::millis(5);
 
 /// The connection to the supervisor, if there is one.
 pub struct Supervisor {
@@ -37,6 +44,35 @@ impl Supervisor {
         let is_ours = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));
         let watchdog = number("WATCHDOG_USEC").filter(|micros| is_ours && *micros > 0).map(Span::micros);
         Supervisor { socket, watchdog }
+    }
+
+    /// Runs `load`, which may take long. The supervisor is asked for more time for as long as the process's `cpu_time` shows progress.
+    pub fn while_loading<T>(&self, cpu_time: fn() -> Span, load: impl FnOnce() -> T) -> T {
+        if self.socket.is_none() {
+            return load();
+        }
+        let (loading, loaded) = mpsc::channel::<()>();
+        std::thread::scope(|scope| {
+            let extend = move || {
+                let mut used = cpu_time();
+                while loaded.recv_timeout(LOADING_CHECK) == Err(RecvTimeoutError::Timeout) {
+                    self.extend_start(&mut used, cpu_time());
+                }
+            };
+            if let Err(error) = std::thread::Builder::new().name("loading".to_owned()).spawn_scoped(scope, extend) {
+                warn!("the supervisor cannot be asked for more time: {error}");
+            }
+            let result = load();
+            drop(loading);
+            result
+        })
+    }
+
+    /// A process that restarts itself is started already, and under the watchdog.
+    fn extend_start(&self, used: &mut Span, now_used: Span) {
+        if now_used.0.saturating_sub(std::mem::replace(used, now_used).0) >= LOADING_PROGRESS.0 {
+            tell(self.socket.as_ref(), "EXTEND_TIMEOUT_USEC=90000000\nWATCHDOG=1");
+        }
     }
 
     /// Clients are served, or will be as soon as the cluster has a leader.
@@ -133,6 +169,18 @@ mod tests {
         let manager = listening(&SocketAddr::from_abstract_name(&name).expect("an address"));
         tell(Some(&connect(OsStr::new(&format!("@{name}"))).expect("connected")), "READY=1");
         assert_eq!(heard(&manager).as_deref(), Some("READY=1"));
+    }
+
+    #[test]
+    fn a_start_gets_more_time_only_while_it_makes_progress() {
+        let (socket, manager) = UnixDatagram::pair().expect("a pair");
+        manager.set_nonblocking(true).expect("set");
+        let (supervisor, mut used) = (Supervisor { socket: Some(socket), watchdog: None }, Span::ZERO);
+        for (ms, is_extended) in [(900, true), (901, false), (1_000, true)] {
+            supervisor.extend_start(&mut used, Span::millis(ms));
+            assert_eq!(heard(&manager).is_some_and(|said| said.starts_with("EXTEND_TIMEOUT_USEC=")), is_extended);
+        }
+        assert_eq!(supervisor.while_loading(|| Span::ZERO, || 7), 7);
     }
 
     #[test]

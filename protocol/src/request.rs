@@ -68,6 +68,9 @@ pub enum Request<'a> {
     },
     /// One page of keys, bytewise sorted.
     Scan(Scan<'a>),
+    /// The same, and the reply's trailer says which keys of the page expire or have an owner ([`crate::reply::KeyEnd::of_page`]). Servers
+    /// below feature level 5 refuse it as malformed.
+    ScanWithExpiry(Scan<'a>),
     /// The changes of a range of keys: answered with [`crate::watch::Events`], for as long as the connection is open. An ordinary
     /// reply ends it.
     Watch(Watch<'a>),

@@ -18,7 +18,14 @@ pub enum ConfigCommand {
     /// Print a file with every setting, its meaning and its default
     Template,
     /// Say what is wrong with a file, flags and variables, if anything
-    Check(Box<ServeArgs>),
+    Check {
+        /// List the most memory that each buffer and queue can take if clients do their worst
+        #[arg(long)]
+        memory: bool,
+        /// The sources.
+        #[command(flatten)]
+        args: Box<ServeArgs>,
+    },
     /// Show every setting as a server would have it
     Show {
         /// Say where each comes from: flag, variable, file and line, or default
@@ -48,12 +55,16 @@ pub fn run(
 ) -> Result<String, ConfigError> {
     match command {
         ConfigCommand::Template => Ok(template().trim_end().to_owned()),
-        ConfigCommand::Check(mut args) => {
+        ConfigCommand::Check { memory, mut args } => {
             args.note_variables(matches, empty);
             let mut config = check(&Typed::read(*args)?)?;
             preflight::check_ports(&config)?;
             config.warnings.extend(preflight::unreadable_key(&config));
-            Ok(if as_json { verdict_as_json(&config).to_string() } else { verdict(&config) })
+            Ok(if as_json {
+                verdict_as_json(&config).to_string()
+            } else {
+                verdict(&config) + &if memory { worst_cases(&config) } else { String::new() }
+            })
         }
         ConfigCommand::Show { origin, mut args } => {
             args.note_variables(matches, empty);
@@ -79,17 +90,31 @@ fn verdict(config: &Config) -> String {
         config.listen_peer,
         config.data.display()
     );
-    let holders = memory(config);
-    let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-    let lines = holders.iter().map(|Holder { what, bytes }| format!("\n  {:>8.1} MiB  {what}", mib(*bytes)));
-    let sum = mib(holders.iter().map(|holder| holder.bytes).sum());
-    let memory = format!("\nmemory beside the state, if clients do their worst: {sum:.1} MiB");
-    let state = format!("\nthe state may have {} MiB (state-bytes-max)", config.state_bytes_max >> 20);
+    let mib = |bytes: u64| bytes >> 20;
+    let state = format!("\nthe state may have {} MiB (state-bytes-max)", mib(config.state_bytes_max));
+    let memory = match config.memory {
+        Some(memory) if memory > config.state_bytes_max => {
+            format!(
+                "\n{} MiB of {} MiB are left for buffers and snapshots (--memory)",
+                mib(memory - config.state_bytes_max),
+                mib(memory)
+            )
+        }
+        Some(_) => "\nnothing is left for buffers and snapshots".to_owned(),
+        None => "\nthe system does not tell how much memory this process may have".to_owned(),
+    };
     let probes = config.listen_probes.as_ref().map(|at| format!("\n  probes   {at}"));
     let tls = config.tls.as_ref().map(|tls| {
         format!("\n  tls      {}, valid until {}", config.tls_mode().show(), tls.credentials.material.validity.end())
     });
-    warnings.chain([verdict]).chain(probes).chain(tls).chain([state, memory]).chain(lines).collect()
+    warnings.chain([verdict]).chain(probes).chain(tls).chain([state, memory]).collect()
+}
+
+fn worst_cases(config: &Config) -> String {
+    let (holders, mib) = (memory(config), |bytes: u64| bytes as f64 / f64::from(1 << 20));
+    let sum = mib(holders.iter().map(|holder| holder.bytes).sum());
+    let lines = holders.iter().map(|Holder { what, bytes }| format!("\n  {:>8.1} MiB  {what}", mib(*bytes)));
+    format!("\nmemory beside the state, if clients do their worst: {sum:.1} MiB{}", lines.collect::<String>())
 }
 
 fn verdict_as_json(config: &Config) -> Value {
@@ -109,14 +134,15 @@ fn verdict_as_json(config: &Config) -> Value {
 
 /// What a node with these settings may hold beside its state.
 fn memory(config: &Config) -> Vec<Holder> {
-    limits::memory::holders(&Shape {
+    let shape = Shape {
         io_threads: config.io_threads,
         members: config.members.len(),
         credits: config.credits,
         pool_bytes: config.pool_bytes as u64,
         has_tls: config.tls.is_some(),
         has_redis: config.redis.is_on(),
-    })
+    };
+    limits::memory::holders(&shape, &config.budgets)
 }
 
 fn effective(typed: &Typed, config: &Config) -> Vec<Effective> {
@@ -135,6 +161,7 @@ fn effective(typed: &Typed, config: &Config) -> Vec<Effective> {
             "tls" => Some(config.tls_mode().show()),
             "advertise-client" => Some(own.client_address.clone()),
             "advertise-peer" => Some(own.peer_address.clone()),
+            "pool-bytes" => Some(Size(config.pool_bytes as u64).show()),
             "state-bytes-max" => Some(Size(config.state_bytes_max).show()),
             "log-file" => typed.settings.log_file.as_ref().and_then(|_| log_file(config)),
             "log-sinks" => Some(LogSinks(config.logging.sinks.clone()).show()),

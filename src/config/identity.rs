@@ -72,6 +72,20 @@ pub fn identity(args: IdentityArgs, has_diverged: fn(&Path) -> bool) -> Result<I
     Ok(identity)
 }
 
+/// The client addresses in a node's settings file, its own first. A file that all nodes share need not tell which is its own.
+pub fn endpoints(file: &Path) -> Result<Vec<String>, ConfigError> {
+    let typed = Typed::read(ServeArgs::new(Some(file.to_owned()), Settings::default(), Vec::new(), Vec::new()))?;
+    let members = match (Identity::of(&typed, &mut Vec::new()), &typed.settings.peers) {
+        (Ok(Identity { id, mut members, .. }), _) => {
+            members.sort_by_key(|member| member.id != id);
+            members
+        }
+        (Err(_), Some(Peers(members))) => members.clone(),
+        (Err(_), None) => members(NodeId(typed.settings.id.unwrap_or(0)), &typed, &mut Vec::new())?,
+    };
+    Ok(members.into_iter().map(|member| member.client_address).collect())
+}
+
 impl Identity {
     /// What to do with a directory that was made for this node, as a command that can be pasted. `config`: the file that was named.
     pub fn next_step(&self, config: Option<&Path>) -> String {

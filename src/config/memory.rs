@@ -1,5 +1,5 @@
 //! How much memory this process may have: the machine's, or less where a control group (a container, a unit of systemd)
-//! bounds it.
+//! or `ulimit -d` bounds it.
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};
@@ -13,7 +13,15 @@ pub(super) fn available() -> Option<u64> {
 fn available_below(root: &Path) -> Option<u64> {
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let bounds = groups.lines().flat_map(|line| bounds_of(root, line));
-    bounds.chain(machine(root)).min()
+    bounds.chain(machine(root)).chain(data_limit(root)).min()
+}
+
+/// RLIMIT_DATA also counts the untouched stacks of threads, so they are taken off.
+fn data_limit(root: &Path) -> Option<u64> {
+    const STACK_BYTES: u64 = 24 << 20;
+    let text = fs::read_to_string(root.join("proc/self/limits")).ok()?;
+    let soft = text.lines().find_map(|line| line.strip_prefix("Max data size"))?.split_whitespace().next()?;
+    Some(soft.parse::<u64>().ok()?.saturating_sub(STACK_BYTES))
 }
 
 fn machine(root: &Path) -> Option<u64> {
@@ -85,5 +93,8 @@ mod tests {
             ("sys/fs/cgroup/memory/memory.limit_in_bytes", "1048576\n"), // what a container sees
         ];
         assert_eq!(system(&version_1), Some(1 << 20));
+        let limits = |soft| format!("Max file size  1  1  bytes\nMax data size   {soft}   unlimited   bytes\n");
+        assert_eq!(system(&[MACHINE, ("proc/self/limits", &limits("33554432"))]), Some(8 << 20));
+        assert_eq!(system(&[MACHINE, ("proc/self/limits", &limits("unlimited"))]), Some(16 << 20));
     }
 }

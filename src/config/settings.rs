@@ -188,7 +188,7 @@ settings! {
     /// `false`: a crash leaves no core dump, and only root can attach a debugger or profiler [default: true]
     #[arg(long, env = "RAFTKV_CORE_DUMPS", value_parser = reader::<bool>("core-dumps"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     core_dumps: bool,
-    /// Memory for the clients' read buffers, all io threads together [default: 64MiB]
+    /// Memory for the clients' read buffers, all io threads together [default: 64MiB; less with under 2 GiB of memory]
     #[arg(long, env = "RAFTKV_POOL_BYTES", value_parser = reader::<Size>("pool-bytes"), value_name = "SIZE")]
     pool_bytes: Size,
     /// Most bytes of keys, values and sessions; beyond, writes that enlarge the state are refused [default: what the memory of this machine or container leaves]

@@ -20,6 +20,7 @@ pub(super) struct Description {
 /// Values that stand in the template where there is no default that could.
 const EXAMPLES: &[(&str, &str)] = &[
     ("id", "0"),
+    ("pool-bytes", "64MiB"),
     ("name", "paris-1"),
     ("join", "127.0.0.1:7401"),
     ("listen-client", "127.0.0.1:7400"),

@@ -13,7 +13,7 @@ use rustls::pki_types::{DnsName, UnixTime};
 use super::source::Typed;
 use super::{absent, paths, ConfigError, Settings};
 use crate::net::port::Port;
-use crate::net::tls::{Contents, Credentials, FileError, Files, Material, Mode, Policy};
+use crate::net::tls::{Contents, Credentials, FileError, Files, Mode, Policy};
 use crate::server::TlsConfig;
 
 /// Whether a client that speaks TLS must present a certificate.
@@ -72,7 +72,10 @@ pub(super) fn load(
         |FileError { key, path, why }| ConfigError::Refused(format!("{} {}: {why}", typed.name(key), path.display()));
     let material = Contents::read(&files).and_then(|contents| contents.check(&policy.cluster_name)).map_err(refused)?;
     warnings.extend(material.validity.warning(UnixTime::now().as_secs() as i64));
-    warnings.extend(members.iter().find(|member| member.id == id).and_then(|own| missing_host(&material, own)));
+    let host = members.iter().find(|member| member.id == id).and_then(client_host);
+    if let Some(host) = host.as_ref().filter(|host| !material.is_valid_for(host)) {
+        warnings.push(format!("the TLS certificate does not name {host}: clients that dial this node there refuse it"));
+    }
     if files.key.metadata().is_ok_and(|key| key.permissions().mode() & 0o004 != 0) {
         warnings.push(format!(
             "{} {} can be read by every user: `chmod o-r` it",
@@ -80,7 +83,7 @@ pub(super) fn load(
             files.key.display()
         ));
     }
-    Ok(Some(TlsConfig { files, credentials: Arc::new(Credentials::new(policy, material)) }))
+    Ok(Some(TlsConfig { files, host, credentials: Arc::new(Credentials::new(policy, material)) }))
 }
 
 fn cluster_name(typed: &Typed) -> Result<DnsName<'static>, ConfigError> {
@@ -107,12 +110,9 @@ fn files(typed: &Typed, id: NodeId, warnings: &mut Vec<String>) -> Result<Files,
 }
 
 /// Clients are sent to the leader's own address, and verify that host.
-fn missing_host(material: &Material, own: &Member) -> Option<String> {
+fn client_host(own: &Member) -> Option<String> {
     let address = Address::parse(&own.client_address).ok()?;
-    let host = address.ip().map_or_else(|| address.host.to_owned(), |ip| ip.to_string());
-    (!material.is_valid_for(&host)).then(|| {
-        format!("the TLS certificate does not name {host}: clients that dial {} refuse it", own.client_address)
-    })
+    Some(address.ip().map_or_else(|| address.host.to_owned(), |ip| ip.to_string()))
 }
 
 impl Notation for Mode {

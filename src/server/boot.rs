@@ -38,6 +38,7 @@ pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
     restore::refuse_unfinished(&disk, dir).map_err(refused)?;
     let mut options = wal::Options::new(config.id, system::random().map_err(super::cannot_start)?);
     options.segment_bytes = config.segment_bytes;
+    options.tail_bytes = options.tail_bytes.min(config.budgets.tail);
     options.writes = if config.is_direct_io { wal::Writes::Direct } else { wal::Writes::Cached };
     let space = Space::open(&disk, dir).map_err(|error| StartError {
         exit_code: exit::IO,
@@ -75,12 +76,18 @@ fn start_anew(disk: &Disk, config: &Config, why: &StorageError) -> Result<Former
 /// The node is to go on with a new disk, because of `why` (C-33, C-34). Only a start can set data aside, so the process starts again. Returns
 /// if that fails, with how to end.
 pub(super) fn restart_with_new_disk(process: &Process, former: Former, why: &str) -> Stop {
-    let (exit_code, text) = match damaged::mark(&process.disk, &process.config.data, former, why) {
-        Err(error) => (exit::REFUSED, format!("{why}. It cannot be set aside: {error}")),
-        Ok(()) => {
-            crate::logging::flush(std::time::Duration::from_secs(1));
-            (exit::TRY_AGAIN, format!("{why}. Start the node again; it cannot do so itself: {}", system::restart()))
+    match damaged::mark(&process.disk, &process.config.data, former, why) {
+        Ok(()) => restart(why),
+        Err(error) => {
+            Stop { exit_code: exit::REFUSED, text: format!("{why}. It cannot be set aside: {error}"), mark: None }
         }
-    };
+    }
+}
+
+/// Replaces the process by a new start, because of `why`. Returns if that fails, with how to end.
+pub(super) fn restart(why: &str) -> Stop {
+    crate::logging::flush(std::time::Duration::from_secs(1));
+    let (exit_code, text) =
+        (exit::TRY_AGAIN, format!("{why}. Start the node again; it cannot do so itself: {}", system::restart()));
     Stop { exit_code, text, mark: None }
 }

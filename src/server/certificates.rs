@@ -23,6 +23,8 @@ use crate::system;
 pub(super) struct Certificates {
     /// Held throughout a change, so that SIGHUP and the thread take turns.
     files: Mutex<Files>,
+    /// See [`TlsConfig::host`].
+    host: Option<String>,
     /// Held only to copy or to set.
     state: Mutex<State>,
 }
@@ -54,7 +56,7 @@ pub(super) fn spawn(process: Arc<Process>) -> io::Result<()> {
 impl Certificates {
     pub(super) fn new(config: &TlsConfig) -> Certificates {
         let state = State { credentials: config.credentials.clone(), reloads: 0, failure: None, awaited: None };
-        Certificates { files: Mutex::new(config.files.clone()), state: Mutex::new(state) }
+        Certificates { files: Mutex::new(config.files.clone()), host: config.host.clone(), state: Mutex::new(state) }
     }
 
     pub(super) fn state(&self) -> State {
@@ -94,7 +96,7 @@ impl Certificates {
         if let Some(named) = named {
             files.clone_from(named);
         }
-        let renewed = renew(&self.credentials(), &files);
+        let renewed = renew(&self.credentials(), &files, self.host.as_deref());
         if !matches!(renewed, Ok(Some(_))) {
             let lists = files.crl.as_deref().filter(|_| renewed.is_err());
             if let Some(credentials) = self.credentials().with_newer_lists(lists) {
@@ -134,12 +136,20 @@ impl Certificates {
 }
 
 /// None: the files are those in use.
-fn renew(credentials: &Credentials, files: &Files) -> Result<Option<Credentials>, FileError> {
+fn renew(credentials: &Credentials, files: &Files, host: Option<&str>) -> Result<Option<Credentials>, FileError> {
     let contents = Contents::read(files)?;
     if contents == credentials.material.contents {
         return Ok(None);
     }
-    Ok(Some(credentials.renewed(contents.check(&credentials.policy.cluster_name)?)))
+    let material = contents.check(&credentials.policy.cluster_name)?;
+    if let Some(host) = host.filter(|host| credentials.material.is_valid_for(host) && !material.is_valid_for(host)) {
+        let why = format!(
+            "the certificate no longer names {host}, so clients would refuse it; issue it with `--host {host}`, or restart the node \
+             if that is intended"
+        );
+        return Err(FileError { key: "tls-cert", path: files.cert.clone(), why });
+    }
+    Ok(Some(credentials.renewed(material)))
 }
 
 /// Whether the node at `address` presents a certificate of a current authority.

@@ -55,6 +55,7 @@ use engine::node::start::Storage;
 pub use engine::replica::ReadsBy;
 use engine::replica::Replica;
 use engine::snapshot::Taker;
+use engine::time::Span;
 use log::{info, warn};
 use protocol::reply::NodeStatus;
 
@@ -116,7 +117,10 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     #[cfg(debug_assertions)]
     arm_sabotage();
     touch_memory_ahead();
-    let boot::Opened { disk, storage, space, formation, former } = boot::open(&config)?;
+    let supervisor = Supervisor::from_environment();
+    let cpu_time = || Span(system::cpu_time().iter().map(|time| time.0).sum());
+    let boot::Opened { disk, storage, space, formation, former } =
+        supervisor.while_loading(cpu_time, || boot::open(&config))?;
     let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, .. } = storage;
     let for_clients = listen_clients(&config)?;
     let for_peers = listen(Port::Peers, &config.listen_peer)?;
@@ -145,7 +149,6 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         chunk_bytes: limits::SNAPSHOT_CHUNK_BYTES_MAX,
     };
     let snapshots = SnapshotWorker::new(snapshots, snapshot_reader, snapshot_options, process.recorder());
-    let supervisor = Supervisor::from_environment();
     let addresses = [for_clients.addresses(Port::Clients), for_peers.addresses(Port::Peers)];
 
     let (tell, handed_over) = std::sync::mpsc::channel();

@@ -64,6 +64,12 @@ pub(super) const TABLE: &[Row] = &[
         "1 = /readyz says yes: a leader is known, and this node has caught up and awaits no vote.",
         |process, _| is(process.ready().is_ok()),
     ),
+    gauge("problem", "1 = this node has a finding of this kind, in its status or at /readyz.", |process, now| {
+        let findings = [process.findings(now), Vec::from_iter(process.ready().err())].concat();
+        let has =
+            |kind: &health::Kind| (kind.name().to_owned(), findings.iter().any(|finding| finding.kind == *kind).into());
+        Value::By("kind", health::Kind::ALL.iter().filter(|kind| kind.is_reported_by_nodes()).map(has).collect())
+    }),
     gauge("is_leader", "1 = this node leads.", |process, _| is(process.published.role() == Role::Leader)),
     gauge("has_leader", "1 = this node knows a leader.", |process, _| is(process.published.leader().is_some())),
     gauge("term", "The node's term.", |process, _| Value::Number(process.published.term().0)),

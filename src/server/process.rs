@@ -12,6 +12,7 @@ use engine::pool::Pool;
 use engine::random::SplitMix64;
 use engine::replica::Published;
 use engine::time::Time;
+use health::{Finding, Kind};
 use protocol::members::Members;
 use protocol::reply::{Build, NodeStatus};
 
@@ -127,11 +128,7 @@ impl Process {
         counters
             .extend(published.digests.own().map(|(index, digest)| (format!("state_digest_at_{}", index.0), digest)));
         counters.extend(self.live.counters(&self.config));
-        let mut notes = published.notes(now);
-        notes.extend(self.slow_disk.note(now));
-        notes.extend(Task::ALL.into_iter().filter_map(|task| self.failure(task)));
-        notes.extend(self.certificates.iter().flat_map(|certificates| certificates.notes()));
-        NodeStatus {
+        let mut status = NodeStatus {
             id: self.config.id,
             name: self.config.name.clone(),
             cluster: published.cluster(),
@@ -144,10 +141,26 @@ impl Process {
             uptime_ms: now.since(self.started).as_millis(),
             keys: published.keys(),
             members: published.members(),
-            notes,
+            notes: Vec::new(),
             counters,
             build: self.build.clone(),
-        }
+        };
+        Finding::report(self.findings(now), &mut status);
+        status
+    }
+
+    /// The node's problems and warnings; empty if all is well.
+    pub(super) fn findings(&self, now: Time) -> Vec<Finding> {
+        let as_kind = |kind| move |text: String| Finding::new(kind, text);
+        let mut findings = self.published.findings(now);
+        findings.extend(self.stopping());
+        findings.extend(self.slow_disk.note(now).map(as_kind(Kind::SlowDisk)));
+        findings.extend(Task::ALL.into_iter().filter_map(|task| self.failure(task)).map(as_kind(Kind::TaskFailed)));
+        findings.extend(
+            self.certificates.iter().flat_map(|certificates| certificates.notes()).map(as_kind(Kind::Certificate)),
+        );
+        findings.extend(self.live.rejected_reload().map(as_kind(Kind::ReloadFailed)));
+        findings
     }
 
     /// The cluster's members.
@@ -164,11 +177,12 @@ impl Process {
     }
 
     /// As [`Published::ready`]; a process that stops is not.
-    pub(super) fn ready(&self) -> Result<(), String> {
-        if self.gauges.is_stopping() {
-            return Err("stopping".to_owned());
-        }
-        self.published.ready()
+    pub(super) fn ready(&self) -> Result<(), Finding> {
+        self.stopping().map_or_else(|| self.published.ready(), Err)
+    }
+
+    fn stopping(&self) -> Option<Finding> {
+        self.gauges.is_stopping().then(|| Finding::new(Kind::Stopping, "stopping"))
     }
 
     /// Why a background task fails. A snapshot that could not be fetched is no matter once entries have come instead.

@@ -422,6 +422,10 @@ impl RaftLoop {
                 renew("the end of the log is damaged: it lacks entries that this node has acknowledged")
             }
             Some(Mark::ShortLog | Mark::Stale) => restore::mark_stale(disk, data, text),
+            Some(Mark::Reload) => {
+                info!("{text}");
+                end(&super::boot::restart(&text))
+            }
             None => text,
         };
         end(&Stop { exit_code, text, mark })

@@ -37,16 +37,18 @@ impl Server {
 
     /// Takes over what can be taken over from new settings, and says what that was and what needs a restart.
     pub(super) fn reload(&mut self, read: Result<Config, String>) {
+        let started = &self.process.config;
+        let read = read.and_then(|new| {
+            match started.segment_bytes < limits::segment_bytes_min(new.key_bytes_max, new.value_bytes_max) {
+                true => Err("a segment as this server writes it cannot hold the largest entry".to_owned()),
+                false => Ok(new),
+            }
+        });
+        self.process.live.set_rejected_reload(read.as_ref().err().cloned());
         let new = match read {
             Ok(new) => new,
             Err(why) => return warn!("SIGHUP: nothing is changed: {why}"),
         };
-        let started = &self.process.config;
-        if started.segment_bytes < limits::segment_bytes_min(new.key_bytes_max, new.value_bytes_max) {
-            return warn!(
-                "SIGHUP: nothing is changed: a segment as this server writes it cannot hold the largest entry"
-            );
-        }
         let is_reloadable = |key: &&str| RELOADABLE.contains(key);
         let reloaded: Vec<&str> = self.loaded.differences(&new).into_iter().filter(is_reloadable).collect();
         let restart: Vec<&str> = started.differences(&new).into_iter().filter(|key| !is_reloadable(key)).collect();

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use engine::limits;
+use engine::limits::memory::Budgets;
 use engine::node::redis;
 use engine::node::starts::Starts;
 use engine::raft::Tuning;
@@ -75,6 +76,10 @@ pub struct Config {
     pub clients_per_address: u32,
     /// The system may write the memory of the process to a file.
     pub may_dump_core: bool,
+    /// The memory that this process may have, in bytes; none if the system does not tell.
+    pub memory: Option<u64>,
+    /// The shares of that memory.
+    pub budgets: Budgets,
     /// Memory for read buffers of clients.
     pub pool_bytes: usize,
     /// Bytes of the state beyond which it does not grow.
@@ -149,8 +154,12 @@ impl Config {
             tuning: Tuning {
                 election_timeout_min: self.election_timeout_min,
                 heartbeat: self.heartbeat,
+                tail_bytes_max: self.budgets.tail,
+                uncommitted_bytes_max: self.budgets.uncommitted,
+                inflight_bytes_max: self.budgets.uncommitted.min(limits::PEER_INFLIGHT_BYTES_MAX),
                 ..Tuning::default()
             },
+            budgets: self.budgets,
             snapshot_log_bytes_min: self.snapshot_log_bytes,
             snapshot_state_percent: limits::SNAPSHOT_STATE_PERCENT,
             snapshot_held_bytes_max: limits::SNAPSHOT_VIEW_BYTES_MAX as u64,
@@ -163,7 +172,14 @@ impl Config {
         let offset = |at: &Option<ListenAt>| Some(port(at.as_ref()?)? - port(&self.listen_client)?);
         let RedisConfig { ref listen, leader_wait, may_flush_db0 } = self.redis;
         let port_offsets = listen.each_ref().map(|at| offset(at).unwrap_or(0));
-        redis::Settings { id: self.id, leader_wait, may_flush_db0, port_offsets, cpu_time: Some(system::cpu_time) }
+        redis::Settings {
+            id: self.id,
+            leader_wait,
+            may_flush_db0,
+            port_offsets,
+            cpu_time: Some(system::cpu_time),
+            budgets: self.budgets,
+        }
     }
 
     /// The keys whose values differ. Where a default follows from another key, only that one is named.
@@ -219,7 +235,9 @@ impl Config {
 pub struct TlsConfig {
     /// Where the files are.
     pub files: Files,
-    /// Made of them.
+    /// The host of this node's client address, which clients look for in its certificate.
+    pub host: Option<String>,
+    /// Made of the files.
     pub credentials: Arc<Credentials>,
 }
 
@@ -249,6 +267,8 @@ pub(super) struct Live {
     reads_by: AtomicU8,
     /// Settings that have changed, and take effect only at a restart.
     awaiting_restart: Mutex<Vec<&'static str>>,
+    /// Why the last reload has changed nothing.
+    rejected_reload: Mutex<Option<String>>,
 }
 
 impl Live {
@@ -261,6 +281,7 @@ impl Live {
             is_level_held: AtomicBool::new(config.is_level_held),
             reads_by: AtomicU8::new(config.reads_by as u8),
             awaiting_restart: Mutex::default(),
+            rejected_reload: Mutex::default(),
         }
     }
 
@@ -313,6 +334,16 @@ impl Live {
         settings
             .chain(awaiting.iter().map(|key| (format!("restart_for_{}", key.replace(['-', ' '], "_")), 1)))
             .collect()
+    }
+
+    /// The finding about the last reload, if it has failed.
+    pub(super) fn rejected_reload(&self) -> Option<String> {
+        let why = self.rejected_reload.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        Some(format!("the last reload has changed nothing; correct the settings, and reload again: {why}"))
+    }
+
+    pub(super) fn set_rejected_reload(&self, why: Option<String>) {
+        *self.rejected_reload.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }
 
     /// The values of `new` count from the next request on.

@@ -210,6 +210,32 @@ fn c42_a_backup_under_load_becomes_a_cluster_with_the_state_of_its_revision() {
     check_states(&alone, &expected);
 }
 
+#[test]
+fn c42_a_second_restore_of_one_backup_is_another_cluster_with_later_revisions() {
+    let old = Cluster::start("backup-twice", 1);
+    assert!(old.cli(&["put", "a", "1"]).status.success());
+    let (file, _) = save(&old, "backup.snap");
+    let mut cluster = Cluster::prepare("backup-twice-restored", 3, Setup::default());
+    let mut seen = Vec::new();
+    for _ in 0..2 {
+        for node in 0..3 {
+            let _ = std::fs::remove_dir_all(cluster.data(node));
+            assert!(restore(&cluster, node, &file).status.success());
+        }
+        // The second start comes before any node has a snapshot of its own.
+        for _ in 0..2 {
+            cluster.start_all();
+            cluster.wait_caught_up();
+            let revision = json(&cluster.cli(&["update", "b", "2", "-o", "json"]))["revision"].as_u64();
+            seen.push((cluster.status()[0]["cluster"].to_string(), revision.expect("a revision")));
+            assert_eq!(text(&cluster.cli(&["get", "a"]).stdout).trim(), "1");
+            (0..3).for_each(|node| cluster.kill(node));
+        }
+    }
+    assert!(seen[0].0 == seen[1].0 && seen[1].0 != seen[2].0 && seen[2].0 == seen[3].0, "{seen:?}");
+    assert!(seen.is_sorted_by(|earlier, later| earlier.1 < later.1), "{seen:?}");
+}
+
 /// Waits until a node has logged these words.
 fn wait_for_words(cluster: &Cluster, node: usize, words: &str) {
     let log = cluster.dir.join(format!("node-{node}.err"));

@@ -74,7 +74,7 @@ fn a_write_tells_of_its_stages_and_of_every_member() {
     let redirected = cluster.cli_at(&other, &["explain", "update", "new", "y", "--no-redirect"]);
     let words = String::from_utf8_lossy(&redirected.stderr);
     assert_eq!(redirected.status.code(), Some(5), "{words}");
-    assert!(words.contains("302"), "as update itself: {words}");
+    assert!(words.contains("error[NOT_LEADER]"), "as update itself: {words}");
 }
 
 #[test]

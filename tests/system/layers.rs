@@ -32,7 +32,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("net", &["protocol", "pool", "mailbox", "limits", "time", "exit", "logging", "client"]),
     ("resp", &["limits"]),
     ("space", &["protocol", "disk", "limits"]),
-    ("replica", &["raft", "kv", "protocol", "time", "limits", "exit"]),
+    ("replica", &["health", "raft", "kv", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),
     ("restore", &["protocol", "disk", "limits", "wal", "snapshot"]),
     ("inspect", &["snapshot", "restore"]),
@@ -70,6 +70,7 @@ const ROOMS: &[(&str, &[&str])] = &[
             "background",
             "space",
             "supervisor",
+            "health",
             "system",
         ],
     ),
@@ -81,9 +82,10 @@ const ROOMS: &[(&str, &[&str])] = &[
             "cli", "client", "bench", "notation",
         ],
     ),
+    ("health", &["protocol"]),
     ("client", &["protocol"]),
     ("notation", &["protocol", "client"]),
-    ("cli", &["protocol", "client", "notation"]),
+    ("cli", &["protocol", "health", "client", "notation"]),
     ("bench", &["protocol", "client", "notation"]),
 ];
 
@@ -93,11 +95,12 @@ const MEMBERS: &[(&str, &str)] = &[
     ("client", "tools/client/src"),
     ("notation", "tools/notation/src"),
     ("cli", "tools/cli/src"),
+    ("health", "tools/health/src"),
     ("bench", "bench/src"),
 ];
 
 /// Rooms without a thread, clock, socket or file of their own, and what they may not name.
-const PURE: &[&str] = &["protocol", "raft", "replica", "kv", "limits", "random", "node", "resp"];
+const PURE: &[&str] = &["protocol", "health", "raft", "replica", "kv", "limits", "random", "node", "resp"];
 const IMPURE: &[&str] =
     &["std::fs", "std::net", "std::time::Instant", "std::time::SystemTime", "std::thread", "std::env", "mio::"];
 

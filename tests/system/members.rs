@@ -66,6 +66,10 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
     assert_eq!(refused.status.code(), Some(4), "it is a member, with another disk");
     member(&cluster, &["replace", &lost.to_string()]);
     assert!(has_vote(&cluster, lost));
+    wait_for(LONG, "the audit line", || {
+        let log = |node| std::fs::read_to_string(cluster.dir.join(format!("node-{node}.err"))).expect("a log");
+        (0..5).any(|node| log(node).contains(&format!("action=\"member replace {lost}"))).then_some(())
+    });
 
     // The leader goes, too: another one leads first.
     let leader = cluster.wait_for_leader();

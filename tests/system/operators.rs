@@ -32,7 +32,6 @@ fn backups_pass_through_pipes_and_a_restore_refuses_the_settings_of_an_added_nod
     let cluster = Cluster::start("operators-pipes", 1);
     let (dir, kv) = (&cluster.dir, format!("$0 --endpoints {}", cluster.endpoints()));
     expect(dir, &format!("{kv} update k v --ttl 1h && {kv} snapshot save b"), 0, "");
-    expect(dir, &format!("{kv} export"), 0, "time to live");
     expect(dir, &format!("{kv} member add 0"), 4, "is a member already");
     expect(dir, "$0 snapshot inspect b", 0, "last write   20");
     expect(dir, "cat b | $0 snapshot verify /dev/stdin", 0, "every byte");
@@ -44,6 +43,35 @@ fn backups_pass_through_pipes_and_a_restore_refuses_the_settings_of_an_added_nod
     expect(dir, "$0 snapshot restore b --config added.toml", 78, "`peers`");
     expect(dir, "$0 config check --config added.toml", 0, "node 3, which joins");
     expect(dir, "$0 config check --id 0 --data d --listen-probes 127.0.0.1:7400", 78, "7400");
+}
+
+#[test]
+fn times_to_live_are_shown_and_survive_export_and_import() {
+    let cluster = Cluster::start("operators-ttl", 1);
+    let (dir, kv) = (&cluster.dir, format!("$0 --endpoints {}", cluster.endpoints()));
+    expect(dir, &format!("{kv} put k v --ttl 1h && {kv} put forever v && {kv} export >all && {kv} remove k"), 0, "");
+    expect(dir, "head -n 1 all", 0, "{\"key\":\"forever\",\"value\":\"v\"}\n");
+    expect(dir, &format!("{kv} import all"), 0, "");
+    for command in ["get k", "scan k", "export k"] {
+        expect(dir, &format!("{kv} {command} -o json"), 0, "\"ttl_ms\":3");
+    }
+    fs::write(dir.join("owned"), r#"{"key":"k","value":"v","owner":12}"#).expect("a file");
+    expect(dir, &format!("{kv} import owned"), 0, "as permanent keys");
+    expect(dir, &format!("{kv} export k"), 0, "{\"key\":\"k\",\"value\":\"v\"}\n");
+}
+
+#[test]
+fn commands_name_the_failed_condition_the_blank_in_a_password_and_the_nodes_of_a_settings_file() {
+    let cluster = Cluster::start("operators-words", 1);
+    let (dir, kv) = (&cluster.dir, format!("$0 --endpoints {}", cluster.endpoints()));
+    let conditions = r#"[{"key":"a","value":"1"},{"key":"b","version":1,"is":">="}]"#;
+    fs::write(dir.join("t"), format!(r#"{{"if":{conditions},"then":[{{"op":"remove","key":"a"}}]}}"#)).expect("a file");
+    expect(dir, &format!("{kv} put a 1 && {kv} transaction t"), 4, "condition 2 in \"if\", about the key `b`");
+    expect(dir, &format!("echo 'long enough words ' | {kv} user add u --new-password-file -"), 0, "with a blank");
+    fs::write(dir.join("node.toml"), format!("id = 0\ndata = \"d\"\npeers = [\"{}\"]\n", cluster.peers()))
+        .expect("a file");
+    expect(dir, "RAFTKV_ENDPOINTS=unix:none $0 status --config node.toml", 0, &cluster.ports.client(0));
+    expect(dir, "ulimit -d 160000; $0 config check --config node.toml --state-bytes-max 1GiB", 0, "warning: ");
 }
 
 #[test]
@@ -61,12 +89,11 @@ fn a_backup_that_is_ended_by_a_signal_leaves_no_file() {
     let mut save = Command::new(raftkv());
     let mut save =
         save.args(["--endpoints", &cluster.endpoints(), "snapshot", "save"]).arg(&file).spawn().expect("it runs");
-    wait_for(LONG, "the transfer begins", || {
-        (file.exists() || partial.metadata().is_ok_and(|it| it.len() > 0)).then_some(())
-    });
+    wait_for(LONG, "the transfer begins", || partial.metadata().is_ok_and(|it| it.len() > 0).then_some(()));
+    cluster.signal(0, libc::SIGSTOP);
     shell(&cluster.dir, &format!("kill {}", save.id()));
-    save.wait().expect("it ends");
-    assert!(!partial.exists());
+    assert!(!save.wait().expect("it ends").success());
+    assert!(!partial.exists() && !file.exists());
 }
 
 #[test]

@@ -204,7 +204,7 @@ pub const CREDITS_MAX: u32 = 1024 * 1024;
 /// Memory for read buffers of clients, all io threads together.
 pub const POOL_BYTES: SizeLimits = SizeLimits { min: 8 << 20, default: 64 << 20, max: 64 << 30 };
 
-/// Bytes of the state; the default follows from the memory that there is ([`memory::state_bytes`]).
+/// Bytes of the state; the default follows from the memory that there is ([`memory::Budgets`]).
 pub const STATE_BYTES: SizeLimits = SizeLimits { min: 1 << 20, default: 1 << 50, max: 1 << 50 };
 
 // --- logging ---

@@ -145,6 +145,7 @@ mod switch {
         LogTimeCatchesUp, "log-time-catches-up", "log time runs a tenth faster than real time (C-25)";
         LogTimeStartsAnew, "log-time-starts-anew", "a new leader's log time starts from its wall clock (C-25)";
         // In tools/client, which has a switch of its own: whoever arms this arms that one too.
+        KeepAliveWaits, "keep-alive-waits", "the client waits for a frozen leader until its lease has expired (C-44)";
         UncertainIsDefinite, "uncertain-is-definite", "the client says \"not applied\" though an attempt had an unknown end (C-24)";
         // sessions
         NoDedupe, "no-dedupe", "a copy of a request is executed again (C-24)";

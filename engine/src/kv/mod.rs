@@ -445,6 +445,11 @@ impl Store {
         executed
     }
 
+    /// While memory is scarce: no view may hold more than so many bytes, whatever its own bound is.
+    pub fn restrict_views(&mut self, bytes: usize) {
+        self.list.restrict_views(bytes);
+    }
+
     /// Sets how many bytes of old versions a view of a client may hold, and one of a snapshot: for those who want to reach the
     /// bounds ([`crate::limits::VIEW_BYTES_MAX`], [`crate::limits::SNAPSHOT_VIEW_BYTES_MAX`]) with little memory.
     pub fn set_view_bytes_max(&mut self, bytes: usize) {

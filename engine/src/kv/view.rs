@@ -104,6 +104,8 @@ pub(super) struct Views<H> {
     /// What a view may hold, of a client and of a snapshot.
     bytes_max: usize,
     snapshot_bytes_max: usize,
+    /// A smaller bound for both while memory is scarce.
+    pub(super) restriction: usize,
 }
 
 struct View<H> {
@@ -133,6 +135,7 @@ impl<H> Default for Views<H> {
             snapshots_abandoned: 0,
             bytes_max: limits::VIEW_BYTES_MAX,
             snapshot_bytes_max: limits::SNAPSHOT_VIEW_BYTES_MAX,
+            restriction: usize::MAX,
         }
     }
 }
@@ -207,7 +210,7 @@ impl<H> Views<H> {
             Purpose::Snapshot => (self.snapshot_bytes_max, &mut self.snapshots_abandoned),
             Purpose::PatientSnapshot => return,
         };
-        if view.bytes > max && view.state == State::Open {
+        if view.bytes > max.min(self.restriction) && view.state == State::Open {
             let id = view.id;
             *abandoned += 1;
             match view.purpose {

@@ -46,13 +46,15 @@ pub(super) fn check(
             check_new_keys(sizes, published, command, reader, caller)
         }
         Request::Get { key } | Request::GetEnd { key } => check_key(key),
-        Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. })
+        Request::Scan(Scan { from, to, .. })
+        | Request::ScanWithExpiry(Scan { from, to, .. })
+        | Request::Watch(Watch { from, to, .. })
             if from.len().max(to.len()) > limits::KEY_BYTES_MAX =>
         {
             Err((Status::TooLarge, Reason::KeyTooLarge, "the range's keys are longer than any key"))
         }
         Request::Watch(_) | Request::Unwatch(_) => Ok(()),
-        Request::Scan(_) | Request::CloseView(_) | Request::Status => Ok(()),
+        Request::Scan(_) | Request::ScanWithExpiry(_) | Request::CloseView(_) | Request::Status => Ok(()),
         Request::TakeSnapshot | Request::LogLevel(_) | Request::Lead(_) => Ok(()),
         Request::Login { user, password } if user.len() > NAME_BYTES_MAX || password.0.len() > PASSWORD_BYTES_MAX => {
             Err((Status::BadRequest, Reason::LoginFailed, "no user has so long a name or password"))

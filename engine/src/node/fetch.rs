@@ -18,6 +18,9 @@ use crate::time::{Span, Time};
 /// Chunks that are asked for and not here: keeps a link busy while the receiver writes.
 const CHUNKS_ASKED_MAX: u64 = limits::SNAPSHOT_FETCH_BYTES_MAX / limits::SNAPSHOT_CHUNK_BYTES_MAX as u64;
 
+/// The bytes that a key takes in memory beyond those in a file, rounded up.
+const KEY_OVERHEAD_BYTES: u64 = 64;
+
 /// What is to be fetched, and from whom.
 #[derive(Clone, Debug)]
 pub struct Wanted {
@@ -27,6 +30,8 @@ pub struct Wanted {
     hello: Hello,
     /// The file's hash is known once the other side has described it.
     offer: Offer,
+    /// A state that would take more bytes is stored, and not loaded.
+    memory_max: u64,
 }
 
 /// Fetches one snapshot at a time.
@@ -58,14 +63,16 @@ enum Step {
     Pulling(Receiving, u64),
     /// All bytes are here and durable; the state is being made of them. The connection is needed no more.
     Loading(Box<Loading>, Summary),
+    /// All bytes are here and durable, and their state does not fit into memory.
+    Stored,
 }
 
 impl Wanted {
     /// As the replica wants it; `hello` is what it says to peers.
     pub fn new(wanted: &FetchSnapshot, hello: Hello) -> Wanted {
-        let FetchSnapshot { from, last, chain, bytes, .. } = *wanted;
+        let FetchSnapshot { from, last, chain, bytes, memory_max, .. } = *wanted;
         let offer = Offer { last, chain, bytes, hash: None };
-        Wanted { from, hello: Hello { purpose: Purpose::Snapshot, ..hello }, offer }
+        Wanted { from, hello: Hello { purpose: Purpose::Snapshot, ..hello }, offer, memory_max }
     }
 }
 
@@ -174,7 +181,7 @@ impl SnapshotFetcher {
                 self.pull(wanted, receiving, asked, shared)
             }
             Step::Connecting | Step::Resuming(..) => Err("it sent what was not asked for".to_owned()),
-            Step::Loading(..) => Ok(stage),
+            Step::Loading(..) | Step::Stored => Ok(stage),
         }
     }
 
@@ -214,6 +221,9 @@ impl SnapshotFetcher {
         if receiving.is_whole() {
             let summary = receiving.finish(&mut shared.snapshots).map_err(text)?;
             shared.prune();
+            if summary.bytes + summary.keys * KEY_OVERHEAD_BYTES > wanted.memory_max {
+                return Ok(Step::Stored);
+            }
             let loading = Loading::begin(&shared.snapshots, summary.position.id.index).map_err(text)?;
             return Ok(Step::Loading(Box::new(loading), summary));
         }
@@ -234,6 +244,7 @@ impl SnapshotFetcher {
     fn go_on(&mut self, now: Time, wanted: Wanted, stage: Result<Step, String>, shared: &mut Shared) {
         let deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
         match stage {
+            Ok(Step::Stored) => shared.inputs.push(Input::SnapshotStored),
             Ok(stage) => self.active = Some(Active { wanted, stage, deadline }),
             Err(why) => self.fail(&wanted, &why, shared),
         }

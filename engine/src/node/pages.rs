@@ -6,7 +6,8 @@
 use bytes::Bytes;
 use protocol::reply::{Item, Page, Reason, Status};
 use protocol::request::{Scan, ViewId};
-use protocol::RequestId;
+use protocol::transaction::Ends;
+use protocol::{LogTime, RequestId};
 
 use super::replies;
 use crate::kv::{Pinned, Range};
@@ -23,6 +24,8 @@ pub(super) struct PendingScan {
     limit: u32,
     keys_only: bool,
     count_only: bool,
+    /// The log time from which the keys' times to live are counted; none if they are not wanted.
+    ends_at: Option<LogTime>,
 }
 
 /// A page, and whether the range ends with it.
@@ -31,6 +34,8 @@ struct Built<'a> {
     count: u64,
     /// The first key that was not looked at.
     resume: Option<&'a [u8]>,
+    /// The ends of the keys, encoded.
+    trailer: Vec<u8>,
 }
 
 /// Looks ranges up, and bounds how much of a turn that takes.
@@ -65,7 +70,8 @@ impl Pages {
         let built = self.build(scan, pinned.range(&scan.from, scan.end()));
         let is_last = built.is_last();
         if is_last {
-            replies::page(out, request, built.into_page(None), pinned.applied());
+            let (page, trailer) = built.into_page(None);
+            replies::page(out, request, page, pinned.applied(), &trailer);
         }
         is_last
     }
@@ -86,13 +92,14 @@ impl Pages {
         };
         let built = self.build(scan, at.range(&scan.from, scan.end()));
         let end = if built.is_last() { Request::CloseView { view } } else { Request::TouchView { view } };
-        replies::page(out, request, built.into_page(Some(view)), at.revision());
+        let (page, trailer) = built.into_page(Some(view));
+        replies::page(out, request, page, at.revision(), &trailer);
         Some(end)
     }
 
     fn build<'a>(&mut self, scan: &PendingScan, range: Range<'a>) -> Built<'a> {
         let mut range = range.at_most(limits::PAGE_LOOKED_KEYS_MAX);
-        let built = scan.build(&mut range);
+        let built = scan.build(std::iter::from_fn(|| range.next_with_ends()));
         self.looked += range.looked();
         built.ends_at(range.rest())
     }
@@ -100,9 +107,9 @@ impl Pages {
 
 impl PendingScan {
     /// `keep` copies a key out of the frame.
-    pub(super) fn new(scan: &Scan<'_>, mut keep: impl FnMut(&[u8]) -> Bytes) -> PendingScan {
+    pub(super) fn new(scan: &Scan<'_>, ends_at: Option<LogTime>, mut keep: impl FnMut(&[u8]) -> Bytes) -> PendingScan {
         let Scan { view, from, to, limit, keys_only, count_only } = *scan;
-        PendingScan { view, from: keep(from), to: keep(to), limit, keys_only, count_only }
+        PendingScan { view, from: keep(from), to: keep(to), limit, keys_only, count_only, ends_at }
     }
 
     /// Where the range ends, as the store wants it.
@@ -111,27 +118,30 @@ impl PendingScan {
     }
 
     /// Walks the range until the page is full.
-    fn build<'a>(&self, range: impl Iterator<Item = Item<'a>>) -> Built<'a> {
+    fn build<'a>(&self, range: impl Iterator<Item = (Item<'a>, Ends)>) -> Built<'a> {
         let keys_max = match (self.limit, self.count_only) {
             (0, true) => limits::PAGE_COUNTED_KEYS_MAX,
             (limit, true) => u64::from(limit).min(limits::PAGE_COUNTED_KEYS_MAX),
             (0, false) => u64::MAX,
             (limit, false) => u64::from(limit),
         };
-        let mut built = Built { items: Vec::new(), count: 0, resume: None };
+        let mut built = Built { items: Vec::new(), count: 0, resume: None, trailer: Vec::new() };
         let mut bytes = 0;
-        for mut item in range {
+        for (mut item, ends) in range {
             if self.keys_only {
                 item.versioned.value = &[];
             }
             bytes += item.encoded_len();
-            let full = !self.count_only && bytes > limits::PAGE_BYTES_MAX && built.count > 0;
+            let full = !self.count_only && bytes + built.trailer.len() > limits::PAGE_BYTES_MAX && built.count > 0;
             if built.count >= keys_max || full {
                 built.resume = Some(item.key);
                 break;
             }
             built.count += 1;
             if !self.count_only {
+                if let Some(log_time) = self.ends_at.filter(|_| ends != Ends::Never) {
+                    replies::end_at(ends, log_time).add_to_page(built.items.len() as u32, &mut built.trailer);
+                }
                 built.items.push(item);
             }
         }
@@ -151,9 +161,9 @@ impl<'a> Built<'a> {
     }
 
     /// For the reply; `view` shows the next page, if there is one.
-    fn into_page(self, view: Option<ViewId>) -> Page<'a> {
-        let Built { items, count, resume } = self;
-        Page { view: view.filter(|_| resume.is_some()), count, items, resume: resume.unwrap_or(&[]) }
+    fn into_page(self, view: Option<ViewId>) -> (Page<'a>, Vec<u8>) {
+        let Built { items, count, resume, trailer } = self;
+        (Page { view: view.filter(|_| resume.is_some()), count, items, resume: resume.unwrap_or(&[]) }, trailer)
     }
 }
 
@@ -165,12 +175,12 @@ mod tests {
 
     fn wanted(limit: u32, count_only: bool) -> PendingScan {
         let scan = Scan { view: None, from: b"", to: b"", limit, keys_only: false, count_only };
-        PendingScan::new(&scan, Bytes::copy_from_slice)
+        PendingScan::new(&scan, None, Bytes::copy_from_slice)
     }
 
-    fn items<'a>(keys: &'a [&'a str], value: &'a [u8]) -> impl Iterator<Item = Item<'a>> {
+    fn items<'a>(keys: &'a [&'a str], value: &'a [u8]) -> impl Iterator<Item = (Item<'a>, Ends)> {
         let versioned = Versioned { value, revision: Index(1), create_revision: Index(1), version: 1 };
-        keys.iter().map(move |key| Item { key: key.as_bytes(), versioned })
+        keys.iter().map(move |key| (Item { key: key.as_bytes(), versioned }, Ends::Never))
     }
 
     #[test]
@@ -179,7 +189,7 @@ mod tests {
         assert_eq!((page.count, page.resume), (2, Some(&b"c"[..])));
         let page = wanted(3, false).build(items(&["a", "b", "c"], b"v"));
         assert!(page.is_last());
-        assert_eq!(page.into_page(None).items.len(), 3);
+        assert_eq!(page.into_page(None).0.items.len(), 3);
     }
 
     #[test]

@@ -73,11 +73,16 @@ pub fn key_end(out: &mut Vec<u8>, request: RequestId, ends: Option<Ends>, log_ti
     let Some(ends) = ends else {
         return Plain { revision: applied, ..Plain::of(Status::NotFound) }.encode(out, request);
     };
+    body(out, request, applied, ReplyBody::KeyEnd(end_at(ends, log_time)));
+}
+
+/// A key's end as it is seen at `log_time`.
+pub fn end_at(ends: Ends, log_time: LogTime) -> KeyEnd {
     let left_ms = match ends {
         Ends::At(time) => time.0.saturating_sub(log_time.0),
         _ => 0,
     };
-    body(out, request, applied, ReplyBody::KeyEnd(KeyEnd { ends, left_ms }));
+    KeyEnd { ends, left_ms }
 }
 
 /// Certainly not executed: a redirect if somebody else leads, else 503.
@@ -150,8 +155,8 @@ pub fn value(out: &mut Vec<u8>, request: RequestId, found: Option<Versioned<'_>>
 }
 
 /// A page of a scan as of `revision`.
-pub fn page(out: &mut Vec<u8>, request: RequestId, page: Page<'_>, revision: Index) {
-    body(out, request, revision, ReplyBody::Page(page));
+pub fn page(out: &mut Vec<u8>, request: RequestId, page: Page<'_>, revision: Index, trailer: &[u8]) {
+    with_body(out, request, revision, ReplyBody::Page(page), trailer);
 }
 
 /// A snapshot was taken, or why not: `failure` says what came in the way, if there was an attempt.

@@ -57,6 +57,7 @@ pub struct RequestTable {
     credits: u32,
     /// Bytes of the commands in the batch that is being filled.
     batch_bytes: usize,
+    batch_bytes_max: usize,
     /// Requests in it that hold no credit.
     batch_uncredited: usize,
     pages: Pages,
@@ -199,6 +200,7 @@ impl RequestTable {
             sizes,
             credits,
             batch_bytes: 0,
+            batch_bytes_max: limits::IO_BATCH_BYTES_MAX,
             batch_uncredited: 0,
             pages: Pages::default(),
             commands: Arena::default(),
@@ -221,6 +223,11 @@ impl RequestTable {
             audited: BTreeMap::new(),
             progress: (None, Time::NEVER),
         }
+    }
+
+    /// The same with smaller batches, where memory is scarce.
+    pub fn with_batch_bytes_max(self, batch_bytes_max: usize) -> RequestTable {
+        RequestTable { batch_bytes_max, ..self }
     }
 
     /// The operator has changed the limits.
@@ -344,7 +351,10 @@ impl RequestTable {
             Wire::Leases { after } => Want::Leases(after),
             Wire::Get { key } => Want::Get(self.keys.keep(key)),
             Wire::GetEnd { key } => Want::End(self.keys.keep(key)),
-            Wire::Scan(scan) => Want::Scan(Box::new(PendingScan::new(&scan, |key| self.keys.keep(key)))),
+            Wire::Scan(scan) | Wire::ScanWithExpiry(scan) => {
+                let ends_at = matches!(request, Wire::ScanWithExpiry(_)).then(|| self.published.log_time(now));
+                Want::Scan(Box::new(PendingScan::new(&scan, ends_at, |key| self.keys.keep(key))))
+            }
             _ => unreachable!("it was refused above"),
         };
         let minds_deadline = header.read_mode != ReadMode::Local;
@@ -431,7 +441,7 @@ impl RequestTable {
 
     /// The batch holds as much as one may: the replica is to take it first.
     fn is_batch_full(&self) -> bool {
-        self.batch_bytes >= limits::IO_BATCH_BYTES_MAX || self.batch_uncredited >= limits::IO_BATCH_UNCREDITED_MAX
+        self.batch_bytes >= self.batch_bytes_max || self.batch_uncredited >= limits::IO_BATCH_UNCREDITED_MAX
     }
 
     fn push_uncredited(&mut self, request: Request, batch: &mut Vec<Request>) {

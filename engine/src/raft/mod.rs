@@ -357,6 +357,12 @@ impl Raft {
         self.delivered < self.commit
     }
 
+    /// As [`Raft::ready`], while the state machine takes no entries. Those that leave memory meanwhile are read from the log later.
+    pub fn ready_without_committed(&mut self, now: Time, ready: &mut Ready) {
+        self.derive(now, ready, |_, _| {});
+        self.log.trim(self.commit, self.settings.tuning.tail_bytes_max);
+    }
+
     fn derive(&mut self, now: Time, ready: &mut Ready, deliver: fn(&mut Raft, &mut Vec<Entry>)) {
         ready.clear();
         if self.stop.is_none() {

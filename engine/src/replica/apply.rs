@@ -18,9 +18,15 @@ use crate::time::Time;
 impl Replica {
     /// Takes raft's ready apart: hands on what others do, and applies what is committed.
     pub(super) fn take_ready(&mut self, now: Time, effects: &mut Effects) {
+        let holds_too_much = self.snapshot_holds_too_much();
         let Phase::Member(raft) = &mut self.phase else { return };
         let mut ready = std::mem::take(&mut self.ready);
-        effects.more |= raft.ready_append_first(now, &mut ready);
+        if holds_too_much && !raft.is_leader() {
+            crate::mark!("replica: entries held back for a snapshot");
+            raft.ready_without_committed(now, &mut ready);
+        } else {
+            effects.more |= raft.ready_append_first(now, &mut ready);
+        }
         self.ballots.handed_out(ready.append.as_ref());
         effects.warnings.extend(raft.take_warnings());
         let mark = raft.diverged_index().map(|_| Mark::Diverged);
@@ -49,7 +55,8 @@ impl Replica {
     /// Applies committed entries and publishes them together (C-19). Their answers are among the effects, so nobody hears
     /// one before that. Returns the entries that are left once [`limits::APPLIED_BYTES_MAX`] is reached.
     fn apply_all<'e>(&mut self, entries: &'e [Entry], effects: &mut Effects) -> &'e [Entry] {
-        let (bytes_max, mut result_bytes, mut count) = (self.store.bytes() + limits::APPLIED_BYTES_MAX, 0, 0);
+        let at_a_time = limits::APPLIED_BYTES_MAX.min(2 * self.settings.budgets.batch as u64);
+        let (bytes_max, mut result_bytes, mut count) = (self.store.bytes() + at_a_time, 0, 0);
         let mut applied = self.store.applied();
         'batch: for some in entries.chunks(limits::WARM_KEYS) {
             let commands: [Option<Command<'_>>; limits::WARM_KEYS] =

@@ -15,6 +15,7 @@ use protocol::{
 };
 
 use crate::kv::{Changes, Contents, Fate, Outcome, Restored, Retired};
+use crate::limits::memory::Budgets;
 use crate::raft::{self, Tuning};
 use crate::replica::history::History;
 use crate::time::{Span, Time};
@@ -47,6 +48,8 @@ pub struct Settings {
     pub seed: u64,
     /// Raft's patience and bounds.
     pub tuning: Tuning,
+    /// The shares of the memory; those of Raft are in `tuning`.
+    pub budgets: Budgets,
     /// Bytes of entries between two snapshots at least.
     pub snapshot_log_bytes_min: u64,
     /// The same, in per cent of the state's bytes; the larger of both counts.
@@ -324,6 +327,8 @@ pub enum Input {
     /// What became of [`Effects::fetch_snapshot`]: the state, verified, and the bytes of its file, which is durable here; or
     /// why not, in words for the operator.
     SnapshotFetched(Result<(Box<Restored>, u64), String>),
+    /// The snapshot of [`Effects::fetch_snapshot`] is durable here, and does not fit into memory beside this node's state.
+    SnapshotStored,
     /// The file of this node's snapshot cannot be read, or was found damaged when a member's doubts had it read through: it is offered to
     /// nobody any more, and another one is taken. Ignored unless it is the newest.
     SnapshotDamaged {
@@ -374,6 +379,8 @@ pub struct FetchSnapshot {
     pub chain: Chain,
     /// Bytes of the file.
     pub bytes: u64,
+    /// The memory that its state may take beside this node's, in bytes. A larger one is only stored ([`Input::SnapshotStored`]).
+    pub memory_max: u64,
 }
 
 /// What follows from the inputs so far. Every vector keeps its capacity from batch to batch.
@@ -420,11 +427,11 @@ pub struct Stop {
     pub exit_code: i32,
     /// What was seen.
     pub text: String,
-    /// What is noted in the data directory, so that a start is refused.
+    /// What becomes of the data directory.
     pub mark: Option<Mark>,
 }
 
-/// Why a data directory must not be started with again.
+/// Why a process cannot go on with its data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
     /// Its state differs from the majority's: until it has another one (C-43).
@@ -437,6 +444,8 @@ pub enum Mark {
     Stale,
     /// Its log lacks what it has acknowledged. If this start has cut a torn tail off, that was damage (C-34); otherwise it is stale.
     ShortLog,
+    /// The directory is sound, and has a newer snapshot, which only fits into the memory of a new process.
+    Reload,
 }
 
 /// An answer to an io loop.
@@ -656,6 +665,7 @@ impl Settings {
                 uncommitted_bytes_max: 4096,
                 ..Tuning::default()
             },
+            budgets: Budgets::UNLIMITED,
             snapshot_log_bytes_min: u64::MAX,
             snapshot_state_percent: 0,
             snapshot_held_bytes_max: 1 << 20,

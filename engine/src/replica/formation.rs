@@ -11,6 +11,7 @@ mod starts;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use health::{peers_difference, Finding, Kind, Peer};
 use protocol::configuration::{Configuration, MEMBERS_LEVEL};
 use protocol::format::{Format, Hello, Member, Purpose};
 use protocol::message::{Envelope, Message};
@@ -611,46 +612,48 @@ impl Formation {
         link.cluster == ClusterId(0) && certain.names(link.hello.node, link.hello.incarnation)
     }
 
-    /// For a person: who is missing.
-    pub(super) fn notes(&self) -> Vec<String> {
+    /// The missing members, and why they are missing.
+    pub(super) fn findings(&self) -> Vec<Finding> {
         let missing: Vec<NodeId> = self
             .members()
             .iter()
             .map(|member| member.id)
             .filter(|id| *id != self.id && !self.links.contains_key(id))
             .collect();
-        let mut notes = Vec::new();
+        let mut findings = Vec::new();
+        let mut find = |kind, text: &str| findings.push(Finding::new(kind, text));
         match (self.format(), missing.is_empty()) {
             // They do not come, however long it waits.
             (None, _) if self.obstacle().is_some() => {}
             (None, _) if self.joins => {
-                notes.push("waiting for a member of the cluster: none of --join answers".to_owned())
+                find(Kind::NotFormed, "waiting for a member of the cluster: none of --join answers")
             }
-            (None, false) => {
-                notes.push(format!("waiting for {} of {}: {}", missing.len(), self.members().len(), nodes(&missing)));
-            }
-            (None, true) => {
-                notes.push(format!("all nodes are here: waiting for node {} to form the cluster", self.lowest()))
-            }
-            (Some(_), false) => notes.push(format!("not connected: {}", nodes(&missing))),
+            (None, false) => find(
+                Kind::NotFormed,
+                &format!("waiting for {} of {}: {}", missing.len(), self.members().len(), nodes(&missing)),
+            ),
+            (None, true) => find(
+                Kind::NotFormed,
+                &format!("all nodes are here: waiting for node {} to form the cluster", self.lowest()),
+            ),
+            (Some(_), false) => find(Kind::NotConnected, &format!("not connected: {}", nodes(&missing))),
             (Some(_), true) => {}
         }
         let names_nobody = !self.joins && matches!(&self.initial_members[..], [only] if only.id == self.id);
         if names_nobody && self.members.len() > 1 {
-            notes.push(format!(
-                "with an empty data directory, the settings of node {} would form another cluster: start it with --join from now on",
-                self.id
-            ));
+            let id = self.id;
+            let text = format!("with an empty data directory, the settings of node {id} would form another cluster: start it with --join from now on");
+            find(Kind::UnsafeSettings, &text);
         }
         if self.lives.own.former != NEW && self.format().is_none() {
-            notes.push(
-                "its data was damaged or outdated, and is set aside: the cluster's leader gives it a new copy"
-                    .to_owned(),
+            find(
+                Kind::Replacement,
+                "its data was damaged or outdated, and is set aside: the cluster's leader gives it a new copy",
             );
         }
-        notes.extend(self.shadowed_by.as_ref().or(self.rivals.reason()).cloned());
-        notes.extend(self.turned_away.values().cloned());
-        notes
+        let refusals = self.shadowed_by.as_ref().or(self.rivals.reason()).into_iter().chain(self.turned_away.values());
+        refusals.for_each(|text| find(Kind::Refused, text));
+        findings
     }
 
     /// How the flags differ from the Format, which rules.
@@ -711,7 +714,13 @@ impl Formation {
         match members == self.initial_members {
             true => Ok(()),
             false if theirs != ours => Err(Refusal::OtherBackup { node, theirs, own: self.id, ours }),
-            false => Err(Refusal::OtherMembers { node, own: self.id }),
+            false => {
+                let difference = peers_difference((self.id, &peers(&self.initial_members)), (node, &peers(&members)));
+                Err(Refusal::OtherMembers {
+                    node,
+                    difference: difference.unwrap_or_else(|| "one has a node twice".to_owned()),
+                })
+            }
         }
     }
 
@@ -742,6 +751,10 @@ pub(super) const NEW: Incarnation = Incarnation(0);
 /// What stands in place of the incarnations in an initial list: the mark of the backup from which its sender was restored.
 fn mark(initial_members: &[Member]) -> Incarnation {
     initial_members.first().map_or(NEW, |member| member.incarnation)
+}
+
+fn peers(members: &[Member]) -> Vec<Peer<'_>> {
+    members.iter().map(|member| (member.id, &*member.client_address, &*member.peer_address)).collect()
 }
 
 /// The same disk at another address.

@@ -18,6 +18,7 @@ use crate::limits;
 pub struct History {
     blocks: VecDeque<Arc<Changes>>,
     bytes: usize,
+    bytes_max: usize,
     /// Nothing is known of what happened up to here.
     after: Index,
     up_to: Index,
@@ -26,7 +27,7 @@ pub struct History {
 impl History {
     /// Knows nothing of what happened up to this revision.
     pub fn after(revision: Index) -> History {
-        History { after: revision, up_to: revision, ..History::default() }
+        History { after: revision, up_to: revision, bytes_max: limits::WATCH_HISTORY_BYTES, ..History::default() }
     }
 
     /// Adds what follows; the oldest go when there are too many.
@@ -37,7 +38,7 @@ impl History {
         }
         self.bytes += changes.bytes();
         self.blocks.push_back(changes);
-        while self.bytes > limits::WATCH_HISTORY_BYTES && self.blocks.len() > 1 {
+        while self.bytes > self.bytes_max && self.blocks.len() > 1 {
             let oldest = self.blocks.pop_front().expect("there are some");
             self.bytes -= oldest.bytes();
             self.after = oldest.up_to();
@@ -102,7 +103,10 @@ impl Replica {
     /// Records changes from now on.
     pub(super) fn record(&mut self) {
         if self.watching.history.is_none() {
-            self.watching.history = Some(History::after(self.store.applied()));
+            self.watching.history = Some(History {
+                bytes_max: self.settings.budgets.watch_history,
+                ..History::after(self.store.applied())
+            });
             self.store.record();
         }
     }
@@ -125,7 +129,7 @@ impl Replica {
     /// Another state has taken the place of this one: what led to it is not known.
     pub(super) fn forget_changes(&mut self) {
         let Some(history) = &mut self.watching.history else { return };
-        *history = History::after(self.store.applied());
+        *history = History { bytes_max: history.bytes_max, ..History::after(self.store.applied()) };
         drop(self.store.take_changes());
         for io_loop in &self.watching.loops {
             let history = Box::new(history.clone());

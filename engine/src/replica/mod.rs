@@ -180,7 +180,7 @@ impl Replica {
             store,
             pending: Pending::new(),
             waiting: WaitingWrites::default(),
-            relay: Relay::new(settings.boot),
+            relay: Relay::new(settings.boot, settings.budgets.relayed),
             reads: Reads::default(),
             reads_by: ReadsBy::Round,
             founded: read_lease::Founded::No,
@@ -303,6 +303,7 @@ impl Replica {
             }
             Input::SnapshotTaken(result) => self.snapshot_taken(now, result),
             Input::SnapshotFetched(result) => self.snapshot_fetched(now, result),
+            Input::SnapshotStored => self.snapshot_stored(),
             Input::SnapshotDamaged { last, why } => self.snapshot_damaged(last, &why),
             Input::Room(room) => self.set_disk_room(room),
             Input::SnapshotServed { to, last } => {
@@ -612,7 +613,7 @@ impl Replica {
                 connected: self.formation.connected_disks().chain([own]).collect(),
                 refusals: self.formation.refusals(),
                 replacements: self.replacements(now).map(|(waiting, due)| (waiting.clone(), due)).collect(),
-                notes: self.formation.notes(),
+                findings: self.formation.findings(),
                 obstacle: self.formation.obstacle().cloned(),
             };
             self.names_changed = !self.published.set_names(cluster, names);

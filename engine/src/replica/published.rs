@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
 
+use health::{Finding, Kind};
 use protocol::configuration::Configuration;
 use protocol::format::Member;
 use protocol::members::{MemberState, Members, Vote, WaitingNode};
@@ -80,7 +81,7 @@ pub(crate) struct Names {
     pub(crate) refusals: Vec<(Time, String)>,
     /// New disks that replace lost ones, and when.
     pub(crate) replacements: Vec<(Waiting, Time)>,
-    pub(crate) notes: Vec<String>,
+    pub(crate) findings: Vec<Finding>,
     /// Why this node cannot become a member, if others refuse it.
     pub(crate) obstacle: Option<String>,
 }
@@ -300,31 +301,24 @@ impl Published {
     }
 
     /// Whether the node serves, and the next one may be stopped: it has caught up, and has its vote if it is due to get one. Err: why not.
-    pub fn ready(&self) -> Result<(), String> {
+    pub fn ready(&self) -> Result<(), Finding> {
         self.caught_up()?;
         match self.awaits_vote.load(Ordering::Relaxed) {
-            true => Err("catching up: this node's vote is not committed yet".to_owned()),
+            true => Err(Finding::new(Kind::CatchingUp, "catching up: this node's vote is not committed yet")),
             false => Ok(()),
         }
     }
 
     /// Whether a leader is known, and nearly everything that it has committed is applied here.
-    fn caught_up(&self) -> Result<(), String> {
-        if self.cluster().0 == 0 {
-            return Err(self.why_not_formed());
-        }
-        if self.leader().is_none() {
-            return Err("no leader is known".to_owned());
-        }
-        if self.needs_snapshot() {
-            return Err("catching up: this node needs a snapshot of the leader".to_owned());
-        }
-        if self.leader_commit().is_none() {
-            return Err("catching up: nothing was heard of the leader's log yet".to_owned());
-        }
+    fn caught_up(&self) -> Result<(), Finding> {
+        let catching_up = |why: &str| Err(Finding::new(Kind::CatchingUp, format!("catching up: {why}")));
         match self.behind() {
+            _ if self.cluster().0 == 0 => Err(Finding::new(Kind::NotFormed, self.why_not_formed())),
+            _ if self.leader().is_none() => Err(Finding::new(Kind::NoLeader, "no leader is known")),
+            _ if self.needs_snapshot() => catching_up("this node needs a snapshot of the leader"),
+            _ if self.leader_commit().is_none() => catching_up("nothing was heard of the leader's log yet"),
             behind if behind > limits::READY_BEHIND_ENTRIES_MAX => {
-                Err(format!("catching up: {behind} entries behind the leader"))
+                catching_up(&format!("{behind} entries behind the leader"))
             }
             _ => Ok(()),
         }
@@ -413,34 +407,46 @@ impl Published {
         self.names().obstacle.clone().unwrap_or_else(unmet)
     }
 
-    /// What is not as it should be, for a person; empty if all is well.
-    pub fn notes(&self, now: Time) -> Vec<String> {
+    /// The replica's problems; empty if all is well.
+    pub fn findings(&self, now: Time) -> Vec<Finding> {
         let names = self.names();
-        // Who asks no more is forgotten.
+        let mut findings = names.findings.clone();
+        let mut find = |kind, text: &str| findings.push(Finding::new(kind, text));
+        // A node that asks no more is forgotten.
         let refused = names.refusals.iter().filter(|(at, _)| now.since(*at) < Span::millis(limits::WAITING_KEPT_MS));
-        let mut notes: Vec<String> = names.notes.iter().chain(refused.map(|(_, text)| text)).cloned().collect();
+        refused.for_each(|(_, text)| find(Kind::Refused, text));
         let replacements = names.replacements.iter().filter(|(waiting, _)| waiting.is_current(now));
-        notes.extend(replacements.map(|(waiting, due)| countdown(waiting.member.id, due.since(now))));
+        replacements.for_each(|(waiting, due)| find(Kind::Replacement, &countdown(waiting.member.id, due.since(now))));
         let since = self.leaderless_since.load(Ordering::Relaxed);
         if self.cluster().0 != 0 && since != Time::NEVER.0 {
-            notes.push(format!("no leader for {:.1} s", now.since(Time(since)).as_millis() as f64 / 1e3));
+            find(Kind::NoLeader, &format!("no leader for {:.1} s", now.since(Time(since)).as_millis() as f64 / 1e3));
         }
         if self.paused() {
-            notes.push("too many bytes wait for a majority: clients are not read for now".to_owned());
+            find(Kind::Paused, "too many bytes wait for a majority: clients are not read for now");
         }
         if self.is_state_full() {
-            notes.push("the state has reached state-bytes-max".to_owned());
+            find(Kind::StateFull, "the state has reached state-bytes-max");
         }
-        match self.room() {
-            _ if self.role() != Role::Leader => {}
-            Room::Enough => {}
-            Room::NoGrowth => {
-                notes.push("writes that enlarge the state are refused until there is more room".to_owned())
-            }
-            Room::Removals => notes.push("all writes but removals are refused until there is more room".to_owned()),
-            Room::None => notes.push("all writes are refused until there is more room".to_owned()),
+        let refused = match self.room() {
+            Room::Enough => None,
+            Room::NoGrowth => Some("writes that enlarge the state"),
+            Room::Removals => Some("all writes but removals"),
+            Room::None => Some("all writes"),
+        };
+        if let Some(writes) = refused.filter(|_| self.role() == Role::Leader) {
+            find(Kind::WritesRefused, &format!("{writes} are refused until there is more room"));
         }
-        notes
+        // A lag of some entries passes by itself; clients judge it by comparing the nodes.
+        if self.needs_snapshot() || self.awaits_vote.load(Ordering::Relaxed) {
+            findings.extend(self.ready().err().filter(|finding| finding.kind == Kind::CatchingUp));
+        }
+        findings
+    }
+
+    /// The texts of [`Published::findings`].
+    #[cfg(test)]
+    pub(crate) fn notes(&self, now: Time) -> Vec<String> {
+        self.findings(now).into_iter().map(|finding| finding.text).collect()
     }
 
     pub(crate) fn set_numbers(&self, now: Time, numbers: &Numbers) {
@@ -560,7 +566,7 @@ mod tests {
         let published = Published::new(Time(0));
         published.set_names(ClusterId(1), Names::default());
         published.set_numbers(Time(0), numbers);
-        published.ready()
+        published.ready().map_err(|finding| finding.text)
     }
 
     #[test]
@@ -588,6 +594,6 @@ mod tests {
     #[test]
     fn not_ready_before_the_cluster_is_formed() {
         let published = Published::new(Time(0));
-        assert_eq!(published.ready(), Err(published.why_not_formed()));
+        assert_eq!(published.ready(), Err(Finding::new(Kind::NotFormed, published.why_not_formed())));
     }
 }

@@ -84,8 +84,8 @@ pub enum Refusal {
     OtherMembers {
         /// Who.
         node: NodeId,
-        /// This node.
-        own: NodeId,
+        /// The first entry that differs, in words.
+        difference: String,
     },
     /// Neither side has a Format, and they were not restored from the same backup (C-42).
     OtherBackup {
@@ -205,9 +205,9 @@ impl fmt::Display for Refusal {
                 f,
                 "refused node {node}: it belongs to no cluster, and node {own} waits to be admitted to one (--join)"
             ),
-            Refusal::OtherMembers { node, own } => write!(
+            Refusal::OtherMembers { node, difference } => write!(
                 f,
-                "refused node {node}: its --peers differ from node {own}'s; all nodes of a new cluster need the same"
+                "refused node {node}: its --peers differ: {difference}; all nodes of a new cluster need the same"
             ),
             Refusal::OtherBackup { node, theirs: NEW, own, .. } => write!(
                 f,
@@ -235,7 +235,8 @@ impl fmt::Display for Refusal {
             Refusal::OtherIncarnation { node, theirs, expected } => write!(
                 f,
                 "refused node {node}: its disk {:016x} is not the one that joined the cluster, {:016x}; start it with the data \
-                 directory that it had. If that is lost, `raftkv member replace {node}` admits the new disk",
+                 directory that it had. If that is lost, `raftkv member replace {node}` admits the new disk; without a majority, see \
+                 `raftkv recover`",
                 theirs.0, expected.0
             ),
         }

@@ -29,11 +29,13 @@ pub(super) struct Relay {
     queue: Queue,
     /// Relayed writes, of any node, that are in this node's write path.
     proposed: usize,
+    /// Clients are paused while the queue has so many bytes.
+    bytes_max: usize,
 }
 
 impl Relay {
-    pub(super) fn new(random: u64) -> Relay {
-        Relay { queue: Queue::new(random), proposed: 0 }
+    pub(super) fn new(random: u64, bytes_max: usize) -> Relay {
+        Relay { queue: Queue::new(random), proposed: 0, bytes_max }
     }
 
     pub(super) fn push(&mut self, reply_to: ReplyTo, write: Write, body_checksum: u32, deadline: Time) {
@@ -49,7 +51,7 @@ impl Relay {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.queue.is_full()
+        self.queue.bytes() >= self.bytes_max
     }
 
     pub(super) fn next_deadline(&self) -> Time {

@@ -9,6 +9,7 @@ use protocol::transaction::{Action, Step};
 
 use super::{Phase, Replica};
 use crate::kv::Store;
+use crate::limits::VIEWS_MAX;
 
 /// What this node has room for.
 #[derive(Clone, Copy, Debug)]
@@ -19,13 +20,15 @@ pub(super) struct OwnRoom {
     state_bytes_max: u64,
     /// It was reached, and too little was removed since.
     is_state_full: bool,
+    /// The state and its old versions have used up the overdraft: each view may hold only so many bytes.
+    view_bytes_max: Option<u64>,
     /// Writes that were refused.
     refused: u64,
 }
 
 impl Default for OwnRoom {
     fn default() -> Self {
-        Self { disk: Room::Enough, state_bytes_max: u64::MAX, is_state_full: false, refused: 0 }
+        Self { disk: Room::Enough, state_bytes_max: u64::MAX, is_state_full: false, view_bytes_max: None, refused: 0 }
     }
 }
 
@@ -40,6 +43,11 @@ impl OwnRoom {
     /// The state has reached its bound.
     pub(super) fn is_state_full(&self) -> bool {
         self.is_state_full
+    }
+
+    /// The bytes of old versions that a view may hold, as far as memory is concerned.
+    pub(super) fn view_bytes_max(&self) -> u64 {
+        self.view_bytes_max.unwrap_or(u64::MAX)
     }
 
     /// Writes that were refused so far.
@@ -67,9 +75,19 @@ impl Replica {
         self.room.state_bytes_max = bytes;
     }
 
+    /// The bytes that the state may have together with its old versions, or with a received snapshot.
+    pub(super) fn memory_ceiling(&self) -> u64 {
+        let budgets = &self.settings.budgets;
+        self.room.state_bytes_max.max(budgets.state).saturating_add(budgets.overdraft)
+    }
+
     /// Once per batch of inputs.
     pub(super) fn look_at_room(&mut self) {
-        let room = self.room.look(self.store.bytes() + self.store.sessions().bytes());
+        let bytes = self.store.bytes() + self.store.sessions().bytes();
+        let room = self.room.look(bytes);
+        let share = self.settings.budgets.overdraft / VIEWS_MAX as u64;
+        self.room.view_bytes_max = (bytes > self.memory_ceiling()).then_some(share);
+        self.store.restrict_views(usize::try_from(self.room.view_bytes_max()).unwrap_or(usize::MAX));
         if let Phase::Member(raft) = &mut self.phase {
             raft.set_room(room);
         }

@@ -8,8 +8,11 @@ use protocol::reply::Reason;
 use protocol::request::ViewId;
 use protocol::{Entry, Index, LogTime, Position};
 
-use super::effects::{Completion, Effects, FetchSnapshot, NotTaken, ReplyTo, SnapshotFile, TakeSnapshot, WriteResult};
+use super::effects::{
+    Completion, Effects, FetchSnapshot, Mark, NotTaken, ReplyTo, SnapshotFile, Stop, TakeSnapshot, WriteResult,
+};
 use super::{Phase, Replica, StateSize};
+use crate::exit;
 use crate::kv::{Contents, Restored};
 use crate::limits;
 use crate::raft::{self, Installed, Raft};
@@ -230,14 +233,16 @@ impl Replica {
         }
     }
 
-    /// Writes are held back: a patient snapshot keeps more old versions than a snapshot should (C-21). Only a leader can:
-    /// the writes of a follower's state machine are not those of its own clients.
+    /// Whether a snapshot that is never abandoned keeps too many old versions (C-21). A leader holds writes back then; any other node goes on
+    /// logging entries, and applies none.
+    pub(super) fn snapshot_holds_too_much(&self) -> bool {
+        let bytes_max = self.settings.snapshot_held_bytes_max.min(self.room.view_bytes_max());
+        self.snapshots.taking.as_ref().is_some_and(|taking| taking.patient)
+            && self.store.snapshot_held_bytes() > bytes_max
+    }
+
     pub(super) fn snapshot_holds_writes_back(&self) -> bool {
-        if !self.raft().is_some_and(Raft::is_leader) {
-            return false;
-        }
-        let patient = self.snapshots.taking.as_ref().is_some_and(|taking| taking.patient);
-        let holds = patient && self.store.snapshot_held_bytes() > self.settings.snapshot_held_bytes_max;
+        let holds = self.snapshot_holds_too_much() && self.raft().is_some_and(Raft::is_leader);
         if holds {
             crate::mark!("replica: writes held back for a snapshot");
         }
@@ -253,10 +258,13 @@ impl Replica {
     /// Raft wants a snapshot of another node.
     pub(super) fn fetch_snapshot(&mut self, now: Time, wanted: raft::FetchSnapshot, effects: &mut Effects) {
         let raft::FetchSnapshot { from, offer } = wanted;
+        // A restart is worth it only if it frees something.
+        let is_small = self.store.bytes() <= self.settings.budgets.overdraft;
+        let memory_max = if is_small { u64::MAX } else { self.memory_ceiling().saturating_sub(self.store.bytes()) };
         match (self.formation.peer_address(from).cloned(), &mut self.phase) {
             (Some(address), _) => {
                 let protocol::message::SnapshotOffer { last, chain, bytes } = offer;
-                effects.fetch_snapshot = Some(FetchSnapshot { from, address, last, chain, bytes });
+                effects.fetch_snapshot = Some(FetchSnapshot { from, address, last, chain, bytes, memory_max });
             }
             (None, Phase::Member(raft)) => raft.fetch_failed(now),
             (None, Phase::Forming) => {}
@@ -277,6 +285,12 @@ impl Replica {
         };
         raft.fetch_failed(now);
         self.outbox.warnings.push(format!("no snapshot could be fetched: {failure}"));
+    }
+
+    /// The snapshot that was wanted is durable here, and a new process is to load it (C-5).
+    pub(super) fn snapshot_stored(&mut self) {
+        let text = "the leader's snapshot does not fit into memory beside this node's state, so the process restarts to load it";
+        self.outbox.stop = Some(Stop { exit_code: exit::TRY_AGAIN, text: text.to_owned(), mark: Some(Mark::Reload) });
     }
 
     fn install(&mut self, now: Time, restored: Box<Restored>, bytes: u64) {

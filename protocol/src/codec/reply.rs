@@ -294,6 +294,24 @@ impl<'a> ReplyBody<'a> {
 }
 
 impl KeyEnd {
+    /// Appends the end of the page's key at `position` to the trailer of a reply.
+    pub fn add_to_page(&self, position: u32, trailer: &mut Vec<u8>) {
+        trailer.put_u32_le(position);
+        self.encode(trailer);
+    }
+
+    /// The ends of a page of so many keys, from the trailer of its reply.
+    pub fn of_page(keys: usize, trailer: &[u8]) -> Result<Vec<Self>, DecodeError> {
+        let (mut ends, mut fields) = (vec![Self { ends: Ends::Never, left_ms: 0 }; keys], Fields::new(trailer));
+        while !fields.rest().is_empty() {
+            let position = fields.u32("position of a key")?;
+            let end = ends.get_mut(position as usize);
+            *end.ok_or(DecodeError::Value { field: "position of a key", value: position.into() })? =
+                Self::decode(&mut fields)?;
+        }
+        Ok(ends)
+    }
+
     fn encode(&self, out: &mut impl BufMut) {
         let (kind, number) = self.ends.to_wire();
         out.put_u8(kind);

@@ -31,6 +31,7 @@ const EXPLAIN: u8 = 1;
 const HAS_VIEW: u8 = 1;
 const KEYS_ONLY: u8 = 2;
 const COUNT_ONLY: u8 = 4;
+const WITH_ENDS: u8 = 8;
 
 impl ReadMode {
     /// The mode with this number.
@@ -75,7 +76,7 @@ impl<'a> Request<'a> {
             Self::Write(_) => Kind::Write,
             Self::Get { .. } => Kind::Get,
             Self::GetEnd { .. } => Kind::GetEnd,
-            Self::Scan(_) => Kind::Scan,
+            Self::Scan(_) | Self::ScanWithExpiry(_) => Kind::Scan,
             Self::CloseView(_) => Kind::CloseView,
             Self::Watch(_) => Kind::Watch,
             Self::Unwatch(_) => Kind::Unwatch,
@@ -103,7 +104,8 @@ impl<'a> Request<'a> {
             match self {
                 Self::Write(command) => put_command(out, command),
                 Self::Get { key } | Self::GetEnd { key } => put_bytes(out, key),
-                Self::Scan(scan) => scan.encode(out),
+                Self::Scan(scan) => scan.encode(0, out),
+                Self::ScanWithExpiry(scan) => scan.encode(WITH_ENDS, out),
                 Self::CloseView(view) => view.encode(out),
                 Self::Watch(watch) => watch.encode(out),
                 Self::Unwatch(watch) => out.put_u64_le(watch.0),
@@ -135,7 +137,7 @@ impl<'a> Request<'a> {
         let request = match kind {
             Kind::Get => Self::Get { key: fields.bytes("key")? },
             Kind::GetEnd => Self::GetEnd { key: fields.bytes("key")? },
-            Kind::Scan => Self::Scan(Scan::decode(&mut fields)?),
+            Kind::Scan => Scan::decode(&mut fields)?,
             Kind::CloseView => Self::CloseView(ViewId::decode(&mut fields)?),
             Kind::Watch => Self::Watch(Watch::decode(&mut fields)?),
             Kind::Unwatch => Self::Unwatch(RequestId(fields.u64("watched request")?)),
@@ -175,7 +177,9 @@ impl<'a> Request<'a> {
         match self {
             Self::Write(command) => WRITE_HEAD_BYTES + command.encoded_len(),
             Self::Get { key } | Self::GetEnd { key } => REQUEST_HEADER_BYTES + bytes_len(key),
-            Self::Scan(scan) => REQUEST_HEADER_BYTES + SCAN_FIXED_BYTES + bytes_len(scan.from) + bytes_len(scan.to),
+            Self::Scan(scan) | Self::ScanWithExpiry(scan) => {
+                REQUEST_HEADER_BYTES + SCAN_FIXED_BYTES + bytes_len(scan.from) + bytes_len(scan.to)
+            }
             Self::CloseView(_) => REQUEST_HEADER_BYTES + VIEW_BYTES,
             Self::Watch(watch) => REQUEST_HEADER_BYTES + watch.encoded_len(),
             Self::Unwatch(_) | Self::Leases { .. } => REQUEST_HEADER_BYTES + 8,
@@ -275,9 +279,9 @@ impl ViewId {
 }
 
 impl<'a> Scan<'a> {
-    fn encode(&self, out: &mut impl BufMut) {
+    fn encode(&self, more_flags: u8, out: &mut impl BufMut) {
         let flags = [(self.view.is_some(), HAS_VIEW), (self.keys_only, KEYS_ONLY), (self.count_only, COUNT_ONLY)];
-        out.put_u8(flags.iter().filter(|(set, _)| *set).map(|(_, bit)| bit).sum());
+        out.put_u8(flags.iter().filter(|(set, _)| *set).fold(more_flags, |all, (_, bit)| all | bit));
         out.put_slice(&[0, 0, 0]);
         out.put_u32_le(self.limit);
         ViewId::encode_option(self.view.as_ref(), out);
@@ -285,18 +289,19 @@ impl<'a> Scan<'a> {
         put_bytes(out, self.to);
     }
 
-    fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
-        let flags = fields.flags(HAS_VIEW | KEYS_ONLY | COUNT_ONLY, "scan flags")?;
+    fn decode(fields: &mut Fields<'a>) -> Result<Request<'a>, DecodeError> {
+        let flags = fields.flags(HAS_VIEW | KEYS_ONLY | COUNT_ONLY | WITH_ENDS, "scan flags")?;
         fields.zeroes(3, "scan reserved")?;
         let limit = fields.u32("limit")?;
         let view = ViewId::decode_option(flags & HAS_VIEW != 0, fields)?;
-        Ok(Self {
+        let request = if flags & WITH_ENDS == 0 { Request::Scan } else { Request::ScanWithExpiry };
+        Ok(request(Self {
             view,
             from: fields.bytes("from")?,
             to: fields.bytes("to")?,
             limit,
             keys_only: flags & KEYS_ONLY != 0,
             count_only: flags & COUNT_ONLY != 0,
-        })
+        }))
     }
 }

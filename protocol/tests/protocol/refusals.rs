@@ -334,7 +334,7 @@ fn unknown_flags_and_modes_of_requests_are_refused() {
         keys_only: false,
         count_only: false,
     }));
-    assert_eq!(damaged(&scan, |p| p[32] = 8), decode_error(DecodeError::Reserved("scan flags")));
+    assert_eq!(damaged(&scan, |p| p[32] = 16), decode_error(DecodeError::Reserved("scan flags")));
     assert_eq!(damaged(&scan, |p| p[40] = 1), decode_error(DecodeError::Reserved("absent view")));
 }
 

@@ -61,10 +61,16 @@ pub fn names(der: &[u8]) -> Vec<String> {
 }
 
 /// The names that may stand for a user. Path validation applies name constraints only to alternative names of the constrained kind, so a
-/// confined issuer could put any user into the common name. Here every name must be one that all issuers may use.
-pub fn user_names(own: &[u8], issuers: &[impl AsRef<[u8]>]) -> Vec<String> {
-    let mut names = names(own);
-    for issuer in issuers.iter().filter_map(|der| parse(der.as_ref())) {
+/// confined issuer could put any user into the common name. Here every name must be one that all issuers may use: those in the `chain`, and
+/// those `trusted` ones that it names. None: the chain is empty.
+pub fn user_names<C: AsRef<[u8]>>(chain: &[C], trusted: &[C]) -> Option<Vec<String>> {
+    let mut names = names(chain.first()?.as_ref());
+    let chain: Vec<_> = chain.iter().filter_map(|der| parse(der.as_ref())).collect();
+    let is_named = |authority: &X509Certificate<'_>| {
+        chain.iter().any(|issued| issued.issuer().as_raw() == authority.subject().as_raw())
+    };
+    let trusted: Vec<_> = trusted.iter().filter_map(|der| parse(der.as_ref())).filter(is_named).collect();
+    for issuer in chain.iter().skip(1).chain(&trusted) {
         let Some(constraints) = issuer.name_constraints().ok().flatten() else { continue };
         let NameConstraints { permitted_subtrees, excluded_subtrees } = constraints.value;
         let covers = |subtrees: &Option<Vec<GeneralSubtree<'_>>>, name: &str| {
@@ -76,7 +82,7 @@ pub fn user_names(own: &[u8], issuers: &[impl AsRef<[u8]>]) -> Vec<String> {
             covers(permitted_subtrees, name) != Some(false) && covers(excluded_subtrees, name) != Some(true)
         });
     }
-    names
+    Some(names)
 }
 
 /// Whether `name` is a DNS name in a constraint's domain. A leading dot leaves the domain itself out.

@@ -36,6 +36,8 @@ pub struct Credentials {
     /// The lists of newer files that do not match; see [`Credentials::with_newer_lists`].
     newer_lists: Vec<Arc<Revocations>>,
     identities: Arc<Identities>,
+    /// The authorities of clients that have name constraints.
+    confined: Arc<[CertificateDer<'static>]>,
     for_clients: Arc<ServerConfig>,
     for_admin: Arc<ServerConfig>,
     for_peers: Arc<ServerConfig>,
@@ -97,7 +99,7 @@ impl Credentials {
             Port::Admin | Port::Probes => &self.for_admin,
             _ => &self.for_clients,
         };
-        stream.secure(|socket| Session::accept(socket, config.clone()))
+        stream.secure(|socket| Ok(Session::accept(socket, config.clone())?.trusting(self.confined.clone())))
     }
 
     /// Puts TLS on a stream to another node.
@@ -129,13 +131,14 @@ impl Credentials {
             .with_custom_certificate_verifier(nodes.clone())
             .with_client_cert_resolver(identities.clone());
         for_dials.resumption = Resumption::disabled();
+        let authorities = material.client_authorities.as_ref().unwrap_or(&trust.authorities);
         let for_others = |is_mandatory| {
-            let authorities = material.client_authorities.as_ref().unwrap_or(&trust.authorities);
             let clients = ClientVerifier::new(trust_in(authorities), is_mandatory);
             let versions = if policy.allows_tls12 { rustls::ALL_VERSIONS } else { ONLY_TLS13 };
             server(versions, Arc::new(clients), Arc::new(SingleCertAndKey::from(material.identity.key.clone())))
         };
         Credentials {
+            confined: authorities.iter().filter_map(Authority::confined).collect(),
             for_clients: for_others(policy.requires_client_certs),
             for_admin: for_others(false), // probes need no certificate (C-63)
             for_peers: server(ONLY_TLS13, nodes, identities.clone()),

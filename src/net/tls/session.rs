@@ -39,6 +39,8 @@ pub struct Session {
     allowance: usize,
     /// Of the other side's verified certificate.
     names: Option<Vec<String>>,
+    /// Trusted authorities with name constraints: the other side need not send them.
+    confined: Arc<[CertificateDer<'static>]>,
     has_failed: bool,
 }
 
@@ -84,7 +86,23 @@ impl Session {
 
     fn new(socket: TcpStream, side: Side) -> Session {
         let (partial, pending, allowance) = (Vec::new(), Pending::default(), HANDSHAKE_BYTES_MAX);
-        Session { socket, side, partial, pending, encrypted: 0, allowance, names: None, has_failed: false }
+        Session {
+            socket,
+            side,
+            partial,
+            pending,
+            encrypted: 0,
+            allowance,
+            names: None,
+            confined: Arc::default(),
+            has_failed: false,
+        }
+    }
+
+    /// The same session, whose other side may have a certificate from one of these authorities with name constraints.
+    pub(super) fn trusting(mut self, confined: Arc<[CertificateDer<'static>]>) -> Session {
+        self.confined = confined;
+        self
     }
 
     /// The other side's certificates, its own first.
@@ -106,7 +124,7 @@ impl Session {
     pub(in crate::net) fn handshake(&mut self) -> io::Result<bool> {
         while self.flush()? {
             if !self.state().is_handshaking() {
-                self.names = self.chain().split_first().map(|(own, issuers)| certificate::user_names(own, issuers));
+                self.names = certificate::user_names(self.chain(), &self.confined);
                 return Ok(true);
             }
             if self.allowance == 0 {

@@ -95,6 +95,11 @@ impl Authority {
         store.add(certificate.clone()).ok()?;
         Some(Authority { anchor: store.roots.pop()?, certificate })
     }
+
+    /// The certificate, if it has name constraints.
+    pub fn confined(&self) -> Option<CertificateDer<'static>> {
+        self.anchor.name_constraints.is_some().then(|| self.certificate.clone())
+    }
 }
 
 impl PartialEq for Authority {

@@ -46,7 +46,7 @@ impl Pages {
                 Answer { status: Status::Ok, content_type, body: metrics::text(&self.process, now) }
             }
             "/livez" => verdict(live(&self.process.gauges, now)),
-            "/readyz" => verdict(self.process.ready()),
+            "/readyz" => verdict(self.process.ready().map_err(|finding| finding.text)),
             "/status" => {
                 let body = format!("{}\n", (self.status_as_json)(&self.process.status(now)));
                 Answer { status: Status::Ok, content_type: "application/json", body }

@@ -122,7 +122,7 @@ impl Rig {
     fn offer(&self) -> FetchSnapshot {
         let newest = self.newest();
         let (last, chain) = (newest.position.id, newest.position.chain);
-        FetchSnapshot { from: FROM, address: String::new(), last, chain, bytes: newest.bytes }
+        FetchSnapshot { from: FROM, address: String::new(), last, chain, bytes: newest.bytes, memory_max: u64::MAX }
     }
 
     /// The sender's newest.

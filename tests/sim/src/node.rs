@@ -291,6 +291,7 @@ impl Node {
                 uncommitted_bytes_max: profile.uncommitted_bytes,
                 ..Tuning::default()
             },
+            budgets: Default::default(),
             snapshot_log_bytes_min: profile.snapshot_log_bytes,
             snapshot_state_percent: 100,
             snapshot_held_bytes_max: profile.view_bytes as u64,

@@ -351,6 +351,7 @@ fn c75_reads_of_a_series_are_never_unknown_and_large_values_stay_out() {
         "+OK; +OK; v...; v...; +OK",
     );
     rig.check("SET c 1; GET a; GET b; SET d 1", "+OK; v...; v...; +OK");
+    rig.check("SET a x; GET a; SET b y; GET b; SET c z", "+OK; x; +OK; y; +OK");
     rig.verdict = Some(Verdict::Unknown(Reason::LeaderChanged));
     rig.check("SET c 1; GET c; SET d 1", "-ERR outcome unknown...; -ERR unavailable...; -ERR outcome unknown...");
 }

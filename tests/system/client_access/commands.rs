@@ -75,5 +75,5 @@ fn flags_and_variables_work_or_are_refused_by_name() {
     shell.run("get k", 2, "need --user");
     shell.run("get hello --user app1 --allow-unencrypted-password", 0, "hello");
     shell.run("get k --user app1 --password-file wrong", 7, "error[LOGIN_FAILED]");
-    shell.run("get --help", 0, "RAFTKV_PASSWORD");
+    shell.run("--help", 0, "RAFTKV_PASSWORD");
 }

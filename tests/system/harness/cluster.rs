@@ -11,9 +11,10 @@ use client::{Client, Role, Settings};
 use serde_json::Value;
 use support::{wait_for, Ports};
 
-/// The binary under test.
+/// The binary under test: that of this build, or the one that `TEST_PROGRAM` names.
 pub fn raftkv() -> &'static str {
-    env!("CARGO_BIN_EXE_raftkv")
+    static NAMED: std::sync::LazyLock<Option<String>> = std::sync::LazyLock::new(|| std::env::var("TEST_PROGRAM").ok());
+    NAMED.as_deref().unwrap_or(env!("CARGO_BIN_EXE_raftkv"))
 }
 
 /// What surrounds a server process.

@@ -160,7 +160,8 @@ impl Ledger {
         }
         for node in 1..cluster.size {
             let other = cluster.local_export(node);
-            if other != first {
+            // Times to live differ by the moment of the export.
+            if parse_export(&other) != state {
                 std::fs::write(cluster.dir.join("export-0"), &first).expect("a file");
                 std::fs::write(cluster.dir.join(format!("export-{node}")), &other).expect("a file");
                 panic!("nodes 0 and {node} differ; see export-* in {}", cluster.dir.display());

@@ -62,6 +62,32 @@ fn c69_both_ports_lead_to_the_leader() {
 }
 
 #[test]
+fn c72_each_node_returns_the_unix_time_that_was_set_and_no_key_after_it() {
+    let cluster = start("redis-deadlines", 3, CALM);
+    let now_ms = || std::time::UNIX_EPOCH.elapsed().expect("a clock").as_millis();
+    let mut nodes = [0, 1, 2].map(|node| Resp::connect(cluster.ports.redis(node)));
+    for writer in 0..3 {
+        let at = now_ms() + 3_600_000;
+        nodes[writer].check(&format!("SET k v PXAT {at}"), "+OK");
+        nodes.iter_mut().for_each(|reader| reader.check("PEXPIRETIME k", &format!(":{at}")));
+    }
+    let leader = &mut nodes[cluster.wait_for_leader()];
+    for _ in 0..20 {
+        leader.check("SET short v PX 5", "+OK");
+        let overdue = now_ms() + 8;
+        wait_for(PATIENCE, "the deadline", || (now_ms() >= overdue).then_some(()));
+        leader.check("EXISTS short", ":0");
+    }
+}
+
+#[test]
+fn c74_a_value_above_the_limit_gets_an_error_and_the_connection_goes_on() {
+    let cluster = start("redis-large", 1, CALM);
+    let mut client = Resp::connect(cluster.ports.redis(0));
+    client.check(&format!("SET k {}; SET k v; GET k", "x".repeat(8 << 20)), "-ERR...; +OK; v");
+}
+
+#[test]
 fn c65_pipelined_writes_keep_their_order_while_the_leader_changes() {
     let cluster = start("redis-order", 3, CALM);
     let (mut client, mut last, mut unknown) = (Resp::connect(cluster.ports.redis(0)), 0, 0);

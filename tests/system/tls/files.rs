@@ -124,6 +124,10 @@ fn c58_status_tells_of_the_expiry_and_of_files_that_do_not_match() {
     Holder { key: ending.key, ..renewed.clone() }.install(&cluster.dir, 0, &authority.pem);
     until("the mismatch is noted", || notes().contains("it is not the key"));
     assert_eq!(counter(&cluster, 0, "tls_expiry"), ends);
+    let nameless = authority.issue(params("node", &["raftkv"]), |_| {});
+    nameless.install(&cluster.dir, 0, &authority.pem);
+    until("the missing host is noted", || notes().contains("no longer names 127.0.0.1"));
+    assert_eq!(counter(&cluster, 0, "tls_expiry"), ends);
     renewed.install(&cluster.dir, 0, &authority.pem);
     until("the files are loaded without a signal", || notes() == "[]");
     assert!(cli(&cluster, &["status"]).contains("4096-01-01"));
@@ -147,7 +151,9 @@ fn a_confined_issuer_names_no_user_outside_its_domain() {
     });
     let names = |common_name| {
         let chain = team.issue(params(common_name, &["app.team.example"]), |_| {}).chain();
-        user_names(&chain[0], &chain[1..])
+        let names = user_names(&chain, &[]).expect("a chain");
+        assert_eq!(user_names(&chain[..1], &chain[1..2]).as_ref(), Some(&names), "the issuer is trusted directly");
+        names
     };
     for outside in ["admin", "admin.ops.example", "myteam.example", "root@x.team.example"] {
         assert_eq!(names(outside), ["app.team.example"]);

@@ -55,6 +55,16 @@ pub struct Endpoints {
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Globals {
+    /// Whether `--endpoints` was given; its variable does not count.
+    pub fn has_endpoints_flag(&self) -> bool {
+        self.endpoints.iter().any(|endpoints| !endpoints.is_variable)
+    }
+
+    /// Takes these addresses as if they had been given.
+    pub fn set_endpoints(&mut self, addresses: Vec<String>) {
+        self.endpoints = vec![Endpoints { addresses, is_variable: false }];
+    }
+
     /// The addresses that were given; none for the local cluster.
     pub(crate) fn given_endpoints(&self) -> Vec<String> {
         self.endpoints.iter().flat_map(|endpoints| endpoints.addresses.clone()).collect()
@@ -221,6 +231,9 @@ pub enum ClientCommand {
         /// Ask only the node at the first endpoint, and fail only if it does not answer: for health checks
         #[arg(long, conflicts_with = "watch")]
         local: bool,
+        /// Without --endpoints, ask the nodes of this settings file [default: /etc/raftkv/raftkv.toml, unless `raftkv dev` runs]
+        #[arg(long, value_name = "FILE")]
+        config: Option<std::path::PathBuf>,
     },
     /// Compare the states of all nodes
     #[command(before_help = examples::VERIFY)]

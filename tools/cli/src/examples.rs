@@ -19,7 +19,7 @@ pub(crate) const GET: &str = "\
 Examples:
   raftkv get hello                   exit code 3 if there is no such key
   raftkv get photo > photo.jpg       a pipe or a file gets exactly the bytes
-  raftkv get -o json hello           with revision, create_revision, version";
+  raftkv get -o json hello           with revisions, version and time to live";
 
 pub(crate) const REMOVE: &str = "\
 Examples:
@@ -146,6 +146,7 @@ Examples:
   raftkv status --watch              every second; --watch=250ms, --watch=1m
   raftkv status -o json              with counters, versions and problems
   raftkv status --local              one node: exit code 0 if it answers
+  raftkv status --config raftkv.toml the cluster of the node with these settings
   raftkv --endpoints 127.0.0.1:7600 status";
 
 pub(crate) const VERIFY: &str = "\
@@ -221,3 +222,36 @@ Examples:
 pub(crate) const MAN: &str = "\
 Examples:
   raftkv man ~/.local/share/man/man1    then: man raftkv, man raftkv-serve";
+
+/// Examples of subcommands that the help of their group leaves out.
+const OF_SUBCOMMANDS: &str = "\
+Examples:
+  raftkv bench calibrate             this load generator beside other tools
+  raftkv bench edges                 extreme loads, each on a cluster of its own
+  raftkv bench expiry                how late keys go when many expire at once
+  raftkv bench failover              how long writes pause when a leader is lost
+  raftkv bench sessions              what many sessions cost those who write
+  raftkv bench watch                 how many changes watchers get in a second
+  raftkv dev status                  one line per node of the local cluster
+  raftkv dev stop                    stop all nodes, and keep their data
+  raftkv explain remove hello        microseconds of each stage and each node
+  raftkv member move 2 --client db4:7400 --peer db4:7401
+                                     node 2 runs on another machine now
+  raftkv member promote 3            give the learner 3 a vote
+  raftkv session list                open sessions, their time left and keys
+  raftkv user remove app1            app1 cannot log in any more";
+
+/// The examples of the subcommand with these words, among those of its group and [`OF_SUBCOMMANDS`].
+pub(crate) fn of_subcommand(words: &str, of_group: &str) -> String {
+    let (mut own, mut is_its) = ("Examples:".to_owned(), false);
+    for line in of_group.lines().chain(OF_SUBCOMMANDS.lines()) {
+        // A line that is set in further belongs to the example above.
+        if !line.starts_with("   ") {
+            is_its = line.starts_with("  ") && format!("{line} ").contains(&format!(" {words} "));
+        }
+        if is_its {
+            own.extend(["\n", line]);
+        }
+    }
+    own
+}

@@ -15,7 +15,7 @@ use crate::args::{ExportArgs, Globals, Output};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::scan::{note_pattern, range};
-use crate::{exit, json, output, text};
+use crate::{exit, json, lasting, output, text};
 
 const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
 
@@ -31,12 +31,9 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
         options.read_mode = ReadMode::Local;
         options.only = Some(address);
     }
-    let (count, revision) = write_all(client, options)?;
+    let (count, revision) = write_all(client, options, globals)?;
     if count == 0 {
         note_pattern(globals, arguments.prefix.as_deref());
-    }
-    if count > 0 && globals.output == Output::Text {
-        note_deadlines(client, before.as_ref());
     }
     let Some(status) = before else { return Ok(ExitCode::from(exit::DONE)) };
     if let Some(why) = doubt(&status, revision) {
@@ -57,18 +54,6 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// Says that records carry no time to live, if any key has one. `own`: the status of the only node that may be asked.
-fn note_deadlines(client: &mut Client, own: Option<&NodeStatus>) {
-    let asked = || {
-        let first = client.pipeline().settings().endpoints.first()?.clone();
-        client.status_of(&first).ok()
-    };
-    let counters = own.cloned().or_else(asked).map(|status| status.counters).unwrap_or_default();
-    if counters.iter().any(|(name, keys)| name == "keys_expiring" && *keys > 0) {
-        eprintln!("note: some keys in the store have a time to live; `export` writes none,\n      `raftkv snapshot save` does");
-    }
-}
-
 /// The node's status once it has applied what it knew to be committed, or when `patience` ends.
 pub(crate) fn caught_up(client: &mut Client, address: &str, patience: Duration) -> Result<NodeStatus, Error> {
     let begun = Instant::now();
@@ -82,12 +67,12 @@ pub(crate) fn caught_up(client: &mut Client, address: &str, patience: Duration) 
 }
 
 /// Writes all keys to standard output; gives their number and the revision that they show.
-fn write_all(client: &mut Client, options: ScanOptions) -> Result<(u64, u64), Report> {
+fn write_all(client: &mut Client, options: ScanOptions, globals: &Globals) -> Result<(u64, u64), Report> {
     let mut progress = Progress::new(None);
     let mut out = BufWriter::with_capacity(1 << 20, io::stdout().lock());
     let (mut count, mut bytes) = (0, 0);
-    let mut scan = client.scan(options).map_err(|error| Report::of(&error, "export"))?;
-    for item in &mut scan {
+    let mut scan = client.scan(options).map_err(|error| Report::of(&error, "export"))?.with_expiry();
+    while let Some(item) = scan.next() {
         let item = match item {
             Ok(item) => item,
             Err(error) => {
@@ -97,13 +82,23 @@ fn write_all(client: &mut Client, options: ScanOptions) -> Result<(u64, u64), Re
                 return Err(report);
             }
         };
-        whole(writeln!(out, "{}", json::record(&item.key, &item.entry.value)))?;
+        whole(writeln!(
+            out,
+            "{}",
+            json::record(&item.key, &item.entry.value, lasting::ttl_and_owner(scan.last_expiry()))
+        ))?;
         count += 1;
         bytes += item.entry.value.len() as u64;
         progress.show(count, || bytes);
     }
     whole(out.flush().and_then(|()| settle()))?;
     progress.clear();
+    if count > 0 && scan.last_expiry().is_none() {
+        output::note(
+            globals,
+            "this node's version does not tell which keys expire, so the export has no times to live",
+        );
+    }
     Ok((count, scan.revision().map_or(0, |revision| revision.0)))
 }
 

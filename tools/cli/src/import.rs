@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 
-use client::{Client, Completion, Error, Submission, Token};
+use client::{Client, Completion, Error, Lasts, Operation, Step, Submission, Token, TransactionBuilder};
 use protocol::command::Command;
 use protocol::reply::{Effect, Status};
 use protocol::request::Request;
@@ -37,6 +37,7 @@ const HINT_FORM: &str = r#"a record is {"key":"..","value":".."}, with {"b64":".
 struct Tally {
     done: u64,
     duplicates: u64,
+    were_owned: u64,
     named: Vec<String>,
     failed: Option<(Sent, Error)>,
 }
@@ -178,7 +179,18 @@ impl Import<'_> {
 
     fn send(&mut self, number: u64, pair: &Pair) {
         let (key, value) = (pair.key.as_slice(), pair.value.as_slice());
-        let command = if self.creates { Command::Put { key, value } } else { Command::Update { key, value } };
+        let operation = if self.creates { Operation::Put { key, value } } else { Operation::Update { key, value } };
+        let mut builder = TransactionBuilder::default();
+        // A key that was about to expire is written too, and replaces what is there.
+        let expiry = pair.ttl_ms.map(|ms| Lasts::For(ms.max(1))).or(pair.was_owned.then_some(Lasts::Forever));
+        let command = match expiry {
+            Some(expiry) => {
+                builder.then(Step::change(operation).lasting(expiry));
+                Command::Transaction(builder.transaction())
+            }
+            None => operation.into(),
+        };
+        self.tally.were_owned += u64::from(pair.was_owned);
         let submission = Submission::new(Token(number), Request::Write(command));
         self.client.pipeline().submit(Submission { timeout: Some(self.timeout), ..submission });
         self.in_flight.begin(number, pair.line, key, value.len());
@@ -206,6 +218,13 @@ impl Import<'_> {
 
     fn conclude(&self, globals: &Globals, fault: Option<Fault>) -> Result<ExitCode, Report> {
         let (tally, took) = (&self.tally, self.progress.elapsed().as_secs_f64());
+        if tally.were_owned > 0 {
+            let owned = tally.were_owned;
+            let text = format!(
+                "records with an owner ({owned}) were imported as permanent keys: remove those that were locks"
+            );
+            output::note(globals, &text);
+        }
         let code = if tally.duplicates > 0 { exit::CONFLICT } else { exit::DONE };
         let said = match globals.output {
             Output::Text => tally.as_text(took),

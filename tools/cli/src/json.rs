@@ -29,10 +29,11 @@ pub(crate) fn to_bytes(value: &Value) -> Result<Vec<u8>, String> {
     digits::from_base64(encoded).map_err(|error| format!("`{}` is not base64: {error}", text::excerpt(encoded)))
 }
 
-/// One line of an export: a key and its value.
-pub(crate) fn record(key: &[u8], value: &[u8]) -> String {
+/// One line of an export: a key, its value, and its time to live or owner.
+pub(crate) fn record(key: &[u8], value: &[u8], (ttl_ms, owner): (Option<u64>, Option<u64>)) -> String {
+    let end = ttl_ms.map(|ms| format!(",\"ttl_ms\":{ms}")).or(owner.map(|owner| format!(",\"owner\":{owner}")));
     // Written by hand for a stable order: key first.
-    format!("{{\"key\":{},\"value\":{}}}", from_bytes(key), from_bytes(value))
+    format!("{{\"key\":{},\"value\":{}{}}}", from_bytes(key), from_bytes(value), end.unwrap_or_default())
 }
 
 #[cfg(test)]

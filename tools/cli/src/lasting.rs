@@ -102,15 +102,20 @@ pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option
     output::line(&match globals.output {
         Output::Text => words(&end),
         Output::Json => {
-            let (ttl_ms, owner) = match end.ends {
-                Ends::At(_) => (json!(end.left_ms), Value::Null),
-                Ends::With(owner) => (Value::Null, json!(owner.0)),
-                _ => (Value::Null, Value::Null),
-            };
+            let (ttl_ms, owner) = ttl_and_owner(Some(end));
             json!({ "ok": true, "key": json::from_bytes(&key), "ttl_ms": ttl_ms, "owner": owner }).to_string()
         }
     })?;
     Ok(ExitCode::from(exit::DONE))
+}
+
+/// A key's milliseconds to live and its owner, as JSON shows them.
+pub(crate) fn ttl_and_owner(end: Option<KeyEnd>) -> (Option<u64>, Option<u64>) {
+    match end {
+        Some(KeyEnd { ends: Ends::At(_), left_ms }) => (Some(left_ms), None),
+        Some(KeyEnd { ends: Ends::With(owner), .. }) => (None, Some(owner.0)),
+        _ => (None, None),
+    }
 }
 
 fn words(end: &KeyEnd) -> String {
@@ -133,4 +138,15 @@ fn no_key() -> Error {
         attempts: 1,
         more: More::Nothing,
     }
+}
+
+/// Adds `ttl_ms` or `owner` to the JSON object of a key that has one.
+pub(crate) fn with_end(mut object: Value, end: Option<KeyEnd>) -> Value {
+    let (ttl_ms, owner) = ttl_and_owner(end);
+    for (name, number) in [("ttl_ms", ttl_ms), ("owner", owner)] {
+        if let Some(number) = number {
+            object[name] = number.into();
+        }
+    }
+    object
 }

@@ -57,7 +57,7 @@ use protocol::reply::Effect;
 
 pub use args::{ClientCommand, Globals, Output};
 pub use dashes::as_text;
-pub use options::fit;
+pub use options::{abridge, fit};
 use report::Report;
 pub use snapshot::{SaveArgs, SnapshotCheck, TakeArgs};
 pub use synonyms::suggest;

@@ -1,21 +1,21 @@
 //! member: who is in the cluster, and who leads it.
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use client::{Address, Client};
+use health::{Kind, Voters};
 use protocol::format::Member;
 use protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
 use protocol::reply::{Effect, Role};
-use protocol::{ClusterId, NodeId};
+use protocol::NodeId;
 use serde_json::{json, Value};
 
 use crate::args::{Globals, MemberVerb, Output};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::status::{self, Row};
-use crate::{exit, output, table};
+use crate::{exit, output, table, text};
 
 /// How often it is looked how far a new member is.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -96,43 +96,17 @@ impl Cluster {
 
     /// How many members may fail now, and still a majority of those with a vote answers. None: no majority does.
     fn tolerated(&self) -> Option<usize> {
-        tolerated_by(&self.voters())
+        self.voters().failures_tolerated()
     }
 
     fn voters(&self) -> Voters {
-        // Earlier versions do not say who votes: all members do.
-        let is_old = self.members.members.is_empty();
-        let votes = |id: &u32| self.state(*id).map_or(is_old, |state| state.vote == Vote::Has);
-        let leads = |row: &Row| row.status.as_ref().is_some_and(|status| status.role == Role::Leader);
-        let has_leader = self.rows.iter().any(leads);
-        // A node that answers clients is of no use while the leader does not hear it.
-        let is_up = |row: &Row| {
-            let is_connected = row.id.and_then(|id| self.state(id)).is_some_and(|state| state.is_connected);
-            match serves(row) {
-                true => is_connected || leads(row) || !has_leader || is_old,
-                false => is_connected && row.denied.is_some(),
-            }
-        };
-        self.rows.iter().filter_map(|row| Some((row.id.filter(votes)?, is_up(row)))).collect()
+        Voters::of(&self.rows, &self.members)
     }
 
     /// The node answers from a disk that has no data of the cluster.
     fn has_empty_disk(&self, id: u32) -> bool {
-        self.rows.iter().any(|row| row.id == Some(id) && row.status.is_some() && !serves(row))
+        self.rows.iter().any(|row| row.id == Some(id) && row.status.is_some() && !row.has_cluster())
     }
-}
-
-/// Each voter, and whether it serves.
-type Voters = BTreeMap<u32, bool>;
-
-/// A minority of all, less those that are missing already.
-fn tolerated_by(voters: &Voters) -> Option<usize> {
-    (voters.len().saturating_sub(1) / 2).checked_sub(voters.values().filter(|serves| !**serves).count())
-}
-
-/// The node answers, and belongs to a cluster.
-fn serves(row: &Row) -> bool {
-    row.status.as_ref().is_some_and(|status| status.cluster != ClusterId(0))
 }
 
 /// How much of the log a member has, in per cent.
@@ -189,7 +163,7 @@ fn list(client: &mut Client, globals: &Globals, only_known: bool) -> Result<(), 
                 let role = match &row.status {
                     None if row.denied.is_some() => "denies access",
                     None => "does not answer",
-                    Some(_) if !serves(row) => "waits",
+                    Some(_) if !row.has_cluster() => "waits",
                     Some(status) => role(status.role),
                 };
                 let role = match state(row).filter(|state| state.vote != Vote::Has) {
@@ -209,7 +183,10 @@ fn list(client: &mut Client, globals: &Globals, only_known: bool) -> Result<(), 
             let table = table::render(&["node", "role", "clients", "peers"], &[0], &lines);
             let words = tolerated_in_words(tolerated);
             let hint = members.waiting.first().map(|node| format!("\n{}", admission(&cluster, node)));
-            format!("{table}{words}{}", hint.unwrap_or_default())
+            let findings = health::judge(rows).into_iter().filter(|finding| finding.kind == Kind::Replacement);
+            let countdowns: String =
+                findings.map(|finding| format!("\n{}", text::wrap(&text::printable(&finding.text), 80))).collect();
+            format!("{table}{words}{}{countdowns}", hint.unwrap_or_default())
         }
     })
 }
@@ -380,18 +357,18 @@ fn said(globals: &Globals, id: u32, what: &str, cluster: &Cluster) -> Result<(),
 fn rehearsed(globals: &Globals, id: u32, what: &str, cluster: &Cluster, votes: Option<bool>) -> Result<(), Report> {
     let (before, mut after) = (cluster.voters(), cluster.voters());
     if let Some(votes) = votes {
-        after.remove(&id);
-        after.extend(votes.then_some((id, true)));
+        after.0.remove(&id);
+        after.0.extend(votes.then_some((id, true)));
     }
-    let ids = |voters: &Voters| voters.keys().copied().collect::<Vec<_>>();
+    let ids = |voters: &Voters| voters.0.keys().copied().collect::<Vec<_>>();
     let line = |voters: &Voters| {
-        let names: Vec<String> = voters.keys().map(u32::to_string).collect();
-        format!("voters {}; {}", names.join(", "), tolerated_in_words(tolerated_by(voters)))
+        let names: Vec<String> = voters.0.keys().map(u32::to_string).collect();
+        format!("voters {}; {}", names.join(", "), tolerated_in_words(voters.failures_tolerated()))
     };
     output::line(&match globals.output {
         Output::Json => json!({
-            "node": id, "result": what, "voters": ids(&after), "failures_tolerated": tolerated_by(&after),
-            "before": { "voters": ids(&before), "failures_tolerated": tolerated_by(&before) },
+            "node": id, "result": what, "voters": ids(&after), "failures_tolerated": after.failures_tolerated(),
+            "before": { "voters": ids(&before), "failures_tolerated": before.failures_tolerated() },
         })
         .to_string(),
         Output::Text => format!("node {id} {what}\nnow:  {}\nthen: {}", line(&before), line(&after)),
@@ -422,7 +399,7 @@ fn role(role: Role) -> &'static str {
 #[cfg(test)]
 mod tests {
     use protocol::reply::NodeStatus;
-    use protocol::Incarnation;
+    use protocol::{ClusterId, Incarnation};
 
     use super::*;
 

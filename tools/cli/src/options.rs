@@ -1,8 +1,9 @@
-//! Which of the common options each command's help shows. All of them are accepted everywhere, as they always were.
+//! The common options and the examples that each command's help shows. All options are accepted everywhere.
 
 use clap::{Arg, Args as _, Command};
 
 use crate::args::Globals;
+use crate::examples;
 
 /// The common options that say something to a command, by its path behind `raftkv`; all of them to one that is not here.
 const APPLY: &[(&[&str], &[&str])] = &[
@@ -54,9 +55,15 @@ pub fn fit(whole: Command) -> Command {
 }
 
 fn fit_one(command: Command, path: &[&str], common: &[Arg]) -> Command {
-    let command = command.mut_subcommands(|inner| {
+    let of_group = command.get_before_help().map(ToString::to_string).unwrap_or_default();
+    let command = command.mut_subcommands(|mut inner| {
         let name = inner.get_name().to_owned();
-        fit_one(inner, &[path, &[&name]].concat(), common)
+        let path = [path, &[&name]].concat();
+        let own = inner.get_before_help().map(ToString::to_string).filter(|own| *own != of_group);
+        if own.as_ref().is_none_or(|own| own == examples::USER_PASSWORD) {
+            inner = inner.before_help(examples::of_subcommand(&path.join(" "), &own.unwrap_or(of_group.clone())));
+        }
+        fit_one(inner, &path, common)
     });
     let Some((_, apply)) = APPLY.iter().find(|(start, _)| path.starts_with(start)) else { return command };
     // A command's own argument stands in for the common one of the same id.
@@ -73,4 +80,30 @@ fn fit_one(command: Command, path: &[&str], common: &[Arg]) -> Command {
             false => option.hide(true),
         }
     }))
+}
+
+/// Replaces the options for TLS and login by one line in the help of each command, so that its examples stay on the screen. The manual and
+/// the completions keep them.
+pub fn abridge(whole: Command) -> Command {
+    let is_access = |option: &&Arg| option.get_help_heading() == Some(crate::access::HEADING);
+    let access: Vec<Arg> = Globals::augment_args(Command::new("")).get_arguments().filter(is_access).cloned().collect();
+    whole.mut_subcommands(|command| abridge_one(command, &access))
+}
+
+fn abridge_one(command: Command, access: &[Arg]) -> Command {
+    let command = command.mut_subcommands(|inner| abridge_one(inner, access));
+    let own = |option: &Arg| command.get_arguments().find(|own| own.get_id() == option.get_id());
+    let is_shown = |option: &&Arg| {
+        own(option).is_none_or(|own| !own.is_hide_set() && own.get_help_heading() == option.get_help_heading())
+    };
+    let shown: Vec<(Arg, bool)> =
+        access.iter().filter(is_shown).map(|option| (option.clone(), own(option).is_some())).collect();
+    shown.into_iter().fold(command, |command, (option, is_there)| {
+        let command = if is_there {
+            command.mut_arg(option.get_id(), |own| own.hide(true))
+        } else {
+            command.arg(option.hide(true))
+        };
+        command.after_help("`raftkv --help` has the options for TLS and login.")
+    })
 }

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 
 use protocol::reply::Effect;
 
+use crate::args::{Globals, Output};
 use crate::report::Report;
 
 /// Whether a standard stream is a terminal that understands control sequences.
@@ -21,6 +22,15 @@ pub(crate) fn is_coloured() -> bool {
 /// Turns a failed write into a report; a broken pipe ends the process with success.
 pub(crate) fn check<T>(written: io::Result<T>) -> Result<T, Report> {
     or_report(written, |error| Report::local(format!("standard output cannot be written: {error}"), Effect::None))
+}
+
+/// Tells something on standard error that is no failure.
+pub(crate) fn note(globals: &Globals, text: &str) {
+    let line = match globals.output {
+        Output::Text => format!("note: {text}"),
+        Output::Json => serde_json::json!({ "note": text }).to_string(),
+    };
+    let _ = writeln!(io::stderr(), "{line}");
 }
 
 /// Writes one line.

@@ -88,7 +88,7 @@ impl Report {
             (Status::ConditionFailed, _) => condition(error, subject),
             (Status::Redirect, _) => {
                 let leader = error.leader.as_deref().unwrap_or("not known here");
-                format!("302: this node does not lead; the leader is {leader}")
+                format!("this node does not lead; the leader is {leader}")
             }
             _ => error.to_string(),
         };
@@ -137,7 +137,11 @@ impl Report {
     /// Shows it on standard error and gives the exit code.
     pub(crate) fn show(&self, output: Output) -> ExitCode {
         let text = match output {
-            Output::Text => self.text(),
+            Output::Text => match rustix::termios::tcgetwinsize(std::io::stderr()).map(|size| size.ws_col) {
+                Ok(columns @ 1..) => self.wrapped(columns.into()),
+                // Scripts and logs get whole lines.
+                _ => self.text(),
+            },
             Output::Json => self.json(),
         };
         // Nowhere is left to say that standard error cannot be written; the exit code stands.
@@ -155,6 +159,10 @@ impl Report {
         };
         let whole = format!("error[{}]: {}\neffect: {effect}\nhint: {}", self.name, self.what, self.hint);
         whole.lines().map(text::printable).collect::<Vec<_>>().join("\n")
+    }
+
+    fn wrapped(&self, columns: usize) -> String {
+        self.text().lines().map(|line| text::wrap(line, columns)).collect::<Vec<_>>().join("\n")
     }
 
     fn json(&self) -> String {
@@ -299,6 +307,15 @@ mod tests {
         let text = Report::of(&leaderless, "hello").text();
         assert!(text.starts_with("error[NO_LEADER]: "), "{text}");
         assert!(text.contains("\neffect: not applied (safe to retry)\n"), "{text}");
+    }
+
+    #[test]
+    fn a_terminal_gets_lines_that_are_broken_at_blanks() {
+        let report = Report::usage("the key is empty").hinting("see /a/very/long/path/that/stays/whole");
+        assert_eq!(
+            report.wrapped(22),
+            "error[USAGE]: the key\n  is empty\neffect: not applied\nhint: see\n  /a/very/long/path/that/stays/whole"
+        );
     }
 
     #[test]

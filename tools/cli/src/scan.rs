@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::args::{Globals, Output, ScanArgs};
 use crate::report::Report;
-use crate::{exit, json, output, records, text};
+use crate::{exit, json, lasting, output, records, text};
 
 /// The range of keys that begin with `prefix`, cut to `from..to`; an empty `to` is no end.
 pub(crate) fn range(prefix: &[u8], from: Option<Vec<u8>>, to: Option<Vec<u8>>) -> (Vec<u8>, Vec<u8>) {
@@ -68,11 +68,13 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
     }
     let keys_only = options.keys_only;
     let mut out = BufWriter::new(std::io::stdout().lock());
-    let mut items = client.scan(options).map_err(|error| Report::of(&error, "scan"))?.peekable();
-    if items.peek().is_none() {
-        note_pattern(globals, arguments.prefix.as_deref());
+    let mut scan = client.scan(options).map_err(|error| Report::of(&error, "scan"))?;
+    if globals.output == Output::Json && !keys_only {
+        scan = scan.with_expiry();
     }
-    for item in items {
+    let mut is_empty = true;
+    while let Some(item) = scan.next() {
+        is_empty = false;
         let item = match item {
             Ok(item) => item,
             Err(error) => {
@@ -85,16 +87,22 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
             (Output::Text, true) => text::show(&item.key),
             (Output::Text, false) => records::show_row(&item.key, &item.entry.value),
             (Output::Json, true) => json!({ "key": json::from_bytes(&item.key) }).to_string(),
-            (Output::Json, false) => json!({
-                "key": json::from_bytes(&item.key),
-                "value": json::from_bytes(&item.entry.value),
-                "revision": item.entry.revision.0,
-                "create_revision": item.entry.create_revision.0,
-                "version": item.entry.version,
-            })
+            (Output::Json, false) => lasting::with_end(
+                json!({
+                    "key": json::from_bytes(&item.key),
+                    "value": json::from_bytes(&item.entry.value),
+                    "revision": item.entry.revision.0,
+                    "create_revision": item.entry.create_revision.0,
+                    "version": item.entry.version,
+                }),
+                scan.last_expiry(),
+            )
             .to_string(),
         };
         output::check(writeln!(out, "{line}"))?;
+    }
+    if is_empty {
+        note_pattern(globals, arguments.prefix.as_deref());
     }
     output::check(out.flush())?;
     Ok(ExitCode::from(exit::DONE))

@@ -1,14 +1,15 @@
 //! status: first whether all is well and what is not, then one table of all nodes.
 
-mod health;
 mod view;
 
+pub(crate) use health::Node as Row;
 pub(crate) use view::uptime as span;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use client::{Client, NodeReport};
+use health::Finding;
 use protocol::reply::{NodeStatus, Role};
 use serde_json::{json, Value};
 
@@ -18,24 +19,6 @@ use crate::{exit, output};
 
 /// Which fields the JSON has, and what they mean. Fields may be added; the number rises when one leaves or changes its meaning.
 const SCHEMA: u32 = 1;
-
-/// One row: what is known of a node.
-#[derive(Clone, Debug)]
-pub(crate) struct Row {
-    pub(crate) id: Option<u32>,
-    pub(crate) address: String,
-    /// None: it does not answer.
-    pub(crate) status: Option<NodeStatus>,
-    /// Why it gives this client no access.
-    pub(crate) denied: Option<String>,
-}
-
-impl Row {
-    /// Its number, or its address where nobody knows that.
-    pub(crate) fn name(&self) -> String {
-        self.id.map_or_else(|| self.address.clone(), |id| id.to_string())
-    }
-}
 
 /// What one look at a cluster shows.
 pub(crate) struct Look {
@@ -80,7 +63,7 @@ pub(crate) fn look(client: &mut Client, globals: &Globals, only_known: bool) -> 
         Output::Json => as_json(&rows).to_string(),
         Output::Text => view::text(&rows, output::is_coloured()),
     };
-    Ok(Look { text, is_well: health::problems(&rows).is_empty() })
+    Ok(Look { text, is_well: health::judge(&rows).iter().all(|finding| finding.kind.is_warning()) })
 }
 
 /// Nodes by id; `only_known` leaves out addresses that nobody answers at and nobody names.
@@ -127,13 +110,20 @@ pub(crate) fn node_as_json(status: &NodeStatus) -> Value {
 
 fn as_json(rows: &[Row]) -> Value {
     let nodes: Vec<Value> = rows.iter().map(row_as_json).collect();
-    json!({ "schema": SCHEMA, "nodes": nodes, "problems": health::problems(rows), "warnings": health::warnings(rows) })
+    let findings = health::judge(rows);
+    let (problems, warnings) = (sentences(&findings, false), sentences(&findings, true));
+    json!({ "schema": SCHEMA, "nodes": nodes, "problems": problems, "warnings": warnings, "findings": findings })
+}
+
+fn sentences(findings: &[Finding], are_warnings: bool) -> Vec<String> {
+    findings.iter().filter(|finding| finding.kind.is_warning() == are_warnings).map(Finding::to_string).collect()
 }
 
 fn row_as_json(row: &Row) -> Value {
     let mut object = json!({ "schema": SCHEMA, "id": row.id, "role": role(row), "address": row.address });
     if let (Some(status), Some(fields)) = (&row.status, object.as_object_mut()) {
         let connected = status.members.iter().filter(|member| member.connected).map(|member| member.id.0);
+        let counters = status.counters.iter().filter(|(name, _)| !Finding::is_carrier(name));
         let more = json!({
             "term": status.term.0,
             "commit_index": status.commit_index.0,
@@ -145,11 +135,12 @@ fn row_as_json(row: &Row) -> Value {
             "cluster": format!("{:016x}", status.cluster.0),
             "keys": status.keys,
             "notes": status.notes,
+            "findings": Finding::reported(status),
             "connected": connected.collect::<Vec<_>>(),
             "version": status.build.version,
             "commit": status.build.commit,
             "formats": status.build.formats.iter().cloned().collect::<BTreeMap<String, u32>>(),
-            "counters": status.counters.iter().cloned().collect::<BTreeMap<String, u64>>(),
+            "counters": counters.cloned().collect::<BTreeMap<String, u64>>(),
         });
         fields.extend(more.as_object().cloned().unwrap_or_default());
     }
@@ -161,8 +152,11 @@ mod tests {
     use protocol::reply::MemberStatus;
     use protocol::{ClusterId, NodeId, Term};
 
-    use super::health::problems;
     use super::*;
+
+    fn problems(rows: &[Row]) -> Vec<String> {
+        sentences(&health::judge(rows), false)
+    }
 
     fn member(id: u32) -> MemberStatus {
         MemberStatus { id: NodeId(id), client_address: format!("h:{id}"), ..MemberStatus::default() }
@@ -260,8 +254,44 @@ mod tests {
             "`tls-client-certs` differs: node 1 against node 0; give all nodes the same value",
             "node 2: a restart is needed for `io-threads`",
         ];
-        assert_eq!((problems(&rows), health::warnings(&rows)), (Vec::new(), expected.map(str::to_owned).into()));
+        assert_eq!(
+            (problems(&rows), sentences(&health::judge(&rows), true)),
+            (Vec::new(), expected.map(str::to_owned).into())
+        );
         assert!(view::text(&rows, false).starts_with("`tls-client-certs` differs"));
+    }
+
+    fn reporting(report: NodeReport, findings: &[(health::Kind, &str)]) -> NodeReport {
+        changed(report, |status| {
+            Finding::report(findings.iter().map(|(kind, text)| Finding::new(*kind, *text)).collect(), status)
+        })
+    }
+
+    #[test]
+    fn differing_peers_are_one_problem_that_names_the_entry() {
+        let founder = |id| {
+            reporting(with_empty_disk(id), &[(health::Kind::NotFormed, "waiting"), (health::Kind::Refused, "refused")])
+        };
+        let odd = changed(founder(2), |status| status.members[1].peer_address = "typo:1".to_owned());
+        let said = problems(&rows(&[founder(0), founder(1), odd], true));
+        assert!(
+            matches!(&said[..], [one] if one.contains("node 0 has 1=h:1/, and node 2 has 1=h:1/typo:1")),
+            "{said:?}"
+        );
+    }
+
+    #[test]
+    fn a_node_that_is_down_is_stated_once_with_its_remedy() {
+        let survivor = |id, role| {
+            let report = changed(node(id, role), |status| (0..2).for_each(|id| status.members[id].connected = true));
+            reporting(report, &[(health::Kind::NotConnected, "not connected: node 2")])
+        };
+        let without_two = rows(&[survivor(0, Role::Leader), survivor(1, Role::Follower), down("h:2")], true);
+        assert!(view::text(&without_two, false)
+            .starts_with("down: node 2; start what is down, or see why it stopped in its log\nid"));
+        assert_eq!(as_json(&without_two)["findings"][0]["kind"], "down");
+        let cut_off = rows(&[survivor(0, Role::Leader), survivor(1, Role::Follower), node(2, Role::Follower)], true);
+        assert_eq!(problems(&cut_off), ["nodes 0, 1: not connected: node 2"]);
     }
 
     #[test]

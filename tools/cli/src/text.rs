@@ -126,6 +126,27 @@ pub(crate) fn excerpt(text: &str) -> String {
     }
 }
 
+/// Sets in the later lines of a wrapped sentence.
+pub(crate) const INDENT: &str = "  ";
+
+/// Breaks a line at blanks, so that it fits into so many columns. A longer word stays whole.
+pub(crate) fn wrap(line: &str, columns: usize) -> String {
+    let (mut text, mut column) = (String::new(), 0);
+    for (position, word) in line.split(' ').enumerate() {
+        let width = word.chars().count();
+        if position > 0 && column + 1 + width > columns {
+            text.extend(["\n", INDENT]);
+            column = INDENT.len();
+        } else if position > 0 {
+            text.push(' ');
+            column += 1;
+        }
+        text += word;
+        column += width;
+    }
+    text
+}
+
 /// The text with its control characters written as escapes, so that it cannot steer a terminal or forge a line.
 pub(crate) fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());

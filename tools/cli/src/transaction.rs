@@ -14,7 +14,7 @@ use serde_json::{json, Map, Value};
 use crate::args::{Globals, Output};
 use crate::records::{self, Input};
 use crate::report::Report;
-use crate::{exit, json, output, session, text};
+use crate::{exit, json, lasting, output, session, text};
 
 /// A step with bytes of its own.
 #[derive(Debug)]
@@ -81,7 +81,10 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
             name: "CONDITION_FAILED".to_owned(),
             exit: exit::CONFLICT,
             hint: "read the keys again, or say in \"else\" what is to be done then".to_owned(),
-            ..Report::local("nothing was applied: a condition in \"if\" does not hold", Effect::None)
+            ..Report::local(
+                format!("nothing was applied: {}", failed_condition(client, &whole.conditions)),
+                Effect::None,
+            )
         });
     }
     let list = if decision.held { &whole.then } else { &whole.otherwise };
@@ -103,6 +106,24 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
         }
     }
     Ok(ExitCode::from(exit::DONE))
+}
+
+/// Names the condition that has failed. The reply does not, so the keys are read again.
+fn failed_condition(client: &mut Client, conditions: &[TypedCondition]) -> String {
+    let failed = match conditions {
+        [_] => Some(0),
+        _ => conditions.iter().map_while(|condition| condition.holds_now(client)).position(|holds| !holds),
+    };
+    match failed {
+        Some(position) => {
+            format!(
+                "condition {} in \"if\", about the key `{}`, does not hold",
+                position + 1,
+                text::name(&conditions[position].key)
+            )
+        }
+        None => "a condition in \"if\" does not hold; which one cannot be told any more".to_owned(),
+    }
 }
 
 fn words(result: &StepResult<'_>) -> String {
@@ -243,6 +264,20 @@ impl TypedCondition {
             }
         }
         Ok(self)
+    }
+
+    /// None: the key cannot be read.
+    fn holds_now(&self, client: &mut Client) -> Option<bool> {
+        let entry = client.get(&self.key).ok()?;
+        let (found, wanted) = match (&self.fact, &entry) {
+            (TypedFact::Value(value), Some(entry)) => return Some(self.is.holds(&entry.value[..], value)),
+            (TypedFact::Value(_), None) => return Some(self.is == Comparison::Unequal),
+            (TypedFact::Revision(wanted), _) => (entry.map(|entry| entry.revision.0), wanted),
+            (TypedFact::CreateRevision(wanted), _) => (entry.map(|entry| entry.create_revision.0), wanted),
+            (TypedFact::Version(wanted), _) => (entry.map(|entry| entry.version), wanted),
+            (TypedFact::Owner(wanted), _) => (lasting::ttl_and_owner(client.end_of(&self.key).ok()?).1, wanted),
+        };
+        Some(self.is.holds(&found.unwrap_or(0), wanted))
     }
 
     fn borrow(&self) -> Condition<'_> {

@@ -83,12 +83,17 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UserVerb) -> Re
             return output::line(&show(&list, globals.output)).map(|()| ExitCode::from(exit::DONE));
         }
         UserVerb::Add(new) => {
-            (&new.name, "added", "the user".to_owned(), client.add_user(&new.name, new.password()?.as_deref()))
+            (&new.name, "added", "the user".to_owned(), client.add_user(&new.name, new.password(globals)?.as_deref()))
         }
         UserVerb::Remove { name } => (name, "removed", "the user".to_owned(), client.remove_user(name)),
         UserVerb::Password(new) => {
             let did = if new.no_password { "cleared" } else { "set" };
-            (&new.name, did, "the password of".to_owned(), client.set_password(&new.name, new.password()?.as_deref()))
+            (
+                &new.name,
+                did,
+                "the password of".to_owned(),
+                client.set_password(&new.name, new.password(globals)?.as_deref()),
+            )
         }
         UserVerb::Grant(Permission { name, rights, prefix }) => {
             let prefix = parse_prefix(prefix)?;
@@ -117,7 +122,16 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UserVerb) -> Re
 }
 
 impl Credentials {
-    fn password(&self) -> Result<Option<Vec<u8>>, Report> {
+    /// The new password. Blanks at its ends are a part of it, and rarely meant to be.
+    fn password(&self, globals: &Globals) -> Result<Option<Vec<u8>>, Report> {
+        let password = self.read_password()?;
+        if password.as_ref().is_some_and(|password| password.trim_ascii() != &password[..]) {
+            output::note(globals, "the password begins or ends with a blank, which is a part of it");
+        }
+        Ok(password)
+    }
+
+    fn read_password(&self) -> Result<Option<Vec<u8>>, Report> {
         let hint = "give it with --new-password-file FILE (- = standard input), or say --no-password";
         if self.stray.is_some() {
             return Err(

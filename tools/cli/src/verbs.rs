@@ -4,7 +4,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use client::{Client, Error, Lasts, Operation, Written};
-use protocol::reply::Status;
+use protocol::reply::{Reason, Status};
 use protocol::Index;
 use serde_json::json;
 
@@ -153,7 +153,12 @@ pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str) -> Result<E
                 "create_revision": entry.create_revision.0,
                 "version": entry.version,
             });
-            output::line(&object.to_string())?;
+            let end = match client.end_of(&key) {
+                // The node's version has no keys that expire.
+                Err(error) if error.reason == Reason::UnknownKind => None,
+                end => end.map_err(|error| Report::of(&error, &text::name(&key)))?,
+            };
+            output::line(&lasting::with_end(object, end).to_string())?;
         }
     }
     Ok(ExitCode::from(exit::DONE))

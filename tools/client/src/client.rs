@@ -6,7 +6,7 @@ use std::time::Duration;
 use protocol::command::{Batch, Command};
 use protocol::members::{MemberChange, Members};
 use protocol::receipt::Receipt;
-use protocol::reply::{Fate, MemberStatus, NodeStatus, Reply, ReplyBody, Status, TakenSnapshot};
+use protocol::reply::{Fate, KeyEnd, MemberStatus, NodeStatus, Reason, Reply, ReplyBody, Status, TakenSnapshot};
 use protocol::request::{LogLevel, ReadMode, Request, ViewId};
 use protocol::{ClusterId, Index, NodeId};
 
@@ -92,6 +92,9 @@ pub struct Scan<'a> {
     /// The node that holds the view: the others do not know it.
     holder: Option<EndpointId>,
     page: VecDeque<ScanItem>,
+    /// The ends of the keys in `page`, if they are asked for.
+    ends: Option<VecDeque<KeyEnd>>,
+    last_expiry: Option<KeyEnd>,
     handed: u64,
     revision: Option<Index>,
     state: ScanState,
@@ -110,6 +113,17 @@ impl Scan<'_> {
         self.revision
     }
 
+    /// Also asks for each key's time to live and owner: see [`Scan::last_expiry`]. Call it before the first key is taken.
+    pub fn with_expiry(mut self) -> Self {
+        self.ends = (self.state == ScanState::First).then(VecDeque::new);
+        self
+    }
+
+    /// When the key that was returned last ends by itself. None without [`Scan::with_expiry`], and with a server that cannot tell.
+    pub fn last_expiry(&self) -> Option<KeyEnd> {
+        self.last_expiry
+    }
+
     fn fetch(&mut self) -> Result<(), Error> {
         let left = if self.options.limit == 0 { 0 } else { self.options.limit - self.handed };
         let scan = protocol::request::Scan {
@@ -122,11 +136,17 @@ impl Scan<'_> {
         };
         let call = Call { read_mode: self.options.read_mode, only: self.holder, ..Call::default() };
         let is_first = self.state == ScanState::First;
-        let page = self.client.fetch_page(scan, call);
+        let request = if self.ends.is_some() { Request::ScanWithExpiry(scan) } else { Request::Scan(scan) };
+        let page = self.client.fetch_page(request, call);
+        if page.as_ref().is_err_and(|error| error.reason == Reason::Malformed) && is_first && self.ends.take().is_some()
+        {
+            return self.fetch();
+        }
         let page = page.map_err(|error| if is_first { error } else { error.of_next_page() })?;
         self.revision = Some(page.revision);
         (self.view, self.holder) = (page.view, Some(page.endpoint));
         self.page = page.items.into();
+        self.ends = self.ends.take().and(page.ends).map(VecDeque::from);
         self.from = page.resume;
         self.state = if self.view.is_some() { ScanState::More } else { ScanState::Ended };
         Ok(())
@@ -143,6 +163,7 @@ impl Iterator for Scan<'_> {
             }
             if let Some(item) = self.page.pop_front() {
                 self.handed += 1;
+                self.last_expiry = self.ends.as_mut().and_then(VecDeque::pop_front);
                 return Some(Ok(item));
             }
             if self.state == ScanState::Ended {
@@ -200,6 +221,8 @@ struct OwnedPage {
     view: Option<ViewId>,
     count: u64,
     items: Vec<ScanItem>,
+    /// One for each item, if they were asked for.
+    ends: Option<Vec<KeyEnd>>,
     resume: Vec<u8>,
 }
 
@@ -295,6 +318,8 @@ impl Client {
             view: None,
             holder,
             page: VecDeque::new(),
+            ends: None,
+            last_expiry: None,
             handed: 0,
             revision: None,
             state: ScanState::First,
@@ -315,7 +340,7 @@ impl Client {
                 keys_only: true,
                 count_only: true,
             };
-            let page = self.fetch_page(scan, call);
+            let page = self.fetch_page(Request::Scan(scan), call);
             let page = page.map_err(|error| if view.is_some() { error.of_next_page() } else { error })?;
             count += page.count;
             if page.view.is_none() {
@@ -446,8 +471,8 @@ impl Client {
         addresses.iter().zip(answers).map(|(address, status)| NodeReport { address: address.clone(), status }).collect()
     }
 
-    fn fetch_page(&mut self, scan: protocol::request::Scan<'_>, call: Call) -> Result<OwnedPage, Error> {
-        let result = self.call(Request::Scan(scan), call, |reply| match &reply.body {
+    fn fetch_page(&mut self, scan: Request<'_>, call: Call) -> Result<OwnedPage, Error> {
+        let result = self.call(scan, call, |reply| match &reply.body {
             ReplyBody::Page(page) => OwnedPage {
                 endpoint: EndpointId(0),
                 revision: reply.header.revision,
@@ -458,6 +483,9 @@ impl Client {
                     .iter()
                     .map(|item| ScanItem { key: item.key.to_vec(), entry: owned(&item.versioned) })
                     .collect(),
+                ends: matches!(scan, Request::ScanWithExpiry(_))
+                    .then(|| KeyEnd::of_page(page.items.len(), reply.trailer).ok())
+                    .flatten(),
                 resume: page.resume.to_vec(),
             },
             _ => OwnedPage {
@@ -466,6 +494,7 @@ impl Client {
                 view: None,
                 count: 0,
                 items: Vec::new(),
+                ends: None,
                 resume: Vec::new(),
             },
         });

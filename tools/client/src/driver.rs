@@ -234,6 +234,7 @@ impl Pipeline {
             | Request::GetEnd { .. }
             | Request::Leases { .. }
             | Request::Scan(_)
+            | Request::ScanWithExpiry(_)
             | Request::CloseView(_)
             | Request::Users
             | Request::Status => Kind::Read,
@@ -460,6 +461,7 @@ impl Pipeline {
             Request::Get { .. }
             | Request::GetEnd { .. }
             | Request::Scan(_)
+            | Request::ScanWithExpiry(_)
             | Request::Leases { .. }
             | Request::Users => (deadline_ms - READ_ANSWER_MS.min(deadline_ms / 8)).max(1),
             _ => deadline_ms,

@@ -202,6 +202,10 @@ impl Writer {
         self.views.snapshot_held_bytes()
     }
 
+    pub(super) fn restrict_views(&mut self, bytes: usize) {
+        self.views.restriction = bytes;
+    }
+
     pub(super) fn set_view_bytes_max(&mut self, bytes: usize) {
         self.views.set_bytes_max(bytes);
     }

@@ -212,6 +212,13 @@ impl<'a> Range<'a> {
         WithEnds(self)
     }
 
+    /// The next key, and when it ends by itself.
+    #[inline]
+    pub fn next_with_ends(&mut self) -> Option<(Item<'a>, Ends)> {
+        let (key, version) = self.next_version()?;
+        Some((Item { key, versioned: version.versioned() }, version.ends()))
+    }
+
     #[inline]
     fn next_version(&mut self) -> Option<(&'a [u8], VersionRef<'a>)> {
         loop {
@@ -243,7 +250,6 @@ impl<'a> Iterator for WithEnds<'a> {
     type Item = (Item<'a>, Ends);
 
     fn next(&mut self) -> Option<(Item<'a>, Ends)> {
-        let (key, version) = self.0.next_version()?;
-        Some((Item { key, versioned: version.versioned() }, version.ends()))
+        self.0.next_with_ends()
     }
 }

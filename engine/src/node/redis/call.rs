@@ -208,7 +208,7 @@ impl Call<'_, '_> {
 
     /// Refuses to keep more for a connection once all of them keep too much.
     pub(super) fn check_held(&self) -> Done {
-        if self.scratch.held < redis::HELD_BYTES_MAX {
+        if self.scratch.held < self.shared.settings.budgets.redis_held {
             return Ok(());
         }
         Err(Halt::refused("OOM too many transactions are open on this node; not executed, try again"))

@@ -135,8 +135,8 @@ impl<'c> Compiler<'c> {
 
     /// Unix time minus log time, in milliseconds: as the log has it, or else by this node's clock.
     pub(super) fn clock_offset(&self) -> i64 {
-        let estimate = || (self.wall_clock)().wrapping_sub(self.published.log_time(self.now).0).cast_signed();
-        self.published.clock_offset().unwrap_or_else(estimate)
+        let estimate = (self.wall_clock)().wrapping_sub(self.published.log_time(self.now).0).cast_signed();
+        current_offset(self.published.clock_offset(), estimate)
     }
 
     /// The same where the stated number must be positive.
@@ -206,5 +206,21 @@ impl Keyword {
 
     pub(super) fn bytes(&self) -> &[u8] {
         self.0.get(..self.1).unwrap_or_default()
+    }
+}
+
+/// The logged offset, unless it is outdated: a leader renews it only while some key has a deadline.
+fn current_offset(logged: Option<i64>, estimate: i64) -> i64 {
+    const OUTDATED_MS: u64 = 1_000;
+    logged.filter(|logged| logged.abs_diff(estimate) < OUTDATED_MS).unwrap_or(estimate)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::current_offset;
+
+    #[test]
+    fn c72_an_offset_from_before_an_outage_is_not_used() {
+        assert_eq!([7, 3_600_000].map(|estimate| current_offset(Some(0), estimate)), [0, 3_600_000]);
     }
 }

@@ -73,6 +73,8 @@ pub struct Settings {
     pub port_offsets: [i32; 2],
     /// Reads the processor time of the process, in user mode and in the kernel.
     pub cpu_time: Option<fn() -> [Span; 2]>,
+    /// The shares of the memory.
+    pub budgets: limits::memory::Budgets,
 }
 
 /// State that all io threads of a node share. Commands about keys do not touch its locks.

@@ -24,7 +24,7 @@ pub(super) struct Series {
     parts: Vec<Part>,
     /// Checksums of the written keys. Two keys with one checksum only end a series early.
     written: Vec<u32>,
-    /// The expected bytes of the values that it reads and has not set itself.
+    /// The expected bytes of the values that it reads.
     read_bytes: usize,
 }
 
@@ -143,8 +143,10 @@ impl Call<'_, '_> {
                 return false;
             }
             // Changing a key's time copies its value, which counts towards a bound too.
-            if matches!(op, Op::Get(Property::Value) | Op::Expire(_) | Op::Extend(_)) && !series.sets(key) {
-                read_bytes += self.turn.pinned.get(key).map_or(0, |found| found.value.len()).max(SERIES_BYTES_MAX);
+            if matches!(op, Op::Get(Property::Value) | Op::Expire(_) | Op::Extend(_)) {
+                // The bound counts the stored value even if the series replaces it first.
+                let stored = self.turn.pinned.get(key).map_or(0, |found| found.value.len());
+                read_bytes += if series.sets(key) { stored } else { stored.max(SERIES_BYTES_MAX) };
             }
         }
         if read_bytes > SERIES_READ_BYTES_MAX {

@@ -14,7 +14,9 @@ use crate::audit::Audited;
 use crate::kv::{Executed, Outcome, Users};
 use crate::limits;
 use crate::node::replies;
-use crate::replica::{Completion, ConnectionId, KnownUsers, NotChanged, NotLed, ReplyTo, Standing, WriteResult};
+use crate::replica::{
+    Completion, ConnectionId, KnownUsers, NotChanged, NotLed, Published, ReplyTo, Standing, WriteResult,
+};
 use crate::time::{Span, Time};
 
 /// No connection has this name.
@@ -159,8 +161,8 @@ impl RequestTable {
             replies::not_executed(connection.out, header.request, reason, leader, &self.published);
             return None;
         }
-        let is_unconfirmed =
-            header.read_mode == ReadMode::Local || matches!(request, Wire::Scan(scan) if scan.view.is_some());
+        let is_unconfirmed = header.read_mode == ReadMode::Local
+            || matches!(request, Wire::Scan(scan) | Wire::ScanWithExpiry(scan) if scan.view.is_some());
         if (needs == Needs::Admin || needs == Needs::Read && header.read_mode == ReadMode::Local)
             && !users.is_restricted()
             && self.published.is_joining()
@@ -176,7 +178,7 @@ impl RequestTable {
             Needs::Admin => users.is_admin(user),
         };
         // Strangers could push all other lines out of the log.
-        if let Some(action) = audited_action(request).filter(|_| !users.is_stranger(user)) {
+        if let Some(action) = audited_action(request, &self.published).filter(|_| !users.is_stranger(user)) {
             let audited = Audited::begin(users.name_of(user), connection.owed.caller.address, action);
             match request {
                 _ if !is_permitted => audited.end("denied", self.published.applied()),
@@ -268,14 +270,14 @@ pub fn deny_unread(out: &mut Vec<u8>, received: &[u8], users: &Users) {
 fn may_read(users: &Users, user: UserId, request: &Wire<'_>) -> bool {
     match request {
         Wire::Get { key } | Wire::GetEnd { key } => users.may(user, Rights::READ, key),
-        Wire::Scan(scan) => users.may_range(user, Rights::READ, scan.from, scan.to),
+        Wire::Scan(scan) | Wire::ScanWithExpiry(scan) => users.may_range(user, Rights::READ, scan.from, scan.to),
         Wire::Watch(watch) => users.may_range(user, Rights::READ, watch.from, watch.to),
         _ => false,
     }
 }
 
 /// The request in the audit log's words; none if it changes nothing about the cluster.
-fn audited_action(request: &Wire<'_>) -> Option<String> {
+fn audited_action(request: &Wire<'_>, published: &Published) -> Option<String> {
     Some(match request {
         Wire::Write(Command::ChangeUsers(change)) => change.to_string(),
         Wire::TakeSnapshot => "snapshot take".to_owned(),
@@ -285,6 +287,7 @@ fn audited_action(request: &Wire<'_>) -> Option<String> {
         Wire::Lead(None) => "member lead".to_owned(),
         Wire::ChangeMembers(change) if !change.is_rehearsal => {
             let verb = match change.action {
+                MemberAction::Admit { .. } if published.client_address(change.node).is_some() => "replace",
                 MemberAction::Admit { .. } => "add",
                 MemberAction::Remove => "remove",
                 MemberAction::Promote => "promote",

@@ -70,7 +70,7 @@ impl RequestTable {
         self.overdue.gathered.push(Read { minds_deadline: false, ..read });
     }
 
-    /// Names this turn's keys in transactions without steps, which every cluster with deadlines knows.
+    /// Names this turn's keys in transactions without steps, which raise no feature level. A leader of an earlier version refuses them.
     pub(super) fn remove_overdue(&mut self, batch: &mut Vec<Request>) {
         if self.overdue.keys.is_empty() {
             return;

@@ -57,14 +57,14 @@ fn format_of_three() -> Format {
 fn c17_the_lowest_forms_only_when_all_have_met() {
     let mut nodes: Vec<Formation> = (0..3).map(|id| node(id, 10 + u64::from(id), 3, None)).collect();
     assert_eq!(nodes[0].create(None), None);
-    assert_eq!(nodes[0].notes(), ["waiting for 2 of 3: nodes 1, 2"]);
+    assert_eq!(notes(&nodes[0]), ["waiting for 2 of 3: nodes 1, 2"]);
     let [zero, one, two] = &mut nodes[..] else { unreachable!() };
     connect(zero, one);
     assert_eq!(zero.create(None), None);
-    assert_eq!(zero.notes(), ["waiting for 1 of 3: node 2"]);
+    assert_eq!(notes(zero), ["waiting for 1 of 3: node 2"]);
     connect(one, two);
     assert_eq!(one.create(None), None, "it is not the lowest");
-    assert_eq!(one.notes(), ["all nodes are here: waiting for node 0 to form the cluster"]);
+    assert_eq!(notes(one), ["all nodes are here: waiting for node 0 to form the cluster"]);
     connect(zero, two);
     zero.disconnected(NodeId(1));
     assert_eq!(zero.create(None), None, "a connection that was there does not count");
@@ -169,7 +169,15 @@ fn who_is_admitted() {
         ("member meets a named new one", &formatted, hello(2, 12, 3, None), Ok(())),
         ("its own number", &formatted, hello(1, 11, 3, None), Err(Refusal::OwnNumber(at(1)))),
         ("an unknown number", &formatted, hello(3, 13, 4, None), Err(Refusal::Waits(at(3)))),
-        ("another list", &unformatted, hello(0, 10, 5, None), Err(Refusal::OtherMembers { node: at(0), own: at(1) })),
+        (
+            "another list",
+            &unformatted,
+            hello(0, 10, 5, None),
+            Err(Refusal::OtherMembers {
+                node: at(0),
+                difference: "node 1 has no node 3, and node 0 has 3=host:7430/host:7431".to_owned(),
+            }),
+        ),
         (
             "another cluster",
             &formatted,
@@ -244,11 +252,11 @@ fn refusals_are_shown_until_the_peer_connects() {
     assert!(zero.refused(NOW, &stranger, refusal.to_string()));
     let nobody = Hello { node: NodeId(9), ..stranger };
     assert!(!zero.refused(NOW, &nobody, "a stranger".into()), "not remembered");
-    let expected = "refused node 1: its --peers differ from node 0's; all nodes of a new cluster need the same";
-    assert_eq!(zero.notes(), ["waiting for 2 of 3: nodes 1, 2"]);
+    let expected = "refused node 1: its --peers differ: node 0 has no node 3, and node 1 has 3=host:7430/host:7431; all nodes of a new cluster need the same";
+    assert_eq!(notes(&zero), ["waiting for 2 of 3: nodes 1, 2"]);
     assert_eq!(zero.refusals(), [(NOW, expected.to_owned())]);
     zero.connected(NOW, &node(1, 11, 3, None).hello());
-    assert_eq!((zero.notes(), zero.refusals()), (vec!["waiting for 1 of 3: node 2".to_owned()], Vec::new()));
+    assert_eq!((notes(&zero), zero.refusals()), (vec!["waiting for 1 of 3: node 2".to_owned()], Vec::new()));
 }
 
 /// Node `id` of three, restored for cluster `cluster` from the backup with this mark; 0: a new node.
@@ -365,4 +373,8 @@ fn c33_a_connected_disk_that_is_no_member_any_more_waits_to_be_one() {
     assert_eq!(one.set_configuration(&changed, &changed), []);
     let waiting: Vec<_> = one.waits_now(NOW + Span::secs(60)).map(|waiting| waiting.member.incarnation).collect();
     assert_eq!(waiting, [Incarnation(12)]);
+}
+
+fn notes(formation: &Formation) -> Vec<String> {
+    formation.findings().into_iter().map(|finding| finding.text).collect()
 }

@@ -79,8 +79,8 @@ impl Queue {
         self.slots.is_empty()
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.bytes >= limits::RELAYED_BYTES_MAX
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(super) fn push(&mut self, reply_to: ReplyTo, write: Write, body_checksum: u32, deadline: Time) {
@@ -290,7 +290,7 @@ mod tests {
     #[test]
     fn a_silent_leader_is_sent_one_window() {
         let (mut queue, window) = (Queue::new(0), limits::FORWARDED_BYTES_MAX / limits::FORWARD_OVERHEAD_BYTES);
-        while !queue.is_full() {
+        while queue.bytes() < limits::RELAYED_BYTES_MAX {
             push(&mut queue);
         }
         assert_eq!(sent(&mut queue, Time(0), OLD).len(), window);

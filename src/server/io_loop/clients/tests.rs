@@ -157,6 +157,8 @@ fn settings() -> Config {
         data: "/nowhere".into(),
         members: Vec::new(),
         join: Vec::new(),
+        memory: None,
+        budgets: Default::default(),
         replace_lost_after: None,
         is_level_held: false,
         reads_by: engine::replica::ReadsBy::Round,

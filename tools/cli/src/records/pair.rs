@@ -19,6 +19,10 @@ pub(crate) struct Pair {
     pub(crate) line: u64,
     pub(crate) key: Vec<u8>,
     pub(crate) value: Vec<u8>,
+    /// Milliseconds that the key had left.
+    pub(crate) ttl_ms: Option<u64>,
+    /// The key belonged to a session, which no import can bring back.
+    pub(crate) was_owned: bool,
 }
 
 impl Pair {
@@ -39,14 +43,20 @@ impl Pair {
                 return Err(format!("the {what} has {} bytes, and {most} is the most", bytes.len()));
             }
         }
-        Ok(Self { line: fields.line, key, value })
+        let number = |name| {
+            let given = fields.find(name).filter(|value| !value.is_null());
+            given.map(|value| value.as_u64().ok_or_else(|| format!("\"{name}\" is no whole number"))).transpose()
+        };
+        Ok(Self { line: fields.line, key, value, ttl_ms: number("ttl_ms")?, was_owned: number("owner")?.is_some() })
     }
 }
 
 fn of_raftkv(fields: &Fields) -> Result<(Vec<u8>, Vec<u8>), String> {
     let has_history = HISTORY.iter().all(|name| fields.find(name).is_some());
-    let is_known =
-        |name: &str| matches!(name, "key" | "value") || (has_history && (name == "ok" || HISTORY.contains(&name)));
+    let is_known = |name: &str| {
+        matches!(name, "key" | "value" | "ttl_ms" | "owner")
+            || (has_history && (name == "ok" || HISTORY.contains(&name)))
+    };
     if fields.find("op").is_some() {
         return Err("unknown field \"op\": `raftkv batch` applies operations".to_owned());
     }
@@ -77,7 +87,7 @@ fn of_etcd(fields: &Fields) -> Result<(Vec<u8>, Vec<u8>), String> {
     let is_known = |name: &str| matches!(name, "key" | "value" | "create_revision" | "mod_revision" | "version");
     if fields.find("lease").is_some() {
         return Err(
-            "\"lease\": the key expires in etcd, and keys of raftkv do not; leave the field out to keep it".to_owned()
+            "\"lease\": the key expires in etcd, and the file does not say when; leave the field out to keep it for good".to_owned()
         );
     }
     refuse_unknown(fields, is_known)?;

@@ -13,7 +13,7 @@ type Pairs = Vec<(u64, String, Vec<u8>)>;
 fn pairs(input: &[u8]) -> Result<Pairs, Fault> {
     let mut pairs = Vec::new();
     let mut take = |fields: Fields| {
-        let Pair { line, key, value } = Pair::of(&fields)?;
+        let Pair { line, key, value, .. } = Pair::of(&fields)?;
         pairs.push((line, text::show(&key), value));
         Ok(())
     };
@@ -252,7 +252,7 @@ fn what_raftkv_prints_can_be_imported() {
     ];
     for (key, value) in table {
         let expected = Ok(vec![(1, text::show(key), value.to_vec())]);
-        let export = json::record(key, value);
+        let export = json::record(key, value, (None, None));
         assert_eq!(pairs(export.as_bytes()), expected);
         let mut object: serde_json::Value = serde_json::from_str(&export).expect("JSON");
         for (name, field) in [("revision", 7), ("create_revision", 5), ("version", 2)] {

@@ -2,8 +2,8 @@
 
 use protocol::reply::{Build, NodeStatus};
 
-use super::{health, role, Row};
-use crate::table;
+use super::{role, Row};
+use crate::{table, text};
 
 const COLUMNS: usize = 80;
 const HEADING: [&str; 8] = ["id", "role", "term", "commit", "behind", "keys", "uptime", "address"];
@@ -13,9 +13,13 @@ const ADDRESS: usize = 7;
 
 /// Everything.
 pub(super) fn text(rows: &[Row], colour: bool) -> String {
-    let headline = match [health::problems(rows), health::warnings(rows)].concat().as_slice() {
+    let headline = match health::judge(rows).as_slice() {
         [] => paint("all is well", "32", colour),
-        problems => paint(&problems.iter().map(|problem| wrap(problem)).collect::<Vec<_>>().join("\n"), "33", colour),
+        problems => paint(
+            &problems.iter().map(|problem| wrap(&problem.with_remedy())).collect::<Vec<_>>().join("\n"),
+            "33",
+            colour,
+        ),
     };
     format!("{headline}\n{}{}", nodes(rows).trim_end(), first_expiry(rows).unwrap_or_default())
 }
@@ -124,22 +128,10 @@ pub(crate) fn uptime(ms: u64) -> String {
 /// Breaks a sentence between words into lines that fit, the later ones set in. A word that is too long for a line loses its
 /// middle, and control characters are left out: nodes chose some of the words.
 fn wrap(sentence: &str) -> String {
-    const INDENT: usize = 2;
-    let (mut text, mut column) = (String::new(), 0);
-    for word in sentence.split_whitespace() {
-        let word = cut(&word.chars().filter(|letter| !letter.is_control()).collect::<String>(), COLUMNS - INDENT);
-        let width = word.chars().count();
-        if column > 0 && column + 1 + width > COLUMNS {
-            text += "\n  ";
-            column = INDENT;
-        } else if column > 0 {
-            text.push(' ');
-            column += 1;
-        }
-        text += &word;
-        column += width;
-    }
-    text
+    let clean = |word: &str| {
+        cut(&word.chars().filter(|letter| !letter.is_control()).collect::<String>(), COLUMNS - text::INDENT.len())
+    };
+    text::wrap(&sentence.split_whitespace().map(clean).collect::<Vec<_>>().join(" "), COLUMNS)
 }
 
 fn cut(word: &str, width: usize) -> String {

@@ -1,0 +1,102 @@
+//! A node with default settings stays within its memory. The kernel enforces the limit: an allocation beyond it ends the process.
+
+use std::fs::{self, File};
+use std::io::{BufWriter, Write as _};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use support::wait_for;
+
+use crate::harness::{raftkv, Cluster, Setup};
+
+const LONG: Duration = Duration::from_secs(600);
+/// `ulimit -d` also counts the untouched stacks of threads, which a node allows for.
+const STACKS_MIB: u64 = 24;
+const FULL: i32 = 8;
+
+fn start_within(cluster: &mut Cluster, node: usize, mib: u64) {
+    let mut command = Command::new("sh");
+    command.args(["-c", &format!("ulimit -d {} && exec \"$@\"", (mib + STACKS_MIB) << 10), "sh", raftkv()]);
+    // The default rate at 128 MiB, and the same time for a snapshot at each size.
+    command.args(cluster.command(node).get_args()).arg(format!("--snapshot-bytes-per-second={}MiB", mib / 8));
+    cluster.start_as(node, command);
+}
+
+/// Writes the same keys each time, until the store is full.
+fn fill(cluster: &Cluster) {
+    let said = cluster.cli(&["import", &cluster.dir.join("records").display().to_string(), "--timeout", "60s"]);
+    assert_eq!(said.status.code(), Some(FULL), "{}", String::from_utf8_lossy(&said.stderr));
+}
+
+fn take_snapshot(cluster: &Cluster, node: usize) {
+    let taken = cluster.cli_at(&cluster.ports.client(node), &["snapshot", "take", "--timeout", "600s"]);
+    assert!(taken.status.success(), "{}", String::from_utf8_lossy(&taken.stderr));
+}
+
+/// One watcher that takes all changes, and some that take none.
+fn start_watchers(cluster: &Cluster) -> Vec<Child> {
+    let watch = |output: Stdio| {
+        let mut command = Command::new(raftkv());
+        command.args(["--endpoints", &cluster.endpoints(), "watch", "key"]);
+        command.stdout(output).stderr(Stdio::null()).spawn().expect("it runs")
+    };
+    [Stdio::null(), Stdio::piped(), Stdio::piped(), Stdio::piped()].into_iter().map(watch).collect()
+}
+
+/// Fills the store, replaces all of it while a follower is away, and has that follower install a snapshot beside its full state.
+fn stays_within(mib: u64, value_bytes: usize) {
+    let mut cluster = Cluster::prepare("memory", 3, Setup::default());
+    let mut records = BufWriter::new(File::create(cluster.dir.join("records")).expect("a file"));
+    let value = "v".repeat(value_bytes);
+    for number in 0..(mib << 20) * 4 / 5 / value_bytes as u64 {
+        writeln!(records, r#"{{"key":"key{number:09}","value":"{value}"}}"#).expect("there is space");
+    }
+    records.flush().expect("there is space");
+    (0..3).for_each(|node| start_within(&mut cluster, node, mib));
+    let away = (cluster.wait_for_leader() + 1) % 3;
+    let watchers = start_watchers(&cluster);
+    fill(&cluster);
+    cluster.wait_caught_up();
+    take_snapshot(&cluster, away);
+    cluster.kill(away);
+    for _ in 0..3 {
+        fill(&cluster);
+        std::thread::scope(|scope| {
+            let cluster = &cluster;
+            for node in (0..3).filter(|node| *node != away) {
+                scope.spawn(move || take_snapshot(cluster, node));
+            }
+        });
+    }
+    start_within(&mut cluster, away, mib);
+    fill(&cluster);
+    wait_for(LONG, "the follower catches up", || {
+        assert!((0..3).all(|node| cluster.is_running(node)), "a node has ended within {mib} MiB");
+        let applied: Vec<_> = cluster.status().iter().map(|node| node["applied_index"].as_u64()).collect();
+        (applied[0].is_some() && applied == [applied[0]; 3]).then_some(())
+    });
+    let log = fs::read_to_string(cluster.dir.join(format!("node-{away}.err"))).expect("a log");
+    assert!(log.contains("does not fit"), "the snapshot was to be too large beside the state: {log}");
+    for mut watcher in watchers {
+        watcher.kill().and_then(|()| watcher.wait()).expect("it ends");
+    }
+}
+
+#[test]
+#[ignore = "it writes gigabytes: `.ci/long memory` runs it"]
+fn c21_a_full_node_stays_within_128_mib() {
+    stays_within(128, 8_000);
+    stays_within(128, 100);
+}
+
+#[test]
+#[ignore = "it writes gigabytes: `.ci/long memory` runs it"]
+fn c21_a_full_node_stays_within_512_mib() {
+    stays_within(512, 8_000);
+}
+
+#[test]
+#[ignore = "it needs 12 GiB of memory and 50 GiB of disk: `.ci/long memory-4gib` runs it"]
+fn c21_a_full_node_stays_within_4_gib() {
+    stays_within(4096, 32_000);
+}

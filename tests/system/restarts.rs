@@ -1,0 +1,69 @@
+//! Ordinary restarts never get a good data directory refused (C-38, C-77).
+
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use support::{amount, wait_for, Ports};
+
+use crate::harness::{raftkv, Cluster, Setup};
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// Ends and starts the nodes of a cluster of these programs under load: one, one twice in a row, all, and all at new addresses.
+pub fn restart_again_and_again(name: &str, programs: [&str; 3], restarts: usize) {
+    let (mut cluster, mut other_ports) = (Cluster::prepare(name, 3, Setup::default()), Ports::take());
+    let start = |cluster: &mut Cluster, node: usize| {
+        let mut command = Command::new(programs[node]);
+        command.args(cluster.command(node).get_args()).args(["--snapshot-log-bytes", "1MiB"]);
+        cluster.start_as(node, command);
+    };
+    let commit = |cluster: &Cluster| cluster.status().iter().filter_map(|node| node["commit_index"].as_u64()).max();
+    (0..3).for_each(|node| start(&mut cluster, node));
+    for round in 0..restarts {
+        let key = format!("round-{round}");
+        wait_for(LONG, "a write", || cluster.cli(&["update", &key, "1"]).status.success().then_some(()));
+        let (before, mut load) = (commit(&cluster), Command::new(raftkv()));
+        load.args([
+            "--endpoints",
+            &cluster.endpoints(),
+            "bench",
+            "update",
+            "--rate=1000",
+            "--duration=60",
+            "--keys=100",
+        ]);
+        let mut load = load.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs");
+        wait_for(LONG, "the load", || (commit(&cluster) > before.map(|index| index + 20)).then_some(()));
+
+        let (one, kind) = (round % 3, round % 5);
+        let nodes = if kind < 3 { one..one + 1 } else { 0..3 };
+        if kind == 1 {
+            cluster.signal(one, libc::SIGTERM);
+            assert_eq!(cluster.wait_exit(one, LONG), Some(0));
+        }
+        nodes.clone().for_each(|node| cluster.kill(node));
+        load.kill().and_then(|()| load.wait()).expect("it ends");
+        if kind == 2 {
+            start(&mut cluster, one);
+            wait_for(LONG, "it listens", || crate::harness::listens(&cluster.ports.peer(one)).then_some(()));
+            cluster.kill(one);
+        } else if kind == 4 {
+            std::mem::swap(&mut cluster.ports, &mut other_ports);
+        }
+        nodes.for_each(|node| start(&mut cluster, node));
+        wait_for(LONG, "all is well", || {
+            assert!((0..3).all(|node| cluster.is_running(node)), "a node has ended in round {round}");
+            cluster.cli(&["status"]).status.success().then_some(())
+        });
+    }
+    cluster.wait_caught_up();
+    for node in 0..3 {
+        assert!(!cluster.data(node).join("damaged").exists(), "node {node} has set its data aside");
+        assert_eq!(String::from_utf8_lossy(&cluster.local_export(node)).matches("round-").count(), restarts);
+    }
+}
+
+#[test]
+fn c38_no_restart_and_no_move_gets_a_good_disk_refused() {
+    restart_again_and_again("restarts", [raftkv(); 3], amount(5, 100));
+}

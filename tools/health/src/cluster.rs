@@ -1,0 +1,206 @@
+//! The findings about a cluster, from the statuses of its nodes.
+
+use std::collections::BTreeMap;
+
+use protocol::reply::{MemberStatus, NodeStatus, Role};
+
+use crate::finding::named;
+use crate::{peers_difference, Finding, Kind, Peer};
+
+/// A healthy node is at most this many entries behind: the nodes are not asked at the same moment.
+const BEHIND_MAX: u64 = 10_000;
+
+/// A node as a client sees it.
+#[derive(Clone, Debug)]
+pub struct Node {
+    /// None: no node names its address.
+    pub id: Option<u32>,
+    /// Where it was asked.
+    pub address: String,
+    /// None: it does not answer.
+    pub status: Option<NodeStatus>,
+    /// Why it gives this client no access.
+    pub denied: Option<String>,
+}
+
+impl Node {
+    /// Its number, or its address where nobody knows that.
+    pub fn name(&self) -> String {
+        self.id.map_or_else(|| self.address.clone(), |id| id.to_string())
+    }
+
+    /// Whether it answers, and belongs to a cluster.
+    pub fn has_cluster(&self) -> bool {
+        self.status.as_ref().is_some_and(is_formed)
+    }
+}
+
+/// All findings, the gravest first. Without any, all is well.
+pub fn judge(nodes: &[Node]) -> Vec<Finding> {
+    let statuses: Vec<&NodeStatus> = nodes.iter().filter_map(|node| node.status.as_ref()).collect();
+    let mut findings: Vec<Finding> = leaderless(nodes, &statuses).into_iter().chain(lost_majority(&statuses)).collect();
+    findings.extend(silent(nodes, &statuses).into_iter().chain(differing_peers(&statuses)));
+    let committed = committed(nodes);
+    for status in &statuses {
+        let behind = committed.saturating_sub(status.applied_index.0);
+        if behind > BEHIND_MAX {
+            findings
+                .push(Finding::new(Kind::CatchingUp, format!("catching up, {behind} entries behind")).of(status.id));
+        }
+    }
+    let mut reported: Vec<Finding> = Vec::new();
+    for status in &statuses {
+        for own in Finding::reported(status).into_iter().filter(|own| !is_explained(own, status, nodes, &findings)) {
+            match reported.iter_mut().find(|other| other.text == own.text) {
+                Some(other) => other.nodes.push(status.id.0),
+                None => reported.push(own),
+            }
+        }
+    }
+    findings.extend(reported);
+    if findings.is_empty() && !statuses.iter().copied().any(is_formed) {
+        findings.push(Finding::new(Kind::NotFormed, "the cluster is not formed yet"));
+    }
+    findings.extend(settings(&statuses));
+    findings.sort_by_key(|finding| finding.kind);
+    findings
+}
+
+/// The last entry that any node knows to be committed.
+pub fn committed(nodes: &[Node]) -> u64 {
+    nodes.iter().filter_map(|node| node.status.as_ref()).map(|status| status.commit_index.0).max().unwrap_or(0)
+}
+
+/// Whether a node's own finding is only a consequence of one about the cluster.
+fn is_explained(own: &Finding, status: &NodeStatus, nodes: &[Node], known: &[Finding]) -> bool {
+    let has = |kind| known.iter().any(|finding| finding.kind == kind);
+    // A member without a cluster says itself why it is not connected.
+    let is_absent = |member: &MemberStatus| {
+        nodes.iter().any(|node| node.id == Some(member.id.0) && !node.has_cluster() && node.denied.is_none())
+    };
+    match own.kind {
+        // A replacement needs a majority.
+        _ if has(Kind::MajorityLost) && own.text.contains("member replace") => true,
+        Kind::NoLeader => has(Kind::NoLeader),
+        Kind::NotConnected => {
+            has(Kind::Down) && status.members.iter().all(|member| member.connected || is_absent(member))
+        }
+        Kind::NotFormed | Kind::Refused => has(Kind::PeersDiffer),
+        Kind::CatchingUp => known.iter().any(|finding| (finding.kind, &finding.nodes) == (own.kind, &own.nodes)),
+        _ => false,
+    }
+}
+
+/// Settings that differ between nodes, and those that wait for a restart.
+fn settings(statuses: &[&NodeStatus]) -> Vec<Finding> {
+    let mut settings: BTreeMap<String, BTreeMap<u64, Vec<u32>>> = BTreeMap::new();
+    let mut restarts: BTreeMap<String, Vec<u32>> = BTreeMap::new();
+    for status in statuses {
+        for (name, value) in &status.counters {
+            let key = |prefix| Some(name.strip_prefix::<&str>(prefix)?.replace('_', "-"));
+            if let Some(key) = key("setting_") {
+                settings.entry(key).or_default().entry(*value).or_default().push(status.id.0);
+            } else if let Some(key) = key("restart_for_") {
+                restarts.entry(key).or_default().push(status.id.0);
+            }
+        }
+    }
+    let differences = settings.iter().filter(|(_, values)| values.len() > 1).map(|(key, values)| {
+        let groups: Vec<String> = values.values().map(|nodes| named(nodes)).collect();
+        Finding::new(
+            Kind::SettingDiffers,
+            format!("`{key}` differs: {}; give all nodes the same value", groups.join(" against ")),
+        )
+    });
+    let restart = |(key, nodes)| Finding {
+        nodes,
+        ..Finding::new(Kind::RestartNeeded, format!("a restart is needed for `{key}`"))
+    };
+    differences.chain(restarts.into_iter().map(restart)).collect()
+}
+
+/// Founders that cannot form a cluster. A node that joins lists only itself.
+fn differing_peers(statuses: &[&NodeStatus]) -> Option<Finding> {
+    fn peers(status: &NodeStatus) -> Vec<Peer<'_>> {
+        status.members.iter().map(|member| (member.id, &*member.client_address, &*member.peer_address)).collect()
+    }
+    if statuses.iter().copied().any(is_formed) {
+        return None;
+    }
+    let mut founders = statuses.iter().filter(|status| status.members.len() > 1);
+    let first = founders.next()?;
+    let difference =
+        founders.find_map(|other| peers_difference((first.id, &peers(first)), (other.id, &peers(other))))?;
+    let text =
+        format!("no cluster forms, because `peers` differs: {difference}; give all nodes the same, and restart them");
+    Some(Finding::new(Kind::PeersDiffer, text))
+}
+
+fn lost_majority(statuses: &[&NodeStatus]) -> Option<Finding> {
+    let members = &statuses.iter().find(|status| is_formed(status))?.members;
+    let is_empty = |member: &&MemberStatus| statuses.iter().any(|status| status.id == member.id && !is_formed(status));
+    let empty: Vec<u32> = members.iter().filter(is_empty).map(|member| member.id.0).collect();
+    let is_lost = !empty.is_empty() && 2 * empty.len() >= members.len();
+    (is_lost && statuses.iter().all(|status| status.role != Role::Leader)).then(|| {
+        let text = format!(
+            "no majority has data: the data directories of {} are empty. Mount their volumes; if those are lost, `raftkv recover` \
+             saves what is left",
+            named(&empty)
+        );
+        Finding::new(Kind::MajorityLost, text)
+    })
+}
+
+fn is_formed(status: &NodeStatus) -> bool {
+    status.cluster.0 != 0
+}
+
+fn leaderless(nodes: &[Node], statuses: &[&NodeStatus]) -> Option<Finding> {
+    // A leader that denies this client access leads all the same.
+    let is_followed =
+        |node: &Node| statuses.iter().filter_map(|status| status.leader).any(|leader| Some(leader.0) == node.id);
+    let is_led = statuses.iter().any(|status| status.role == Role::Leader)
+        || nodes.iter().any(|node| node.denied.is_some() && is_followed(node));
+    if is_led || !statuses.iter().copied().any(is_formed) {
+        return None;
+    }
+    let members = statuses.iter().map(|status| status.members.len()).max().unwrap_or(0).max(1);
+    let (answer, quorum) = (statuses.len(), members / 2 + 1);
+    let text = match statuses.iter().find_map(|status| status.leader) {
+        _ if answer < quorum => format!("no leader: {answer} of {members} nodes answer, a quorum is {quorum}"),
+        Some(leader) => format!("no leader answers; the other nodes follow node {leader}"),
+        None => "no leader".to_owned(),
+    };
+    Some(Finding::new(Kind::NoLeader, text))
+}
+
+/// Nodes that do not answer: down, or out of this client's reach where other nodes are connected to them.
+fn silent(nodes: &[Node], statuses: &[&NodeStatus]) -> Vec<Finding> {
+    let is_connected = |node: &&Node| {
+        let mut members = statuses.iter().flat_map(|status| &status.members);
+        members.any(|member| member.connected && Some(member.id.0) == node.id)
+    };
+    // Once all members have answered, an address that none of them has is left over, from a node that was removed or has moved.
+    let answers = |member: &MemberStatus| statuses.iter().any(|status| status.id == member.id);
+    let are_all_here = statuses.iter().any(|status| status.role == Role::Leader && status.members.iter().all(answers));
+    let is_missed =
+        |node: &&Node| node.status.is_none() && node.denied.is_none() && (node.id.is_some() || !are_all_here);
+    let (unreached, down): (Vec<&Node>, Vec<&Node>) = nodes.iter().filter(is_missed).partition(is_connected);
+    let denied =
+        |node: &Node| Some(Finding::new(Kind::Denied, format!("node {}: {}", node.name(), node.denied.as_ref()?)));
+    let mut findings: Vec<Finding> = nodes.iter().filter_map(denied).collect();
+    if !down.is_empty() {
+        let names: Vec<String> = down.iter().map(|node| node.name()).collect();
+        let nodes = down.iter().filter_map(|node| node.id).collect();
+        findings.push(Finding { nodes, ..Finding::new(Kind::Down, format!("down: {}", named(&names))) });
+    }
+    findings.extend(unreached.iter().map(|node| {
+        let text = format!(
+            "no answer at {}, though other nodes are connected to it: it hangs, or that address does not lead there from here \
+             (--endpoints can name one that does)",
+            node.address
+        );
+        Finding { nodes: Vec::from_iter(node.id), ..Finding::new(Kind::Unreachable, text) }
+    }));
+    findings
+}

@@ -1,0 +1,208 @@
+//! One problem, and how a node's status carries it.
+
+use std::fmt;
+
+use protocol::reply::NodeStatus;
+use protocol::NodeId;
+use serde::{Serialize, Serializer};
+
+macro_rules! kinds {
+    ($($(#[$doc:meta])* $kind:ident = $name:literal;)*) => {
+        /// The kinds of findings, the gravest first.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Kind {
+            $($(#[$doc])* $kind,)*
+        }
+
+        impl Kind {
+            /// All kinds, in order.
+            pub const ALL: &[Kind] = &[$(Kind::$kind,)*];
+
+            /// The name in JSON and metrics. Names never change.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Kind::$kind => $name,)*
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    /// No leader is known.
+    NoLeader = "no_leader";
+    /// The members that have data can never be a majority.
+    MajorityLost = "majority_lost";
+    /// A node gives this client no access.
+    Denied = "denied";
+    /// A node answers nobody.
+    Down = "down";
+    /// A node answers the other nodes, but not this client.
+    Unreachable = "unreachable";
+    /// The founders of a cluster have different member lists.
+    PeersDiffer = "peers_differ";
+    /// A node belongs to no cluster yet.
+    NotFormed = "not_formed";
+    /// A node has no connection with some members.
+    NotConnected = "not_connected";
+    /// One node refuses another.
+    Refused = "refused";
+    /// A member's new data directory is about to replace its former one.
+    Replacement = "replacement";
+    /// A node lags behind the leader, or waits for its vote.
+    CatchingUp = "catching_up";
+    /// A node is stopping.
+    Stopping = "stopping";
+    /// Clients are paused, because too much is uncommitted.
+    Paused = "paused";
+    /// The state has reached `state-bytes-max`.
+    StateFull = "state_full";
+    /// The leader refuses writes for lack of disk space or memory.
+    WritesRefused = "writes_refused";
+    /// Syncs of the log are slow.
+    SlowDisk = "slow_disk";
+    /// A background task fails.
+    TaskFailed = "task_failed";
+    /// A certificate expires soon, or its files are not loaded.
+    Certificate = "certificate";
+    /// A node's settings would form a second cluster if it lost its data.
+    UnsafeSettings = "unsafe_settings";
+    /// A finding of another version of raftkv.
+    Other = "other";
+    /// The settings file was changed, and could not be loaded.
+    ReloadFailed = "reload_failed";
+    /// A setting that clients notice differs between nodes.
+    SettingDiffers = "setting_differs";
+    /// A changed setting takes effect at the next start.
+    RestartNeeded = "restart_needed";
+}
+
+impl Kind {
+    /// A warning does not fail `raftkv status`, because a rolling change of a setting passes through it.
+    pub fn is_warning(self) -> bool {
+        matches!(self, Kind::ReloadFailed | Kind::SettingDiffers | Kind::RestartNeeded)
+    }
+
+    /// Whether a node can find it by itself. The other kinds take a client that asks all nodes.
+    pub fn is_reported_by_nodes(self) -> bool {
+        use Kind::*;
+        !matches!(
+            self,
+            MajorityLost | Denied | Down | Unreachable | PeersDiffer | Other | SettingDiffers | RestartNeeded
+        )
+    }
+
+    /// The remedy, for kinds whose text does not name one.
+    fn remedy(self) -> Option<&'static str> {
+        Some(match self {
+            Kind::Down => "start what is down, or see why it stopped in its log",
+            Kind::NotConnected => "check the network and the peer addresses",
+            Kind::Paused => "a slow disk or follower is the usual cause",
+            Kind::StateFull => "remove keys, or give all nodes more memory",
+            _ => return None,
+        })
+    }
+
+    /// The counter of a status whose bits say which notes are of this kind.
+    fn counter(self) -> String {
+        format!("{COUNTER_PREFIX}{}", self.name())
+    }
+}
+
+impl Serialize for Kind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+const COUNTER_PREFIX: &str = "notes_of_";
+
+/// A problem or a warning.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// Its kind.
+    pub kind: Kind,
+    /// The nodes that have it; empty if the text says whom it concerns.
+    pub nodes: Vec<u32>,
+    /// The facts, in one sentence.
+    pub text: String,
+    /// The next step, unless the text names it.
+    pub remedy: Option<&'static str>,
+}
+
+impl Finding {
+    /// A finding that names no nodes.
+    pub fn new(kind: Kind, text: impl Into<String>) -> Finding {
+        Finding { kind, nodes: Vec::new(), text: text.into(), remedy: kind.remedy() }
+    }
+
+    /// The same finding, of one node.
+    pub fn of(self, node: NodeId) -> Finding {
+        Finding { nodes: vec![node.0], ..self }
+    }
+
+    /// The finding with its remedy, for people.
+    pub fn with_remedy(&self) -> String {
+        self.remedy.map_or_else(|| self.to_string(), |remedy| format!("{self}; {remedy}"))
+    }
+
+    /// Adds a node's own findings to its status. Released clients know only the notes, so the kinds travel as counters.
+    pub fn report(findings: Vec<Finding>, status: &mut NodeStatus) {
+        for &kind in Kind::ALL {
+            let positions = findings.iter().zip(0..u64::BITS).filter(|(finding, _)| finding.kind == kind);
+            let bits = positions.fold(0, |bits, (_, position)| bits | 1 << position);
+            status.counters.extend((bits != 0).then(|| (kind.counter(), bits)));
+        }
+        status.notes = findings.into_iter().map(|finding| finding.text).collect();
+    }
+
+    /// The findings that a node has reported.
+    pub fn reported(status: &NodeStatus) -> Vec<Finding> {
+        let bits =
+            |kind: Kind| status.counters.iter().find(|(name, _)| *name == kind.counter()).map_or(0, |(_, bits)| *bits);
+        let kind = |position| {
+            Kind::ALL.iter().copied().find(|kind| bits(*kind).checked_shr(position).is_some_and(|bits| bits & 1 == 1))
+        };
+        let finding =
+            |(note, position): (&String, u32)| Finding::new(kind(position).unwrap_or(Kind::Other), note).of(status.id);
+        status.notes.iter().zip(0..).map(finding).collect()
+    }
+
+    /// Whether a counter of a status only carries kinds.
+    pub fn is_carrier(counter: &str) -> bool {
+        counter.starts_with(COUNTER_PREFIX)
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The text about nodes that are down names them, by address if their numbers are not known.
+        match self.nodes.is_empty() || self.kind == Kind::Down {
+            true => f.write_str(&self.text),
+            false => write!(f, "{}: {}", named(&self.nodes), self.text),
+        }
+    }
+}
+
+/// "node 4" or "nodes 4, 5".
+pub(crate) fn named(nodes: &[impl ToString]) -> String {
+    let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, names.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_carries_kinds_and_notes_without_one_are_of_another_version() {
+        let findings = [(Kind::SlowDisk, "a"), (Kind::Refused, "b"), (Kind::SlowDisk, "c")];
+        let mut status = NodeStatus { id: NodeId(2), ..NodeStatus::default() };
+        Finding::report(findings.map(|(kind, text)| Finding::new(kind, text)).into(), &mut status);
+        status.notes.resize(70, "d".to_owned());
+        let reported = Finding::reported(&status);
+        assert_eq!(reported[..3], findings.map(|(kind, text)| Finding::new(kind, text).of(NodeId(2))));
+        assert!(reported[3..].iter().all(|finding| finding.kind == Kind::Other));
+        assert!(status.counters.iter().all(|(name, _)| Finding::is_carrier(name)));
+    }
+}

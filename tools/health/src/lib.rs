@@ -1,0 +1,13 @@
+//! The health model. A node reports [`Finding`]s about itself, which `/status`, `/readyz` and `/metrics` show. [`judge`] merges the reports of
+//! all nodes for `raftkv status` and `raftkv member list`, so that each problem is stated once.
+#![forbid(unsafe_code)]
+
+mod cluster;
+mod finding;
+mod peers;
+mod voters;
+
+pub use cluster::{committed, judge, Node};
+pub use finding::{Finding, Kind};
+pub use peers::{peers_difference, Peer};
+pub use voters::Voters;
