@@ -21,7 +21,7 @@ use crate::linearizability::history::Action as Asked;
 use crate::node::client_address;
 use crate::operation::{check_fate, check_write, Ask, Operation, Owed};
 use crate::oracle::{violated, Oracle};
-use crate::profile::Profile;
+use crate::profile::{Profile, KEEP_ALIVE_WAIT};
 use crate::random::Random;
 use crate::tenant::Tenant;
 use crate::watcher::Watcher;
@@ -198,12 +198,18 @@ impl Client {
             let pause = self.random.around(self.profile.think.0);
             self.next_operation = Time(now.0 + 100_000 + pause);
             let unanswered: u32 = self.sent.values().map(|(_, unanswered)| unanswered).sum();
-            if self.operations.len() < UNDER_WAY_MAX && unanswered < UNANSWERED_MAX {
+            let under_way_max = if self.only_keeps_alive() { 1 } else { UNDER_WAY_MAX };
+            if self.operations.len() < under_way_max && unanswered < UNANSWERED_MAX {
                 self.ask(now, mood, oracle);
                 self.act(now, None, oracle, wires);
             }
         }
         self.fall_asleep(now, wires);
+    }
+
+    /// Whether this client stands for the thread of a lock's holder.
+    fn only_keeps_alive(&self) -> bool {
+        self.profile.frozen_leaders && self.number == 0
     }
 
     /// A question about a write that is owed, or something new.
@@ -212,6 +218,8 @@ impl Client {
             Operation::new(Ask::Outcome(owed), oracle.floor(), Kind::Repeatable)
         } else if mood == Mood::Done {
             return;
+        } else if self.only_keeps_alive() {
+            Operation::new(Ask::Ending(self.leases.keep_alive()), oracle.floor(), Kind::Repeatable)
         } else if self.profile.ends && self.random.chance(200) {
             let ending = self.leases.draw();
             let kind = if ending.is_numbered() { Kind::Write } else { Kind::Repeatable };
@@ -246,6 +254,7 @@ impl Client {
         let (token, kind) = (Token(self.tokens), operation.kind);
         operation.recorded = operation.action().map(|action| oracle.recorder.asked(self.number, action));
         let may_be_abandoned = matches!(operation.ask, Ask::Keys(_) | Ask::Page { .. });
+        let is_about_lease = matches!(operation.ask, Ask::Ending(_)) && kind == Kind::Repeatable;
         self.operations.insert(token, operation);
         let patience = if mood == Mood::Patient { 5_000_000_000 } else { self.profile.patience.0 };
         let mut span = self.random.between(patience / 4, patience);
@@ -255,7 +264,11 @@ impl Client {
         if self.sleeps_at.is_some_and(|at| now >= at) {
             span = 2 * SLEEP.0;
         }
-        self.machine.step(now, Input::Submit { token, kind, deadline: Time(now.0 + span), only });
+        let deadline = Time(now.0 + if self.only_keeps_alive() { KEEP_ALIVE_WAIT.0 } else { span });
+        match is_about_lease {
+            true => self.machine.submit_urgent(now, token, deadline, only),
+            false => self.machine.step(now, Input::Submit { token, kind, deadline, only }),
+        }
     }
 
     /// All its connections break, and it does not see it before it wakes.
@@ -499,6 +512,9 @@ impl Client {
             }
             End::Failed(failure) => (failure.status, failure.reason),
         };
+        if self.only_keeps_alive() {
+            violated("C-44: a frozen leader costs no lease", u32::MAX, format!("{status:?}, {reason:?}"));
+        }
         match status {
             Status::Unknown => self.tally.unknown += 1,
             Status::NotExecuted | Status::Redirect => self.tally.not_executed += 1,

@@ -18,6 +18,7 @@ use protocol::{ClusterId, Incarnation, NodeId};
 
 use crate::node::{open, DATA};
 use crate::oracle::{violated, Memory};
+use crate::phases::Phase;
 use crate::world::{Event, World};
 
 /// What is wrong with a node's disk.
@@ -38,6 +39,8 @@ pub struct Damage {
     /// behind it (C-3).
     uncovered: Option<u64>,
     pub out: Option<Out>,
+    /// Its machine was rolled back within one start.
+    pub is_reverted: bool,
     backup: Option<VirtualDisk>,
     /// The disk that the node had before, which may be found again.
     lost: Option<LostDisk>,
@@ -273,6 +276,17 @@ impl World {
 
     /// The node starts again with the disk of its backup, unless that breaks what no cluster can bear.
     pub fn restore(&mut self, id: u32, back_after: Span) {
+        self.roll_back(id, back_after, false);
+    }
+
+    /// The same without a new start: the machine is reverted with its memory (C-78).
+    pub fn revert(&mut self, id: u32) {
+        if self.phase == Phase::Safety {
+            self.roll_back(id, Span::millis(1), true);
+        }
+    }
+
+    fn roll_back(&mut self, id: u32, back_after: Span, resumes: bool) {
         let may = self.may_restore(id);
         let Some(backup) = self.nodes[id as usize].damage.backup.take().filter(|_| may) else { return };
         let options = self.nodes[id as usize].wal_options(&self.profile);
@@ -282,10 +296,19 @@ impl World {
         });
         let hard_state = recovered.log.hard_state;
         let keeps_vote = self.oracle.keeps_vote(id, hard_state.term.0, hard_state.vote);
-        if recovered.format.is_some() && (keeps_vote || self.is_outrun(id, starts.own())) {
+        let running = self.nodes[id as usize].process.as_ref().and_then(|process| process.starts.own().now());
+        let is_bearable = match resumes {
+            true => keeps_vote && running == starts.own().now(),
+            false => keeps_vote || self.is_outrun(id, starts.own()),
+        };
+        if recovered.format.is_some() && is_bearable {
             engine::mark!("simulation: disk restored from a backup");
             self.crash(id, true, back_after);
-            self.nodes[id as usize].disk = backup;
+            let node = &mut self.nodes[id as usize];
+            (node.disk, node.resumes, node.damage.is_reverted) = (backup, resumes, resumes);
+            if resumes {
+                engine::mark!("simulation: machine reverted within a start");
+            }
             self.forgets(id);
             if !keeps_vote {
                 self.oracle.forgets_votes(id);

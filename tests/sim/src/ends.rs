@@ -115,6 +115,14 @@ impl Leases {
         }
     }
 
+    /// The next request of a client that holds one lease.
+    pub fn keep_alive(&self) -> Ending {
+        match self.open.first() {
+            Some(lease) => Ending::new(&Command::KeepLeases(Kept::one(&lease.0.to_le_bytes()))),
+            None => Ending::new(&Command::OpenLease { ttl_ms: 10_000 }),
+        }
+    }
+
     fn transaction(&mut self, lease: Option<SessionId>) -> Ending {
         let mut builder = TransactionBuilder::default();
         for _ in 0..self.random.below(3) {

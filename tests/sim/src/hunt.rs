@@ -30,6 +30,9 @@ const ELSEWHERE: &[(Bug, &str)] = &[
 (Bug::LastAdministratorGoes, "administrators stay; `c60_adding_users_changes_nothing_*`"),
 (Bug::RangeCheckedAtItsStart, "tenants keep to their range; `c61_a_request_needs_its_permission_*`"),
 (Bug::AnyPasswordRecognised, "nobody has a password; `c62_only_the_current_password_*`"),
+    (Bug::KeepAliveWaits, "any fault may cost a lease in the default profile; `c44_a_frozen_leader_costs_no_lease`"),
+    (Bug::RestoreRepeats, "no cluster is restored; `c42_nodes_of_one_backup_form_its_cluster`"),
+    (Bug::OverdueKeyRead, "reads are compared with the log, which still has the key; `c50_a_read_waits_for_one_entry_*`"),
     (Bug::OneCopyMeta, "one file must rot before the next store; `engine/src/wal/tests/meta_rules.rs`"),
     (
         Bug::TornBodyAccepted,
@@ -252,16 +255,25 @@ fn median_and_worst(mut numbers: Vec<u64>) -> String {
 /// Arms a bug in the whole process.
 pub fn arm_everywhere(bug: Bug) {
     sabotage::arm_everywhere(bug);
-    client::sabotage::arm_everywhere(bug == Bug::UncertainIsDefinite);
+    in_client(bug).into_iter().for_each(client::sabotage::arm_everywhere);
+}
+
+/// The client does not depend on the engine, and has its own list.
+fn in_client(bug: Bug) -> Option<client::sabotage::Bug> {
+    match bug {
+        Bug::UncertainIsDefinite => Some(client::sabotage::Bug::UncertainIsDefinite),
+        Bug::KeepAliveWaits => Some(client::sabotage::Bug::KeepAliveWaits),
+        _ => None,
+    }
 }
 
 /// Runs it with a bug armed in this thread.
-fn with<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
+pub fn with<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
     sabotage::arm(Some(bug));
-    client::sabotage::arm(bug == Bug::UncertainIsDefinite);
+    client::sabotage::arm(in_client(bug));
     let result = run();
     sabotage::arm(None);
-    client::sabotage::arm(false);
+    client::sabotage::arm(None);
     result
 }
 

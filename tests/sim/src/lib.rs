@@ -10,6 +10,7 @@ mod clock;
 mod connections;
 mod counters;
 mod damage;
+mod drills;
 mod ends;
 #[cfg(debug_assertions)]
 pub mod hunt;
@@ -32,6 +33,7 @@ pub mod runs;
 pub mod scenario;
 mod schedule;
 pub mod shrink;
+mod stale_disks;
 mod tenant;
 mod trace;
 mod transfers;

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use engine::time::Span;
 
-use crate::profile::Profile;
+use crate::profile::{Profile, KEEP_ALIVE_WAIT};
 use crate::random::Random;
 use crate::schedule::{record, Deed, ScheduledFault};
 use crate::world::{World, START};
@@ -42,6 +42,9 @@ enum Fault {
     Misdirect,
     Wipe,
     OldDisk,
+    Revert,
+    Drill,
+    Freeze,
     Change,
 }
 
@@ -66,6 +69,9 @@ impl Nemesis {
             (profile.misdirected, Fault::Misdirect),
             (profile.wipes, Fault::Wipe),
             (profile.old_disks, Fault::OldDisk),
+            (profile.reverts, Fault::Revert),
+            (profile.drills, Fault::Drill),
+            (profile.frozen_leaders, Fault::Freeze),
             (profile.changes, Fault::Change),
             (profile.changes, Fault::Change),
             (profile.changes, Fault::Change),
@@ -190,7 +196,22 @@ impl Nemesis {
             }
             // A lost disk is found again, or the next one is lost.
             Fault::Wipe if world.has_lost_and_kept() => Deed::Change { node, action: 3 },
-            Fault::Rot | Fault::Misdirect | Fault::Wipe | Fault::OldDisk => {
+            Fault::Drill => {
+                let drill = Deed::Drill { node, has_own_address: self.random.chance(500), seed: self.random.next() };
+                // A node that has no connection with the original may hear the copy first.
+                let other = (node + 1 + self.random.below(u64::from(nodes) - 1) as u32) % nodes;
+                return match self.random.chance(500) {
+                    true => vec![drill, Deed::Crash { node: other, power: false, back_after }],
+                    false => vec![drill, Deed::Close { from: node, to: other }],
+                };
+            }
+            // A keep-alive meets one frozen leader at most.
+            Fault::Freeze if world.nodes.iter().any(|node| world.queue.now() < node.paused_until + KEEP_ALIVE_WAIT) => {
+                return Vec::new();
+            }
+            Fault::Freeze if world.oracle.commit_index() == 0 => return Vec::new(),
+            Fault::Freeze => Deed::Pause { node, span: KEEP_ALIVE_WAIT.times(2) },
+            Fault::Rot | Fault::Misdirect | Fault::Wipe | Fault::OldDisk | Fault::Revert => {
                 return self.harm(fault, world, back_after).unwrap_or_default();
             }
             Fault::ClockJump => {
@@ -225,6 +246,7 @@ impl Nemesis {
             }
             Fault::Misdirect => vec![Deed::Misdirect { node, seed }],
             Fault::Wipe => vec![Deed::Wipe { node, back_after }],
+            Fault::Revert => vec![Deed::Revert { node, after: Span::millis(self.random.between(20, 400)), seed }],
             _ => match may.into_iter().find(|id| world.may_restore(*id)) {
                 Some(node) if self.random.chance(700) => vec![Deed::Restore { node, back_after }],
                 _ => vec![Deed::BackUp { node, seed }],

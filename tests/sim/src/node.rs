@@ -40,6 +40,10 @@ pub struct Node {
     pub joins: bool,
     /// The disk whose damaged data it has set aside, and its cluster.
     pub former: Option<(ClusterId, Incarnation)>,
+    /// The peer address in its settings, if it is not the recorded one.
+    pub own_address: Option<String>,
+    /// The next process goes on with the disk's last start, as after a machine was reverted with its memory.
+    pub resumes: bool,
     pub disk: VirtualDisk,
     pub process: Option<Process>,
     /// Counts processes.
@@ -93,6 +97,8 @@ impl Node {
             id,
             joins: id >= profile.founders,
             former: None,
+            own_address: None,
+            resumes: false,
             disk: VirtualDisk::new(),
             process: None,
             life: 0,
@@ -117,7 +123,9 @@ impl Node {
         let storage = open(self.disk.clone(), self.wal_options(profile))?;
         let Storage { wal, snapshots, mut store, recovered, incarnation, mut starts, beginning, .. } = storage;
         let seconds = (self.wall_clock / 1000) as u64;
-        starts.begin(self.random.next(), seconds).map_err(|failed| StorageError::Wal(failed.into()))?;
+        if !std::mem::take(&mut self.resumes) {
+            starts.begin(self.random.next(), seconds).map_err(|failed| StorageError::Wal(failed.into()))?;
+        }
         assert_eq!(beginning, None, "nobody was restored");
         // A state may reach beyond what the own log had synced: then the log restarts behind it.
         let ends = recovered.snapshot.map(|file| file.position.id);
@@ -176,6 +184,11 @@ impl Node {
             format!("{:?} of {:?}, voters {voters:?}, learners {learners:?}", raft.leader(), raft.last())
         });
         format!("node {}: connected with {links:?}, {}", self.id, raft.unwrap_or_else(|| "no cluster".to_owned()))
+    }
+
+    /// Whether it runs, and belongs to a cluster.
+    pub fn has_cluster(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.replica.raft().is_some())
     }
 
     /// The life of its disk.
@@ -266,9 +279,10 @@ impl Node {
             false => (0..profile.founders).map(member).collect(),
         };
         // Somebody has made a mistake: nobody reaches the node where it says that it is (C-37).
-        if has_cluster && profile.changes && self.random.chance(WRONG_SETTINGS) {
+        let is_mistaken = has_cluster && profile.changes && self.random.chance(WRONG_SETTINGS);
+        if let Some(address) = self.own_address.as_deref().or(is_mistaken.then_some("localhost:7401")) {
             let own = initial_members.iter_mut().filter(|member| member.id.0 == self.id);
-            own.for_each(|member| member.peer_address = "localhost:7401".to_owned());
+            own.for_each(|member| member.peer_address = address.to_owned());
         }
         Settings {
             id: NodeId(self.id),

@@ -10,7 +10,7 @@ use protocol::{split, Group, NodeId};
 
 use crate::connections::FRAME_BYTES_MAX;
 use crate::network::ConnectionNumber;
-use crate::node::listens_at;
+use crate::node::{listens_at, Node, Process};
 use crate::world::{Event, World};
 
 /// What a raft thread finds when it runs, in the order in which it came.
@@ -22,18 +22,38 @@ pub enum Arrived {
 }
 
 impl World {
+    /// The node with this number in the network; a copy has the one after all others.
+    fn machine(&mut self, id: u32) -> Option<&mut Node> {
+        self.nodes.get_mut(id as usize).or(self.drills.copy_mut())
+    }
+
+    /// The process on a machine that is known to run one.
+    pub fn process(&mut self, id: u32) -> &mut Process {
+        self.machine(id).and_then(|node| node.process.as_mut()).expect("it runs")
+    }
+
+    fn runs(&mut self, id: u32, life: u32) -> bool {
+        self.machine(id).is_some_and(|node| node.life == life && node.process.is_some())
+    }
+
     /// Something has come for a life of a node.
     pub fn arrive(&mut self, id: u32, life: u32, arrived: Arrived) {
-        let node = &mut self.nodes[id as usize];
-        let Some(process) = node.process.as_mut().filter(|_| node.life == life) else { return };
-        process.inbox.push(arrived);
-        let delay = Span(self.random.below(20_000));
-        self.wake(id, self.queue.now() + delay);
+        if !self.runs(id, life) {
+            return;
+        }
+        self.process(id).inbox.push(arrived);
+        if id != self.drill_machine() {
+            let delay = Span(self.random.below(20_000));
+            self.wake(id, self.queue.now() + delay);
+        }
     }
 
     /// The node's raft thread takes it. `now`: by the node's clock.
     pub fn take_arrived(&mut self, id: u32, now: Time, arrived: Arrived) {
-        let process = self.nodes[id as usize].process.as_mut().expect("it runs");
+        if matches!(arrived, Arrived::Opened(connection) if self.drills.has_ended(connection)) {
+            return;
+        }
+        let process = self.process(id);
         match arrived {
             Arrived::Input(input) => process.replica.step(now, input),
             Arrived::Opened(connection) => match process.links.connected(connection, &process.replica) {
@@ -47,21 +67,25 @@ impl World {
 
     /// Opens the connections that are due, and ends those that took too long.
     pub fn run_links(&mut self, id: u32, now: Time) {
-        let late = self.nodes[id as usize].process.as_ref().expect("it runs").links.late(now);
+        let late = self.process(id).links.late(now);
         for connection in late {
-            let process = self.nodes[id as usize].process.as_mut().expect("it runs");
+            let process = self.process(id);
             let answered = process.links.time_out(now, connection, &mut process.replica);
             self.answer(id, now, connection, answered);
         }
-        while let Some(Call { target, attempt }) =
-            self.nodes[id as usize].process.as_mut().expect("it runs").links.call(now)
-        {
+        while let Some(Call { target, attempt }) = self.process(id).links.call(now) {
             let to = (0..self.profile.nodes).find(|to| listens_at(*to, &attempt.address));
             // Where nobody is, nobody answers: the settings of some node are wrong (C-37).
-            let ends = [id, to.unwrap_or(id)].map(|id| (id, self.nodes[id as usize].life));
-            let is_there = to.is_some_and(|to| self.nodes[to as usize].process.is_some());
+            let ends = [id, to.unwrap_or(id)].map(|id| (id, self.machine(id).expect("it is there").life));
+            // A node without a cluster would admit a copy: it does not know the member's address.
+            let is_copy = id == self.drill_machine();
+            let answers = |node: &Node| if is_copy { node.has_cluster() } else { node.process.is_some() };
+            let is_there = to.is_some_and(|to| answers(&self.nodes[to as usize]));
             let connection = self.network.dial(&mut self.queue, ends, is_there);
-            let process = self.nodes[id as usize].process.as_mut().expect("it runs");
+            if is_copy && is_there {
+                self.drills.dialled(connection, ends[1]);
+            }
+            let process = self.process(id);
             process.links.dialled(now, connection, target);
         }
     }
@@ -83,7 +107,7 @@ impl World {
 
     fn frame(&mut self, id: u32, now: Time, connection: ConnectionNumber, bytes: &[u8]) {
         let (frame, _) = split(bytes, FRAME_BYTES_MAX).expect("undamaged").expect("whole");
-        let process = self.nodes[id as usize].process.as_mut().expect("it runs");
+        let process = self.process(id);
         let (links, replica) = (&mut process.links, &mut process.replica);
         let stage = links.stage(connection);
         if frame.kind().is_ok_and(|kind| kind.group() == Group::Hello) {
@@ -104,7 +128,7 @@ impl World {
             let verdict = links.trusted(now, connection, replica);
             self.carry_out(id, now, connection, verdict);
         }
-        let process = self.nodes[id as usize].process.as_mut().expect("it runs");
+        let process = self.process(id);
         let stage = process.links.stage(connection);
         if frame.number() == StartReport::NUMBER {
             let report = StartReport::decode(&frame).expect("nodes understand each other");
@@ -115,7 +139,8 @@ impl World {
             let envelope =
                 Envelope::decode(&frame, bytes::Bytes::copy_from_slice).expect("nodes understand each other");
             self.note_heard(id, &envelope);
-            let process = self.nodes[id as usize].process.as_mut().expect("it runs");
+            self.check_rollback(id, &envelope);
+            let process = self.process(id);
             process.replica.step(now, Input::Peer(envelope));
         }
     }
@@ -128,13 +153,15 @@ impl World {
         (reply, verdict): Answered<ConnectionNumber>,
     ) {
         if let Some(reply) = reply {
+            self.check_refusal(id, connection, &reply);
             self.greet(id, connection, |out| reply.encode(out));
         }
         self.carry_out(id, now, connection, verdict);
     }
 
     fn carry_out(&mut self, id: u32, now: Time, connection: ConnectionNumber, verdict: Verdict<ConnectionNumber>) {
-        if let Verdict::Up { node, .. } = &verdict {
+        if let (Verdict::Up { node, .. }, false) = (&verdict, id == self.drill_machine()) {
+            self.check_not_a_copy(id, connection);
             self.check_disk(id, connection, node.0);
         }
         match verdict {
@@ -147,7 +174,7 @@ impl World {
             // Snapshots have connections of their own here: somebody looks where this node is, and ends it.
             Verdict::Snapshot(_) => {}
             Verdict::Close | Verdict::Drop(_) => {
-                let process = self.nodes[id as usize].process.as_mut().expect("it runs");
+                let process = self.process(id);
                 process.links.closed(now, connection, &mut process.replica);
                 self.network.close(&mut self.queue, connection, false);
             }
@@ -156,7 +183,7 @@ impl World {
 
     /// Ends the connection with a node, because its replica wants that.
     pub fn disconnect(&mut self, id: u32, now: Time, peer: NodeId) {
-        let process = self.nodes[id as usize].process.as_mut().expect("it runs");
+        let process = self.process(id);
         if let Some(connection) = process.links.of(peer) {
             self.carry_out(id, now, connection, Verdict::Drop("it does not belong to this cluster"));
         }
@@ -164,8 +191,7 @@ impl World {
 
     /// An end of a connection has come to be.
     pub fn opened(&mut self, at: u32, life: u32, connection: ConnectionNumber) {
-        let node = &self.nodes[at as usize];
-        if node.process.is_some() && node.life == life {
+        if self.runs(at, life) {
             self.arrive(at, life, Arrived::Opened(connection));
         } else {
             self.network.close(&mut self.queue, connection, false);

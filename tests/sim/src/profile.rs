@@ -52,6 +52,12 @@ pub struct Profile {
     pub misdirected: bool,
     pub wipes: bool,
     pub old_disks: bool,
+    /// Machines are reverted with their memory.
+    pub reverts: bool,
+    /// Second processes start on copies of running nodes' disks.
+    pub drills: bool,
+    /// The only fault is that one node at a time freezes. The first client keeps a lease alive, and must succeed each time.
+    pub frozen_leaders: bool,
     /// Disks may be harmed from the beginning, while the cluster is formed; else in the second half.
     pub early_harm: bool,
     /// More may be harmed than the promise covers: nothing need work any more, but no answer may be wrong.
@@ -95,6 +101,8 @@ pub struct Profile {
 
 /// A seed in which a client sleeps takes so much longer.
 const SLEEPER: Span = Span::secs(480);
+/// The time that a keep-alive has where leaders freeze.
+pub const KEEP_ALIVE_WAIT: Span = Span::secs(6);
 /// The longest stall that the lease's margin covers, with clocks that are also 5 % wrong (docs/guarantees.md).
 pub const STALL_WITHIN_MARGIN: Span = Span::millis(6);
 
@@ -128,7 +136,18 @@ impl Profile {
         let (rot, misdirected, wipes, old_disks) = (harms(), harms(), harms(), harms());
         let drawn = Self::draw(seed);
         let (founders, changes) = (drawn.nodes, false);
-        Self { beyond: true, redis: false, rot, misdirected, wipes, old_disks, founders, changes, ..drawn }
+        Self {
+            beyond: true,
+            redis: false,
+            drills: false,
+            rot,
+            misdirected,
+            wipes,
+            old_disks,
+            founders,
+            changes,
+            ..drawn
+        }
     }
 
     /// A short seed whose clocks stall for longer than the lease's margin: some read is to be stale.
@@ -149,7 +168,33 @@ impl Profile {
             fault_every: Span::millis(150),
             resets: true,
             partitions: true,
-            // All else only keeps the cluster from serving.
+            ..Self::calm(seed)
+        }
+    }
+
+    /// A seed whose leaders freeze while a client keeps a lease alive (C-44).
+    pub fn frozen_leaders(seed: u64) -> Self {
+        Self {
+            frozen_leaders: true,
+            ends: true,
+            nodes: 3,
+            founders: 3,
+            clients: 2,
+            think: Span::millis(200),
+            turmoil: Span::secs(60),
+            delay: Span::millis(1),
+            slow_sync: 0,
+            resets: false,
+            partitions: false,
+            users: false,
+            copies: 0,
+            ..Self::calm(seed)
+        }
+    }
+
+    /// A short seed without the faults that only keep the cluster from serving.
+    pub fn calm(seed: u64) -> Self {
+        Self {
             loss: 0,
             stragglers: 0,
             redis: false,
@@ -166,6 +211,8 @@ impl Profile {
             misdirected: false,
             wipes: false,
             old_disks: false,
+            reverts: false,
+            drills: false,
             ..Self::short(seed)
         }
     }
@@ -247,6 +294,9 @@ impl Profile {
             misdirected: r.chance(200),
             wipes: r.chance(150),
             old_disks: r.chance(200),
+            reverts: false,
+            drills: false,
+            frozen_leaders: false,
             early_harm: r.chance(200),
             beyond: false,
             stragglers: r.pick(&[0, 0, 2, 10]),
@@ -263,6 +313,14 @@ impl Profile {
         .with_founders()
         .with_read_leases()
         .with_redis()
+        .with_copies()
+    }
+
+    /// Not where members change: there a node may not know the address of the member that was copied.
+    fn with_copies(self) -> Self {
+        let mut random = Random::of(self.seed, "drills");
+        let may = self.nodes > 1 && !self.changes;
+        Self { drills: may && random.chance(400), reverts: may && random.chance(150), ..self }
     }
 
     /// Forwarding relies on TCP: unlike Raft's messages, its frames must arrive once and in order, or their connection must end.

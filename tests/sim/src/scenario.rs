@@ -82,6 +82,7 @@ macro_rules! profile {
 profile! {
     seed is_short nodes clients keys think turmoil delay reorder loss duplicates stragglers sync slow_sync fault_every kills power_cuts
     all_at_once partitions pauses resets chases clock_jumps failed_syncs hung_disks full_disks rot misdirected wipes
+    reverts drills frozen_leaders
     old_disks early_harm beyond drift_ppm bulk_step segment_bytes snapshot_log_bytes value_bytes view_bytes tail_bytes uncommitted_bytes append_bytes
     inflight_messages credits patience copies abandons sleeper increments founders changes ends users redis clock_stall read_leases
 }
@@ -101,6 +102,8 @@ impl Scenario {
     pub fn parse(text: &str) -> Result<Self, String> {
         // What older files do not name is off.
         let profile = Profile {
+            reverts: false,
+            drills: false,
             ends: false,
             users: false,
             redis: false,

@@ -6,7 +6,7 @@ use std::fmt;
 
 use engine::time::Span;
 
-use crate::world::World;
+use crate::world::{Event, World};
 
 /// A fault and when it comes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +96,18 @@ pub enum Deed {
         node: u32,
         back_after: Span,
     },
+    /// Its machine is saved with its memory now, and reverted to that `after` a time.
+    Revert {
+        node: u32,
+        after: Span,
+        seed: u64,
+    },
+    /// A second process starts on a copy of its disk.
+    Drill {
+        node: u32,
+        has_own_address: bool,
+        seed: u64,
+    },
 }
 
 thread_local! {
@@ -148,6 +160,11 @@ impl Deed {
             Deed::Wipe { node, back_after } => world.wipe(node, back_after),
             Deed::BackUp { node, seed } => world.back_up(node, seed),
             Deed::Restore { node, back_after } => world.restore(node, back_after),
+            Deed::Revert { node, after, seed } => {
+                world.back_up(node, seed);
+                world.queue.after(after, Event::Revert { node });
+            }
+            Deed::Drill { node, has_own_address, seed } => world.begin_drill(node, has_own_address, seed),
         }
     }
 }
@@ -179,6 +196,10 @@ impl fmt::Display for ScheduledFault {
             Deed::Wipe { node, back_after } => write!(f, "wipe {node} back {}", back_after.0),
             Deed::BackUp { node, seed } => write!(f, "back-up {node} seed {seed}"),
             Deed::Restore { node, back_after } => write!(f, "restore {node} back {}", back_after.0),
+            Deed::Revert { node, after, seed } => write!(f, "revert {node} after {} seed {seed}", after.0),
+            Deed::Drill { node, has_own_address, seed } => {
+                write!(f, "drill {node} moved {has_own_address} seed {seed}")
+            }
         }
     }
 }
@@ -219,6 +240,12 @@ impl ScheduledFault {
             ["wipe", id, "back", back] => Deed::Wipe { node: node(id)?, back_after: span(back)? },
             ["back-up", id, "seed", seed] => Deed::BackUp { node: node(id)?, seed: seed.parse().ok()? },
             ["restore", id, "back", back] => Deed::Restore { node: node(id)?, back_after: span(back)? },
+            ["revert", id, "after", after, "seed", seed] => {
+                Deed::Revert { node: node(id)?, after: span(after)?, seed: seed.parse().ok()? }
+            }
+            ["drill", id, "moved", moved, "seed", seed] => {
+                Deed::Drill { node: node(id)?, has_own_address: moved.parse().ok()?, seed: seed.parse().ok()? }
+            }
             ["clock-jump", id, "ms", ms] => Deed::ClockJump { node: node(id)?, ms: ms.parse().ok()? },
             _ => return None,
         };

@@ -187,6 +187,8 @@ fn names_below(schedule: &[ScheduledFault], nodes: u64) -> bool {
         | Deed::Wipe { node, .. }
         | Deed::BackUp { node, .. }
         | Deed::Restore { node, .. }
+        | Deed::Revert { node, .. }
+        | Deed::Drill { node, .. }
         | Deed::ClockJump { node, .. }
         | Deed::HandOver { node }
         | Deed::Change { node, .. } => below(*node),

@@ -52,6 +52,8 @@ impl Trace {
             }
             Event::Lost { at, life, connection } => self.fold_all([7, wide(*at), wide(*life), *connection]),
             Event::UserTimeout { from, connection } => self.fold_all([8, wide(*from), *connection]),
+            Event::DrillTurn { life } => self.fold_all([22, wide(*life)]),
+            Event::Revert { node } => self.fold_all([23, wide(*node)]),
             Event::Fault => self.fold(9),
             Event::StrikeElected { node } => self.fold_all([21, wide(*node)]),
             Event::HealQuorum => self.fold(10),

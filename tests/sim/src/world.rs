@@ -16,6 +16,7 @@ use protocol::NodeId;
 use crate::checks::whole_log;
 use crate::clients::Client;
 use crate::damage::Out;
+use crate::drills::Drills;
 use crate::nemesis::Nemesis;
 use crate::network::{ConnectionNumber, Network};
 use crate::node::{self, is_io, moved, Node};
@@ -28,6 +29,7 @@ use crate::queue::Queue;
 use crate::random::Random;
 use crate::runs::Summary;
 use crate::schedule::ScheduledFault;
+use crate::stale_disks::StaleDisks;
 use crate::trace::Trace;
 use crate::transfers::{TransferNumber, Transfers};
 use crate::wires::ClientWire;
@@ -90,6 +92,14 @@ pub enum Event {
         from: u32,
         connection: ConnectionNumber,
     },
+    /// The copy of a node's disk has a turn.
+    DrillTurn {
+        life: u32,
+    },
+    /// A machine returns to its backup, if that is of the process that runs.
+    Revert {
+        node: u32,
+    },
     Fault,
     /// A leader that is chased is struck.
     StrikeElected {
@@ -129,7 +139,9 @@ pub struct World {
     pub clients: Vec<Client>,
     pub wires: Vec<ClientWire>,
     pub transfers: Transfers,
+    pub drills: Drills,
     pub oracle: Oracle,
+    pub stale_disks: StaleDisks,
     nemesis: Option<Nemesis>,
     pub random: Random,
     pub phase: Phase,
@@ -179,7 +191,9 @@ impl World {
             clients: (0..profile.clients).map(|number| Client::new(&profile, number)).collect(),
             wires: Vec::new(),
             transfers: Transfers::default(),
+            drills: Drills::default(),
             oracle: Oracle::default(),
+            stale_disks: StaleDisks::default(),
             nemesis: Some(match schedule {
                 None => Nemesis::new(&profile),
                 Some(schedule) => Nemesis::of_schedule(&profile, schedule),
@@ -228,6 +242,8 @@ impl World {
             }
             Event::Lost { at, life, connection } => self.arrive(at, life, Arrived::Lost(connection)),
             Event::UserTimeout { from, connection } => self.network.time_out(&mut self.queue, from, connection),
+            Event::DrillTurn { life } => self.drill_turn(life),
+            Event::Revert { node } => self.revert(node),
             Event::Fault => self.fault(),
             Event::StrikeElected { node } => self.strike_elected(node),
             Event::HealQuorum if self.has_its_dose() => self.heal_quorum(),
@@ -482,6 +498,7 @@ impl World {
                 self.append(id, append);
             }
             self.observe(id);
+            self.check_recorded_starts(id, effects.seen.as_deref());
             for (to, report) in effects.start_reports.drain(..) {
                 self.transmit(id, to, |out| report.encode(out));
             }
@@ -689,6 +706,7 @@ impl World {
 
     /// Ends a process; with its power, or only itself.
     pub fn crash(&mut self, id: u32, power: bool, back_after: Span) {
+        self.end_drill_of(id);
         self.note_written(id);
         let node = &mut self.nodes[id as usize];
         if power {

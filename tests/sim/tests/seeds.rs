@@ -104,8 +104,10 @@ fn scenarios_and_their_sabotage() {
 #[cfg(debug_assertions)]
 mod sabotage {
     use engine::sabotage::{arm, Bug};
+    use engine::time::Span;
 
     use super::*;
+    use raftkv_sim::hunt;
     use raftkv_sim::shrink::{invariant, shrink};
 
     #[test]
@@ -118,6 +120,41 @@ mod sabotage {
             runs::run(found.unwrap_or_else(|| panic!("no seed finds {bug:?}")))
                 .expect("without the bug nothing is wrong");
         }
+    }
+
+    /// The first of `profiles` that fails with the bug breaks this contract, and passes without it.
+    fn assert_found(bug: Bug, contract: &str, mut profiles: impl Iterator<Item = Profile>) {
+        let fails = |profile: Profile| Some((hunt::with(bug, || runs::run(profile.clone())).err()?, profile));
+        let (line, profile) = profiles.find_map(fails).unwrap_or_else(|| panic!("no seed finds {bug:?}"));
+        println!("seed {} finds {bug:?}", profile.seed);
+        assert!(line.contains(contract), "{bug:?}: {line}");
+        runs::run(profile).expect("without the bug nothing is wrong");
+    }
+
+    #[test]
+    fn c44_a_frozen_leader_costs_no_lease() {
+        assert_found(Bug::KeepAliveWaits, "C-44", (0..10).map(Profile::frozen_leaders));
+        for seed in 0..amount(2, 100) {
+            runs::run(Profile::frozen_leaders(seed)).expect("each keep-alive is answered");
+        }
+    }
+
+    #[test]
+    fn sabotage_of_the_rules_for_copies_and_rollbacks_is_found() {
+        let seeds = |add_faults: fn(&mut Profile)| {
+            (0..60).map(move |seed| {
+                let (fault_every, delay) = (Span::millis(300), Span::millis(1));
+                let mut profile =
+                    Profile { nodes: 3, founders: 3, early_harm: true, fault_every, delay, ..Profile::calm(seed) };
+                (profile.partitions, profile.resets, profile.clock_jumps) = (false, false, false);
+                add_faults(&mut profile);
+                profile
+            })
+        };
+        assert_found(Bug::FirstCallerIsOriginal, "C-77", seeds(|profile| profile.drills = true));
+        assert_found(Bug::UnacceptedStartRecorded, "C-38", seeds(|profile| profile.kills = true));
+        assert_found(Bug::RollbackIgnored, "C-78", seeds(|profile| profile.reverts = true));
+        assert_found(Bug::FollowerEndsCopy, "C-38", seeds(|profile| (profile.kills, profile.old_disks) = (true, true)));
     }
 
     #[test]

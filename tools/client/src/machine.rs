@@ -18,7 +18,7 @@ use protocol::{RequestId, Sequence, SessionId};
 use crate::denial::Denial;
 use crate::error::Cause;
 #[cfg(all(feature = "sabotage", debug_assertions))]
-use crate::sabotage::forgets;
+use crate::sabotage::{forgets, keep_alive_waits};
 pub use contract::{Action, ConnectionId, End, EndpointId, Failure, Input, Kind, Own, Settings, Span, Time, Token};
 use endpoints::{Endpoints, Link};
 pub use numbering::Number;
@@ -107,9 +107,9 @@ impl Machine {
     }
 
     /// Submits a repeatable operation on a lease. Each attempt has a timeout, after which another node is asked (C-44).
-    pub(crate) fn submit_urgent(&mut self, now: Time, token: Token, deadline: Time, only: Option<EndpointId>) {
+    pub fn submit_urgent(&mut self, now: Time, token: Token, deadline: Time, only: Option<EndpointId>) {
         self.submit(now, token, Kind::Repeatable, deadline, only);
-        self.waiting.back_mut().expect("it was just queued").is_urgent = true;
+        self.waiting.back_mut().expect("it was just queued").is_urgent = !keep_alive_waits();
         self.advance(now);
     }
 
@@ -642,6 +642,12 @@ impl Machine {
 /// Whether it is forgotten, on purpose, that an earlier attempt may have been executed.
 #[cfg(not(all(feature = "sabotage", debug_assertions)))]
 const fn forgets() -> bool {
+    false
+}
+
+/// Whether an attempt of a keep-alive has no timeout, on purpose.
+#[cfg(not(all(feature = "sabotage", debug_assertions)))]
+const fn keep_alive_waits() -> bool {
     false
 }
 

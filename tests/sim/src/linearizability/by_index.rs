@@ -97,7 +97,10 @@ fn unanswered_entries(history: &History, log: &Log, owners: &mut BTreeMap<u64, u
         }
     }
     for (index, action) in &log.entries {
-        if owners.contains_key(index) || matches!(action, Action::Renew(_) | Action::Expire) {
+        // A node writes a transaction without steps for reads of overdue keys (C-50).
+        let has_no_steps =
+            matches!(action, Action::Transaction { then, otherwise, .. } if then.is_empty() && otherwise.is_empty());
+        if owners.contains_key(index) || has_no_steps || matches!(action, Action::Renew(_) | Action::Expire) {
             continue;
         }
         let Some(owner) = unknown.get_mut(action).and_then(Vec::pop) else {

@@ -1,0 +1,130 @@
+//! Drills: a second process starts on a copy of a running node's disk, on another machine (C-77).
+//!
+//! The copy is the real replica with the real connection logic. No node may admit it, and the original must go on. A drill ends before the
+//! copy could count as the member after a move: within five seconds, and with the original's process.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use engine::replica::{Effects, Input};
+use engine::time::{Span, Time};
+
+use crate::network::ConnectionNumber;
+use crate::node::Node;
+use crate::oracle::violated;
+use crate::random::Random;
+use crate::world::{Event, World};
+
+/// Less than the time after which a silent address counts as given up, by any clock.
+const DURATION: Span = Span::secs(4);
+const TURN_EVERY: Span = Span::millis(5);
+
+#[derive(Default)]
+pub struct Drills {
+    /// The copy that runs now, and when it ends.
+    running: Option<(Node, Time)>,
+    /// The number of drills so far, which numbers the copies' processes.
+    count: u32,
+    /// The running copy's connections, and the nodes that it has called.
+    connections: BTreeMap<ConnectionNumber, (u32, u32)>,
+    /// The connections of copies that have ended.
+    ended: BTreeSet<ConnectionNumber>,
+}
+
+impl Drills {
+    pub fn copy(&self) -> Option<&Node> {
+        self.running.as_ref().map(|(copy, _)| copy)
+    }
+
+    pub fn copy_mut(&mut self) -> Option<&mut Node> {
+        self.running.as_mut().map(|(copy, _)| copy)
+    }
+
+    /// The copy has called this process of a node.
+    pub fn dialled(&mut self, connection: ConnectionNumber, (node, life): (u32, u32)) {
+        self.connections.insert(connection, (node, life));
+    }
+
+    pub fn is_of_copy(&self, connection: ConnectionNumber) -> bool {
+        self.connections.contains_key(&connection)
+    }
+
+    pub fn has_ended(&self, connection: ConnectionNumber) -> bool {
+        self.ended.contains(&connection)
+    }
+}
+
+impl World {
+    /// The copy's number in the network.
+    pub fn drill_machine(&self) -> u32 {
+        self.profile.nodes
+    }
+
+    /// Starts a copy of node `id`. Its settings name the original's address, or with `has_own_address` its own.
+    pub fn begin_drill(&mut self, id: u32, has_own_address: bool, seed: u64) {
+        let original = &self.nodes[id as usize];
+        if self.drills.running.is_some() || !original.has_cluster() || original.damage.is_harmed() {
+            return;
+        }
+        let mut copy = Node::new(&self.profile, id);
+        copy.disk = original.disk.duplicate();
+        copy.disk.power_cut(seed);
+        copy.disk.set_free_space(None);
+        copy.random = Random::of(seed, "drill");
+        copy.life = self.drills.count;
+        copy.own_address = has_own_address.then(|| "drill:7401".to_owned());
+        let now = self.queue.now();
+        if copy.boot(now, &self.profile).is_ok() && copy.has_cluster() {
+            engine::mark!("simulation: a copy runs beside its original");
+            self.drills.count = copy.life;
+            self.queue.after(TURN_EVERY, Event::DrillTurn { life: copy.life });
+            self.drills.running = Some((copy, now + DURATION));
+        }
+    }
+
+    /// One turn of the copy's raft thread. It has no peer, so nothing that it would write or send matters.
+    pub fn drill_turn(&mut self, life: u32) {
+        let (machine, now) = (self.drill_machine(), self.queue.now());
+        let Some((copy, ends)) = self.drills.running.as_mut().filter(|(copy, _)| copy.life == life) else { return };
+        let (id, local, is_over) = (copy.id, copy.local(now), now >= *ends);
+        for arrived in std::mem::take(&mut self.process(machine).inbox) {
+            self.take_arrived(machine, local, arrived);
+        }
+        self.run_links(machine, local);
+        let (process, mut effects) = (self.process(machine), Effects::default());
+        process.replica.step(local, Input::Tick);
+        process.replica.effects(local, &mut effects);
+        if let Some(members) = effects.members {
+            process.links.set_members(local, &members);
+        }
+        if effects.stop.is_some() {
+            engine::mark!("simulation: a copy is refused");
+        }
+        match is_over || effects.stop.is_some() {
+            true => self.end_drill_of(id),
+            false => self.queue.after(TURN_EVERY, Event::DrillTurn { life }),
+        }
+    }
+
+    /// Ends the copy of node `id`, if one runs. The other nodes notice at once.
+    pub fn end_drill_of(&mut self, id: u32) {
+        if self.drills.running.take_if(|(copy, _)| copy.id == id).is_none() {
+            return;
+        }
+        for (connection, (peer, life)) in std::mem::take(&mut self.drills.connections) {
+            self.drills.ended.insert(connection);
+            self.network.close(&mut self.queue, connection, false);
+            let node = &mut self.nodes[peer as usize];
+            let now = node.local(self.queue.now());
+            if let Some(process) = node.process.as_mut().filter(|_| node.life == life) {
+                process.links.closed(now, connection, &mut process.replica);
+            }
+        }
+    }
+
+    /// Node `id` has admitted a connection.
+    pub fn check_not_a_copy(&self, id: u32, connection: ConnectionNumber) {
+        if let Some(copy) = self.drills.copy().filter(|_| self.drills.is_of_copy(connection)) {
+            violated("C-77: a copy is not admitted beside its original", id, format!("a copy of node {}", copy.id));
+        }
+    }
+}

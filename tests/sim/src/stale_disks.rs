@@ -1,0 +1,67 @@
+//! Checks of the rules about stale disks: who may record a start, who may end a process, and that a rollback is noticed (C-38, C-78).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use engine::raft::Raft;
+use engine::replica::Seen;
+use protocol::format::HelloReply;
+use protocol::message::{Envelope, Message};
+use protocol::reply::Reason;
+
+use crate::network::ConnectionNumber;
+use crate::oracle::violated;
+use crate::world::World;
+
+/// A leader notices a rollback with the first rejection of a later round. So many may belong to earlier ones, or be copies.
+const REJECTIONS_MAX: u32 = 100;
+
+#[derive(Default)]
+pub struct StaleDisks {
+    /// The starts that a leader has accepted, by node and number.
+    accepted: BTreeSet<(u32, u64)>,
+    /// By follower and term: its rejections of entries that it had acknowledged before it was rolled back.
+    rejections: BTreeMap<(u32, u64), u32>,
+}
+
+impl World {
+    /// C-38: a follower records only starts that a leader has accepted. `recorded`: its records, if they have changed.
+    pub fn check_recorded_starts(&mut self, id: u32, recorded: Option<&[Seen]>) {
+        let process = self.nodes[id as usize].process.as_ref().expect("it runs");
+        let (Some(raft), accepted) = (process.replica.raft(), &mut self.stale_disks.accepted) else { return };
+        accepted.extend(raft.leader().and(process.starts.own().now()).map(|start| (id, start.number)));
+        for seen in recorded.unwrap_or_default() {
+            let is_new = accepted.insert((seen.node.0, seen.start.number));
+            if is_new && !raft.is_leader() {
+                violated("C-38: only a start that a leader has accepted is recorded", id, format!("{seen:?}"));
+            }
+        }
+    }
+
+    /// C-38: only a leader ends the one process that runs with a member's disk.
+    pub fn check_refusal(&self, id: u32, connection: ConnectionNumber, reply: &HelloReply) {
+        let HelloReply::Refused(refusal) = reply else { return };
+        let Some(peer) = self.network.peer(id, connection).and_then(|peer| self.nodes.get(peer as usize)) else {
+            return;
+        };
+        let raft = self.nodes.get(id as usize).and_then(|node| node.process.as_ref()?.replica.raft());
+        let is_ended = refusal.reason == Reason::Outrun && self.network.is_open_to(connection, peer.id, peer.life);
+        if is_ended && raft.is_some_and(|raft| !raft.is_leader()) {
+            violated("C-38: only a leader declares a disk stale", id, &refusal.text);
+        }
+    }
+
+    /// C-78: a leader does not go on with a follower that lacks what it has acknowledged in this term.
+    pub fn check_rollback(&mut self, id: u32, Envelope { from, term, message, .. }: &Envelope) {
+        let Message::AppendReply(reply) = message else { return };
+        let raft = self.nodes[id as usize].process.as_ref().and_then(|process| process.replica.raft());
+        let acknowledged = raft.filter(|raft| raft.term() == *term).map(|raft| Raft::acknowledged_by(raft, *from));
+        let is_lost = reply.reject.is_some_and(|reject| Some(reject.rejected) <= acknowledged);
+        if is_lost && self.nodes[from.0 as usize].damage.is_reverted {
+            let rejections = self.stale_disks.rejections.entry((from.0, term.0)).or_default();
+            *rejections += 1;
+            if *rejections > REJECTIONS_MAX {
+                violated("C-78: a log that shrinks is noticed", id, format!("node {from} had {acknowledged:?}"));
+            }
+        }
+    }
+}
