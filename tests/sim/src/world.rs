@@ -384,6 +384,7 @@ impl World {
             if is_made {
                 engine::mark!("simulation: members changed");
             }
+            self.note_creation(own);
             self.wake(own, now + Span(1));
         }
     }
