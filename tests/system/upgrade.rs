@@ -39,6 +39,11 @@ fn a_cluster_is_upgraded_and_taken_back_under_load() {
         cluster.start_as(node, old);
     }
     cluster.wait_for_leader();
+    // This version's commands ask for times to live, which that server does not know.
+    succeed(&first, &cluster, "put old stored");
+    for line in ["get old -o json", "scan old -o json", "export old"] {
+        assert!(succeed(crate::harness::raftkv(), &cluster, line).contains("stored"), "{line}");
+    }
     let load = Load::start(&cluster, "k", 16, u64::MAX);
     let mut increments = 0;
     for (program, level) in [(None, "hold"), (Some(first.as_str()), "hold"), (None, "auto")] {

@@ -138,7 +138,9 @@ impl Scan<'_> {
         let is_first = self.state == ScanState::First;
         let request = if self.ends.is_some() { Request::ScanWithExpiry(scan) } else { Request::Scan(scan) };
         let page = self.client.fetch_page(request, call);
-        if page.as_ref().is_err_and(|error| error.reason == Reason::Malformed) && is_first && self.ends.take().is_some()
+        if page.as_ref().is_err_and(|error| error.reason == Reason::Unsupported)
+            && is_first
+            && self.ends.take().is_some()
         {
             return self.fetch();
         }
