@@ -33,6 +33,15 @@ fn take_snapshot(cluster: &Cluster, node: usize) {
     assert!(taken.status.success(), "{}", String::from_utf8_lossy(&taken.stderr));
 }
 
+/// The names of the files of a node's log, oldest first.
+fn segments(cluster: &Cluster, node: usize) -> Vec<String> {
+    let files = fs::read_dir(cluster.data(node)).expect("it is there").flatten();
+    let names = files.filter_map(|file| file.file_name().into_string().ok());
+    let mut names: Vec<String> = names.filter(|name| name.starts_with("log-0")).collect();
+    names.sort();
+    names
+}
+
 /// One watcher that takes all changes, and some that take none.
 fn start_watchers(cluster: &Cluster) -> Vec<Child> {
     let watch = |output: Stdio| {
@@ -53,13 +62,16 @@ fn stays_within(mib: u64, value_bytes: usize) {
     }
     records.flush().expect("there is space");
     (0..3).for_each(|node| start_within(&mut cluster, node, mib));
-    let away = (cluster.wait_for_leader() + 1) % 3;
+    let leader = cluster.wait_for_leader();
+    let away = (leader + 1) % 3;
     let watchers = start_watchers(&cluster);
     fill(&cluster);
     cluster.wait_caught_up();
     take_snapshot(&cluster, away);
     cluster.kill(away);
-    for _ in 0..3 {
+    // A leader keeps its log for a while for a follower that lags.
+    let needed = segments(&cluster, leader).pop();
+    while segments(&cluster, leader).first() <= needed.as_ref() {
         fill(&cluster);
         std::thread::scope(|scope| {
             let cluster = &cluster;
@@ -86,6 +98,11 @@ fn stays_within(mib: u64, value_bytes: usize) {
 #[ignore = "it writes gigabytes: `.ci/long memory` runs it"]
 fn c21_a_full_node_stays_within_128_mib() {
     stays_within(128, 8_000);
+}
+
+#[test]
+#[ignore = "it writes gigabytes: `.ci/long memory` runs it"]
+fn c21_a_full_node_stays_within_128_mib_with_small_values() {
     stays_within(128, 100);
 }
 
