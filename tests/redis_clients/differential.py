@@ -14,7 +14,7 @@ DATABASES = 16
 DIFFERENCES_SHOWN = 5
 FINAL_STATE = [["MGET", *KEYS], *(["PTTL", key] for key in KEYS)]
 # Commands that return a time, and their units per second.
-TIMES = {"TTL": 1, "EXPIRETIME": 1, "PTTL": 1000, "PEXPIRETIME": 1000}
+TIMES = {"TTL": 1, "EXPIRETIME": 1, "PTTL": 1000, "PEXPIRETIME": 1000, "EVAL of a time": 1000}
 
 
 def run(options):
@@ -60,6 +60,8 @@ class Lane:
         queued = []
         for index, (command, ours, theirs) in enumerate(zip(self.commands, *map(self.replies, self.connections))):
             name = command[0].upper()
+            if any(getattr(word, "origin", None) == "script 1 of pottery" for word in command):
+                name = "EVAL of a time"
             if not same(name, ours, theirs, queued):
                 lines = [" ".join([words[0], *(f"{word!r:.40}" for word in words[1:])]) for words in self.commands[: index + 1]]
                 return "\n".join(f"    {line}" for line in [*lines, f"  raftkv: {ours}", f"  redis:  {theirs}"])
@@ -85,7 +87,7 @@ def same(name, ours, theirs, queued=()):
     if kind == ":" and name in TIMES:
         # The servers execute a command at different moments.
         return min(ours, theirs) > 0 and abs(ours - theirs) < TIMES[name] * TIME_STEP / 10
-    if kind == "-" and name == "EVAL":
+    if kind == "-" and name.startswith("EVAL"):
         # redis-server adds the line of the script.
         return theirs.startswith(ours + b" script: ")
     if kind != "*" or len(ours) != len(theirs):
