@@ -113,7 +113,7 @@ fn c21_a_full_node_stays_within_512_mib() {
 }
 
 #[test]
-#[ignore = "it needs 12 GiB of memory and 50 GiB of disk: `.ci/long memory-4gib` runs it"]
+#[ignore = "it needs 12 GiB of memory and 100 GiB of disk: `.ci/long memory-4gib` runs it"]
 fn c21_a_full_node_stays_within_4_gib() {
     stays_within(4096, 32_000);
 }
