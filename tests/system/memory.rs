@@ -42,12 +42,21 @@ fn segments(cluster: &Cluster, node: usize) -> Vec<String> {
     names
 }
 
+/// A watch command that ends with the test. One that is left would reach the next cluster at these ports.
+struct Watcher(Child);
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
 /// One watcher that takes all changes, and some that take none.
-fn start_watchers(cluster: &Cluster) -> Vec<Child> {
+fn start_watchers(cluster: &Cluster) -> Vec<Watcher> {
     let watch = |output: Stdio| {
         let mut command = Command::new(raftkv());
         command.args(["--endpoints", &cluster.endpoints(), "watch", "key"]);
-        command.stdout(output).stderr(Stdio::null()).spawn().expect("it runs")
+        Watcher(command.stdout(output).stderr(Stdio::null()).spawn().expect("it runs"))
     };
     [Stdio::null(), Stdio::piped(), Stdio::piped(), Stdio::piped()].into_iter().map(watch).collect()
 }
@@ -64,7 +73,7 @@ fn stays_within(mib: u64, value_bytes: usize) {
     (0..3).for_each(|node| start_within(&mut cluster, node, mib));
     let leader = cluster.wait_for_leader();
     let away = (leader + 1) % 3;
-    let watchers = start_watchers(&cluster);
+    let _watchers = start_watchers(&cluster);
     fill(&cluster);
     cluster.wait_caught_up();
     take_snapshot(&cluster, away);
@@ -89,9 +98,6 @@ fn stays_within(mib: u64, value_bytes: usize) {
     });
     let log = fs::read_to_string(cluster.dir.join(format!("node-{away}.err"))).expect("a log");
     assert!(log.contains("does not fit"), "the snapshot was to be too large beside the state: {log}");
-    for mut watcher in watchers {
-        watcher.kill().and_then(|()| watcher.wait()).expect("it ends");
-    }
 }
 
 #[test]
