@@ -427,7 +427,7 @@ pub struct Stop {
     pub exit_code: i32,
     /// What was seen.
     pub text: String,
-    /// What becomes of the data directory.
+    /// The consequence for the data directory.
     pub mark: Option<Mark>,
 }
 

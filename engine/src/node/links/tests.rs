@@ -54,7 +54,7 @@ impl Rig {
         Hello { node, incarnation, life, initial_members: vec![member(id)], ..self.replica.hello() }
     }
 
-    /// Somebody connects and says this. If the answer is held, no probe ends in time.
+    /// A peer connects and sends this HELLO. If the answer is held, its wait for the probe times out.
     fn accept(&mut self, hello: Hello) -> (Key, Answered<Key>) {
         match self.call_in(hello) {
             (key, _) if self.links.stage(key) == Some(Stage::Held) => {

@@ -172,7 +172,7 @@ enum Permit {
 #[derive(Debug)]
 struct Awaited {
     shape: Shape,
-    /// So many commands get its reply: more than one for a series of SETs.
+    /// The number of commands that get its reply: more than one for a series of SETs.
     commands: u32,
     is_muted: bool,
     /// The database that a transaction selects if it is executed.

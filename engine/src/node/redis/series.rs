@@ -1,6 +1,6 @@
 //! A series: commands that arrived together on one connection, and share one entry (C-75).
 //!
-//! Nobody was answered between them, so they may take effect at one moment, as in MULTI. Unconditional SETs share an entry because its header
+//! The commands have no reply between them, so they may take effect at one moment, as in MULTI. Unconditional SETs share an entry because its header
 //! alone is larger than many a SET. A read between writes joins them, since it would otherwise wait for a sync and then for a permission; from
 //! there on other writes join too. No key is written twice, so watches see every value.
 
