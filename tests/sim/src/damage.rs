@@ -39,8 +39,6 @@ pub struct Damage {
     /// behind it (C-3).
     uncovered: Option<u64>,
     pub out: Option<Out>,
-    /// Its machine was rolled back within one start.
-    pub is_reverted: bool,
     backup: Option<VirtualDisk>,
     /// The disk that the node had before, which may be found again.
     lost: Option<LostDisk>,
@@ -305,7 +303,7 @@ impl World {
             engine::mark!("simulation: disk restored from a backup");
             self.crash(id, true, back_after);
             let node = &mut self.nodes[id as usize];
-            (node.disk, node.resumes, node.damage.is_reverted) = (backup, resumes, resumes);
+            (node.disk, node.resumes) = (backup, resumes);
             if resumes {
                 engine::mark!("simulation: machine reverted within a start");
             }

@@ -12,7 +12,7 @@ use crate::network::ConnectionNumber;
 use crate::oracle::violated;
 use crate::world::World;
 
-/// A leader notices a rollback with the first rejection of a later round. So many may belong to earlier ones, or be copies.
+/// A leader notices a rollback with the first rejection of a later round. This many rejections may belong to earlier rounds or be duplicates.
 const REJECTIONS_MAX: u32 = 100;
 
 #[derive(Default)]
@@ -56,7 +56,8 @@ impl World {
         let raft = self.nodes[id as usize].process.as_ref().and_then(|process| process.replica.raft());
         let acknowledged = raft.filter(|raft| raft.term() == *term).map(|raft| Raft::acknowledged_by(raft, *from));
         let is_lost = reply.reject.is_some_and(|reject| Some(reject.rejected) <= acknowledged);
-        if is_lost && self.nodes[from.0 as usize].damage.is_reverted {
+        // The network also delivers old rejections from a follower whose log is complete.
+        if is_lost && acknowledged.is_some_and(|index| self.oracle.durable(from.0) < index.0) {
             let rejections = self.stale_disks.rejections.entry((from.0, term.0)).or_default();
             *rejections += 1;
             if *rejections > REJECTIONS_MAX {
