@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use engine::disk::Disk;
 use notation::quoted;
-use protocol::command::{Command, Operation};
-use protocol::transaction::Action;
+use protocol::accesses::AccessKind;
+use protocol::command::Command;
 use protocol::{ClusterId, Entry, EntryId, EntryKind, Index, NodeId};
 use serde_json::{json, Value};
 
@@ -149,42 +149,28 @@ fn write(entry: &Entry) -> Option<(Index, String)> {
         return None;
     }
     let command = Command::decode(&entry.body).ok()?;
-    let what = match command.operation() {
-        Some(operation) => describe(&operation),
-        None => match command {
-            Command::Batch(batch) => {
-                let first = batch.operations().next().map(|operation| describe(&operation)).unwrap_or_default();
-                format!("a batch of {}: {first}, ...", batch.count())
-            }
-            Command::Transaction(transaction) => {
-                let first = transaction.steps().find_map(|step| match step.action {
-                    Action::Change(operation) => Some(describe(&operation)),
-                    Action::Keep { key } => Some(with_key("ttl", key)),
-                    _ => None,
-                })?;
-                format!("a transaction: {first}{}", if transaction.steps().count() > 1 { ", ..." } else { "" })
-            }
-            Command::Program(program) => {
-                let mut written = program.keys().filter(|(_, op)| op.writes());
-                let first = with_key("a Redis write of", written.next()?.0);
-                format!("{first}{}", if written.next().is_some() { ", ..." } else { "" })
-            }
-            Command::CloseLease { lease } => format!("close session {lease}, with its keys"),
-            _ => return None,
-        },
+    let mut writes = command.accesses().filter(|access| access.kind.writes());
+    let first = writes.next().map(|access| with_key(verb(&command, access.kind), access.key));
+    let more = if writes.next().is_some() { ", ..." } else { "" };
+    let what = match command {
+        Command::Batch(batch) => format!("a batch of {}: {}, ...", batch.count(), first?),
+        Command::Transaction(_) => format!("a transaction: {}{more}", first?),
+        Command::CloseLease { lease } => format!("close lease {lease}, with its keys"),
+        _ => first? + more,
     };
     Some((entry.header.id.index, what))
 }
 
-fn describe(operation: &Operation<'_>) -> String {
-    let verb = match operation {
-        Operation::Put { .. } => "put",
-        Operation::Update { .. } => "update",
-        Operation::Remove { .. } => "remove",
-        Operation::CompareAndSet { .. } => "cas",
-        Operation::Increment { .. } => "increment",
-    };
-    with_key(verb, operation.key())
+fn verb(command: &Command<'_>, kind: AccessKind) -> &'static str {
+    match (command, kind) {
+        (Command::Program(_), _) => "a Redis write of",
+        (Command::CompareAndSet { .. }, _) => "cas",
+        (_, AccessKind::Create) => "put",
+        (_, AccessKind::Remove) => "remove",
+        (_, AccessKind::Add) => "increment",
+        (_, AccessKind::SetTtl) => "ttl",
+        _ => "update",
+    }
 }
 
 fn with_key(verb: &str, key: &[u8]) -> String {
@@ -302,6 +288,7 @@ impl fmt::Display for Plan {
 
 #[cfg(test)]
 mod tests {
+    use protocol::command::Operation;
     use protocol::transaction::{Step, TransactionBuilder};
     use protocol::{Position, SessionId, Term};
 
@@ -319,7 +306,7 @@ mod tests {
         assert!(builder.then(Step::get(b"a")));
         assert_eq!(words(Command::Transaction(builder.transaction())), None, "it only reads");
         assert!(builder.otherwise(Step::change(Operation::Remove { key: b"b" })));
-        assert_eq!(words(Command::Transaction(builder.transaction())).as_deref(), Some("a transaction: remove b, ..."));
+        assert_eq!(words(Command::Transaction(builder.transaction())).as_deref(), Some("a transaction: remove b"));
         assert!(words(Command::CloseLease { lease: SessionId(7) }).is_some());
     }
 }

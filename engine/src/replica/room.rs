@@ -2,10 +2,9 @@
 //! applied whatever it does to the state.
 
 use bytes::Bytes;
-use protocol::command::{Command, Operation};
+use protocol::accesses::{Access, AccessKind};
+use protocol::command::Command;
 use protocol::message::Room;
-use protocol::program::{Instruction, Op};
-use protocol::transaction::{Action, Step};
 
 use super::{Phase, Replica};
 use crate::kv::Store;
@@ -107,72 +106,39 @@ impl Replica {
 }
 
 fn fits(room: Room, command: &Command<'_>, store: &Store) -> bool {
-    if let Command::Program(program) = command {
-        return program.instructions().all(|one| instruction_fits(room, &one, store));
-    }
-    if let Command::Transaction(transaction) = command {
-        return match room {
-            Room::Enough => true,
-            // Whichever list is done.
-            Room::NoGrowth => [transaction.then(), transaction.otherwise()]
-                .into_iter()
-                .all(|steps| steps.map(|step| step_growth(&step, store)).sum::<i64>() <= 0),
-            Room::Removals => transaction
-                .steps()
-                .all(|step| matches!(step.action, Action::Get { .. } | Action::Change(Operation::Remove { .. }))),
-            Room::None => false,
-        };
-    }
-    let mut operations = command.operations();
+    let mut accesses = command.accesses().peekable();
     match room {
         Room::Enough => true,
-        Room::NoGrowth => operations.map(|operation| growth(&operation, store)).sum::<i64>() <= 0,
-        Room::Removals => operations.all(|operation| matches!(operation, Operation::Remove { .. })),
+        // Each group must fit on its own, because the removals of another group may be skipped.
+        Room::NoGrowth => std::iter::from_fn(|| {
+            let group = accesses.peek()?.group;
+            let together = std::iter::from_fn(|| accesses.next_if(|access| access.group == group));
+            Some(together.map(|access| growth(&access, store)).sum::<Option<i64>>())
+        })
+        .all(|bytes| bytes.is_some_and(|bytes| bytes <= 0)),
+        Room::Removals => accesses.all(|access| access.kind == AccessKind::Remove || !access.kind.writes()),
         Room::None => false,
     }
 }
 
-/// Each on its own: a removal that could make up for another instruction may be skipped.
-fn instruction_fits(room: Room, Instruction { key, op, .. }: &Instruction<'_>, store: &Store) -> bool {
-    match (room, *op) {
-        (Room::None, _) => false,
-        (Room::Removals, op) => op == Op::Remove || !op.writes(),
-        (Room::NoGrowth, Op::Set(value, _) | Op::Replace(value)) => {
-            growth(&Operation::Update { key, value }, store) <= 0
-        }
-        (Room::NoGrowth, Op::Add(_) | Op::AddFraction(_)) => store.get(key).is_some(),
-        // A write of the renamed key that follows would be judged by the value that has moved.
-        (Room::NoGrowth, Op::Append(..) | Op::Rename(_)) => false,
-        (Room::NoGrowth | Room::Enough, _) => true,
-    }
-}
-
-fn step_growth(step: &Step<'_>, store: &Store) -> i64 {
-    match &step.action {
-        Action::Change(operation) => growth(operation, store),
+/// The bytes of keys and values that an access adds to the state, without their overhead, or `None` if that cannot be told in advance.
+fn growth(access: &Access<'_>, store: &Store) -> Option<i64> {
+    let bytes = |bytes: &[u8]| i64::try_from(bytes.len()).expect("a key and a value fit memory");
+    let (key, value) = (bytes(access.key), bytes(access.value));
+    Some(match (access.kind, store.get(access.key).map(|found| bytes(found.value))) {
+        (AccessKind::Copy, _) => return None,
+        (AccessKind::Remove, Some(before)) => -(key + before),
+        (AccessKind::Replace, Some(before)) => value - before,
+        (kind, None) if kind.may_create() => key + value.max(1),
+        // Creating an existing key is refused, and a sum has only a few digits.
         _ => 0,
-    }
-}
-
-/// Bytes of keys and values that the state grows by; without what each key takes beside them.
-fn growth(operation: &Operation<'_>, store: &Store) -> i64 {
-    let bytes = |bytes: usize| i64::try_from(bytes).expect("a key and a value fit memory");
-    let key = bytes(operation.key().len());
-    let before = store.get(operation.key()).map(|found| bytes(found.value.len()));
-    match (operation, before) {
-        (Operation::Remove { .. }, before) => -before.map_or(0, |value| key + value),
-        // It is refused by the state, which says so.
-        (Operation::Put { .. }, Some(_)) => 0,
-        // A number has a few digits, whatever is added.
-        (Operation::Increment { .. }, Some(_)) => 0,
-        (_, Some(before)) => bytes(operation.value().len()) - before,
-        (_, None) => key + bytes(operation.value().len()).max(1),
-    }
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use protocol::command::BatchBuilder;
+    use protocol::command::{BatchBuilder, Operation};
+    use protocol::program::{Instruction, Op};
     use protocol::Index;
 
     use super::*;

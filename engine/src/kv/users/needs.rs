@@ -1,7 +1,8 @@
 //! The permission that each command needs (C-61). Every replica asks this when it applies the entry.
 
-use protocol::command::{Command, Operation};
-use protocol::transaction::{Action, Lasts, Step};
+use protocol::accesses::Access;
+use protocol::command::Command;
+use protocol::transaction::Lasts;
 use protocol::users::Rights;
 use protocol::{Sequence, UserId};
 
@@ -17,15 +18,9 @@ impl Users {
             | Command::Remove { .. }
             | Command::CompareAndSet { .. }
             | Command::Increment { .. }
-            | Command::Batch(_) => command.operations().all(|operation| self.permit_operation(user, &operation)),
-            Command::Transaction(transaction) => {
-                transaction.conditions().all(|condition| self.may(user, Rights::READ, condition.key))
-                    && transaction.steps().all(|step| self.permit_step(user, &step, sessions))
-            }
-            Command::Program(program) => program.keys().all(|(key, op)| {
-                (!op.reads() || self.may(user, Rights::READ, key))
-                    && (!op.writes() || self.may(user, Rights::WRITE, key))
-            }),
+            | Command::Batch(_)
+            | Command::Transaction(_)
+            | Command::Program(_) => command.accesses().all(|access| self.permit_access(user, &access, sessions)),
             // A transaction that only reads is numbered too.
             Command::OpenSession | Command::OfferSession => self.may_somewhere(user, Rights::ALL),
             Command::OpenLease { .. } => self.may_somewhere(user, Rights::WRITE),
@@ -44,21 +39,9 @@ impl Users {
         }
     }
 
-    fn permit_operation(&self, user: UserId, operation: &Operation<'_>) -> bool {
-        // The sum gives the value away.
-        let reads = if matches!(operation, Operation::Increment { .. }) { Rights::READ } else { Rights::NONE };
-        self.may(user, Rights::WRITE.with(reads), operation.key())
-    }
-
-    fn permit_step(&self, user: UserId, step: &Step<'_>, sessions: &Sessions) -> bool {
-        if matches!(step.lasts, Lasts::With(owner) if !sessions.is_open_to(user, owner, Sequence(0))) {
-            return false;
-        }
-        match step.action {
-            Action::Change(operation) => self.permit_operation(user, &operation),
-            Action::Get { key } => self.may(user, Rights::READ, key),
-            Action::Keep { key } => self.may(user, Rights::WRITE, key),
-            _ => self.is_admin(user),
-        }
+    fn permit_access(&self, user: UserId, Access { key, kind, ttl, .. }: &Access<'_>, sessions: &Sessions) -> bool {
+        (!kind.reads() || self.may(user, Rights::READ, key))
+            && (!kind.writes() || self.may(user, Rights::WRITE, key))
+            && !matches!(*ttl, Lasts::With(lease) if !sessions.is_open_to(user, lease, Sequence(0)))
     }
 }
