@@ -6,7 +6,7 @@ use protocol::command::Command;
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::{Entry, Index, SessionId, UserId};
 
-use super::sessions::{Met, Origin};
+use super::sessions::Origin;
 use super::{Executed, Outcome, Store, Users};
 
 impl Store {
@@ -27,11 +27,12 @@ impl Store {
         if sabotage!(ForeignSessionUsed, self.sessions.is_foreign(origin), false) || !self.may_use_session(origin) {
             return Some(Executed { outcome: Outcome::SessionExpired, revision });
         }
+        // A repeated write gets its first result, whatever the permissions are by now (C-24).
         if sabotage!(WriteNotAuthorised, !self.users.permit(origin.user, command, &self.sessions), false) {
-            return Some(self.once(revision, origin, |_| Outcome::Denied));
+            return Some(self.execute_once(revision, origin, |_, _| (Outcome::Denied, None)));
         }
         let Command::ChangeUsers(change) = command else { return None };
-        Some(self.once(revision, origin, |users| change_users(users, revision, origin.user, change)))
+        Some(self.execute_once(revision, origin, |_, users| (change_users(users, revision, origin.user, change), None)))
     }
 
     /// Every use renews a session. Strangers share their id with the sessions from before the restriction, and a lease holds locks.
@@ -39,32 +40,6 @@ impl Store {
         session == SessionId(0)
             || self.users.may_somewhere(user, Rights::WRITE)
             || !self.users.is_stranger(user) && self.endings.owned_by(session).is_none()
-    }
-
-    /// Decides a request unless its session has a result: a copy gets the first one, whatever the permissions are by now (C-24).
-    fn once(&mut self, revision: Index, origin: Origin, decide: impl FnOnce(&mut Arc<Users>) -> Outcome) -> Executed {
-        let execute = || Executed { outcome: decide(&mut self.users), revision };
-        if origin.session == SessionId(0) {
-            return execute();
-        }
-        let executed;
-        if origin.session.is_single() {
-            (executed, self.results) = self.sessions.meet_single(origin, revision).unwrap_or_else(|| {
-                let executed = execute();
-                self.sessions.keep_single(origin, executed, None);
-                (executed, None)
-            });
-            return executed;
-        }
-        match self.sessions.meet(origin, revision) {
-            Met::Known(first, results) => (executed, self.results) = (first, results),
-            Met::New(session) => {
-                executed = execute();
-                let (grown, hash) = (session.keep(origin.sequence, executed), session.hash());
-                self.sessions.kept(grown, 0, hash, false);
-            }
-        }
-        executed
     }
 }
 

@@ -54,7 +54,7 @@ pub use protocol::reply::{Item, Versioned};
 use protocol::request::ViewId;
 use protocol::transaction::Ends;
 use protocol::{Index, LogTime, SessionId, UserId};
-use sessions::{Met, Origin, Sessions};
+use sessions::{Lease, Origin, Sessions};
 use view::Purpose;
 
 pub use changes::{Changes, Noted};
@@ -132,10 +132,9 @@ impl Store {
             }
         }
         let outcome = match command {
-            Command::OpenSession | Command::OfferSession => self.sessions.open(revision, origin, 0),
+            Command::OpenSession | Command::OfferSession => self.sessions.open(revision, origin, None),
             Command::OpenLease { ttl_ms } => {
-                let ttl_ms = (*ttl_ms).clamp(*crate::limits::LEASE_MS.start(), *crate::limits::LEASE_MS.end());
-                let outcome = self.sessions.open(revision, origin, ttl_ms);
+                let outcome = self.sessions.open(revision, origin, Some(Lease::new(*ttl_ms)));
                 if outcome != Outcome::SessionsFull {
                     self.endings.open(SessionId(revision.0));
                 }
@@ -165,9 +164,7 @@ impl Store {
                 let asked = Origin { session: *session, sequence: *sequence, ..origin };
                 return Reply::Fate(self.sessions.query(asked, revision));
             }
-            _ if origin.session == SessionId(0) => self.apply_at(revision, origin.log_time, command),
-            _ if origin.session.is_single() => return Reply::Executed(self.execute_single(revision, origin, command)),
-            _ => return Reply::Executed(self.execute_once(revision, origin, command)),
+            _ => return Reply::Executed(self.execute_once(revision, origin, |keys, _| keys.execute(command))),
         };
         Reply::Executed(Executed { outcome, revision })
     }
@@ -204,16 +201,7 @@ impl Store {
 
     /// Applies a command's operations, whatever its session, at log time 0. Panics if it has none.
     pub fn apply(&mut self, revision: Index, command: &Command<'_>) -> Outcome {
-        self.apply_at(revision, LogTime(0), command)
-    }
-
-    fn apply_at(&mut self, revision: Index, log_time: LogTime, command: &Command<'_>) -> Outcome {
-        let mut applying = Applying::new(&mut self.list, &mut self.endings, revision, log_time);
-        let (outcome, results) = applying.execute(command);
-        let keys = applying.keys;
-        self.results = results;
-        self.count(keys);
-        outcome
+        self.execute_once(revision, Origin::default(), |keys, _| keys.execute(command)).outcome
     }
 
     fn count(&mut self, keys: i64) {
@@ -413,34 +401,19 @@ impl Store {
         store
     }
 
-    #[cold]
-    fn execute_single(&mut self, revision: Index, origin: Origin, command: &Command<'_>) -> Executed {
-        if let Some((executed, results)) = self.sessions.meet_single(origin, revision) {
-            self.results = results;
-            return executed;
-        }
-        let executed = Executed { outcome: self.apply_at(revision, origin.log_time, command), revision };
-        self.sessions.keep_single(origin, executed, self.results.clone());
-        executed
-    }
-
-    fn execute_once(&mut self, revision: Index, origin: Origin, command: &Command<'_>) -> Executed {
-        let session = match self.sessions.meet(origin, revision) {
-            Met::Known(executed, results) => {
-                self.results = results;
-                return executed;
-            }
-            Met::New(session) => session,
-        };
+    /// Lets `execute` change keys or users, unless the write's session already has a result for it.
+    #[inline]
+    fn execute_once(
+        &mut self,
+        revision: Index,
+        origin: Origin,
+        execute: impl FnOnce(&mut Applying<'_>, &mut Arc<Users>) -> (Outcome, Option<transaction::Results>),
+    ) -> Executed {
         let mut applying = Applying::new(&mut self.list, &mut self.endings, revision, origin.log_time);
-        let (outcome, results) = applying.execute(command);
+        let executed;
+        (executed, self.results) =
+            self.sessions.execute_once(origin, revision, || execute(&mut applying, &mut self.users));
         let keys = applying.keys;
-        let executed = Executed { outcome, revision };
-        let grown = session.keep(origin.sequence, executed);
-        let bytes = results.as_ref().map_or(0, |results| session.keep_results(origin.sequence, Arc::clone(results)));
-        let hash = session.hash();
-        self.sessions.kept(grown, bytes, hash, outcome.is_of_transaction());
-        self.results = results;
         self.count(keys);
         executed
     }

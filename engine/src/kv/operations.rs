@@ -1,6 +1,6 @@
-//! What operations do to keys, alone and in batches. Transactions: `transaction.rs`.
+//! Applies single operations to keys. Batches and transactions are in `transaction.rs`.
 
-use protocol::command::{self, Batch, Command, Operation};
+use protocol::command::{self, Command, Operation};
 use protocol::transaction::{Ends, Lasts};
 use protocol::{Index, LogTime, SessionId};
 
@@ -82,8 +82,13 @@ impl<'s> Applying<'s> {
     pub(super) fn execute(&mut self, command: &Command<'_>) -> (Outcome, Option<Results>) {
         match command {
             Command::Transaction(transaction) => self.transaction(transaction),
+            Command::Batch(batch) => (self.batch(batch), None),
             Command::Program(program) => self.program(program),
-            _ => (self.apply(command), None),
+            _ => {
+                let operation = command.operation().expect("commands about sessions are executed by the session table");
+                self.end_keys_of(|| std::iter::once(operation.key()));
+                (self.change(&operation, Lasts::AsBefore).unwrap_or_else(Outcome::from), None)
+            }
         }
     }
 
@@ -103,19 +108,6 @@ impl<'s> Applying<'s> {
         self.list.set_cause(Cause::Asked);
         self.keys -= expired.len() as i64;
         expired.len()
-    }
-
-    /// Applies a command's operations. Commands about sessions have none.
-    fn apply(&mut self, command: &Command<'_>) -> Outcome {
-        self.end_keys_of(|| command.operations().map(|operation| operation.key()));
-        match command {
-            Command::Batch(batch) => self.batch(batch),
-            _ => match command.operation().map(|operation| self.change(&operation, Lasts::AsBefore)) {
-                Some(Ok(outcome)) => outcome,
-                Some(Err(refusal)) => refusal.into(),
-                None => unreachable!("commands about sessions are executed by the session table"),
-            },
-        }
     }
 
     /// Keys whose deadline has passed are removed before a command that names them looks at them (C-50).
@@ -138,44 +130,6 @@ impl<'s> Applying<'s> {
         self.list.set_cause(cause);
         self.change(&Operation::Remove { key }, Lasts::AsBefore).expect("it exists");
         self.list.set_cause(Cause::Asked);
-    }
-
-    /// All or nothing: looks first whether every operation can be applied, each seeing those before it, and only then
-    /// writes. Readers see the whole at once, because it is one revision (C-19).
-    fn batch(&mut self, batch: &Batch<'_>) -> Outcome {
-        if let Err((position, why)) = self.check_batch(batch) {
-            let outcome = Outcome::BatchRefused { position, why };
-            sabotage!(BatchHalfApplied: {
-                for operation in batch.operations().take(usize::from(position)) {
-                    let _ = self.change(&operation, Lasts::AsBefore);
-                }
-                return outcome;
-            });
-            return outcome;
-        }
-        for (_position, operation) in (0..).zip(batch.operations()) {
-            sabotage!(HalfVisibleEntry: { self.revision = Index(self.revision.0 + u64::from(_position == 1)) });
-            self.change(&operation, Lasts::AsBefore).expect("it was checked against the same state");
-        }
-        Outcome::BatchApplied
-    }
-
-    /// The first operation that would be refused.
-    fn check_batch(&self, batch: &Batch<'_>) -> Result<(), (u8, Refusal)> {
-        // What the operations before leave behind; few, so the newest is found by looking from the end.
-        let mut drafts: Vec<(&[u8], Option<Draft<'_>>)> = Vec::with_capacity(batch.count() as usize);
-        for (position, operation) in (0..).zip(batch.operations()) {
-            let key = operation.key();
-            let found = match drafts.iter().rev().find(|(written, _)| *written == key) {
-                Some((_, draft)) => draft.as_ref().map(Draft::found),
-                None => self.list.found(key),
-            };
-            let decided = decide(&operation, Lasts::AsBefore, self.log_time, found);
-            let (_, write) = decided.map_err(|why| (position, why))?;
-            let draft = Draft::after(found.as_ref(), &write, self.revision, None);
-            drafts.push((key, draft));
-        }
-        Ok(())
     }
 
     /// One operation.

@@ -7,16 +7,13 @@
 //! A session's results lie in a ring that grows with its use up to the window; from then on a write allocates nothing.
 //! When sessions expire is kept in a heap with one record per session, which says when it may expire at the earliest and is
 //! put right when that time comes; so using a session costs no order.
-//!
-//! A *lease* is a session with a time of its own, which may own keys (C-52). It does not go before its keys do, so an entry that has
-//! other work leaves it alone: it is ended by an entry of its own (C-50), or when it is used too late.
 
+mod leases;
 mod record;
 mod singles;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
-use std::ops::Bound;
 use std::sync::Arc;
 
 use protocol::{Index, LogTime, Sequence, SessionId, UserId};
@@ -26,6 +23,7 @@ use super::outcome::{Executed, Fate, Outcome};
 use super::transaction::Results;
 use crate::limits;
 
+pub(super) use leases::Lease;
 pub use record::SessionError;
 use singles::Singles;
 
@@ -90,8 +88,7 @@ pub struct Session {
     results: Vec<Kept>,
     /// The sum of the hashes of the results that count.
     digest: u64,
-    /// Of a lease: how long it lasts without being used; else 0.
-    lease_ms: u64,
+    lease: Option<Lease>,
     /// What the steps of its last transactions brought, for copies (C-48).
     brought: Brought,
 }
@@ -110,14 +107,6 @@ struct Brought {
 struct Kept {
     sequence: Sequence,
     executed: Executed,
-}
-
-/// What a request of a session meets.
-pub(super) enum Met<'a> {
-    /// It is new: to be executed, and its result to be kept.
-    New(&'a mut Session),
-    /// It has its result already, or is refused; and what its steps brought, if that is still kept.
-    Known(Executed, Option<Results>),
 }
 
 impl Sessions {
@@ -164,14 +153,6 @@ impl Sessions {
         (self.open.len() * size_of::<Session>() + self.places * size_of::<Kept>() + self.result_bytes) as u64
     }
 
-    /// The result of a request that was [`Met::New`] is kept, in so many more places and bytes; its session's hash is this now.
-    pub(super) fn kept(&mut self, places: usize, result_bytes: isize, session: u64, of_transaction: bool) {
-        self.has_transacted |= of_transaction;
-        self.places += places;
-        self.result_bytes = self.result_bytes.checked_add_signed(result_bytes).expect("what is forgotten was kept");
-        self.digest = self.digest.wrapping_add(session);
-    }
-
     /// The user of an open session, or of a single write that has a result.
     pub fn owner(&self, id: SessionId, sequence: Sequence) -> Option<UserId> {
         match id.is_single() {
@@ -215,17 +196,17 @@ impl Sessions {
         }
     }
 
-    /// Opens the session of the entry at `revision`; a lease of so many milliseconds, if that is not 0.
-    pub(super) fn open(&mut self, revision: Index, origin: Origin, lease_ms: u64) -> Outcome {
+    /// Opens the session of the entry at `revision`.
+    pub(super) fn open(&mut self, revision: Index, origin: Origin, lease: Option<Lease>) -> Outcome {
         if self.open.len() >= limits::SESSIONS_MAX {
             return Outcome::SessionsFull;
         }
-        let session = Session { lease_ms, user: origin.user, ..Session::new(SessionId(revision.0), origin.log_time) };
+        let session = Session { lease, user: origin.user, ..Session::new(SessionId(revision.0), origin.log_time) };
         self.digest = self.digest.wrapping_add(session.hash());
-        if session.is_lease() {
+        if let Some(lease) = lease {
             self.leases.insert((session.expiry(), session.id));
             self.open.insert(session.id, Arc::new(session));
-            return Outcome::LeaseOpened { ttl_ms: lease_ms };
+            return Outcome::LeaseOpened { ttl_ms: lease.ttl_ms() };
         }
         self.due.push(Reverse((session.expiry(), session.id)));
         self.open.insert(session.id, Arc::new(session));
@@ -242,35 +223,6 @@ impl Sessions {
         } else {
             Outcome::SessionExpired
         }
-    }
-
-    /// A lease that was not used in time, the one that is due first.
-    pub(super) fn overdue_lease(&self, log_time: LogTime) -> Option<SessionId> {
-        self.leases.first().filter(|(expiry, _)| *expiry < log_time).map(|(_, id)| *id)
-    }
-
-    /// Whether this is a lease that was not used in time. Costs a look while there is none.
-    #[inline]
-    pub(super) fn is_overdue_lease(&self, id: SessionId, log_time: LogTime) -> bool {
-        let is_overdue = |session: &Arc<Session>| session.is_lease() && session.expiry() < log_time;
-        self.overdue_lease(log_time).is_some() && self.open.get(&id).is_some_and(is_overdue)
-    }
-
-    /// The log time at which the first lease is overdue, if none is used.
-    pub(super) fn first_lease_ends(&self) -> Option<LogTime> {
-        self.leases.first().map(|(expiry, _)| LogTime(expiry.0.saturating_add(1)))
-    }
-
-    /// A lease was not used in time: it is gone, and its keys are the caller's to remove.
-    pub(super) fn end_lease(&mut self, id: SessionId) {
-        if self.remove(id) {
-            self.counts.expired += 1;
-        }
-    }
-
-    /// All leases.
-    pub(super) fn leases(&self) -> impl Iterator<Item = SessionId> + '_ {
-        self.leases.iter().map(|(_, id)| *id)
     }
 
     /// Whether one may keep the result of a transaction.
@@ -308,36 +260,58 @@ impl Sessions {
         Outcome::SessionKept
     }
 
-    /// A lease is used. False: it is none, or was not used in time; then it is gone, or will be in a moment.
-    pub(super) fn keep_lease(&mut self, id: SessionId, log_time: LogTime) -> bool {
-        let is_there = self.open.get(&id).is_some_and(|session| {
-            session.is_lease() && session.expiry() >= sabotage!(OverdueSessionKept, log_time, LogTime(0))
-        });
-        if is_there {
-            self.keep(Origin { session: id, sequence: Sequence(0), log_time, ..Origin::default() });
-        }
-        is_there
-    }
-
-    /// A request of a session comes, in the entry at `revision`.
-    pub(super) fn meet(&mut self, origin: Origin, revision: Index) -> Met<'_> {
-        let Some(session) = self.open.get_mut(&origin.session) else {
-            return Met::Known(Executed { outcome: Outcome::SessionExpired, revision }, None);
+    /// Runs `execute` for the write in the entry at `revision`, and stores its result. A repeated write gets its first result instead (C-24).
+    #[inline]
+    pub(super) fn execute_once(
+        &mut self,
+        origin: Origin,
+        revision: Index,
+        execute: impl FnOnce() -> (Outcome, Option<Results>),
+    ) -> (Executed, Option<Results>) {
+        let execute = || {
+            let (outcome, results) = execute();
+            (Executed { outcome, revision }, results)
         };
-        let session = Arc::make_mut(session);
+        if origin.session == SessionId(0) {
+            return execute();
+        }
+        if origin.session.is_single() {
+            if let Some(known) = self.singles.known(origin, revision) {
+                self.counts.repeated += u64::from(known.0.revision != revision);
+                return known;
+            }
+            let (executed, results) = execute();
+            self.singles.keep(origin, executed, results.clone());
+            return (executed, results);
+        }
+        let Some(session) = self.open.get_mut(&origin.session) else {
+            return (Executed { outcome: Outcome::SessionExpired, revision }, None);
+        };
+        let (session, sequence) = (Arc::make_mut(session), origin.sequence);
         self.digest = self.digest.wrapping_sub(session.hash());
         Self::renew(&mut self.leases, session, origin.log_time);
-        let known = match sabotage!(NoDedupe, session.kept(origin.sequence), None) {
+        let result = match sabotage!(NoDedupe, session.kept(sequence), None) {
             Some(executed) => {
                 self.counts.repeated += 1;
-                executed
+                (executed, session.brought.of(sequence))
             }
-            None if session.has_forgotten(origin.sequence) => Executed { outcome: Outcome::Forgotten, revision },
-            // Its hash is added again by `kept`.
-            None => return Met::New(session),
+            None if session.has_forgotten(sequence) => {
+                (Executed { outcome: Outcome::Forgotten, revision }, session.brought.of(sequence))
+            }
+            None => {
+                let (executed, results) = execute();
+                self.places += session.keep(sequence, executed);
+                self.has_transacted |= executed.outcome.is_of_transaction();
+                if let Some(results) = &results {
+                    self.result_bytes -= session.brought.bytes;
+                    session.brought.keep(sequence, Arc::clone(results));
+                    self.result_bytes += session.brought.bytes;
+                }
+                (executed, results)
+            }
         };
         self.digest = self.digest.wrapping_add(session.hash());
-        Met::Known(known, session.brought.of(origin.sequence))
+        result
     }
 
     /// Says what became of a request, in the entry at `revision`; one that has not come is refused from now on (C-24).
@@ -380,29 +354,6 @@ impl Sessions {
         self.singles.has_room()
     }
 
-    /// The first result of a single write, or its refusal. None: it is new, and [`Sessions::keep_single`] must follow.
-    pub(super) fn meet_single(&mut self, origin: Origin, revision: Index) -> Option<(Executed, Option<Results>)> {
-        let known = self.singles.known(origin, revision)?;
-        self.counts.repeated += u64::from(known.0.revision != revision);
-        Some(known)
-    }
-
-    pub(super) fn keep_single(&mut self, origin: Origin, executed: Executed, results: Option<Results>) {
-        self.singles.keep(origin, executed, results);
-    }
-
-    /// The leases with ids above `after`: id, time to live in milliseconds, and expiry.
-    pub(super) fn leases_after(
-        &self,
-        user: UserId,
-        after: SessionId,
-    ) -> impl Iterator<Item = (SessionId, u64, LogTime)> + '_ {
-        let sessions = self.open.range((Bound::Excluded(after), Bound::Unbounded)).map(|(_, session)| session);
-        sessions
-            .filter(move |session| session.is_lease() && is_shared(session.user, user))
-            .map(|lease| (lease.id, lease.lease_ms, lease.expiry()))
-    }
-
     fn rebuild_due(&mut self) {
         self.due.clear();
         let sessions = self.open.values().filter(|session| !session.is_lease());
@@ -420,21 +371,14 @@ impl Session {
             highest,
             results: Vec::new(),
             digest: 0,
-            lease_ms: 0,
+            lease: None,
             brought,
         }
     }
 
     /// Whether it has a time of its own and may own keys.
     pub fn is_lease(&self) -> bool {
-        self.lease_ms != 0
-    }
-
-    /// Keeps what the steps of a transaction brought; gives by how many bytes it keeps more.
-    pub(super) fn keep_results(&mut self, sequence: Sequence, results: Results) -> isize {
-        let before = self.brought.bytes as isize;
-        self.brought.keep(sequence, results);
-        self.brought.bytes as isize - before
+        self.lease.is_some()
     }
 
     /// Its id: the index of the entry that opened it.
@@ -481,7 +425,7 @@ impl Session {
         if !self.has_more() {
             return hash;
         }
-        digest::hash([hash, self.lease_ms, self.brought.digest, self.user.0.into()])
+        digest::hash([hash, self.lease.map_or(0, Lease::ttl_ms), self.brought.digest, self.user.0.into()])
     }
 
     /// The result of a sequence.
@@ -500,7 +444,7 @@ impl Session {
 
     /// The last log time at which it is still there.
     fn expiry(&self) -> LogTime {
-        let ttl_ms = if self.is_lease() { self.lease_ms } else { limits::SESSION_TTL_MS };
+        let ttl_ms = self.lease.map_or(limits::SESSION_TTL_MS, Lease::ttl_ms);
         LogTime(self.last_use.0.saturating_add(ttl_ms))
     }
 }
@@ -536,7 +480,7 @@ impl Brought {
 /// Equal are sessions that answer equally: what lies forgotten in the ring does not count.
 impl PartialEq for Session {
     fn eq(&self, other: &Self) -> bool {
-        let head = |session: &Self| (session.id, session.user, session.last_use, session.highest, session.lease_ms);
+        let head = |session: &Self| (session.id, session.user, session.last_use, session.highest, session.lease);
         head(self) == head(other) && self.brought == other.brought && self.kept_results().eq(other.kept_results())
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use protocol::transaction::{Action, Condition, Fact, Lasts, Step, StepResult, Steps, Transaction, RESULTS_BYTES_MAX};
+use protocol::command::Batch;
+use protocol::transaction::{Action, Condition, Fact, Lasts, Step, StepResult, Transaction, RESULTS_BYTES_MAX};
 use protocol::{Index, SessionId};
 
 use super::operations::{decide, owner, Applying, Draft, Found, Write, Written};
@@ -20,15 +21,32 @@ impl Applying<'_> {
         let held = transaction.conditions().all(|condition| self.holds(&condition));
         let (first, steps) =
             if held { (0, transaction.then()) } else { (transaction.then_count(), transaction.otherwise()) };
-        let results = match self.rehearse(steps) {
-            Ok(results) => results,
-            Err((position, why)) => return (Outcome::TransactionRefused { position: first + position, why }, None),
-        };
-        for step in steps {
-            // A refusal is among the results already.
+        match self.run(steps) {
+            Ok(results) => (Outcome::Decided { held }, Some(results.into())),
+            Err((position, why)) => (Outcome::TransactionRefused { position: first + position, why }, None),
+        }
+    }
+
+    /// Executes a batch, which is a transaction without conditions and results.
+    pub(super) fn batch(&mut self, batch: &Batch<'_>) -> Outcome {
+        self.end_keys_of(|| batch.operations().map(|operation| operation.key()));
+        match self.run(batch.operations().map(Step::change)) {
+            Ok(_) => Outcome::BatchApplied,
+            Err((position, why)) => Outcome::BatchRefused { position: position as u8, why },
+        }
+    }
+
+    /// Executes all steps, or none if one of them is refused. Readers see them at once, because they share a revision (C-19).
+    fn run<'a>(&mut self, steps: impl Iterator<Item = Step<'a>> + Clone) -> Result<Vec<u8>, (u16, Refusal)> {
+        let results = self.rehearse(steps.clone());
+        let count =
+            results.as_ref().map_or_else(|_refused| sabotage!(BatchHalfApplied, 0, _refused.0.into()), |_| usize::MAX);
+        for (_position, step) in steps.take(count).enumerate() {
+            sabotage!(HalfVisibleEntry: { self.revision = Index(self.revision.0 + u64::from(_position == 1)) });
+            // The refusal of an optional step is already among the results.
             let _ = self.take(&step);
         }
-        (Outcome::Decided { held }, Some(results.into()))
+        results
     }
 
     fn holds(&self, condition: &Condition<'_>) -> bool {
@@ -53,7 +71,7 @@ impl Applying<'_> {
     }
 
     /// What the steps will bring, each seeing those before it; or which of them is refused, so that nothing is done.
-    fn rehearse<'s>(&'s self, steps: Steps<'s>) -> Result<Vec<u8>, (u16, Refusal)> {
+    fn rehearse<'s, 'a: 's>(&'s self, steps: impl Iterator<Item = Step<'a>>) -> Result<Vec<u8>, (u16, Refusal)> {
         let mut drafts: BTreeMap<&[u8], Option<Draft<'s>>> = BTreeMap::new();
         // By how many keys each session owns more than before.
         let mut owned: BTreeMap<SessionId, i64> = BTreeMap::new();

@@ -23,7 +23,7 @@ use std::fmt;
 
 use protocol::{Index, LogTime, Sequence, SessionId, UserId};
 
-use super::{Brought, Kept, Session, WINDOW};
+use super::{Brought, Kept, Lease, Session, WINDOW};
 use crate::kv::digest;
 use crate::kv::outcome::{Executed, Outcome, Refusal};
 use crate::kv::UsersRefusal;
@@ -75,7 +75,7 @@ impl Session {
             kept.encode(out);
         }
         if self.has_more() {
-            out.extend_from_slice(&u32::try_from(self.lease_ms).expect("a day at most").to_le_bytes());
+            out.extend_from_slice(&(self.lease.map_or(0, Lease::ttl_ms) as u32).to_le_bytes());
             out.extend_from_slice(&self.user.0.to_le_bytes());
             out.extend_from_slice(&(self.brought.results.len() as u32).to_le_bytes());
             for (sequence, results) in &self.brought.results {
@@ -98,7 +98,7 @@ impl Session {
             highest: Sequence(0),
             results: Vec::new(),
             digest: 0,
-            lease_ms: 0,
+            lease: None,
             brought: Brought::default(),
         };
         let kept = count.checked_mul(RESULT_BYTES).and_then(|bytes| rest.split_at_checked(bytes));
@@ -131,7 +131,8 @@ impl Session {
     /// What stands behind the results; none: it is nothing that [`Session::encode`] writes.
     fn decode_more(&mut self, more: &[u8]) -> Option<()> {
         let (head, mut rest) = more.split_at_checked(MORE_BYTES)?;
-        self.lease_ms = u32::from_le_bytes(head[..4].try_into().ok()?).into();
+        let ttl_ms = u64::from(u32::from_le_bytes(head[..4].try_into().ok()?));
+        self.lease = (ttl_ms != 0).then(|| Lease::new(ttl_ms));
         self.user = UserId(u32::from_le_bytes(head[4..8].try_into().ok()?));
         for _ in 0..u32::from_le_bytes(head[8..].try_into().ok()?) {
             let (head, after) = rest.split_at_checked(BROUGHT_BYTES)?;
@@ -143,7 +144,7 @@ impl Session {
             }
             rest = after;
         }
-        let is_valid = self.lease_ms == 0 || limits::LEASE_MS.contains(&self.lease_ms);
+        let is_valid = ttl_ms == 0 || limits::LEASE_MS.contains(&ttl_ms);
         (rest.is_empty() && is_valid && self.has_more()).then_some(())
     }
 

@@ -195,8 +195,9 @@ fn c22_what_was_captured_does_not_change_any_more() {
     // The schedule of C-22: restored from what was captured, the next entry is executed and not taken for a copy.
     let mut restored = Sessions::restore(vec![Session::clone(&before[0])]);
     let origin = Origin { session, sequence: Sequence(2), log_time: log.now, ..Origin::default() };
-    assert!(matches!(restored.meet(origin, Index(3)), Met::New(_)));
-    assert!(matches!(Sessions::restore(vec![Session::clone(&after[0])]).meet(origin, Index(4)), Met::Known(..)));
+    let execute = |sessions: &mut Sessions| sessions.execute_once(origin, Index(4), || (Outcome::Created, None)).0;
+    assert_eq!(execute(&mut restored), Executed { outcome: Outcome::Created, revision: Index(4) });
+    assert_eq!(execute(&mut Sessions::restore(vec![Session::clone(&after[0])])), sum(2, 3));
 }
 
 #[test]

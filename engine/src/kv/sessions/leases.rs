@@ -1,0 +1,82 @@
+//! Leases (C-52). A lease is stored as a session with a time to live of its own, and it may own keys.
+//!
+//! A lease must not disappear before its keys do, so ordinary entries do not expire it. It ends by an entry of its own (C-50), or when it
+//! is used too late.
+
+use std::ops::Bound;
+
+use protocol::{LogTime, SessionId, UserId};
+
+use super::{is_shared, Origin, Session, Sessions};
+use crate::limits;
+
+/// The part of a session that makes it a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::kv) struct Lease {
+    ttl_ms: u32,
+}
+
+impl Lease {
+    /// Creates a lease with the nearest allowed time to live.
+    pub(in crate::kv) fn new(ttl_ms: u64) -> Lease {
+        let ttl_ms = ttl_ms.clamp(*limits::LEASE_MS.start(), *limits::LEASE_MS.end());
+        Lease { ttl_ms: ttl_ms.try_into().expect("a lease lasts a day at most") }
+    }
+
+    pub(super) fn ttl_ms(self) -> u64 {
+        self.ttl_ms.into()
+    }
+}
+
+impl Sessions {
+    /// The lease that has been overdue for longest.
+    pub(in crate::kv) fn overdue_lease(&self, log_time: LogTime) -> Option<SessionId> {
+        self.leases.first().filter(|(expiry, _)| *expiry < log_time).map(|(_, id)| *id)
+    }
+
+    /// Whether `id` is a lease that was not renewed in time. This is cheap while no lease is overdue.
+    #[inline]
+    pub(in crate::kv) fn is_overdue_lease(&self, id: SessionId, log_time: LogTime) -> bool {
+        self.overdue_lease(log_time).is_some() && self.lease(id).is_some_and(|lease| lease.expiry() < log_time)
+    }
+
+    /// The log time at which the first lease becomes overdue, unless it is renewed.
+    pub(in crate::kv) fn first_lease_ends(&self) -> Option<LogTime> {
+        self.leases.first().map(|(expiry, _)| LogTime(expiry.0.saturating_add(1)))
+    }
+
+    /// Removes an overdue lease. The caller removes its keys.
+    pub(in crate::kv) fn end_lease(&mut self, id: SessionId) {
+        self.counts.expired += u64::from(self.remove(id));
+    }
+
+    pub(in crate::kv) fn leases(&self) -> impl Iterator<Item = SessionId> + '_ {
+        self.leases.iter().map(|(_, id)| *id)
+    }
+
+    /// Renews a lease. Returns false if there is none with this id, or if it is overdue.
+    pub(in crate::kv) fn keep_lease(&mut self, id: SessionId, log_time: LogTime) -> bool {
+        let is_alive =
+            self.lease(id).is_some_and(|lease| lease.expiry() >= sabotage!(OverdueSessionKept, log_time, LogTime(0)));
+        if is_alive {
+            self.keep(Origin { session: id, log_time, ..Origin::default() });
+        }
+        is_alive
+    }
+
+    /// The leases with an id above `after` that the user may see, each with its time to live in milliseconds and its expiry.
+    pub(in crate::kv) fn leases_after(
+        &self,
+        user: UserId,
+        after: SessionId,
+    ) -> impl Iterator<Item = (SessionId, u64, LogTime)> + '_ {
+        let sessions = self.open.range((Bound::Excluded(after), Bound::Unbounded)).map(|(_, session)| session);
+        sessions
+            .filter(move |session| is_shared(session.user, user))
+            .filter_map(|session| Some((session.id, session.lease?.ttl_ms(), session.expiry())))
+    }
+
+    fn lease(&self, id: SessionId) -> Option<&Session> {
+        self.open.get(&id).map(|session| &**session).filter(|session| session.is_lease())
+    }
+}
