@@ -11,7 +11,7 @@ pub mod kv;
 pub mod node;
 pub mod raft;
 pub mod replica;
-pub mod resp;
+pub mod service;
 pub mod snapshot;
 pub mod space;
 pub mod wal;

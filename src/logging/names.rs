@@ -17,7 +17,9 @@ impl NameBuffer {
 
     /// The name that users know for the module with this path.
     pub(super) fn name_of<'a>(&'a mut self, path: &'a str) -> &'a str {
-        let Some(module) = path.strip_prefix("raftkv_engine") else { return path };
+        let Some(module) = path.strip_prefix("raftkv_engine").or_else(|| path.strip_prefix("raftkv_front")) else {
+            return path;
+        };
         let module = prefix(module.strip_prefix("::base").unwrap_or(module), LOG_NAME_BYTES_MAX - OWN.len());
         let name = &mut self.0[..OWN.len() + module.len()];
         name[..OWN.len()].copy_from_slice(OWN.as_bytes());
@@ -41,6 +43,7 @@ mod tests {
             (module_of::<engine::raft::Raft>(), "raftkv::raft"),
             (module_of::<engine::disk::Disk>(), "raftkv::disk"),
             (module_of::<NameBuffer>(), "raftkv::logging::names"),
+            (module_of::<front::redis::Shared>(), "raftkv::redis"),
             ("mio::poll", "mio::poll"),
         ] {
             assert_eq!(NameBuffer::new().name_of(path), name);

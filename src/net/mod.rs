@@ -2,7 +2,6 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where sockets are")]
 
 pub mod accept;
-pub mod connection;
 pub mod hosts;
 pub mod http;
 pub mod listen;

@@ -1,5 +1,8 @@
 //! The table of a node's ports.
 
+use front::redis::Mode;
+use front::Protocol;
+
 /// Where a connection came in, or which port of another node it leads to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
@@ -54,5 +57,15 @@ impl Port {
     /// The port's protocol.
     pub fn speech(self) -> Speech {
         self.row().1
+    }
+
+    /// The front end that serves the port, if it is a port for clients.
+    pub fn protocol(self) -> Option<Protocol> {
+        match self {
+            Port::Clients => Some(Protocol::Native),
+            Port::Redis => Some(Protocol::Redis(Mode::Plain)),
+            Port::RedisCluster => Some(Protocol::Redis(Mode::Cluster)),
+            Port::Peers | Port::Admin | Port::Probes => None,
+        }
     }
 }

@@ -4,6 +4,7 @@
 use std::io;
 use std::ops::{Index, IndexMut};
 
+pub use engine::replica::ConnectionId as Key;
 use mio::event::Event;
 use mio::{Interest, Registry, Token};
 use slab::Slab;
@@ -23,15 +24,6 @@ const FIRST: usize = 2;
 pub trait Socket {
     /// The socket.
     fn stream(&mut self) -> &mut Stream;
-}
-
-/// Names one life of one slot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key {
-    /// Position.
-    pub slot: u32,
-    /// Rises each time the slot is used again.
-    pub generation: u32,
 }
 
 /// What the poll says of a connection.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddr};
 
+pub use front::Received;
 use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
 
@@ -50,20 +51,6 @@ pub enum Remote {
     At(SocketAddr),
     /// Over the socket in the data directory.
     Local,
-}
-
-/// The result of one read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Received {
-    /// So many bytes, with TLS maybe none. More may be there without raising an event: read again.
-    More(usize),
-    /// So many bytes, with TLS maybe none, and that was all: the next ones raise an event. An end that the poll has announced
-    /// already raises no other.
-    All(usize),
-    /// The socket is empty.
-    Nothing,
-    /// The other side has closed its direction.
-    End,
 }
 
 impl Stream {

@@ -8,8 +8,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use engine::audit::Audited;
 use engine::limits;
-use engine::node::caller::Caller;
 use engine::replica::Published;
+use engine::service::{Caller, Verification};
 use engine::time::{Span, Time};
 use protocol::password::PasswordHash;
 use protocol::UserId;
@@ -32,17 +32,6 @@ pub(super) struct Passwords {
     has_work: Condvar,
 }
 
-/// The end of a login.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// The connection is this user's; none for `default` without a password, which anybody is.
-    Accepted(Option<(UserId, String)>),
-    /// There is no such user with this password.
-    Wrong,
-    /// It was not verified: too many logins wait.
-    Busy,
-}
-
 /// A name and a password.
 pub(super) struct Attempt {
     pub(super) name: String,
@@ -53,7 +42,7 @@ pub(super) struct Attempt {
 struct Waiting {
     attempt: Attempt,
     deadline: Time,
-    tell: Box<dyn FnOnce(Verdict) + Send>,
+    tell: Box<dyn FnOnce(Verification) + Send>,
 }
 
 /// Hosts take turns, so that one which guesses passwords delays another by one hash.
@@ -99,8 +88,8 @@ impl Passwords {
         &self,
         now: Time,
         attempt: Attempt,
-        tell: impl FnOnce(Verdict) + Send + 'static,
-    ) -> Option<Verdict> {
+        tell: impl FnOnce(Verification) + Send + 'static,
+    ) -> Option<Verification> {
         if let Some(verdict) = self.recognise(now, &attempt) {
             return Some(verdict);
         }
@@ -108,7 +97,7 @@ impl Passwords {
         let pushed_out = lock(&self.queue).push(Waiting { attempt, deadline, tell: Box::new(tell) });
         self.has_work.notify_one();
         if let Some(waiting) = pushed_out {
-            (waiting.tell)(Verdict::Busy);
+            (waiting.tell)(Verification::Busy);
         }
         None
     }
@@ -120,15 +109,15 @@ impl Passwords {
         let Some(Waiting { attempt, deadline, tell }) = next else { return };
         // After a fail-over many wait with the same password.
         let now = system::now();
-        let verdict = self.recognise(now, &attempt).or((deadline < now).then_some(Verdict::Busy));
+        let verdict = self.recognise(now, &attempt).or((deadline < now).then_some(Verification::Busy));
         tell(verdict.unwrap_or_else(|| self.hash(&attempt)));
     }
 
-    fn recognise(&self, now: Time, attempt: &Attempt) -> Option<Verdict> {
+    fn recognise(&self, now: Time, attempt: &Attempt) -> Option<Verification> {
         let users = self.published.users.known().users;
         let account = users.named(&attempt.name)?;
         let Some(hash) = &account.password else {
-            return (account.user.id == UserId::DEFAULT).then_some(Verdict::Accepted(None));
+            return (account.user.id == UserId::DEFAULT).then_some(Verification::Accepted(None));
         };
         let tag = *lock(&self.recognised).get(hash)?;
         let (mut suspects, asker) =
@@ -142,10 +131,10 @@ impl Passwords {
             suspects.insert(asker, now + Span::millis(limits::LOGIN_SUSPECT_MS));
         }
         engine::sabotage!(AnyPasswordRecognised, is_same, true)
-            .then(|| Verdict::Accepted(Some((account.user.id, attempt.name.clone()))))
+            .then(|| Verification::Accepted(Some((account.user.id, attempt.name.clone()))))
     }
 
-    fn hash(&self, attempt: &Attempt) -> Verdict {
+    fn hash(&self, attempt: &Attempt) -> Verification {
         let users = self.published.users.known().users;
         let account = users.named(&attempt.name);
         let hash = account.and_then(|account| account.password).unwrap_or_else(PasswordHash::decoy);
@@ -155,12 +144,12 @@ impl Passwords {
                 recognised.clear(); // most are of passwords that have changed
             }
             recognised.insert(hash, hmac::sign(&self.key, &attempt.password));
-            return Verdict::Accepted(Some((account.user.id, attempt.name.clone())));
+            return Verification::Accepted(Some((account.user.id, attempt.name.clone())));
         }
         // A name that is nobody's may be a password in the wrong field.
         let name = if account.is_some() { &attempt.name } else { "(unknown)" };
         Audited::begin(name, attempt.address, "login").end("refused", self.published.applied());
-        Verdict::Wrong
+        Verification::Wrong
     }
 }
 
@@ -216,7 +205,12 @@ mod tests {
     }
 
     /// Err: the login waits for the thread. Time stands still.
-    fn ask(passwords: &Passwords, host: u8, name: &str, password: &[u8]) -> Result<Verdict, Receiver<Verdict>> {
+    fn ask(
+        passwords: &Passwords,
+        host: u8,
+        name: &str,
+        password: &[u8],
+    ) -> Result<Verification, Receiver<Verification>> {
         let attempt =
             Attempt { name: name.to_owned(), password: password.into(), address: Some(([127, 0, 0, host], 1).into()) };
         let (tell, told) = channel();
@@ -231,16 +225,16 @@ mod tests {
             passwords.verify_next();
             told.recv().expect("a verdict")
         };
-        let accepted = Verdict::Accepted(Some((UserId(2), "app".to_owned())));
+        let accepted = Verification::Accepted(Some((UserId(2), "app".to_owned())));
         set_password(&passwords, b"old");
         assert_eq!(hashed("app", b"old"), accepted);
         assert_eq!(ask(&passwords, 1, "app", b"old").ok(), Some(accepted.clone()));
-        assert_eq!([hashed("app", b"new"), hashed("nobody", b"old")], [Verdict::Wrong, Verdict::Wrong]);
+        assert_eq!([hashed("app", b"new"), hashed("nobody", b"old")], [Verification::Wrong, Verification::Wrong]);
         assert_eq!(hashed("app", b"old"), accepted, "a host that has guessed pays for a hash");
         assert_eq!(ask(&passwords, 2, "app", b"old").ok(), Some(accepted.clone()));
         set_password(&passwords, b"new");
-        assert_eq!([hashed("app", b"old"), hashed("app", b"new")], [Verdict::Wrong, accepted]);
-        assert_eq!(ask(&passwords, 1, "default", b"any").ok(), Some(Verdict::Accepted(None)));
+        assert_eq!([hashed("app", b"old"), hashed("app", b"new")], [Verification::Wrong, accepted]);
+        assert_eq!(ask(&passwords, 1, "default", b"any").ok(), Some(Verification::Accepted(None)));
     }
 
     #[test]
@@ -250,10 +244,10 @@ mod tests {
         let guess = |_| ask(&passwords, 1, "app", b"guess").expect_err("it waits");
         let guesses: Vec<_> = (0..limits::LOGINS_WAITING_MAX).map(guess).collect();
         let honest = ask(&passwords, 2, "app", b"right").expect_err("it waits");
-        assert_eq!(guesses[guesses.len() - 1].try_recv(), Ok(Verdict::Busy));
+        assert_eq!(guesses[guesses.len() - 1].try_recv(), Ok(Verification::Busy));
         passwords.verify_next();
         passwords.verify_next();
-        assert!(matches!(honest.try_recv(), Ok(Verdict::Accepted(Some(_)))));
+        assert!(matches!(honest.try_recv(), Ok(Verification::Accepted(Some(_)))));
     }
 
     #[cfg(debug_assertions)]

@@ -4,14 +4,13 @@ use std::io::Write as _;
 use std::sync::Arc;
 
 use engine::disk::Disk;
-use engine::kv::Users;
 use engine::limits;
 use engine::metrics::{Metrics, Recorder};
-use engine::node::redis;
 use engine::pool::Pool;
 use engine::random::SplitMix64;
 use engine::replica::Published;
 use engine::time::Time;
+use front::{redis, Protocol};
 use health::{Finding, Kind};
 use protocol::members::Members;
 use protocol::reply::{Build, NodeStatus};
@@ -25,13 +24,8 @@ use super::slow_disk::SlowDisk;
 use crate::background::{Background, Task};
 use crate::logging;
 use crate::net::hosts::Hosts;
-use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::stream::{Origin, Remote, Stream};
-
-/// Why [`Process::is_barred`] holds, for the client.
-pub(super) const BARRED: &str =
-    "`default` is unrestricted, so other machines need a client certificate: restrict it first, on the node's machine";
 
 /// Each thread has a reference to it.
 pub(super) struct Process {
@@ -100,18 +94,18 @@ impl Process {
         let is_admitted = self.hosts.as_ref().is_none_or(|hosts| stream.count_among(hosts));
         if !is_admitted {
             self.gauges.refusals.closed(now, stream.port(), Cause::Address, stream);
-            // Released native clients take a refused HELLO for another version, and would not try again.
-            if self.certificates.is_none() && matches!(stream.port(), Port::Redis | Port::RedisCluster) {
-                let _ = stream.write(b"-ERR max number of clients reached for this address (clients-per-address)\r\n");
+            let message = stream.port().protocol().and_then(Protocol::too_many_connections);
+            if let Some(message) = message.filter(|_| self.certificates.is_none()) {
+                let _ = stream.write(message);
             }
         }
         is_admitted
     }
 
-    /// Whether a client is kept out because anybody who reaches the port could do everything (C-60).
-    pub(super) fn is_barred(&self, stream: &Stream, users: &Users) -> bool {
+    /// Whether a client is refused while the user `default` may do everything (C-60).
+    pub(super) fn needs_restricted_default(&self, stream: &Stream) -> bool {
         let is_remote = matches!(stream.remote(), Remote::At(address) if !address.ip().to_canonical().is_loopback());
-        is_remote && stream.origin() == Origin::Tls && !self.config.is_insecure && !users.is_restricted()
+        is_remote && stream.origin() == Origin::Tls && !self.config.is_insecure
     }
 
     /// A thread's own counters.

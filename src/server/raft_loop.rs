@@ -13,7 +13,7 @@ use engine::mailbox::{Batch, Receiver, Sender};
 use engine::metrics::{Counter, Measure, Recorder};
 use engine::node::receipt::{Explained, OpenReceipt, Trace, What};
 use engine::raft::Raft;
-use engine::replica::{Completion, Effects, FetchSnapshot, Input, Mark, Published, Replica, ReplyTo, Request, Stop};
+use engine::replica::{Completion, Effects, FetchSnapshot, Input, Mark, Published, Replica, Request, Stop};
 use engine::time::Time;
 use log::{error, info};
 use mio::{Events, Poll};
@@ -101,10 +101,9 @@ impl Requests {
         &mut self.requests
     }
 
-    /// The last request wants a receipt; one of a batch gets it.
-    pub(super) fn explain_last(&mut self, reply_to: ReplyTo, what: What, woken: Time) {
-        let (position, decoded) = (self.requests.len() - 1, system::now());
-        self.explained.get_or_insert(Explained { reply_to, what, position, woken, decoded });
+    /// Marks a request for a receipt. Only the first such request of a batch gets one.
+    pub(super) fn explain(&mut self, explained: Explained) {
+        self.explained.get_or_insert(explained);
     }
 
     /// The number of its writes, large ones counting as several; none if it has other requests, or too many bytes to wait for company.

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use engine::limits;
 use engine::limits::memory::Budgets;
-use engine::node::redis;
 use engine::node::starts::Starts;
 use engine::raft::Tuning;
 use engine::replica::{self, ReadsBy};
 use engine::time::Span;
+use front::redis;
 use protocol::format::{Format, Life, Member};
 use protocol::{ClusterId, Incarnation, NodeId};
 
@@ -312,11 +312,6 @@ impl Live {
             mode if mode == ReadsBy::Lease as u8 => ReadsBy::Lease,
             _ => ReadsBy::Round,
         }
-    }
-
-    /// The largest frame that a client may send. Keys that are stored may be longer than new ones.
-    pub(super) fn frame_bytes_max(&self) -> usize {
-        protocol::frame::client_frame_bytes_max(limits::KEY_BYTES_MAX, self.value_bytes_max())
     }
 
     /// Counters for `status`: the settings that clients notice, to be compared between nodes, and those that await a restart.

@@ -1,14 +1,14 @@
-//! Who may import whom, as a test: no arrow up, none sideways inside a layer.
+//! Checks the layers: no module imports one of a higher layer, or a sibling.
 //!
-//! The table is the one in `docs/architecture.md`. A room is a top-level module of the root crate or a
-//! member crate; the test reads the sources as text, so that a forbidden `use` fails even in code that is compiled out.
+//! A module here is a top-level module of the engine or the server, or a whole member crate.
+//! The test reads the sources as text, so that a forbidden `use` fails even in code that is compiled out.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Each room and the rooms it may name. A room may always name itself.
-const ROOMS: &[(&str, &[&str])] = &[
+/// Each module and the modules it may name. A module may always name itself.
+const MODULES: &[(&str, &[&str])] = &[
     ("protocol", &[]),
     ("limits", &[]),
     ("time", &[]),
@@ -29,8 +29,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("raft", &["protocol", "time", "limits", "random"]),
     ("kv", &["protocol", "pool", "limits"]),
     ("wal", &["protocol", "disk", "limits", "random", "exit"]),
-    ("net", &["protocol", "pool", "mailbox", "limits", "time", "exit", "logging", "client"]),
-    ("resp", &["limits"]),
+    ("net", &["protocol", "pool", "mailbox", "limits", "time", "exit", "logging", "client", "front", "replica"]),
     ("space", &["protocol", "disk", "limits"]),
     ("replica", &["health", "raft", "kv", "protocol", "time", "limits", "exit"]),
     ("snapshot", &["kv", "disk", "protocol", "limits", "exit"]),
@@ -40,10 +39,12 @@ const ROOMS: &[(&str, &[&str])] = &[
     (
         "node",
         &[
-            "resp", "audit", "protocol", "limits", "time", "random", "exit", "disk", "metrics", "raft", "kv", "wal",
-            "space", "replica", "snapshot",
+            "protocol", "limits", "time", "random", "exit", "disk", "metrics", "raft", "kv", "wal", "space", "replica",
+            "snapshot",
         ],
     ),
+    ("service", &["audit", "protocol", "limits", "time", "kv", "replica", "node"]),
+    ("front", &["protocol", "limits", "time", "random", "pool", "metrics", "kv", "replica", "node", "service"]),
     (
         "server",
         &[
@@ -60,6 +61,8 @@ const ROOMS: &[(&str, &[&str])] = &[
             "wal",
             "net",
             "node",
+            "service",
+            "front",
             "replica",
             "restore",
             "snapshot",
@@ -92,6 +95,7 @@ const ROOMS: &[(&str, &[&str])] = &[
 /// Crates that count as a whole; everything else is a module of the engine or of the server.
 const MEMBERS: &[(&str, &str)] = &[
     ("protocol", "protocol/src"),
+    ("front", "front/src"),
     ("client", "tools/client/src"),
     ("notation", "tools/notation/src"),
     ("cli", "tools/cli/src"),
@@ -100,7 +104,7 @@ const MEMBERS: &[(&str, &str)] = &[
 ];
 
 /// Rooms without a thread, clock, socket or file of their own, and what they may not name.
-const PURE: &[&str] = &["protocol", "health", "raft", "replica", "kv", "limits", "random", "node", "resp"];
+const PURE: &[&str] = &["protocol", "health", "raft", "replica", "kv", "limits", "random", "node", "service", "front"];
 const IMPURE: &[&str] =
     &["std::fs", "std::net", "std::time::Instant", "std::time::SystemTime", "std::thread", "std::env", "mio::"];
 
@@ -135,13 +139,13 @@ fn rust_files(folder: &Path, out: &mut Vec<PathBuf>) {
     }
 }
 
-/// Every shipped source file with the room that it belongs to. Files named `tests` or `*_tests` are no rooms.
+/// Every shipped source file with the module that it belongs to. Files named `tests` or `*_tests` are skipped.
 fn sources() -> Vec<(String, PathBuf)> {
     let mut sources = Vec::new();
-    for (room, folder) in MEMBERS {
+    for (module, folder) in MEMBERS {
         let mut files = Vec::new();
         rust_files(&root().join(folder), &mut files);
-        sources.extend(files.into_iter().map(|file| ((*room).to_owned(), file)));
+        sources.extend(files.into_iter().map(|file| ((*module).to_owned(), file)));
     }
     for folder in ["src", "engine/src", "engine/src/base"].map(|folder| root().join(folder)) {
         let mut files = Vec::new();
@@ -149,9 +153,9 @@ fn sources() -> Vec<(String, PathBuf)> {
         for file in files {
             let inside = file.strip_prefix(&folder).expect("listed below its folder");
             let first = inside.components().next().expect("a file has a name").as_os_str().to_string_lossy();
-            let room = first.trim_end_matches(".rs").to_owned();
-            if !["lib", "base", "mod"].contains(&room.as_str()) {
-                sources.push((room, file));
+            let module = first.trim_end_matches(".rs").to_owned();
+            if !["lib", "base", "mod"].contains(&module.as_str()) {
+                sources.push((module, file));
             }
         }
     }
@@ -175,10 +179,10 @@ fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// The rooms that a line names: `crate::room`, `crate::{a::.., b}`, or a member crate's path.
-fn named_rooms(line: &str, in_root_crate: bool) -> Vec<String> {
+/// The modules that a line names: `crate::module`, `crate::{a::.., b}`, or a member crate's path.
+fn named_modules(line: &str, may_name_engine: bool) -> Vec<String> {
     let mut named = Vec::new();
-    let prefixes: &[&str] = if in_root_crate { &["crate::", "engine::", "raftkv::"] } else { &[] };
+    let prefixes: &[&str] = if may_name_engine { &["crate::", "engine::", "raftkv::"] } else { &[] };
     for prefix in prefixes {
         for (position, _) in line.match_indices(prefix) {
             if line[..position].chars().next_back().is_some_and(is_word) {
@@ -188,7 +192,7 @@ fn named_rooms(line: &str, in_root_crate: bool) -> Vec<String> {
             let list = rest.strip_prefix('{').unwrap_or(rest);
             for head in list.split(',').take(if rest.starts_with('{') { usize::MAX } else { 1 }) {
                 let name: String = head.trim().chars().take_while(|c| is_word(*c)).collect();
-                if ROOMS.iter().any(|(room, _)| *room == name) {
+                if MODULES.iter().any(|(module, _)| *module == name) {
                     named.push(name);
                 }
             }
@@ -206,22 +210,22 @@ fn named_rooms(line: &str, in_root_crate: bool) -> Vec<String> {
 }
 
 #[test]
-fn no_room_imports_upward_or_sideways() {
-    let rooms: BTreeMap<&str, &[&str]> = ROOMS.iter().copied().collect();
+fn no_module_imports_upward_or_sideways() {
+    let modules: BTreeMap<&str, &[&str]> = MODULES.iter().copied().collect();
     let mut wrong = Vec::new();
     let mut arrows = 0;
-    for (room, file) in sources() {
-        let Some(allowed) = rooms.get(room.as_str()) else {
-            wrong.push(format!("{}: `{room}` is not in the table of rooms", file.display()));
+    for (module, file) in sources() {
+        let Some(allowed) = modules.get(module.as_str()) else {
+            wrong.push(format!("{}: `{module}` is not in the table of modules", file.display()));
             continue;
         };
-        let in_root_crate = !MEMBERS.iter().any(|(member, _)| *member == room);
+        let may_name_engine = module == "front" || !MEMBERS.iter().any(|(member, _)| *member == module);
         let text = fs::read_to_string(&file).expect("a listed source file can be read");
         for (number, line) in shipped_lines(&text) {
-            for named in named_rooms(line, in_root_crate) {
+            for named in named_modules(line, may_name_engine) {
                 arrows += 1;
-                if named != room && named != "sabotage" && !allowed.contains(&named.as_str()) {
-                    wrong.push(format!("{}:{number}: `{room}` may not import `{named}`", file.display()));
+                if named != module && named != "sabotage" && !allowed.contains(&named.as_str()) {
+                    wrong.push(format!("{}:{number}: `{module}` may not import `{named}`", file.display()));
                 }
             }
         }
@@ -231,11 +235,11 @@ fn no_room_imports_upward_or_sideways() {
 }
 
 #[test]
-fn pure_rooms_have_no_clock_thread_socket_or_file() {
+fn pure_modules_have_no_clock_thread_socket_or_file() {
     let mut wrong = Vec::new();
     let mut seen = 0;
-    for (room, file) in sources() {
-        if !PURE.contains(&room.as_str()) && !file.ends_with("wal/record.rs") {
+    for (module, file) in sources() {
+        if !PURE.contains(&module.as_str()) && !file.ends_with("wal/record.rs") {
             continue;
         }
         seen += 1;
@@ -243,17 +247,33 @@ fn pure_rooms_have_no_clock_thread_socket_or_file() {
         for (number, line) in shipped_lines(&text) {
             for name in IMPURE {
                 if line.contains(name) {
-                    wrong.push(format!("{}:{number}: a pure room names `{name}`", file.display()));
+                    wrong.push(format!("{}:{number}: a pure module names `{name}`", file.display()));
                 }
             }
         }
     }
-    assert!(wrong.is_empty(), "impure rooms:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "impure modules:\n{}", wrong.join("\n"));
     assert!(seen > 10, "found only {seen} pure files: the test no longer sees the code");
 }
 
 #[test]
-fn unsafe_stays_in_the_rooms_that_need_it() {
+fn the_engine_names_no_client_protocol() {
+    let names = ["redis", "Redis", "RESP", "RequestHeader", "ReplyBody", "ReplyHeader", "Incoming", "request::Request"];
+    let engine: Vec<_> = sources().into_iter().filter(|(_, file)| file.starts_with(root().join("engine"))).collect();
+    assert!(engine.len() > 100, "found only {} files: the test no longer sees the code", engine.len());
+    let mut wrong = Vec::new();
+    for (_, file) in engine {
+        let text = fs::read_to_string(&file).expect("a listed source file can be read");
+        for (number, line) in shipped_lines(&text) {
+            let named = names.iter().filter(|name| line.contains(**name));
+            wrong.extend(named.map(|name| format!("{}:{number}: `{name}`", file.display())));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn unsafe_stays_in_the_modules_that_need_it() {
     let mut wrong = Vec::new();
     for (_, file) in sources() {
         let below = file.strip_prefix(root()).expect("listed below the root").to_string_lossy().into_owned();
@@ -261,7 +281,7 @@ fn unsafe_stays_in_the_rooms_that_need_it() {
         for (number, line) in shipped_lines(&text) {
             let found = line.split(|c| !is_word(c)).any(|word| word == "unsafe");
             if found && !UNSAFE.iter().any(|(path, _)| below.starts_with(path)) {
-                wrong.push(format!("{below}:{number}: unsafe outside the rooms that need it"));
+                wrong.push(format!("{below}:{number}: unsafe outside the modules that need it"));
             }
         }
     }
@@ -270,9 +290,9 @@ fn unsafe_stays_in_the_rooms_that_need_it() {
 
 #[test]
 fn the_import_check_sees_a_forbidden_import() {
-    assert_eq!(named_rooms("use crate::server::Io;", true), ["server"]);
-    assert_eq!(named_rooms("use crate::{wal::Wal, time::Time};", true), ["wal", "time"]);
-    assert_eq!(named_rooms("    let x = protocol::Term(1);", true), ["protocol"]);
-    assert_eq!(named_rooms("use crate::server::Io;", false), Vec::<String>::new());
+    assert_eq!(named_modules("use crate::server::Io;", true), ["server"]);
+    assert_eq!(named_modules("use crate::{wal::Wal, time::Time};", true), ["wal", "time"]);
+    assert_eq!(named_modules("    let x = protocol::Term(1);", true), ["protocol"]);
+    assert_eq!(named_modules("use crate::server::Io;", false), Vec::<String>::new());
     assert_eq!(shipped_lines("a\n#[cfg(test)]\nb").count(), 1);
 }

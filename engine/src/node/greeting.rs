@@ -2,7 +2,7 @@
 
 use protocol::format::{negotiate, Hello, Purpose, Refusal};
 use protocol::reply::Reason;
-use protocol::{ClusterId, Incarnation};
+use protocol::ClusterId;
 
 use super::links::Target;
 use crate::replica::{self, Replica};
@@ -29,19 +29,6 @@ pub fn check_answer(asked: Target, answer: &Hello, replica: &Replica) -> Result<
         }
         _ => admit(answer, replica),
     }
-}
-
-/// The answer to the HELLO of a client; `cluster` is this node's.
-pub fn greet_client(hello: &Hello, cluster: ClusterId) -> Result<Hello, Refusal> {
-    let own = Hello { cluster, incarnation: Incarnation(0), purpose: hello.purpose, ..Hello::client() };
-    if hello.purpose == Purpose::Peer {
-        return Err(Refusal::new(Reason::Unsupported, "this port is for clients; peers have another one"));
-    }
-    negotiate(&own, hello).map_err(|error| Refusal::new(Reason::Version, error.to_string()))?;
-    if hello.cluster != ClusterId(0) && hello.cluster != cluster {
-        return Err(Refusal::new(Reason::WrongCluster, format!("this node belongs to cluster {:016x}", cluster.0)));
-    }
-    Ok(own)
 }
 
 fn admit(hello: &Hello, replica: &Replica) -> Result<(), Refusal> {

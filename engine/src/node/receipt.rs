@@ -250,7 +250,7 @@ impl OpenReceipt {
 }
 
 /// The encoded receipt of a read under the lease. The read never leaves its io thread, so the stages between threads take no time.
-pub(super) fn of_lease_read(node: NodeId, woken: Time, permitted: Time) -> Vec<u8> {
+pub(crate) fn of_lease_read(node: NodeId, woken: Time, permitted: Time) -> Vec<u8> {
     let mut stages = vec![(Stage::Decode, between(woken, permitted))];
     stages.extend([Stage::Queue, Stage::Permission, Stage::Reply].map(|stage| (stage, 0)));
     let mut trailer = Vec::new();

@@ -93,7 +93,7 @@ pub struct SnapshotFile {
 }
 
 /// Names one life of one slot in an io loop's connection slab.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId {
     /// Position in the slab.
     pub slot: u32,

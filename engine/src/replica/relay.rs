@@ -87,13 +87,7 @@ impl Replica {
     pub(super) fn forwarded(&mut self, now: Time, from: NodeId, term: Term, number: u64, write: Write) {
         let reason = match Command::decode(&write.body) {
             _ if self.route() != Some(Route { leader: self.settings.id, term }) => Reason::NotLeader,
-            Ok(
-                Command::Program(_)
-                | Command::DatedProgram(_)
-                | Command::Transaction(_)
-                | Command::OpenSession
-                | Command::CloseSession,
-            ) => {
+            Ok(command) if may_be_forwarded(&command) => {
                 let body_checksum = Entry::checksum(&write.body);
                 return self.propose_relayed(now, from, number, write, body_checksum);
             }
@@ -141,6 +135,13 @@ impl Replica {
         self.relay.proposed += 1;
         self.request(now, Request::Propose { reply_to, body, body_checksum, user, session, sequence, deadline });
     }
+}
+
+/// The reply to a forwarded write has no field for a revision, a lease or the fate of another write, so it cannot answer other commands.
+fn may_be_forwarded(command: &Command<'_>) -> bool {
+    use Command::*;
+    command.operation().is_some()
+        || matches!(command, Batch(_) | Transaction(_) | Program(_) | DatedProgram(_) | OpenSession | CloseSession)
 }
 
 fn verdict_of(completion: Completion) -> (ReplyTo, Verdict) {

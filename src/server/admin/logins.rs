@@ -3,18 +3,20 @@
 use std::sync::{Arc, OnceLock};
 
 use engine::mailbox::Parking;
+use engine::service::Verification;
 use engine::time::Time;
+use front::BARRED;
 use protocol::UserId;
 
 use crate::net::http::{Answer, Basic, Request, Status};
 use crate::net::sockets::Key;
 use crate::net::stream::Stream;
-use crate::server::passwords::{caller_of, Attempt, Verdict};
-use crate::server::process::{Process, BARRED};
+use crate::server::passwords::{caller_of, Attempt};
+use crate::server::process::Process;
 
 /// The admin port's requests that wait for the passwords thread; probes are answered meanwhile.
 pub(super) struct Logins {
-    waiting: Vec<(Key, Arc<OnceLock<Verdict>>)>,
+    waiting: Vec<(Key, Arc<OnceLock<Verification>>)>,
     parking: Arc<Parking>,
 }
 
@@ -48,13 +50,13 @@ impl Logins {
             return Some(result);
         }
         let (users, mut caller) = (process.published.users.known().users, caller_of(stream));
-        if process.is_barred(stream, &users) {
+        if process.needs_restricted_default(stream) && !users.is_restricted() {
             return Some(Err(Answer::text(Status::Forbidden, format!("{BARRED}\n"))));
         }
         if !users.is_restricted() || caller.user(&users) != UserId::ANONYMOUS {
             return Some(Ok(()));
         }
-        let Some(Basic { name, password }) = request.login.clone() else { return Some(judged(&Verdict::Wrong)) };
+        let Some(Basic { name, password }) = request.login.clone() else { return Some(judged(&Verification::Wrong)) };
         let slot = Arc::new(OnceLock::new());
         let (filled, parking) = (Arc::clone(&slot), Arc::clone(&self.parking));
         let tell = move |verdict| {
@@ -69,13 +71,13 @@ impl Logins {
     }
 }
 
-fn judged(verdict: &Verdict) -> Result<(), Answer> {
+fn judged(verdict: &Verification) -> Result<(), Answer> {
     let (status, why) = match verdict {
-        Verdict::Accepted(Some(_)) => return Ok(()),
-        Verdict::Accepted(None) | Verdict::Wrong => {
+        Verification::Accepted(Some(_)) => return Ok(()),
+        Verification::Accepted(None) | Verification::Wrong => {
             (Status::Unauthorized, "this page needs the name and password, or the certificate, of a user")
         }
-        Verdict::Busy => (Status::Unavailable, "too many logins wait: try again in a moment"),
+        Verification::Busy => (Status::Unavailable, "too many logins wait: try again in a moment"),
     };
     Err(Answer::text(status, format!("{why}\n")))
 }

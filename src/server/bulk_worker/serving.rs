@@ -4,10 +4,10 @@ use std::io;
 use std::sync::Arc;
 
 use engine::limits;
-use engine::node::caller::Caller;
 use engine::node::serve;
 use engine::node::snapshots::SnapshotWorker;
 use engine::replica::Published;
+use engine::service::Caller;
 use engine::time::Time;
 use log::{warn, Level};
 use mio::event::Event;

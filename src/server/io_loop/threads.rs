@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use engine::kv::Reader;
 use engine::mailbox::Receiver;
-use engine::node::caller::Caller;
+use engine::service::Caller;
 use mio::Poll;
 
-use super::{IoLoop, Source};
+use super::{IoHost, IoLoop, Source};
 use crate::net::accept::Listeners;
 use crate::net::peer::PeerConnection;
 use crate::net::port::Port;
@@ -51,8 +51,8 @@ impl IoThreads {
             let (fetchers, fetchers_in) = place.link_to::<Vec<(PeerConnection, Caller)>, _>(bulk);
             threads.links.push(IoLink { requests: requests_in, completions });
             threads.fetchers.push(fetchers_in);
-            let links = super::Links { requests, completions: completions_in, fetchers };
-            threads.loops.push(IoLoop::new(number, place, listeners, source, links, reader, process.clone())?);
+            let host = IoHost::new(number, &place, listeners, fetchers, process.clone())?;
+            threads.loops.push(IoLoop::new(place, source, (requests, completions_in), host, reader)?);
         }
         Ok(threads)
     }
@@ -60,7 +60,8 @@ impl IoThreads {
 
 /// Starts them.
 pub(in crate::server) fn spawn_all(loops: Vec<IoLoop>) -> io::Result<Vec<Running>> {
-    let start =
-        |io_loop: IoLoop| spawn(&format!("io-{}", io_loop.number), io_loop.place.stop.clone(), move || io_loop.run());
+    let start = |io_loop: IoLoop| {
+        spawn(&format!("io-{}", io_loop.host.number), io_loop.place.stop.clone(), move || io_loop.run())
+    };
     loops.into_iter().map(start).collect()
 }

@@ -2,37 +2,20 @@
 //! Each value is written once, so the log tells where its write stands, and every reply is checked against that.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
-use engine::kv::Pinned;
-use engine::node::caller::Caller;
-use engine::node::redis::{Client, FrontEnd, Mode, Settings, Shared, Step, Turn};
-use engine::node::requests::{Answer, Connection, Owed, RequestTable};
-use engine::replica::{ConnectionId, Request};
 use engine::time::{Span, Time};
 use support::resp;
 
 use crate::oracle::{violated, Oracle};
 use crate::random::Random;
 
-/// No other connection has this slot.
-pub const CONNECTION: ConnectionId = ConnectionId { slot: u32::MAX, generation: 0 };
 /// Behind the keys of the other clients.
 const KEYS: [&str; 2] = ["~~r", "~~s"];
 const PAUSE: Span = Span::millis(300);
 const COMMANDS_PER_PACKET_MAX: u64 = 5;
 
 pub struct RedisClient {
-    front: FrontEnd,
-    client: Client,
-    owed: Owed,
     random: Random,
-    /// Sent, and not taken by the front end yet.
-    input: Vec<u8>,
-    /// Replies that are not checked yet.
-    out: Vec<u8>,
-    /// The front end may take more at once.
-    goes_on: bool,
     /// Commands without a reply: the key, and the value of a SET.
     asked: VecDeque<(&'static str, Option<String>)>,
     /// The commands of the last packet.
@@ -48,15 +31,8 @@ pub struct RedisClient {
 
 impl RedisClient {
     pub fn new(random: Random) -> Self {
-        let front = FrontEnd::new(Arc::new(Shared::new(Settings::default(), Time(0), 0)), 0);
         Self {
-            client: front.open(Time(0), Mode::Plain, String::new()),
-            front,
-            owed: Owed::to(Caller::local()),
             random,
-            input: Vec::new(),
-            out: Vec::new(),
-            goes_on: false,
             asked: VecDeque::new(),
             commands: 0,
             floor: 0,
@@ -70,53 +46,27 @@ impl RedisClient {
         self.asked.is_empty()
     }
 
-    pub fn wants_turn(&self) -> bool {
-        self.goes_on || !self.out.is_empty()
-    }
-
-    /// Sends a packet, if the last one is answered and it is time.
-    pub fn ask(&mut self, now: Time, oracle: &Oracle) {
+    /// Returns the next packet, if the last one is answered and the pause is over.
+    pub fn ask(&mut self, now: Time, oracle: &Oracle) -> Option<Vec<u8>> {
         if !self.is_idle() || now < self.next_packet {
-            return;
+            return None;
         }
         (self.next_packet, self.floor) = (now + Span(self.random.around(PAUSE.0)), oracle.floor());
         self.set_at_floor.clear();
         self.predates_users.get_or_insert(oracle.model.permissions.are_initial());
         self.commands = self.random.between(1, COMMANDS_PER_PACKET_MAX);
+        let mut packet = Vec::new();
         for _ in 0..self.commands {
             let key = KEYS[usize::from(self.random.chance(300))];
             let value = self.random.chance(600).then(|| format!("redis{:x}", self.random.next()));
             let command = value.as_ref().map_or(format!("GET {key}"), |value| format!("SET {key} {value}"));
-            self.input.extend(resp::packet(&[&command]));
+            packet.extend(resp::packet(&[&command]));
             self.asked.push_back((key, value));
         }
-        self.client.received();
+        Some(packet)
     }
 
-    /// The io loop reads its commands.
-    pub fn take(&mut self, now: Time, table: &mut RequestTable, batch: &mut Vec<Request>, pinned: &Pinned<'_>) {
-        let connection = Connection { id: CONNECTION, owed: &mut self.owed, out: &mut self.out };
-        let mut turn = Turn { now, wall_clock: || 0, table, batch, pinned, connection, has_unread: false };
-        self.goes_on = loop {
-            match self.front.take(&mut self.client, &self.input, &mut turn) {
-                Step::Taken { bytes, .. } => drop(self.input.drain(..bytes)),
-                Step::Close => violated("C-67: the connection stays open", u32::MAX, format!("{:?}", self.asked)),
-                step => break step == Step::Again,
-            }
-        };
-        if self.input.is_empty() {
-            self.client.all_taken();
-        }
-    }
-
-    pub fn hear(&mut self, answer: Answer, table: &mut RequestTable) {
-        let heard = table.hear(answer, &mut self.owed).expect("it does not log in");
-        self.goes_on |= self.client.hear(heard, !self.input.is_empty(), &mut self.out);
-    }
-
-    pub fn check_replies(&mut self, node: u32, oracle: &mut Oracle) {
-        let out = std::mem::take(&mut self.out);
-        let mut rest = &out[..];
+    pub fn check_replies(&mut self, mut rest: &[u8], node: u32, oracle: &mut Oracle) {
         while !rest.is_empty() {
             let reply = resp::reply(&mut rest).expect("a whole reply");
             let is_refused = ["-LOADING", "-ERR unavailable", "-OOM"].iter().any(|word| reply.starts_with(word));

@@ -50,6 +50,7 @@ const MARKS: &[&str] = &[
     "replica: writes held back for a snapshot",
     "simulation: Redis write answered",
     "redis: a command joined a series",
+    "service: read postponed",
     "simulation: Redis write unknown",
     "simulation: a copy is refused",
     "simulation: an old disk is refused",

@@ -3,7 +3,7 @@
 
 use client::machine::{ConnectionId, EndpointId, Time};
 use engine::kv::{self, Outcome};
-use engine::node::caller::Caller;
+use engine::service::Caller;
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, Reply, Status};
 use protocol::request::{ReadMode, Request, RequestHeader, Scan};

@@ -84,7 +84,7 @@ pub fn reply(input: &mut impl BufRead) -> io::Result<String> {
 pub fn assert_replies(replies: &str, expected: &str) {
     let pattern = expected.replace('[', "\\[").replace("...", "*");
     assert!(
-        engine::resp::glob::matches(pattern.as_bytes(), replies.as_bytes()),
+        front::resp::glob::matches(pattern.as_bytes(), replies.as_bytes()),
         "\n{replies:.2000}\nis not\n{expected}"
     );
 }

@@ -1,14 +1,18 @@
-//! The Redis front end with two connections, a request table and a store, turned by hand: for tests, fuzzing and instruction counts.
+//! Two Redis connections, each on the shipped connection loop, with a store in place of the replica. Tests, fuzz targets and instruction
+//! counts use this.
 
 use std::sync::Arc;
 
 use engine::kv::sessions::Origin;
-use engine::kv::{Reader, Reply, Store};
-use engine::node::checks::SizeLimits;
-use engine::node::redis::{Client, FrontEnd, Mode, Settings, Shared, Step, Turn};
-use engine::node::requests::{Answer, Connection, Owed, RequestTable};
-use engine::replica::{Completion, ConnectionId, Published, Request};
+use engine::kv::{Reply, Store};
+use engine::metrics::Metrics;
+use engine::pool::Pool;
+use engine::replica::{Completion, Published, Request};
+use engine::service::{Caller, SizeLimits};
 use engine::time::{Span, Time};
+use front::memory::MemoryHost;
+use front::redis::Mode;
+use front::{Accepted, Connections, Protocol, Settings};
 use protocol::command::Command;
 use protocol::forward::{Verdict, Write};
 use protocol::reply::Reason;
@@ -16,31 +20,28 @@ use protocol::LogTime;
 
 use crate::resp;
 
-/// Far from log time, which begins at 0.
+/// A wall clock that is far from log time, which starts at 0.
 pub const WALL_CLOCK_MS: u64 = 2_000_000_000_000;
 const CREDITS: u32 = 16;
 
 pub struct Rig {
     pub store: Store,
-    pub table: RequestTable,
     pub log_time: LogTime,
-    /// The end of all writes, in place of their execution.
+    /// If set, every write gets this result and is not executed.
     pub verdict: Option<Verdict>,
-    /// Why no read is permitted.
+    /// If set, every read permit is refused for this reason.
     pub refusal: Option<Reason>,
-    /// More bytes wait in the socket, behind the packet.
+    /// More input is on its way after each packet.
     pub has_unread: bool,
-    /// The last packet made the front end close its connection.
+    /// The last packet made the server close its connection.
     pub is_closed: bool,
-    /// The most requests that were under way at a time.
+    /// The largest number of requests that were in flight at a time.
     pub most_under_way: usize,
     credits: u32,
-    reader: Reader,
-    /// Each as on an io thread of its own.
-    connections: [(FrontEnd, Client, Owed); 2],
-    out: Vec<u8>,
-    batch: Vec<Request>,
-    due: Vec<Answer>,
+    /// Each connection has its own loop, as on two io threads.
+    loops: [Connections; 2],
+    host: MemoryHost,
+    requests: Vec<Request>,
 }
 
 impl Default for Rig {
@@ -55,17 +56,23 @@ impl Rig {
     }
 
     pub fn with_credits(credits: u32) -> Rig {
-        let (store, shared) = (Store::new(), Arc::new(Shared::new(Settings::default(), Time(0), 0)));
-        let sizes = SizeLimits { key_bytes_max: 4096, value_bytes_max: 1 << 20 };
-        let connect = |_| {
-            let front = FrontEnd::new(shared.clone(), 0);
-            let client = front.open(Time(0), Mode::Plain, "here".to_owned());
-            (front, client, Owed::default())
-        };
+        let (store, mut host, pool) = (Store::new(), MemoryHost::default(), Pool::new(1 << 24));
+        let settings = Settings { wall_clock: || WALL_CLOCK_MS, ..Settings::unlimited(credits) };
+        let published = Arc::new(Published::new(Time(0)));
+        let loops = std::array::from_fn(|_| {
+            let mut front = Connections::new(
+                settings.clone(),
+                published.clone(),
+                store.reader(),
+                pool.buffers(),
+                Metrics::default().recorder(),
+            );
+            let (id, protocol) = (host.connect().id, Protocol::Redis(Mode::Plain));
+            front.open(Time(0), Accepted { id, protocol, caller: Caller::default(), needs_restricted_default: false });
+            front
+        });
         Rig {
-            reader: store.reader(),
             store,
-            table: RequestTable::new(0, Arc::new(Published::new(Time(0))), credits, sizes),
             log_time: LogTime(0),
             verdict: None,
             refusal: None,
@@ -73,63 +80,51 @@ impl Rig {
             is_closed: false,
             most_under_way: 0,
             credits,
-            connections: std::array::from_fn(connect),
-            out: Vec::new(),
-            batch: Vec::new(),
-            due: Vec::new(),
+            loops,
+            host,
+            requests: Vec::new(),
         }
     }
 
-    /// Commands, separated by `; `, in one packet; their replies likewise.
+    pub fn set_sizes(&mut self, sizes: SizeLimits) {
+        self.loops.iter_mut().for_each(|front| front.service_mut().set_sizes(sizes));
+    }
+
+    /// Sends commands in one packet, and returns their replies. Both are separated by `; `.
     pub fn ask(&mut self, who: usize, commands: &str) -> String {
         replies(self.send(who, &resp::packet(&commands.split("; ").collect::<Vec<_>>()))).join("; ")
     }
 
-    /// Turns until the packet is answered.
-    pub fn send(&mut self, who: usize, mut packet: &[u8]) -> &[u8] {
-        self.out.clear();
-        self.connections[who].1.received();
+    /// Runs the loop of connection `who` until the packet is answered. Requests complete only when the loop has nothing else to do.
+    pub fn send(&mut self, who: usize, packet: &[u8]) -> &[u8] {
+        let (now, socket) = (Time(0) + Span::millis(self.log_time.0), &mut self.host.sockets[who]);
+        socket.output.clear();
+        socket.input.extend(packet);
+        socket.has_partial_input = self.has_unread;
+        self.loops[who].readable(socket.id, false);
         loop {
-            let step = self.take(who, &mut packet);
-            self.table.end_turn(&mut self.batch);
-            self.table.batch_sent();
-            self.most_under_way = self.most_under_way.max(self.batch.len());
-            if self.batch.is_empty() && step != Step::Again {
-                assert!(matches!(step, Step::Needs(_) | Step::Close), "{step:?} for nothing");
-                assert_eq!(self.table.credits(), self.credits);
-                self.is_closed = step == Step::Close;
-                if packet.is_empty() && !self.has_unread {
-                    self.connections[who].1.all_taken();
-                }
-                return &self.out;
+            let front = &mut self.loops[who];
+            while front.is_busy() {
+                front.read(now, &mut self.host);
+                front.take_requests(&mut self.requests, &self.host);
+                front.batch_sent();
+                front.write(now, &mut self.host);
             }
-            self.complete(who, !packet.is_empty() || self.has_unread);
+            if self.requests.is_empty() {
+                assert_eq!(front.service().credits(), self.credits);
+                self.is_closed = self.host.sockets[who].is_closed;
+                return &self.host.sockets[who].output;
+            }
+            self.most_under_way = self.most_under_way.max(self.requests.len());
+            self.complete(who);
         }
     }
 
-    fn take(&mut self, who: usize, packet: &mut &[u8]) -> Step {
-        let (front, client, owed) = &mut self.connections[who];
-        let mut turn = Turn {
-            now: Time(0) + Span::millis(self.log_time.0),
-            wall_clock: || WALL_CLOCK_MS,
-            table: &mut self.table,
-            batch: &mut self.batch,
-            pinned: &self.reader.pin(),
-            connection: Connection { id: ConnectionId::default(), owed, out: &mut self.out },
-            has_unread: self.has_unread,
-        };
-        loop {
-            match front.take(client, packet, &mut turn) {
-                Step::Taken { bytes, .. } => *packet = &packet[bytes..],
-                step => return step,
-            }
-        }
-    }
-
-    /// A permission overtakes the writes before it, as under a lease.
-    fn complete(&mut self, who: usize, has_more: bool) {
-        let first = if matches!(self.batch.last(), Some(Request::Read { .. })) { self.batch.len() - 1 } else { 0 };
-        for request in self.batch.drain(first..) {
+    /// A read permit overtakes the writes before it, as it does under a read lease.
+    fn complete(&mut self, who: usize) {
+        let first =
+            if matches!(self.requests.last(), Some(Request::Read { .. })) { self.requests.len() - 1 } else { 0 };
+        for request in self.requests.drain(first..) {
             let completion = match request {
                 Request::Read { token, .. } => {
                     let result = self.refusal.map_or(Ok(self.store.applied()), |reason| Err((reason, None)));
@@ -141,11 +136,7 @@ impl Rig {
                 }
                 other => panic!("{other:?}"),
             };
-            self.table.complete(completion, &mut self.due);
-        }
-        let (_, client, owed) = &mut self.connections[who];
-        for answer in self.due.drain(..) {
-            client.hear(self.table.hear(answer, owed).expect("nobody logs in"), has_more, &mut self.out);
+            self.loops[who].complete(completion);
         }
     }
 }

@@ -3,7 +3,8 @@
 use std::io::{self, ErrorKind, IoSlice, Write as _};
 use std::net::{Shutdown, TcpListener};
 
-use raftkv::net::connection::Connection;
+use front::buffers::Output;
+use raftkv::net::peer::PeerConnection;
 use raftkv::net::port::Port;
 use raftkv::net::stream::{Origin, Received, Stream};
 use raftkv::net::tls::{self, Credentials, Session};
@@ -83,21 +84,21 @@ fn c55_decrypted_bytes_keep_a_stream_readable() {
 
 #[test]
 fn c55_pending_ciphertext_counts_as_unsent() {
-    let (one, mut other) = pair();
-    let mut one = Connection::new(one);
+    let (mut one, mut other) = pair();
+    let mut output = Output::default();
     let (mut sent, mut received) = (Vec::new(), Vec::new());
-    while one.flush().expect("a write") {
+    while output.flush(|bytes| one.write(bytes)).expect("a write") {
         let reply = vec![sent.len() as u8; 50_001];
-        one.outgoing.out().extend_from_slice(&reply);
+        output.out().extend_from_slice(&reply);
         sent.extend(reply);
     }
-    assert_eq!(one.outgoing.unsent(), 50_001);
+    assert_eq!(output.unsent().len(), 50_001);
     until("what counts as sent arrives without another write", || {
         drain(&mut other, 7_001, &mut received);
         received.len() >= sent.len() - 50_001
     });
     // The rest leaves in vectored writes, as after the hand-over for a backup.
-    let mut one = one.hand_over();
+    let mut one = PeerConnection::taken_over(one, &[], output.unsent());
     one.send_frames(vec![7; 300_000]);
     sent.extend(vec![7; 300_000]);
     until("the rest arrives", || {
@@ -129,11 +130,10 @@ fn a_damaged_record_ends_the_stream() {
     let mut socket = one.tcp().expect("TCP");
     socket.write_all(&[0x17, 3, 3, 0, 32]).expect("a record's head");
     assert_eq!(next(&mut other, &mut [0; 64]).expect("a read"), Received::All(0));
-    let mut other = Connection::new(other);
-    assert!(other.holds_input(), "its patience runs");
+    assert!(other.tls().is_some_and(|tls| tls.is_inside_record()), "the timeout runs");
     socket.write_all(&[0; 32]).expect("its body");
-    assert_eq!(next(other.stream(), &mut [0; 64]).expect_err("damaged").kind(), ErrorKind::InvalidData);
-    assert!(other.stream().write(b"more").is_err() && other.stream().receive(&mut [0; 64]).is_err());
+    assert_eq!(next(&mut other, &mut [0; 64]).expect_err("damaged").kind(), ErrorKind::InvalidData);
+    assert!(other.write(b"more").is_err() && other.receive(&mut [0; 64]).is_err());
 }
 
 #[test]

@@ -37,6 +37,7 @@
 //!
 //! What errors, arguments and answers consist of is re-exported here; [`protocol`] has the rest.
 #![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 /// The examples of the manual compile.
 #[cfg(doctest)]

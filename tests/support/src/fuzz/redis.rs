@@ -1,6 +1,6 @@
 //! The Redis ports: the parser alone, and commands from the packet to the state machine and back.
 
-use engine::resp::{Bounds, Malformed, Parsed, Parser};
+use front::resp::{Bounds, Malformed, Parsed, Parser};
 
 use super::Input;
 use crate::{resp, rig};

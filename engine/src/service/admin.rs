@@ -1,0 +1,155 @@
+//! Administrative requests, and their lines in the audit log (C-64).
+
+use protocol::members::{MemberAction, MemberChange};
+use protocol::reply::{Effect, Reason};
+use protocol::{Index, NodeId, RequestId};
+
+use super::{checks, Call, Connection, Refusal, Service, Tag};
+use crate::audit::Audited;
+use crate::kv::{Executed, Outcome};
+use crate::replica::{Change, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, Standing, WriteResult};
+
+/// The connection id in the alias of an audited request. No real connection has it.
+const AUDITED: ConnectionId = ConnectionId { slot: u32::MAX, generation: 0 };
+
+impl Service {
+    /// Takes a snapshot of everything that this node has applied.
+    pub fn take_snapshot(&mut self, connection: &mut Connection, call: Call) -> Result<(), Refusal> {
+        let reply_to = self.begin_admin(connection, call.tag, Some("snapshot take".to_owned()))?;
+        self.batch.requests.push(Request::TakeSnapshot { reply_to, deadline: call.deadline });
+        Ok(())
+    }
+
+    /// Transfers leadership to `member`, or to the most suitable follower.
+    pub fn transfer_leader(
+        &mut self,
+        connection: &mut Connection,
+        tag: Tag,
+        member: Option<NodeId>,
+    ) -> Result<(), Refusal> {
+        self.check_caught_up()?;
+        let action = member.map_or("member lead".to_owned(), |member| format!("member lead {member}"));
+        let reply_to = self.begin_admin(connection, tag, Some(action))?;
+        self.batch.requests.push(Request::Lead { reply_to, member });
+        Ok(())
+    }
+
+    pub fn change_members(
+        &mut self,
+        connection: &mut Connection,
+        tag: Tag,
+        change: MemberChange<'_>,
+    ) -> Result<(), Refusal> {
+        checks::check_addresses(&change)?;
+        self.check_caught_up()?;
+        let verb = match change.action {
+            MemberAction::Admit { .. } if self.published.client_address(change.node).is_some() => "replace",
+            MemberAction::Admit { .. } => "add",
+            MemberAction::Remove => "remove",
+            MemberAction::Promote => "promote",
+            _ => "move",
+        };
+        let action = (!change.is_rehearsal).then(|| format!("member {verb} {}", change.node));
+        let reply_to = self.begin_admin(connection, tag, action)?;
+        self.batch.requests.push(Request::Change { reply_to, change: Change::from(change) });
+        Ok(())
+    }
+
+    /// Authorises an administrative action that the front end carries out itself, and audits it under the name `action`, if there is one.
+    pub fn authorise(&mut self, connection: &mut Connection, action: Option<String>) -> Result<(), Refusal> {
+        if let Some(audited) = self.check_admin(connection, action)? {
+            audited.end("permitted", self.published.applied());
+        }
+        Ok(())
+    }
+
+    /// Starts an audit record. Unauthenticated clients get none, because they could flood the server log.
+    pub(super) fn begin_audit(&mut self, connection: &mut Connection, action: String) -> Option<Audited> {
+        let users = &self.known_users().users;
+        let user = connection.caller.user(users);
+        (!users.is_stranger(user)).then(|| Audited::begin(users.name_of(user), connection.caller.address, action))
+    }
+
+    /// The address for a request's completion. An audited request gets an alias, because a client may use one tag for two requests.
+    #[inline]
+    pub(super) fn audited_reply_to(&mut self, connection: &Connection, tag: Tag, audited: Option<Audited>) -> ReplyTo {
+        let reply_to = self.reply_to(connection.id, tag);
+        let Some(audited) = audited else { return reply_to };
+        let alias = RequestId(self.next_token());
+        self.audited.insert(alias, (reply_to, audited));
+        self.reply_to(AUDITED, alias)
+    }
+
+    /// Writes the audit line of a completed request, even if its connection is closed, and replaces its alias. Redirects are not audited.
+    #[cold]
+    pub(super) fn audit(&mut self, completion: &mut Completion) {
+        let applied = self.published.applied();
+        let of = |is_done| Some((if is_done { "done" } else { "refused" }, applied));
+        let (reply_to, result) = match completion {
+            Completion::Write { reply_to, result, .. } => (reply_to, audited_result(result, applied)),
+            Completion::Changed { reply_to, result: Err(NotChanged::NotLeader(_)) }
+            | Completion::Led { reply_to, result: Err(NotLed::NotLeader(_)) } => (reply_to, None),
+            Completion::Changed { reply_to, result: Err(NotChanged::Unknown) }
+            | Completion::Led { reply_to, result: Err(NotLed::TooSlow) } => (reply_to, Some(("unknown", applied))),
+            Completion::Changed { reply_to, result } => (reply_to, of(result.is_ok())),
+            Completion::Led { reply_to, result } => (reply_to, of(result.is_ok())),
+            Completion::Snapshot { reply_to, result } => (reply_to, of(result.is_ok())),
+            _ => return,
+        };
+        if reply_to.connection != AUDITED {
+            return;
+        }
+        let Some((own, audited)) = self.audited.remove(&reply_to.request) else { return };
+        *reply_to = own;
+        if let Some((result, revision)) = result {
+            audited.end(result, revision);
+        }
+    }
+
+    /// Authorises a request that the replica carries out, and takes its credit.
+    fn begin_admin(
+        &mut self,
+        connection: &mut Connection,
+        tag: Tag,
+        action: Option<String>,
+    ) -> Result<ReplyTo, Refusal> {
+        self.check_knows_users()?;
+        let audited = self.check_admin(connection, action)?;
+        self.take_credit(connection);
+        Ok(self.audited_reply_to(connection, tag, audited))
+    }
+
+    fn check_admin(&mut self, connection: &mut Connection, action: Option<String>) -> Result<Option<Audited>, Refusal> {
+        let audited = action.and_then(|action| self.begin_audit(connection, action));
+        let users = &self.known_users().users;
+        let user = connection.caller.user(users);
+        if users.is_admin(user) {
+            return Ok(audited);
+        }
+        let refusal = Refusal::not_admin(users, user);
+        if let Some(audited) = audited {
+            audited.end("denied", self.published.applied());
+        }
+        Err(refusal)
+    }
+
+    /// A new leader may not have applied the entry that revokes the caller's permission yet.
+    fn check_caught_up(&mut self) -> Result<(), Refusal> {
+        if self.published.standing() == Standing::CatchesUp && !self.known_users().users.are_initial() {
+            return Err(Refusal::unavailable(Reason::NoLeader, None));
+        }
+        Ok(())
+    }
+}
+
+fn audited_result(result: &WriteResult, applied: Index) -> Option<(&'static str, Index)> {
+    match *result {
+        WriteResult::NotExecuted { reason: Reason::NotLeader | Reason::NoLeader, .. } => None,
+        WriteResult::Unknown { .. } => Some(("unknown", applied)),
+        WriteResult::Done(Outcome::Denied, _) => Some(("denied", applied)),
+        WriteResult::Done(outcome, revision) if (Executed { outcome, revision }).answer().effect == Effect::Applied => {
+            Some(("done", revision))
+        }
+        _ => Some(("refused", applied)),
+    }
+}

@@ -1,0 +1,302 @@
+//! Turns the replica's completions into responses.
+//!
+//! This takes two steps, so that the front end can pin the store once for a whole batch, prefetch its keys, and find each connection.
+
+use std::sync::Arc;
+
+use protocol::forward::Verdict;
+use protocol::reply::{OpenLease, Reason};
+use protocol::request::ViewId;
+use protocol::{Index, NodeId};
+
+use super::overdue::{is_overdue, OVERDUE};
+use super::ranges::expiry_at;
+use super::reads::{Read, ReadKind};
+use super::watches::WatchId;
+use super::{Connection, Login, PendingLogin, Refusal, Respond, Response, Service};
+use crate::kv::Pinned;
+use crate::limits;
+use crate::replica::{Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, SnapshotFile, WriteResult};
+
+/// A result that is ready for [`Service::answer`].
+#[derive(Debug)]
+pub struct Answer(pub(super) Due);
+
+#[derive(Debug)]
+pub(super) enum Due {
+    /// The replica has finished the request, and its credit is back.
+    Finished(ReplyTo, Finished),
+    /// The read has its permit, and may see any state from this index on.
+    Read(Read, Index),
+    /// The view for a permitted scan is open.
+    View(Read, ViewId),
+    Refused(Read, Reason, Option<NodeId>),
+    /// The watch has changes to deliver.
+    Watch(WatchId),
+    /// A majority has confirmed that this node knows all committed changes.
+    Progress(WatchId),
+    /// This node cannot confirm that the watch is complete.
+    Unwatched(WatchId, Reason),
+}
+
+#[derive(Debug)]
+pub(super) enum Finished {
+    Written(WriteResult),
+    Transaction { held: bool, revision: Index, results: Arc<[u8]> },
+    Forwarded(Verdict),
+    Snapshot(Result<SnapshotFile, Reason>),
+    LeaderTransfer(Result<NodeId, NotLed>),
+    MemberChange(Result<(), NotChanged>),
+    Leases { leases: Vec<OpenLease>, revision: Index },
+}
+
+impl Service {
+    /// Takes a completion from the replica. The answers that follow from it appear in [`Service::take_due`].
+    pub fn complete(&mut self, mut completion: Completion) {
+        if !self.audited.is_empty() {
+            self.audit(&mut completion);
+        }
+        let mut credits = 1;
+        let (reply_to, finished) = match completion {
+            Completion::Credit(credits) => return self.credits += credits,
+            Completion::Write { reply_to, result, credit } => {
+                credits = credit.into();
+                (reply_to, Finished::Written(result))
+            }
+            Completion::Decided { reply_to, held, revision, results } => {
+                (reply_to, Finished::Transaction { held, revision, results })
+            }
+            Completion::Relayed { reply_to, .. } if reply_to.connection == OVERDUE => {
+                return self.removed_overdue(reply_to.request)
+            }
+            Completion::Relayed { reply_to, verdict } => (reply_to, Finished::Forwarded(verdict)),
+            Completion::Snapshot { reply_to, result } => (reply_to, Finished::Snapshot(result)),
+            Completion::Changed { reply_to, result } => (reply_to, Finished::MemberChange(result)),
+            Completion::Led { reply_to, result } => (reply_to, Finished::LeaderTransfer(result)),
+            Completion::Leases { reply_to, revision, leases } => {
+                self.reads.lease_pages -= 1;
+                (reply_to, Finished::Leases { leases, revision })
+            }
+            Completion::Changes(changes) => {
+                let due = self.notify_watches(changes);
+                return self.due.extend(due);
+            }
+            Completion::History(history) => return self.take_history(*history),
+            Completion::Read { token, result } if self.progress.is_awaiting(token) => {
+                return self.report_progress(result.err().map(|(reason, _)| reason))
+            }
+            Completion::Read { token, result } => return self.reads.complete(token, result, &mut self.due),
+            Completion::View { token, result } => {
+                let answer = self.reads.views.remove(&token).map(|read| match result {
+                    Ok(view) => Answer(Due::View(read, view)),
+                    Err((reason, leader)) => Answer(Due::Refused(read, reason, leader)),
+                });
+                return self.due.extend(answer);
+            }
+        };
+        self.credits += credits;
+        self.due.push(Answer(Due::Finished(reply_to, finished)));
+    }
+
+    /// Attaches an encoded receipt to an answer that is due.
+    pub fn set_receipt(&mut self, reply_to: ReplyTo, receipt: Vec<u8>) {
+        self.receipt = Some((reply_to, receipt));
+    }
+
+    /// Swaps the answers that are due for the empty vector `due`. Each must go to [`Service::answer`] or [`Service::discard`].
+    pub fn take_due(&mut self, due: &mut Vec<Answer>) {
+        if !self.due.is_empty() {
+            std::mem::swap(&mut self.due, due);
+        }
+    }
+
+    /// Responds with an answer. `pinned` must have been pinned after the answer became due.
+    ///
+    /// Reads and watches are postponed unless the connection `has_capacity` for more output. Scans also wait for the scan budget.
+    pub fn answer(
+        &mut self,
+        answer: Answer,
+        connection: &mut Connection,
+        has_capacity: bool,
+        pinned: &Pinned<'_>,
+        respond: Respond<'_>,
+    ) {
+        match answer.0 {
+            Due::Finished(reply_to, finished) => {
+                connection.in_flight -= 1;
+                self.respond_finished(reply_to, finished, respond);
+            }
+            Due::Read(read, index) => {
+                let applied = pinned.applied();
+                assert!(applied >= index, "a read was permitted at {index}, but only {applied} is published");
+                let has_output = !matches!(read.kind, ReadKind::Permit | ReadKind::Login(_));
+                if has_output && !has_capacity || read.is_scan() && !self.may_scan() {
+                    crate::mark!("service: read postponed");
+                    connection.postponed.push_back(Answer(Due::Read(read, index)));
+                } else {
+                    self.look_up(read, connection, pinned, respond);
+                }
+            }
+            Due::Watch(id) if has_capacity => self.deliver(id, connection, pinned, respond),
+            Due::Watch(id) => {
+                self.watches.postpone(id);
+                connection.postponed.push_back(Answer(Due::Watch(id)));
+            }
+            Due::Progress(id) if has_capacity && self.may_watch(id, connection, pinned, respond) => {
+                self.watches.send_progress(id, respond);
+            }
+            Due::Progress(_) => {}
+            Due::Unwatched(id, reason) => {
+                if self.end_watch(id) {
+                    respond(id.tag(), Response::Refused(read_refusal(reason, None)));
+                }
+            }
+            // The view was abandoned, or its state was replaced. No page of it was sent yet, so the scan can use another one.
+            Due::View(read, view) if pinned.at_view(view).is_none() => self.look_up(read, connection, pinned, respond),
+            // The view is newer than the state that authorised the scan, so its first page is authorised again.
+            Due::View(mut read, view) => {
+                if !read.kind.is_permitted(pinned.users(), connection.caller.user(pinned.users())) {
+                    self.push_uncredited(Request::CloseView { view });
+                }
+                if let ReadKind::Scan(scan) = &mut read.kind {
+                    scan.view = Some(view);
+                }
+                self.look_up(read, connection, pinned, respond);
+            }
+            Due::Refused(read, reason, leader) => {
+                self.return_credit(connection);
+                match read.kind {
+                    ReadKind::Login(login) => self.logins.push(*login),
+                    _ => respond(read.tag, Response::Refused(read_refusal(reason, leader))),
+                }
+            }
+        }
+    }
+
+    /// Takes the connection's oldest postponed answer, unless that is a scan and this iteration's scan budget is used up.
+    pub fn next_postponed(&self, connection: &mut Connection) -> Option<Answer> {
+        let must_wait =
+            matches!(&connection.postponed.front()?.0, Due::Read(read, _) if read.is_scan() && !self.may_scan());
+        if must_wait {
+            return None;
+        }
+        connection.postponed.pop_front()
+    }
+
+    /// Releases the credit and the view of an answer whose connection is closed.
+    pub fn discard(&mut self, answer: Answer) {
+        match answer.0 {
+            Due::Finished(..) | Due::Watch(_) | Due::Progress(_) | Due::Unwatched(..) => {}
+            Due::Read(..) | Due::Refused(..) => self.credits += sabotage!(CreditLost, 1, 0),
+            Due::View(_, view) => {
+                self.credits += 1;
+                self.push_uncredited(Request::CloseView { view });
+            }
+        }
+    }
+
+    #[inline]
+    fn respond_finished(&mut self, reply_to: ReplyTo, finished: Finished, respond: Respond<'_>) {
+        let tag = reply_to.request;
+        match finished {
+            Finished::Written(result) => {
+                respond(tag, Response::Written { result, receipt: &self.receipt_of(reply_to) })
+            }
+            Finished::Transaction { held, revision, results } => {
+                respond(tag, Response::Transaction { held, revision, results: &results });
+            }
+            Finished::Forwarded(result) => respond(tag, Response::Forwarded(result)),
+            Finished::Snapshot(result) => respond(tag, Response::Snapshot(result)),
+            Finished::LeaderTransfer(result) => respond(tag, Response::LeaderTransfer(result)),
+            Finished::MemberChange(result) => respond(tag, Response::MemberChange(result)),
+            Finished::Leases { leases, revision } => respond(tag, Response::Leases { leases, revision }),
+        }
+    }
+
+    /// Executes a read that has its permit or needs none. Some reads need another round trip to the replica, and keep their credit.
+    fn look_up(&mut self, read: Read, connection: &mut Connection, pinned: &Pinned<'_>, respond: Respond<'_>) {
+        let users = sabotage!(ReadAuthorisedEarly, pinned.users(), &*self.known.users);
+        let (user, revision, tag) = (connection.caller.user(users), pinned.applied(), read.tag);
+        match &read.kind {
+            kind if !kind.is_permitted(users, user) => {
+                respond(tag, Response::Refused(Refusal::may_not_read(users, user)))
+            }
+            ReadKind::Permit => respond(tag, Response::Permit),
+            ReadKind::Get(key) | ReadKind::Expiry(key) => {
+                let (found, log_time) = (pinned.found(key), || self.published.log_time(self.now));
+                if read.removes_overdue && is_overdue(found, log_time) {
+                    let key = key.clone();
+                    return self.await_removal(read, [key]);
+                }
+                if let ReadKind::Expiry(_) = read.kind {
+                    respond(
+                        tag,
+                        Response::Expiry { found: found.map(|found| expiry_at(found.ends, log_time())), revision },
+                    );
+                } else {
+                    let receipt = &self.receipt_of(self.reply_to(read.connection, tag));
+                    respond(tag, Response::Value { found: found.map(|found| found.versioned), revision, receipt });
+                }
+            }
+            ReadKind::Scan(scan) => {
+                if !self.respond_page(tag, scan, pinned, respond) {
+                    let token = self.next_token();
+                    self.batch.requests.push(Request::OpenView { io_loop: self.io_loop, token });
+                    self.reads.views.insert(token, read);
+                    return;
+                }
+            }
+            ReadKind::Watch(watch) => {
+                let (id, (range, start)) = (WatchId::new(read.connection, tag), &**watch);
+                self.begin_watch(id, range.clone(), *start, revision);
+                self.deliver(id, connection, pinned, respond);
+            }
+            ReadKind::Leases(after) if self.reads.lease_pages < limits::LEASE_PAGES_MAX => {
+                self.reads.lease_pages += 1;
+                let reply_to = self.reply_to(read.connection, tag);
+                return self.batch.requests.push(Request::Leases { reply_to, after: *after, user });
+            }
+            ReadKind::Leases(_) => respond(tag, Response::Refused(read_refusal(Reason::Overload, None))),
+            ReadKind::Users => {
+                // Listing other users is administration, so the newest users decide.
+                let users = &self.known_users().users;
+                respond(tag, Response::Users { users: users.list(connection.caller.user(users)), revision });
+            }
+            ReadKind::Login(login) => {
+                let pending = PendingLogin { is_confirmed: true, ..login.pending };
+                self.logins.push(Login { pending, ..Login::clone(login) });
+            }
+        }
+        self.return_credit(connection);
+    }
+
+    #[inline]
+    fn receipt_of(&mut self, reply_to: ReplyTo) -> Vec<u8> {
+        self.receipt.take_if(|(to, _)| *to == reply_to).map_or_else(Vec::new, |(_, receipt)| receipt)
+    }
+}
+
+impl Answer {
+    #[inline]
+    pub fn connection(&self) -> ConnectionId {
+        match &self.0 {
+            Due::Finished(reply_to, _) => reply_to.connection,
+            Due::Read(read, _) | Due::View(read, _) | Due::Refused(read, ..) => read.connection,
+            Due::Watch(id) | Due::Progress(id) | Due::Unwatched(id, _) => id.connection(),
+        }
+    }
+
+    /// The key of a `Get`, for [`Pinned::warm`].
+    #[inline]
+    pub fn key(&self) -> Option<&[u8]> {
+        match &self.0 {
+            Due::Read(Read { kind: ReadKind::Get(key), .. }, _) => Some(key),
+            _ => None,
+        }
+    }
+}
+
+/// A read is never redirected, because any node can answer it once there is a leader.
+fn read_refusal(reason: Reason, leader: Option<NodeId>) -> Refusal {
+    Refusal::unavailable(if reason == Reason::NotLeader { Reason::NoLeader } else { reason }, leader)
+}

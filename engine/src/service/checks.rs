@@ -1,0 +1,143 @@
+//! Validates requests before anything is done.
+
+use protocol::accesses::{Access, AccessKind};
+use protocol::command::Command;
+use protocol::members::{MemberAction, MemberChange};
+use protocol::reply::Reason;
+use protocol::users::Rights;
+use protocol::Incarnation;
+
+use super::{Connection, Refusal, Service, Write};
+use crate::kv::Reader;
+use crate::limits;
+use crate::replica::Standing;
+
+/// The operator's limits for new data. A stored key can be read, changed and removed however long it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SizeLimits {
+    pub key_bytes_max: usize,
+    pub value_bytes_max: usize,
+}
+
+impl SizeLimits {
+    pub const LARGEST: SizeLimits =
+        SizeLimits { key_bytes_max: limits::KEY_BYTES_MAX, value_bytes_max: limits::VALUE_BYTES_MAX };
+
+    /// Whether the access could create a key that is too long.
+    fn exceeds_key_limit(self, access: &Access<'_>) -> bool {
+        access.key.len() > self.key_bytes_max && access.kind.may_create()
+    }
+}
+
+impl Service {
+    pub(super) fn check_write(
+        &self,
+        connection: &mut Connection,
+        command: &Command<'_>,
+        write: &Write<'_>,
+        reader: &mut Reader,
+    ) -> Result<(), Refusal> {
+        check_command(command, write)?;
+        let (mut bytes, mut has_long_key) = (0, false);
+        for access in command.accesses() {
+            check_key(access.key)?;
+            if access.kind.writes() && access.value.len() > self.sizes.value_bytes_max {
+                return Err(Refusal::invalid(Reason::ValueTooLarge, "the value is longer than this server accepts"));
+            }
+            if !matches!(access.kind, AccessKind::Read | AccessKind::SetTtl) {
+                bytes += access.key.len() + access.value.len();
+            }
+            has_long_key |= self.sizes.exceeds_key_limit(&access);
+        }
+        if bytes > limits::KEY_BYTES_MAX + self.sizes.value_bytes_max {
+            return Err(Refusal::invalid(Reason::ValueTooLarge, "the request is longer than one key and one value"));
+        }
+        if has_long_key {
+            return self.check_long_keys(connection, command, reader);
+        }
+        Ok(())
+    }
+
+    /// A key beyond the operator's limit must exist already. Only the leader can tell, so a follower lets the write continue.
+    #[cold]
+    fn check_long_keys(
+        &self,
+        connection: &mut Connection,
+        command: &Command<'_>,
+        reader: &mut Reader,
+    ) -> Result<(), Refusal> {
+        let standing = self.published.standing();
+        let pinned = reader.pin();
+        // The result must not reveal whether a key exists that the user may not write.
+        let user = connection.caller.user(pinned.users());
+        let exists = |access: Access<'_>| {
+            pinned.users().may(user, Rights::WRITE, access.key) && pinned.get(access.key).is_some()
+        };
+        let mut long = command.accesses().filter(|access| self.sizes.exceeds_key_limit(access));
+        if standing == Standing::Follows || long.all(exists) {
+            return Ok(());
+        }
+        if standing == Standing::CatchesUp {
+            let text = "this leader has not applied its log yet, and cannot tell whether so long a key exists";
+            return Err(Refusal::not_now(Reason::NoLeader, text));
+        }
+        Err(Refusal::invalid(Reason::KeyTooLarge, "the key is longer than this server accepts for a new one"))
+    }
+}
+
+/// Checks the bounds that hold for every key, whatever the operator's limits are.
+#[inline]
+pub(super) fn check_key(key: &[u8]) -> Result<(), Refusal> {
+    match key.len() {
+        0 => Err(Refusal::invalid(Reason::EmptyKey, "a key has at least one byte")),
+        1..=limits::KEY_BYTES_MAX => Ok(()),
+        _ => Err(Refusal::invalid(Reason::KeyTooLarge, "the key is longer than this server accepts")),
+    }
+}
+
+pub(super) fn check_range(from: &[u8], to: &[u8]) -> Result<(), Refusal> {
+    if from.len().max(to.len()) > limits::KEY_BYTES_MAX {
+        return Err(Refusal::invalid(Reason::KeyTooLarge, "the range's keys are longer than any key"));
+    }
+    Ok(())
+}
+
+pub(super) fn check_addresses(change: &MemberChange<'_>) -> Result<(), Refusal> {
+    let (MemberAction::Admit { client_address, peer_address, .. }
+    | MemberAction::Move { client_address, peer_address }) = change.action
+    else {
+        return Ok(());
+    };
+    let has_port = |address: &str| {
+        address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+    };
+    let is_valid = |address: &str| has_port(address) && address.len() <= limits::ADDRESS_BYTES_MAX;
+    if change.incarnation == Incarnation(0) || ![client_address, peer_address].into_iter().all(is_valid) {
+        return Err(Refusal::invalid(Reason::Malformed, "a member needs its disk id and two addresses, HOST:PORT"));
+    }
+    Ok(())
+}
+
+/// Checks that clients may send the command, and that it has the session numbers that it needs.
+fn check_command(command: &Command<'_>, write: &Write<'_>) -> Result<(), Refusal> {
+    use Command::*;
+    let text = match (command, write.session.0 != 0, write.sequence.0 != 0) {
+        (_, false, true) => "a sequence needs a session",
+        (
+            OpenSession | OfferSession | OpenLease { .. } | KeepLeases(_) | CloseLease { .. } | QueryOutcome { .. },
+            true,
+            _,
+        ) => "this command belongs to no session",
+        (CloseSession | KeepAlive, true, false) => return Ok(()),
+        (CloseSession | KeepAlive, ..) => "this command needs a session, and no sequence",
+        (_, true, false) => "a write of a session needs a sequence",
+        (RemoveEnded | Program(_) | DatedProgram(_), ..) => {
+            return Err(Refusal::invalid(Reason::UnknownKind, "clients do not send this command"))
+        }
+        (OpenLease { ttl_ms }, ..) if !limits::LEASE_MS.contains(ttl_ms) => {
+            "the time to live of a lease must be from 2 seconds to 24 hours"
+        }
+        _ => return Ok(()),
+    };
+    Err(Refusal::invalid(Reason::Malformed, text))
+}

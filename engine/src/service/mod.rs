@@ -1,0 +1,297 @@
+//! The operations that every client protocol is built on: submit a write, read, scan, watch, log in and administer.
+//!
+//! Each io thread has one [`Service`]. A front end decodes a request and calls it with a [`Tag`] of its own choice. The result comes back
+//! later as a [`Response`] with that tag, so requests may complete in any order. The service knows no wire format.
+//!
+//! ```text
+//! submit, read, ...  -->  a Refusal at once, or a request in flight
+//! end_turn           -->  one read permit is requested for all reads of this iteration
+//! take_requests      -->  the batch for the replica
+//! complete           <--  the replica's completions, which make answers due
+//! answer             -->  a Response; a read is postponed while its connection has too much unsent output
+//! ```
+//!
+//! Every request in flight holds a credit (C-26). A front end must check [`Service::credits`] or [`Service::may_write`] before it calls.
+#![forbid(unsafe_code)]
+
+mod access;
+mod admin;
+mod answers;
+mod caller;
+mod checks;
+mod overdue;
+pub mod ranges;
+mod reads;
+mod response;
+#[cfg(test)]
+mod tests;
+mod watches;
+mod writes;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use protocol::RequestId;
+
+use crate::audit::Audited;
+use crate::limits;
+use crate::node::arena::Arena;
+use crate::node::receipt::{Explained, What};
+use crate::replica::{ConnectionId, KnownUsers, Published, ReplyTo, Request};
+use crate::time::Time;
+pub use access::{Login, PendingLogin, Verification};
+pub use answers::Answer;
+pub use caller::Caller;
+pub use checks::SizeLimits;
+pub use overdue::is_overdue;
+pub use reads::{Permitted, Query};
+pub use response::{Events, Refusal, Respond, Response};
+pub use writes::{Route, Write};
+
+/// A front end's name for a request. The service only hands it back with the response.
+pub type Tag = RequestId;
+
+/// The parameters that all kinds of request have.
+#[derive(Clone, Copy, Debug)]
+pub struct Call {
+    pub tag: Tag,
+    /// The time at which the client stops waiting.
+    pub deadline: Time,
+    /// The client wants a receipt that shows where the time went.
+    pub explain: bool,
+}
+
+/// The service's state for one client connection. The front end owns it, and passes it to [`Service::close`] at the end.
+#[derive(Debug)]
+pub struct Connection {
+    pub id: ConnectionId,
+    pub caller: Caller,
+    /// The number of requests without a response.
+    in_flight: u32,
+    /// Reads and watches that wait until the client has read its earlier output.
+    postponed: VecDeque<Answer>,
+}
+
+/// The requests in flight of one io thread.
+pub struct Service {
+    io_loop: u16,
+    published: Arc<Published>,
+    sizes: SizeLimits,
+    /// The start of the current iteration of the event loop.
+    now: Time,
+    credits: u32,
+    batch: Batch,
+    /// Answers that the front end has yet to collect.
+    due: Vec<Answer>,
+    /// Holds small commands for as long as Raft keeps their entries.
+    commands: Arena,
+    /// Holds the keys of reads until they are answered.
+    keys: Arena,
+    reads: reads::Reads,
+    overdue: overdue::Overdue,
+    /// The number of keys that scans have visited in this iteration.
+    scanned: u64,
+    watches: watches::Watches,
+    progress: watches::Progress,
+    last_token: u64,
+    /// The encoded receipt of an answer that is due.
+    receipt: Option<(ReplyTo, Vec<u8>)>,
+    known: KnownUsers,
+    /// Logins whose passwords can be verified now.
+    logins: Vec<Login>,
+    /// Administrative requests in flight, by the alias under which the replica knows them.
+    audited: BTreeMap<Tag, (ReplyTo, Audited)>,
+}
+
+/// The requests that are being collected for the replica.
+#[derive(Default)]
+struct Batch {
+    requests: Vec<Request>,
+    /// The one request of the batch that gets a receipt.
+    explained: Option<Explained>,
+    /// Bytes of commands since [`Service::batch_sent`].
+    bytes: usize,
+    bytes_max: usize,
+    /// Requests without a credit since [`Service::batch_sent`].
+    uncredited: usize,
+}
+
+impl Service {
+    /// Creates the service of io thread `io_loop`. `batch_bytes_max` bounds the commands of one batch for the replica.
+    pub fn new(io_loop: u16, published: Arc<Published>, credits: u32, batch_bytes_max: usize) -> Service {
+        Service {
+            io_loop,
+            published,
+            sizes: SizeLimits::LARGEST,
+            now: Time(0),
+            credits,
+            batch: Batch { bytes_max: batch_bytes_max, ..Batch::default() },
+            due: Vec::new(),
+            commands: Arena::default(),
+            keys: Arena::default(),
+            reads: reads::Reads::default(),
+            overdue: overdue::Overdue::default(),
+            scanned: 0,
+            watches: watches::Watches::default(),
+            progress: watches::Progress::default(),
+            last_token: 0,
+            receipt: None,
+            known: KnownUsers::default(),
+            logins: Vec::new(),
+            audited: BTreeMap::new(),
+        }
+    }
+
+    pub fn set_time(&mut self, now: Time) {
+        self.now = now;
+    }
+
+    /// The start of the current iteration of the event loop.
+    #[inline]
+    pub fn now(&self) -> Time {
+        self.now
+    }
+
+    pub fn set_sizes(&mut self, sizes: SizeLimits) {
+        self.sizes = sizes;
+    }
+
+    #[inline]
+    pub fn sizes(&self) -> SizeLimits {
+        self.sizes
+    }
+
+    /// The state that the replica publishes to other threads.
+    #[inline]
+    pub fn published(&self) -> &Arc<Published> {
+        &self.published
+    }
+
+    /// The number of further requests that may be in flight.
+    #[inline]
+    pub fn credits(&self) -> u32 {
+        self.credits
+    }
+
+    /// Whether the batch for the replica must be sent before more is added to it.
+    #[inline]
+    pub fn is_batch_full(&self) -> bool {
+        self.batch.bytes >= self.batch.bytes_max || self.batch.uncredited >= limits::IO_BATCH_UNCREDITED_MAX
+    }
+
+    /// Whether the next iteration has work to do even if nothing arrives.
+    pub fn is_busy(&self) -> bool {
+        !self.batch.requests.is_empty()
+            || !self.due.is_empty()
+            || !self.logins.is_empty()
+            || self.reads.has_collected()
+            || self.overdue.has_keys()
+    }
+
+    /// The earliest time at which [`Service::expire`] or [`Service::end_turn`] has work to do.
+    pub fn next_deadline(&self) -> Time {
+        self.reads.next_deadline.min(self.progress.next_check())
+    }
+
+    /// Completes the batch for the replica. Call this once per iteration, after all input has been decoded.
+    pub fn end_turn(&mut self) {
+        self.scanned = 0;
+        self.check_watch_progress();
+        self.remove_overdue();
+        self.request_permit();
+    }
+
+    /// Moves the collected requests to the end of `requests`. Returns the one that gets a receipt, if any.
+    pub fn take_requests(&mut self, requests: &mut Vec<Request>, clock: impl FnOnce() -> Time) -> Option<Explained> {
+        let offset = requests.len();
+        if offset == 0 && !self.batch.requests.is_empty() {
+            std::mem::swap(requests, &mut self.batch.requests);
+        } else {
+            requests.append(&mut self.batch.requests);
+        }
+        let explained = self.batch.explained.take()?;
+        Some(Explained { position: offset + explained.position, decoded: clock(), ..explained })
+    }
+
+    /// Reports that the requests from [`Service::take_requests`] have left this thread, which makes space for a new batch.
+    pub fn batch_sent(&mut self) {
+        (self.batch.bytes, self.batch.uncredited) = (0, 0);
+    }
+
+    /// Releases the credits and watches of a closed connection. Later answers for it go to [`Service::discard`].
+    pub fn close(&mut self, connection: &mut Connection) {
+        sabotage!(AuditNeedsItsClient: { self.audited.clear() });
+        connection.postponed.drain(..).for_each(|answer| self.discard(answer));
+        for id in self.watches.of(connection.id) {
+            self.end_watch(id);
+        }
+    }
+
+    /// Frees the memory that was not used since the last call. Call this about once a second.
+    pub fn settle(&mut self) {
+        self.commands.settle();
+        self.keys.settle();
+    }
+
+    /// Frees all memory that is kept for future requests.
+    pub fn release_memory(&mut self) {
+        self.commands.release();
+        self.keys.release();
+    }
+
+    fn push_uncredited(&mut self, request: Request) {
+        self.batch.uncredited += 1;
+        self.batch.requests.push(request);
+    }
+
+    /// Asks for a receipt for the last request of the batch.
+    fn explain_last(&mut self, reply_to: ReplyTo, what: What, woken: Time) {
+        let position = self.batch.requests.len() - 1;
+        self.batch.explained.get_or_insert(Explained { reply_to, what, position, woken, decoded: woken });
+    }
+
+    fn take_credit(&mut self, connection: &mut Connection) {
+        self.credits -= 1;
+        connection.in_flight += 1;
+    }
+
+    fn return_credit(&mut self, connection: &mut Connection) {
+        self.credits += 1;
+        connection.in_flight -= 1;
+    }
+
+    fn next_token(&mut self) -> u64 {
+        self.last_token += 1;
+        self.last_token
+    }
+
+    fn reply_to(&self, connection: ConnectionId, request: Tag) -> ReplyTo {
+        ReplyTo { io_loop: self.io_loop, connection, request }
+    }
+}
+
+impl Call {
+    /// A call without a receipt.
+    #[inline]
+    pub fn new(tag: Tag, deadline: Time) -> Call {
+        Call { tag, deadline, explain: false }
+    }
+}
+
+impl Connection {
+    pub fn new(id: ConnectionId, caller: Caller) -> Connection {
+        Connection { id, caller, in_flight: 0, postponed: VecDeque::new() }
+    }
+
+    /// The number of requests without a response.
+    #[inline]
+    pub fn in_flight(&self) -> u32 {
+        self.in_flight
+    }
+
+    /// Whether [`Service::next_postponed`] has answers for this connection.
+    #[inline]
+    pub fn has_postponed(&self) -> bool {
+        !self.postponed.is_empty()
+    }
+}

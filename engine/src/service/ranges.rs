@@ -1,0 +1,203 @@
+//! Walks over ranges of keys in steps of bounded work, and builds the pages of scans.
+//!
+//! A range that fits into one page needs no view. Otherwise a view is opened, and all pages show its revision (C-21). The view is opened
+//! after the scan has its read permit, so it shows the permitted state or a later one (C-18).
+
+use bytes::Bytes;
+use protocol::reply::{Item, KeyEnd, Page, Reason};
+use protocol::request::{Scan, ViewId};
+use protocol::transaction::Ends;
+use protocol::LogTime;
+
+use super::{Connection, Refusal, Respond, Response, Service, Tag};
+use crate::kv::{Pinned, Range};
+use crate::limits;
+use crate::replica::Request;
+
+/// The result of [`walk`].
+#[derive(Clone, Copy, Debug)]
+pub struct Walked<'a> {
+    /// The key with which the next step starts, or `None` at the end of the range.
+    pub resume: Option<&'a [u8]>,
+    /// The number of visited nodes, including those of removed keys.
+    pub visited: u64,
+}
+
+/// Passes the keys of `range` to `accept`, until it rejects one or `visited_max` nodes were visited.
+#[inline]
+pub fn walk<'a>(range: Range<'a>, visited_max: u64, mut accept: impl FnMut(Item<'a>, Ends) -> bool) -> Walked<'a> {
+    let mut range = range.at_most(visited_max);
+    let resume = loop {
+        match range.next_with_ends() {
+            None => break range.rest(),
+            Some((item, ends)) if !accept(item, ends) => break Some(item.key),
+            Some(_) => {}
+        }
+    };
+    Walked { resume, visited: range.looked() }
+}
+
+/// Converts the end of a range to the store's notation. In requests, an empty end means that there is none.
+#[inline]
+pub fn upper_bound(to: &[u8]) -> Option<&[u8]> {
+    (!to.is_empty()).then_some(to)
+}
+
+/// The first key after all keys that start with `prefix`, or an empty one if there is none.
+pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+    let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else { return Vec::new() };
+    [&prefix[..last], &[prefix[last] + 1]].concat()
+}
+
+/// A key's expiry with the time that is left at `log_time`.
+pub(super) fn expiry_at(ends: Ends, log_time: LogTime) -> KeyEnd {
+    let left_ms = if let Ends::At(time) = ends { time.0.saturating_sub(log_time.0) } else { 0 };
+    KeyEnd { ends, left_ms }
+}
+
+/// A scan that waits for a read permit or a view.
+#[derive(Clone, Debug)]
+pub(super) struct PendingScan {
+    pub(super) view: Option<ViewId>,
+    pub(super) from: Bytes,
+    pub(super) to: Bytes,
+    limit: u32,
+    keys_only: bool,
+    count_only: bool,
+    /// The log time from which times to live are counted, if the scan asks for them.
+    log_time: Option<LogTime>,
+}
+
+/// A page that is being filled.
+#[derive(Default)]
+struct PageBuilder<'a> {
+    items: Vec<Item<'a>>,
+    expiries: Vec<(u32, KeyEnd)>,
+    count: u64,
+    bytes: usize,
+}
+
+impl Service {
+    /// Whether this iteration's scan budget allows another step. The budget keeps long scans from delaying other connections.
+    #[inline]
+    pub fn may_scan(&self) -> bool {
+        self.scanned < limits::SCANNED_KEYS_PER_TURN
+    }
+
+    /// Charges visited keys to the scan budget.
+    #[inline]
+    pub fn scanned(&mut self, keys: u64) {
+        self.scanned += keys;
+    }
+
+    /// Closes a view before its last page. The batch must not be full.
+    pub fn close_view(&mut self, connection: &mut Connection, view: ViewId) -> Result<(), Refusal> {
+        self.check_logged_in(connection).map(|()| self.push_uncredited(Request::CloseView { view }))
+    }
+
+    /// Responds with the scan's next page. Returns false instead if the scan has no view and needs more than one page.
+    pub(super) fn respond_page(
+        &mut self,
+        tag: Tag,
+        scan: &PendingScan,
+        pinned: &Pinned<'_>,
+        respond: Respond<'_>,
+    ) -> bool {
+        let at = scan.view.map(|view| pinned.at_view(view));
+        let (range, revision) = match &at {
+            None => (pinned.range(&scan.from, upper_bound(&scan.to)), pinned.applied()),
+            Some(Some(at)) => (at.range(&scan.from, upper_bound(&scan.to)), at.revision()),
+            Some(None) => {
+                let refusal = Refusal::Expired(Reason::None, "the view has expired; start the scan again");
+                respond(tag, Response::Refused(refusal));
+                return true;
+            }
+        };
+        let mut built = PageBuilder::default();
+        let Walked { resume, visited } =
+            walk(range, limits::PAGE_LOOKED_KEYS_MAX, |item, ends| built.add(scan, item, ends));
+        self.scanned(visited);
+        match (scan.view, resume) {
+            (None, None) => {}
+            (None, Some(_)) => return false,
+            (Some(view), None) => self.push_uncredited(Request::CloseView { view }),
+            (Some(view), Some(_)) => self.push_uncredited(Request::TouchView { view }),
+        }
+        let PageBuilder { items, expiries, count, .. } = built;
+        let page = Page { view: resume.and(scan.view), count, items, resume: resume.unwrap_or_default() };
+        respond(tag, Response::Page { page, expiries: &expiries, revision });
+        true
+    }
+}
+
+impl PendingScan {
+    /// `keep` copies a key out of the read buffer.
+    pub(super) fn new(scan: &Scan<'_>, log_time: Option<LogTime>, mut keep: impl FnMut(&[u8]) -> Bytes) -> PendingScan {
+        let Scan { view, from, to, limit, keys_only, count_only } = *scan;
+        PendingScan { view, from: keep(from), to: keep(to), limit, keys_only, count_only, log_time }
+    }
+}
+
+impl<'a> PageBuilder<'a> {
+    /// Adds a key, unless the page is full. The first key always fits.
+    fn add(&mut self, scan: &PendingScan, mut item: Item<'a>, ends: Ends) -> bool {
+        if scan.limit != 0 && self.count >= scan.limit.into() {
+            return false;
+        }
+        if scan.count_only {
+            let fits = self.count < limits::PAGE_COUNTED_KEYS_MAX;
+            self.count += u64::from(fits);
+            return fits;
+        }
+        if scan.keys_only {
+            item.versioned.value = &[];
+        }
+        self.bytes += item.encoded_len();
+        if self.bytes > limits::PAGE_BYTES_MAX && self.count > 0 {
+            return false;
+        }
+        if let Some(log_time) = scan.log_time.filter(|_| ends != Ends::Never) {
+            self.expiries.push((self.items.len() as u32, expiry_at(ends, log_time)));
+            self.bytes += size_of::<(u32, KeyEnd)>();
+        }
+        self.items.push(item);
+        self.count += 1;
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::reply::Versioned;
+    use protocol::Index;
+
+    use super::*;
+
+    /// Offers so many keys with this value to a page. Returns how many it counted and how many it holds.
+    fn fill(limit: u32, count_only: bool, keys: u64, value: &[u8]) -> (u64, usize) {
+        let scan = Scan { view: None, from: b"", to: b"", limit, keys_only: false, count_only };
+        let (scan, mut page) = (PendingScan::new(&scan, None, Bytes::copy_from_slice), PageBuilder::default());
+        let versioned = Versioned { value, revision: Index(1), create_revision: Index(1), version: 1 };
+        let accepted = (0..keys).take_while(|_| page.add(&scan, Item { key: b"k", versioned }, Ends::Never)).count();
+        assert_eq!(accepted as u64, page.count);
+        (page.count, page.items.len())
+    }
+
+    #[test]
+    fn a_page_stops_at_its_limit() {
+        assert_eq!((fill(2, false, 3, b"v"), fill(3, false, 3, b"v")), ((2, 2), (3, 3)));
+    }
+
+    #[test]
+    fn a_counted_page_is_bounded_whatever_the_limit() {
+        for limit in [0, u32::MAX] {
+            assert_eq!(fill(limit, true, limits::PAGE_COUNTED_KEYS_MAX + 1, b"v"), (limits::PAGE_COUNTED_KEYS_MAX, 0));
+        }
+    }
+
+    #[test]
+    fn a_full_page_has_at_least_one_key() {
+        let large = vec![0; limits::PAGE_BYTES_MAX];
+        assert_eq!((fill(0, false, 2, &large), fill(0, true, 2, &large)), ((1, 1), (2, 0)));
+    }
+}

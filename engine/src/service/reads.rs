@@ -1,0 +1,298 @@
+//! Reads up to their permit. One permit, from the read lease or from a ReadIndex round, covers all reads of an iteration (C-14, C-18).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use protocol::reply::Reason;
+use protocol::request::{ReadMode, Scan};
+use protocol::users::Rights;
+use protocol::watch::{Start, Watch};
+use protocol::{ClusterId, Index, NodeId, SessionId, UserId};
+
+use super::answers::Due;
+use super::ranges::PendingScan;
+use super::watches::WatchedRange;
+use super::{checks, Answer, Call, Connection, Login, Refusal, Service, Tag};
+use crate::kv::Users;
+use crate::node::receipt::{self, What};
+use crate::replica::{ConnectionId, KnownUsers, ReplyTo, Request};
+use crate::time::Time;
+
+/// The number of empty vectors that are kept for reuse.
+const SPARE_MAX: usize = 8;
+
+/// A request that changes nothing.
+#[derive(Clone, Copy, Debug)]
+pub enum Query<'a> {
+    Get(&'a [u8]),
+    Expiry(&'a [u8]),
+    Scan {
+        scan: Scan<'a>,
+        with_expiry: bool,
+    },
+    Watch(Watch<'a>),
+    /// One page of the leases with an id above this one.
+    Leases(SessionId),
+    Users,
+}
+
+/// The source of an iteration's read permit, with the number of reads that it covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permitted {
+    ByLease(usize),
+    ByRound(usize),
+}
+
+/// A read in flight. It holds a credit.
+#[derive(Debug)]
+pub(super) struct Read {
+    pub(super) connection: ConnectionId,
+    pub(super) tag: Tag,
+    pub(super) kind: ReadKind,
+    pub(super) deadline: Time,
+    /// The read waits for the removal of a key whose time to live has passed (C-50).
+    pub(super) removes_overdue: bool,
+}
+
+/// The large variants are boxed, to keep a `Get` small.
+#[derive(Debug)]
+pub(super) enum ReadKind {
+    Get(Bytes),
+    Expiry(Bytes),
+    Scan(Box<PendingScan>),
+    Watch(Box<(WatchedRange, Start)>),
+    Leases(SessionId),
+    Users,
+    Login(Box<Login>),
+    /// Only the permit is wanted. The front end reads the store itself.
+    Permit,
+}
+
+/// The reads that wait for the replica.
+#[derive(Debug)]
+pub(super) struct Reads {
+    /// The linearizable reads of this iteration.
+    collected: Vec<Read>,
+    /// Reads that wait for a permit, by its token.
+    waiting: BTreeMap<u64, Vec<Read>>,
+    spare: Vec<Vec<Read>>,
+    /// Permitted scans that wait for a view, by its token.
+    pub(super) views: BTreeMap<u64, Read>,
+    /// The number of pages of leases that the replica is preparing.
+    pub(super) lease_pages: usize,
+    /// A lower bound of the deadlines of all reads that wait for a permit.
+    pub(super) next_deadline: Time,
+    /// A collected read that wants a receipt, and the time at which it arrived.
+    explained: Option<(ReplyTo, Time)>,
+    /// The token of the last permit that was requested with a receipt.
+    explained_token: Option<u64>,
+}
+
+impl Service {
+    /// Starts a read or a watch.
+    #[inline]
+    pub fn read(
+        &mut self,
+        connection: &mut Connection,
+        call: Call,
+        query: Query<'_>,
+        mode: ReadMode,
+    ) -> Result<(), Refusal> {
+        let kind = self.prepare(connection, query)?;
+        // The later pages of a view are covered by the permit of its first page.
+        let needs_permit = mode != ReadMode::Local && !matches!(&kind, ReadKind::Scan(scan) if scan.view.is_some());
+        if !needs_permit {
+            self.check_unconfirmed(connection, &kind, mode)?;
+        }
+        let read = Read { removes_overdue: mode != ReadMode::Local, ..self.begin_read(connection, call, kind) };
+        if !needs_permit || sabotage!(ViewBeforePermission, false, read.is_scan()) {
+            self.due.push(Answer(Due::Read(read, Index(0))));
+            return Ok(());
+        }
+        if call.explain {
+            let reply_to = self.reply_to(connection.id, call.tag);
+            self.reads.explained.get_or_insert((reply_to, self.now));
+        }
+        self.reads.collect(read);
+        Ok(())
+    }
+
+    /// Requests a read permit alone, for a front end that looks its keys up itself.
+    pub fn permit(&mut self, connection: &mut Connection, call: Call) {
+        let read = self.begin_read(connection, call, ReadKind::Permit);
+        self.reads.collect(read);
+    }
+
+    /// Makes this iteration's reads due if the read lease is valid. Call this after decoding all input and before [`Service::end_turn`].
+    ///
+    /// `clock` must read the clock again, because the thread may have stalled between the start of the iteration and a request's arrival.
+    pub fn permit_by_lease(&mut self, clock: impl FnOnce() -> Time) -> Option<Permitted> {
+        let count = self.reads.collected.len();
+        if count == 0 {
+            return None;
+        }
+        self.published.read_lease.want();
+        let now = sabotage!(LeaseByEarlyClock, clock(), self.now);
+        let awaits_receipt = self.reads.explained_token.is_some_and(|token| self.reads.waiting.contains_key(&token));
+        if awaits_receipt || !self.published.read_lease.permits(now) {
+            return Some(Permitted::ByRound(count));
+        }
+        crate::mark!("node: read by lease");
+        // The read lease also covers reads that still wait for a round. They go first, so that no read overtakes another.
+        while let Some((&token, _)) = self.reads.waiting.first_key_value() {
+            self.reads.complete(token, Ok(Index(0)), &mut self.due);
+        }
+        self.due.extend(self.reads.collected.drain(..).map(|read| Answer(Due::Read(read, Index(0)))));
+        self.reads.next_deadline = earliest_deadline(self.overdue.reads().flat_map(|reads| &*reads));
+        if let Some(((reply_to, arrived), node)) = self.reads.explained.take().zip(self.published.leader()) {
+            self.set_receipt(reply_to, receipt::of_lease_read(node, arrived, now));
+        }
+        Some(Permitted::ByLease(count))
+    }
+
+    /// Refuses the reads whose own deadline has passed. Their shared permit is requested until the latest of their deadlines (C-26).
+    pub fn expire(&mut self) {
+        if self.now < self.reads.next_deadline {
+            return;
+        }
+        let reason = if self.published.leader().is_some() { Reason::Deadline } else { Reason::NoLeader };
+        let mut next = earliest_deadline(&self.reads.collected);
+        for reads in self.reads.waiting.values_mut().chain(self.overdue.reads()) {
+            let late = reads.extract_if(.., |read| read.deadline <= self.now);
+            self.due.extend(late.map(|read| Answer(Due::Refused(read, reason, None))));
+            next = next.min(earliest_deadline(&*reads));
+        }
+        self.reads.next_deadline = next;
+    }
+
+    #[inline]
+    pub(super) fn begin_read(&mut self, connection: &mut Connection, call: Call, kind: ReadKind) -> Read {
+        self.take_credit(connection);
+        Read { connection: connection.id, tag: call.tag, kind, deadline: call.deadline, removes_overdue: false }
+    }
+
+    /// Requests one permit for all collected reads.
+    pub(super) fn request_permit(&mut self) {
+        let Some(deadline) = self.reads.collected.iter().map(|read| read.deadline).max() else { return };
+        let token = self.next_token();
+        let collected = std::mem::replace(&mut self.reads.collected, self.reads.spare.pop().unwrap_or_default());
+        self.reads.waiting.insert(token, collected);
+        self.batch.requests.push(Request::Read { io_loop: self.io_loop, token, deadline });
+        if let Some((reply_to, arrived)) = self.reads.explained.take() {
+            self.reads.explained_token = Some(token);
+            self.explain_last(reply_to, What::Read(token), arrived);
+        }
+    }
+
+    /// Checks a query, and copies its keys out of the read buffer.
+    #[inline(always)]
+    fn prepare(&mut self, connection: &mut Connection, query: Query<'_>) -> Result<ReadKind, Refusal> {
+        Ok(match query {
+            Query::Get(key) => checks::check_key(key).map(|()| ReadKind::Get(self.keys.keep(key)))?,
+            Query::Expiry(key) => checks::check_key(key).map(|()| ReadKind::Expiry(self.keys.keep(key)))?,
+            Query::Scan { scan, with_expiry } => {
+                checks::check_range(scan.from, scan.to)?;
+                let log_time = with_expiry.then(|| self.published.log_time(self.now));
+                ReadKind::Scan(Box::new(PendingScan::new(&scan, log_time, |key| self.keys.keep(key))))
+            }
+            Query::Watch(watch) => {
+                checks::check_range(watch.from, watch.to)?;
+                if watch.cluster != ClusterId(0) && watch.cluster != self.published.cluster() {
+                    let text = "the revision belongs to another cluster: start the watch again without it";
+                    return Err(Refusal::Expired(Reason::WrongCluster, text));
+                }
+                let range = WatchedRange::new(&watch);
+                if !self.watches.has_capacity(connection.id, &range) {
+                    return Err(Refusal::unavailable(Reason::Overload, None));
+                }
+                ReadKind::Watch(Box::new((range, watch.start)))
+            }
+            Query::Leases(after) => self.check_logged_in(connection).map(|()| ReadKind::Leases(after))?,
+            Query::Users => ReadKind::Users,
+        })
+    }
+
+    /// A read without a permit may see an old state, so it must also pass the newer users that this node has in its log (C-59).
+    fn check_unconfirmed(
+        &mut self,
+        connection: &mut Connection,
+        kind: &ReadKind,
+        mode: ReadMode,
+    ) -> Result<(), Refusal> {
+        if mode == ReadMode::Local && !matches!(kind, ReadKind::Leases(_) | ReadKind::Users) {
+            self.check_knows_users()?;
+        }
+        let KnownUsers { users, are_foreseen, .. } = self.known_users();
+        let user = connection.caller.user(users);
+        if *are_foreseen && !kind.is_permitted(users, user) {
+            return Err(Refusal::may_not_read(users, user));
+        }
+        Ok(())
+    }
+}
+
+impl Reads {
+    #[inline]
+    pub(super) fn collect(&mut self, read: Read) {
+        self.next_deadline = self.next_deadline.min(read.deadline);
+        self.collected.push(read);
+    }
+
+    pub(super) fn has_collected(&self) -> bool {
+        !self.collected.is_empty()
+    }
+
+    /// Makes the reads that wait for the permit with this token due.
+    pub(super) fn complete(
+        &mut self,
+        token: u64,
+        result: Result<Index, (Reason, Option<NodeId>)>,
+        due: &mut Vec<Answer>,
+    ) {
+        let Some(mut reads) = self.waiting.remove(&token) else { return };
+        due.extend(reads.drain(..).map(|read| match result {
+            Ok(index) => Answer(Due::Read(read, index)),
+            Err((reason, leader)) => Answer(Due::Refused(read, reason, leader)),
+        }));
+        if self.spare.len() < SPARE_MAX {
+            self.spare.push(reads);
+        }
+    }
+}
+
+impl Default for Reads {
+    fn default() -> Reads {
+        Reads {
+            collected: Vec::new(),
+            waiting: BTreeMap::new(),
+            spare: Vec::new(),
+            views: BTreeMap::new(),
+            lease_pages: 0,
+            next_deadline: Time::NEVER,
+            explained: None,
+            explained_token: None,
+        }
+    }
+}
+
+impl Read {
+    pub(super) fn is_scan(&self) -> bool {
+        matches!(self.kind, ReadKind::Scan(_))
+    }
+}
+
+impl ReadKind {
+    #[inline]
+    pub(super) fn is_permitted(&self, users: &Users, user: UserId) -> bool {
+        match self {
+            ReadKind::Get(key) | ReadKind::Expiry(key) => users.may(user, Rights::READ, key),
+            ReadKind::Scan(scan) => users.may_range(user, Rights::READ, &scan.from, &scan.to),
+            ReadKind::Watch(watch) => watch.0.is_permitted(users, user),
+            ReadKind::Leases(_) | ReadKind::Users | ReadKind::Login(_) | ReadKind::Permit => true,
+        }
+    }
+}
+
+fn earliest_deadline<'r>(reads: impl IntoIterator<Item = &'r Read>) -> Time {
+    reads.into_iter().map(|read| read.deadline).min().unwrap_or(Time::NEVER)
+}

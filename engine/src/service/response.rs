@@ -1,0 +1,109 @@
+//! The results that the service returns to front ends.
+
+use std::borrow::Cow;
+
+use protocol::forward::Verdict;
+use protocol::reply::{KeyEnd, OpenLease, Page, Reason, Versioned};
+use protocol::users::UserList;
+use protocol::watch::Part;
+use protocol::{Index, NodeId};
+
+use super::Tag;
+use crate::replica::{NotChanged, NotLed, SnapshotFile, WriteResult};
+
+/// The function through which a front end receives responses.
+pub type Respond<'r> = &'r mut dyn FnMut(Tag, Response<'_>);
+
+/// The result of a request. Keys and values are borrowed from the store. A `receipt` is empty unless the call asked for one.
+#[derive(Debug)]
+pub enum Response<'a> {
+    Refused(Refusal),
+    /// The result of a write with [`Route::Redirect`](super::Route::Redirect), except for an executed transaction.
+    Written {
+        result: WriteResult,
+        receipt: &'a [u8],
+    },
+    /// An executed transaction. `held` says whether its conditions held, and `results` has the encoded result of each step.
+    Transaction {
+        held: bool,
+        revision: Index,
+        results: &'a [u8],
+    },
+    /// The result of a write with [`Route::Forward`](super::Route::Forward).
+    Forwarded(Verdict),
+    /// Any state that is pinned from now on may be shown to the client.
+    Permit,
+    Value {
+        found: Option<Versioned<'a>>,
+        revision: Index,
+        receipt: &'a [u8],
+    },
+    Expiry {
+        found: Option<KeyEnd>,
+        revision: Index,
+    },
+    /// One page of a scan. `expiries` lists the keys that expire, by position in the page, if the scan asked for them.
+    Page {
+        page: Page<'a>,
+        expiries: &'a [(u32, KeyEnd)],
+        revision: Index,
+    },
+    /// Changes for a watch. More responses with the same tag follow, until [`Response::Refused`] or the front end ends the watch.
+    Events(Events<'a>),
+    Leases {
+        leases: Vec<OpenLease>,
+        revision: Index,
+    },
+    Users {
+        users: UserList,
+        revision: Index,
+    },
+    Login(Result<(), Refusal>),
+    Snapshot(Result<SnapshotFile, Reason>),
+    LeaderTransfer(Result<NodeId, NotLed>),
+    MemberChange(Result<(), NotChanged>),
+}
+
+/// A batch of changes for one watch.
+#[derive(Clone, Copy, Debug)]
+pub struct Events<'a> {
+    /// The revision up to which the watch is complete with this batch.
+    pub revision: Index,
+    pub part: Part,
+    pub count: usize,
+    /// The changes, in the encoding of [`crate::kv::Changes`].
+    pub changes: &'a [u8],
+    /// Batches with the same serial number are identical, so a front end can encode them once for many watches (C-47).
+    pub serial: Option<u64>,
+}
+
+/// The cause for which a request was not executed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The request is malformed, too large or not permitted. Repeating it does not help.
+    Invalid(Reason, Cow<'static, str>),
+    /// The request may succeed later, or at `leader`. `text` is set if the reason alone would mislead.
+    Unavailable { reason: Reason, leader: Option<NodeId>, text: Option<&'static str> },
+    /// The view or revision that the request names does not exist here. The client has to start over.
+    Expired(Reason, &'static str),
+}
+
+impl Refusal {
+    pub fn reason(&self) -> Reason {
+        match self {
+            Refusal::Invalid(reason, _) | Refusal::Unavailable { reason, .. } | Refusal::Expired(reason, _) => *reason,
+        }
+    }
+
+    pub fn invalid(reason: Reason, text: impl Into<Cow<'static, str>>) -> Refusal {
+        Refusal::Invalid(reason, text.into())
+    }
+
+    pub fn unavailable(reason: Reason, leader: Option<NodeId>) -> Refusal {
+        Refusal::Unavailable { reason, leader, text: None }
+    }
+
+    pub fn not_now(reason: Reason, text: &'static str) -> Refusal {
+        Refusal::Unavailable { reason, leader: None, text: Some(text) }
+    }
+}

@@ -1,0 +1,97 @@
+//! Permissions that change while a request is in flight.
+
+use protocol::users::{Rights, UserAction, UserChange};
+use protocol::watch::{Start, Watch};
+use protocol::UserId;
+
+use super::*;
+use crate::kv::sessions::Origin;
+use crate::replica::{History, WriteResult};
+
+const DENIED: [(u64, Seen); 1] = [(1, Seen::Refused(Reason::Denied))];
+
+/// Takes all permissions from `default`, and writes a secret.
+fn restrict(store: &mut Store) {
+    let change = |name, action| Command::ChangeUsers(UserChange { name, action });
+    for command in [
+        change("root", UserAction::Add(None)),
+        change("root", UserAction::Grant(Rights::ADMIN, b"")),
+        change("default", UserAction::Revoke(Rights::ALL, b"")),
+        Command::Update { key: b"a", value: b"secret" },
+    ] {
+        let revision = store.applied().next();
+        store.execute(revision, Origin { user: UserId::LOCAL, ..Origin::default() }, &command);
+        store.publish(revision);
+    }
+}
+
+#[test]
+fn c59_a_read_is_authorised_by_the_state_that_it_returns() {
+    for query in [Query::Get(b"a"), Query::Expiry(b"a"), scan(None, b"b")] {
+        let mut rig = Rig::new();
+        rig.read(1, query);
+        let token = rig.end_turn();
+        restrict(&mut rig.store);
+        rig.permit(token, true);
+        assert_eq!(rig.responses(0), DENIED);
+    }
+}
+
+#[test]
+fn c59_a_view_that_is_opened_after_the_revocation_shows_nothing() {
+    let mut rig = Rig::new();
+    rig.permitted(1, scan(None, b"a"));
+    restrict(&mut rig.store);
+    let view = rig.open_view(|_, _| {});
+    assert_eq!(rig.responses(0), DENIED);
+    rig.read(1, scan(Some(view), b"a"));
+    rig.answer(true);
+    assert_eq!(rig.responses(0), DENIED);
+}
+
+#[test]
+fn c59_a_watch_gets_no_change_from_after_its_revocation() {
+    let mut rig = Rig::new();
+    rig.store.record();
+    rig.permitted(1, Query::Watch(Watch { from: b"a", start: Start::Now, ..Watch::default() }));
+    rig.service.complete(Completion::History(Box::new(History::after(Index(3)))));
+    rig.answer(true);
+    assert_eq!(rig.responses(0), [(1, Seen::Events)]);
+    restrict(&mut rig.store);
+    rig.service.complete(Completion::Changes(Arc::new(rig.store.take_changes())));
+    rig.answer(true);
+    assert_eq!(rig.responses(0), DENIED);
+    assert!(rig.service.watches.is_empty());
+}
+
+#[test]
+fn c59_after_a_start_no_view_shows_what_the_log_forbids() {
+    let (mut rig, mut later) = (Rig::new(), Store::new());
+    restrict(&mut later);
+    rig.service.published.users.set(later.users().clone(), true);
+    let view = rig.store.open_view(1).expect("the first view");
+    rig.read(1, scan(Some(view), b"a"));
+    assert_eq!(rig.responses(0), DENIED);
+}
+
+#[test]
+fn c64_an_action_is_audited_even_if_its_client_has_gone() {
+    let mut rig = Rig::new();
+    let reply_to = rig.submit(Command::ChangeUsers(UserChange { name: "app", action: UserAction::Add(None) }));
+    rig.service.close(&mut rig.connection);
+    let (result, same_tag) =
+        (WriteResult::Unknown { reason: Reason::Deadline }, rig.service.reply_to(ID, RequestId(1)));
+    rig.service.complete(Completion::Write { reply_to: same_tag, result, credit: false });
+    assert_eq!(rig.service.audited.len(), 1, "another request with the same tag does not complete it");
+    rig.service.complete(Completion::Write { reply_to, result, credit: true });
+    assert!(rig.service.audited.is_empty());
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn sabotage_of_access_is_noticed() {
+    use crate::sabotage::{must_fail, Bug};
+    must_fail(c59_a_read_is_authorised_by_the_state_that_it_returns, Bug::ReadAuthorisedEarly);
+    must_fail(c59_a_watch_gets_no_change_from_after_its_revocation, Bug::WatchOutlivesPermission);
+    must_fail(c64_an_action_is_audited_even_if_its_client_has_gone, Bug::AuditNeedsItsClient);
+}

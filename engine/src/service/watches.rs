@@ -1,0 +1,479 @@
+//! The watches of one io loop's clients (C-45 to C-47): which changes each is told, and what of the range it is sent when the changes
+//! that it needs are not known any more.
+//!
+//! A watch is *live* when it has been told all that the loop knows of; then only a change of its range costs anything. One that has
+//! fallen behind, because its client does not read or because it has just begun, is told the rest from the history, a batch at a time.
+//! Where the history does not go back so far, it *reads* the range: pages of the state, each of the newest revision, and in between the
+//! changes of keys that it has passed. No view is held for it.
+
+mod by_range;
+mod delivery;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use protocol::reply::Item;
+use protocol::users::Rights;
+use protocol::watch::{self, Change, Happened, Part, Start};
+use protocol::{Index, RequestId, UserId};
+
+use super::ranges::{upper_bound, walk};
+use super::{Events, Respond, Response, Tag};
+use crate::kv::{Changes, Noted, Pinned, Users};
+use crate::limits;
+use crate::replica::{ConnectionId, History};
+use by_range::ByRange;
+pub(super) use delivery::Progress;
+
+/// A watch's name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct WatchId {
+    connection: ConnectionId,
+    tag: Tag,
+}
+
+/// All of them.
+#[derive(Debug, Default)]
+pub(super) struct Watches {
+    watches: BTreeMap<WatchId, Watch>,
+    index: ByRange,
+    /// None: the replica was not asked for it yet, or has not answered.
+    history: Option<History>,
+    /// Of their ranges' keys.
+    key_bytes: usize,
+    /// Those that have something to be told once more is known.
+    waiting: BTreeSet<WatchId>,
+    shared: SharedBatch,
+}
+
+#[derive(Debug)]
+struct Watch {
+    range: Arc<WatchedRange>,
+    stage: Stage,
+    /// What it was told last, for sure.
+    told: Index,
+}
+
+/// What is watched.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct WatchedRange {
+    from: Box<[u8]>,
+    /// Empty: to the end.
+    to: Box<[u8]>,
+    keys_only: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Stage {
+    /// Told all up to the history's end, but for this.
+    Live { hit: Option<Hit> },
+    /// Told all up to `told`.
+    Behind,
+    /// Sent the keys of the range below `next`.
+    Reading(Reading),
+}
+
+/// A block that has changes for a live watch.
+#[derive(Clone, Copy, Debug)]
+struct Hit {
+    /// Where it ends.
+    block: Index,
+    /// The first and the last of them.
+    first: usize,
+    last: usize,
+}
+
+#[derive(Clone, Debug)]
+struct Reading {
+    /// The first key that was not sent; none: all were.
+    next: Option<Box<[u8]>>,
+    /// The last page: its first key, and its revision. Up to that, changes of its keys are in it.
+    page: Option<(Box<[u8]>, Index)>,
+}
+
+/// What is to be done about a watch after it was given its turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    /// Nothing until something happens.
+    Wait,
+    /// It has more to be told.
+    Continue,
+}
+
+impl WatchId {
+    pub(super) fn new(connection: ConnectionId, tag: Tag) -> WatchId {
+        WatchId { connection, tag }
+    }
+
+    pub(super) fn connection(&self) -> ConnectionId {
+        self.connection
+    }
+
+    pub(super) fn tag(&self) -> Tag {
+        self.tag
+    }
+}
+
+impl WatchedRange {
+    pub(super) fn new(watch: &watch::Watch<'_>) -> WatchedRange {
+        WatchedRange { from: watch.from.into(), to: watch.to.into(), keys_only: watch.keys_only }
+    }
+
+    pub(super) fn is_permitted(&self, users: &Users, user: UserId) -> bool {
+        users.may_range(user, Rights::READ, &self.from, &self.to)
+    }
+
+    fn key_bytes(&self) -> usize {
+        self.from.len() + self.to.len()
+    }
+
+    fn has(&self, key: &[u8]) -> bool {
+        key >= &*self.from && (self.to.is_empty() || key < &*self.to)
+    }
+}
+
+impl Watches {
+    /// Whether a connection may have one more, of this range.
+    pub(super) fn has_capacity(&self, connection: ConnectionId, range: &WatchedRange) -> bool {
+        let [first, last] = [0, u64::MAX].map(|request| WatchId::new(connection, RequestId(request)));
+        self.watches.len() < limits::WATCHES_MAX
+            && self.key_bytes + range.key_bytes() <= limits::WATCHED_KEY_BYTES_MAX
+            && self.watches.range(first..=last).count() < limits::WATCHES_PER_CONNECTION_MAX
+            && self.index.has_capacity(range)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.watches.is_empty()
+    }
+
+    /// Whether the watch is there, and the user may not read its range.
+    pub(super) fn is_denied(&self, id: WatchId, users: &Users, user: UserId) -> bool {
+        !users.are_initial() && self.watches.get(&id).is_some_and(|watch| !watch.range.is_permitted(users, user))
+    }
+
+    /// All that a connection has.
+    pub(super) fn of(&self, connection: ConnectionId) -> Vec<WatchId> {
+        let [first, last] = [0, u64::MAX].map(|request| WatchId::new(connection, RequestId(request)));
+        self.watches.range(first..=last).map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = WatchId> + '_ {
+        self.watches.keys().copied()
+    }
+
+    /// A watch that was permitted at `permitted`: all that is committed by now is published.
+    pub(super) fn begin(&mut self, id: WatchId, range: WatchedRange, start: Start, permitted: Index) {
+        let reading = Stage::Reading(Reading { next: Some(range.from.clone()), page: None });
+        let (stage, told) = match start {
+            Start::Now => (Stage::Behind, permitted),
+            Start::State => (reading, Index(0)),
+            // A revision that the cluster does not have yet is another one's.
+            Start::After(revision) if revision > permitted => (reading, Index(0)),
+            Start::After(revision) => (Stage::Behind, sabotage!(WatchSkips, revision, permitted)),
+        };
+        // A client may number two watches alike: the newer one counts.
+        if let Some(old) = self.watches.remove(&id) {
+            self.forget(id, &old.range);
+        }
+        self.key_bytes += range.key_bytes();
+        self.index.add(&range);
+        self.watches.insert(id, Watch { range: Arc::new(range), stage, told });
+    }
+
+    pub(super) fn end(&mut self, id: WatchId) -> bool {
+        let Some(watch) = self.watches.remove(&id) else { return false };
+        self.forget(id, &watch.range);
+        if self.watches.is_empty() {
+            self.history = None;
+            self.shared.reset();
+        }
+        true
+    }
+
+    fn forget(&mut self, id: WatchId, range: &WatchedRange) {
+        self.key_bytes -= range.key_bytes();
+        self.index.remove(id, range);
+        self.waiting.remove(&id);
+    }
+
+    /// The replica tells what it knows. All watches look where they are in it.
+    pub(super) fn take_history(&mut self, history: History, due: &mut Vec<WatchId>) {
+        if self.watches.is_empty() {
+            return; // the last one has ended meanwhile
+        }
+        self.waiting.clear();
+        self.shared.reset();
+        due.extend(self.watches.keys());
+        let known = self.history.as_ref().map(History::up_to);
+        for watch in self.watches.values_mut() {
+            watch.fall_behind(known);
+        }
+        self.history = Some(history);
+    }
+
+    /// Entries were applied. Appends those that are to be told something.
+    pub(super) fn take_changes(&mut self, changes: Arc<Changes>, due: &mut Vec<WatchId>) {
+        let Some(history) = &mut self.history else { return };
+        let (before, block) = (history.up_to(), changes.up_to());
+        self.index.each_hit(&changes, |id, first, last| {
+            let watch = self.watches.get_mut(&id).expect("what is in the index is a watch");
+            match &mut watch.stage {
+                // It is due already, and finds both blocks.
+                Stage::Live { hit: Some(_) } => watch.stage = Stage::Behind,
+                Stage::Live { hit } => {
+                    *hit = Some(Hit { block, first, last });
+                    watch.told = before;
+                    due.push(id);
+                }
+                Stage::Behind | Stage::Reading(_) => {}
+            }
+            watch.is_live()
+        });
+        history.push(changes);
+        due.extend(std::mem::take(&mut self.waiting));
+    }
+
+    /// A client had no room for what its watch was to be told: that comes from the history later.
+    pub(super) fn postpone(&mut self, id: WatchId) {
+        let known = self.history.as_ref().map(History::up_to);
+        if let Some(watch) = self.watches.get_mut(&id) {
+            watch.fall_behind(known);
+        }
+    }
+
+    /// Writes the next batch of a watch, if there is something to tell.
+    pub(super) fn send(&mut self, id: WatchId, pinned: &Pinned<'_>, respond: Respond<'_>) -> Next {
+        let (Some(watch), Some(history)) = (self.watches.get_mut(&id), &self.history) else { return Next::Wait };
+        let was_live = watch.is_live();
+        let next = watch.send(id, history, &mut self.shared, respond, pinned);
+        if watch.is_live() && !was_live {
+            self.index.arm(id, &watch.range);
+        }
+        if next == Next::Wait && !watch.is_live() {
+            self.waiting.insert(id);
+        }
+        next
+    }
+
+    /// All that is committed is known here: says so to the live ones.
+    pub(super) fn send_progress(&self, id: WatchId, respond: Respond<'_>) {
+        let is_live = matches!(self.watches.get(&id), Some(Watch { stage: Stage::Live { hit: None }, .. }));
+        if let Some(history) = self.history.as_ref().filter(|_| is_live) {
+            EventBatch::default().send(id, Part::Changes, history.up_to(), respond);
+        }
+    }
+}
+
+impl Watch {
+    fn is_live(&self) -> bool {
+        matches!(self.stage, Stage::Live { .. })
+    }
+
+    fn send(
+        &mut self,
+        id: WatchId,
+        history: &History,
+        shared: &mut SharedBatch,
+        respond: Respond<'_>,
+        pinned: &Pinned<'_>,
+    ) -> Next {
+        match &self.stage {
+            Stage::Live { hit: None } => return Next::Wait,
+            Stage::Reading(Reading { page: None, .. }) => {}
+            _ if history.goes_back_to(self.told) => {}
+            // Changes that it needs are not known any more (C-46).
+            _ => self.stage = Stage::Reading(Reading { next: Some(self.range.from.clone()), page: None }),
+        }
+        match self.stage.clone() {
+            Stage::Reading(reading) => self.read(id, reading, history, respond, pinned),
+            _ => self.catch_up(id, history, shared, respond),
+        }
+    }
+
+    /// `known`: up to where a live one was told everything; none: it is what it was told.
+    fn fall_behind(&mut self, known: Option<Index>) {
+        if let Stage::Live { hit } = self.stage {
+            if let (None, Some(known)) = (hit, known) {
+                self.told = known;
+            }
+            self.stage = Stage::Behind;
+        }
+    }
+
+    /// Tells the next changes; when there are no more, the watch is live.
+    fn catch_up(&mut self, id: WatchId, history: &History, shared: &mut SharedBatch, respond: Respond<'_>) -> Next {
+        if history.up_to() < self.told {
+            return Next::Wait; // the state is ahead of what was told of it
+        }
+        shared.gather(self, history);
+        shared.send(id, respond);
+        self.told = shared.up_to;
+        if self.told < history.up_to() {
+            self.stage = Stage::Behind;
+            return Next::Continue;
+        }
+        self.stage = Stage::Live { hit: None };
+        Next::Wait
+    }
+
+    /// First the changes of what was sent, then the next page.
+    fn read(
+        &mut self,
+        id: WatchId,
+        mut reading: Reading,
+        history: &History,
+        respond: Respond<'_>,
+        pinned: &Pinned<'_>,
+    ) -> Next {
+        let is_first = reading.next.as_ref().is_some_and(|next| *next == self.range.from) && reading.page.is_none();
+        if !is_first {
+            let (next, page) = (reading.next.as_deref(), reading.page.as_ref());
+            let wants = |key: &[u8], revision: Index| {
+                let was_sent = next.is_none_or(|next| key < next);
+                was_sent && page.is_none_or(|(first, of)| key < &**first || revision > *of)
+            };
+            let mut batch = EventBatch::default();
+            let changes = changes_after(history, self.told).filter(|noted| wants(noted.key, noted.revision));
+            let up_to = batch.fill(changes, &self.range).unwrap_or(history.up_to());
+            let is_all = up_to == history.up_to() && page.is_none_or(|(_, of)| up_to >= *of);
+            if reading.next.is_none() && is_all {
+                batch.send(id, Part::Changes, up_to, respond);
+                (self.stage, self.told) = (Stage::Live { hit: None }, up_to);
+                return Next::Wait;
+            }
+            if batch.count > 0 {
+                batch.send(id, Part::More, up_to, respond);
+            }
+            self.told = up_to;
+            if !is_all {
+                self.stage = Stage::Reading(reading);
+                return if up_to < history.up_to() { Next::Continue } else { Next::Wait };
+            }
+        } else {
+            self.told = history.up_to();
+        }
+        let Some(from) = reading.next.take() else { return Next::Wait };
+        let mut batch = EventBatch::default();
+        let walked = walk(pinned.range(&from, upper_bound(&self.range.to)), limits::PAGE_LOOKED_KEYS_MAX, |item, _| {
+            let fits = batch.encoded.len() < limits::PAGE_BYTES_MAX;
+            if fits {
+                batch.push_item(&item, self.range.keys_only);
+            }
+            fits
+        });
+        reading.next = walked.resume.map(Into::into);
+        batch.send(id, if is_first { Part::First } else { Part::More }, pinned.applied(), respond);
+        reading.page = Some((from, pinned.applied()));
+        self.stage = Stage::Reading(reading);
+        Next::Continue
+    }
+}
+
+/// Changes on their way into one batch.
+#[derive(Debug, Default)]
+struct EventBatch {
+    encoded: Vec<u8>,
+    count: usize,
+}
+
+/// The batch of changes that was gathered last. Watches of the same range at the same revision are sent it as it is (C-47).
+#[derive(Debug, Default)]
+struct SharedBatch {
+    batch: EventBatch,
+    /// Rises whenever the batch is gathered again.
+    serial: u64,
+    /// Its range, and the revision after which it begins.
+    of: Option<(Arc<WatchedRange>, Index)>,
+    /// The revision up to which it is complete.
+    up_to: Index,
+    /// Newer changes would not be part of it.
+    is_full: bool,
+}
+
+impl SharedBatch {
+    /// Makes this the watch's next batch. The history must go back to what the watch was told.
+    fn gather(&mut self, watch: &Watch, history: &History) {
+        let is_alike = self.of.as_ref().is_some_and(|(range, after)| *after == watch.told && *range == watch.range);
+        if is_alike && (self.is_full || self.up_to == history.up_to()) {
+            return;
+        }
+        self.serial += 1;
+        self.batch.clear();
+        let full_at = match watch.stage {
+            Stage::Live { hit: Some(Hit { block, first, last }) } => {
+                let changes = history.blocks_after(watch.told).take(1).filter(|changes| changes.up_to() == block);
+                self.batch.fill(changes.flat_map(|changes| (first..=last).map(|place| changes.at(place))), &watch.range)
+            }
+            _ => self.batch.fill(changes_after(history, watch.told), &watch.range),
+        };
+        self.of = Some((Arc::clone(&watch.range), watch.told));
+        (self.up_to, self.is_full) = (full_at.unwrap_or(history.up_to()), full_at.is_some());
+    }
+
+    fn send(&self, id: WatchId, respond: Respond<'_>) {
+        let events = self.batch.events(Part::Changes, self.up_to);
+        respond(id.tag, Response::Events(Events { serial: Some(self.serial), ..events }));
+    }
+
+    /// Forgets the batch and frees its memory. Serial numbers are never used twice.
+    fn reset(&mut self) {
+        *self = SharedBatch { serial: self.serial, ..SharedBatch::default() };
+    }
+}
+
+/// All changes of the history after this revision.
+fn changes_after(history: &History, revision: Index) -> impl Iterator<Item = Noted<'_>> {
+    history.blocks_after(revision).flat_map(move |changes| {
+        // Bisection, because a large block is sent in many batches.
+        let (mut first, mut end) = (0, changes.len());
+        while first < end && changes.at(first).revision <= revision {
+            let middle = first.midpoint(end);
+            (first, end) = if changes.at(middle).revision <= revision { (middle + 1, end) } else { (first, middle) };
+        }
+        (first..changes.len()).map(|place| changes.at(place))
+    })
+}
+
+impl EventBatch {
+    /// Takes the range's changes, in whole revisions (C-45). Returns the last revision taken if the batch is full before the end.
+    fn fill<'a>(&mut self, changes: impl Iterator<Item = Noted<'a>>, range: &WatchedRange) -> Option<Index> {
+        let mut last = Index(0);
+        for noted in changes.filter(|noted| range.has(noted.key)) {
+            if noted.revision > last && self.encoded.len() >= limits::WATCH_FRAME_BYTES {
+                return Some(last);
+            }
+            last = noted.revision;
+            self.push(noted, range);
+        }
+        None
+    }
+
+    fn clear(&mut self) {
+        self.count = 0;
+        self.encoded.clear();
+        self.encoded.shrink_to(limits::WATCH_BUFFER_BYTES_KEPT);
+    }
+
+    fn push(&mut self, noted: Noted<'_>, range: &WatchedRange) {
+        noted.encode(range.keys_only, &mut self.encoded);
+        self.count += 1;
+    }
+
+    fn push_item(&mut self, item: &Item<'_>, keys_only: bool) {
+        let value = if keys_only { &[] } else { item.versioned.value };
+        let versioned = protocol::reply::Versioned { value, ..item.versioned };
+        Change { key: item.key, what: Happened::Written(versioned) }.encode(&mut self.encoded);
+        self.count += 1;
+    }
+
+    fn send(&self, id: WatchId, part: Part, revision: Index, respond: Respond<'_>) {
+        respond(id.tag, Response::Events(self.events(part, revision)));
+    }
+
+    fn events(&self, part: Part, revision: Index) -> Events<'_> {
+        Events { revision, part, count: self.count, changes: &self.encoded, serial: None }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,127 @@
+//! The index from keys to watches (C-47). A change costs one look for each range that has its key, however many watch that range.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{WatchId, WatchedRange};
+use crate::kv::Changes;
+use crate::limits;
+use crate::service::ranges::prefix_end;
+
+/// Watches by their range, which is one key or a prefix as a rule.
+#[derive(Debug, Default)]
+pub(super) struct ByRange {
+    /// By length, then by prefix.
+    prefixes: BTreeMap<usize, BTreeMap<Box<[u8]>, Group>>,
+    keys: BTreeMap<Box<[u8]>, Group>,
+    others: Vec<(WatchedRange, Group)>,
+}
+
+/// The watches of one range.
+#[derive(Debug, Default)]
+struct Group {
+    /// How many they are.
+    watches: usize,
+    /// The watches that a hit is reported to: every live one, and those that fell behind since the last hit.
+    armed: BTreeSet<WatchId>,
+    /// Places of the range's first and last change in a block; none outside [`ByRange::each_hit`].
+    hit: Option<(usize, usize)>,
+}
+
+impl ByRange {
+    /// Whether one more watch of this range may be added.
+    pub(super) fn has_capacity(&self, range: &WatchedRange) -> bool {
+        let others = || self.others.iter().map(|(_, group)| group.watches).sum::<usize>();
+        !matches!(range.shape(), Shape::Other) || others() < limits::WATCHES_OF_ODD_RANGES_MAX
+    }
+
+    /// Counts a new watch, which is not armed yet.
+    pub(super) fn add(&mut self, range: &WatchedRange) {
+        self.group(range).watches += 1;
+    }
+
+    /// Reports hits to this watch from now on.
+    pub(super) fn arm(&mut self, id: WatchId, range: &WatchedRange) {
+        self.group(range).armed.insert(id);
+    }
+
+    pub(super) fn remove(&mut self, id: WatchId, range: &WatchedRange) {
+        let group = self.group(range);
+        group.armed.remove(&id);
+        group.watches -= 1;
+        if group.watches > 0 {
+            return;
+        }
+        match range.shape() {
+            Shape::Key => drop(self.keys.remove(&range.from)),
+            Shape::Prefix => {
+                let prefixes = self.prefixes.get_mut(&range.from.len()).expect("the group is there");
+                prefixes.remove(&range.from);
+                if prefixes.is_empty() {
+                    self.prefixes.remove(&range.from.len());
+                }
+            }
+            Shape::Other => self.others.retain(|(other, _)| other != range),
+        }
+    }
+
+    /// Calls `report` once for each armed watch whose range has changes, with the places of the first and the last one. The watch stays
+    /// armed if that returns true.
+    pub(super) fn each_hit(&mut self, changes: &Changes, mut report: impl FnMut(WatchId, usize, usize) -> bool) {
+        let mut firsts = Vec::new();
+        for place in 0..changes.len() {
+            self.each_group(changes.at(place).key, |group| {
+                if group.hit.is_none() && firsts.last() != Some(&place) {
+                    firsts.push(place);
+                }
+                group.hit = Some((group.hit.map_or(place, |(first, _)| first), place));
+            });
+        }
+        for place in firsts {
+            self.each_group(changes.at(place).key, |group| {
+                if let Some((first, last)) = group.hit.take() {
+                    group.armed.retain(|id| report(*id, first, last));
+                }
+            });
+        }
+    }
+
+    fn each_group(&mut self, key: &[u8], visit: impl FnMut(&mut Group)) {
+        let prefixes =
+            self.prefixes.range_mut(..=key.len()).filter_map(|(length, groups)| groups.get_mut(&key[..*length]));
+        let others = self.others.iter_mut().filter(|(range, _)| range.has(key)).map(|(_, group)| group);
+        self.keys.get_mut(key).into_iter().chain(prefixes).chain(others).for_each(visit);
+    }
+
+    /// The range's group; an empty one is made if there is none.
+    fn group(&mut self, range: &WatchedRange) -> &mut Group {
+        match range.shape() {
+            Shape::Key => self.keys.entry(range.from.clone()).or_default(),
+            Shape::Prefix => self.prefixes.entry(range.from.len()).or_default().entry(range.from.clone()).or_default(),
+            Shape::Other => {
+                let place = self.others.iter().position(|(other, _)| other == range).unwrap_or(self.others.len());
+                if place == self.others.len() {
+                    self.others.push((range.clone(), Group::default()));
+                }
+                &mut self.others[place].1
+            }
+        }
+    }
+}
+
+/// What a range is.
+enum Shape {
+    Key,
+    Prefix,
+    Other,
+}
+
+impl WatchedRange {
+    fn shape(&self) -> Shape {
+        match self.to.split_last() {
+            Some((0, rest)) if *rest == *self.from => Shape::Key,
+            None if self.from.is_empty() => Shape::Prefix,
+            Some(_) if *self.to == *prefix_end(&self.from) => Shape::Prefix,
+            _ => Shape::Other,
+        }
+    }
+}

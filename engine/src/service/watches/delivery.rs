@@ -1,0 +1,118 @@
+//! Starts and ends watches, authorises each delivery, and confirms periodically that they are complete.
+
+use std::sync::Arc;
+
+use protocol::reply::Reason;
+use protocol::watch::Start;
+use protocol::Index;
+
+use super::{Next, WatchId, WatchedRange};
+use crate::kv::{Changes, Pinned};
+use crate::limits;
+use crate::replica::{History, Request};
+use crate::service::answers::Due;
+use crate::service::{Answer, Connection, Refusal, Respond, Response, Service, Tag};
+use crate::time::{Span, Time};
+
+/// The periodic read permit that proves that this node has not missed any committed change.
+#[derive(Debug, Default)]
+pub(in crate::service) struct Progress {
+    /// The token of the permit in flight.
+    token: Option<u64>,
+    /// The time of the next request, while there are watches.
+    next: Option<Time>,
+}
+
+impl Progress {
+    pub(in crate::service) fn next_check(&self) -> Time {
+        self.next.filter(|_| self.token.is_none()).unwrap_or(Time::NEVER)
+    }
+
+    pub(in crate::service) fn is_awaiting(&self, token: u64) -> bool {
+        self.token == Some(token)
+    }
+}
+
+impl Service {
+    /// Ends the watch with this tag. Returns false if there is none.
+    pub fn unwatch(&mut self, connection: &Connection, tag: Tag) -> bool {
+        self.end_watch(WatchId::new(connection.id, tag))
+    }
+
+    /// Takes applied changes, and returns an answer for each watch that they concern. The front end may delay these answers.
+    pub fn notify_watches(&mut self, changes: Arc<Changes>) -> Vec<Answer> {
+        let mut ids = Vec::new();
+        self.watches.take_changes(changes, &mut ids);
+        ids.into_iter().map(|id| Answer(Due::Watch(id))).collect()
+    }
+
+    pub(in crate::service) fn take_history(&mut self, history: History) {
+        let mut ids = Vec::new();
+        self.watches.take_history(history, &mut ids);
+        self.due.extend(ids.into_iter().map(|id| Answer(Due::Watch(id))));
+    }
+
+    pub(in crate::service) fn begin_watch(&mut self, id: WatchId, range: WatchedRange, start: Start, permitted: Index) {
+        if self.watches.is_empty() {
+            self.push_uncredited(Request::Watch { io_loop: self.io_loop, is_on: true });
+            self.progress.next = Some(self.now);
+        }
+        self.watches.begin(id, range, start, permitted);
+    }
+
+    pub(in crate::service) fn end_watch(&mut self, id: WatchId) -> bool {
+        let existed = self.watches.end(id);
+        if existed && self.watches.is_empty() {
+            self.progress.next = None;
+            self.push_uncredited(Request::Watch { io_loop: self.io_loop, is_on: false });
+        }
+        existed
+    }
+
+    /// Delivers the watch's next batch. If there is more, the watch is postponed until the client has read this one.
+    pub(in crate::service) fn deliver(
+        &mut self,
+        id: WatchId,
+        connection: &mut Connection,
+        pinned: &Pinned<'_>,
+        respond: Respond<'_>,
+    ) {
+        if self.may_watch(id, connection, pinned, respond) && self.watches.send(id, pinned, respond) == Next::Continue {
+            connection.postponed.push_back(Answer(Due::Watch(id)));
+        }
+    }
+
+    /// Ends a watch whose user has lost the permission. `pinned` is at least as new as every known change, so no change after the
+    /// revocation is delivered (C-59).
+    pub(in crate::service) fn may_watch(
+        &mut self,
+        id: WatchId,
+        connection: &mut Connection,
+        pinned: &Pinned<'_>,
+        respond: Respond<'_>,
+    ) -> bool {
+        let user = connection.caller.user(pinned.users());
+        let is_denied = sabotage!(WatchOutlivesPermission, self.watches.is_denied(id, pinned.users(), user), false);
+        if is_denied {
+            self.end_watch(id);
+            respond(id.tag(), Response::Refused(Refusal::may_not_read(pinned.users(), user)));
+        }
+        !is_denied
+    }
+
+    pub(in crate::service) fn check_watch_progress(&mut self) {
+        if self.now >= self.progress.next_check() {
+            let (token, deadline) = (self.next_token(), self.now + Span::millis(limits::WATCH_SILENCE_MS));
+            self.batch.requests.push(Request::Read { io_loop: self.io_loop, token, deadline });
+            self.progress =
+                Progress { token: Some(token), next: Some(self.now + Span::millis(limits::WATCH_PROGRESS_MS)) };
+        }
+    }
+
+    /// Makes a progress report due for every watch, or its end if the permit was refused.
+    pub(in crate::service) fn report_progress(&mut self, refusal: Option<Reason>) {
+        self.progress.token = None;
+        let answer = |id| Answer(refusal.map_or(Due::Progress(id), |reason| Due::Unwatched(id, reason)));
+        self.due.extend(self.watches.ids().map(answer));
+    }
+}

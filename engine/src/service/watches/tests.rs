@@ -1,0 +1,267 @@
+//! Watches against a store of their own, with the test in the replica's place.
+
+use protocol::command::Command;
+use protocol::watch::Watch;
+
+use super::*;
+use crate::kv::{Reader, Store};
+
+/// A store, what is known of its past, and all watches of one io loop.
+struct Rig {
+    store: Store,
+    reader: Reader,
+    history: History,
+    watches: Watches,
+    revision: u64,
+}
+
+/// A frame as a client sees it: part, revision, and the changes' keys with `-` before those that are gone.
+type Seen = (Part, u64, Vec<String>);
+
+fn id(request: u64) -> WatchId {
+    WatchId::new(ConnectionId { slot: 1, generation: 1 }, RequestId(request))
+}
+
+impl Rig {
+    fn new() -> Rig {
+        let mut store = Store::new();
+        store.record();
+        let reader = store.reader();
+        Rig { store, reader, history: History::after(Index(0)), watches: Watches::default(), revision: 0 }
+    }
+
+    fn watch(&mut self, request: u64, from: &[u8], to: &[u8], start: Start) {
+        let watch = Watch { from, to, start, ..Watch::default() };
+        self.watches.begin(id(request), WatchedRange::new(&watch), start, Index(self.revision));
+        let mut due = Vec::new();
+        self.watches.take_history(self.history.clone(), &mut due);
+        assert!(due.contains(&id(request)));
+    }
+
+    /// Applies these keys, an entry each (`-key` removes), and tells the watches. Given are those that are due.
+    fn write(&mut self, keys: &[&str]) -> Vec<WatchId> {
+        for key in keys {
+            self.revision += 1;
+            let command = match key.strip_prefix('-') {
+                Some(key) => Command::Remove { key: key.as_bytes() },
+                None => Command::Update { key: key.as_bytes(), value: b"v" },
+            };
+            self.store.apply(Index(self.revision), &command);
+        }
+        self.store.publish(Index(self.revision));
+        let changes = Arc::new(self.store.take_changes());
+        self.history.push(Arc::clone(&changes));
+        let mut due = Vec::new();
+        self.watches.take_changes(changes, &mut due);
+        due
+    }
+
+    /// Gives a watch one turn. Returns its batches as frames, whose decoder shows the changes.
+    fn send(&mut self, request: u64) -> (Next, Vec<Vec<u8>>) {
+        let mut batches = Vec::new();
+        let next = self.watches.send(id(request), &self.reader.pin(), &mut |tag, response| {
+            let (Response::Events(events), mut frame) = (response, Vec::new()) else { panic!("not events") };
+            assert_eq!(tag, RequestId(request));
+            watch::Events::encode_changes(tag, events.revision, events.part, events.count, events.changes, &mut frame);
+            batches.push(frame);
+        });
+        (next, batches)
+    }
+
+    /// All that a watch is told now.
+    fn told(&mut self, request: u64) -> Vec<Seen> {
+        let mut told = Vec::new();
+        loop {
+            let (next, batches) = self.send(request);
+            for frame in &batches {
+                let events = decode(frame);
+                let key = |change: &Change<'_>| {
+                    let gone = if matches!(change.what, Happened::Written(_)) { "" } else { "-" };
+                    format!("{gone}{}", String::from_utf8_lossy(change.key))
+                };
+                told.push((events.part, events.revision.0, events.changes.iter().map(key).collect()));
+            }
+            if next == Next::Wait {
+                return told;
+            }
+        }
+    }
+}
+
+fn decode(frame: &[u8]) -> watch::Events<'_> {
+    let (frame, _) = protocol::split(frame, 1 << 24).expect("a sound frame").expect("all of it");
+    watch::Events::decode(&frame).expect("events")
+}
+
+fn changes(revision: u64, keys: &[&str]) -> Vec<Seen> {
+    vec![(Part::Changes, revision, keys.iter().map(|key| (*key).to_owned()).collect())]
+}
+
+#[test]
+fn c45_a_watch_is_told_the_changes_of_its_range_and_no_others() {
+    let mut rig = Rig::new();
+    rig.write(&["a/1", "b"]);
+    rig.watch(1, b"a/", b"a0", Start::Now); // a prefix
+    rig.watch(2, b"b", b"b\0", Start::Now); // one key
+    rig.watch(3, b"a/2", b"b", Start::Now); // neither
+    rig.watch(4, b"", b"", Start::Now);
+    for request in 1..=4 {
+        assert_eq!(rig.told(request), changes(2, &[]), "it is live from here on");
+    }
+    assert_eq!(rig.write(&["c"]), [id(4)], "the others are not even looked at");
+    assert_eq!(rig.write(&["a/1", "-b", "a/3"]), [id(1), id(2), id(3)]);
+    assert_eq!(rig.told(1), changes(6, &["a/1", "a/3"]));
+    assert_eq!(rig.told(2), changes(6, &["-b"]));
+    assert_eq!(rig.told(3), changes(6, &["a/3"]));
+    assert_eq!(rig.told(4), changes(6, &["c", "a/1", "-b", "a/3"]), "what has come in two pieces, too");
+    assert_eq!(rig.told(4), []);
+}
+
+#[test]
+fn c45_a_watch_goes_on_behind_the_revision_that_it_names() {
+    let mut rig = Rig::new();
+    rig.write(&["a", "b", "-a", "c"]);
+    rig.watch(1, b"", b"", Start::After(Index(2)));
+    assert_eq!(rig.told(1), changes(4, &["-a", "c"]));
+    // The state is ahead of what the client knows of another node.
+    rig.watch(2, b"", b"", Start::After(Index(4)));
+    assert_eq!(rig.told(2), changes(4, &[]));
+}
+
+/// C-46: what the history does not have is made up for by the whole range.
+#[test]
+fn c46_a_revision_that_is_too_old_means_the_whole_range() {
+    let mut rig = Rig::new();
+    rig.write(&["a", "b", "-a"]);
+    rig.history = History::after(Index(3));
+    rig.watch(1, b"", b"", Start::After(Index(1)));
+    let told = rig.told(1);
+    assert_eq!(told.first(), Some(&(Part::First, 3, vec!["b".to_owned()])));
+    assert_eq!(told.last(), changes(3, &[]).last());
+    // So does one that the cluster does not have yet: it is another one's.
+    rig.watch(2, b"", b"", Start::After(Index(99)));
+    assert_eq!(rig.told(2)[0].0, Part::First);
+}
+
+/// C-47: nothing is kept for a client that does not read but its place.
+#[test]
+fn c47_who_does_not_read_goes_on_where_it_was() {
+    let mut rig = Rig::new();
+    rig.watch(1, b"", b"", Start::Now);
+    rig.told(1);
+    assert_eq!(rig.write(&["a"]), [id(1)]);
+    rig.watches.postpone(id(1));
+    assert_eq!(rig.write(&["b", "c"]), [], "it is not told again before it reads");
+    assert_eq!(rig.told(1), changes(3, &["a", "b", "c"]));
+    assert_eq!(rig.write(&["d"]), [id(1)]);
+    assert_eq!(rig.told(1), changes(4, &["d"]));
+}
+
+/// A range of many pages, of which keys change while it is sent.
+#[test]
+fn c46_what_changes_while_a_range_is_sent_is_told_in_between() {
+    let mut rig = Rig::new();
+    let keys: Vec<String> = (0..40_000).map(|number| format!("{number:08}")).collect();
+    rig.write(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
+    rig.watch(1, b"", b"", Start::State);
+    let (mut known, mut frames) = (std::collections::BTreeSet::new(), 0);
+    loop {
+        let (next, batches) = rig.send(1);
+        for frame in &batches {
+            for change in decode(frame).changes {
+                match change.what {
+                    Happened::Written(_) => known.insert(change.key.to_vec()),
+                    _ => known.remove(change.key),
+                };
+            }
+            frames += 1;
+        }
+        if next == Next::Wait {
+            break;
+        }
+        // One from the beginning goes, one at the end comes, and one that was sent comes back.
+        let number = frames % 1_000;
+        rig.write(&[&format!("-{number:08}"), &format!("9{number:07}"), &format!("{:08}x", number)]);
+    }
+    assert!(frames > 3, "{frames}");
+    let state: std::collections::BTreeSet<Vec<u8>> =
+        rig.reader.pin().range(b"", None).map(|item| item.key.to_vec()).collect();
+    assert_eq!(known.len(), state.len());
+    assert!(known == state);
+}
+
+/// So is one whose range was being sent when the changes of what was sent were forgotten.
+#[test]
+fn c46_a_range_is_sent_anew_if_its_changes_are_forgotten_meanwhile() {
+    let mut rig = Rig::new();
+    let keys: Vec<String> = (0..40_000).map(|number| format!("{number:08}")).collect();
+    rig.write(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
+    rig.watch(1, b"", b"", Start::State);
+    assert_eq!(rig.send(1).0, Next::Continue);
+    rig.write(&["-00000000"]);
+    rig.history = History::after(Index(rig.revision));
+    rig.watches.take_history(rig.history.clone(), &mut Vec::new());
+    let told = rig.told(1);
+    assert_eq!((told[0].0, &told[0].2[0][..]), (Part::First, "00000001"));
+    assert_eq!(told.iter().map(|(_, _, keys)| keys.len()).sum::<usize>(), 39_999);
+}
+
+/// A client may number two watches alike: the newer one counts, and nothing is left of the other.
+#[test]
+fn a_number_that_comes_twice_is_one_watch() {
+    let mut rig = Rig::new();
+    rig.watch(1, b"a", b"b", Start::Now);
+    rig.watch(1, b"c", b"d", Start::Now);
+    rig.told(1);
+    assert_eq!(rig.write(&["a"]), []);
+    assert_eq!(rig.write(&["c"]), [id(1)]);
+    assert!(rig.watches.end(id(1)));
+    rig.watch(2, b"", b"", Start::Now);
+    assert_eq!(rig.write(&["a", "c"]), []);
+    assert_eq!(rig.told(2), changes(4, &["a", "c"]));
+}
+
+#[test]
+fn a_watch_that_has_ended_is_told_nothing() {
+    let mut rig = Rig::new();
+    rig.watch(1, b"a", b"b", Start::Now);
+    rig.watch(2, b"a", b"b", Start::Now);
+    rig.told(2);
+    assert!(rig.watches.end(id(1)) && !rig.watches.end(id(1)));
+    assert_eq!(rig.write(&["a"]), [id(2)]);
+    assert!(rig.watches.end(id(2)) && rig.watches.is_empty());
+    assert_eq!(rig.write(&["a"]), []);
+}
+
+#[test]
+fn c47_a_frame_is_shared_only_by_watches_of_one_range_at_one_revision() {
+    let mut rig = Rig::new();
+    (1..=3).for_each(|request| rig.watch(request, b"", b"", Start::Now));
+    rig.watch(4, b"b", b"c", Start::Now);
+    (1..=4).for_each(|request| assert_eq!(rig.told(request), changes(0, &[])));
+    rig.write(&["a", "b"]);
+    assert_eq!(rig.told(4), changes(2, &["b"]));
+    assert_eq!(rig.told(1), changes(2, &["a", "b"]), "another range");
+    rig.write(&["c"]);
+    assert_eq!(rig.told(2), changes(3, &["a", "b", "c"]), "more has happened");
+    assert_eq!(rig.told(3), changes(3, &["a", "b", "c"]));
+    assert_eq!(rig.told(1), changes(3, &["c"]), "another revision");
+    assert_eq!(rig.write(&["d"]), [id(1), id(2), id(3)], "all are live again");
+}
+
+#[test]
+fn c45_a_large_block_comes_in_several_frames_without_gap_or_repeat() {
+    let mut rig = Rig::new();
+    rig.watch(1, b"", b"", Start::Now);
+    rig.told(1);
+    let keys: Vec<String> = (0..5_000).map(|number| format!("{number:08}")).collect();
+    rig.write(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
+    let (frames, mut told) = (rig.told(1), Vec::new());
+    assert!(frames.len() > 3, "{} frames", frames.len());
+    for (part, revision, keys) in frames {
+        told.extend(keys);
+        assert_eq!((part, revision), (Part::Changes, told.len() as u64));
+    }
+    assert!(told == keys);
+    assert_eq!(rig.write(&["a"]), [id(1)]);
+}

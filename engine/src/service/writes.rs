@@ -1,0 +1,86 @@
+//! Submitting writes.
+
+use protocol::command::Command;
+use protocol::forward;
+use protocol::{Sequence, SessionId, UserId};
+
+use super::{Call, Connection, Refusal, Service};
+use crate::kv::Reader;
+use crate::node::receipt::What;
+use crate::replica::{ReplyTo, Request};
+
+/// An encoded command.
+#[derive(Clone, Copy, Debug)]
+pub struct Write<'a> {
+    pub body: &'a [u8],
+    /// The CRC-32C of `body` (C-8).
+    pub checksum: u32,
+    /// The session that makes the write exactly-once, or 0.
+    pub session: SessionId,
+    pub sequence: Sequence,
+    pub route: Route,
+}
+
+/// The way in which a write reaches the leader if this node is a follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// The write is refused with the leader's id, and the client sends it there.
+    Redirect,
+    /// This node forwards the write, and waits for a leader until the deadline. Forwarded writes complete in order (C-69).
+    Forward,
+}
+
+impl Service {
+    /// Whether a write may be submitted now. Writes also wait while too much of the log is uncommitted (C-26).
+    #[inline]
+    pub fn may_write(&self) -> bool {
+        self.credits > 0 && !self.published.paused() && !self.is_batch_full()
+    }
+
+    /// Checks a command that a client has composed, and submits it as the connection's user. `command` is the decoded `write.body`.
+    #[inline]
+    pub fn submit(
+        &mut self,
+        connection: &mut Connection,
+        call: Call,
+        command: &Command<'_>,
+        write: Write<'_>,
+        reader: &mut Reader,
+    ) -> Result<(), Refusal> {
+        self.check_write(connection, command, &write, reader)?;
+        let user = self.writer(connection).ok_or_else(|| self.refuse_while_catching_up())?;
+        let audited = match command {
+            Command::ChangeUsers(change) => self.begin_audit(connection, change.to_string()),
+            _ => None,
+        };
+        let reply_to = self.audited_reply_to(connection, call.tag, audited);
+        self.enqueue(connection, reply_to, call, user, write);
+        // The replica does not trace these commands.
+        if call.explain && !matches!(command, Command::Transaction(_) | Command::OfferSession | Command::ChangeUsers(_))
+        {
+            self.explain_last(reply_to, What::Write, self.now);
+        }
+        Ok(())
+    }
+
+    /// Submits a command that the front end has built within [`Service::sizes`]. `user` comes from [`Service::writer`].
+    #[inline]
+    pub fn submit_as(&mut self, connection: &mut Connection, call: Call, user: UserId, write: Write<'_>) {
+        self.enqueue(connection, self.reply_to(connection.id, call.tag), call, user, write);
+    }
+
+    #[inline]
+    fn enqueue(&mut self, connection: &mut Connection, reply_to: ReplyTo, call: Call, user: UserId, write: Write<'_>) {
+        let Write { body, checksum: body_checksum, session, sequence, route } = write;
+        let (body, deadline) = (self.commands.keep(body), call.deadline);
+        self.batch.bytes += body.len();
+        self.batch.requests.push(match route {
+            Route::Redirect => Request::Propose { reply_to, body, body_checksum, session, sequence, user, deadline },
+            Route::Forward => {
+                let write = forward::Write { user, session, sequence, body };
+                Request::Relay { reply_to, write, body_checksum, deadline }
+            }
+        });
+        self.take_credit(connection);
+    }
+}

@@ -1,0 +1,151 @@
+//! A connection's buffers. Input comes from the pool, and only while it holds bytes. Output collects responses for one write.
+
+use std::io::{self, ErrorKind};
+
+use engine::limits::CLIENT_OUT_BYTES_KEPT;
+use engine::pool::{Buffer, Buffers};
+
+/// Bytes that were received and are not decoded yet.
+#[derive(Debug, Default)]
+pub struct Input {
+    buffer: Option<Buffer>,
+    /// The number of bytes at the front of the buffer that are decoded.
+    taken: usize,
+}
+
+/// Bytes that are to be sent.
+#[derive(Debug, Default)]
+pub struct Output {
+    bytes: Vec<u8>,
+    sent: usize,
+}
+
+impl Input {
+    #[inline]
+    pub fn untaken(&self) -> &[u8] {
+        self.buffer.as_ref().map_or(&[], |buffer| &buffer[self.taken..])
+    }
+
+    /// Consumes the first `bytes` of [`Input::untaken`].
+    #[inline]
+    pub fn take(&mut self, bytes: usize) {
+        self.taken += bytes;
+    }
+
+    /// Returns the buffer to the pool if all of it is taken.
+    pub fn release(&mut self, buffers: &mut Buffers) {
+        if self.untaken().is_empty() {
+            self.taken = 0;
+            if let Some(buffer) = self.buffer.take() {
+                buffers.give(buffer);
+            }
+        }
+    }
+
+    /// Returns a buffer that starts with the untaken bytes and holds at least `needed`, or `None` if the pool is exhausted.
+    pub fn reserve(&mut self, buffers: &mut Buffers, needed: usize) -> Option<&mut Buffer> {
+        self.release(buffers);
+        match &mut self.buffer {
+            Some(buffer) if buffer.capacity() >= needed => buffer.consume(self.taken),
+            _ => {
+                let mut larger = buffers.take(needed)?;
+                larger.fill(self.untaken());
+                if let Some(smaller) = self.buffer.replace(larger) {
+                    buffers.give(smaller);
+                }
+            }
+        }
+        self.taken = 0;
+        self.buffer.as_mut()
+    }
+}
+
+impl Output {
+    /// The vector to which responses are appended.
+    #[inline]
+    pub fn out(&mut self) -> &mut Vec<u8> {
+        &mut self.bytes
+    }
+
+    #[inline]
+    pub fn unsent(&self) -> &[u8] {
+        &self.bytes[self.sent..]
+    }
+
+    /// The bytes of memory that count against the thread's output budget. The whole allocation counts until everything is sent.
+    #[inline]
+    pub fn held(&self) -> usize {
+        if self.sent == self.bytes.len() {
+            0
+        } else {
+            self.bytes.capacity()
+        }
+    }
+
+    /// Sends as much as the socket accepts. Returns whether that was everything.
+    pub fn flush(&mut self, mut write: impl FnMut(&[u8]) -> io::Result<usize>) -> io::Result<bool> {
+        let Output { bytes, sent } = self;
+        while *sent < bytes.len() {
+            match write(&bytes[*sent..]) {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(n) => *sent += n,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    // A slow reader may never catch up, so the sent bytes are dropped here. This moves fewer bytes than were sent.
+                    if *sent > bytes.len() / 2 {
+                        bytes.drain(..*sent);
+                        *sent = 0;
+                    }
+                    return Ok(false);
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        bytes.clear();
+        if bytes.capacity() > CLIENT_OUT_BYTES_KEPT {
+            // Shrinking in place would leave a hole in the heap that is just too small for the next response of this size.
+            *bytes = Vec::new();
+        }
+        *sent = 0;
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::limits::CLIENT_OUT_BYTES_MAX;
+
+    use super::*;
+
+    /// A socket that accepts so many bytes into `received`, and then blocks.
+    fn socket(mut capacity: usize, received: &mut Vec<u8>) -> impl FnMut(&[u8]) -> io::Result<usize> + '_ {
+        move |bytes| {
+            let n = bytes.len().min(std::mem::take(&mut capacity));
+            received.extend_from_slice(&bytes[..n]);
+            (n > 0).then_some(n).ok_or(ErrorKind::WouldBlock.into())
+        }
+    }
+
+    #[test]
+    fn bytes_that_the_socket_does_not_accept_are_kept() {
+        let (mut output, mut received) = (Output::default(), Vec::new());
+        let reply: Vec<u8> = (0..100_000_u32).map(|n| (n % 251) as u8).collect();
+        output.out().extend_from_slice(&reply);
+        while !output.flush(socket(7_777, &mut received)).expect("no error") {
+            assert_eq!(output.unsent(), &reply[received.len()..]);
+        }
+        assert!(received == reply && output.held() == 0);
+    }
+
+    #[test]
+    fn the_output_of_a_slow_reader_stays_bounded() {
+        let (mut output, reply) = (Output::default(), vec![7; 256 * 1024]);
+        for _ in 0..32 * CLIENT_OUT_BYTES_MAX / (64 * 1024) {
+            while output.unsent().len() < CLIENT_OUT_BYTES_MAX {
+                output.out().extend_from_slice(&reply);
+            }
+            assert!(!output.flush(socket(64 * 1024, &mut Vec::new())).expect("no error"));
+            assert!(output.held() <= 4 * (CLIENT_OUT_BYTES_MAX + reply.len()), "{} bytes", output.held());
+        }
+    }
+}

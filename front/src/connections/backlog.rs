@@ -1,0 +1,131 @@
+//! Output that can be far larger than the requests that cause it: watch events and postponed answers.
+//!
+//! The backlog is sent after an iteration's other responses and only up to a budget, so that writers do not wait for watchers. A watch
+//! that has to wait gets more changes in its next batch.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use engine::kv::Changes;
+use engine::limits;
+use engine::replica::ConnectionId;
+use engine::service::{Answer, Service};
+
+use super::{Client, Connections};
+use crate::protocols::Pressure;
+use crate::Host;
+
+/// The queues hold no changes. Those stay in the history until they are sent (C-47).
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// Watches with changes to deliver. There are at most [`limits::WATCHES_MAX`] between iterations.
+    watches: VecDeque<Answer>,
+    /// Connections that have postponed answers and have read all their output, each at most once.
+    postponed: VecDeque<ConnectionId>,
+    /// The bytes of the changes that arrived in this iteration.
+    changed_bytes: usize,
+    /// One connection's output on its way to the socket. The connection's own buffer is freed whenever it is empty, so using that would
+    /// map new pages for each write.
+    staged: Vec<u8>,
+}
+
+impl Backlog {
+    pub(super) fn is_empty(&self) -> bool {
+        self.watches.is_empty() && self.postponed.is_empty()
+    }
+
+    /// Queues the watches that these changes concern. The watches of one connection are adjacent, so that they share a write.
+    pub(super) fn take_changes(&mut self, changes: Arc<Changes>, service: &mut Service) {
+        self.changed_bytes += changes.bytes();
+        let mut due = service.notify_watches(changes);
+        due.sort_by_key(|answer| answer.connection().slot);
+        self.watches.extend(due);
+    }
+
+    pub(super) fn note_postponed(&mut self, client: &mut Client) {
+        if !std::mem::replace(&mut client.is_backlogged, true) {
+            self.postponed.push_back(client.id());
+        }
+    }
+
+    pub(super) fn release_memory(&mut self) {
+        if self.is_empty() {
+            *self = Backlog::default();
+        }
+    }
+}
+
+impl Connections {
+    /// Sends this iteration's part of the backlog. Each of the two queues gets the whole budget, so that neither starves the other.
+    pub(super) fn send_backlog(&mut self, host: &mut dyn Host) {
+        let changed_bytes = std::mem::take(&mut self.backlog.changed_bytes);
+        let budget = limits::WATCH_BYTES_PER_TURN + limits::WATCH_COPIES_PER_TURN * changed_bytes;
+        let mut sent = 0;
+        // The queue exceeds its bound only by watches that ended while they were in it.
+        while sent < budget || self.backlog.watches.len() > limits::WATCHES_MAX {
+            let Some(id) = self.backlog.watches.front().map(Answer::connection) else { break };
+            self.stage_events(id, host);
+            sent += self.send_staged(id, host);
+        }
+        let (mut sent, mut waiting) = (0, self.backlog.postponed.len());
+        while sent < budget && waiting > 0 {
+            let Some(id) = self.backlog.postponed.pop_front() else { break };
+            self.stage_postponed(id, host);
+            sent += self.send_staged(id, host);
+            waiting -= 1;
+        }
+    }
+
+    /// Stages one batch for each of this connection's watches at the front of the queue.
+    fn stage_events(&mut self, id: ConnectionId, host: &dyn Host) {
+        let (Backlog { watches, staged, .. }, pinned) = (&mut self.backlog, self.reader.pin());
+        while staged.len() < limits::WATCH_BYTES_PER_TURN && watches.front().map(Answer::connection) == Some(id) {
+            let answer = watches.pop_front().expect("the queue has a front");
+            let Some(client) = self.clients.get_mut(id) else {
+                self.service.discard(answer);
+                continue;
+            };
+            let has_capacity =
+                engine::sabotage!(UnreadWatchIsTold, client.has_capacity(staged.len(), self.unsent.pressure()), true);
+            self.service.answer(answer, &mut client.connection, has_capacity, &pinned, &mut |tag, response| {
+                self.front_ends.respond(&mut client.state, tag, response, true, host, staged);
+            });
+        }
+    }
+
+    /// Stages a connection's oldest postponed answers, unless it has run out of capacity again while it was queued.
+    fn stage_postponed(&mut self, id: ConnectionId, host: &dyn Host) {
+        let Some(client) = self.clients.get_mut(id) else { return };
+        client.is_backlogged = false;
+        if !client.output.unsent().is_empty() || self.unsent.pressure() == Pressure::Full {
+            return;
+        }
+        let (staged, pinned) = (&mut self.backlog.staged, self.reader.pin());
+        for _ in 0..limits::CLIENT_POSTPONED_PER_TURN {
+            let Some(answer) = self.service.next_postponed(&mut client.connection) else { break };
+            self.service.answer(answer, &mut client.connection, true, &pinned, &mut |tag, response| {
+                self.front_ends.respond(&mut client.state, tag, response, true, host, staged);
+            });
+            self.may_resume = true; // A credit has come back.
+            if staged.len() >= limits::CLIENT_OUT_BYTES_MAX {
+                break;
+            }
+        }
+    }
+
+    /// Sends the staged bytes, and moves the rest to the connection's buffer. Returns the cost in bytes of the budget.
+    fn send_staged(&mut self, id: ConnectionId, host: &mut dyn Host) -> usize {
+        let Some(client) = self.clients.get_mut(id) else { return 0 };
+        let (staged, mut sent) = (&mut self.backlog.staged, 0);
+        if !staged.is_empty() && client.output.unsent().is_empty() {
+            // The flush below meets a full or broken socket again, and deals with it.
+            sent = host.send(id, staged).unwrap_or(0);
+        }
+        client.output.out().extend_from_slice(&staged[sent..]);
+        let cost = staged.len().max(limits::WATCH_WRITE_BYTES_MIN);
+        staged.clear();
+        staged.shrink_to(limits::WATCH_BUFFER_BYTES_KEPT);
+        self.flush_client(id, host);
+        cost
+    }
+}

@@ -1,0 +1,159 @@
+//! The loop's state for each connection.
+
+use engine::limits;
+use engine::replica::ConnectionId;
+use engine::service::Connection;
+use engine::time::Time;
+
+use crate::buffers::{Input, Output};
+use crate::protocols::{After, Pressure, State};
+
+pub(super) struct Client {
+    pub(super) connection: Connection,
+    pub(super) state: State,
+    pub(super) input: Input,
+    pub(super) output: Output,
+    pub(super) opened: Time,
+    pub(super) needs_restricted_default: bool,
+    /// The deadline for the handshake, or for the rest of a request that has started to arrive.
+    pub(super) input_deadline: Time,
+    /// The time by which the client must have read some of its unsent output.
+    pub(super) output_deadline: Time,
+    /// The bytes that [`Unsent`](super::Unsent) has counted for this connection.
+    pub(super) counted: usize,
+
+    /// The last read emptied the socket, and no event has come since.
+    pub(super) is_drained: bool,
+    /// The transport held a partial record after the last read.
+    pub(super) has_partial_input: bool,
+    /// The socket's end or an error was announced. No event follows, so the socket is read until that shows.
+    pub(super) is_ending: bool,
+    /// No more input is taken. The connection is closed once all responses are sent.
+    pub(super) is_closing: bool,
+    /// The client is a node that has come to the wrong port.
+    pub(super) is_peer: bool,
+    /// The connection is paused for lack of a buffer. Its input deadline keeps running, because connections that each hold a small
+    /// buffer and wait for a large one would otherwise wait forever.
+    pub(super) is_starved: bool,
+
+    // Each flag says that the connection is in one of the loop's queues.
+    pub(super) is_readable: bool,
+    pub(super) is_paused: bool,
+    pub(super) is_unsent: bool,
+    pub(super) is_backlogged: bool,
+}
+
+/// The open connections, by slot.
+#[derive(Default)]
+pub(super) struct Clients {
+    slots: Vec<Option<Client>>,
+    len: usize,
+}
+
+impl Client {
+    pub(super) fn new(now: Time, connection: Connection, state: State, needs_restricted_default: bool) -> Client {
+        Client {
+            connection,
+            state,
+            input: Input::default(),
+            output: Output::default(),
+            opened: now,
+            needs_restricted_default,
+            input_deadline: Time::NEVER,
+            output_deadline: Time::NEVER,
+            counted: 0,
+            is_drained: false,
+            has_partial_input: false,
+            is_ending: false,
+            is_closing: false,
+            is_peer: false,
+            is_starved: false,
+            is_readable: false,
+            is_paused: false,
+            is_unsent: false,
+            is_backlogged: false,
+        }
+    }
+
+    pub(super) fn id(&self) -> ConnectionId {
+        self.connection.id
+    }
+
+    pub(super) fn note_readable(&mut self, readable: &mut Vec<ConnectionId>) {
+        if !std::mem::replace(&mut self.is_readable, true) {
+            readable.push(self.id());
+        }
+    }
+
+    #[inline]
+    pub(super) fn apply(&mut self, after: After, readable: &mut Vec<ConnectionId>) {
+        match after {
+            After::Nothing => {}
+            After::Read => self.note_readable(readable),
+            After::Close => self.is_closing = true,
+        }
+    }
+
+    /// Whether a request or a TLS record has arrived, in full or in part, that is not taken yet.
+    pub(super) fn holds_input(&self) -> bool {
+        !self.input.untaken().is_empty() || self.has_partial_input
+    }
+
+    /// Whether more output may be produced for the connection, beyond the `staged` bytes that are not in its buffer yet.
+    #[inline]
+    pub(super) fn has_capacity(&self, staged: usize, pressure: Pressure) -> bool {
+        pressure.allows(&self.connection, self.output.unsent().len() + staged)
+    }
+
+    pub(super) fn has_unfinished(&self) -> bool {
+        self.connection.in_flight() > 0 || !self.output.unsent().is_empty()
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.is_closing && !self.has_unfinished()
+    }
+
+    /// Whether the connection's postponed answers wait only for other clients to read. No event on its socket will resume them.
+    pub(super) fn waits_for_others(&self) -> bool {
+        self.connection.has_postponed() && self.output.unsent().is_empty()
+    }
+}
+
+impl Pressure {
+    /// Whether more output may be produced for a connection that has so many unsent bytes. Postponed answers go first.
+    #[inline]
+    pub(crate) fn allows(self, connection: &Connection, unsent: usize) -> bool {
+        self != Pressure::Full && !connection.has_postponed() && unsent < limits::CLIENT_OUT_BYTES_MAX
+    }
+}
+
+impl Clients {
+    pub(super) fn insert(&mut self, client: Client) {
+        let slot = client.id().slot as usize;
+        if slot >= self.slots.len() {
+            self.slots.resize_with(slot + 1, || None);
+        }
+        assert!(self.slots[slot].replace(client).is_none(), "the host reused the slot of an open connection");
+        self.len += 1;
+    }
+
+    /// Finds a connection, unless it is closed. A later connection in the same slot has another generation.
+    #[inline]
+    pub(super) fn get_mut(&mut self, id: ConnectionId) -> Option<&mut Client> {
+        self.slots.get_mut(id.slot as usize)?.as_mut().filter(|client| client.id() == id)
+    }
+
+    pub(super) fn remove(&mut self, id: ConnectionId) -> Option<Client> {
+        let client = self.slots.get_mut(id.slot as usize)?.take_if(|client| client.id() == id)?;
+        self.len -= 1;
+        Some(client)
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Client> {
+        self.slots.iter_mut().flatten()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+}

@@ -1,0 +1,296 @@
+//! The loop that drives all client connections of one io thread, whatever their protocol.
+//!
+//! ```text
+//! complete, readable, writable   the host reports what has happened
+//! read                           responses are encoded; sockets are read, and requests decoded
+//! take_requests                  the host passes one batch to the replica
+//! write                          one write per connection; then watch events and postponed answers, up to a budget
+//! ```
+//!
+//! Load is refused only by not reading (C-26). A connection without a credit, a buffer or capacity for its responses is paused in a
+//! FIFO, so its socket fills up and TCP slows the client down.
+
+mod backlog;
+mod client;
+mod reading;
+#[cfg(test)]
+mod tests;
+mod timeouts;
+mod writing;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use engine::kv::Reader;
+use engine::limits;
+use engine::limits::memory::Budgets;
+use engine::metrics::{Measure, Recorder};
+use engine::node::receipt::Explained;
+use engine::pool::Buffers;
+use engine::replica::{Completion, ConnectionId, Published, Request};
+use engine::service::{Answer, Caller, Connection, Service};
+use engine::time::{Span, Time};
+use protocol::NodeId;
+
+use crate::protocols::FrontEnds;
+use crate::{redis, Closed, Host, Protocol};
+use backlog::Backlog;
+use client::{Client, Clients};
+use writing::Unsent;
+
+/// The settings of one io thread's connections.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub node: NodeId,
+    /// The number of the io thread.
+    pub io_loop: u16,
+    /// The number of requests that may be in flight.
+    pub credits: u32,
+    pub budgets: Budgets,
+    /// The time that a client has to complete its handshake, or a request that it has started to send.
+    pub input_timeout: Span,
+    /// The time that a client has to log in, if it must.
+    pub login_timeout: Span,
+    pub redis: Arc<redis::Shared>,
+    pub seed: u64,
+    /// Reads the wall clock, in milliseconds since 1970.
+    pub wall_clock: fn() -> u64,
+}
+
+/// A new connection.
+#[derive(Debug)]
+pub struct Accepted {
+    /// The host's name for the connection. Slots index a vector, so they should be dense.
+    pub id: ConnectionId,
+    pub protocol: Protocol,
+    pub caller: Caller,
+    /// The client is on another machine and has no certificate, so it is refused while the user `default` may do everything (C-60).
+    pub needs_restricted_default: bool,
+}
+
+pub struct Connections {
+    settings: Settings,
+    service: Service,
+    front_ends: FrontEnds,
+    reader: Reader,
+    buffers: Buffers,
+    recorder: Recorder,
+    clients: Clients,
+    /// Connections that may have input, each at most once.
+    readable: Vec<ConnectionId>,
+    /// Connections that wait for a credit, a buffer or capacity, each at most once.
+    paused: VecDeque<ConnectionId>,
+    /// Something that paused connections wait for has become available.
+    may_resume: bool,
+    unsent: Unsent,
+    backlog: Backlog,
+    /// The answers that are being encoded. This is empty between calls, and only keeps its capacity.
+    due: Vec<Answer>,
+    next_sweep: Time,
+}
+
+impl Connections {
+    pub fn new(
+        settings: Settings,
+        published: Arc<Published>,
+        reader: Reader,
+        buffers: Buffers,
+        recorder: Recorder,
+    ) -> Connections {
+        Connections {
+            service: Service::new(settings.io_loop, published.clone(), settings.credits, settings.budgets.batch),
+            front_ends: FrontEnds::new(&settings, published),
+            unsent: Unsent::new(settings.budgets.unsent),
+            settings,
+            reader,
+            buffers,
+            recorder,
+            clients: Clients::default(),
+            readable: Vec::new(),
+            paused: VecDeque::new(),
+            may_resume: false,
+            backlog: Backlog::default(),
+            due: Vec::new(),
+            next_sweep: Time(0),
+        }
+    }
+
+    pub fn service(&self) -> &Service {
+        &self.service
+    }
+
+    pub fn service_mut(&mut self) -> &mut Service {
+        &mut self.service
+    }
+
+    pub fn open(&mut self, now: Time, Accepted { id, protocol, caller, needs_restricted_default }: Accepted) {
+        let (connection, mut greeting) = (Connection::new(id, caller), Vec::new());
+        let is_barred = needs_restricted_default && !self.service.known_users().users.is_restricted();
+        let (state, after) = self.front_ends.open(now, protocol, &connection, is_barred, &mut greeting);
+        let mut client = Client::new(now, connection, state, needs_restricted_default);
+        *client.output.out() = greeting;
+        if client.state.is_greeting() {
+            client.input_deadline = now + self.settings.input_timeout;
+        }
+        client.apply(after, &mut self.readable);
+        client.note_readable(&mut self.readable);
+        self.clients.insert(client);
+    }
+
+    /// Reports that a socket may have input. `is_ending` says that its end or an error was announced, so no further event will follow.
+    pub fn readable(&mut self, id: ConnectionId, is_ending: bool) {
+        let Some(client) = self.clients.get_mut(id) else { return };
+        client.is_ending |= is_ending;
+        client.is_drained = false;
+        client.note_readable(&mut self.readable);
+    }
+
+    /// Reports that a socket accepts output again.
+    pub fn writable(&mut self, id: ConnectionId) {
+        if let Some(client) = self.clients.get_mut(id) {
+            self.unsent.note(client);
+        }
+    }
+
+    /// Takes a completion from the replica. The next [`Connections::read`] or [`Connections::write`] encodes the responses.
+    #[inline]
+    pub fn complete(&mut self, completion: Completion) {
+        match completion {
+            Completion::Changes(changes) => self.backlog.take_changes(changes, &mut self.service),
+            other => self.service.complete(other),
+        }
+    }
+
+    /// The first half of an iteration, which ends with a complete batch for the replica.
+    pub fn read(&mut self, now: Time, host: &mut dyn Host) {
+        self.service.set_time(now);
+        self.encode_answers(host);
+        self.announce_leader();
+        self.resume_paused(host);
+        self.measured(Measure::DecodeUs, !self.readable.is_empty(), host, Self::read_clients);
+        self.permit_by_lease(host);
+        self.encode_answers(host);
+        self.may_resume |= !self.service.may_scan();
+        self.service.end_turn();
+    }
+
+    /// Appends the batch for the replica to `requests`, and returns the request that gets a receipt, if any.
+    pub fn take_requests(&mut self, requests: &mut Vec<Request>, host: &dyn Host) -> Option<Explained> {
+        self.service.take_requests(requests, || host.now())
+    }
+
+    /// Reports that the requests from [`Connections::take_requests`] have left this thread.
+    pub fn batch_sent(&mut self) {
+        self.may_resume |= self.service.is_batch_full();
+        self.service.batch_sent();
+    }
+
+    /// The second half of an iteration.
+    pub fn write(&mut self, now: Time, host: &mut dyn Host) {
+        self.service.set_time(now);
+        self.service.expire();
+        self.encode_answers(host);
+        self.verify_logins(host);
+        self.measured(Measure::ReplyUs, !self.unsent.is_empty(), host, Self::flush_clients);
+        self.send_backlog(host);
+        self.sweep(host);
+    }
+
+    /// Whether the next iteration has work to do even if nothing arrives.
+    pub fn is_busy(&self) -> bool {
+        !self.readable.is_empty()
+            || !self.unsent.is_empty()
+            || self.has_backlog()
+            || self.may_resume && !self.paused.is_empty()
+            || self.service.is_busy()
+    }
+
+    /// Whether watch events or postponed answers are left over from the last iteration.
+    pub fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    /// The longest time that the host may sleep if the loop is not busy, or `None` if there is no limit.
+    pub fn sleep_max(&self, clock: impl FnOnce() -> Time) -> Option<Span> {
+        // Paused connections are polled, because buffers return and uncommitted bytes fall without an event.
+        let interval = Span::millis(if self.paused.is_empty() { limits::SWEEP_MS } else { limits::PAUSED_LOOK_MS });
+        match self.service.next_deadline() {
+            Time::NEVER => (!self.clients.is_empty()).then_some(interval),
+            deadline => Some(deadline.since(clock()).min(interval)),
+        }
+    }
+
+    /// Returns cached buffers to the pool, so that other threads can use them. Call this before sleeping.
+    pub fn rest(&mut self) {
+        if !self.clients.is_empty() {
+            return self.buffers.rest();
+        }
+        self.buffers.trim();
+        self.service.release_memory();
+        self.front_ends.release_memory();
+        self.backlog.release_memory();
+    }
+
+    /// Whether any request has no response yet, or any response is unsent.
+    pub fn has_unfinished(&mut self) -> bool {
+        self.clients.iter_mut().any(|client| client.has_unfinished())
+    }
+
+    /// Runs a phase of the iteration, and records its duration if it has work.
+    fn measured(&mut self, measure: Measure, has_work: bool, host: &mut dyn Host, phase: fn(&mut Self, &mut dyn Host)) {
+        if has_work {
+            let start = host.now();
+            phase(self, host);
+            self.recorder.measure(measure, host.now().since(start).as_micros());
+        }
+    }
+
+    fn announce_leader(&mut self) {
+        let Some(announce) = self.front_ends.leader_change(self.service.published()) else { return };
+        for client in self.clients.iter_mut() {
+            announce(&client.state, client.output.out());
+            if !client.output.unsent().is_empty() {
+                self.unsent.note(client);
+            }
+        }
+    }
+
+    fn close(&mut self, id: ConnectionId, host: &mut dyn Host) {
+        if let Some(client) = self.remove(id) {
+            host.close(id, if client.is_peer { Closed::Peer } else { Closed::Done });
+        }
+    }
+
+    fn close_if_finished(&mut self, id: ConnectionId, host: &mut dyn Host) {
+        if self.clients.get_mut(id).is_some_and(|client| client.is_finished()) {
+            self.close(id, host);
+        }
+    }
+
+    /// Forgets a connection. The caller must give it back to the host.
+    fn remove(&mut self, id: ConnectionId) -> Option<Client> {
+        let mut client = self.clients.remove(id)?;
+        self.service.close(&mut client.connection);
+        self.front_ends.close(&client.state);
+        self.unsent.forget(&client);
+        Some(client)
+    }
+}
+
+impl Settings {
+    /// The settings of a single io thread without memory limits and timeouts, for a [`MemoryHost`](crate::memory::MemoryHost).
+    pub fn unlimited(credits: u32) -> Settings {
+        const YEAR: Span = Span::secs(365 * 24 * 60 * 60);
+        Settings {
+            node: NodeId(0),
+            io_loop: 0,
+            credits,
+            budgets: Budgets::UNLIMITED,
+            input_timeout: YEAR,
+            login_timeout: YEAR,
+            redis: Arc::new(redis::Shared::new(redis::Settings::default(), Time(0), 0)),
+            seed: 0,
+            wall_clock: || 0,
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Reads sockets, lets the front ends decode, and pauses the connections that cannot continue.
+
+use engine::limits;
+use engine::metrics::Counter;
+use engine::replica::ConnectionId;
+use engine::service::Permitted;
+use engine::time::Time;
+use log::debug;
+
+use super::Connections;
+use crate::protocols::{Step, Turn};
+use crate::{Closed, Host, Received};
+
+impl Connections {
+    /// Serves the readable connections. Any that become readable meanwhile wait for the next iteration.
+    pub(super) fn read_clients(&mut self, host: &mut dyn Host) {
+        let count = self.readable.len();
+        for position in 0..count {
+            let id = self.readable[position];
+            let Some(client) = self.clients.get_mut(id) else { continue };
+            client.is_readable = false;
+            if let Some(counter) = self.read_client(id, host) {
+                self.recorder.count(counter);
+            }
+        }
+        self.readable.drain(..count);
+    }
+
+    /// Gives each paused connection another try, in the order in which they were paused.
+    pub(super) fn resume_paused(&mut self, host: &mut dyn Host) {
+        self.may_resume = false;
+        for _ in 0..self.paused.len() {
+            let Some(id) = self.paused.pop_front() else { break };
+            let Some(client) = self.clients.get_mut(id) else { continue };
+            if client.waits_for_others() {
+                self.unsent.note(client); // Its flush resumes the postponed answers if there is capacity now.
+                self.paused.push_back(id);
+                continue;
+            }
+            (client.is_paused, client.is_starved) = (false, false);
+            self.read_client(id, host);
+        }
+    }
+
+    pub(super) fn pause(&mut self, id: ConnectionId) {
+        if self.clients.get_mut(id).is_some_and(|client| !std::mem::replace(&mut client.is_paused, true)) {
+            self.paused.push_back(id);
+        }
+    }
+
+    pub(super) fn permit_by_lease(&mut self, host: &dyn Host) {
+        match self.service.permit_by_lease(|| host.now()) {
+            None => {}
+            Some(Permitted::ByRound(reads)) => self.recorder.add(Counter::ReadsByRound, reads as u64),
+            Some(Permitted::ByLease(reads)) => self.recorder.add(Counter::ReadsByLease, reads as u64),
+        }
+    }
+
+    /// Decodes and reads in turn, up to the connection's share of an iteration. If that pauses the connection, returns the counter to raise.
+    fn read_client(&mut self, id: ConnectionId, host: &mut dyn Host) -> Option<Counter> {
+        let mut requests_left = limits::CLIENT_FRAMES_PER_TURN;
+        for reads in 0.. {
+            let step = self.take_input(id, &mut requests_left, host)?;
+            let client = self.clients.get_mut(id)?;
+            match step {
+                Step::Needs(_) if client.is_drained && !client.is_ending => self.note_drained(id),
+                Step::Needs(bytes) if reads < limits::CLIENT_READS_PER_TURN => {
+                    client.state.will_receive();
+                    let Some(buffer) = client.input.reserve(&mut self.buffers, bytes) else {
+                        client.is_starved = true;
+                        self.start_input_timeout(id);
+                        self.pause(id);
+                        return Some(Counter::BuffersPaused);
+                    };
+                    let received = host.receive(id, buffer.spare_mut());
+                    client.has_partial_input = host.has_partial_input(id);
+                    match received {
+                        Ok(Received::More(bytes) | Received::All(bytes)) => {
+                            buffer.advance(bytes);
+                            client.is_drained = matches!(received, Ok(Received::All(_)));
+                            continue;
+                        }
+                        Ok(Received::Nothing) => self.note_drained(id),
+                        Ok(Received::End) => {
+                            client.is_closing = true;
+                            self.close_if_finished(id, host);
+                        }
+                        Err(error) => {
+                            debug!("lost a client: {error}");
+                            self.close(id, host);
+                        }
+                    }
+                }
+                Step::Needs(_) | Step::Again => client.note_readable(&mut self.readable),
+                Step::Waits => {}
+                Step::Paused => {
+                    self.pause(id);
+                    return Some(Counter::CreditsPaused);
+                }
+                Step::Close | Step::ClosePeer => {
+                    client.is_closing = true;
+                    client.is_peer |= step == Step::ClosePeer;
+                    self.unsent.note(client); // The flush closes it, even if there is nothing to send.
+                }
+                Step::OtherProtocol => {
+                    self.recorder.count(Counter::ClientConnectionsRefused);
+                    host.close(id, Closed::OtherProtocol(self.remove(id)?.input.untaken()));
+                }
+                Step::Backup => {
+                    let client = self.remove(id)?;
+                    let (received, unsent) = (client.input.untaken(), client.output.unsent());
+                    host.close(id, Closed::Backup { caller: client.connection.caller, received, unsent });
+                }
+            }
+            break;
+        }
+        None
+    }
+
+    /// Lets the connection's front end take requests from the buffered input.
+    fn take_input(&mut self, id: ConnectionId, requests_left: &mut u32, host: &mut dyn Host) -> Option<Step> {
+        let client = self.clients.get_mut(id)?;
+        if client.is_closing {
+            return Some(Step::Close);
+        }
+        let (untaken, unsent) = (client.input.untaken().len(), client.output.unsent().len());
+        let mut turn = Turn {
+            is_barred: client.needs_restricted_default && !self.service.known_users().users.is_restricted(),
+            has_unread: !client.is_drained || client.has_partial_input,
+            service: &mut self.service,
+            reader: &mut self.reader,
+            recorder: &mut self.recorder,
+            host,
+            connection: &mut client.connection,
+            input: &mut client.input,
+            output: &mut client.output,
+            pressure: self.unsent.pressure(),
+            requests_left: *requests_left,
+        };
+        let step = self.front_ends.take(&mut client.state, &mut turn);
+        let left = turn.requests_left;
+        self.recorder.add(Counter::Requests, (std::mem::replace(requests_left, left) - left).into());
+        // A connection that waits for this node is not late.
+        if client.input.untaken().len() < untaken || matches!(step, Step::Waits | Step::Again) {
+            client.input_deadline = Time::NEVER;
+        }
+        if client.output.unsent().len() > unsent {
+            self.unsent.note(client);
+        }
+        Some(step)
+    }
+
+    /// Handles an empty socket. An idle connection holds no buffer, and one with a partial request must complete it in time.
+    fn note_drained(&mut self, id: ConnectionId) {
+        let Some(client) = self.clients.get_mut(id) else { return };
+        client.is_drained = true;
+        client.input.release(&mut self.buffers);
+        if client.holds_input() {
+            return self.start_input_timeout(id);
+        }
+        client.state.all_taken();
+        if !client.state.is_greeting() {
+            client.input_deadline = Time::NEVER;
+        }
+    }
+
+    fn start_input_timeout(&mut self, id: ConnectionId) {
+        if let Some(client) = self.clients.get_mut(id).filter(|client| client.holds_input()) {
+            client.input_deadline = client.input_deadline.min(self.service.now() + self.settings.input_timeout);
+        }
+    }
+}

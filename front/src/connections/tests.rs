@@ -1,0 +1,279 @@
+//! The loop with native clients on sockets in memory, and the test in place of the replica.
+
+use engine::kv::sessions::Origin;
+use engine::kv::Store;
+use engine::metrics::Metrics;
+use engine::pool::Pool;
+use engine::replica::{History, WriteResult};
+use protocol::command::Command;
+use protocol::format::Hello;
+use protocol::reply::{Effect, Reason, Reply, ReplyHeader, Status};
+use protocol::request::{Request as Wire, RequestHeader};
+use protocol::users::{Rights, UserAction, UserChange};
+use protocol::watch::{Events, Watch};
+use protocol::{split, Index, RequestId, SessionId, UserId};
+
+use super::*;
+use crate::memory::MemoryHost;
+use crate::protocols::Pressure;
+
+const PUT: Wire<'_> = Wire::Write(Command::Put { key: b"key", value: b"" });
+
+struct Rig {
+    front: Connections,
+    host: MemoryHost,
+    store: Store,
+    pool: Pool,
+}
+
+impl Rig {
+    fn new() -> Rig {
+        Rig::with(Settings::unlimited(limits::CREDITS), 1 << 24)
+    }
+
+    fn with(settings: Settings, pool_bytes: usize) -> Rig {
+        let (mut store, pool, published) = (Store::new(), Pool::new(pool_bytes), Arc::new(Published::new(Time(0))));
+        store.record();
+        let front =
+            Connections::new(settings, published, store.reader(), pool.buffers(), Metrics::default().recorder());
+        Rig { front, host: MemoryHost::default(), store, pool }
+    }
+
+    /// Connects a client, and completes its handshake if the pool allows it.
+    fn client(&mut self) -> ConnectionId {
+        let (id, mut hello) = (self.host.connect().id, Vec::new());
+        let accepted =
+            Accepted { id, protocol: Protocol::Native, caller: Caller::default(), needs_restricted_default: false };
+        self.front.open(self.host.now, accepted);
+        Hello::client().encode(&mut hello);
+        self.send(id, &hello);
+        self.turn();
+        self.host.socket(id).output.clear();
+        id
+    }
+
+    fn send(&mut self, id: ConnectionId, bytes: &[u8]) {
+        self.host.socket(id).input.extend(bytes);
+        self.front.readable(id, false);
+    }
+
+    /// Runs one iteration, and returns its requests for the replica.
+    fn turn(&mut self) -> Vec<Request> {
+        let mut requests = Vec::new();
+        self.front.read(self.host.now, &mut self.host);
+        self.front.take_requests(&mut requests, &self.host);
+        self.front.batch_sent();
+        self.front.write(self.host.now, &mut self.host);
+        requests
+    }
+
+    /// Takes the only reply that the client has received.
+    fn reply(&mut self, id: ConnectionId) -> ReplyHeader {
+        let bytes = std::mem::take(&mut self.host.socket(id).output);
+        let (frame, length) = split(&bytes, 1 << 20).expect("a sound frame").expect("a reply");
+        assert_eq!(length, bytes.len(), "there is only one reply");
+        Reply::decode(&frame).expect("a reply").header
+    }
+
+    /// Connects a client with so many live watches of all keys.
+    fn watcher(&mut self, watches: u32) -> ConnectionId {
+        let id = self.client();
+        self.send(id, &frames(Wire::Watch(Watch::default()), watches));
+        while self.front.is_busy() {
+            for request in self.turn() {
+                match request {
+                    Request::Read { token, .. } => {
+                        self.front.complete(Completion::Read { token, result: Ok(Index(0)) })
+                    }
+                    _ => self.front.complete(Completion::History(Box::new(History::after(Index(0))))),
+                }
+            }
+        }
+        id
+    }
+
+    /// Applies a write of so many bytes, and runs one iteration.
+    fn change(&mut self, revision: u64, bytes: usize) {
+        self.store.apply(Index(revision), &Command::Update { key: b"key", value: &vec![7; bytes] });
+        self.store.publish(Index(revision));
+        self.front.complete(Completion::Changes(Arc::new(self.store.take_changes())));
+        self.turn();
+    }
+
+    /// Checks that each watch gets each revision up to `last`, once and in order. Returns the number of frames with changes.
+    fn read_changes(&mut self, id: ConnectionId, watches: usize, last: u64) -> usize {
+        self.host.socket(id).output_max = usize::MAX;
+        self.front.writable(id);
+        while self.front.is_busy() {
+            self.turn();
+        }
+        let (mut rest, mut revisions, mut frames) = (&self.host.socket(id).output[..], vec![0; watches], 0);
+        while let Some((frame, length)) = split(rest, 1 << 24).expect("a sound frame") {
+            let events = Events::decode(&frame).expect("events");
+            frames += usize::from(!events.changes.is_empty());
+            let revision = &mut revisions[events.request.0 as usize - 1];
+            for change in events.changes {
+                *revision += 1;
+                assert_eq!(change.what.revision(), Index(*revision));
+            }
+            rest = &rest[length..];
+        }
+        assert_eq!(revisions, vec![last; watches]);
+        frames
+    }
+}
+
+/// Encodes a request so many times, with ids from 1.
+fn frames(request: Wire<'_>, count: u32) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for id in 1..=count {
+        request.encode(&RequestHeader { request: RequestId(id.into()), ..RequestHeader::default() }, &mut bytes);
+    }
+    bytes
+}
+
+#[test]
+fn frames_that_are_cut_anywhere_arrive_and_the_buffer_goes_back() {
+    let mut rig = Rig::new();
+    let (id, mut proposed) = (rig.client(), 0);
+    for piece in frames(Wire::Write(Command::Put { key: b"key", value: &[7; 20_000] }), 3).chunks(7_777) {
+        rig.send(id, piece);
+        proposed += rig.turn().len();
+    }
+    rig.front.rest();
+    assert_eq!((proposed, rig.pool.used()), (3, 0));
+}
+
+#[test]
+fn without_a_buffer_the_socket_is_not_read() {
+    let mut rig = Rig::with(Settings::unlimited(1), 0);
+    let id = rig.client();
+    assert!(!rig.host.socket(id).input.is_empty() && !rig.front.is_busy());
+    assert_eq!(rig.front.sleep_max(|| Time(0)), Some(Span::millis(limits::PAUSED_LOOK_MS)));
+}
+
+#[test]
+fn a_deep_pipeline_does_not_delay_other_connections() {
+    let mut rig = Rig::new();
+    let (greedy, modest, most) = (rig.client(), rig.client(), limits::CLIENT_FRAMES_PER_TURN);
+    rig.send(greedy, &frames(PUT, 2 * most + 7));
+    rig.send(modest, &frames(PUT, 1));
+    assert_eq!([(); 3].map(|()| rig.turn().len() as u32), [most + 1, most, 7]);
+    assert!(!rig.front.is_busy());
+}
+
+#[test]
+fn c26_a_connection_without_a_credit_continues_when_one_returns() {
+    let mut rig = Rig::with(Settings::unlimited(1), 1 << 24);
+    let id = rig.client();
+    rig.send(id, &frames(PUT, 2));
+    let [Request::Propose { reply_to, .. }] = rig.turn()[..] else { panic!("one write is proposed") };
+    assert!(rig.turn().is_empty() && !rig.front.is_busy());
+    rig.front.complete(Completion::Write {
+        reply_to,
+        result: WriteResult::Unknown { reason: Reason::Deadline },
+        credit: true,
+    });
+    assert_eq!(rig.turn().len(), 1);
+}
+
+#[test]
+fn c23_an_unknown_outcome_is_504_and_a_write_that_was_not_executed_is_503() {
+    let mut rig = Rig::new();
+    let id = rig.client();
+    for (result, status, effect) in [
+        (WriteResult::Unknown { reason: Reason::Deadline }, Status::Unknown, Effect::Unknown),
+        (WriteResult::NotExecuted { reason: Reason::Deadline, leader: None }, Status::NotExecuted, Effect::None),
+    ] {
+        rig.send(id, &frames(PUT, 1));
+        let [Request::Propose { reply_to, .. }] = rig.turn()[..] else { panic!("a write is proposed") };
+        rig.front.complete(Completion::Write { reply_to, result, credit: true });
+        rig.turn();
+        let reply = rig.reply(id);
+        assert_eq!((reply.status, reply.effect), (status, effect));
+    }
+}
+
+#[test]
+fn c59_a_write_in_a_session_that_is_too_long_to_read_is_not_called_denied() {
+    let mut rig = Rig::new();
+    let changes = [
+        ("root", UserAction::Add(None)),
+        ("root", UserAction::Grant(Rights::ADMIN, b"")),
+        ("default", UserAction::Revoke(Rights::ALL, b"")),
+    ];
+    for (revision, (name, action)) in (1..).zip(changes) {
+        let origin = Origin { user: UserId::LOCAL, ..Origin::default() };
+        rig.store.execute(Index(revision), origin, &Command::ChangeUsers(UserChange { name, action }));
+    }
+    rig.front.service().published().users.set(rig.store.users().clone(), false);
+    for (session, reason) in [(0, Reason::Denied), (1 << 56, Reason::SessionExpired)] {
+        let (id, mut frame) = (rig.client(), Vec::new());
+        let write = Wire::Write(Command::Put { key: b"a", value: &[0; limits::STRANGER_BYTES_MAX] });
+        write.encode(&RequestHeader { session: SessionId(session), ..RequestHeader::default() }, &mut frame);
+        rig.send(id, &frame);
+        rig.turn();
+        assert_eq!((rig.reply(id).reason, rig.host.socket(id).is_closed), (reason, true));
+    }
+}
+
+#[test]
+fn a_partial_frame_times_out_and_an_idle_connection_does_not() {
+    let mut rig = Rig::with(Settings { input_timeout: Span::secs(30), ..Settings::unlimited(1) }, 1 << 24);
+    let ids = [rig.client(), rig.client()];
+    rig.send(ids[0], &frames(PUT, 1)[..20]);
+    for (seconds, closed) in [(0, [false, false]), (29, [false, false]), (30, [true, false])] {
+        rig.host.now = Time(0) + Span::secs(seconds);
+        rig.turn();
+        assert_eq!(ids.map(|id| rig.host.socket(id).is_closed), closed, "after {seconds} s");
+    }
+}
+
+#[test]
+fn c26_unsent_output_counts_against_the_budget_until_it_is_sent_or_dropped() {
+    let mut settings = Settings::unlimited(8);
+    settings.budgets.unsent = 150_000;
+    let mut rig = Rig::with(settings, 1 << 24);
+    let ids = [rig.watcher(1), rig.watcher(1)];
+    ids.iter().for_each(|id| rig.host.socket(*id).output_max = 0);
+    rig.change(1, 100_000);
+    assert_eq!(rig.front.unsent.pressure(), Pressure::Full);
+    rig.read_changes(ids[0], 1, 1);
+    assert_eq!(rig.front.unsent.pressure(), Pressure::High);
+    rig.host.socket(ids[1]).is_shut_down = true;
+    rig.front.readable(ids[1], true);
+    rig.turn();
+    assert_eq!(rig.front.unsent.pressure(), Pressure::Low);
+}
+
+#[test]
+fn many_watches_are_served_over_several_iterations_and_get_more_per_frame() {
+    let mut rig = Rig::new();
+    let id = rig.watcher(1_000);
+    rig.change(1, 4_000);
+    assert!(rig.front.has_backlog(), "4 MB are more than one iteration's budget");
+    rig.change(2, 4_000);
+    let frames = rig.read_changes(id, 1_000, 2);
+    assert!(frames < 1_200, "most watches get both changes at once, but there are {frames} frames");
+}
+
+#[test]
+fn c47_a_client_that_does_not_read_is_sent_nothing_and_misses_nothing() {
+    let mut rig = Rig::new();
+    let id = rig.watcher(4);
+    rig.host.socket(id).output_max = 100_000;
+    for revision in 1..=100 {
+        rig.change(revision, 100_000);
+        let unsent = rig.front.clients.get_mut(id).expect("it is open").output.unsent().len();
+        assert!(unsent < limits::CLIENT_OUT_BYTES_MAX + 101_000, "{unsent} bytes are kept for it");
+    }
+    assert!(!rig.front.is_busy(), "the loop may sleep meanwhile");
+    rig.read_changes(id, 4, 100);
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn sabotage_of_slow_watchers_is_noticed() {
+    use engine::sabotage::{must_fail, Bug};
+    must_fail(c47_a_client_that_does_not_read_is_sent_nothing_and_misses_nothing, Bug::UnreadWatchIsTold);
+}

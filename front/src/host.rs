@@ -1,0 +1,68 @@
+//! The interface between the connection loop and the process around it.
+
+use std::io;
+
+use engine::replica::ConnectionId;
+use engine::service::{Caller, Login, Verification};
+use engine::time::Time;
+use protocol::members::Members;
+use protocol::reply::NodeStatus;
+use protocol::request::LogLevel;
+
+/// Sockets, clocks and the state of the process. No method may block.
+pub trait Host {
+    /// Reads the monotonic clock.
+    fn now(&self) -> Time;
+
+    /// Reads the socket at most once.
+    fn receive(&mut self, id: ConnectionId, into: &mut [u8]) -> io::Result<Received>;
+
+    /// Whether the transport holds input that it cannot deliver yet, such as a part of a TLS record.
+    fn has_partial_input(&self, id: ConnectionId) -> bool;
+
+    /// Writes as [`io::Write::write`] does. After `WouldBlock`, the host reports when the socket is writable again.
+    fn send(&mut self, id: ConnectionId, bytes: &[u8]) -> io::Result<usize>;
+
+    /// Takes back a connection that the loop has finished with.
+    fn close(&mut self, id: ConnectionId, how: Closed<'_>);
+
+    /// Verifies a password. If that takes time, this returns `None` and the result goes to
+    /// [`Connections::finish_login`](crate::Connections::finish_login).
+    fn verify(&mut self, login: Login) -> Option<Verification>;
+
+    fn status(&self) -> NodeStatus;
+
+    fn members(&self) -> Members;
+
+    /// Shows or changes the filter of the server log. Returns the filter in force, or an error message.
+    fn log_level(&mut self, request: LogLevel<'_>) -> Result<String, String>;
+
+    /// The cause of the last failure to take a snapshot.
+    fn snapshot_failure(&self) -> Option<String>;
+}
+
+/// The result of one read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Received {
+    /// This many bytes were read, which with TLS may be 0. More may be available without a further event, so read again.
+    More(usize),
+    /// This many bytes were read, and the socket is empty. New bytes raise an event, but an end that was already announced does not.
+    All(usize),
+    /// The socket is empty.
+    Nothing,
+    /// The other side has closed its direction.
+    End,
+}
+
+/// The reason for which the loop gives a connection back to its host.
+#[derive(Debug)]
+pub enum Closed<'a> {
+    /// The connection is finished, broken or timed out.
+    Done,
+    /// The client sent these bytes, which are not the protocol of its port.
+    OtherProtocol(&'a [u8]),
+    /// A node came to the port for clients, and was refused.
+    Peer,
+    /// The client may download a snapshot. The host continues the connection, starting with the bytes that are left in each direction.
+    Backup { caller: Caller, received: &'a [u8], unsent: &'a [u8] },
+}

@@ -1,0 +1,112 @@
+//! A [`Host`] whose sockets are byte queues, for the simulator and for tests. It has no process, and so no status, log or passwords.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, Read};
+
+use engine::replica::ConnectionId;
+use engine::service::{Login, Verification};
+use engine::time::Time;
+use protocol::members::Members;
+use protocol::reply::NodeStatus;
+use protocol::request::LogLevel;
+
+use crate::{Closed, Host, Received};
+
+#[derive(Debug, Default)]
+pub struct MemoryHost {
+    pub now: Time,
+    /// The sockets, by the slot of their connection.
+    pub sockets: Vec<MemorySocket>,
+}
+
+#[derive(Debug, Default)]
+pub struct MemorySocket {
+    pub id: ConnectionId,
+    /// Bytes that the client has sent and the server has not read.
+    pub input: VecDeque<u8>,
+    /// Bytes that the server has sent and the client has not read.
+    pub output: Vec<u8>,
+    /// The length of `output` at which the server's writes block.
+    pub output_max: usize,
+    pub has_partial_input: bool,
+    /// The client has closed the connection.
+    pub is_shut_down: bool,
+    /// The server has closed the connection.
+    pub is_closed: bool,
+}
+
+impl MemoryHost {
+    /// Opens a socket in the first free slot.
+    pub fn connect(&mut self) -> &mut MemorySocket {
+        let slot = self.sockets.iter().position(|socket| socket.is_closed).unwrap_or_else(|| {
+            self.sockets.push(MemorySocket::default());
+            self.sockets.len() - 1
+        });
+        let socket = &mut self.sockets[slot];
+        let id = ConnectionId { slot: slot as u32, generation: socket.id.generation + 1 };
+        *socket = MemorySocket { id, output_max: usize::MAX, ..MemorySocket::default() };
+        socket
+    }
+
+    pub fn socket(&mut self, id: ConnectionId) -> &mut MemorySocket {
+        let socket = &mut self.sockets[id.slot as usize];
+        assert_eq!(socket.id, id, "the slot has another connection");
+        socket
+    }
+}
+
+impl Host for MemoryHost {
+    fn now(&self) -> Time {
+        self.now
+    }
+
+    fn receive(&mut self, id: ConnectionId, into: &mut [u8]) -> io::Result<Received> {
+        let socket = self.socket(id);
+        match socket.input.read(into)? {
+            _ if socket.is_shut_down => Err(ErrorKind::ConnectionReset.into()),
+            0 => Ok(Received::Nothing),
+            n if socket.input.is_empty() => Ok(Received::All(n)),
+            n => Ok(Received::More(n)),
+        }
+    }
+
+    fn has_partial_input(&self, id: ConnectionId) -> bool {
+        self.sockets[id.slot as usize].has_partial_input
+    }
+
+    fn send(&mut self, id: ConnectionId, bytes: &[u8]) -> io::Result<usize> {
+        let socket = self.socket(id);
+        match bytes.len().min(socket.output_max.saturating_sub(socket.output.len())) {
+            _ if socket.is_shut_down => Err(ErrorKind::BrokenPipe.into()),
+            0 => Err(ErrorKind::WouldBlock.into()),
+            n => {
+                socket.output.extend_from_slice(&bytes[..n]);
+                Ok(n)
+            }
+        }
+    }
+
+    fn close(&mut self, id: ConnectionId, _: Closed<'_>) {
+        self.socket(id).is_closed = true;
+    }
+
+    fn verify(&mut self, _: Login) -> Option<Verification> {
+        Some(Verification::Wrong)
+    }
+
+    fn status(&self) -> NodeStatus {
+        NodeStatus::default()
+    }
+
+    fn members(&self) -> Members {
+        Members::default()
+    }
+
+    fn log_level(&mut self, _: LogLevel<'_>) -> Result<String, String> {
+        Err("there is no server log".to_owned())
+    }
+
+    fn snapshot_failure(&self) -> Option<String> {
+        None
+    }
+}

@@ -1,0 +1,172 @@
+//! The native protocol: length-prefixed frames with checksums. A client starts with a HELLO, and replies may arrive in any order.
+
+mod greeting;
+mod replies;
+mod requests;
+
+use std::sync::Arc;
+
+use engine::limits;
+use engine::metrics::Counter;
+use engine::replica::Published;
+use engine::service::{Refusal, Response, Service, Tag};
+use protocol::frame::{self, FrameError};
+use protocol::repeated::RepeatedEvents;
+use protocol::reply::Reason;
+use protocol::request::Request;
+use protocol::{Kind, NodeId, RequestId};
+
+use crate::protocols::{After, Step, Turn};
+use crate::Host;
+
+/// The position of a frame's kind.
+const KIND_AT: usize = 12;
+/// The position of the session id in a request.
+const SESSION_AT: usize = frame::HEADER_BYTES + 8;
+
+pub(crate) struct FrontEnd {
+    node: NodeId,
+    published: Arc<Published>,
+    /// The serial number of the last shared batch of events, and its frame from the second use on (C-47).
+    shared_events: (Option<u64>, RepeatedEvents),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Client {
+    stage: Stage,
+    /// No input is taken until the login has its result (C-62).
+    is_logging_in: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    /// The HELLO has not arrived yet.
+    #[default]
+    Greeting,
+    Open,
+    /// The client wants a snapshot. It may log in before the host takes the connection over.
+    Backup,
+}
+
+impl Client {
+    pub(crate) fn is_greeting(&self) -> bool {
+        self.stage == Stage::Greeting
+    }
+}
+
+impl FrontEnd {
+    pub(crate) fn new(node: NodeId, published: Arc<Published>) -> FrontEnd {
+        FrontEnd { node, published, shared_events: Default::default() }
+    }
+
+    pub(crate) fn take(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
+        loop {
+            if let Err(step) = self.take_frame(client, turn) {
+                return step;
+            }
+        }
+    }
+
+    #[inline]
+    pub(crate) fn respond(
+        &mut self,
+        client: &mut Client,
+        tag: Tag,
+        response: Response<'_>,
+        host: &dyn Host,
+        out: &mut Vec<u8>,
+    ) -> After {
+        let after = match &response {
+            Response::Login(result) => {
+                client.is_logging_in = false;
+                result.as_ref().map_or(After::Close, |()| After::Read)
+            }
+            _ => After::Nothing,
+        };
+        self.encode(tag, response, host, out);
+        after
+    }
+
+    pub(crate) fn release_memory(&mut self) {
+        self.shared_events = Default::default();
+    }
+
+    #[inline]
+    fn take_frame(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Result<(), Step> {
+        let bytes = turn.input.untaken();
+        if client.is_logging_in {
+            return Err(Step::Waits);
+        }
+        if bytes.is_empty() {
+            return Err(Step::Needs(frame::HEADER_BYTES));
+        }
+        if turn.requests_left == 0 {
+            return Err(Step::Again);
+        }
+        let kind = bytes.get(KIND_AT).map(|kind| Kind::from_wire(*kind).ok());
+        if !turn.pressure.allows(turn.connection, turn.output.unsent().len()) || !may_take(turn.service, kind.flatten())
+        {
+            return Err(Step::Paused);
+        }
+        match (client.stage, kind) {
+            (Stage::Greeting, _) => return greeting::take_hello(client, turn),
+            (Stage::Backup, Some(kind)) if kind != Some(Kind::Login) => return Err(self.authorise_backup(turn)),
+            _ => {}
+        }
+        let mut bytes_max = frame::client_frame_bytes_max(limits::KEY_BYTES_MAX, turn.service.sizes().value_bytes_max);
+        if turn.service.must_log_in(turn.connection) {
+            bytes_max = bytes_max.min(limits::STRANGER_BYTES_MAX);
+        }
+        match frame::split(bytes, bytes_max) {
+            Ok(Some((frame, length))) => {
+                let Turn { service, reader, host, connection, output, requests_left, .. } = turn;
+                let mut call =
+                    requests::Context { client, service, reader, host: *host, connection, out: output.out() };
+                let taken = self.take_request(&frame, &mut call);
+                *requests_left -= 1;
+                turn.input.take(length);
+                taken
+            }
+            Ok(None) => Err(Step::Needs(frame::needed(bytes, bytes_max).unwrap_or(frame::HEADER_BYTES))),
+            Err(error) => Err(self.refuse_stream(&error, turn)),
+        }
+    }
+
+    fn authorise_backup(&self, turn: &mut Turn<'_>) -> Step {
+        let Err(refusal) = turn.service.authorise(turn.connection, Some("snapshot save".to_owned())) else {
+            return Step::Backup;
+        };
+        self.refuse(turn.output.out(), RequestId(0), &refusal);
+        Step::Close
+    }
+
+    /// Refuses input that cannot be split into frames any more.
+    #[cold]
+    fn refuse_stream(&self, error: &FrameError, turn: &mut Turn<'_>) -> Step {
+        turn.recorder.count(Counter::ClientConnectionsRefused);
+        let bytes = turn.input.untaken();
+        let refusal = match turn.service.check_logged_in(turn.connection) {
+            Ok(()) => Refusal::invalid(error.reason(), error.to_string()),
+            Err(refusal) if bytes.get(SESSION_AT..SESSION_AT + 8) == Some(&[0; 8]) => refusal,
+            // A write in a session may be the copy of one that was executed, and a denial would pass for its result (C-59).
+            Err(_) => Refusal::not_now(Reason::SessionExpired, "this cluster needs a login"),
+        };
+        self.refuse(turn.output.out(), Request::id_of_prefix(bytes).unwrap_or_default(), &refusal);
+        Step::Close
+    }
+}
+
+/// Whether the service can take a request of this kind now (C-26). The other kinds are answered at once and hold nothing.
+#[inline]
+fn may_take(service: &Service, kind: Option<Kind>) -> bool {
+    use Kind::*;
+    match kind {
+        Some(Write) => service.may_write(),
+        Some(Get | GetEnd | Watch | SnapshotTake | Lead | MemberChange | Leases | Users | Login) => {
+            service.credits() > 0
+        }
+        Some(Scan) => service.credits() > 0 && service.may_scan() && !service.is_batch_full(),
+        Some(CloseView) => !service.is_batch_full(),
+        _ => true,
+    }
+}

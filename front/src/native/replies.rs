@@ -1,0 +1,282 @@
+//! Encodes responses as reply frames. Status 503 means not executed, 504 an unknown outcome, and 302 that another node is the leader.
+
+use engine::kv::Executed;
+use engine::replica::{NotChanged, NotLed, Published, SnapshotFile, WriteResult};
+use engine::service::{Events, Refusal, Response};
+use engine::{limits, sabotage};
+use protocol::reply::{Answer, Effect, LeaderHint, Reason, Reply, ReplyBody, ReplyHeader, Status, TakenSnapshot};
+use protocol::transaction::{Decided, Results};
+use protocol::{watch, Index, NodeId, RequestId};
+
+use super::FrontEnd;
+use crate::Host;
+
+/// An answer without a value.
+struct Plain<'a> {
+    status: Status,
+    reason: Reason,
+    effect: Effect,
+    revision: Index,
+    leader: Option<LeaderHint<'a>>,
+    text: &'a str,
+}
+
+impl FrontEnd {
+    #[inline]
+    pub(super) fn encode(&mut self, request: RequestId, response: Response<'_>, host: &dyn Host, out: &mut Vec<u8>) {
+        match response {
+            Response::Value { found: Some(found), revision, receipt } => {
+                with_trailer(out, request, revision, ReplyBody::Value(found), receipt);
+            }
+            Response::Written { result, receipt } => write(out, request, &result, &self.published, receipt),
+            Response::Value { found: None, revision, .. } | Response::Expiry { found: None, revision } => {
+                Plain { revision, ..Plain::of(Status::NotFound) }.encode(out, request);
+            }
+            Response::Expiry { found: Some(expiry), revision } => {
+                body(out, request, revision, ReplyBody::KeyEnd(expiry))
+            }
+            Response::Transaction { held, revision, results } => {
+                let header = ReplyHeader {
+                    request,
+                    status: Status::Ok,
+                    reason: Reason::None,
+                    effect: Effect::Applied,
+                    revision,
+                };
+                let results = Some(Results::decode(results).expect("the state machine has encoded them"));
+                Reply { header, leader: None, body: ReplyBody::Decided(Decided { held, results }), trailer: &[] }
+                    .encode(out);
+            }
+            Response::Page { page, expiries, revision } => {
+                let mut trailer = Vec::new();
+                expiries.iter().for_each(|(position, expiry)| expiry.add_to_page(*position, &mut trailer));
+                with_trailer(out, request, revision, ReplyBody::Page(page), &trailer);
+            }
+            Response::Events(events) => self.events(out, request, events),
+            Response::Leases { leases, revision } => body(out, request, revision, ReplyBody::Leases(leases)),
+            Response::Users { users, revision } => body(out, request, revision, ReplyBody::Users(users)),
+            Response::Login(Ok(())) => ok(out, request),
+            Response::Refused(refusal) | Response::Login(Err(refusal)) => self.refuse(out, request, &refusal),
+            Response::Snapshot(result) => self.snapshot(out, request, result, host),
+            Response::LeaderTransfer(result) => leader_transfer(out, request, result, &self.published),
+            Response::MemberChange(result) => member_change(out, request, result, &self.published),
+            Response::Permit | Response::Forwarded(_) => unreachable!("the native protocol does not ask for this"),
+        }
+    }
+
+    pub(super) fn refuse(&self, out: &mut Vec<u8>, request: RequestId, refusal: &Refusal) {
+        let (status, text) = match refusal {
+            Refusal::Invalid(Reason::KeyTooLarge | Reason::ValueTooLarge | Reason::FrameTooLarge, text) => {
+                (Status::TooLarge, &**text)
+            }
+            Refusal::Invalid(_, text) => (Status::BadRequest, &**text),
+            Refusal::Expired(_, text) => (Status::ViewExpired, *text),
+            Refusal::Unavailable { text: Some(text), .. } => (Status::NotExecuted, *text),
+            Refusal::Unavailable { reason, leader, .. } => {
+                return not_executed(out, request, *reason, *leader, &self.published)
+            }
+        };
+        plain(out, request, status, refusal.reason(), text);
+    }
+
+    /// A large batch that goes to many watches has its checksum computed only once.
+    fn events(
+        &mut self,
+        out: &mut Vec<u8>,
+        request: RequestId,
+        Events { revision, part, count, changes, serial }: Events<'_>,
+    ) {
+        let (last, frame) = &mut self.shared_events;
+        if serial.is_some() && serial != *last {
+            *last = serial;
+            frame.clear(limits::WATCH_FRAME_BYTES * 2);
+        } else if serial.is_some() && changes.len() >= limits::WATCH_REPEATED_BYTES_MIN {
+            if frame.is_empty() {
+                frame.set(revision, part, count, changes);
+            }
+            return frame.encode(request, out);
+        }
+        watch::Events::encode_changes(request, revision, part, count, changes, out);
+    }
+
+    fn snapshot(&self, out: &mut Vec<u8>, request: RequestId, result: Result<SnapshotFile, Reason>, host: &dyn Host) {
+        match result {
+            Ok(SnapshotFile { position, bytes }) => {
+                let taken = TakenSnapshot { node: self.node, last: position.id, bytes };
+                body(out, request, position.id.index, ReplyBody::Snapshot(taken));
+            }
+            Err(reason @ (Reason::NoSpace | Reason::None)) => {
+                let status = if reason == Reason::NoSpace { Status::NotExecuted } else { Status::Internal };
+                plain(
+                    out,
+                    request,
+                    status,
+                    reason,
+                    host.snapshot_failure().as_deref().unwrap_or("no snapshot could be taken"),
+                );
+            }
+            Err(reason) => not_executed(out, request, reason, None, &self.published),
+        }
+    }
+}
+
+#[inline]
+fn write(out: &mut Vec<u8>, request: RequestId, result: &WriteResult, published: &Published, receipt: &[u8]) {
+    match *result {
+        WriteResult::Done(outcome, revision) => done(out, request, Executed { outcome, revision }, receipt),
+        WriteResult::Fate(fate, revision) => body(out, request, revision, ReplyBody::Fate(fate.into())),
+        WriteResult::NotExecuted { reason, leader } => not_executed(out, request, reason, leader, published),
+        WriteResult::Unknown { reason } => {
+            sabotage!(UnknownIsNotExecuted: { return not_executed(out, request, reason, None, published); });
+            let text = match reason {
+                Reason::LeaderChanged => "the leader changed while the request was under way; it may have taken effect",
+                _ => "the deadline passed before a majority had confirmed the request; it may have taken effect",
+            };
+            let plain = Plain { reason, effect: Effect::Unknown, text, ..Plain::of(Status::Unknown) };
+            plain.encode(out, request);
+        }
+    }
+}
+
+fn done(out: &mut Vec<u8>, request: RequestId, executed: Executed, receipt: &[u8]) {
+    let Answer { status, reason, effect, revision, .. } = executed.answer();
+    let header = ReplyHeader { request, status, reason, effect, revision };
+    Reply { header, leader: None, body: executed.body(), trailer: receipt }.encode(out);
+}
+
+/// Certainly not executed: a redirect if somebody else leads, else 503.
+fn not_executed(out: &mut Vec<u8>, request: RequestId, reason: Reason, leader: Option<NodeId>, published: &Published) {
+    let address = leader.and_then(|node| published.client_address(node));
+    let hint = leader.zip(address.as_deref()).map(|(node, address)| LeaderHint { node, address });
+    let status = if reason == Reason::NotLeader && hint.is_some() { Status::Redirect } else { Status::NotExecuted };
+    let why;
+    let text = match reason {
+        Reason::NotLeader => "this node is not the leader",
+        Reason::NoLeader => "no leader is known: an election is under way, or no majority is reachable",
+        Reason::Forming => {
+            why = published.why_not_formed();
+            &why
+        }
+        Reason::Replaced => "another leader's entry was committed in its place",
+        Reason::Deadline => "the deadline passed before the request could begin",
+        Reason::Overload => "too much is waiting",
+        Reason::Stopping => "the server is stopping",
+        Reason::Version => {
+            "this needs a higher feature level: upgrade all members, and set `cluster-level = auto` where it is `hold`"
+        }
+        Reason::NoSpace => "there is no room for more data, on disks or in memory; removals go on",
+        _ => "the request was not executed",
+    };
+    Plain { reason, leader: hint, text, ..Plain::of(status) }.encode(out, request);
+}
+
+pub(super) fn plain(out: &mut Vec<u8>, request: RequestId, status: Status, reason: Reason, text: &str) {
+    Plain { reason, text, ..Plain::of(status) }.encode(out, request);
+}
+
+pub(super) fn ok(out: &mut Vec<u8>, request: RequestId) {
+    Plain::of(Status::Ok).encode(out, request);
+}
+
+fn leader_transfer(out: &mut Vec<u8>, request: RequestId, result: Result<NodeId, NotLed>, published: &Published) {
+    let text = match result {
+        Ok(node) => {
+            let (address, text) = (published.client_address(node), format!("node {node} leads"));
+            let leader = address.as_deref().map(|address| LeaderHint { node, address });
+            return Plain { leader, text: &text, ..Plain::of(Status::Ok) }.encode(out, request);
+        }
+        Err(NotLed::NotLeader(leader)) => {
+            let reason = if leader.is_some() { Reason::NotLeader } else { Reason::NoLeader };
+            return not_executed(out, request, reason, leader, published);
+        }
+        Err(NotLed::Forming) => return not_executed(out, request, Reason::Forming, None, published),
+        Err(NotLed::TooEarly) => {
+            let text = "the leader is new, and the member has not caught up with it: try again in a moment";
+            return plain(out, request, Status::NotExecuted, Reason::Overload, text);
+        }
+        Err(NotLed::NoMember) => "the cluster has no such other member",
+        Err(NotLed::Unfit) => "no such member can lead now: it was not heard lately, is behind, or lacks room",
+        Err(NotLed::OldVersion) => "the member's version cannot be told to lead: upgrade it first",
+        Err(NotLed::Busy) => "another change of the leader is under way",
+        Err(NotLed::TooSlow) => {
+            let text = "the member did not take over in time; it may yet";
+            let plain =
+                Plain { reason: Reason::CannotLead, effect: Effect::Unknown, text, ..Plain::of(Status::Unknown) };
+            return plain.encode(out, request);
+        }
+    };
+    plain(out, request, Status::NotExecuted, Reason::CannotLead, text);
+}
+
+fn member_change(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotChanged>, published: &Published) {
+    let why;
+    let text = match result {
+        Ok(()) => return ok(out, request),
+        Err(NotChanged::NotLeader(leader)) => {
+            let reason = if leader.is_some() { Reason::NotLeader } else { Reason::NoLeader };
+            return not_executed(out, request, reason, leader, published);
+        }
+        Err(NotChanged::Forming) => return not_executed(out, request, Reason::Forming, None, published),
+        Err(NotChanged::Busy) => {
+            let text = "another change of the members is under way, or the leader is new: try again in a moment";
+            return plain(out, request, Status::NotExecuted, Reason::Overload, text);
+        }
+        Err(NotChanged::Unknown) => {
+            let text = "the leader changed while the change was under way; it may have been made";
+            let (reason, effect) = (Reason::LeaderChanged, Effect::Unknown);
+            return Plain { reason, effect, text, ..Plain::of(Status::Unknown) }.encode(out, request);
+        }
+        Err(NotChanged::NoMember) => "the cluster has no such member",
+        Err(NotChanged::IsHere) => {
+            "the member's own disk is connected: there is nothing to replace. A new machine needs a number of its own"
+        }
+        Err(NotChanged::Removed) => "this disk was removed from the cluster: give the node a new data directory",
+        Err(NotChanged::OtherDisk) => "the node has another disk by now: look at the members and ask again",
+        Err(NotChanged::OldVersion(node)) => {
+            why = format!(
+                "node {node} runs a version that does not know of changed members: upgrade it first"
+            );
+            &why
+        }
+        Err(NotChanged::LevelHeld) => {
+            "older versions would refuse the data after this change, and the leader has `cluster-level = hold`: set it to `auto`"
+        }
+        Err(NotChanged::NoQuorum) => {
+            "of the members that would vote then, no majority is here and up to date: bring back those that are missing, or add \
+             one first"
+        }
+        Err(NotChanged::Taken(node)) => {
+            why = format!("node {node} is at one of these addresses: each needs its own");
+            &why
+        }
+        Err(NotChanged::Behind) => {
+            "the node is not connected, or has not caught up: with a vote it would only be missed. Try again when it has"
+        }
+        Err(NotChanged::TooMany) => "the cluster has as many members as it can have: remove one first",
+        Err(NotChanged::LeadsAlone) => "this node leads, and no other can take over now",
+    };
+    plain(out, request, Status::NotExecuted, Reason::CannotChange, text);
+}
+
+/// 200 with a body.
+pub(super) fn body(out: &mut Vec<u8>, request: RequestId, revision: Index, body: ReplyBody<'_>) {
+    with_trailer(out, request, revision, body, &[]);
+}
+
+fn with_trailer(out: &mut Vec<u8>, request: RequestId, revision: Index, body: ReplyBody<'_>, trailer: &[u8]) {
+    let header = ReplyHeader { request, status: Status::Ok, reason: Reason::None, effect: Effect::None, revision };
+    Reply { header, leader: None, body, trailer }.encode(out);
+}
+
+impl<'a> Plain<'a> {
+    fn of(status: Status) -> Plain<'a> {
+        Plain { status, reason: Reason::None, effect: Effect::None, revision: Index(0), leader: None, text: "" }
+    }
+
+    fn encode(self, out: &mut Vec<u8>, request: RequestId) {
+        let Plain { status, reason, effect, revision, leader, text } = self;
+        let header = ReplyHeader { request, status, reason, effect, revision };
+        let body = if text.is_empty() { ReplyBody::Empty } else { ReplyBody::Message(text) };
+        Reply { header, leader, body, trailer: &[] }.encode(out);
+    }
+}

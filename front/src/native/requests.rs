@@ -1,0 +1,136 @@
+//! Turns request frames into calls of the service.
+
+use engine::kv::Reader;
+use engine::limits;
+use engine::service::{Call, Connection, Query, Refusal, Route, Service, Write};
+use engine::time::Span;
+use protocol::reply::{Reason, ReplyBody, Status};
+use protocol::request::{Incoming, LogLevel, Request, RequestHeader};
+use protocol::{Frame, Index, Kind, RequestId};
+
+use super::{replies, Client, FrontEnd};
+use crate::protocols::Step;
+use crate::Host;
+
+/// The parts of a [`Turn`](crate::protocols::Turn) that a request may use while it borrows the input.
+pub(super) struct Context<'a> {
+    pub(super) client: &'a mut Client,
+    pub(super) service: &'a mut Service,
+    pub(super) reader: &'a mut Reader,
+    pub(super) host: &'a mut dyn Host,
+    pub(super) connection: &'a mut Connection,
+    pub(super) out: &'a mut Vec<u8>,
+}
+
+impl FrontEnd {
+    /// Starts or refuses one request. A frame that is not a request closes the connection, and so does a failed login (C-62).
+    #[inline]
+    pub(super) fn take_request(&self, frame: &Frame<'_>, context: &mut Context<'_>) -> Result<(), Step> {
+        let (id, refusal) = match Request::decode(frame) {
+            Ok(incoming) => match context.start(&incoming) {
+                Ok(()) => return Ok(()),
+                Err(refusal) => (Some(incoming.header.request), refusal),
+            },
+            Err(error) => (Request::id(frame), Refusal::invalid(error.reason(), error.to_string())),
+        };
+        self.refuse(context.out, id.unwrap_or_default(), &refusal);
+        if id.is_none() || frame.number() == Kind::Login as u8 {
+            return Err(Step::Close);
+        }
+        Ok(())
+    }
+}
+
+impl Context<'_> {
+    #[inline]
+    fn start(&mut self, incoming: &Incoming<'_>) -> Result<(), Refusal> {
+        let RequestHeader { request: tag, session, sequence, explain, read_mode, deadline_ms, .. } = incoming.header;
+        let call = Call { tag, deadline: self.service.now() + timeout(deadline_ms), explain };
+        let query = match incoming.request {
+            Request::Write(ref command) => {
+                let (body, checksum) = (incoming.command, incoming.command_checksum);
+                let write = Write { body, checksum, session, sequence, route: Route::Redirect };
+                return self.service.submit(self.connection, call, command, write, self.reader);
+            }
+            _ if session.0 != 0 || sequence.0 != 0 => {
+                return Err(Refusal::invalid(Reason::Malformed, "only writes have a session and a sequence"));
+            }
+            Request::Get { key } => Query::Get(key),
+            Request::GetEnd { key } => Query::Expiry(key),
+            Request::Scan(scan) => Query::Scan { scan, with_expiry: false },
+            Request::ScanWithExpiry(scan) => Query::Scan { scan, with_expiry: true },
+            Request::Watch(watch) => Query::Watch(watch),
+            Request::Leases { after } => Query::Leases(after),
+            Request::Users => Query::Users,
+            ref other => return self.start_other(call, other),
+        };
+        self.service.read(self.connection, call, query, read_mode)
+    }
+
+    /// Starts a request that neither reads nor writes the store.
+    fn start_other(&mut self, call: Call, request: &Request<'_>) -> Result<(), Refusal> {
+        let (Context { service, connection, out, host, .. }, tag) = (&mut *self, call.tag);
+        match *request {
+            Request::TakeSnapshot => service.take_snapshot(connection, call)?,
+            Request::Lead(member) => service.transfer_leader(connection, tag, member)?,
+            Request::ChangeMembers(change) => service.change_members(connection, tag, change)?,
+            Request::CloseView(view) => service.close_view(connection, view).map(|()| replies::ok(out, tag))?,
+            Request::Unwatch(watch) if service.unwatch(connection, watch) => {
+                replies::ok(out, watch);
+                replies::ok(out, tag);
+            }
+            Request::Unwatch(_) => replies::plain(out, tag, Status::NotFound, Reason::None, ""),
+            Request::Login { user, password } => {
+                service.log_in(connection, tag, user, password.0)?;
+                self.client.is_logging_in = true;
+            }
+            Request::Status => {
+                service.check_logged_in(connection)?;
+                let status = host.status();
+                replies::body(out, tag, status.applied_index, ReplyBody::Status(Box::new(status)));
+            }
+            Request::Members => {
+                service.check_logged_in(connection)?;
+                let members = host.members();
+                replies::body(out, tag, members.commit, ReplyBody::Members(Box::new(members)));
+            }
+            Request::LogLevel(request) => self.log_level(tag, request)?,
+            _ => return Err(Refusal::invalid(Reason::UnknownKind, "this server does not know the request")),
+        }
+        Ok(())
+    }
+
+    /// The audit line is written first, because the new filter could suppress it.
+    fn log_level(&mut self, tag: RequestId, request: LogLevel<'_>) -> Result<(), Refusal> {
+        let action = match request {
+            LogLevel::Show => None,
+            LogLevel::Change(filter) => Some(format!("log level {filter:.200}")),
+            LogLevel::Reset => Some("log level reset".to_owned()),
+        };
+        self.service.check_knows_users()?;
+        self.service.authorise(self.connection, action)?;
+        let filter = self.host.log_level(request).map_err(|error| Refusal::invalid(Reason::Malformed, error))?;
+        replies::body(self.out, tag, Index(0), ReplyBody::Message(&filter));
+        Ok(())
+    }
+}
+
+/// The time for which a client waits. 0 stands for the longest that the server allows.
+#[inline]
+fn timeout(deadline_ms: u32) -> Span {
+    Span::millis(match deadline_ms {
+        0 => limits::REQUEST_DEADLINE_MS_MAX,
+        ms => u64::from(ms).min(limits::REQUEST_DEADLINE_MS_MAX),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deadline_is_a_minute_at_most() {
+        assert_eq!(timeout(1_500), Span::millis(1_500));
+        assert_eq!([0, 60_000, 60_001, u32::MAX].map(timeout), [Span::secs(60); 4]);
+    }
+}

@@ -1,0 +1,203 @@
+//! The contract between the connection loop and a front end, and the dispatch to each of them.
+
+use std::sync::Arc;
+
+use engine::kv::Reader;
+use engine::metrics::Recorder;
+use engine::replica::Published;
+use engine::service::{Connection, Response, Service, Tag};
+use engine::time::Time;
+
+use crate::buffers::{Input, Output};
+use crate::{native, redis, Host, Settings};
+
+/// The message for a client that is refused by [`Accepted::needs_restricted_default`](crate::Accepted::needs_restricted_default).
+pub const BARRED: &str =
+    "`default` is unrestricted, so other machines need a client certificate: restrict it first, on the node's machine";
+
+/// The protocol of a port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    Native,
+    Redis(redis::Mode),
+}
+
+/// Everything that a front end may use while it takes input from one connection.
+pub(crate) struct Turn<'a> {
+    pub(crate) service: &'a mut Service,
+    pub(crate) reader: &'a mut Reader,
+    pub(crate) recorder: &'a mut Recorder,
+    pub(crate) host: &'a mut dyn Host,
+    pub(crate) connection: &'a mut Connection,
+    pub(crate) input: &'a mut Input,
+    pub(crate) output: &'a mut Output,
+    pub(crate) pressure: Pressure,
+    /// The number of requests that the connection may still have taken in this iteration.
+    pub(crate) requests_left: u32,
+    /// The transport may hold bytes that are not in `input` yet.
+    pub(crate) has_unread: bool,
+    /// The client is to be refused with [`BARRED`].
+    pub(crate) is_barred: bool,
+}
+
+/// The share of an io thread's output budget that its clients have left unread (C-26).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pressure {
+    Low,
+    /// At least half of the budget.
+    High,
+    Full,
+}
+
+/// The reason for which a front end has stopped taking input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// More input is needed, in a buffer of at least this many bytes.
+    Needs(usize),
+    /// The connection waits for a response, which will return [`After::Read`].
+    Waits,
+    /// The connection waits for a credit, or for capacity in the batch or in its output.
+    Paused,
+    /// The connection has had its share of this iteration.
+    Again,
+    /// The connection is to be closed once its responses are sent.
+    Close,
+    /// As `Close`, and the client has turned out to be a node.
+    ClosePeer,
+    /// The input is not this protocol, so the connection is closed without a reply.
+    OtherProtocol,
+    /// The host is to take the connection over, and send a snapshot.
+    Backup,
+}
+
+/// The consequence of a response for its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum After {
+    Nothing,
+    /// The front end can take input again.
+    Read,
+    Close,
+}
+
+/// One io thread's front ends.
+pub(crate) struct FrontEnds {
+    native: native::FrontEnd,
+    redis: redis::FrontEnd,
+}
+
+/// A front end's state for one connection.
+pub(crate) enum State {
+    Native(native::Client),
+    Redis(Box<redis::Client>),
+}
+
+impl Protocol {
+    /// The message for a client whose address has too many connections.
+    pub fn too_many_connections(self) -> Option<&'static [u8]> {
+        match self {
+            // Released clients take a refused HELLO for a different version, and would not try again.
+            Protocol::Native => None,
+            Protocol::Redis(_) => {
+                Some(b"-ERR max number of clients reached for this address (clients-per-address)\r\n")
+            }
+        }
+    }
+}
+
+impl FrontEnds {
+    pub(crate) fn new(settings: &Settings, published: Arc<Published>) -> FrontEnds {
+        FrontEnds {
+            native: native::FrontEnd::new(settings.node, published),
+            redis: redis::FrontEnd::new(settings.redis.clone(), settings.seed, settings.wall_clock),
+        }
+    }
+
+    /// Starts a connection. Returns [`After::Close`] if the client was refused at once.
+    pub(crate) fn open(
+        &self,
+        now: Time,
+        protocol: Protocol,
+        connection: &Connection,
+        is_barred: bool,
+        out: &mut Vec<u8>,
+    ) -> (State, After) {
+        match protocol {
+            Protocol::Native => (State::Native(native::Client::default()), After::Nothing),
+            Protocol::Redis(mode) => {
+                let state = State::Redis(Box::new(self.redis.open(now, mode, connection.caller.address)));
+                if !is_barred {
+                    return (state, After::Nothing);
+                }
+                out.extend(format!("-DENIED {BARRED}\r\n").bytes());
+                (state, After::Close)
+            }
+        }
+    }
+
+    pub(crate) fn close(&mut self, state: &State) {
+        if let State::Redis(client) = state {
+            self.redis.close(client);
+        }
+    }
+
+    /// Takes requests from the connection's input until something stops that.
+    #[inline]
+    pub(crate) fn take(&mut self, state: &mut State, turn: &mut Turn<'_>) -> Step {
+        match state {
+            State::Native(client) => self.native.take(client, turn),
+            State::Redis(client) => self.redis.take(client, turn),
+        }
+    }
+
+    /// Encodes a response. `has_input` says whether the client may have sent bytes that are not taken yet.
+    #[inline]
+    pub(crate) fn respond(
+        &mut self,
+        state: &mut State,
+        tag: Tag,
+        response: Response<'_>,
+        has_input: bool,
+        host: &dyn Host,
+        out: &mut Vec<u8>,
+    ) -> After {
+        match state {
+            State::Native(client) => self.native.respond(client, tag, response, host, out),
+            State::Redis(client) => client.respond(response, has_input, out),
+        }
+    }
+
+    /// Returns a function that tells a connection about a new leader, if there is one.
+    pub(crate) fn leader_change(&mut self, published: &Published) -> Option<impl Fn(&State, &mut Vec<u8>) + use<>> {
+        let switch = self.redis.switch(published)?;
+        Some(move |state: &State, out: &mut Vec<u8>| {
+            if let State::Redis(client) = state {
+                client.announce(&switch, out);
+            }
+        })
+    }
+
+    pub(crate) fn release_memory(&mut self) {
+        self.native.release_memory();
+    }
+}
+
+impl State {
+    /// Whether the client has yet to complete its protocol's handshake.
+    pub(crate) fn is_greeting(&self) -> bool {
+        matches!(self, State::Native(client) if client.is_greeting())
+    }
+
+    /// Reports that the socket is about to be read.
+    pub(crate) fn will_receive(&mut self) {
+        if let State::Redis(client) = self {
+            client.received();
+        }
+    }
+
+    /// Reports that everything the client has sent is taken.
+    pub(crate) fn all_taken(&mut self) {
+        if let State::Redis(client) = self {
+            client.all_taken();
+        }
+    }
+}

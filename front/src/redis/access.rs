@@ -1,0 +1,119 @@
+//! AUTH, and the permissions of reads. Writes are authorised when they are applied (C-59).
+
+use protocol::reply::Reason;
+use protocol::users::{is_name, Rights, DEFAULT_NAME};
+use protocol::{RequestId, UserId};
+
+use super::call::Call;
+use super::errors::{self, Done, Halt};
+use super::table::Command;
+use super::{Context, Step};
+use crate::resp::Arguments;
+use engine::kv::Users;
+
+/// The login of the command at the front of the read buffer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Login {
+    None,
+    Asked,
+    Ended(Result<(), Reason>),
+}
+
+pub(super) fn auth(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
+    match (arguments.next(), arguments.next(), arguments.next()) {
+        (Some(password), None, _) => call.log_in(DEFAULT_NAME.as_bytes(), password)?,
+        (Some(name), Some(password), None) => call.log_in(name, password)?,
+        _ => return Err(errors::SYNTAX),
+    }
+    call.ok()
+}
+
+impl Call<'_, '_> {
+    /// Halts until the password is verified: the commands behind it in the same packet are the new user's (C-62).
+    pub(super) fn log_in(&mut self, name: &[u8], password: &[u8]) -> Done {
+        let name = std::str::from_utf8(name).ok().filter(|name| is_name(name));
+        let Context { service, connection, .. } = self.turn;
+        let wrong = || Halt::failed("WRONGPASS invalid username-password pair or user is disabled.");
+        match (std::mem::replace(&mut self.client.login, Login::None), name) {
+            (Login::Ended(Err(Reason::LoginFailed)), _) | (_, None) => Err(wrong()),
+            (Login::Ended(result), _) => result.map_err(errors::not_executed),
+            _ if service.credits() == 0 => Err(Halt::Step(Step::Paused)),
+            (_, Some(name)) => {
+                service.log_in(connection, RequestId(0), name, password).map_err(|_| wrong())?;
+                self.client.login = Login::Asked;
+                Err(Halt::Step(Step::Waits))
+            }
+        }
+    }
+
+    pub(super) fn log_out(&mut self) {
+        self.turn.connection.caller.set_login(None);
+    }
+
+    #[inline]
+    pub(super) fn must_log_in(&mut self) -> bool {
+        self.turn.service.must_log_in(self.turn.connection)
+    }
+
+    pub(super) fn is_administrator(&mut self) -> bool {
+        let users = &self.turn.service.known_users().users;
+        users.is_admin(self.turn.connection.caller.user(users))
+    }
+
+    #[inline]
+    pub(super) fn check_logged_in(&mut self) -> Done {
+        if self.must_log_in() {
+            return Err(Halt::refused("NOAUTH Authentication required."));
+        }
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn check_login(&mut self, command: &Command) -> Done {
+        self.check_logged_in()
+            .or_else(|halt| ["auth", "hello", "quit", "reset"].contains(&command.name).then_some(()).ok_or(halt))
+    }
+
+    /// The user for the connection's entries. A node that has just started knows it once it has caught up, as it has for a read. A node
+    /// that lags may not know a certificate's user either, so it catches up once before it takes that for `default`.
+    #[inline]
+    pub(super) fn writer(&mut self) -> Done<UserId> {
+        let connection = &mut *self.turn.connection;
+        match self.turn.service.writer(connection) {
+            Some(UserId::ANONYMOUS) if !self.client.has_caught_up && connection.caller.has_credentials() => {}
+            Some(user) => return Ok(user),
+            None => {}
+        }
+        self.permitted()?;
+        self.client.has_caught_up = true;
+        Ok(self.reader().1)
+    }
+
+    /// Refuses the program in the scratch unless the user may read all of its keys.
+    pub(super) fn check_reads(&mut self) -> Done {
+        let users = self.turn.pinned.users();
+        let user = self.turn.connection.caller.user(users);
+        let may_read = |key| users.may(user, Rights::READ, key);
+        if may_read(&[]) || self.scratch.program.instructions().all(|one| may_read(one.key)) {
+            return Ok(());
+        }
+        Err(Halt::failed(format!("NOPERM user {} may not read one of these keys", users.name_of(user))))
+    }
+
+    pub(super) fn check_range(&mut self, from: &[u8], to: &[u8]) -> Done {
+        let (users, user) = self.reader();
+        if users.may_range(user, Rights::READ, from, to) {
+            return Ok(());
+        }
+        let name = users.name_of(user);
+        Err(Halt::failed(format!(
+            "NOPERM user {name} may not read all of this range; begin the pattern with a permitted prefix"
+        )))
+    }
+
+    /// The users of the state that is read, and the connection's among them.
+    fn reader(&mut self) -> (&Users, UserId) {
+        let users = self.turn.pinned.users();
+        (users, self.turn.connection.caller.user(users))
+    }
+}

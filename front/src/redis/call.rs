@@ -1,0 +1,317 @@
+//! One attempt at one command: in which order it is checked, when it has to wait, and how its program is read or proposed.
+
+use protocol::command::Command;
+use protocol::program::{Instruction, Op, Property, When, INSTRUCTIONS_MAX};
+use protocol::reply::Reason;
+use protocol::{Entry, Sequence, SessionId};
+
+use super::compiler::Compiler;
+use super::errors::{self, Done, Halt};
+use super::shape::Shape;
+use super::table::{self, Compile, Run};
+use super::{Awaited, Client, Context, Permit, Scratch, Shared, Step, Taken};
+use crate::resp::{Arguments, Bounds, Malformed, Parser, Skipper, Writer};
+use engine::kv;
+use engine::limits::{self, redis};
+use engine::service::{self, is_overdue, Route, Tag, Write};
+
+/// A session and a sequence in it; zeroes for an ordinary write.
+pub(super) type Numbered = (SessionId, Sequence);
+
+/// Everything that a command can use. A command that halts with a [`Step`] is run again, and must have changed nothing until then.
+pub(super) struct Call<'c, 't> {
+    pub(super) shared: &'c Shared,
+    pub(super) scratch: &'c mut Scratch,
+    pub(super) client: &'c mut Client,
+    pub(super) turn: &'c mut Context<'t>,
+    /// What has arrived behind the commands that this call takes.
+    pub(super) behind: &'c [u8],
+    /// The number of those commands.
+    pub(super) commands: u32,
+}
+
+impl Call<'_, '_> {
+    pub(super) fn run(&mut self, mut arguments: Arguments<'_>) -> Result<(), Step> {
+        let (Some(name), before) = (arguments.next(), self.turn.out.len()) else { return Ok(()) };
+        match self.dispatch(name, arguments) {
+            Ok(()) => {}
+            Err(Halt::Step(step)) => return Err(step),
+            Err(_) if self.after_writes().is_err() => return Err(Step::Waits),
+            Err(halt) => {
+                self.turn.out.truncate(before);
+                self.fail(&halt);
+            }
+        }
+        self.count_taken(before);
+        Ok(())
+    }
+
+    /// The commands are taken; their replies begin at `before`.
+    #[inline]
+    fn count_taken(&mut self, before: usize) {
+        self.client.has_awaited_removal = false;
+        if self.client.choices.muted > 0 {
+            self.client.choices.muted -= 1;
+            self.turn.out.truncate(before);
+        }
+        if self.client.transaction.is_none() {
+            // Every other command has waited for the writes before it.
+            self.client.pipeline.add(self.commands, !self.client.writes.is_empty());
+        }
+    }
+
+    /// Refuses the command that `bytes` begin with. One that is only too long is skipped: a client sends all of it before it reads, and
+    /// would never see the error if the connection were closed.
+    pub(super) fn refuse_stream(&mut self, malformed: Malformed, bytes: &[u8]) -> Result<Taken, Step> {
+        if self.after_writes().is_err() {
+            return Err(Step::Waits);
+        }
+        let mut skipper = Skipper::default();
+        let skipped = skipper.skip(bytes).ok().filter(|_| !self.must_log_in());
+        let (text, bytes) = match (malformed, skipped) {
+            (Malformed::Length(max), Some(bytes)) => {
+                (format!("ERR an argument is longer than {max} bytes; not executed"), bytes)
+            }
+            (Malformed::TooLong(max), Some(bytes)) => {
+                (format!("ERR the command is longer than {max} bytes; not executed, split it"), bytes)
+            }
+            _ => {
+                self.out().error(&format!("ERR Protocol error: {malformed}"));
+                return Err(Step::Close);
+            }
+        };
+        let before = self.turn.out.len();
+        self.fail(&Halt::refused(text));
+        self.count_taken(before);
+        (self.client.parser, self.client.skipper) =
+            (Parser::default(), Some(skipper).filter(|skipper| !skipper.is_done()));
+        Ok(Taken { bytes, commands: 1 })
+    }
+
+    pub(super) fn bounds(&mut self) -> Bounds {
+        let argument_bytes = self.turn.service.sizes().value_bytes_max.max(redis::SCRIPT_BYTES_MAX);
+        let command_bytes = if self.must_log_in() { redis::SHORT_COMMAND_BYTES_MAX } else { redis::COMMAND_BYTES_MAX };
+        Bounds { argument_bytes: engine::sabotage!(LengthNotChecked, argument_bytes, command_bytes), command_bytes }
+    }
+
+    pub(super) fn out(&mut self) -> Writer<'_> {
+        Writer::new(self.turn.out, self.client.choices.version)
+    }
+
+    pub(super) fn ok(&mut self) -> Done {
+        self.out().status("OK");
+        Ok(())
+    }
+
+    /// Halts until the connection has a read permission.
+    pub(super) fn permitted(&mut self) -> Done {
+        engine::sabotage!(ReadOvertakesWrite, self.after_writes(), Done::Ok(()))?;
+        if self.client.permit == Permit::Granted {
+            return Ok(());
+        }
+        self.check_not_refused()?;
+        if self.turn.service.credits() == 0 {
+            return Err(Halt::Step(Step::Paused));
+        }
+        let call = self.service_call();
+        self.turn.service.permit(self.turn.connection, call);
+        self.client.permit = Permit::Asked;
+        Err(Halt::Step(Step::Waits))
+    }
+
+    /// A connection's responses need no tags, because its writes complete in order and it waits for everything else.
+    fn service_call(&self) -> service::Call {
+        service::Call::new(Tag::default(), self.turn.service.now() + self.shared.settings.leader_wait)
+    }
+
+    /// One wait for a leader stands for a whole pipeline (C-68).
+    #[inline]
+    fn check_not_refused(&mut self) -> Done {
+        let knows_leader = || self.turn.service.published().leader().is_some();
+        match self.client.permit {
+            Permit::Refused(reason) => Err(errors::unread(reason)),
+            _ if self.client.pipeline.has_given_up(knows_leader) => Err(errors::not_executed(Reason::NoLeader)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Builds a command's program in the scratch.
+    pub(super) fn compile(&mut self, name: &'static str, compile: Compile, arguments: Arguments<'_>) -> Done<Shape> {
+        let mut compiler = Compiler::new(name, self);
+        let shape = compile(&mut compiler, arguments)?;
+        compiler.finish()?;
+        Ok(shape)
+    }
+
+    /// Reads or proposes the program in the scratch. `shape` is taken unless the command halts.
+    pub(super) fn execute(&mut self, shape: &mut Shape) -> Done {
+        if self.only_reads() {
+            self.read(shape)
+        } else {
+            self.propose_program(shape, Numbered::default())
+        }
+    }
+
+    pub(super) fn only_reads(&self) -> bool {
+        let is_look_up = |one: Instruction<'_>| matches!(one.op, Op::Get(_)) && one.when == When::Always;
+        self.scratch.program.instructions().all(is_look_up)
+    }
+
+    pub(super) fn propose_program(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
+        let brings_value = |one: Instruction<'_>| one.op == Op::Get(Property::Value);
+        if self.client.writes.len() >= redis::VALUE_WRITES_MAX && self.scratch.program.instructions().any(brings_value)
+        {
+            self.after_writes()?;
+        }
+        let copies = |one: Instruction<'_>| matches!(one.op, Op::Append(..) | Op::Rename(_));
+        self.client.has_large_write |= matches!(shape, Shape::Appended | Shape::Renamed | Shape::List(_))
+            && self.scratch.program.instructions().any(copies);
+        self.propose_now(shape, numbered)
+    }
+
+    /// As [`Call::propose_program`], however many writes are under way.
+    pub(super) fn propose_now(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
+        self.check_size(self.scratch.program.count(), self.scratch.program.bytes())?;
+        let Scratch { program, bytes, .. } = self.scratch;
+        let command = if program.is_dated() { Command::DatedProgram } else { Command::Program };
+        bytes.clear();
+        command(program.program().expect("a command names a key")).encode(bytes);
+        self.client.has_large_write |= bytes.len() > redis::SERIES_BYTES_MAX;
+        self.propose(shape, numbered)
+    }
+
+    /// Proposes the encoded command in the scratch.
+    pub(super) fn propose(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
+        self.check_not_refused()?;
+        let user = self.writer()?;
+        if !self.turn.service.may_write() {
+            return Err(Halt::Step(Step::Paused));
+        }
+        let (body, (session, sequence)) = (&self.scratch.bytes, numbered);
+        let write = Write { body, checksum: Entry::checksum(body), session, sequence, route: Route::Forward };
+        let call = self.service_call();
+        self.turn.service.submit_as(self.turn.connection, call, user, write);
+        let is_muted = self.client.choices.muted > 0;
+        self.client.writes.push_back(Awaited { shape: std::mem::take(shape), commands: 1, is_muted, selects: None });
+        (self.client.permit, self.client.has_written) = (Permit::None, true);
+        Ok(())
+    }
+
+    /// The size of the largest native command, for which segments and peers' frames have room.
+    pub(super) fn program_bytes_max(&self) -> usize {
+        protocol::frame::client_frame_bytes_max(limits::KEY_BYTES_MAX, self.turn.service.sizes().value_bytes_max)
+    }
+
+    pub(super) fn check_size(&self, instructions: usize, bytes: usize) -> Done {
+        let bytes_max = self.program_bytes_max();
+        if instructions <= INSTRUCTIONS_MAX && bytes <= bytes_max {
+            return Ok(());
+        }
+        Err(Halt::refused(format!(
+            "ERR one transaction holds at most {INSTRUCTIONS_MAX} operations and {bytes_max} bytes; split it, or use a pipeline without MULTI"
+        )))
+    }
+
+    /// Refuses to keep more for a connection once all of them keep too much.
+    pub(super) fn check_held(&self) -> Done {
+        if self.scratch.held < self.shared.settings.budgets.redis_held {
+            return Ok(());
+        }
+        Err(Halt::refused("OOM too many transactions are open on this node; not executed, try again"))
+    }
+
+    fn dispatch(&mut self, name: &[u8], arguments: Arguments<'_>) -> Done {
+        let command = table::find(name, &arguments)?;
+        self.check_login(command)?;
+        self.check_subscribed(command)?;
+        let is_queued = self.client.transaction.is_some();
+        match command.run {
+            Run::Read(compile) | Run::Write(compile) => {
+                let compiled = self.compile(command.name, compile, arguments);
+                let compiled = compiled.and_then(|shape| self.check_route().map(|()| shape));
+                if is_queued {
+                    self.queue(compiled)
+                } else if matches!(compiled, Ok(Shape::Ok))
+                    || matches!(command.run, Run::Read(_)) && !self.client.writes.is_empty()
+                {
+                    self.execute_series(&mut compiled?)
+                } else {
+                    self.execute(&mut compiled?)
+                }
+            }
+            Run::Local(run) if is_queued => self.queue_reply(|call| run(call, arguments)),
+            Run::Alone(_) | Run::Pipelined(_) if is_queued => Err(errors::IN_TRANSACTION),
+            Run::Pipelined(run) => run(self, arguments),
+            Run::Local(run) | Run::Alone(run) | Run::Control(run) => {
+                self.after_writes()?;
+                run(self, arguments)
+            }
+        }
+    }
+
+    /// Halts until the connection's writes are answered (C-65).
+    pub(super) fn after_writes(&mut self) -> Done {
+        self.client.drains = !self.client.writes.is_empty();
+        if self.client.drains {
+            return Err(Halt::Step(Step::Waits));
+        }
+        Ok(())
+    }
+
+    fn fail(&mut self, halt: &Halt) {
+        let is_alone = self.client.pipeline.is_next_alone(!self.behind.is_empty() || self.turn.has_unread);
+        halt.write(is_alone, &mut self.out());
+        self.client.walk = None;
+        if let (Some(transaction), Halt::Refused(_)) = (&mut self.client.transaction, halt) {
+            transaction.doom();
+        }
+    }
+
+    /// Halts once, until an entry has removed those keys of the program in the scratch that are past their deadline (C-50).
+    pub(super) fn without_overdue_keys(&mut self) -> Done {
+        let call = self.service_call();
+        let Context { service, pinned, connection, .. } = self.turn;
+        let log_time = service.published().log_time(service.now());
+        let keys = self.scratch.program.instructions().map(|one| one.key);
+        let mut overdue = keys.filter(|key| is_overdue(pinned.found(key), || log_time)).peekable();
+        if self.client.has_awaited_removal || overdue.peek().is_none() {
+            return Ok(());
+        }
+        if service.credits() == 0 {
+            return Err(Halt::Step(Step::Paused));
+        }
+        service.permit_without(connection, call, overdue);
+        (self.client.permit, self.client.has_awaited_removal) = (Permit::Asked, true);
+        Err(Halt::Step(Step::Waits))
+    }
+
+    /// Answers a program of look-ups, all at one revision.
+    fn read(&mut self, shape: &Shape) -> Done {
+        self.permitted()?;
+        self.check_reads()?;
+        let Context { service, pinned, out, .. } = self.turn;
+        let (program, log_time) = (&self.scratch.program, service.published().log_time(service.now()));
+        if program.count() > 1 {
+            if !service.may_scan() {
+                return Err(Halt::Step(Step::Again));
+            }
+            service.scanned(program.count() as u64);
+            pinned.warm(program.instructions().map(|one| one.key));
+        }
+        let (mut bytes, mut has_overdue, before) = (0, false, out.len());
+        let mut results = program.instructions().map_while(|Instruction { key, op, .. }| {
+            let (Op::Get(wanted), found) = (op, pinned.found(key)) else { return None };
+            has_overdue |= is_overdue(found, || log_time);
+            bytes += found.filter(|_| wanted == Property::Value).map_or(0, |found| found.versioned.value.len());
+            (bytes <= redis::REPLY_BYTES_MAX).then(|| kv::property(wanted, found, log_time))
+        });
+        shape.write(&mut results, &mut Writer::new(out, self.client.choices.version));
+        if bytes > redis::REPLY_BYTES_MAX {
+            return Err(errors::too_long("ask for fewer keys at a time"));
+        }
+        if has_overdue {
+            self.without_overdue_keys().inspect_err(|_| self.turn.out.truncate(before))?;
+        }
+        Ok(())
+    }
+}

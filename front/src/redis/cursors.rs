@@ -1,0 +1,70 @@
+//! SCAN cursors: clients need numbers, a scan needs the key to go on with. One table serves all connections of a node (C-73).
+
+use std::collections::BTreeMap;
+
+use engine::limits::redis::CURSOR_BYTES_MAX;
+
+/// Bytes that a cursor takes besides its key.
+const OVERHEAD_BYTES: usize = 96;
+
+#[derive(Debug)]
+pub(super) struct Cursors {
+    open: BTreeMap<u64, Cursor>,
+    last: u64,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Cursor {
+    key: Box<[u8]>,
+    /// The cursor of the call that returned this one, or 0. It stays until this one is used, so that a lost reply can be asked for again.
+    previous: u64,
+}
+
+impl Cursors {
+    /// Numbers stay below 2^53, which JavaScript holds exactly.
+    pub(super) fn new(random: u64) -> Cursors {
+        Cursors { open: BTreeMap::new(), last: random >> 12, bytes: 0 }
+    }
+
+    /// The key to go on with.
+    pub(super) fn resume(&mut self, cursor: u64) -> Option<Vec<u8>> {
+        let (key, previous) = self.open.get(&cursor).map(|cursor| (cursor.key.to_vec(), cursor.previous))?;
+        self.forget(previous);
+        Some(key)
+    }
+
+    pub(super) fn add(&mut self, key: &[u8], previous: u64) -> u64 {
+        self.bytes += key.len() + OVERHEAD_BYTES;
+        while let Some(oldest) = self.open.keys().next().filter(|_| self.bytes > CURSOR_BYTES_MAX) {
+            self.forget(*oldest);
+        }
+        self.last += 1;
+        self.open.insert(self.last, Cursor { key: key.into(), previous });
+        self.last
+    }
+
+    fn forget(&mut self, cursor: u64) {
+        self.bytes -= self.open.remove(&cursor).map_or(0, |cursor| cursor.key.len() + OVERHEAD_BYTES);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn c73_a_long_scan_evicts_no_other_but_abandoned_ones_are_bounded() {
+        let (mut cursors, key) = (Cursors::new(u64::MAX), [7; 4096]);
+        let (slow, mut fast) = (cursors.add(b"slow", 0), 0);
+        for _ in 0..CURSOR_BYTES_MAX / key.len() {
+            fast = cursors.add(&key, fast);
+            assert!(cursors.resume(fast).is_some() && fast < 1 << 53);
+        }
+        assert_eq!(cursors.resume(slow), Some(b"slow".to_vec()));
+        for _ in 0..CURSOR_BYTES_MAX / key.len() {
+            cursors.add(&key, 0);
+        }
+        assert!(cursors.resume(slow).is_none() && cursors.bytes <= CURSOR_BYTES_MAX);
+    }
+}

@@ -1,0 +1,115 @@
+//! Why a command halts, and errors in the words that clients look for (C-74).
+
+use std::borrow::Cow;
+
+use protocol::reply::Reason;
+
+use super::Step;
+use crate::resp::{Arguments, Writer};
+use engine::limits::redis::REPLY_BYTES_MAX;
+
+/// Bytes of a client's word that an error quotes.
+const QUOTED_BYTES_MAX: usize = 128;
+
+pub(super) type Done<T = ()> = Result<T, Halt>;
+
+#[derive(Clone, Debug)]
+pub(super) enum Halt {
+    /// The command is not taken.
+    Step(Step),
+    /// An error of this command alone. Inside MULTI it is one of the results of EXEC.
+    Failed(Cow<'static, str>),
+    /// An error that also makes an open transaction end with EXECABORT.
+    Refused(Cow<'static, str>),
+    /// As [`Halt::Failed`], for a cause that will pass. The command was certainly not executed.
+    Unavailable(&'static str),
+}
+
+pub(super) const SYNTAX: Halt = Halt::Failed(Cow::Borrowed("ERR syntax error"));
+pub(super) const NO_INTEGER_TEXT: &str = "ERR value is not an integer or out of range";
+pub(super) const NO_INTEGER: Halt = Halt::Failed(Cow::Borrowed(NO_INTEGER_TEXT));
+pub(super) const IN_TRANSACTION: Halt = Halt::Refused(Cow::Borrowed("ERR Command not allowed inside a transaction"));
+
+impl Halt {
+    pub(super) fn failed(text: impl Into<Cow<'static, str>>) -> Halt {
+        Halt::Failed(text.into())
+    }
+
+    pub(super) fn refused(text: impl Into<Cow<'static, str>>) -> Halt {
+        Halt::Refused(text.into())
+    }
+
+    /// Writes the error. Libraries repeat a whole pipeline after LOADING, so a command gets that word only if it `is_alone` (C-68).
+    pub(super) fn write(&self, is_alone: bool, out: &mut Writer<'_>) {
+        match self {
+            Halt::Failed(text) | Halt::Refused(text) => _ = out.error(text),
+            Halt::Unavailable(cause) if is_alone => _ = out.error(&format!("LOADING {cause}; not executed, try again")),
+            Halt::Unavailable(cause) => {
+                out.error(&format!("ERR unavailable: {cause}; this command was not executed, try it again"));
+            }
+            Halt::Step(step) => unreachable!("{step:?} is no error"),
+        }
+    }
+}
+
+pub(super) fn quoted(word: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(&word[..word.len().min(QUOTED_BYTES_MAX)])
+}
+
+pub(super) fn unknown_command(name: &[u8], arguments: Arguments<'_>) -> Halt {
+    let listed: String = arguments.take(8).map(|word| format!("'{}' ", quoted(word))).collect();
+    Halt::refused(format!("ERR unknown command '{}', with args beginning with: {listed}", quoted(name)))
+}
+
+pub(super) fn unknown_subcommand(name: &[u8], known: &str) -> Halt {
+    Halt::refused(format!(
+        "ERR unknown subcommand '{}', or wrong number of arguments. raftkv has {known}",
+        quoted(name)
+    ))
+}
+
+pub(super) fn arity(name: &str) -> String {
+    format!("ERR wrong number of arguments for '{name}' command")
+}
+
+pub(super) fn too_long(remedy: &str) -> Halt {
+    Halt::failed(format!("ERR the reply would be longer than {} MiB; {remedy}", REPLY_BYTES_MAX >> 20))
+}
+
+/// A read got no permission in time.
+pub(super) fn unread(reason: Reason) -> Halt {
+    not_executed(if reason == Reason::Deadline { Reason::NoLeader } else { reason })
+}
+
+/// Only for commands that were certainly not executed: clients repeat them (C-68).
+pub(super) fn not_executed(reason: Reason) -> Halt {
+    Halt::failed(match reason {
+        Reason::NoLeader | Reason::NotLeader | Reason::Replaced => {
+            return Halt::Unavailable("no leader answers: an election is under way, or no majority is reachable")
+        }
+        Reason::Forming => return Halt::Unavailable("the cluster is not formed yet"),
+        Reason::Overload | Reason::Deadline | Reason::Stopping => return Halt::Unavailable("too much is waiting"),
+        Reason::Denied => "NOPERM this user lacks a permission that the command needs; not executed",
+        Reason::NoSpace => "OOM there is no room for more data, on disks or in memory; not executed, remove keys first",
+        Reason::Version => {
+            "ERR writes need feature level 4; not executed: upgrade all members, and set `cluster-level = auto` where it is `hold`"
+        }
+        Reason::ResultsTooLarge => {
+            "ERR the transaction could return more than 1 MiB of values, or copy more than 8 MiB; not executed, split it"
+        }
+        Reason::SessionExpired => "ERR session expired; this attempt was not executed, an earlier one may have been",
+        Reason::Forgotten => "ERR sequence forgotten; this attempt was not executed, an earlier one may have been",
+        other => return Halt::failed(format!("ERR not executed: {other:?}")),
+    })
+}
+
+/// No client repeats a command after a plain ERR (C-67).
+pub(super) fn unknown(reason: Reason) -> Halt {
+    engine::sabotage!(UnknownIsLoading: { return not_executed(Reason::NoLeader); });
+    Halt::failed(match reason {
+        Reason::LeaderChanged => {
+            "ERR outcome unknown: the leader was lost meanwhile; the command may have taken effect"
+        }
+        _ => "ERR outcome unknown: no majority confirmed it in time; the command may have taken effect",
+    })
+}

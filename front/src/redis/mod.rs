@@ -1,0 +1,415 @@
+//! Redis commands on top of the [`Service`] (C-65 to C-75).
+//!
+//! ```text
+//! bytes --resp::Parser--> table --strings, keys, scripts--> program + shape
+//!                                 it only reads:  permission --> evaluated here, at a pinned state --> shape --> reply
+//!                                 it writes:      Service::submit --> evaluated at apply --> verdict --> shape --> reply
+//! ```
+//!
+//! Only writes, and the reads in their series, are ever under way. Every other command stays in the read buffer until it can be answered, and holds up those behind it:
+//! that keeps replies in order, and a read from seeing later writes, without a copy or a queue of replies (C-65).
+
+mod access;
+mod call;
+mod cards;
+mod compiler;
+mod connection;
+mod cursors;
+mod errors;
+mod info;
+mod keys;
+mod pipeline;
+mod scripts;
+mod series;
+mod shape;
+mod strings;
+mod subscriptions;
+mod table;
+mod topology;
+mod transaction;
+mod walk;
+
+use core::net::SocketAddr;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use protocol::forward::Verdict;
+use protocol::program::ProgramBuilder;
+use protocol::reply::Reason;
+use protocol::NodeId;
+
+use crate::protocols::{After, Pressure, Step, Turn};
+use crate::resp::{self, Parsed, Parser, Skipper, Version, Writer};
+use call::Call;
+use engine::kv::Pinned;
+use engine::limits;
+use engine::limits::redis::WRITES_KEPT;
+use engine::random::SplitMix64;
+use engine::service::{Connection, Response, Service};
+use engine::time::{Span, Time};
+use pipeline::Pipeline;
+use shape::Shape;
+
+/// How a port leads its clients to the leader (C-69).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Writes are forwarded; Sentinel's commands name the leader.
+    Plain,
+    /// Followers answer MOVED.
+    Cluster,
+}
+
+/// A node's settings for Redis clients.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Settings {
+    /// This node.
+    pub id: NodeId,
+    /// How long a command waits for a leader (C-68).
+    pub leader_wait: Span,
+    /// Whether FLUSHDB may empty database 0, which holds the keys of native clients too (C-70).
+    pub may_flush_db0: bool,
+    /// By [`Mode`]: the distance of its port from the port for clients, which is taken to be the same on all nodes.
+    pub port_offsets: [i32; 2],
+    /// Reads the processor time of the process, in user mode and in the kernel.
+    pub cpu_time: Option<fn() -> [Span; 2]>,
+    /// The shares of the memory.
+    pub budgets: limits::memory::Budgets,
+}
+
+/// State that all io threads of a node share. Commands about keys do not touch its locks.
+#[derive(Debug)]
+pub struct Shared {
+    settings: Settings,
+    started: Time,
+    cursors: Mutex<cursors::Cursors>,
+    scripts: scripts::Loaded,
+    cards: Mutex<cards::Cards>,
+    /// Commands that were taken, added once for each turn of a connection.
+    commands: AtomicU64,
+}
+
+/// One io thread's front end.
+#[derive(Debug)]
+pub(crate) struct FrontEnd {
+    shared: Arc<Shared>,
+    /// The words of an inline command.
+    line: Vec<u8>,
+    scratch: Scratch,
+    /// The leader that subscribers were last told.
+    leader: Option<NodeId>,
+}
+
+/// The part of a front end that commands work with.
+#[derive(Debug)]
+struct Scratch {
+    program: ProgramBuilder,
+    series: series::Series,
+    /// Keys with their database's prefix, then the encoded command.
+    bytes: Vec<u8>,
+    /// The sum of [`Client::held`].
+    held: usize,
+    random: SplitMix64,
+    /// Reads the wall clock, in milliseconds since 1970.
+    wall_clock: fn() -> u64,
+}
+
+/// The state of one connection.
+#[derive(Debug)]
+pub(crate) struct Client {
+    id: u64,
+    mode: Mode,
+    parser: Parser,
+    /// The rest of a command that was refused for its length.
+    skipper: Option<Skipper>,
+    choices: Choices,
+    permit: Permit,
+    login: access::Login,
+    pipeline: Pipeline,
+    /// Writes under way, the oldest first.
+    writes: VecDeque<Awaited>,
+    /// Nothing is taken until all of them are answered.
+    drains: bool,
+    /// A write was taken since bytes last arrived.
+    has_written: bool,
+    /// Since then a SET has found no other to make a series with: looking again would parse many commands twice.
+    has_lone_set: bool,
+    /// A value may have become large since the last read permission, so its pinned size says nothing.
+    has_large_write: bool,
+    /// The command at the front of the read buffer has waited for the removal of overdue keys.
+    has_awaited_removal: bool,
+    /// The node knows all users that are older than this connection.
+    has_caught_up: bool,
+    transaction: Option<transaction::Transaction>,
+    /// The conditions of the next EXEC.
+    watched: ProgramBuilder,
+    /// The progress of a command that takes several turns.
+    walk: Option<walk::Walk>,
+    subscriptions: Vec<subscriptions::Subscription>,
+    /// Bytes of `transaction`, `watched` and `walk`, as last counted.
+    held: usize,
+}
+
+/// The settings of a connection that RESET takes back.
+#[derive(Clone, Copy, Debug, Default)]
+struct Choices {
+    version: Version,
+    database: u8,
+    /// Commands that get no reply, from the current one on (CLIENT REPLY).
+    muted: u64,
+    /// READONLY: a follower's cluster port answers reads.
+    reads_anywhere: bool,
+}
+
+/// The read permission of a connection (C-18). It covers the commands that had arrived when it was asked for, up to the next write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Permit {
+    None,
+    Asked,
+    Granted,
+    Refused(Reason),
+}
+
+/// A write without a verdict.
+#[derive(Debug)]
+struct Awaited {
+    shape: Shape,
+    /// The number of commands that get its reply: more than one for a series of SETs.
+    commands: u32,
+    is_muted: bool,
+    /// The database that a transaction selects if it is executed.
+    selects: Option<u8>,
+}
+
+/// The parts of a [`Turn`] that commands use while they borrow the input.
+struct Context<'a> {
+    service: &'a mut Service,
+    /// The store, pinned after the connection's last response.
+    pinned: &'a Pinned<'a>,
+    connection: &'a mut Connection,
+    out: &'a mut Vec<u8>,
+    /// The transport may hold bytes that are not in the read buffer yet.
+    has_unread: bool,
+}
+
+/// Input that has been answered or submitted.
+struct Taken {
+    bytes: usize,
+    /// The number of commands, which is more than one for a series (C-75).
+    commands: u32,
+}
+
+impl Shared {
+    /// `random` keeps cursors of other nodes and of earlier processes from being taken for this one's.
+    pub fn new(settings: Settings, started: Time, random: u64) -> Shared {
+        let cursors = Mutex::new(cursors::Cursors::new(random));
+        Shared {
+            settings,
+            started,
+            cursors,
+            scripts: scripts::Loaded::default(),
+            cards: Mutex::default(),
+            commands: AtomicU64::new(0),
+        }
+    }
+}
+
+impl FrontEnd {
+    /// A front end without connections.
+    pub(crate) fn new(shared: Arc<Shared>, seed: u64, wall_clock: fn() -> u64) -> FrontEnd {
+        let scratch = Scratch {
+            program: ProgramBuilder::default(),
+            series: series::Series::default(),
+            bytes: Vec::new(),
+            held: 0,
+            random: SplitMix64::new(seed),
+            wall_clock,
+        };
+        FrontEnd { shared, line: Vec::new(), scratch, leader: None }
+    }
+
+    /// A client has connected from `address`.
+    pub(crate) fn open(&self, now: Time, mode: Mode, address: Option<SocketAddr>) -> Client {
+        let address = address.map(|address| address.to_string()).unwrap_or_default();
+        Client {
+            id: locked(&self.shared.cards).add(now, address),
+            mode,
+            parser: Parser::default(),
+            skipper: None,
+            choices: Choices::default(),
+            permit: Permit::None,
+            login: access::Login::None,
+            pipeline: Pipeline::default(),
+            writes: VecDeque::new(),
+            drains: false,
+            has_written: false,
+            has_lone_set: false,
+            has_large_write: false,
+            has_awaited_removal: false,
+            has_caught_up: false,
+            transaction: None,
+            watched: ProgramBuilder::default(),
+            walk: None,
+            subscriptions: Vec::new(),
+            held: 0,
+        }
+    }
+
+    /// Its connection is closed.
+    pub(crate) fn close(&mut self, client: &Client) {
+        self.scratch.held -= client.held;
+        locked(&self.shared.cards).remove(client.id);
+    }
+
+    pub(crate) fn take(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
+        if turn.input.untaken().is_empty() {
+            return Step::Needs(1);
+        }
+        // Many clients send a whole pipeline before they read. Only half of the thread's output budget is available for that.
+        let unsent_max = match turn.pressure {
+            Pressure::Low => limits::redis::OUT_BYTES_MAX,
+            Pressure::High => limits::CLIENT_OUT_BYTES_MAX,
+            Pressure::Full => 0,
+        };
+        if turn.output.unsent().len() >= unsent_max {
+            return Step::Paused;
+        }
+        let (mut bytes, allowed, pinned) = (turn.input.untaken(), turn.requests_left, &turn.reader.pin());
+        if client.permit == Permit::Granted && client.choices.database == 0 {
+            let mut rest = bytes;
+            pinned.warm(std::iter::from_fn(|| resp::take_get(&mut rest)).take(allowed as usize));
+        }
+        let (out, has_unread) = (turn.output.out(), turn.has_unread);
+        let out_max = out.len() + limits::CLIENT_OUT_BYTES_MAX;
+        let mut context = Context { service: turn.service, pinned, connection: turn.connection, out, has_unread };
+        let step = loop {
+            if turn.requests_left == 0 || context.out.len() >= out_max {
+                break Step::Again;
+            }
+            match self.take_command(client, bytes, &mut context) {
+                Ok(taken) => {
+                    bytes = &bytes[taken.bytes..];
+                    turn.requests_left = turn.requests_left.saturating_sub(taken.commands);
+                }
+                Err(step) => break step,
+            }
+        };
+        turn.input.take(turn.input.untaken().len() - bytes.len());
+        self.shared.commands.fetch_add((allowed - turn.requests_left).into(), Ordering::Relaxed);
+        step
+    }
+
+    /// Takes the command at the start of `bytes`. If that fails, the next call must start with the same bytes.
+    #[inline]
+    fn take_command(&mut self, client: &mut Client, bytes: &[u8], turn: &mut Context<'_>) -> Result<Taken, Step> {
+        if client.waits() {
+            return Err(Step::Waits);
+        }
+        if bytes.is_empty() {
+            return Err(Step::Needs(1));
+        }
+        if let Some(skipper) = &mut client.skipper {
+            let skipped = skipper.skip(bytes);
+            client.skipper.take_if(|skipper| skipper.is_done());
+            return match skipped {
+                Ok(0) => Err(Step::Needs(bytes.len() + 1)),
+                Ok(bytes) => Ok(Taken { bytes, commands: 0 }),
+                Err(_) => Err(Step::Close),
+            };
+        }
+        let mut call =
+            Call { shared: &self.shared, scratch: &mut self.scratch, client, turn, behind: &[], commands: 1 };
+        let bounds = call.bounds();
+        let step = match call.client.parser.parse(bytes, bounds, &mut self.line) {
+            Ok(Parsed::Needs(len)) => return Err(Step::Needs(len)),
+            Ok(Parsed::Command(arguments, len)) => {
+                call.behind = &bytes[len..];
+                call.run(arguments).map(|()| Taken { bytes: bytes.len() - call.behind.len(), commands: call.commands })
+            }
+            Err(malformed) => call.refuse_stream(malformed, bytes),
+        };
+        let held = client.watched.bytes()
+            + client.transaction.as_ref().map_or(0, transaction::Transaction::bytes)
+            + client.walk.as_ref().map_or(0, walk::Walk::bytes);
+        self.scratch.held = self.scratch.held + held - std::mem::replace(&mut client.held, held);
+        step
+    }
+}
+
+impl Client {
+    /// More bytes have arrived, after [`Step::Needs`]. The permission is older than they are.
+    pub(crate) fn received(&mut self) {
+        (self.has_written, self.has_lone_set) = (false, false);
+        self.permit = engine::sabotage!(PermitOutlivesPacket, Permit::None, self.permit);
+    }
+
+    /// Takes a response from the service. `has_more` says whether the client may have sent bytes that are not taken yet.
+    pub(crate) fn respond(&mut self, response: Response<'_>, has_more: bool, out: &mut Vec<u8>) -> After {
+        let waited = self.waits();
+        match response {
+            Response::Permit => (self.permit, self.has_large_write) = (Permit::Granted, false),
+            Response::Refused(refusal) => self.refuse(refusal.reason()),
+            Response::Login(result) => self.login = access::Login::Ended(result.map_err(|refusal| refusal.reason())),
+            Response::Forwarded(verdict) => {
+                self.answer(&verdict, has_more, out);
+                if !has_more {
+                    self.all_taken();
+                }
+            }
+            other => unreachable!("a Redis connection does not ask for {other:?}"),
+        }
+        if waited && !self.waits() {
+            After::Read
+        } else {
+            After::Nothing
+        }
+    }
+
+    /// All that the client has sent is taken, and its socket is empty.
+    pub(crate) fn all_taken(&mut self) {
+        if self.writes.is_empty() && self.transaction.is_none() {
+            self.pipeline.end();
+        }
+    }
+
+    /// The commands that have arrived get this refusal too (C-68).
+    fn refuse(&mut self, reason: Reason) {
+        self.permit = Permit::Refused(reason);
+        if matches!(reason, Reason::NoLeader | Reason::Deadline) {
+            self.pipeline.give_up();
+        }
+    }
+
+    fn waits(&self) -> bool {
+        self.drains || self.permit == Permit::Asked || self.login == access::Login::Asked
+    }
+
+    /// Each write gets a reply of its own, whatever became of it (C-67).
+    fn answer(&mut self, verdict: &Verdict, has_more: bool, out: &mut Vec<u8>) {
+        let Awaited { shape, commands, is_muted, selects } =
+            self.writes.pop_front().expect("each write has one verdict");
+        if self.writes.is_empty() {
+            self.drains = false;
+            self.writes.shrink_to(WRITES_KEPT);
+        }
+        if matches!(verdict, Verdict::NotExecuted(Reason::NoLeader)) {
+            self.refuse(Reason::NoLeader);
+        }
+        if let Some(walk) = &mut self.walk {
+            return walk.removed(verdict);
+        }
+        if let (Some(database), Verdict::One(_) | Verdict::Many(_)) = (selects, verdict) {
+            self.choices.database = database;
+        }
+        if !is_muted {
+            let mut out = Writer::new(out, self.choices.version);
+            let is_alone = self.pipeline.is_taken_alone(has_more);
+            (0..commands).for_each(|_| shape.write_verdict(verdict, is_alone, &mut out));
+        }
+    }
+}
+
+/// A panic ends the process, so nobody sees what it left under a lock.
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,205 @@
+//! A series: commands that arrived together on one connection, and share one entry (C-75).
+//!
+//! The commands have no reply between them, so they may take effect at one moment, as in MULTI. Unconditional SETs share an entry because its header
+//! alone is larger than many a SET. A read between writes joins them, since it would otherwise wait for a sync and then for a permission; from
+//! there on other writes join too. No key is written twice, so watches see every value.
+
+use protocol::message::Room;
+use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When};
+use protocol::users::Rights;
+
+use super::call::{Call, Numbered};
+use super::errors::Done;
+use super::shape::{Part, Shape};
+use super::table::{self, Command, Run};
+use crate::resp::{Arguments, Bounds, Parsed, Parser};
+use engine::limits::redis::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_READ_BYTES_MAX, SERIES_UNDER_WAY_MAX};
+
+/// The series that is being collected; keeps its capacity.
+#[derive(Debug, Default)]
+pub(super) struct Series {
+    program: ProgramBuilder,
+    commands: usize,
+    /// The commands, once a read is among them. Until then all are SETs, and the result of the first stands for all.
+    parts: Vec<Part>,
+    /// Checksums of the written keys. Two keys with one checksum only end a series early.
+    written: Vec<u32>,
+    /// The expected bytes of the values that it reads.
+    read_bytes: usize,
+}
+
+impl Series {
+    fn clear(&mut self) {
+        self.program.clear();
+        self.parts.clear();
+        self.written.clear();
+        (self.commands, self.read_bytes) = (0, 0);
+    }
+
+    fn sets(&self, key: &[u8]) -> bool {
+        self.program.instructions().any(|one| is_plain_set(&one) && one.key == key)
+    }
+}
+
+impl Call<'_, '_> {
+    /// As [`Call::execute`]. If the program in the scratch can begin a series, the commands after it are taken too.
+    pub(super) fn execute_series(&mut self, shape: &mut Shape) -> Done {
+        self.scratch.series.clear();
+        let (window, mut taken) = (&self.behind[..self.behind.len().min(SERIES_BYTES_MAX)], 0);
+        let is_read = !matches!(shape, Shape::Ok);
+        if !self.may_begin_series(is_read) || !self.join(shape, is_read, window) {
+            return self.execute(shape);
+        }
+        while let Some(bytes) = self.join_next(&window[taken..]) {
+            taken += bytes;
+            engine::mark!("redis: a command joined a series");
+        }
+        let series = &mut self.scratch.series;
+        std::mem::swap(&mut self.scratch.program, &mut series.program);
+        let (commands, reads_stored) = (series.commands as u32, series.read_bytes > 0);
+        let (mut shape, repeats) = match series.parts.is_empty() {
+            true => (Shape::Ok, commands),
+            false => (Shape::Series(std::mem::take(&mut series.parts)), 1),
+        };
+        self.client.has_lone_set = commands == 1 && !is_read;
+        if commands > 1 && self.client.writes.len() >= SERIES_UNDER_WAY_MAX {
+            self.after_writes()?;
+        }
+        match reads_stored {
+            true => self.propose_program(&mut shape, Numbered::default())?,
+            false => self.propose_now(&mut shape, Numbered::default())?,
+        }
+        self.client.writes.back_mut().expect("it was just proposed").commands = repeats;
+        (self.behind, self.commands) = (&self.behind[taken..], commands);
+        Ok(())
+    }
+
+    /// Without room, one new key would have the SETs refused that enlarge nothing (C-41).
+    fn may_begin_series(&self, is_read: bool) -> bool {
+        !self.behind.is_empty()
+            && (is_read || !self.client.has_lone_set)
+            && self.client.choices.muted == 0
+            && self.turn.service.published().room() == Room::Enough
+    }
+
+    /// Joins the command that `bytes` begin with, and tells its length. None: it is left for its own turn, also with its errors.
+    fn join_next(&mut self, bytes: &[u8]) -> Option<usize> {
+        let mut no_words = Vec::new();
+        let (command, arguments, len) = peek(bytes, self.bounds(), &mut no_words)?;
+        let (compile, is_read) = match (command.name, command.run) {
+            (_, Run::Read(compile)) => (compile, true),
+            ("set" | "setex" | "psetex", Run::Write(compile)) => (compile, false),
+            (_, Run::Write(compile)) if !self.scratch.series.parts.is_empty() => (compile, false),
+            _ => return None,
+        };
+        let shape = self.compile(command.name, compile, arguments).ok()?;
+        self.join(&shape, is_read, &bytes[len..]).then_some(len)
+    }
+
+    /// Adds the program in the scratch to the series, if it fits. `rest`: the bytes after its command.
+    #[inline]
+    fn join(&mut self, shape: &Shape, is_read: bool, rest: &[u8]) -> bool {
+        let bytes_max = SERIES_BYTES_MAX.min(self.program_bytes_max());
+        let (own, series) = (&self.scratch.program, &mut self.scratch.series);
+        if series.commands == SERIES_COMMANDS_MAX || series.program.bytes() + own.bytes() > bytes_max {
+            return false;
+        }
+        if is_read || !series.parts.is_empty() {
+            return self.join_any(shape, is_read, rest);
+        }
+        let set =
+            own.instructions().next().filter(|set| is_plain_set(set) && own.count() == 1 && matches!(shape, Shape::Ok));
+        let Some(set) = set else { return false };
+        // A denied key would take the others with it.
+        let users = &self.turn.service.known_users().users;
+        let is_permitted = users.may(self.turn.connection.caller.user(users), Rights::WRITE, set.key);
+        let checksum = crc32c::crc32c(set.key);
+        if !is_permitted || series.written.contains(&checksum) {
+            return false;
+        }
+        // One result stands for all, and needs no list.
+        series.program.push(Instruction { reports: series.commands == 0, ..set });
+        series.written.push(checksum);
+        series.commands += 1;
+        true
+    }
+
+    /// As [`Call::join`], for a series with reads.
+    fn join_any(&mut self, shape: &Shape, is_read: bool, rest: &[u8]) -> bool {
+        // A deadline's reply is made with the offset of now, which an earlier write may be about to log (C-72).
+        if self.client.has_large_write
+            || matches!(shape, Shape::Deadline { .. })
+            || is_read && !write_follows(rest, self.bounds())
+        {
+            return false;
+        }
+        let (own, series) = (&self.scratch.program, &mut self.scratch.series);
+        let users = &self.turn.service.known_users().users;
+        let (user, mut read_bytes) = (self.turn.connection.caller.user(users), series.read_bytes);
+        for Instruction { key, op, .. } in own.instructions() {
+            let is_denied = op.reads() && !users.may(user, Rights::READ, key)
+                || op.writes() && !users.may(user, Rights::WRITE, key);
+            if is_denied || needs_own_entry(op) || op.writes() && series.written.contains(&crc32c::crc32c(key)) {
+                return false;
+            }
+            // Changing a key's time copies its value, which counts towards a bound too.
+            if matches!(op, Op::Get(Property::Value) | Op::Expire(_) | Op::Extend(_)) {
+                // The bound counts the stored value even if the series replaces it first.
+                let stored = self.turn.pinned.get(key).map_or(0, |found| found.value.len());
+                read_bytes += if series.sets(key) { stored } else { stored.max(SERIES_BYTES_MAX) };
+            }
+        }
+        if read_bytes > SERIES_READ_BYTES_MAX {
+            return false;
+        }
+        if series.parts.is_empty() {
+            let set = |position| Part { shape: if position == 0 { Shape::Ok } else { Shape::Done }, is_read: false };
+            series.parts.reserve(SERIES_COMMANDS_MAX);
+            series.parts.extend((0..series.commands).map(set));
+        }
+        series.written.extend(own.instructions().filter(|one| one.op.writes()).map(|one| crc32c::crc32c(one.key)));
+        series.program.extend(own);
+        series.parts.push(Part { shape: shape.clone(), is_read });
+        (series.commands, series.read_bytes) = (series.commands + 1, read_bytes);
+        true
+    }
+}
+
+fn is_plain_set(instruction: &Instruction<'_>) -> bool {
+    matches!(instruction, Instruction { op: Op::Set(..), when: When::Always, .. })
+}
+
+/// Revisions are compared and shown command by command, and the size of what the others write is not known.
+fn needs_own_entry(op: Op<'_>) -> bool {
+    matches!(
+        op,
+        Op::Get(Property::Revision)
+            | Op::Test(Test::RevisionIs(_))
+            | Op::Append(..)
+            | Op::Rename(_)
+            | Op::AddFraction(_)
+    )
+}
+
+/// Whether `bytes` begin with a write, or with a few reads and then a write. Reads at the end of a pipeline stay out of the log.
+fn write_follows(mut bytes: &[u8], bounds: Bounds) -> bool {
+    for _ in 0..SERIES_COMMANDS_MAX {
+        match peek(bytes, bounds, &mut Vec::new()) {
+            Some((Command { run: Run::Read(_), .. }, _, len)) => bytes = &bytes[len..],
+            other => return matches!(other, Some((Command { run: Run::Write(_), .. }, ..))),
+        }
+    }
+    false
+}
+
+/// The whole command in array form that `bytes` begin with, its arguments and its length. An inline command would need memory for its words.
+#[inline]
+fn peek<'a>(
+    bytes: &'a [u8],
+    bounds: Bounds,
+    no_words: &'a mut Vec<u8>,
+) -> Option<(&'static Command, Arguments<'a>, usize)> {
+    bytes.first().filter(|marker| **marker == b'*')?;
+    let Ok(Parsed::Command(mut arguments, len)) = Parser::default().parse(bytes, bounds, no_words) else { return None };
+    Some((table::find(arguments.next()?, &arguments).ok()?, arguments, len))
+}

@@ -1,0 +1,254 @@
+//! Commands that go over a range of keys, in steps of bounded work: SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHDB, KV.RANGE (C-70, C-73).
+
+use protocol::forward::Verdict;
+use protocol::program::{Instruction, Op, When};
+
+use super::call::{Call, Numbered};
+use super::compiler::{integer, take, unsigned, Keyword, PREFIXES};
+use super::errors::{self, Done, Halt};
+use super::shape::Shape;
+use super::{locked, Context, Step};
+use crate::resp::{glob, Arguments, Version, Writer};
+use engine::kv::Item;
+use engine::limits::{self, redis};
+use engine::service::ranges::{self, prefix_end, upper_bound};
+
+/// A range of one database, and what was collected of it so far.
+#[derive(Debug, Default)]
+pub(super) struct Walk {
+    /// The first key that was not looked at; none at the end.
+    next: Option<Vec<u8>>,
+    /// The end of the range, excluded; empty: there is none.
+    to: Vec<u8>,
+    /// Bytes of the database's prefix.
+    prefix_len: usize,
+    count: usize,
+    /// Elements of the reply.
+    encoded: Vec<u8>,
+    /// Why a removal of FLUSHDB failed.
+    failure: Option<Halt>,
+}
+
+impl Walk {
+    pub(super) fn bytes(&self) -> usize {
+        self.encoded.len()
+    }
+
+    /// The verdict on one step of FLUSHDB.
+    pub(super) fn removed(&mut self, verdict: &Verdict) {
+        self.failure = match verdict {
+            Verdict::NotExecuted(reason) if self.count == 0 => Some(errors::not_executed(*reason)),
+            Verdict::NotExecuted(_) | Verdict::Unknown(_) => Some(interrupted()),
+            _ => None,
+        };
+        self.count += 1;
+    }
+
+    /// The keys of the selected database that can match `pattern`, or the rest of them if the command has begun in an earlier turn.
+    fn matching(call: &mut Call<'_, '_>, pattern: &[u8]) -> Done<Walk> {
+        if pattern.len() > limits::KEY_BYTES_MAX {
+            return Err(Halt::failed("ERR the pattern is longer than any key"));
+        }
+        let mut from = call.prefix().to_vec();
+        glob::literal_prefix(pattern, &mut from);
+        let to = prefix_end(&from);
+        Walk::over(call, from, to)
+    }
+
+    fn over(call: &mut Call<'_, '_>, from: Vec<u8>, to: Vec<u8>) -> Done<Walk> {
+        call.permitted()?;
+        call.check_range(&from, &to)?;
+        if !call.turn.service.may_scan() {
+            return Err(Halt::Step(Step::Again));
+        }
+        let prefix_len = call.prefix().len();
+        Ok(call.client.walk.take().unwrap_or(Walk { next: Some(from), to, prefix_len, ..Walk::default() }))
+    }
+
+    /// Visits matching keys until `visit` wants no more, or one page's work is done.
+    fn step(&mut self, turn: &mut Context<'_>, pattern: &[u8], mut visit: impl FnMut(&mut Walk, Item<'_>) -> bool) {
+        let (to, mut looked, mut steps, mut wants_more) = (self.to.clone(), 0, 0, true);
+        let mut from = self.next.take();
+        while let Some(start) = from.take() {
+            let walked =
+                ranges::walk(turn.pinned.range(&start, upper_bound(&to)), limits::PAGE_COUNTED_KEYS_MAX, |item, _| {
+                    from = database_of(item.key).filter(|_| self.prefix_len == 0).map(prefix_end);
+                    let is_spent = looked + steps / redis::MATCH_STEPS_PER_KEY >= limits::PAGE_COUNTED_KEYS_MAX;
+                    if from.is_some() || !wants_more || is_spent {
+                        return false;
+                    }
+                    if glob::matches_counting(pattern, &item.key[self.prefix_len..], &mut steps) {
+                        wants_more = visit(self, item);
+                    }
+                    true
+                });
+            self.next = walked.resume.map(<[u8]>::to_vec).filter(|_| from.is_none());
+            looked += walked.visited;
+        }
+        turn.service.scanned(looked + steps / redis::MATCH_STEPS_PER_KEY);
+    }
+
+    /// Adds a key to the reply.
+    fn list(&mut self, key: &[u8]) -> Writer<'_> {
+        self.count += 1;
+        let mut out = Writer::new(&mut self.encoded, Version::Two);
+        out.bulk(&key[self.prefix_len..]);
+        out
+    }
+
+    fn has_room(&self, count_max: u64) -> bool {
+        (self.count as u64) < count_max && self.encoded.len() < limits::PAGE_BYTES_MAX
+    }
+
+    /// Halts until the next turn, unless the range is done.
+    fn finished(self, call: &mut Call<'_, '_>) -> Done<Walk> {
+        if self.next.is_none() {
+            return Ok(self);
+        }
+        call.client.walk = Some(self);
+        Err(Halt::Step(Step::Again))
+    }
+}
+
+pub(super) fn scan(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
+    let [cursor] = take(&mut arguments)?;
+    let cursor = unsigned(cursor).map_err(|_| Halt::failed("ERR invalid cursor"))?;
+    let (mut pattern, mut count, mut wants_strings) = (&b"*"[..], 10, true);
+    while arguments.len() > 0 {
+        let [option, value] = take(&mut arguments)?;
+        match Keyword::of(option).bytes() {
+            b"match" => pattern = value,
+            b"count" if integer(value)? > 0 => count = unsigned(value)?,
+            b"type" => wants_strings = value.eq_ignore_ascii_case(b"string"),
+            _ => return Err(errors::SYNTAX),
+        }
+    }
+    let mut walk = Walk::matching(call, pattern)?;
+    if cursor != 0 {
+        let unknown = Halt::failed("ERR invalid cursor: it is old, or another node's; begin again with 0");
+        let resume = locked(&call.shared.cursors).resume(cursor).ok_or(unknown)?;
+        // Any client can name any cursor: it must not lead out of the range that was authorised.
+        walk.next = engine::sabotage!(CursorLeavesRange, walk.next.max(Some(resume)), Some(resume));
+    }
+    walk.next = walk.next.filter(|_| wants_strings);
+    walk.step(call.turn, pattern, |walk, item| {
+        walk.list(item.key);
+        walk.has_room(count)
+    });
+    let next = walk.next.map_or(0, |key| locked(&call.shared.cursors).add(&key, cursor));
+    call.out().array(2).bulk(next.to_string()).array(walk.count).raw(&walk.encoded);
+    Ok(())
+}
+
+pub(super) fn keys(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
+    let [pattern] = take(&mut arguments)?;
+    call.check_held()?;
+    let mut walk = Walk::matching(call, pattern)?;
+    walk.step(call.turn, pattern, |walk, item| walk.list(item.key).bytes.len() <= redis::REPLY_BYTES_MAX);
+    if walk.bytes() > redis::REPLY_BYTES_MAX {
+        return Err(errors::too_long("use SCAN"));
+    }
+    let walk = walk.finished(call)?;
+    call.out().array(walk.count).raw(&walk.encoded);
+    Ok(())
+}
+
+pub(super) fn dbsize(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
+    let mut walk = Walk::matching(call, b"*")?;
+    walk.step(call.turn, b"*", |walk, _| {
+        walk.count += 1;
+        true
+    });
+    let count = walk.finished(call)?.count;
+    call.out().integer(count as i64);
+    Ok(())
+}
+
+/// One of the first keys: the skip list cannot find the n-th.
+pub(super) fn randomkey(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
+    let (mut walk, mut chosen) = (Walk::matching(call, b"*")?, Vec::new());
+    walk.step(call.turn, b"*", |walk, item| {
+        walk.count += 1;
+        if call.scratch.random.below(walk.count as u64) == 0 {
+            item.key[walk.prefix_len..].clone_into(&mut chosen);
+        }
+        walk.count < redis::KEYS_PER_STEP
+    });
+    if walk.count > 0 {
+        call.out().bulk(chosen);
+    } else {
+        walk.finished(call)?;
+        call.out().null();
+    }
+    Ok(())
+}
+
+/// Lists some keys, removes them by one entry, and goes on behind them: no entry holds up heartbeats, however large the database is.
+pub(super) fn flushdb(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
+    if arguments.len() > 1 || !arguments.all(|word| matches!(Keyword::of(word).bytes(), b"sync" | b"async")) {
+        return Err(errors::SYNTAX);
+    }
+    if call.prefix().is_empty() && !call.shared.settings.may_flush_db0 {
+        return Err(Halt::failed(
+            "ERR database 0 also holds the keys of native clients; use database 1 to 15, or set redis-flush-db0",
+        ));
+    }
+    let has_begun = call.client.walk.as_ref().is_some_and(|walk| walk.count > 0);
+    if let Some(ended) = call.client.walk.take_if(|walk| walk.next.is_none() || walk.failure.is_some()) {
+        return ended.failure.map_or_else(|| call.ok(), Err);
+    }
+    let mut walk = Walk::matching(call, b"*").map_err(|halt| {
+        if has_begun && !matches!(halt, Halt::Step(_)) {
+            interrupted()
+        } else {
+            halt
+        }
+    })?;
+    let (start, bytes_max) = (walk.next.clone(), call.program_bytes_max() - 2 * limits::KEY_BYTES_MAX);
+    let program = &mut call.scratch.program;
+    program.clear();
+    walk.step(call.turn, b"*", |_, item| {
+        program.push(Instruction { key: item.key, op: Op::Remove, when: When::Always, reports: false });
+        program.count() < redis::KEYS_PER_STEP && program.bytes() < bytes_max
+    });
+    let proposed =
+        if program.count() == 0 { Ok(()) } else { call.propose_program(&mut Shape::Ok, Numbered::default()) };
+    call.client.walk = Some(if proposed.is_ok() { walk } else { Walk { next: start, ..walk } });
+    proposed.and(Err(Halt::Step(Step::Again)))
+}
+
+/// KV.RANGE from to [LIMIT n]: one page at one revision, and the key that the next one begins with.
+pub(super) fn range(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
+    let ([from, to], prefix) = (take(&mut arguments)?, call.prefix());
+    let limit = match (arguments.next(), arguments.next(), arguments.next()) {
+        (None, ..) => u64::MAX,
+        (Some(word), Some(limit), None) if word.eq_ignore_ascii_case(b"limit") && integer(limit)? > 0 => {
+            unsigned(limit)?
+        }
+        _ => return Err(errors::SYNTAX),
+    };
+    let to = if to.is_empty() { prefix_end(prefix) } else { [prefix, to].concat() };
+    let mut walk = Walk::over(call, [prefix, from].concat(), to)?;
+    walk.step(call.turn, b"*", |walk, Item { key, versioned }| {
+        Writer::new(&mut walk.encoded, Version::Two).array(3);
+        walk.list(key).bulk(versioned.value).integer(versioned.revision.0.cast_signed());
+        walk.has_room(limit)
+    });
+    let mut out = call.out();
+    match &walk.next {
+        Some(next) => out.array(2).bulk(&next[prefix.len()..]),
+        None => out.array(2).null(),
+    };
+    out.array(walk.count).raw(&walk.encoded);
+    Ok(())
+}
+
+fn interrupted() -> Halt {
+    Halt::failed("ERR outcome unknown: FLUSHDB was interrupted, and may have removed some of the keys; repeat it")
+}
+
+/// The prefix of the key's database, unless that is database 0.
+fn database_of(key: &[u8]) -> Option<&'static [u8]> {
+    key.strip_prefix(b"@db")?;
+    PREFIXES[1..].iter().map(|prefix| prefix.as_bytes()).find(|prefix| key.starts_with(prefix))
+}

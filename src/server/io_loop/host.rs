@@ -1,0 +1,155 @@
+//! Gives the connection loop its sockets, its clock and the state of the process.
+
+use std::io::{self, Write as _};
+use std::sync::atomic::Ordering;
+use std::sync::Arc;
+
+use engine::limits;
+use engine::mailbox::{Parking, Sender};
+use engine::metrics::{Counter, Recorder};
+use engine::replica::ConnectionId;
+use engine::service::{Caller, Login, PendingLogin, Verification};
+use engine::time::Time;
+use front::{Accepted, Closed, Host, Received};
+use log::info;
+use mio::Poll;
+use protocol::members::Members;
+use protocol::reply::NodeStatus;
+use protocol::request::LogLevel;
+
+use crate::background::Task;
+use crate::net::accept::Listeners;
+use crate::net::patience::Patience;
+use crate::net::peer::PeerConnection;
+use crate::net::port::Port;
+use crate::net::refusals::Cause;
+use crate::net::sockets::Sockets;
+use crate::net::stream::{Origin, Stream};
+use crate::net::tls::Session;
+use crate::server::passwords::{caller_of, Attempt};
+use crate::server::process::Process;
+use crate::server::threads::Place;
+use crate::{logging, system};
+
+type Verified = (PendingLogin, Verification);
+
+pub(super) struct IoHost {
+    /// The number of the io thread.
+    pub(super) number: u16,
+    pub(super) process: Arc<Process>,
+    pub(super) sockets: Sockets<Stream>,
+    pub(super) recorder: Recorder,
+    /// Passes connections that download a snapshot to the bulk worker, which has the files.
+    pub(super) backups: Sender<Vec<(PeerConnection, Caller)>>,
+    /// Results from the passwords thread. Each connection has at most one login in flight, which bounds the channel.
+    verified: (crossbeam_channel::Sender<Verified>, crossbeam_channel::Receiver<Verified>),
+    parking: Arc<Parking>,
+}
+
+impl IoHost {
+    pub(super) fn new(
+        number: u16,
+        place: &Place<Poll>,
+        listeners: Listeners,
+        backups: Sender<Vec<(PeerConnection, Caller)>>,
+        process: Arc<Process>,
+    ) -> io::Result<IoHost> {
+        let (sockets, recorder) = (Sockets::new(place.wait.registry().try_clone()?, listeners)?, process.recorder());
+        let (verified, parking) = (crossbeam_channel::unbounded(), place.parking.clone());
+        Ok(IoHost { number, process, sockets, recorder, backups, verified, parking })
+    }
+
+    /// Adds a new client's socket to the poll. Returns `None` if this thread has too many connections.
+    pub(super) fn register(&mut self, now: Time, stream: Stream) -> io::Result<Option<Accepted>> {
+        if self.sockets.len() >= limits::CLIENT_CONNECTIONS_MAX {
+            self.recorder.count(Counter::ClientConnectionsRefused);
+            self.process.gauges.refusals.closed(now, Port::Clients, Cause::Limit, &stream);
+            self.count_closed();
+            return Ok(None);
+        }
+        self.recorder.count(Counter::ClientConnections);
+        self.recorder.add(Counter::ClientConnectionsPlain, (stream.origin() == Origin::Plain).into());
+        let protocol = stream.port().protocol().expect("io threads listen only at ports for clients");
+        let (caller, needs_restricted_default) = (caller_of(&stream), self.process.needs_restricted_default(&stream));
+        let id = self.sockets.insert(Some(Patience::CLIENT), stream).map_err(|(error, _)| error);
+        let id = id.inspect_err(|_| self.count_closed())?;
+        Ok(Some(Accepted { id, protocol, caller, needs_restricted_default }))
+    }
+
+    pub(super) fn has_verified(&self) -> bool {
+        !self.verified.1.is_empty()
+    }
+
+    pub(super) fn next_verified(&self) -> Option<Verified> {
+        self.has_verified().then(|| self.verified.1.try_recv().ok())?
+    }
+
+    fn count_closed(&self) {
+        self.process.gauges.clients[usize::from(self.number)].fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Host for IoHost {
+    fn now(&self) -> Time {
+        system::now()
+    }
+
+    fn receive(&mut self, id: ConnectionId, into: &mut [u8]) -> io::Result<Received> {
+        self.sockets[id].receive(into)
+    }
+
+    fn has_partial_input(&self, id: ConnectionId) -> bool {
+        self.sockets[id].tls().is_some_and(Session::is_inside_record)
+    }
+
+    fn send(&mut self, id: ConnectionId, bytes: &[u8]) -> io::Result<usize> {
+        self.sockets[id].write(bytes)
+    }
+
+    fn close(&mut self, id: ConnectionId, how: Closed<'_>) {
+        let Some((mut stream, _)) = self.sockets.take(id) else { return };
+        self.count_closed();
+        let refusals = &self.process.gauges.refusals;
+        match how {
+            Closed::OtherProtocol(bytes) => refusals.stranger(system::now(), Cause::of(bytes), &mut stream),
+            Closed::Peer => refusals.closed(system::now(), Port::Clients, Cause::OtherPort, &stream),
+            // Each waiting download holds a buffer, so those that the bulk worker cannot keep up with are closed.
+            Closed::Backup { caller, received, unsent } if self.backups.batch().len() < limits::BACKUPS_WAITING_MAX => {
+                self.backups.batch().push((PeerConnection::taken_over(stream, received, unsent), caller));
+            }
+            Closed::Backup { .. } | Closed::Done => {}
+        }
+    }
+
+    fn verify(&mut self, Login { pending, name, password }: Login) -> Option<Verification> {
+        let address = caller_of(&self.sockets[pending.connection]).address;
+        let (sender, parking) = (self.verified.0.clone(), self.parking.clone());
+        self.process.passwords.verify(system::now(), Attempt { name, password, address }, move |result| {
+            if sender.send((pending, result)).is_ok() {
+                parking.notify();
+            }
+        })
+    }
+
+    fn status(&self) -> NodeStatus {
+        self.process.status(system::now())
+    }
+
+    fn members(&self) -> Members {
+        self.process.members(system::now())
+    }
+
+    fn log_level(&mut self, request: LogLevel<'_>) -> Result<String, String> {
+        let filter = match request {
+            LogLevel::Show => return Ok(logging::filter().to_string()),
+            LogLevel::Reset => logging::reset_filter(),
+            LogLevel::Change(directives) => logging::change_filter(directives).map_err(|error| error.to_string())?,
+        };
+        info!("a client changed what is logged: {filter}");
+        Ok(filter.to_string())
+    }
+
+    fn snapshot_failure(&self) -> Option<String> {
+        self.process.background.failure(Task::TakeSnapshot)
+    }
+}
