@@ -1,4 +1,4 @@
-//! What was typed -> a load.
+//! Command-line flags that describe a load, and their parsers.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use crate::distribution::Spread;
 use crate::load::Load;
 use crate::workload::{Kind, Mix, ValueBytes};
 
-/// Flags of a load. Without --rate it is a closed loop, in which every connection keeps its number of requests in flight.
+/// Flags of a load. Without --rate the load is a closed loop: every connection keeps a fixed number of requests in flight.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct LoadArgs {
-    /// Connections
+    /// Number of connections
     #[arg(short, long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16384), value_name = "N")]
     connections: u32,
     /// Requests in flight per connection
     #[arg(short, long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=65536), value_name = "N")]
     depth: u32,
-    /// Requests a second, all connections together: an open loop, whose latencies count from when each was due
+    /// Total requests per second (open loop); latency is measured from each request's scheduled time
     #[arg(long, value_parser = parse_rate, conflicts_with = "depth", value_name = "N")]
     rate: Option<f64>,
     #[command(flatten)]
@@ -31,22 +31,22 @@ pub(crate) struct ShapeArgs {
     /// How long to measure, in seconds
     #[arg(long, default_value_t = 10.0, value_parser = parse_duration, value_name = "SECONDS")]
     pub(crate) duration: f64,
-    /// How long to load before measuring, in seconds
+    /// How long to run the load before measuring, in seconds
     #[arg(long, default_value_t = 1.0, value_parser = parse_seconds, value_name = "SECONDS")]
     pub(crate) warm_up: f64,
-    /// How often to measure; the report shows medians and their spread
+    /// Number of runs; the report shows the median and the range
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000), value_name = "N")]
     pub(crate) repeats: u32,
-    /// Bytes of a key
+    /// Key size
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(16..=4096), value_name = "BYTES")]
     key_bytes: u32,
-    /// Bytes of a value: a number, or a range such as 16..1024
+    /// Value size: a number, or a range such as 16..1024
     #[arg(long, default_value = "256", value_name = "BYTES")]
     value_bytes: ValueBytes,
-    /// Size of the set of keys that is updated and read
+    /// Number of keys that are updated and read
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
     keys: u64,
-    /// Which keys of the set are asked for [default: uniform]
+    /// Distribution of the requests over the keys [default: uniform]
     #[arg(long, hide_possible_values = false, value_name = "SPREAD")]
     spread: Option<Spread>,
     /// Threads of the load generator
@@ -54,13 +54,13 @@ pub(crate) struct ShapeArgs {
     threads: u32,
 }
 
-/// Flags of a mix.
+/// Flags of `raftkv bench mix`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct MixArgs {
-    /// Part of the requests that read; the others update
+    /// Fraction of the requests that are reads; the rest are updates
     #[arg(long, value_parser = parse_part, conflicts_with = "ycsb", value_name = "PART", default_value_t = 0.5)]
     read: f64,
-    /// A mix of the Yahoo! Cloud Serving Benchmark: a (half updates), b (5 % updates), c (only reads), d (5 % new keys, reads of
+    /// A workload of the Yahoo! Cloud Serving Benchmark: a (half updates), b (5 % updates), c (only reads), d (5 % new keys, reads of
     /// the newest), e (scans, 5 % new keys), f (half read-modify-write)
     #[arg(long, value_name = "MIX")]
     ycsb: Option<Ycsb>,
@@ -80,7 +80,7 @@ enum Ycsb {
 }
 
 impl LoadArgs {
-    /// The load, under this name.
+    /// Builds the load that these flags describe.
     pub(crate) fn load(&self, name: &str, mix: Mix) -> Load {
         let connections = self.connections;
         Load { connections, depth: self.depth, rate: self.rate, ..self.shape.load(name, mix) }
@@ -88,7 +88,7 @@ impl LoadArgs {
 }
 
 impl ShapeArgs {
-    /// One connection with one request in flight.
+    /// Builds a load with one connection and one request in flight.
     pub(crate) fn load(&self, name: &str, mix: Mix) -> Load {
         Load {
             spread: self.spread.unwrap_or(Spread::Uniform),
@@ -105,7 +105,7 @@ impl ShapeArgs {
 }
 
 impl MixArgs {
-    /// The load.
+    /// Builds the load that these flags describe.
     pub(crate) fn load(&self) -> Load {
         let Some(ycsb) = self.ycsb else {
             return self.load.load(&format!("mix, {:.0} % reads", self.read * 100.0), Mix::reads(self.read));
@@ -123,7 +123,7 @@ impl MixArgs {
     }
 }
 
-/// Connections, and requests in flight on each: `64x16`, or `64` for one.
+/// The number of connections and of requests in flight on each, written `64x16`. A plain `64` means `64x1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Width {
     pub(crate) connections: u32,
@@ -137,11 +137,11 @@ impl FromStr for Width {
         let (connections, depth) = text.split_once('x').unwrap_or((text, "1"));
         let number = |text: &str| text.parse().ok().filter(|number| (1..=16_384).contains(number));
         let width = number(connections).zip(number(depth)).map(|(connections, depth)| Width { connections, depth });
-        width.ok_or_else(|| format!("`{text}` is not connections, or connections x requests in flight, such as 64x16"))
+        width.ok_or_else(|| format!("`{text}` is not N or CxD (connections x requests in flight), such as 64x16"))
     }
 }
 
-/// A load of a comparison as typed: `put:64x16`.
+/// A load of a comparison as written on the command line, such as `put:64x16`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Shape {
     pub(crate) name: &'static str,
@@ -160,21 +160,21 @@ impl FromStr for Shape {
             "update" => ("update", Mix::only(Kind::Update)),
             "get" => ("get", Mix::only(Kind::Read)),
             "mix" => ("mix", Mix::reads(0.5)),
-            other => return Err(format!("`{other}` is no load; put, update, get and mix are")),
+            other => return Err(format!("unknown load `{other}`; use put, update, get or mix")),
         };
         let Width { connections, depth } = numbers.parse()?;
         Ok(Shape { name, mix, connections, depth })
     }
 }
 
-/// A number above 0.
+/// Parses a finite number above 0.
 pub(crate) fn parse_rate(text: &str) -> Result<f64, String> {
     let rate: f64 = text.parse().map_err(|_| format!("`{text}` is not a number"))?;
     let usable = rate.is_finite() && rate > 0.0;
     usable.then_some(rate).ok_or_else(|| "it must be above 0".to_owned())
 }
 
-/// `0.5`, or with a unit: `500ms`, `2 min`.
+/// Parses seconds, either bare (`0.5`) or with a unit (`500ms`, `2 min`).
 pub(crate) fn parse_seconds(text: &str) -> Result<f64, String> {
     let seconds = match (text.parse(), Millis::read(text)) {
         (Ok(bare), _) => bare,
@@ -185,7 +185,7 @@ pub(crate) fn parse_seconds(text: &str) -> Result<f64, String> {
     (0.0..=86_400.0).contains(&seconds).then_some(seconds).ok_or_else(|| "it must be from 0 to 86400".to_owned())
 }
 
-/// How long to measure: in no time nothing is done.
+/// Parses the duration of a measurement, which must be more than 0 seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<f64, String> {
     let seconds = parse_seconds(text)?;
     (seconds > 0.0).then_some(seconds).ok_or_else(|| "it must be more than 0".to_owned())

@@ -1,5 +1,5 @@
-//! `raftkv bench calibrate`: Redis and etcd under the same load from this generator and from their own tools, taking turns. A
-//! comparison is fair to a peer if the generator gets as much out of it as its own tool does.
+//! `raftkv bench calibrate`: runs the same load against Redis and etcd, alternating between this load generator and the store's own
+//! benchmark tool. A comparison is fair to a store if this generator reaches the same throughput as that tool.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,13 +19,13 @@ use crate::report::Run;
 use crate::scratch;
 use crate::workload::{Kind, Mix};
 
-/// Flags of the measurement.
+/// Flags of `raftkv bench calibrate`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
-    /// Whose tool, separated by commas: redis (redis-benchmark), etcd (etcdctl check perf, which takes a minute)
+    /// Stores to measure, separated by commas: redis (redis-benchmark), etcd (etcdctl check perf, which takes a minute)
     #[arg(long, value_delimiter = ',', default_value = "redis,etcd", value_parser = parse_peer, value_name = "PEER,...")]
     with: Vec<Peer>,
-    /// Loads for Redis: update or get, with connections, and requests in flight on each where that is more than one
+    /// Loads for Redis: update or get, followed by the connections and optionally the requests in flight on each
     #[arg(
         long,
         value_delimiter = ',',
@@ -34,45 +34,44 @@ pub(crate) struct Args {
         value_name = "LOAD,..."
     )]
     loads: Vec<Shape>,
-    /// How long to load Redis, in seconds
+    /// How long to run each load on Redis, in seconds
     #[arg(long, default_value_t = 5.0, value_parser = parse_duration, value_name = "SECONDS")]
     duration: f64,
-    /// How often to measure with each
+    /// Number of runs with each tool
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000), value_name = "N")]
     repeats: u32,
-    /// Directory of the servers' files; one that is empty, or that a benchmark made; emptied before, and removed
-    /// afterwards
+    /// Directory for the servers' files; must be empty or created by a benchmark. Emptied first and removed afterwards
     #[arg(long, default_value = "raftkv-bench-calibrate", value_name = "DIR")]
     dir: PathBuf,
 }
 
-/// What one run got out of a peer.
+/// The result of one run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Got {
     per_second: f64,
-    /// The client's own processor time for each request, in microseconds.
+    /// The client's CPU time per request, in microseconds.
     client_cpu_us: f64,
 }
 
-/// One load of one peer.
+/// The results of one load on one store.
 struct Calibrated {
     load: Load,
     version: String,
     tool: &'static str,
-    /// By this generator and by the tool, turn by turn.
+    /// One pair per round: this generator's result, then the tool's.
     pairs: Vec<[Got; 2]>,
 }
 
-/// `etcdctl check perf --load l`: 500 connections write new keys for so long.
+/// Duration of `etcdctl check perf --load l`, in which 500 connections write new keys.
 const CHECK_SECONDS: u64 = 60;
-/// It sends no more in a second.
+/// `etcdctl check perf` sends at most this many requests per second.
 const CHECK_RATE_MAX: f64 = 8000.0;
-/// Its keys: a prefix of 20 bytes and a number that is filled up to 256.
+/// Key size of `etcdctl check perf`: a 20-byte prefix and a number padded to 256 bytes.
 const CHECK_KEY_BYTES: usize = 276;
-/// redis-benchmark draws its keys at random. After so many for each, about all are there.
+/// redis-benchmark picks keys at random. After this many writes per key, almost every key exists.
 const DRAWS: u64 = 12;
 
-/// Measures and prints.
+/// Runs the calibration and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<()> {
     let mut all = Vec::new();
     for peer in &args.with {
@@ -110,7 +109,7 @@ fn loads(peer: Peer, args: &Args) -> Vec<Load> {
     }
 }
 
-/// The generator and the tool, each on a store of its own that was started anew; every other time the other way round.
+/// Runs the generator and the tool, each against a freshly started store. The order is reversed in every other round.
 fn take_turns(peer: Peer, version: &str, load: Load, args: &Args, timeout: Duration) -> io::Result<Calibrated> {
     let tool = if peer == Peer::Redis { "redis-benchmark" } else { "etcdctl check perf" };
     let mut pairs: Vec<[Got; 2]> = Vec::new();
@@ -148,7 +147,7 @@ fn by_generator(running: &Running, load: &Load, timeout: Duration) -> io::Result
     Ok(Got { per_second: run.per_second(), client_cpu_us: run.driver_cpu_us() })
 }
 
-/// `per_second`: about what is to be expected; the tool is told a number of requests, not a time.
+/// Runs redis-benchmark. The tool takes a request count instead of a duration, so `per_second` is the expected throughput.
 fn by_redis_benchmark(running: &Running, load: &Load, per_second: f64) -> io::Result<Got> {
     let count = ((per_second * load.duration.as_secs_f64()) as u64).max(load.keys);
     redis_benchmark(running, &Load { connections: 8, depth: 32, ..load.clone() }, "set", load.keys * DRAWS)?;
@@ -176,7 +175,7 @@ fn redis_benchmark(running: &Running, load: &Load, test: &str, count: u64) -> io
     per_second_in_csv(&said).ok_or_else(|| not_understood("redis-benchmark", &said))
 }
 
-/// The second field of the line below the heads.
+/// Parses the throughput from redis-benchmark's CSV: the second field of the line after the header.
 fn per_second_in_csv(said: &str) -> Option<f64> {
     said.lines().nth(1)?.split(',').nth(1)?.trim_matches('"').parse().ok()
 }
@@ -198,14 +197,14 @@ fn by_etcdctl(running: &Running) -> io::Result<Got> {
     Ok(Got { per_second, client_cpu_us: cpu.as_secs_f64() * 1e6 / (per_second * CHECK_SECONDS as f64) })
 }
 
-/// The number before `writes/s`.
+/// Parses the number before `writes/s` in etcdctl's output.
 fn writes_in(said: &str) -> Option<f64> {
     said.split("writes/s").next().filter(|before| before.len() < said.len())?.split_whitespace().last()?.parse().ok()
 }
 
 fn not_understood(tool: &str, said: &str) -> io::Error {
     let last = said.lines().last().unwrap_or("nothing");
-    io::Error::new(io::ErrorKind::InvalidData, format!("{tool} does not tell its throughput; it said: {last}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("{tool} did not report a throughput; its last line was: {last}"))
 }
 
 impl Calibrated {
@@ -213,7 +212,7 @@ impl Calibrated {
         Figure::of(self.pairs.iter().map(of))
     }
 
-    /// Throughput of this generator, of the tool, and the first over the second pair by pair.
+    /// Returns the generator's throughput, the tool's throughput, and their ratio per round.
     fn figures(&self) -> [Figure; 3] {
         [
             self.figure(|pair| pair[0].per_second),
@@ -222,7 +221,7 @@ impl Calibrated {
         ]
     }
 
-    /// Processor time of the clients for each request.
+    /// Returns the median client CPU time per request of the generator and of the tool.
     fn client_cpu_us(&self) -> [f64; 2] {
         [0, 1].map(|place| self.figure(|pair| pair[place].client_cpu_us).median)
     }
@@ -230,7 +229,7 @@ impl Calibrated {
 
 fn as_text(all: &[Calibrated]) -> String {
     let mut text = String::from(
-        "requests per second, by this generator and by the peer's own tool; client CPU in us per request\n",
+        "requests per second, with this generator and with the store's own tool; client CPU in us per request\n",
     );
     for calibrated in all {
         let [ours, theirs, ratio] = calibrated.figures().map(|figure| (figure.short(0), figure.short(2)));
@@ -238,10 +237,10 @@ fn as_text(all: &[Calibrated]) -> String {
         text += &format!("{}, {}\n", calibrated.version, calibrated.load);
         text += &format!("  {:<20} {:>28}   CPU {own_cpu:.1}\n", "this generator", ours.0);
         text += &format!("  {:<20} {:>28}   CPU {tool_cpu:.1}\n", calibrated.tool, theirs.0);
-        text += &format!("  {:<20} {:>28}\n", "ratio, pair by pair", ratio.1);
+        text += &format!("  {:<20} {:>28}\n", "ratio per round", ratio.1);
     }
     if all.iter().any(|calibrated| calibrated.tool.starts_with("etcdctl")) {
-        text += &format!("etcdctl sends {CHECK_RATE_MAX:.0} a second at most\n");
+        text += &format!("etcdctl sends at most {CHECK_RATE_MAX:.0} requests per second\n");
     }
     text + &machine::description_with_limits(Path::new(".")) + "\n"
 }
@@ -268,7 +267,7 @@ fn as_json(all: &[Calibrated]) -> Value {
 fn parse_peer(text: &str) -> Result<Peer, String> {
     match Peer::from_str(text, false) {
         Ok(peer @ (Peer::Redis | Peer::Etcd)) => Ok(peer),
-        _ => Err(format!("`{text}` has no tool of its own here; redis and etcd have")),
+        _ => Err(format!("no benchmark tool is known for `{text}`; use redis or etcd")),
     }
 }
 
@@ -276,7 +275,7 @@ fn parse_load(text: &str) -> Result<Shape, String> {
     let shape: Shape = text.parse()?;
     match shape.name {
         "update" | "get" => Ok(shape),
-        name => Err(format!("redis-benchmark cannot be asked for `{name}`; for update and get it can")),
+        name => Err(format!("redis-benchmark cannot run `{name}`; use update or get")),
     }
 }
 
@@ -294,7 +293,7 @@ mod tests {
         assert_eq!(writes_in("PASS: Throughput is 7991 writes/s"), Some(7991.0));
         assert_eq!((writes_in("FAIL: too many errors"), writes_in("")), (None, None));
         let error = not_understood("etcdctl", "one\ntwo");
-        assert!(error.to_string().ends_with("it said: two"), "{error}");
+        assert!(error.to_string().ends_with("its last line was: two"), "{error}");
     }
 
     #[test]

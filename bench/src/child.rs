@@ -1,4 +1,4 @@
-//! Children of a measurement: they end with it, whatever ends it.
+//! Child processes of a benchmark. They are killed when the benchmark exits for any reason.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -6,34 +6,34 @@ use std::process::{Child, Command};
 
 use rustix::process;
 
-/// What a process cannot refuse.
+/// A signal that a benchmark sends to a child process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Signal {
-    /// It ends at once.
+    /// SIGKILL: the process exits immediately.
     Kill,
-    /// It stands still, with its memory and its connections.
+    /// SIGSTOP: the process is suspended and keeps its memory and connections.
     Stop,
-    /// It goes on.
+    /// SIGCONT: the process resumes.
     Continue,
 }
 
-/// Processes that are killed when this is dropped.
+/// Child processes, which are killed on drop.
 #[derive(Debug, Default)]
 pub(crate) struct Children(Vec<Child>);
 
 impl Children {
-    /// Takes one.
+    /// Adds a child.
     pub(crate) fn push(&mut self, child: Child) {
         self.0.push(child);
     }
 
-    /// Kills one; its place is another's then.
+    /// Kills the child at index `number` and waits for it to exit. [`Self::place`] can then reuse the index.
     pub(crate) fn kill(&mut self, number: usize) -> io::Result<()> {
         self.0[number].kill()?;
         self.0[number].wait().map(drop)
     }
 
-    /// Puts one in the place of one that was killed, or behind the last.
+    /// Replaces the killed child at index `number`, or appends `child` if the index is new.
     pub(crate) fn place(&mut self, number: usize, child: Child) {
         match self.0.get_mut(number) {
             Some(place) => *place = child,
@@ -41,7 +41,7 @@ impl Children {
         }
     }
 
-    /// Sends one a signal. It is a child that nobody has waited for, so that its id is nobody else's.
+    /// Sends a signal to a child. The child must not have been reaped, so that its pid cannot belong to another process.
     pub(crate) fn signal(&self, number: usize, signal: Signal) -> io::Result<()> {
         let number_of = match signal {
             Signal::Kill => process::Signal::KILL,
@@ -51,12 +51,12 @@ impl Children {
         Ok(process::kill_process(process::Pid::from_child(&self.0[number]), number_of)?)
     }
 
-    /// Their ids.
+    /// Returns the process ids.
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.0.iter().map(Child::id).collect()
     }
 
-    /// The first one that has ended, by its place.
+    /// Returns the index of the first child that has exited.
     pub(crate) fn ended(&mut self) -> Option<usize> {
         self.0.iter_mut().position(|child| matches!(child.try_wait(), Ok(Some(_))))
     }
@@ -65,14 +65,14 @@ impl Children {
 impl Drop for Children {
     fn drop(&mut self) {
         for child in &mut self.0 {
-            // It may have ended by itself.
+            // The child may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 }
 
-/// Lets the system kill what this command starts when this thread ends, so that nothing is left behind after a kill.
+/// Makes the kernel kill the command's process when this thread exits, so that a killed benchmark leaves no processes running.
 pub(crate) fn tied_to_this_process(command: &mut Command) -> &mut Command {
     let end_with_parent = || Ok(process::set_parent_process_death_signal(Some(process::Signal::KILL))?);
     // SAFETY: the closure makes one system call, allocates nothing and takes no lock.

@@ -1,4 +1,4 @@
-//! Which keys of a set are asked for.
+//! Distributions that choose the key of each request.
 
 use std::sync::atomic::Ordering;
 
@@ -7,22 +7,22 @@ use clap::ValueEnum;
 use crate::random::{mix, Random};
 use crate::workload::Fresh;
 
-/// How requests spread over the keys of a set.
+/// How requests are distributed over the key set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Spread {
-    /// Every key as often as any other
+    /// All keys are equally likely
     Uniform,
-    /// Few keys very often, most seldom (Zipf's law, exponent 0.99), scattered over the set
+    /// A few keys, scattered over the set, get most requests (Zipf's law, exponent 0.99)
     Zipfian,
-    /// One after the other, from the first to the last, again and again
+    /// All keys in order, repeatedly
     Sequential,
-    /// Nine of ten requests go to one key of a hundred
+    /// 90 % of the requests go to 1 % of the keys
     Hot,
-    /// The newest keys most often (Zipf's law)
+    /// The newest keys get most requests (Zipf's law)
     Latest,
 }
 
-/// A spread over a set of keys, ready to be picked from.
+/// A [`Spread`] with its constants precomputed for a given number of keys.
 #[derive(Clone, Debug)]
 pub(crate) struct Distribution {
     spread: Spread,
@@ -30,39 +30,38 @@ pub(crate) struct Distribution {
     zipf: Option<Zipf>,
 }
 
-/// Share of the requests that go to hot keys, and of the keys that are hot.
+/// The fraction of requests that go to hot keys. `HOT_KEYS` is the fraction of keys that are hot.
 const HOT_REQUESTS: f64 = 0.9;
 const HOT_KEYS: f64 = 0.01;
 
 impl Distribution {
-    /// Over `keys` keys. Of a Zipfian one the sum over all keys is taken here, once.
+    /// Creates a distribution over `keys` keys. A Zipfian distribution computes its sum over all keys here, once.
     pub(crate) fn new(spread: Spread, keys: u64) -> Distribution {
         let ranked = matches!(spread, Spread::Zipfian | Spread::Latest);
         Distribution { spread, keys: keys.max(1), zipf: ranked.then(|| Zipf::new(keys.max(1))) }
     }
 
-    /// Uniform.
     #[cfg(test)]
     pub(crate) fn uniform(keys: u64) -> Distribution {
         Distribution::new(Spread::Uniform, keys)
     }
 
-    /// One thread's picker.
+    /// Creates a picker for one thread.
     pub(crate) fn picker(self, seed: u64) -> Picker {
         let at = mix(seed) % self.keys;
         Picker { of: self, at }
     }
 }
 
-/// Picks keys, for one thread.
+/// Picks keys for one thread.
 pub(crate) struct Picker {
     of: Distribution,
-    /// Of a sequence: where it is.
+    /// The current position of a sequential distribution.
     at: u64,
 }
 
 impl Picker {
-    /// The number of the next key.
+    /// Returns the number of the next key.
     pub(crate) fn next(&mut self, random: &mut Random, fresh: &Fresh) -> u64 {
         let keys = self.of.keys;
         match (self.of.spread, &self.of.zipf) {
@@ -81,7 +80,7 @@ impl Picker {
             (Spread::Hot, _) => {
                 let hot = (keys as f64 * HOT_KEYS).ceil() as u64;
                 let among = if random.unit() < HOT_REQUESTS { hot } else { keys };
-                // The hot keys are not neighbours.
+                // Scatter the hot keys over the set.
                 mix(random.below(among)) % keys
             }
             _ => random.below(keys),
@@ -89,7 +88,7 @@ impl Picker {
     }
 }
 
-/// Zipf's law over ranks from 0, by the method of Gray and others, "Quickly generating billion-record synthetic databases" (1994).
+/// Zipf's law over zero-based ranks, by the method of Gray et al., "Quickly generating billion-record synthetic databases" (1994).
 #[derive(Clone, Debug)]
 struct Zipf {
     ranks: f64,

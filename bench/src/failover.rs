@@ -1,5 +1,5 @@
-//! `raftkv bench failover`: how long nobody takes writes when the leader dies, stands still or lets another node lead, and how long
-//! a cluster takes from its start to the first write; beside etcd, with the same driver, taking turns.
+//! `raftkv bench failover`: measures how long writes are unavailable when the leader is killed, is suspended or transfers leadership,
+//! and the time from a cluster's start to its first write. raftkv and etcd are measured in alternation with the same driver.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,68 +22,67 @@ use crate::peers::Peer;
 use crate::scratch;
 use crate::workload::{Fresh, Generator, Kind, Mix};
 
-/// Flags of the measurement.
+/// Flags of `raftkv bench failover`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
-    /// Who is measured, separated by commas: raftkv, etcd
+    /// Stores to measure, separated by commas: raftkv, etcd
     #[arg(long, value_delimiter = ',', default_value = "raftkv,etcd", value_parser = Peer::parse_replicated, value_name = "PEER,...")]
     peers: Vec<Peer>,
-    /// Only these events, separated by commas [default: all]
+    /// Events to measure, separated by commas [default: all]
     #[arg(long, value_delimiter = ',', value_name = "EVENT,...")]
     only: Vec<Event>,
-    /// How often each event is brought about at each peer
+    /// Number of times each event is triggered on each store
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000), value_name = "N")]
     repeats: u32,
-    /// Connections that write meanwhile when the leader changes, and requests in flight on each
+    /// Connections that write during a leader change, and requests in flight on each
     #[arg(long, default_value = "16x1", value_name = "CxD")]
     load: Width,
-    /// Linearizable reads among that load when the leader is killed or stopped: they keep its lease running
+    /// Share of linearizable reads in the load when the leader is killed or stopped; they keep its read lease active
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=100), value_name = "PERCENT")]
     read_percent: u8,
-    /// Keys of 16 B with values of 256 B that are there before
+    /// Number of keys written beforehand (16 B keys, 256 B values)
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
     keys: u64,
-    /// Directory of the servers' files; one that is empty, or that a benchmark made; emptied before, and removed
-    /// afterwards
+    /// Directory for the servers' files; must be empty or created by a benchmark. Emptied first and removed afterwards
     #[arg(long, default_value = "raftkv-bench-failover", value_name = "DIR")]
     dir: PathBuf,
-    /// Judge the ratios by the project's own goals
+    /// Check the ratios against the project's performance goals
     #[arg(long, hide = true)]
     goals: bool,
 }
 
-/// What happens; time counts from then.
+/// The event from which the time is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Event {
     /// The leader is killed (kill -9), under load
     Kill,
     /// The leader is stopped (SIGSTOP), under load: its connections stay open
     Stop,
-    /// The leader is asked to let another node lead, under load: the longest time without an answered write
+    /// Leadership is transferred, under load; reports the longest gap between acknowledged writes
     Transfer,
     /// Three nodes start on empty directories
     StartEmpty,
-    /// Three nodes that were killed start on what they had
+    /// Three killed nodes restart with their data
     StartFull,
 }
 
-/// What one event took at each peer, in milliseconds, turn by turn.
+/// The times for one event, in milliseconds, per store and round.
 struct Measured {
     event: Event,
     peers: Vec<(Peer, Vec<f64>)>,
 }
 
-/// How long the load goes on before its leader fails, and how long in all.
+/// How long the load runs before the event. `LOAD` is the load's total duration.
 const LOADED: Duration = Duration::from_secs(1);
 const LOAD: Duration = Duration::from_secs(4);
-/// For so long after a transfer was asked for, the time between two answered writes is looked at.
+/// How long the gaps between acknowledged writes are observed after a transfer is requested.
 const WATCHED: Duration = Duration::from_secs(1);
-/// Between two looks.
+/// The interval between checks of the count of acknowledged requests.
 const LOOK: Duration = Duration::from_micros(100);
-/// A request of the load without an answer for so long is lost.
+/// The timeout of the load's requests.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Brings all about, prints, stops all.
+/// Measures all selected events and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<()> {
     let versions = args.peers.iter().map(|peer| peer.version()).collect::<io::Result<Vec<String>>>()?;
     scratch::claim(&args.dir)?;
@@ -101,7 +100,7 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
     Ok(())
 }
 
-/// One peer after the other, again and again; every other time the other way round.
+/// Measures all rounds of an event. The order of the stores is reversed in every other round.
 fn take_turns(event: Event, args: &Args, timeout: Duration) -> io::Result<Measured> {
     let cluster = |peer: &Peer| prepared(event, *peer, args, timeout);
     let mut clusters: Vec<Cluster> = args.peers.iter().map(cluster).collect::<io::Result<_>>()?;
@@ -118,7 +117,7 @@ fn take_turns(event: Event, args: &Args, timeout: Duration) -> io::Result<Measur
     Ok(Measured { event, peers })
 }
 
-/// A cluster as the event finds it the first time.
+/// Prepares a cluster for the first occurrence of `event`.
 fn prepared(event: Event, peer: Peer, args: &Args, timeout: Duration) -> io::Result<Cluster> {
     let mut cluster = Cluster::prepare(peer, &args.dir)?;
     if event != Event::StartEmpty {
@@ -128,7 +127,7 @@ fn prepared(event: Event, peer: Peer, args: &Args, timeout: Duration) -> io::Res
     Ok(cluster)
 }
 
-/// Brings an event about, and leaves the cluster as the next one finds it.
+/// Triggers and times an event, and leaves the cluster ready for the next round.
 fn bring_about(event: Event, peer: Peer, cluster: &mut Cluster, args: &Args) -> io::Result<Duration> {
     let mix = Mix::reads(f64::from(args.read_percent) / 100.0);
     match event {
@@ -147,7 +146,7 @@ fn bring_about(event: Event, peer: Peer, cluster: &mut Cluster, args: &Args) -> 
         }
         Event::Transfer => {
             let leader = cluster.level_leader()?;
-            let writes = Mix::only(Kind::Update); // answered reads would hide the pause
+            let writes = Mix::only(Kind::Update); // successful reads would hide the pause
             under_load(cluster, leader, args, writes, |answered| transfer(cluster, cluster.level_leader()?, answered))
         }
         Event::StartEmpty => {
@@ -168,7 +167,7 @@ fn bring_about(event: Event, peer: Peer, cluster: &mut Cluster, args: &Args) -> 
     }
 }
 
-/// Sends a signal to the node that leads now. Returns that node, and the time until a write is acknowledged that was sent afterwards.
+/// Sends a signal to the current leader. Returns that node and the time until a write sent after the signal is acknowledged.
 fn fail(cluster: &Cluster, signal: Signal) -> io::Result<(usize, Duration)> {
     let leader = cluster.level_leader()?;
     let since = Instant::now();
@@ -176,7 +175,7 @@ fn fail(cluster: &Cluster, signal: Signal) -> io::Result<(usize, Duration)> {
     Ok((leader, cluster.first_write(since)?))
 }
 
-/// Lets another node lead; the longest time in which none of the load's writes was answered.
+/// Transfers leadership and returns the longest gap between the load's acknowledged writes.
 fn transfer(cluster: &Cluster, leader: usize, answered: &AtomicU64) -> io::Result<Duration> {
     std::thread::scope(|scope| {
         let transfer = scope.spawn(|| cluster.transfer(leader));
@@ -186,18 +185,18 @@ fn transfer(cluster: &Cluster, leader: usize, answered: &AtomicU64) -> io::Resul
     })
 }
 
-/// The longest time until `end` in which the count stood still.
+/// Samples `count` until `end` and returns the longest interval in which it did not change.
 fn longest_pause(count: &AtomicU64, end: Instant) -> Duration {
     let look = || {
         std::thread::sleep(LOOK);
         (count.load(Ordering::Relaxed), Instant::now())
     };
-    // The first look after the end counts too: a pause may last beyond it.
+    // Include the first sample after the end, because a pause may extend past it.
     let first = (count.load(Ordering::Relaxed), Instant::now());
     longest_between(first, std::iter::successors(Some(look()), |(_, now)| (*now < end).then(look)))
 }
 
-/// The longest time in which a count stood still, as it was seen at these times.
+/// Returns the longest interval in which the count did not change, given (count, time) samples.
 fn longest_between(first: (u64, Instant), looks: impl Iterator<Item = (u64, Instant)>) -> Duration {
     let ((mut last, mut since), mut longest) = (first, Duration::ZERO);
     for (next, now) in looks {
@@ -209,7 +208,7 @@ fn longest_between(first: (u64, Instant), looks: impl Iterator<Item = (u64, Inst
     longest
 }
 
-/// Brings something about while the cluster takes writes, given how many were answered so far.
+/// Runs `event` while the cluster is under load. `event` receives the counter of successful requests.
 fn under_load<T>(
     cluster: &Cluster,
     leader: usize,
@@ -245,14 +244,14 @@ fn under_load<T>(
         let took = event(&answered);
         load.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         match before {
-            0 => Err(io::Error::other("the load was not answered before the leader failed")),
+            0 => Err(io::Error::other("no request succeeded before the leader change")),
             _ => took,
         }
     })
 }
 
 impl Event {
-    /// How many times as long etcd is to take; none is promised for a transfer, nor for a start on data.
+    /// Returns the goal for etcd's time divided by raftkv's. A transfer and a start with data have no goal.
     fn goal(self) -> Option<f64> {
         match self {
             Event::Kill => Some(4.0),
@@ -262,7 +261,7 @@ impl Event {
         }
     }
 
-    /// For people.
+    /// Returns the label for the text report.
     fn words(self) -> &'static str {
         match self {
             Event::Kill => "leader killed",
@@ -274,12 +273,12 @@ impl Event {
     }
 }
 
-/// A peer's time over the first one's, turn by turn.
+/// Computes another store's time divided by the first store's, for each round.
 fn ratio(first: &[f64], other: &[f64]) -> Figure {
     Figure::of(first.iter().zip(other).map(|(first, other)| other / first.max(1e-9)))
 }
 
-/// The goal of etcd's time over ours, and whether the median meets it; none of any others.
+/// Returns the goal for the ratio of etcd to raftkv and whether the median meets it, or `None` for any other pair.
 fn verdict(event: Event, first: Peer, other: Peer, ratio: Figure) -> Option<(f64, bool)> {
     let goal = event.goal().filter(|_| (first, other) == (Peer::Raftkv, Peer::Etcd))?;
     Some((goal, ratio.median >= goal))
@@ -287,9 +286,9 @@ fn verdict(event: Event, first: Peer, other: Peer, ratio: Figure) -> Option<(f64
 
 fn as_text(all: &[Measured], versions: &[String], args: &Args) -> String {
     let Width { connections, depth } = args.load;
-    let mut text = format!("milliseconds without an acknowledged write; {connections} x {depth} updates under way where the leader changes\n");
+    let mut text = format!("milliseconds without an acknowledged write; {connections} x {depth} updates in flight during leader changes\n");
     if args.read_percent > 0 {
-        text += &format!("{} % of them are reads where it is killed or stopped\n", args.read_percent);
+        text += &format!("{} % of them are reads when the leader is killed or stopped\n", args.read_percent);
     }
     for Measured { event, peers } in all {
         let Some(((_, ours), others)) = peers.split_first() else { continue };

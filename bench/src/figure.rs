@@ -1,17 +1,17 @@
-//! A figure that was measured more than once.
+//! Summary statistics of a repeated measurement.
 
-/// Median, smallest and largest.
+/// The median, minimum and maximum of a repeated measurement.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Figure {
     pub(crate) median: f64,
     pub(crate) min: f64,
     pub(crate) max: f64,
-    /// How often it was measured.
+    /// The number of samples.
     pub(crate) count: usize,
 }
 
 impl Figure {
-    /// Of at least one figure.
+    /// Summarises the samples. Panics if there are none.
     pub(crate) fn of(figures: impl Iterator<Item = f64>) -> Figure {
         let mut figures: Vec<f64> = figures.collect();
         assert!(!figures.is_empty(), "something was measured");
@@ -21,7 +21,7 @@ impl Figure {
         Figure { median: (lower + upper) / 2.0, min, max, count: figures.len() }
     }
 
-    /// `12 [10-15]`; one figure alone where there is but one.
+    /// Formats as `12 [10-15]`, right-aligned. The range is omitted for a single sample.
     pub(crate) fn text(&self, digits: usize) -> String {
         let median = format!("{:>12.digits$}", self.median);
         match self.count {
@@ -30,7 +30,7 @@ impl Figure {
         }
     }
 
-    /// The same without leading blanks.
+    /// Like [`Self::text`], without the padding.
     pub(crate) fn short(&self, digits: usize) -> String {
         self.text(digits).trim_start().to_owned()
     }

@@ -1,5 +1,5 @@
-//! What this store is to reach beside others: ratios of medians within one run, for some loads. For its developers: reports show
-//! it with `--goals` only.
+//! The project's performance goals: bounds on the median ratio of raftkv to another store, for selected loads. The goals are meant
+//! for developers, so reports show them only with `--goals`.
 
 use serde_json::{json, Value};
 
@@ -7,21 +7,21 @@ use crate::compare::{ratio, Compared};
 use crate::peers::Peer;
 use crate::report::Run;
 
-/// Which figure of ours stands over theirs.
+/// The metric whose ratio a goal bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Of {
-    /// Successes a second: the ratio is to be at least the bound.
+    /// Successes per second. The bound is a minimum.
     Throughput,
-    /// Median latency: at most the bound.
+    /// Median latency. The bound is a maximum.
     P50,
-    /// Processor time of all servers for each operation: at most the bound.
+    /// CPU time of all servers per operation. The bound is a maximum.
     Cpu,
 }
 
-/// One goal.
+/// A bound on the ratio of raftkv to another store, for one load and metric.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Goal {
-    /// Name, connections, depth.
+    /// The load's name, connections and pipeline depth.
     load: (&'static str, u32, u32),
     against: Peer,
     of: Of,
@@ -52,7 +52,7 @@ const GOALS: [Goal; 17] = [
     goal(("get", 64, 16), Peer::Redis, Of::Throughput, 0.7),
 ];
 
-/// A goal and what was measured: the median of the ratios, pair by pair.
+/// A goal and the measured median of the per-round ratios.
 struct Outcome {
     goal: Goal,
     median: f64,
@@ -75,7 +75,7 @@ impl Outcome {
     }
 }
 
-/// The goals of the loads and peers that were measured.
+/// Evaluates the goals whose load and store were measured.
 fn outcomes(compared: &[Compared]) -> Vec<Outcome> {
     let of_goal = |goal: &Goal| {
         let is_it = |compared: &&Compared| {
@@ -86,7 +86,7 @@ fn outcomes(compared: &[Compared]) -> Vec<Outcome> {
         let (ours, theirs) = (sides.first()?, sides.iter().find(|side| side.peer == goal.against)?);
         let figure = |run: &Run| match goal.of {
             Of::Throughput => run.per_second(),
-            // Nothing was done, which is no short time.
+            // A run without successes must not count as low latency.
             Of::P50 if run.measured.completed() == 0 => f64::NAN,
             Of::P50 => run.measured.percentile_us(50.0),
             Of::Cpu => run.server_cpu_us().unwrap_or(f64::NAN),
@@ -96,7 +96,7 @@ fn outcomes(compared: &[Compared]) -> Vec<Outcome> {
     GOALS.iter().filter_map(of_goal).collect()
 }
 
-/// For people; nothing if no goal speaks of what was measured.
+/// Formats the outcomes as text, which is empty if no goal applies to the measured loads.
 pub(crate) fn as_text(compared: &[Compared]) -> String {
     let line = |outcome: &Outcome| {
         let Goal { load: (name, connections, depth), against, bound, .. } = outcome.goal;
@@ -112,18 +112,18 @@ pub(crate) fn as_text(compared: &[Compared]) -> String {
     if lines.is_empty() {
         lines
     } else {
-        format!("goals, medians of the ratios pair by pair\n{lines}")
+        format!("goals, medians of the per-round ratios\n{lines}")
     }
 }
 
-/// For programs.
+/// Formats the outcomes as JSON.
 pub(crate) fn as_json(compared: &[Compared]) -> Value {
     let object = |outcome: Outcome| {
         let Goal { load: (name, connections, depth), against, bound, .. } = outcome.goal;
         let [of, side] = outcome.words();
         json!({
             "load": format!("{name} {connections}x{depth}"),
-            "against": against.name(),
+            "against": against.json_name(),
             "of": of,
             "ratio": outcome.median,
             side.replace(' ', "_"): bound,
@@ -145,7 +145,7 @@ mod tests {
     use crate::report::Report;
     use crate::workload::{Kind, Mix};
 
-    /// `count` puts that took so long each, and a millisecond of processor time in all.
+    /// Builds a report of `count` puts with the given latency and a total of 1 ms of CPU time.
     fn report(load: &Load, count: u32, latency: Duration) -> Report {
         let mut measured = Measured::default();
         (0..count).for_each(|_| measured.succeeded(Kind::Create, latency, false));
@@ -164,7 +164,7 @@ mod tests {
         let compared = [Compared { sides, left_out: Vec::new(), load }];
         let json = as_json(&compared);
         let met = |of: &str| json.as_array()?.iter().find(|goal| goal["of"] == of)?["met"].as_bool();
-        // Nine times as much, for a ninth of the processor time: the bounds are 8 and a twelfth.
+        // Nine times the throughput at a ninth of the CPU time; the bounds are 8 and 1/12.
         assert_eq!((met("throughput"), met("CPU"), met("p50")), (Some(true), Some(false), None), "{json}");
         let text = as_text(&compared);
         assert!(text.contains("at least 8.000  met") && text.contains("at most  0.083  missed"), "{text}");

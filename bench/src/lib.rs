@@ -1,4 +1,4 @@
-//! `raftkv bench`: a load generator that measures what a client sees, and measurements of the machine underneath.
+//! `raftkv bench`: a load generator that measures performance as clients see it, and benchmarks of the machine itself.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -60,59 +60,59 @@ use html::Page;
 use lasting::{expiry, sessions};
 use workload::{Kind, Mix};
 
-/// What to measure.
+/// Arguments of `raftkv bench`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct BenchArgs {
-    /// Which measurement.
+    /// The benchmark to run.
     #[command(subcommand)]
     workload: Workload,
 }
 
 #[derive(Subcommand, Clone, Debug)]
 enum Workload {
-    /// Create keys, each once
+    /// Create new keys
     Put(Reported<LoadArgs>),
-    /// Replace random keys of a set; the set is written before
+    /// Overwrite random keys of a set, which is written first
     Update(Reported<LoadArgs>),
-    /// Read random keys of a set, linearizably; the set is written before
+    /// Read random keys of a set linearizably; the set is written first
     Get(Reported<LoadArgs>),
-    /// Read and update in a proportion, or as one of YCSB's mixes
+    /// Read and update in a given proportion, or run a YCSB workload
     Mix(Reported<MixArgs>),
-    /// Compare with others in one run: this store, the speed of light, etcd, Redis; all are started here
+    /// Compare raftkv with the baseline, etcd and Redis; starts all of them locally
     Compare(Reported<compare::Args>),
-    /// Measure Redis and etcd with this load generator and with their own tools: how far do they agree
+    /// Check this load generator against the benchmark tools of Redis and etcd
     Calibrate(calibrate::Args),
-    /// Extremes, each on a cluster of its own: one client, thousands of connections, deep pipelines, small and large values,
+    /// Measure edge cases, each on its own cluster: one client, thousands of connections, deep pipelines, small and large values,
     /// hot keys, a slow follower, a snapshot in progress, ten million keys
     Edges(edges::Args),
-    /// How long nobody takes writes when the leader changes, and after a start; beside etcd, all are started here
+    /// Measure how long writes pause after a leader change or a start; starts raftkv and etcd locally
     Failover(failover::Args),
-    /// How many changes watchers are told in a second, and what they cost those who write; beside etcd, all are started here
+    /// Measure watch throughput and its effect on writes; starts raftkv and etcd locally
     #[command(before_help = watching::EXAMPLES)]
     Watch(watching::Args),
-    /// How late keys are gone when many expire in the same second; beside etcd, all are started here
+    /// Measure the removal delay when many keys expire in the same second; starts raftkv and etcd locally
     #[command(before_help = expiry::EXAMPLES)]
     Expiry(expiry::Args),
-    /// What the keep-alives of many sessions cost; beside etcd, all are started here
-    #[command(before_help = sessions::EXAMPLES)]
+    /// Measure the cost of keep-alives for many leases; starts raftkv and etcd locally
+    #[command(name = "sessions", visible_alias = "leases", before_help = sessions::EXAMPLES)]
     Sessions(sessions::Args),
-    /// Rising load against latency, until the servers no longer keep up
+    /// Measure latency at rising request rates, until the servers no longer keep up
     Sweep(Reported<sweep::Args>),
-    /// What this machine can do at all: syncs, round trips, wakes, and the speed of light; needs no server
+    /// Measure this machine's limits: syncs, round trips, thread wake-ups and the baseline; needs no server
     Limits(limits::Args),
-    /// Kill a server of its own with many keys, and time its start
+    /// Start a server with many keys, kill it and time its restart
     Restart(restart::Args),
-    /// Compare the latency of writes with and without a snapshot, on a cluster of its own
+    /// Compare write latency with and without snapshots, on its own cluster
     Snapshot(snapshot::Args),
-    /// Compare the ways to make appends durable on a disk; needs no server
+    /// Compare methods of making appends durable on a disk; needs no server
     Storage(storage::Args),
-    /// One process of the speed of light
-    #[command(hide = true)]
+    /// Run one process of the baseline
+    #[command(name = "skeleton-node", hide = true)]
     SkeletonNode(skeleton::NodeArgs),
 }
 
 impl Workload {
-    /// Where a page is wanted.
+    /// Returns the path of the HTML report, if one was requested.
     fn page(&self) -> Option<&Path> {
         match self {
             Workload::Put(args) | Workload::Update(args) | Workload::Get(args) => args.report.as_deref(),
@@ -123,7 +123,7 @@ impl Workload {
         }
     }
 
-    /// Whether its report says what the machine can do at best.
+    /// Whether the report includes the summary of the machine's limits.
     fn stands_beside_limits(&self) -> bool {
         !matches!(
             self,
@@ -136,18 +136,18 @@ impl Workload {
     }
 }
 
-/// A measurement that can be shown as a page.
+/// The flags of a benchmark that can also write an HTML report.
 #[derive(clap::Args, Clone, Debug)]
 struct Reported<A: clap::Args> {
     #[command(flatten)]
     args: A,
-    /// Also write the report as a page with plots, for a browser
+    /// Also write an HTML report with charts
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
 }
 
 impl<A: clap::Args> Reported<A> {
-    /// Writes the page that `fill` makes, if one is wanted.
+    /// Writes the page that `fill` builds, if an HTML report was requested.
     fn write(&self, title: &str, fill: impl FnOnce(Page) -> Page) -> io::Result<()> {
         match &self.report {
             Some(path) => fill(Page::new(title, Path::new("."))).write(path),
@@ -156,19 +156,19 @@ impl<A: clap::Args> Reported<A> {
     }
 }
 
-/// Whom to load, and how to report; from the command line's common flags.
+/// The target cluster and the output format, from the global command-line flags.
 #[derive(Clone, Debug)]
 pub struct Environment {
-    /// `host:port` of nodes.
+    /// The nodes' addresses, as `host:port`.
     pub endpoints: Vec<String>,
-    /// TLS and login for those nodes; servers that a measurement starts itself have neither.
+    /// TLS and login settings for `endpoints`. Servers that a benchmark starts itself use neither.
     pub access: client::Access,
-    /// Deadline of each request.
+    /// The timeout of each request.
     pub timeout: Duration,
-    /// One JSON object instead of a table.
+    /// Whether to print a JSON object instead of a table.
     pub json: bool,
-    /// Shows why there is nothing to report, in the command line's form, and gives the exit code: what was wanted, the error,
-    /// which may have a [`client::Error`] inside, and what may be there of it where the error does not tell.
+    /// Prints an error in the command line's format and returns the exit code. The arguments are a headline, the error (which may wrap
+    /// a [`client::Error`]), the effect to report if the error does not state one, and whether to print JSON.
     pub fail: fn(&str, &io::Error, Effect, bool) -> ExitCode,
 }
 
@@ -176,12 +176,12 @@ impl Environment {
     fn ended(&self, measured: io::Result<()>) -> ExitCode {
         match measured {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) => (self.fail)("it could not be measured", &error, Effect::Unknown, self.json),
+            Err(error) => (self.fail)("the benchmark failed", &error, Effect::Unknown, self.json),
         }
     }
 }
 
-/// Prints a report; a reader that has gone away is no error.
+/// Prints a report. A broken pipe is not an error.
 fn print(report: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     match out.write_all(report.as_bytes()).and_then(|()| out.flush()) {
@@ -192,17 +192,17 @@ fn print(report: &str) -> io::Result<()> {
     }
 }
 
-/// A report of nothing is none.
+/// Fails if no request in the report succeeded.
 fn answered(report: &Report) -> io::Result<()> {
     if report.completed() > 0 {
         return Ok(());
     }
     let named = report.runs.iter().find_map(|run| run.measured.failures_by_name().keys().next());
     let why = named.map_or_else(String::new, |name| format!(": {name}"));
-    Err(io::Error::other(format!("no request was done, and {} failed{why}", report.failures())))
+    Err(io::Error::other(format!("no request succeeded, and {} failed{why}", report.failures())))
 }
 
-/// Runs a measurement and prints its report.
+/// Runs a benchmark and prints its report.
 pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
     let Environment { endpoints, access, timeout, json, .. } = environment;
     let ended = |measured| environment.ended(measured);
@@ -210,7 +210,7 @@ pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
         return ended(Err(error));
     }
     if args.workload.stands_beside_limits() {
-        // Now, because a disk still writes what a load has left when that is over: a sync takes a hundred times as long then.
+        // Measure the limits first. After a load the disk is still writing back, and a sync takes a hundred times as long.
         limits::beside::beside(Path::new("."));
     }
     match args.workload {
@@ -220,7 +220,7 @@ pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
         Workload::Mix(args) => run_load_of(&args, args.args.load(), environment),
         Workload::Compare(args) => ended(
             compare::run(&args.args, *json, *timeout)
-                .and_then(|compared| args.write("raftkv beside others", |page| page.comparison(&compared))),
+                .and_then(|compared| args.write("raftkv compared with other stores", |page| page.comparison(&compared))),
         ),
         Workload::Calibrate(args) => ended(calibrate::run(&args, *json, *timeout)),
         Workload::Sweep(args) => ended(
@@ -240,7 +240,7 @@ pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
     }
 }
 
-/// Loads the cluster of the command line.
+/// Runs a load on the cluster given on the command line.
 fn run_load_of<A: clap::Args>(args: &Reported<A>, load: Load, environment: &Environment) -> ExitCode {
     match load::run(&load, &environment.endpoints, &environment.access, environment.timeout) {
         Ok(report) => {

@@ -1,5 +1,5 @@
-//! A load on a cluster: its leader is found, keys are written if the load asks for them, the driver's threads run, and what they
-//! measured stands beside what the servers used meanwhile.
+//! Runs a load on a cluster: finds the leader, writes the key set if needed, runs the driver threads, and records the servers'
+//! resource usage along with the results.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -21,39 +21,39 @@ use crate::random::mix;
 use crate::report::{Report, Run};
 use crate::workload::{Fresh, Generator, Kind, Mix, ValueBytes};
 
-/// A load.
+/// The parameters of a load.
 #[derive(Clone, Debug)]
 pub struct Load {
-    /// As reports call it.
+    /// The name shown in reports.
     pub name: String,
-    /// What is asked for.
+    /// The kinds of requests and their proportions.
     pub mix: Mix,
-    /// Which keys of the set.
+    /// The distribution of requests over the key set.
     pub spread: Spread,
-    /// Connections.
+    /// The number of connections.
     pub connections: u32,
-    /// Requests in flight per connection; of a closed loop.
+    /// Requests in flight per connection, in a closed loop.
     pub depth: u32,
-    /// Requests a second, all connections together: an open loop.
+    /// Total requests per second. If set, the load is an open loop.
     pub rate: Option<f64>,
-    /// Threads of the driver.
+    /// The number of driver threads.
     pub threads: u32,
-    /// How long is measured.
+    /// The measured duration of each run.
     pub duration: Duration,
-    /// How long is loaded before.
+    /// How long the load runs before the measurement starts.
     pub warm_up: Duration,
-    /// How often.
+    /// The number of runs.
     pub repeats: u32,
     /// Length of each key.
     pub key_bytes: usize,
     /// Length of each value.
     pub value_bytes: ValueBytes,
-    /// Size of the set of keys.
+    /// The number of keys in the key set.
     pub keys: u64,
 }
 
 impl Load {
-    /// The command line's defaults.
+    /// Creates a load with the command line's defaults.
     pub fn of(name: &str, mix: Mix) -> Load {
         Load {
             name: name.to_owned(),
@@ -72,40 +72,40 @@ impl Load {
         }
     }
 
-    /// Updates.
+    /// Creates a default load that consists only of updates.
     pub fn updates() -> Load {
         Load::of("update", Mix::only(Kind::Update))
     }
 }
 
-/// Whom to load.
+/// The servers that a load is sent to.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
-    /// The server that all connections go to, then others.
+    /// The servers' addresses. Connections go to the first; the rest are fallbacks.
     pub(crate) addresses: Vec<SocketAddr>,
-    /// Its processes.
+    /// The servers' processes.
     pub(crate) watched: Watched,
     pub(crate) dialer: Dialer,
 }
 
 impl Target {
-    /// Servers without TLS or users.
+    /// Creates a target without TLS or login.
     pub(crate) fn plain(addresses: Vec<SocketAddr>, watched: Watched) -> Self {
         Self { addresses, watched, dialer: Dialer::default() }
     }
 }
 
-/// Connections and depth with which a set of keys is written.
+/// Connections and pipeline depth for writing the key set.
 const FILL: (u32, u32) = (8, 32);
-/// A server's admin port lies so far above the one for clients, unless it was told otherwise.
+/// The default offset of a server's admin port from its client port.
 const ADMIN_ABOVE: u16 = 2;
-/// A cluster that is not there is reported after this.
+/// An unreachable cluster is reported after this time.
 const UNREACHABLE_PATIENCE: Duration = Duration::from_secs(2);
-/// How often a fill is tried, and the pause between two tries in a cluster: together they outlast an election.
+/// The number of attempts to write the key set. With `FILL_PAUSE` between them, the attempts span an election.
 const FILLS_MAX: u32 = 7;
 const FILL_PAUSE: Duration = Duration::from_millis(500);
 
-/// Finds the leader, writes the set of keys if the load asks for it, loads and measures.
+/// Finds the leader, writes the key set if the load needs it, and measures the load.
 pub fn run(load: &Load, endpoints: &[String], access: &Access, timeout: Duration) -> io::Result<Report> {
     let target = leader_first_with(endpoints, access, timeout)?;
     if load.mix.needs_keys() {
@@ -114,7 +114,7 @@ pub fn run(load: &Load, endpoints: &[String], access: &Access, timeout: Duration
     measure::<Raftkv>(load, &target, timeout)
 }
 
-/// The same on a cluster that has the set of keys already.
+/// Like [`run`], for a cluster that already has the key set.
 pub(crate) fn run_filled(load: &Load, endpoints: &[String], timeout: Duration) -> io::Result<Report> {
     measure::<Raftkv>(load, &leader_first(endpoints, timeout)?, timeout)
 }
@@ -124,15 +124,15 @@ pub(crate) fn preload(load: &Load, endpoints: &[String], timeout: Duration) -> i
     fill::<Raftkv>(load, &leader_first(endpoints, timeout)?, timeout)
 }
 
-/// The cluster's client addresses, the leader's first. Waits for a leader.
+/// Waits for a leader and returns the cluster's client addresses, with the leader's first.
 pub(crate) fn leader_first(endpoints: &[String], timeout: Duration) -> io::Result<Target> {
     leader_first_with(endpoints, &Access::default(), timeout)
 }
 
-/// The same with TLS or a login.
+/// Like [`leader_first`], with TLS or a login.
 pub(crate) fn leader_first_with(endpoints: &[String], access: &Access, timeout: Duration) -> io::Result<Target> {
     if endpoints.iter().any(|endpoint| client::socket_path(endpoint).is_some()) {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "a load goes over TCP: name host:port, not a socket"));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "benchmarks use TCP: give host:port, not a Unix socket"));
     }
     let wrong = endpoints.iter().find_map(|endpoint| client::check_address(endpoint).err());
     if let Some(wrong) = wrong {
@@ -143,13 +143,13 @@ pub(crate) fn leader_first_with(endpoints: &[String], access: &Access, timeout: 
         Settings { timeout, unreachable_patience, ..Settings::new(endpoints.to_vec()) },
         access.clone(),
     )?;
-    // A linearizable read is answered when there is a leader.
+    // A linearizable read succeeds once there is a leader.
     client.get(b"raftkv bench").map_err(io::Error::other)?;
     let statuses: Vec<_> =
         client.status_all().into_iter().filter_map(|node| Some((node.address, node.status.ok()?))).collect();
     let leader =
         statuses.iter().filter(|(_, status)| status.role == Role::Leader).max_by_key(|(_, status)| status.term);
-    let (leader, _) = leader.ok_or_else(|| io::Error::other("no node says that it leads"))?;
+    let (leader, _) = leader.ok_or_else(|| io::Error::other("no node reports itself as leader"))?;
     let mut addresses = vec![resolve(leader)?];
     for (address, _) in statuses.iter().filter(|(address, _)| address != leader) {
         addresses.push(resolve(address)?);
@@ -166,8 +166,8 @@ pub(crate) fn resolve(address: &str) -> io::Result<SocketAddr> {
     resolved.next().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("{address} has no address")))
 }
 
-/// Writes every key of the set, and fails if one of them cannot be written. A server may refuse some while its leader changes:
-/// then all are written again, beginning at the next node.
+/// Writes every key of the set, and fails if any key cannot be written. A server may reject writes during a leader change, so a
+/// failed attempt is repeated in full, starting at the next node.
 pub(crate) fn fill<D: Dialect>(load: &Load, target: &Target, timeout: Duration) -> io::Result<()> {
     let load = Load { connections: FILL.0, depth: FILL.1, ..load.clone() };
     let mut filled = fill_as_wide_as::<D>(&load, target, timeout);
@@ -185,7 +185,7 @@ pub(crate) fn fill<D: Dialect>(load: &Load, target: &Target, timeout: Duration) 
     filled.map(drop)
 }
 
-/// Writes every key of the set once, with the load's connections and depth, and measures it.
+/// Writes every key of the set once, using the load's connections and depth, and returns the measured run.
 pub(crate) fn fill_as_wide_as<D: Dialect>(load: &Load, target: &Target, timeout: Duration) -> io::Result<Run> {
     let start = Instant::now();
     let whole =
@@ -205,25 +205,25 @@ pub(crate) fn fill_as_wide_as<D: Dialect>(load: &Load, target: &Target, timeout:
     if measured.completed() == load.keys {
         return Ok(Run { elapsed: start.elapsed(), measured, used: target.watched.used_since(&before) });
     }
-    let why = measured.failures_by_name().keys().next().map_or("nothing was answered", String::as_str);
+    let why = measured.failures_by_name().keys().next().map_or("no reply was received", String::as_str);
     Err(io::Error::other(format!("{} of {} keys could be written: {why}", measured.completed(), load.keys)))
 }
 
-/// Loads and measures as often as the load says.
+/// Measures `load.repeats` runs of the load.
 pub(crate) fn measure<D: Dialect>(load: &Load, target: &Target, timeout: Duration) -> io::Result<Report> {
     if let Some(kind) = Kind::ALL.into_iter().find(|kind| load.mix.asks(*kind) && !D::knows(*kind)) {
-        return Err(io::Error::new(io::ErrorKind::Unsupported, format!("this server cannot be asked to {kind:?}")));
+        return Err(io::Error::new(io::ErrorKind::Unsupported, format!("this server does not support {kind:?} requests")));
     }
     if load.value_bytes.max > D::VALUE_BYTES_MAX {
         let most = D::VALUE_BYTES_MAX;
-        return Err(io::Error::new(io::ErrorKind::Unsupported, format!("values are of {most} B at most here")));
+        return Err(io::Error::new(io::ErrorKind::Unsupported, format!("values for this server are limited to {most} B")));
     }
     let runs: io::Result<Vec<Run>> =
         (0..load.repeats.max(1)).map(|_| measure_once::<D>(load, target, timeout)).collect();
     Ok(Report { load: load.clone(), runs: runs? })
 }
 
-/// One run.
+/// Measures one run of the load.
 pub(crate) fn measure_once<D: Dialect>(load: &Load, target: &Target, timeout: Duration) -> io::Result<Run> {
     raise_file_limit();
     let stamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
@@ -254,14 +254,14 @@ pub(crate) fn measure_once<D: Dialect>(load: &Load, target: &Target, timeout: Du
         io::Result::Ok(())
     })?;
     if load.rate.is_none() && measured.completed_in_time() == 0 {
-        // A stall has covered the whole run. A throughput of 0 would make every ratio and every part of it meaningless.
+        // A stall covered the whole run. Extend the run, because a throughput of 0 would make ratios and fractions of it meaningless.
         measured.extend_to_last_answer();
         return Ok(Run { elapsed: start.elapsed(), measured, used });
     }
     Ok(Run { elapsed: load.duration, measured, used })
 }
 
-/// One thread's part.
+/// Computes one thread's share of the load.
 fn share(load: &Load, target: &Target, timeout: Duration, start: Instant, (thread, threads): (usize, usize)) -> Share {
     let connections = load.connections as usize;
     let own = connections / threads + usize::from(thread < connections % threads);
@@ -278,7 +278,7 @@ fn share(load: &Load, target: &Target, timeout: Duration, start: Instant, (threa
     }
 }
 
-/// Sleeps beside the driver's threads from start to end, and counts what the servers use.
+/// Shows progress during the measured interval and returns the servers' resource usage in it.
 fn watch(load: &Load, target: &Target, start: Instant, completed: &[AtomicU64]) -> Used {
     let end = start + load.duration;
     let mut progress = Progress::new(&load.name, load.duration);
@@ -292,10 +292,10 @@ fn watch(load: &Load, target: &Target, start: Instant, completed: &[AtomicU64]) 
     target.watched.used_since(&before)
 }
 
-/// Each connection is a file. Allows as many as the system lets this process have, and tells how many that is.
+/// Raises the limit on open files to the hard limit, because each connection needs a descriptor. Returns the resulting limit.
 pub(crate) fn raise_file_limit() -> u64 {
     let limit = getrlimit(Resource::Nofile);
-    // A refusal changes nothing.
+    // On failure the old limit stays in place.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }

@@ -1,11 +1,11 @@
-//! The machine underneath, in one line.
+//! A description of the machine for reports.
 
 use std::io;
 use std::path::Path;
 
 use crate::limits::beside;
 
-/// Kernel, processor, cores, and the file system of this directory.
+/// Describes the kernel, the CPU, the core count and the file system of `dir`.
 pub(crate) fn description(dir: &Path) -> String {
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
@@ -13,7 +13,7 @@ pub(crate) fn description(dir: &Path) -> String {
     format!("Linux {}, {cores} cores ({}), {file_system}", kernel.trim(), processor())
 }
 
-/// The same, and what it can do at best, measured now: for the foot of a report.
+/// Like [`description`], with the summary of the machine's limits on a second line.
 pub(crate) fn description_with_limits(dir: &Path) -> String {
     match beside::beside(dir) {
         Some(beside) => format!("{}\n{beside}", description(dir)),
@@ -21,10 +21,10 @@ pub(crate) fn description_with_limits(dir: &Path) -> String {
     }
 }
 
-/// The foot of a comparison, in lines of at most 80 columns: peers, turns, the machine and what it can do at best.
+/// Formats a comparison's footer, wrapped at 80 columns: the stores, the number of rounds, the machine and its limits.
 pub(crate) fn foot(versions: &[String], turns: u32) -> String {
     let foot =
-        format!("{}; medians of {turns} turns\n{}", versions.join("; "), description_with_limits(Path::new(".")));
+        format!("{}; medians of {turns} rounds\n{}", versions.join("; "), description_with_limits(Path::new(".")));
     let mut lines: Vec<String> = Vec::new();
     for (place, clause) in foot.lines().flat_map(|line| line.split_inclusive([',', ';']).enumerate()) {
         match lines.last_mut() {

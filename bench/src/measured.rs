@@ -1,4 +1,4 @@
-//! What a load measured: counts and latencies.
+//! The counts and latencies that a load records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,15 +10,15 @@ use crate::workload::Kind;
 /// Latencies above an hour count as one hour.
 const HIGHEST_NS: u64 = 3_600_000_000_000;
 
-/// Counts and latencies of one thread, or of all.
+/// Counts and latencies of one thread, or merged from several.
 #[derive(Clone, Debug)]
 pub struct Measured {
     reads: Histogram<u64>,
     writes: Histogram<u64>,
     missing: u64,
-    /// Of those that succeeded: after the end of what was measured.
+    /// The number of successes that arrived after the measured interval.
     late: u64,
-    /// What failed, by what was said.
+    /// Failure counts by error message.
     failed: BTreeMap<String, u64>,
 }
 
@@ -29,7 +29,7 @@ impl Default for Measured {
 }
 
 impl Measured {
-    /// One success; a read that found nothing is one.
+    /// Records a success. A read of a missing key counts as a success.
     pub fn succeeded(&mut self, kind: Kind, latency: Duration, missing: bool) {
         let latencies = match kind {
             Kind::Read | Kind::Scan => &mut self.reads,
@@ -39,29 +39,29 @@ impl Measured {
         self.missing += u64::from(missing);
     }
 
-    /// The last success came after the end: its latency counts, and it is none of what was done in that time.
+    /// Marks the last success as arriving after the measured interval, so that it counts towards latency but not throughput.
     pub fn was_late(&mut self) {
         self.late += 1;
     }
 
-    /// The measured time was extended to the last answer: no success is late.
+    /// Counts all successes as on time, for a run whose measured interval was extended to the last reply.
     pub(crate) fn extend_to_last_answer(&mut self) {
         self.late = 0;
     }
 
-    /// One failure.
+    /// Records a failure.
     pub fn failed(&mut self, why: String) {
         self.failed_times(why, 1);
     }
 
-    /// So many failures.
+    /// Records `times` failures with the same message.
     pub fn failed_times(&mut self, why: String, times: u64) {
         if times > 0 {
             *self.failed.entry(why).or_default() += times;
         }
     }
 
-    /// Adds another thread's.
+    /// Merges `other` into these results.
     pub fn add(&mut self, other: &Measured) {
         self.reads.add(&other.reads).expect("histograms of the same shape add up");
         self.writes.add(&other.writes).expect("histograms of the same shape add up");
@@ -72,39 +72,39 @@ impl Measured {
         }
     }
 
-    /// How many succeeded.
+    /// The number of successful requests.
     pub fn completed(&self) -> u64 {
         self.reads.len() + self.writes.len()
     }
 
-    /// How many of them before the end.
+    /// The number of requests that succeeded within the measured interval.
     pub fn completed_in_time(&self) -> u64 {
         self.completed() - self.late
     }
 
-    /// How many reads found nothing.
+    /// The number of reads of missing keys.
     pub fn missing(&self) -> u64 {
         self.missing
     }
 
-    /// How many failed.
+    /// The number of failed requests.
     pub fn failures(&self) -> u64 {
         self.failed.values().sum()
     }
 
-    /// What failed, by what was said.
+    /// Failure counts by error message.
     pub fn failures_by_name(&self) -> &BTreeMap<String, u64> {
         &self.failed
     }
 
-    /// Of all, in nanoseconds.
+    /// The latencies of all successful requests, in nanoseconds.
     pub fn latencies(&self) -> Histogram<u64> {
         let mut all = self.reads.clone();
         all.add(&self.writes).expect("histograms of the same shape add up");
         all
     }
 
-    /// Reads (scans too) and writes apart, if there are both.
+    /// Returns the latencies of reads (including scans) and of writes separately, if the load had both.
     pub fn apart(&self) -> Option<[(&'static str, &Histogram<u64>); 2]> {
         let both = !self.reads.is_empty() && !self.writes.is_empty();
         both.then_some([("reads", &self.reads), ("writes", &self.writes)])
@@ -116,7 +116,7 @@ impl Measured {
     }
 }
 
-/// Nanoseconds up to an hour, three digits.
+/// Creates a histogram of nanoseconds up to an hour, with three significant digits.
 pub(crate) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, HIGHEST_NS, 3).expect("the bounds are in order")
 }

@@ -1,4 +1,4 @@
-//! When a cluster takes its first write: all its addresses are asked at once, again and again, until one acknowledges.
+//! Finds the time at which a cluster accepts its first write, by sending writes to all nodes repeatedly until one is acknowledged.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 use crate::dialect::{Answer, Dialect, Request, Step};
 use crate::workload::Kind;
 
-/// Before the next question, after one that was answered otherwise: the resolution of what is measured, and little load.
+/// The delay before a retry after a rejected write. It sets the resolution of the measurement and keeps the load low.
 const PAUSE: Duration = Duration::from_millis(2);
-/// One without an answer for so long is followed by another, which may be answered first: a server may lose what it was asked
-/// while it had no leader.
+/// Another write is sent if no reply arrives within this time, because a server may drop requests while it has no leader. The later
+/// write may be answered first.
 const AGAIN: Duration = Duration::from_millis(20);
-/// The key that is written.
+/// The key that the probe writes.
 const KEY: &[u8] = b"raftkv bench probe";
 
-/// Time from `since` until the first write that was sent from now on is acknowledged at any of these addresses.
+/// Sends writes to all `addresses` until one is acknowledged, and returns the time elapsed from `since`.
 pub(crate) fn first_write<D: Dialect>(
     addresses: &[SocketAddr],
     since: Instant,
@@ -46,10 +46,10 @@ pub(crate) fn first_write<D: Dialect>(
     Ok(first.saturating_duration_since(since))
 }
 
-/// When one address acknowledged; none if it did not while this goes on.
+/// Returns the time at which `address` acknowledged a write, or `None` if `goes_on` returned false first.
 fn until_acknowledged<D: Dialect>(address: SocketAddr, goes_on: &impl Fn() -> bool) -> Option<Instant> {
     while goes_on() {
-        // A connection that is refused or ends is opened again.
+        // Reconnect if the connection is refused or closed.
         if let Ok(Some(when)) = ask_over_one_connection::<D>(address, goes_on) {
             return Some(when);
         }
@@ -92,7 +92,7 @@ fn ask_over_one_connection<D: Dialect>(
     Ok(None)
 }
 
-/// Takes what was received up to the first answer.
+/// Consumes `input` up to and including the first reply.
 fn next_answer<D: Dialect>(dialect: &mut D, input: &mut Vec<u8>, out: &mut Vec<u8>) -> io::Result<Option<Answer>> {
     while !input.is_empty() {
         match dialect.next(input, out).map_err(|broken| io::Error::other(broken.0))? {
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
     use crate::dialect::Broken;
 
-    /// A request is one byte; 1 acknowledges it, anything else does not.
+    /// A dialect with one-byte requests and replies. A reply of 1 is an acknowledgement, and any other is a failure.
     struct Byte;
 
     impl Dialect for Byte {
@@ -144,7 +144,7 @@ mod tests {
         }
     }
 
-    /// Answers one connection after the other with these bytes, one for each request, and closes it.
+    /// Starts a server that serves one connection per entry of `connections`, replying with one byte per request before closing it.
     fn server(connections: &'static [&'static [u8]]) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound");
@@ -167,7 +167,7 @@ mod tests {
         assert!(took >= PAUSE && took <= since.elapsed(), "{took:?}");
     }
 
-    /// What was asked first is never answered; the second question is.
+    /// The server ignores the first request and acknowledges the second.
     #[test]
     fn a_question_that_was_lost_is_followed_by_another() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -1,4 +1,4 @@
-//! What the system counts of processes of this machine, from /proc: processor time, memory, bytes and flushes of their disk.
+//! Resource usage of local processes, read from /proc: CPU time, memory, and disk writes and flushes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,59 +11,59 @@ use std::time::Duration;
 use crate::stages::Stages;
 use crate::stolen::Ticks;
 
-/// Processes that are watched while a load runs.
+/// The processes that are monitored while a load runs.
 #[derive(Clone, Debug, Default)]
 pub struct Watched {
     pids: Vec<u32>,
-    /// Device (major, minor) of the files that they write.
+    /// The device (major, minor) that holds the processes' files.
     device: Option<(u32, u32)>,
-    /// Where one of them tells of its stages.
+    /// The admin address from which stage timings are read.
     admin: Option<SocketAddr>,
 }
 
-/// What the system had counted at one moment.
+/// A reading of the system's counters.
 #[derive(Clone, Debug, Default)]
 pub struct Counted {
-    /// Processor time of each process, user and system.
+    /// User and system CPU time of each process.
     cpu: Vec<Duration>,
     /// Resident bytes of each process.
     resident: Vec<u64>,
-    /// Flushes of the device, and bytes written to it; by the whole machine.
+    /// The device's flushes, including those of other processes. The same applies to `disk_bytes`.
     flushes: u64,
     disk_bytes: u64,
-    /// Processor time of this process.
+    /// CPU time of this process.
     own_cpu: Duration,
     ticks: Option<Ticks>,
     stages: Option<Stages>,
 }
 
-/// What was used between two moments.
+/// The resource usage between two readings.
 #[derive(Clone, Debug, Default)]
 pub struct Used {
-    /// Processor time of each watched process.
+    /// CPU time of each monitored process.
     pub cpu: Vec<Duration>,
     /// Resident bytes of each process at the end.
     pub resident: Vec<u64>,
-    /// Flushes of the servers' disk, by the whole machine; none if it is not known which that is.
+    /// Flushes of the servers' disk by the whole machine, or `None` if the disk is unknown.
     pub flushes: Option<u64>,
-    /// Bytes written to it.
+    /// Bytes written to the servers' disk by the whole machine.
     pub disk_bytes: Option<u64>,
-    /// Processor time of this process: the driver's.
+    /// CPU time of this process, which runs the load generator.
     pub own_cpu: Duration,
-    /// The part of all processors' time that this machine's host took, if that is known.
+    /// Steal time as a percentage of CPU time, if known.
     pub stolen_percent: Option<f64>,
-    /// How long the leader's stages took, if it tells.
+    /// The leader's stage timings, if available.
     pub stages: Option<Stages>,
 }
 
 impl Watched {
-    /// These processes.
+    /// Monitors the given processes.
     pub fn processes(pids: Vec<u32>) -> Watched {
         let device = pids.iter().find_map(|pid| device_of(*pid));
         Watched { pids, device, admin: None }
     }
 
-    /// Those of this machine that listen at these addresses; none for addresses elsewhere.
+    /// Monitors the local processes that listen on `addresses`. Remote addresses are ignored.
     pub fn listening(addresses: &[SocketAddr]) -> Watched {
         let inodes: BTreeSet<String> =
             addresses.iter().filter(|address| is_here(address.ip())).filter_map(inode).collect();
@@ -72,17 +72,17 @@ impl Watched {
         Watched::processes(pids)
     }
 
-    /// Also reads the stages of the server whose admin port this is, if it is known.
+    /// Also reads stage timings from the server at the `admin` address, if given.
     pub(crate) fn with_stages_of(self, admin: Option<SocketAddr>) -> Watched {
         Watched { admin, ..self }
     }
 
-    /// Their ids.
+    /// The ids of the monitored processes.
     pub fn pids(&self) -> &[u32] {
         &self.pids
     }
 
-    /// What the system has counted up to now.
+    /// Reads the current counters.
     pub fn count(&self) -> Counted {
         let (flushes, disk_bytes) = self.device.and_then(disk).unwrap_or_default();
         Counted {
@@ -96,7 +96,7 @@ impl Watched {
         }
     }
 
-    /// What was used since `before`.
+    /// Returns the usage since the reading `before`.
     pub fn used_since(&self, before: &Counted) -> Used {
         let now = self.count();
         let known = |count: u64, before: u64| self.device.map(|_| count.saturating_sub(before));
@@ -112,17 +112,17 @@ impl Watched {
     }
 }
 
-/// Processor time of this process.
+/// Returns the CPU time of this process.
 pub(crate) fn own_cpu() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// Processor time of all children of this process that have ended and were waited for.
+/// Returns the total CPU time of this process's children that have exited and been reaped.
 pub(crate) fn ended_children_cpu() -> Duration {
-    // SAFETY: zeroes are a valid value of this plain structure.
+    // SAFETY: `rusage` is a plain C struct, for which all zeroes is a valid value.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
-    // SAFETY: a valid structure that lives over the call.
+    // SAFETY: `usage` is valid for writes and outlives the call.
     unsafe { libc::getrusage(libc::RUSAGE_CHILDREN, &mut usage) };
     let time = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1000);
     time(usage.ru_utime) + time(usage.ru_stime)
@@ -132,7 +132,7 @@ fn is_here(address: IpAddr) -> bool {
     address.is_loopback() || std::net::UdpSocket::bind((address, 0)).is_ok()
 }
 
-/// The inode of the socket that listens there.
+/// Finds the inode of the socket that listens on the port of `address`.
 fn inode(address: &SocketAddr) -> Option<String> {
     let port = format!(":{:04X}", address.port());
     ["/proc/net/tcp", "/proc/net/tcp6"].iter().find_map(|table| {
@@ -173,7 +173,7 @@ fn numbers(device: u64) -> (u32, u32) {
     (libc::major(device), libc::minor(device))
 }
 
-/// Flushes and bytes written of a device, counted since the machine started.
+/// Returns a device's flushes and bytes written since boot.
 pub(crate) fn disk(device: (u32, u32)) -> Option<(u64, u64)> {
     let text = fs::read_to_string("/proc/diskstats").ok()?;
     disk_in(&text, device)
@@ -194,7 +194,7 @@ fn cpu(pid: u32) -> Option<Duration> {
     Some(Duration::from_secs_f64(ticks_in(&text)? as f64 / ticks_per_second as f64))
 }
 
-/// User and system time in a process's `stat`. Its second field, the name, may hold anything.
+/// Parses user plus system time from a process's `stat` file. The second field, the name, may contain any character.
 fn ticks_in(stat: &str) -> Option<u64> {
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
     let user: u64 = fields.nth(11)?.parse().ok()?;
@@ -207,7 +207,7 @@ pub(crate) fn resident(pid: u32) -> Option<u64> {
     bytes_in_status(pid, "VmRSS:")
 }
 
-/// The most that it ever had.
+/// The peak resident bytes of a process.
 pub(crate) fn peak_resident(pid: u32) -> Option<u64> {
     bytes_in_status(pid, "VmHWM:")
 }
@@ -227,10 +227,10 @@ mod tests {
     fn a_process_is_found_by_where_it_listens() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound");
-        // A child that another test is starting has the socket too, until its exec.
+        // A child that another test is spawning also holds the socket until its exec.
         let found = Watched::listening(&[address]).pids;
         assert!(found.contains(&std::process::id()) && !found.contains(&std::os::unix::process::parent_id()));
-        // A port that is held: a closed one could be another test's by now.
+        // Use a port that is still bound, because another test could reuse a closed one.
         let connection = std::net::TcpStream::connect(address).expect("it listens");
         assert_eq!(Watched::listening(&[connection.local_addr().expect("bound")]).pids, [0; 0]);
     }
@@ -247,7 +247,7 @@ mod tests {
         assert!(used.resident[0] > 100_000 && !used.own_cpu.is_zero(), "{used:?}");
     }
 
-    /// The kernel's counts are approximate, and other tests allocate meanwhile: two readings cannot be compared to the page.
+    /// The kernel's counts are approximate and other tests allocate concurrently, so the check cannot be exact.
     #[test]
     fn the_peak_counts_memory_that_was_given_back() {
         const BYTES: usize = 256 << 20;

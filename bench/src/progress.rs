@@ -1,9 +1,9 @@
-//! One line on a terminal with control sequences while a load runs; nothing anywhere else.
+//! A progress line shown during a load, only if stderr is a terminal that supports control sequences.
 
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
-/// See the module.
+/// The state of the progress line.
 pub(crate) struct Progress {
     name: String,
     whole: Duration,
@@ -11,7 +11,7 @@ pub(crate) struct Progress {
     is_shown: bool,
 }
 
-/// Between two looks.
+/// The interval between updates.
 const EVERY: Duration = Duration::from_millis(500);
 
 impl Progress {
@@ -21,7 +21,7 @@ impl Progress {
         Progress { name: name.to_owned(), whole, shown: None, is_shown }
     }
 
-    /// How long to wait before the next look.
+    /// Returns how long to wait before the next update.
     pub(crate) fn pause(&self) -> Duration {
         if self.is_shown {
             EVERY
@@ -30,7 +30,7 @@ impl Progress {
         }
     }
 
-    /// Shows how far it has come, and how fast it is now.
+    /// Shows the elapsed time and the current rate.
     pub(crate) fn show(&mut self, elapsed: Duration, completed: u64) {
         if !self.is_shown {
             return;
@@ -39,7 +39,7 @@ impl Progress {
         self.write(&format!("{at:.1} of {whole:.1} s"), elapsed, completed);
     }
 
-    /// Shows how many of how many are done, and how fast it is now.
+    /// Shows the completed percentage and the current rate.
     pub(crate) fn show_count(&mut self, elapsed: Duration, completed: u64, whole: u64) {
         self.write(&format!("{:.0} %", completed as f64 * 100.0 / whole.max(1) as f64), elapsed, completed);
     }
@@ -48,17 +48,17 @@ impl Progress {
         let (then, before) = self.shown.unwrap_or_default();
         let rate = completed.saturating_sub(before) as f64 / elapsed.saturating_sub(then).as_secs_f64().max(1e-3);
         let name = &self.name;
-        // A terminal that is gone takes nothing; the measurement goes on.
+        // Ignore write errors, so that the measurement continues if the terminal is gone.
         let _ = write!(std::io::stderr(), "\r\x1b[K{name}  {how_far}  {rate:.0} /s");
         self.shown = Some((elapsed, completed));
     }
 
-    /// Whether anybody looks.
+    /// Whether progress is displayed.
     pub(crate) fn is_shown(&self) -> bool {
         self.is_shown
     }
 
-    /// Takes the line away.
+    /// Erases the progress line.
     pub(crate) fn clear(&mut self) {
         if self.is_shown && self.shown.is_some() {
             let _ = write!(std::io::stderr(), "\r\x1b[K");

@@ -1,6 +1,6 @@
-//! A small generator of numbers (SplitMix64): fast, and good enough to choose keys.
+//! A small pseudo-random number generator (SplitMix64), which is fast and good enough for choosing keys.
 
-/// Its state.
+/// The state of a SplitMix64 generator.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(u64);
 
@@ -9,24 +9,24 @@ impl Random {
         Random(mix(seed.wrapping_add(1)))
     }
 
-    /// Any number.
+    /// Returns a uniformly distributed number.
     pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(self.0)
     }
 
-    /// A number below `end`, which is not 0.
+    /// Returns a number below `end`, which must not be 0.
     pub(crate) fn below(&mut self, end: u64) -> u64 {
         ((u128::from(self.next()) * u128::from(end)) >> 64) as u64
     }
 
-    /// In [0, 1).
+    /// Returns a number in [0, 1).
     pub(crate) fn unit(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
 }
 
-/// Another number for each number.
+/// Scrambles a number. Distinct inputs give distinct outputs.
 pub(crate) fn mix(mut z: u64) -> u64 {
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -1,4 +1,4 @@
-//! What a load measured, for people and for programs.
+//! The results of a load, and their text and JSON output.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -15,26 +15,26 @@ use crate::process::Used;
 use crate::stages::Stages;
 use crate::stolen;
 
-/// Percentiles that are reported; 100 is the slowest.
+/// The reported percentiles; 100 is the maximum.
 pub(crate) const PERCENTILES: [f64; 6] = [50.0, 90.0, 99.0, 99.9, 99.99, 100.0];
 
 /// One run of a load.
 #[derive(Clone, Debug)]
 pub struct Run {
-    /// How long was measured.
+    /// The length of the measured interval.
     pub elapsed: Duration,
-    /// All connections together.
+    /// Counts and latencies of all connections.
     pub measured: Measured,
-    /// What servers and driver used.
+    /// Resource usage of the servers and the driver.
     pub used: Used,
 }
 
-/// A load and what it measured, run by run.
+/// A load and the results of its runs.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The load.
+    /// The load's parameters.
     pub load: Load,
-    /// At least one.
+    /// The runs; never empty.
     pub runs: Vec<Run>,
 }
 
@@ -48,13 +48,13 @@ impl Run {
         amount / self.measured.completed_in_time().max(1) as f64
     }
 
-    /// Processor time of all watched servers for each operation, in microseconds; none if no server is watched.
+    /// CPU time of all monitored servers per operation, in microseconds, or `None` if no server is monitored.
     pub fn server_cpu_us(&self) -> Option<f64> {
         let cpu: Duration = self.used.cpu.iter().sum();
         (!self.used.cpu.is_empty()).then(|| self.per_operation(cpu.as_secs_f64() * 1e6))
     }
 
-    /// The driver's.
+    /// CPU time of the load generator per operation, in microseconds.
     pub fn driver_cpu_us(&self) -> f64 {
         self.per_operation(self.used.own_cpu.as_secs_f64() * 1e6)
     }
@@ -64,50 +64,50 @@ impl Run {
         self.used.resident.iter().max().map(|bytes| *bytes as f64)
     }
 
-    /// Flushes of the servers' disk for each operation.
+    /// Flushes of the servers' disk per operation.
     pub fn flushes(&self) -> Option<f64> {
         self.used.flushes.map(|count| self.per_operation(count as f64))
     }
 
-    /// Bytes written to the servers' disk for each operation.
+    /// Bytes written to the servers' disk per operation.
     pub fn disk_bytes(&self) -> Option<f64> {
         self.used.disk_bytes.map(|bytes| self.per_operation(bytes as f64))
     }
 }
 
 impl Report {
-    /// Of all runs.
+    /// The number of successful requests in all runs.
     pub fn completed(&self) -> u64 {
         self.runs.iter().map(|run| run.measured.completed()).sum()
     }
 
-    /// Of all runs.
+    /// The number of failed requests in all runs.
     pub fn failures(&self) -> u64 {
         self.runs.iter().map(|run| run.measured.failures()).sum()
     }
 
-    /// Successes per second: median of the runs.
+    /// Successes per second, as the median of the runs.
     pub fn per_second(&self) -> f64 {
         self.figure(Run::per_second).median
     }
 
-    /// A percentile of the latencies in microseconds: median of the runs.
+    /// A latency percentile in microseconds, as the median of the runs.
     pub fn percentile_us(&self, percentile: f64) -> f64 {
         self.figure(|run| run.measured.percentile_us(percentile)).median
     }
 
-    /// A figure of all runs.
+    /// Summarises a metric over all runs.
     pub(crate) fn figure(&self, figure: impl Fn(&Run) -> f64) -> Figure {
         Figure::of(self.runs.iter().map(figure))
     }
 
-    /// A figure that only some machines tell.
+    /// Summarises a metric over all runs, or returns `None` if any run lacks it.
     pub(crate) fn figure_if_known(&self, figure: impl Fn(&Run) -> Option<f64>) -> Option<Figure> {
         let figures: Option<Vec<f64>> = self.runs.iter().map(figure).collect();
         figures.filter(|figures| !figures.is_empty()).map(|figures| Figure::of(figures.into_iter()))
     }
 
-    /// For people.
+    /// Formats the report as text.
     pub fn text(&self) -> String {
         let mut text = format!("{}\n", self.load);
         let mut line = |name: &str, figure: Option<Figure>, digits: usize, unit: &str| {
@@ -131,14 +131,14 @@ impl Report {
             + &stolen::warning(self.runs.iter()).map_or(String::new(), |words| format!("  {words}\n"))
     }
 
-    /// The leader's, of all runs.
+    /// Sums the leader's stage timings over all runs.
     pub(crate) fn stages(&self) -> Stages {
         let mut sum = Stages::default();
         self.runs.iter().filter_map(|run| run.used.stages.as_ref()).for_each(|stages| sum.add(stages));
         sum
     }
 
-    /// Reads and writes of a mix.
+    /// Formats read and write latencies separately, for a mixed load.
     fn text_apart(&self) -> String {
         let mut text = String::new();
         for (name, latencies) in self.merged().apart().into_iter().flatten() {
@@ -154,7 +154,7 @@ impl Report {
     fn text_failures(&self) -> String {
         let (mut text, merged) = (String::new(), self.merged());
         if merged.missing() > 0 {
-            let _ = writeln!(text, "  {:<16} {:>12} reads of keys that are not there", "missing", merged.missing());
+            let _ = writeln!(text, "  {:<16} {:>12} reads of keys that do not exist", "missing", merged.missing());
         }
         for (why, count) in merged.failures_by_name() {
             let _ = writeln!(text, "  {:<16} {count:>12}  {why}", "failed");
@@ -162,14 +162,14 @@ impl Report {
         text
     }
 
-    /// All runs together.
+    /// Merges the counts and latencies of all runs.
     pub(crate) fn merged(&self) -> Measured {
         let mut merged = Measured::default();
         self.runs.iter().for_each(|run| merged.add(&run.measured));
         merged
     }
 
-    /// For programs.
+    /// Formats the report as a line of JSON.
     pub fn json(&self) -> String {
         let mut object = self.as_json();
         object["limits"] = beside::as_json(Path::new("."));
@@ -219,7 +219,7 @@ impl Report {
 }
 
 impl Load {
-    /// In a word or two: `put 64x16`.
+    /// Returns a short label, such as `put 64x16`.
     pub(crate) fn shape(&self) -> String {
         format!("{} {}x{}", self.name, self.connections, self.depth)
     }
@@ -240,7 +240,7 @@ impl std::fmt::Display for Load {
     }
 }
 
-/// `p50`, `max`.
+/// Returns a percentile's label, such as `p50` or `max`.
 pub(crate) fn percentile_name(percentile: f64) -> String {
     if percentile == 100.0 {
         "max".to_owned()

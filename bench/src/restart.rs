@@ -1,4 +1,4 @@
-//! `raftkv bench restart`: how long a killed server takes from exec to its first linearizable answer.
+//! `raftkv bench restart`: measures the time from exec to the first linearizable read when a killed server restarts.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,27 +7,27 @@ use std::time::Duration;
 use crate::load::{self, Load};
 use crate::servers::Servers;
 
-/// Flags of the measurement.
+/// Flags of `raftkv bench restart`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
-    /// Keys in the state
+    /// Number of keys in the store
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
     keys: u64,
-    /// Bytes of a value
+    /// Value size
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(0..=1_048_576), value_name = "BYTES")]
     value_bytes: u32,
-    /// How often the server is killed and started
+    /// Number of times the server is killed and restarted
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..), value_name = "N")]
     rounds: u32,
-    /// Directory of the server's files; one that is empty, or that a benchmark made; emptied before
+    /// Directory for the server's files; must be empty or created by a benchmark. Emptied first
     #[arg(long, default_value = "raftkv-bench-restart", value_name = "DIR")]
     dir: PathBuf,
 }
 
-/// Writes updates behind the snapshot, so that a log is replayed too.
+/// The number of updates written after the snapshot, so that a restart also replays the log.
 const UPDATES_BEHIND: u64 = 10_000;
 
-/// Fills a server, lets it take a snapshot, kills and starts it.
+/// Fills a server, takes a snapshot, and then times repeated restarts.
 pub fn run(args: &Args, in_json: bool) -> io::Result<()> {
     let mut servers = Servers::start(&args.dir, 1, &[])?;
     let load = Load { keys: args.keys, value_bytes: args.value_bytes.into(), ..Load::updates() };

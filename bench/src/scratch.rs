@@ -1,26 +1,26 @@
-//! Directories that benchmarks fill, empty and remove: only those that they have made themselves, whatever `--dir` says.
+//! Scratch directories. A benchmark empties or removes a directory only if a benchmark created its contents, whatever `--dir` says.
 
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// Says whose directory it is.
+/// The marker file that identifies a benchmark's directory.
 const MARK: &str = "made-by-raftkv-bench";
 
-/// Makes a directory, or empties one that an earlier benchmark has made. One with anything else in it is an error: what is there
-/// is not ours to remove.
+/// Creates a scratch directory, or empties one left by an earlier benchmark. Fails if the directory has files but no marker, because
+/// those files are not ours to remove.
 pub(crate) fn claim(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     let mark = dir.join(MARK);
     let names = fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>()?;
     if !names.is_empty() && !mark.exists() {
         let text = format!(
-            "{} has files that no benchmark made, and is left as it is: name a directory that is empty or does not exist",
+            "{} contains files that no benchmark created and was left unchanged: name a directory that is empty or does not exist",
             dir.display()
         );
         return Err(io::Error::new(ErrorKind::AlreadyExists, text));
     }
-    fs::write(&mark, "What is in this directory is removed by the next benchmark that is told to use it.\n")?;
+    fs::write(&mark, "The next benchmark that uses this directory removes its contents.\n")?;
     for path in names.iter().filter(|path| **path != mark) {
         match fs::symlink_metadata(path)?.is_dir() {
             true => fs::remove_dir_all(path)?,
@@ -30,17 +30,17 @@ pub(crate) fn claim(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits until the directory's file system has written all that it holds back: it would be written during the next measurement.
+/// Syncs the directory's file system, so that pending writeback does not disturb the next measurement.
 pub(crate) fn settle(dir: &Path) -> io::Result<()> {
     Ok(rustix::fs::syncfs(fs::File::open(dir)?)?)
 }
 
-/// Removes a directory that was claimed.
+/// Removes a directory that [`claim`] prepared.
 pub(crate) fn remove(dir: &Path) -> io::Result<()> {
-    claim(dir)?; // which empties it, if it still is ours
+    claim(dir)?; // empties the directory if it is still ours
     fs::remove_file(dir.join(MARK))?;
     match fs::remove_dir(dir) {
-        // The working directory, by the name of `.`: it is empty, which is all that was asked for.
+        // The working directory cannot be removed as `.`. It is empty now, which is enough.
         Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
         removed => removed,
     }

@@ -1,4 +1,4 @@
-//! Servers of the measurement's own: children of this process, on free loopback ports, in a directory that is emptied before.
+//! raftkv servers that a benchmark starts as child processes, on free loopback ports and in a scratch directory.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -16,14 +16,14 @@ use crate::child::{tied_to_this_process, Children, Signal};
 use crate::random::Random;
 use crate::scratch;
 
-/// How long a cluster may take to serve.
+/// The time limit for a cluster to start serving.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// How long it may refuse to take a snapshot: ten million keys take two minutes.
+/// How long a snapshot request is retried. A snapshot of ten million keys takes two minutes.
 const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(600);
-/// Before it is asked again.
+/// The delay between attempts to take a snapshot.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A cluster; its processes are killed when it is dropped, its files stay.
+/// A local raftkv cluster. Dropping it kills the processes and keeps the files.
 pub struct Servers {
     dir: PathBuf,
     /// Client and peer address of each node.
@@ -41,7 +41,7 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Claims `dir` and finds addresses; nothing runs yet.
+    /// Claims `dir` and allocates addresses, without starting any node.
     pub(crate) fn prepare(dir: &Path, nodes: u32, flags: &[&str]) -> io::Result<Servers> {
         scratch::claim(dir)?;
         let free: Vec<String> = free_addresses(2 * nodes as usize)?.iter().map(SocketAddr::to_string).collect();
@@ -50,14 +50,14 @@ impl Servers {
         Ok(Servers { dir: dir.to_owned(), addresses, flags, children: Children::default() })
     }
 
-    /// Starts a node that does not run; the first time in the order of their numbers. Waits for nothing.
+    /// Starts a node that is not running, without waiting for it to serve. Nodes must first be started in index order.
     pub(crate) fn start_node(&mut self, node: usize) -> io::Result<()> {
         let child = self.spawn(node)?;
         self.children.place(node, child);
         Ok(())
     }
 
-    /// Kills a node and waits until it is gone.
+    /// Kills a node and waits for it to exit.
     pub(crate) fn kill(&mut self, node: usize) -> io::Result<()> {
         self.children.kill(node)
     }
@@ -67,28 +67,28 @@ impl Servers {
         self.children.signal(node, signal)
     }
 
-    /// The process of a node.
+    /// Returns a node's process id.
     pub(crate) fn pid(&self, node: usize) -> u32 {
         self.children.pids()[node]
     }
 
-    /// Where clients connect.
+    /// Returns the client address of each node.
     pub fn endpoints(&self) -> Vec<String> {
         self.addresses.iter().map(|(client, _)| client.clone()).collect()
     }
 
-    /// The directory of node `node`.
+    /// Returns a node's data directory.
     pub fn data(&self, node: usize) -> PathBuf {
         self.dir.join(format!("node-{node}"))
     }
 
-    /// A client that waits for this cluster for a while.
+    /// Creates a client whose timeout is long enough for the cluster to start.
     pub fn client(&self) -> io::Result<Client> {
         Client::new(Settings { timeout: PATIENCE, ..Settings::new(self.endpoints()) })
     }
 
-    /// Kills node `node` and starts it again; tells how long it took from exec until it answered a read, linearizable if the
-    /// node is alone.
+    /// Kills and restarts `node`. Returns the time from exec until the cluster answers a linearizable read, which is the node's
+    /// restart time if it is the only node.
     pub fn restart(&mut self, node: usize) -> io::Result<Duration> {
         self.kill(node)?;
         let start = Instant::now();
@@ -97,8 +97,7 @@ impl Servers {
         Ok(start.elapsed())
     }
 
-    /// Lets the leader take a snapshot, however long that takes: a request that waits behind another snapshot passes its deadline,
-    /// or is told to come again.
+    /// Takes a snapshot on the leader, with retries: while another snapshot is in progress, the request may time out or be rejected.
     pub(crate) fn take_snapshot(&self) -> io::Result<TakenSnapshot> {
         let (mut client, start) = (self.client()?, Instant::now());
         loop {
@@ -126,35 +125,35 @@ impl Servers {
         tied_to_this_process(&mut command).spawn()
     }
 
-    /// Until a linearizable read is answered.
+    /// Waits until a linearizable read succeeds.
     fn wait_until_served(&self) -> io::Result<()> {
         let mut client = self.client()?;
         client
             .get(b"anything")
             .map(|_| ())
-            .map_err(|error| io::Error::other(format!("the servers do not serve: {error}")))
+            .map_err(|error| io::Error::other(format!("the servers did not start serving: {error}")))
     }
 }
 
-/// Whether a node is there that has not done it yet; anything else will not get better.
+/// Whether a node rejected the request for now or did not finish it in time. Retrying does not help with other errors.
 fn may_come_again(error: &client::Error) -> bool {
     matches!(error.status, Status::NotExecuted | Status::Unknown)
         && matches!(error.cause, Cause::Answered | Cause::Deadline)
 }
 
-/// Ports lie below those that the system gives to outgoing connections (from 32768): a client's connection could otherwise hold
-/// the port of a server that is started again.
+/// The ports lie below the ephemeral range (from 32768). Otherwise an outgoing connection could occupy the port of a server that
+/// is being restarted.
 const FIRST_PORT: u16 = 12_000;
-/// A node's port for people is two above its port for clients.
+/// Leaves space for a node's admin port, which is its client port + 2.
 const PORT_STRIDE: u16 = 4;
 const PORTS: u64 = 1_900;
-/// Reservations that a process keeps, the newest: more than its servers use at one time.
+/// The number of most recent port reservations that a process keeps. This is more than its servers use at a time.
 const RESERVED_MAX: usize = 96;
 
-/// A UDP socket reserves the TCP port of the same number among all benchmarks of the machine, also while its server does not run.
+/// UDP sockets that reserve the TCP ports of the same numbers against other benchmarks on this machine, even while a server is down.
 static RESERVED: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
 
-/// Addresses of loopback where nobody listens now, nor two ports above, and that no benchmark has reserved.
+/// Reserves `count` loopback addresses whose port and port + 2 are free and that no other benchmark has reserved.
 pub(crate) fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut random = Random::new(now.as_nanos() as u64 ^ u64::from(std::process::id()));
@@ -189,7 +188,7 @@ mod tests {
         assert!(addresses.iter().all(|address| UdpSocket::bind(address).is_err()), "they are reserved");
         let ports: std::collections::BTreeSet<u16> = addresses.iter().map(SocketAddr::port).collect();
         assert!(ports.len() == 40 && ports.iter().all(|port| (12_000..20_000).contains(port)), "{ports:?}");
-        // A child that another test is starting has copies of the probing sockets, until its exec.
+        // A child that another test is spawning holds copies of the probing sockets until its exec.
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
         while let Err(error) = TcpListener::bind(addresses[0]) {
             assert!(std::time::Instant::now() < deadline, "{error}");

@@ -1,5 +1,5 @@
-//! `raftkv bench snapshot`: what a snapshot costs those who write meanwhile. An open loop at a part of the measured peak, with
-//! and without snapshots, in pairs that change places, so that a drift of the machine counts for neither.
+//! `raftkv bench snapshot`: measures the effect of snapshots on write latency. An open loop runs at a fraction of the measured peak,
+//! with and without snapshots. The order within each pair alternates, so that drift in the machine's speed favours neither.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,41 +10,41 @@ use crate::load::{self, Load};
 use crate::report::Report;
 use crate::servers::Servers;
 
-/// Flags of the measurement.
+/// Flags of `raftkv bench snapshot`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
-    /// Servers
+    /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=9), value_name = "N")]
     nodes: u32,
-    /// Keys in the state
+    /// Number of keys in the store
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
     keys: u64,
-    /// Bytes of a value
+    /// Value size
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(0..=1_048_576), value_name = "BYTES")]
     value_bytes: u32,
-    /// Pairs of measurements
+    /// Number of pairs of runs
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..), value_name = "N")]
     pairs: u32,
-    /// Seconds of each measurement
+    /// Duration of each run, in seconds
     #[arg(long, default_value_t = 10.0, value_name = "SECONDS")]
     duration: f64,
-    /// Part of the peak at which is written, in percent
+    /// Write rate, as a percentage of the peak
     #[arg(long, default_value_t = 30.0, value_name = "PERCENT")]
     load: f64,
-    /// Directory of the servers' files; one that is empty, or that a benchmark made; emptied before
+    /// Directory for the servers' files; must be empty or created by a benchmark. Emptied first
     #[arg(long, default_value = "raftkv-bench-snapshot", value_name = "DIR")]
     dir: PathBuf,
 }
 
-/// One measurement.
+/// The result of one run.
 struct Run {
     p999_us: f64,
     snapshots: u32,
 }
 
-/// Fills a cluster, measures its peak, then the pairs.
+/// Fills a cluster, measures its peak throughput, and then measures the pairs of runs.
 pub fn run(args: &Args, in_json: bool) -> io::Result<()> {
-    // No snapshots but those that are asked for.
+    // Prevent automatic snapshots.
     let servers = Servers::start(&args.dir, args.nodes, &["--snapshot-log-bytes", "64GiB"])?;
     let duration = Duration::try_from_secs_f64(args.duration).unwrap_or(Duration::from_secs(10));
     let filled = Load { keys: args.keys, value_bytes: args.value_bytes.into(), ..Load::updates() };
@@ -64,7 +64,7 @@ pub fn run(args: &Args, in_json: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// One open loop; with snapshots: as one ends, the leader begins the next.
+/// Measures one open loop. If `with_snapshots` is set, the leader takes snapshots back to back.
 fn measure(servers: &Servers, load: &Load, with_snapshots: bool) -> io::Result<Run> {
     let end = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -79,7 +79,7 @@ fn measure(servers: &Servers, load: &Load, with_snapshots: bool) -> io::Result<R
     })
 }
 
-/// Lets the leader take one snapshot after another until `end`; how many were taken.
+/// Takes snapshots on the leader back to back until `end` is set, and returns their number (at least one).
 pub(crate) fn take_until(servers: &Servers, end: &AtomicBool) -> io::Result<u32> {
     let mut taken = 0;
     while taken == 0 || !end.load(Ordering::Relaxed) {
@@ -110,7 +110,7 @@ fn print(args: &Args, peak: f64, pairs: &[(Run, Run)], in_json: bool) {
         return;
     }
     println!(
-        "put at {} % of {peak:.0} /s beside snapshots of {} keys, {} nodes: p99.9",
+        "put at {} % of {peak:.0} /s during snapshots of {} keys, {} nodes: p99.9",
         args.load, args.keys, args.nodes
     );
     for (without, with) in pairs {

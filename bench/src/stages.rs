@@ -1,4 +1,4 @@
-//! Where a server's time goes while a load runs: the histograms of its stages, from `/metrics`, before and after.
+//! The time that requests spend in each stage of a server, from the histograms in `/metrics` before and after a load.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::{json, Value};
 
-/// The stages of a request, in its order: the metric's name, and ours.
+/// The stages of a request in processing order, as (metric name, name in reports).
 const STAGES: [(&str, &str); 11] = [
     ("decode", "decode"),
     ("batch_queue", "queue"),
@@ -22,28 +22,28 @@ const STAGES: [(&str, &str); 11] = [
     ("apply", "apply"),
     ("reply", "reply"),
 ];
-/// For the answer of the admin port.
+/// The timeout for requests to the admin port.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// How often each stage was measured so far, and how long all of it took.
+/// The sample count and the total time of each stage.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Stages {
     sums: BTreeMap<&'static str, (f64, f64)>,
 }
 
-/// One stage.
+/// The summary of one stage.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Stage {
-    /// In words.
+    /// The name shown in reports.
     pub(crate) name: &'static str,
-    /// How often it was measured; a turn or a batch at a time, not a request.
+    /// The number of samples. A sample covers a batch or an event loop iteration, not a single request.
     pub(crate) times: f64,
-    /// In microseconds.
+    /// The mean duration, in microseconds.
     pub(crate) mean_us: f64,
 }
 
 impl Stages {
-    /// What the server says at its admin port. None: it says nothing there.
+    /// Reads the stage timings from a server's admin port. Returns `None` if the request fails.
     pub(crate) fn read(admin: SocketAddr) -> Option<Stages> {
         Some(Stages::parse(&metrics(admin).ok()?))
     }
@@ -66,7 +66,7 @@ impl Stages {
         stages
     }
 
-    /// What came since `before`.
+    /// Returns the difference from the earlier reading `before`.
     pub(crate) fn since(&self, before: &Stages) -> Stages {
         let mut sums = self.sums.clone();
         for (stage, (times, seconds)) in &mut sums {
@@ -76,7 +76,7 @@ impl Stages {
         Stages { sums }
     }
 
-    /// Those of another run on top.
+    /// Adds the timings of another run.
     pub(crate) fn add(&mut self, other: &Stages) {
         for (stage, (times, seconds)) in &other.sums {
             let sum = self.sums.entry(*stage).or_default();
@@ -84,7 +84,7 @@ impl Stages {
         }
     }
 
-    /// Those that were measured at all, in a request's order.
+    /// Returns the stages that have samples, in processing order.
     pub(crate) fn each(&self) -> Vec<Stage> {
         let stage = |(_, name): &(&str, &'static str)| {
             let (times, seconds) = self.sums.get(name).copied()?;
@@ -93,12 +93,12 @@ impl Stages {
         STAGES.iter().filter_map(stage).collect()
     }
 
-    /// A line for each; `seconds` long was measured.
+    /// Formats one line per stage. `seconds` is the duration of the measurement.
     pub(crate) fn text(&self, seconds: f64) -> String {
         let stages = self.each();
         let mut text = String::new();
         if !stages.is_empty() {
-            let _ = writeln!(text, "  {:<16} {:>12} {:>12}", "the leader's", "mean us", "times /s");
+            let _ = writeln!(text, "  {:<16} {:>12} {:>12}", "leader stages", "mean us", "times /s");
         }
         for Stage { name, times, mean_us } in stages {
             let _ = writeln!(text, "    {name:<14} {mean_us:>12.1} {:>12.0}", times / seconds.max(1e-9));
@@ -106,7 +106,7 @@ impl Stages {
         text
     }
 
-    /// For programs.
+    /// Formats the stages as JSON.
     pub(crate) fn as_json(&self) -> Value {
         let stage = |stage: Stage| json!({ "stage": stage.name, "times": stage.times, "mean_us": stage.mean_us });
         self.each().into_iter().map(stage).collect()

@@ -1,16 +1,16 @@
-//! Steal time: a virtual machine's processors wait while its host runs others. A run that loses much of it measures the host.
+//! Steal time: the time that a virtual machine's CPUs wait while the host runs other guests. High steal time invalidates a run.
 
 use crate::report::Run;
 
-/// A run is disturbed if the host took more of the processors' time than this, in percent. Wakes alone cost 1 to 2 %.
+/// A run counts as disturbed if steal time exceeds this percentage. Thread wake-ups alone cause 1 to 2 %.
 pub(crate) const DISTURBED_PERCENT: f64 = 5.0;
-/// Among fewer ticks than these, a single one is more than 1 %.
+/// The minimum sample size. With fewer ticks, a single tick is more than 1 %.
 const TICKS_MIN: u64 = 100;
-/// Idle processors lose nothing, so they would hide what the busy ones lose. Idle time counts up to this many processors, because a
-/// light load has few busy ticks, and its wakes alone would seem a disturbance.
+/// Idle time counts towards the total for at most this many CPUs. Idle CPUs have no steal time and would dilute that of the busy
+/// ones. Ignoring idle time entirely would make the wake-ups of a light load, which has few busy ticks, look like a disturbance.
 const PROCESSORS_MIN: u64 = 2;
 
-/// Clock ticks of all processors since the machine started.
+/// Clock ticks of all CPUs since boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ticks {
     stolen: u64,
@@ -20,12 +20,12 @@ pub(crate) struct Ticks {
 }
 
 impl Ticks {
-    /// None where the system does not tell.
+    /// Reads the current ticks, or returns `None` if the system does not report them.
     pub(crate) fn now() -> Option<Ticks> {
         Ticks::of(&std::fs::read_to_string("/proc/stat").ok()?)
     }
 
-    /// Steal time is the eighth field. The two behind it, of this machine's own guests, are part of the first two.
+    /// Parses `/proc/stat`. Steal time is the eighth field. The two guest fields after it are already included in the first two.
     fn of(stat: &str) -> Option<Ticks> {
         let fields = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace().take(8);
         let fields: Vec<u64> = fields.map(|field| field.parse().ok()).collect::<Option<_>>()?;
@@ -38,7 +38,7 @@ impl Ticks {
         })
     }
 
-    /// The stolen part of the time since `before`; none if that time is too short to tell.
+    /// Returns the steal time since `before` as a percentage, or `None` if the interval is too short.
     pub(crate) fn percent_since(self, before: Ticks) -> Option<f64> {
         let (stolen, all) = (self.stolen.checked_sub(before.stolen)?, self.all.checked_sub(before.all)?);
         let busy = all.saturating_sub(self.idle.saturating_sub(before.idle));
@@ -47,18 +47,18 @@ impl Ticks {
     }
 }
 
-/// The most that the host took of one of these runs, if that disturbed it.
+/// Returns the highest steal time among `runs`, if it exceeds the threshold.
 pub(crate) fn disturbance<'a>(runs: impl IntoIterator<Item = &'a Run>) -> Option<f64> {
     let percents = runs.into_iter().filter_map(|run| run.used.stolen_percent);
     percents.filter(|percent| *percent > DISTURBED_PERCENT).max_by(f64::total_cmp)
 }
 
-/// What a report says if some of its runs were disturbed.
+/// Returns a warning for the report if any of the runs was disturbed.
 pub(crate) fn warning<'a>(runs: impl Iterator<Item = &'a Run> + Clone) -> Option<String> {
     let most = disturbance(runs.clone())?;
     let disturbed = runs.clone().filter(|run| disturbance([*run]).is_some()).count();
     Some(format!(
-        "the host disturbed {disturbed} of {} runs: it took up to {most:.0} % of the processors",
+        "the host disturbed {disturbed} of {} runs: steal time was up to {most:.0} %",
         runs.count()
     ))
 }
@@ -71,7 +71,7 @@ pub(crate) mod tests {
     use crate::measured::Measured;
     use crate::process::Used;
 
-    /// A run of which the host took this much.
+    /// Builds a run with the given steal time.
     pub(crate) fn run(stolen_percent: Option<f64>) -> Run {
         let used = Used { stolen_percent, ..Used::default() };
         Run { elapsed: Duration::from_secs(1), measured: Measured::default(), used }
@@ -103,7 +103,7 @@ pub(crate) mod tests {
         assert_eq!(warning(runs[..2].iter()), None);
         assert_eq!(
             warning(runs.iter()).as_deref(),
-            Some("the host disturbed 2 of 4 runs: it took up to 31 % of the processors")
+            Some("the host disturbed 2 of 4 runs: steal time was up to 31 %")
         );
     }
 }

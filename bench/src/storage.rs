@@ -1,5 +1,5 @@
-//! How fast a log can be made durable here, for each way of writing it: what one synced append costs, and how many bytes
-//! the kernel writes for it. The ways take turns in rounds, so that a change of the machine's mood meets them all.
+//! `raftkv bench storage`: measures the latency of a synced append, and the bytes that the kernel writes for it, for each write
+//! method. The methods alternate in rounds, so that drift in the machine's speed affects all of them equally.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -12,23 +12,23 @@ use memmap2::MmapRaw;
 
 use crate::machine;
 
-/// Bytes of each file that is written to.
+/// The size of each test file.
 const FILE_BYTES: u64 = 32 * 1024 * 1024;
-/// Pieces in which a file is filled beforehand: the page cache keeps them as folios of that size.
+/// The write sizes used to prefill a file. The page cache keeps the file in folios of that size.
 const SMALL_FILL: usize = 4 * 1024;
 const LARGE_FILL: usize = 1024 * 1024;
 const APPEND_BYTES: [usize; 2] = [512, 4096];
 
-/// What to measure.
+/// Flags of `raftkv bench storage`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
     /// Directory on the disk to measure; files of 32 MiB are written there and removed.
     #[arg(long, default_value = ".")]
     pub dir: PathBuf,
-    /// Rounds in which the ways of writing take turns.
+    /// Number of rounds; each round measures every write method.
     #[arg(long, default_value_t = 10)]
     pub rounds: u32,
-    /// Synced appends per way and round.
+    /// Synced appends per method and round.
     #[arg(long, default_value_t = 300)]
     pub appends: u32,
 }
@@ -51,14 +51,14 @@ const WAYS: [Way; 5] = [
     Way::Direct,
 ];
 
-/// One way with one size, and what was measured of it.
+/// One combination of write method and append size, with its results.
 struct Case {
     way: Way,
     append_bytes: usize,
     file: File,
     path: PathBuf,
     map: MmapRaw,
-    /// Where the next append goes.
+    /// The offset of the next append.
     at: u64,
     nanoseconds: Histogram<u64>,
     /// Median of each round, in nanoseconds.
@@ -66,7 +66,7 @@ struct Case {
     bytes_written: u64,
 }
 
-/// Measures, prints, removes its files.
+/// Runs the benchmark, prints the report and removes its files.
 pub fn run(args: &Args, in_json: bool) -> io::Result<()> {
     let mut cases = Vec::new();
     for append_bytes in APPEND_BYTES {
@@ -135,7 +135,7 @@ impl Case {
         Ok(())
     }
 
-    /// One durable append at `at`.
+    /// Makes one durable append at offset `at`.
     fn append(&self, bytes: &[u8]) -> io::Result<()> {
         match self.way {
             Way::Write { .. } => {
@@ -144,7 +144,7 @@ impl Case {
             }
             Way::Store { .. } => {
                 assert!(self.at as usize + bytes.len() <= self.map.len());
-                // SAFETY: inside the mapping of a file that is filled and that nobody else knows.
+                // SAFETY: the range lies inside the mapping, and the file is fully written and private to this benchmark.
                 unsafe {
                     let to = self.map.as_mut_ptr().add(self.at as usize);
                     std::ptr::copy_nonoverlapping(bytes.as_ptr(), to, bytes.len());
@@ -203,12 +203,12 @@ impl Way {
     }
 }
 
-/// Nanoseconds up to a minute, three digits.
+/// Creates a histogram of nanoseconds up to a minute, with three significant digits.
 fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 60_000_000_000, 3).expect("these bounds are allowed")
 }
 
-/// A file of zeroes, written in pieces of `piece` bytes and synced.
+/// Creates a zero-filled file with writes of `piece` bytes, and syncs it.
 fn fill(path: &Path, piece: usize) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).create_new(true).open(path)?;
     let zeroes = vec![0u8; piece];
@@ -220,10 +220,10 @@ fn fill(path: &Path, piece: usize) -> io::Result<File> {
 }
 
 fn remove(path: &Path) {
-    let _ = std::fs::remove_file(path); // it may not exist; nothing depends on it
+    let _ = std::fs::remove_file(path); // best effort: the file may not exist
 }
 
-/// What the kernel counts as written to disk by this process, dirtied page cache included; 0 if it does not tell.
+/// Returns the bytes that this process has written to disk, including dirtied page cache, or 0 if the kernel does not report them.
 fn bytes_written() -> u64 {
     let text = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("write_bytes:"));
@@ -234,7 +234,7 @@ fn table(cases: &[Case], args: &Args) -> String {
     let mut text =
         format!("{}; {} rounds of {} synced appends\n\n", machine::description(&args.dir), args.rounds, args.appends);
     text +=
-        "bytes  way                                    p50 us  rounds' p50      p99 us  p99.9 us  written per sync\n";
+        "bytes  method                                 p50 us  rounds' p50      p99 us  p99.9 us  written per sync\n";
     for case in cases {
         let (low, high) = case.round_median_range();
         text += &format!(

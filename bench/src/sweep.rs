@@ -1,5 +1,5 @@
-//! `raftkv bench sweep`: load against latency. The most that the servers take is measured first, in a closed loop; then open loops
-//! at rising parts of it, until they no longer keep up.
+//! `raftkv bench sweep`: measures latency against load. A closed loop finds the peak throughput, and open loops then run at rising
+//! fractions of the peak until the servers no longer keep up.
 
 use std::io;
 use std::path::Path;
@@ -15,19 +15,19 @@ use crate::load::{fill, leader_first_with, measure, Load};
 use crate::report::{Report, Run};
 use crate::workload::{Kind, Mix};
 
-/// Flags of the sweep.
+/// Flags of `raftkv bench sweep`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
-    /// What is asked for
+    /// Kind of request
     #[arg(value_enum, default_value = "put", value_name = "LOAD")]
     what: What,
-    /// Connections
+    /// Number of connections
     #[arg(short, long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=16384), value_name = "N")]
     connections: u32,
     /// Requests in flight per connection while the peak is measured
     #[arg(short, long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=65536), value_name = "N")]
     depth: u32,
-    /// Parts of the peak at which is measured, in percent
+    /// Rates to measure, as percentages of the peak
     #[arg(
         long,
         value_delimiter = ',',
@@ -42,26 +42,26 @@ pub(crate) struct Args {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum What {
-    /// New keys
+    /// Create new keys
     Put,
-    /// Replace keys of the set
+    /// Overwrite existing keys
     Update,
     /// Linearizable reads
     Get,
 }
 
-/// What the sweep found.
+/// The results of a sweep.
 pub(crate) struct Swept {
     pub(crate) peak: Report,
-    /// One report for each rate, rising.
+    /// One report per rate, in rising order.
     pub(crate) steps: Vec<Report>,
 }
 
-/// A step that completes less of what was due is saturated.
+/// A step is saturated if its throughput is below this fraction of the target rate.
 const KEEPS_UP: f64 = 0.95;
 
 impl Swept {
-    /// The highest rate that was kept up with; none if none was.
+    /// Returns the highest rate that the servers sustained, if any.
     fn sustained(&self) -> Option<f64> {
         self.steps.iter().filter(|step| keeps_up(step)).filter_map(|step| step.load.rate).reduce(f64::max)
     }
@@ -71,7 +71,7 @@ fn keeps_up(step: &Report) -> bool {
     step.failures() == 0 && step.per_second() >= KEEPS_UP * step.load.rate.unwrap_or(0.0)
 }
 
-/// Measures and prints.
+/// Runs the sweep and prints the report.
 pub(crate) fn run(
     args: &Args,
     endpoints: &[String],
@@ -102,7 +102,7 @@ pub(crate) fn run(
     Ok(swept)
 }
 
-/// Measures rate after rate, up to the first one that is missed twice in a row: a single miss may be one stall of the disk.
+/// Measures each rate, stopping at the first that is missed twice in a row. A single miss may be caused by one disk stall.
 fn climb(
     rates: impl Iterator<Item = f64>,
     mut measure: impl FnMut(f64) -> io::Result<Report>,
@@ -111,7 +111,7 @@ fn climb(
     for rate in rates {
         let mut step = measure(rate)?;
         if !keeps_up(&step) {
-            eprintln!("{rate:.0} /s were due, {:.0} /s were done: measuring once more", step.per_second());
+            eprintln!("target {rate:.0} /s, actual {:.0} /s: measuring again", step.per_second());
             step = measure(rate)?;
         }
         let is_last = !keeps_up(&step);
@@ -127,7 +127,7 @@ fn as_text(swept: &Swept) -> String {
     let mut text = format!("{}\n  peak {} /s\n", swept.peak.load, swept.peak.figure(Run::per_second).short(0));
     text += &format!(
         "  {:>10} {:>10} {:>10} {:>10} {:>10} {:>10} {:>10} {:>10}\n",
-        "due /s", "done /s", "p50 us", "p99 us", "p99.9 us", "max us", "CPU us/op", "failed"
+        "target /s", "actual /s", "p50 us", "p99 us", "p99.9 us", "max us", "CPU us/op", "failed"
     );
     for step in &swept.steps {
         text += &format!(
@@ -144,7 +144,7 @@ fn as_text(swept: &Swept) -> String {
     }
     match swept.sustained() {
         Some(rate) => {
-            text + &format!("  sustained {rate:.0} /s: at least {:.0} % of what was due was done\n", KEEPS_UP * 100.0)
+            text + &format!("  sustained {rate:.0} /s: at least {:.0} % of the target rate was reached\n", KEEPS_UP * 100.0)
         }
         None => text + "  no rate was sustained\n",
     }
@@ -166,7 +166,7 @@ mod tests {
     use crate::measured::Measured;
     use crate::process::Used;
 
-    /// Sweeps 100, 200 and 300 /s over a script of runs, each (done, failed) in one second. Returns what each step has done.
+    /// Sweeps 100, 200 and 300 /s over scripted one-second runs, each given as (succeeded, failed). Returns each step's successes.
     fn sweep(script: &[(u64, u64)]) -> Vec<u64> {
         let mut script = script.iter();
         let steps = climb([100.0, 200.0, 300.0].into_iter(), |rate| {

@@ -1,4 +1,4 @@
-//! Watchers that count changes while something else is measured: at most one thread for each core, each with an epoll loop.
+//! Watchers that count changes during another measurement. They run on at most one thread per core, each with an epoll loop.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::SocketAddr;
@@ -11,34 +11,34 @@ use mio::{Events, Interest, Poll, Token};
 use crate::dialect::{EtcdListener, Heard, Listener, RaftkvListener};
 use crate::peers::{Peer, Running};
 
-/// The counts of all watchers together.
+/// The combined counters of all watchers.
 #[derive(Default)]
 pub(crate) struct Watchers {
     begun: AtomicU64,
     changes: AtomicU64,
-    /// The work is done, or a connection has failed.
+    /// Set when the work is done or a connection has failed.
     stops: AtomicBool,
 }
 
-/// Watchers share so many connections.
+/// The maximum number of connections that the watchers share.
 const CONNECTIONS_MAX: u32 = 16;
-/// All of them must have begun by then.
+/// The time limit for all watches to start.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The longest wait of a thread before it looks whether it is to stop.
+/// The poll timeout, which bounds how long a thread takes to notice `stops`.
 const POLL: Duration = Duration::from_millis(50);
-/// Between two looks at a count: the resolution of times that are taken from it.
+/// The interval between checks of a counter. It limits the resolution of times derived from the counter.
 const LOOK: Duration = Duration::from_millis(1);
 const READ_BYTES: usize = 256 * 1024;
 
 impl Watchers {
-    /// Does `work` while so many watch all keys from `from` on. Their connections are spread over the nodes, the leader first.
+    /// Runs `work` while `count` watchers watch all keys starting at `from`. Their connections are spread over the nodes, leader first.
     pub(crate) fn during<T>(
         running: &Running,
         count: u32,
         from: &'static [u8],
         work: impl FnOnce(&Watchers) -> io::Result<T>,
     ) -> io::Result<T> {
-        running.level()?; // or a follower would tell of earlier writes
+        running.level()?; // otherwise a lagging follower would deliver earlier writes
         let (watchers, connections) = (&Watchers::default(), count.min(CONNECTIONS_MAX));
         let watches = (0..connections).map(|number| count / connections + u32::from(number < count % connections));
         let lines: Vec<(SocketAddr, u32)> = running.target.addresses.iter().copied().cycle().zip(watches).collect();
@@ -56,7 +56,7 @@ impl Watchers {
             let listeners: Vec<_> = shares.map(|lines| scope.spawn(move || listen(lines))).collect();
             let done = match watchers.wait(&watchers.begun, count.into(), PATIENCE) {
                 true => work(watchers),
-                false => Err(io::Error::other(format!("not all of {count} watches have begun"))),
+                false => Err(io::Error::other(format!("not all of {count} watches started"))),
             };
             watchers.stops.store(true, Ordering::Relaxed);
             for listener in listeners {
@@ -66,12 +66,12 @@ impl Watchers {
         })
     }
 
-    /// Changes so far, counted for each watcher.
+    /// Returns the changes received so far, summed over all watchers.
     pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many changes were told. False if the patience ends first, or a connection.
+    /// Waits until `changes` changes have been received. Returns false on timeout or if a connection fails.
     pub(crate) fn wait_for(&self, changes: u64, patience: Duration) -> bool {
         self.wait(&self.changes, changes, patience)
     }
@@ -87,7 +87,7 @@ impl Watchers {
         true
     }
 
-    /// One thread: a connection to each address, with so many watches. Each turn reads each connection once.
+    /// Runs one thread's event loop, with a connection for each (address, number of watches). Each iteration reads each ready connection once.
     fn listen<L: Listener>(&self, lines: &[(SocketAddr, u32)], from: &'static [u8]) -> io::Result<()> {
         let (mut poll, mut events, mut open) = (Poll::new()?, Events::with_capacity(lines.len()), Vec::new());
         for (address, watches) in lines {
@@ -117,15 +117,15 @@ impl Watchers {
     }
 }
 
-/// One connection.
+/// A connection that carries watches.
 struct Line<L> {
     stream: TcpStream,
     listener: L,
     out: Vec<u8>,
-    /// Its first `have` bytes are an incomplete frame.
+    /// The read buffer. Its first `have` bytes are an incomplete frame.
     input: Vec<u8>,
     have: usize,
-    /// The socket may have more to read.
+    /// Whether the socket may have more data to read.
     is_ready: bool,
 }
 
@@ -137,10 +137,10 @@ impl<L: Listener> Line<L> {
         Ok(Line { stream, listener, out, input: vec![0; READ_BYTES], have: 0, is_ready: false })
     }
 
-    /// Reads once, and writes what the protocol has to say.
+    /// Reads once, processes the complete frames, and writes any pending output.
     fn exchange(&mut self) -> io::Result<Heard> {
         if self.have == self.input.len() {
-            self.input.resize(2 * self.have, 0); // one frame is longer than that
+            self.input.resize(2 * self.have, 0); // a single frame exceeds the buffer
         }
         self.have += unless_blocked(self.stream.read(&mut self.input[self.have..]))?;
         self.is_ready = self.have == self.input.len();
@@ -162,7 +162,7 @@ impl<L: Listener> Line<L> {
     }
 }
 
-/// The bytes that were moved: 0 if the socket would block.
+/// Maps a `WouldBlock` error to 0 bytes transferred.
 fn unless_blocked(moved: io::Result<usize>) -> io::Result<usize> {
     moved.or_else(|error| if error.kind() == ErrorKind::WouldBlock { Ok(0) } else { Err(error) })
 }

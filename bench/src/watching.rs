@@ -1,4 +1,4 @@
-//! `raftkv bench watch`: changes that watchers are told in a second, and what they cost those who write; beside etcd, taking turns.
+//! `raftkv bench watch`: measures the changes delivered to watchers per second and the effect on writes, alternating between raftkv and etcd.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,49 +15,48 @@ use crate::peers::{Peer, Running};
 use crate::scratch;
 use crate::watchers::Watchers;
 
-/// Flags of the measurement.
+/// Flags of `raftkv bench watch`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
-    /// Who is measured, separated by commas: raftkv, etcd
+    /// Stores to measure, separated by commas: raftkv, etcd
     #[arg(long, value_delimiter = ',', default_value = "raftkv,etcd", value_parser = Peer::parse_replicated, value_name = "PEER,...")]
     peers: Vec<Peer>,
-    /// How many watch all keys, one number after the other
+    /// Watcher counts to measure; each watcher watches all keys
     #[arg(long, value_delimiter = ',', default_value = "0,1,100,10000", value_parser = clap::value_parser!(u32).range(0..=16_000), value_name = "N,...")]
     watchers: Vec<u32>,
-    /// Connections that update keys meanwhile, and requests in flight on each
+    /// Connections that update keys, and requests in flight on each
     #[arg(long, default_value = "16x1", value_name = "CxD")]
     load: Width,
-    /// Updates that are due each second, whatever comes back: an open loop
+    /// Updates per second, sent without waiting for replies (open loop)
     #[arg(long, value_parser = parse_rate, value_name = "N")]
     rate: Option<f64>,
-    /// How long each turn is measured
+    /// How long each run is measured
     #[arg(long, default_value_t = 3.0, value_parser = parse_duration, value_name = "SECONDS")]
     duration: f64,
-    /// Turns of each peer
+    /// Number of runs of each store
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000), value_name = "N")]
     repeats: u32,
-    /// Directory of the servers' files; one that is empty, or that a benchmark made; emptied before, and removed
-    /// afterwards
+    /// Directory for the servers' files; must be empty or created by a benchmark. Emptied first and removed afterwards
     #[arg(long, default_value = "raftkv-bench-watch", value_name = "DIR")]
     dir: PathBuf,
 }
 
-/// One turn.
+/// The results of one run.
 #[derive(Clone, Copy, Debug)]
 struct Turn {
     told: f64,
-    /// The part of all changes that had arrived when the writes ended.
+    /// The percentage of all changes that had been delivered when the writes stopped.
     in_time_percent: f64,
     written: f64,
     p99_ms: f64,
-    /// Writes that succeeded, and that failed.
+    /// The number of successful writes.
     writes: u64,
     failed: u64,
-    /// Changes that arrived, also after the writes.
+    /// The number of changes delivered, including those that arrived after the writes stopped.
     changes: u64,
 }
 
-/// All turns with so many watchers, peer by peer.
+/// The runs of every store for one watcher count.
 struct Measured {
     watchers: u32,
     peers: Vec<(Peer, Vec<Turn>)>,
@@ -69,7 +68,7 @@ Examples:
   raftkv bench watch --rate 100      the same 100 writes a second for each peer
   raftkv bench watch --peers raftkv --watchers 0,1000";
 
-/// Starts all, measures, prints, stops all.
+/// Starts the stores, measures them, stops them and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<()> {
     let versions = args.peers.iter().map(|peer| peer.version()).collect::<io::Result<Vec<String>>>()?;
     scratch::claim(&args.dir)?;
@@ -105,7 +104,7 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
     Ok(())
 }
 
-/// One turn: the watchers begin, keys are written, the watchers get up to `timeout` for the rest.
+/// Measures one run: starts the watchers, writes keys, and waits up to `timeout` for the remaining changes.
 fn measure(running: &Running, count: u32, load: &Load, timeout: Duration) -> io::Result<Turn> {
     Watchers::during(running, count, b"", |watchers| {
         let since = Instant::now();
@@ -126,12 +125,12 @@ fn measure(running: &Running, count: u32, load: &Load, timeout: Duration) -> io:
 }
 
 impl Measured {
-    /// One peer's figure over the turns.
+    /// Summarises a metric over one store's runs.
     fn figure(turns: &[Turn], of: impl Fn(&Turn) -> f64) -> Figure {
         Figure::of(turns.iter().map(of))
     }
 
-    /// What the first peer tells over what this one tells, turn by turn; none without watchers.
+    /// Computes the first store's delivery rate divided by that of `other`, for each round. Returns `None` without watchers.
     fn ratio(&self, other: &[Turn]) -> Option<Figure> {
         let ours = &self.peers[0].1;
         (self.watchers > 0).then(|| Figure::of(ours.iter().zip(other).map(|(a, b)| a.told / b.told.max(1e-9))))
@@ -142,11 +141,11 @@ fn as_text(all: &[Measured], versions: &[String], args: &Args) -> String {
     let Width { connections, depth } = args.load;
     let load = args
         .rate
-        .map_or(format!("{connections} x {depth} updates under way"), |rate| format!("{rate} updates a second"));
-    let mut text = format!("{load}; each watcher is told of all\n");
+        .map_or(format!("{connections} x {depth} updates in flight"), |rate| format!("{rate} updates per second"));
+    let mut text = format!("{load}; each watcher receives every change\n");
     text += &format!(
         "{:>9}  {:<8} {:>12} {:>10} {:>10} {:>10} {:>8}\n",
-        "watchers", "", "told/s", "in time %", "written/s", "p99 ms", "failed"
+        "watchers", "", "delivered/s", "in time %", "written/s", "p99 ms", "failed"
     );
     for measured in all {
         for (peer, turns) in &measured.peers {
@@ -165,7 +164,7 @@ fn as_text(all: &[Measured], versions: &[String], args: &Args) -> String {
         for (peer, turns) in measured.peers.iter().skip(1) {
             if let Some(ratio) = measured.ratio(turns) {
                 let first = measured.peers[0].0.name();
-                text += &format!("{:>9}  told by {first} / {}: {}\n", "", peer.name(), ratio.short(1));
+                text += &format!("{:>9}  delivered by {first} / {}: {}\n", "", peer.name(), ratio.short(1));
             }
         }
     }

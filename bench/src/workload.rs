@@ -1,4 +1,4 @@
-//! What is asked: kinds of requests in their proportions, keys from a distribution, sizes of values.
+//! Request generation: the mix of request kinds, the choice of keys and the value sizes.
 
 use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -7,18 +7,18 @@ use std::sync::Arc;
 use crate::distribution::{Distribution, Picker};
 use crate::random::{mix, Random};
 
-/// One kind of request.
+/// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A key that nobody wrote before.
+    /// A write of a key that does not exist yet.
     Create,
-    /// Create or replace.
+    /// A write that creates or replaces a key.
     Update,
     /// A linearizable read.
     Read,
-    /// One page of up to [`SCAN_KEYS_MAX`] keys.
+    /// A scan of one page of up to [`SCAN_KEYS_MAX`] keys.
     Scan,
-    /// A read, and then an update of what was read; one latency.
+    /// A read followed by an update of the same key, timed as one operation.
     ReadThenUpdate,
 }
 
@@ -27,27 +27,27 @@ impl Kind {
     pub const ALL: [Kind; 5] = [Kind::Create, Kind::Update, Kind::Read, Kind::Scan, Kind::ReadThenUpdate];
 }
 
-/// Longest scan; each is of 1 to so many keys.
+/// The maximum scan length. Each scan covers between 1 and this many keys.
 pub const SCAN_KEYS_MAX: u64 = 100;
 
-/// How often each kind is asked for, in parts of their sum.
+/// The relative weights of the request kinds in a load.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Mix {
     parts: [(Kind, f64); 4],
 }
 
 impl Mix {
-    /// Only this.
+    /// Creates a mix of a single kind.
     pub fn only(kind: Kind) -> Mix {
         Mix::of(&[(kind, 1.0)])
     }
 
-    /// Reads, and updates for the rest.
+    /// Creates a mix in which the fraction `part` are reads and the rest are updates.
     pub fn reads(part: f64) -> Mix {
         Mix::of(&[(Kind::Read, part), (Kind::Update, 1.0 - part)])
     }
 
-    /// At most four kinds with their parts.
+    /// Creates a mix of at most four kinds with their weights.
     pub(crate) fn of(kinds: &[(Kind, f64)]) -> Mix {
         let mut parts = [(Kind::Read, 0.0); 4];
         for (part, kind) in parts.iter_mut().zip(kinds) {
@@ -56,12 +56,12 @@ impl Mix {
         Mix { parts }
     }
 
-    /// Whether it asks for this kind at all.
+    /// Whether the mix includes this kind.
     pub fn asks(&self, kind: Kind) -> bool {
         self.parts.iter().any(|(of, part)| *of == kind && *part > 0.0)
     }
 
-    /// Whether it asks for keys that should be there. An update of one that is not creates it, which costs a store more.
+    /// Whether the key set must be written first. This includes updates, because creating a missing key costs a store more.
     pub fn needs_keys(&self) -> bool {
         [Kind::Update, Kind::Read, Kind::Scan, Kind::ReadThenUpdate].into_iter().any(|kind| self.asks(kind))
     }
@@ -78,16 +78,16 @@ impl Mix {
     }
 }
 
-/// Bytes of a value: `256`, or a range, `16..1024`, evenly spread.
+/// The value size in bytes: fixed (`256`) or uniformly distributed over a range (`16..1024`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ValueBytes {
-    /// Shortest.
+    /// The minimum size.
     pub min: u32,
-    /// Longest.
+    /// The maximum size, inclusive.
     pub max: u32,
 }
 
-/// Longest value that may be asked for.
+/// The largest value size that a load may use.
 const VALUE_BYTES_MAX: u32 = 1024 * 1024;
 
 impl From<u32> for ValueBytes {
@@ -116,25 +116,25 @@ impl FromStr for ValueBytes {
             None => (number(text)?, number(text)?),
         };
         if min > max || max > VALUE_BYTES_MAX {
-            return Err(format!("it must rise and stay within {VALUE_BYTES_MAX}"));
+            return Err(format!("the range must be ascending and at most {VALUE_BYTES_MAX}"));
         }
         Ok(Self { min, max })
     }
 }
 
-/// One request to be sent.
+/// A generated request, before its key and value are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ask {
     pub(crate) kind: Kind,
-    /// Number of the key.
+    /// The key's number.
     pub(crate) key: u64,
-    /// Length of the value.
+    /// The value's length.
     pub(crate) value_bytes: u32,
-    /// Keys of a scan.
+    /// The number of keys to scan.
     pub(crate) keys: u32,
 }
 
-/// The requests of one thread.
+/// Generates the requests of one thread.
 pub(crate) struct Generator {
     source: Source,
     random: Random,
@@ -142,20 +142,20 @@ pub(crate) struct Generator {
 }
 
 enum Source {
-    /// The listed keys, round and round, until `stops` is set.
+    /// Cycles through the listed keys until `stops` is set.
     Cycle { keys: Arc<[u64]>, next: usize, stops: Arc<AtomicBool> },
-    /// Every key of the set once.
+    /// Writes every key of the set once.
     Fill { next: u64, end: u64 },
-    /// A mix.
+    /// Draws requests from a mix.
     Mix { mix: Mix, picker: Picker, fresh: Fresh },
 }
 
-/// Numbers of keys that are new.
+/// A source of numbers for new keys.
 #[derive(Clone, Debug)]
 pub(crate) enum Fresh {
-    /// Behind the set, counted by all threads together, so that reads of the newest find them.
+    /// Consecutive numbers after the key set. All threads share the counter, so that reads can find the newest keys.
     Counted(Arc<AtomicU64>),
-    /// Never those of another run, in no order.
+    /// Pseudo-random numbers that differ from those of other runs.
     Scattered { run: u64, next: u64, step: u64 },
 }
 
@@ -172,29 +172,29 @@ impl Fresh {
 }
 
 impl Generator {
-    /// Writes the keys of this range, once each.
+    /// Creates a generator that writes each key in the range once.
     pub(crate) fn fill(keys: std::ops::Range<u64>, value_bytes: ValueBytes) -> Generator {
         let source = Source::Fill { next: keys.start, end: keys.end };
         Generator { source, random: Random::new(keys.start), value_bytes }
     }
 
-    /// Updates these keys, one after the other and again, until `stops` is set.
+    /// Creates a generator that updates `keys` in a cycle until `stops` is set.
     pub(crate) fn cycle(keys: Arc<[u64]>, value_bytes: ValueBytes, stops: Arc<AtomicBool>) -> Generator {
         Generator { source: Source::Cycle { keys, next: 0, stops }, random: Random::new(0), value_bytes }
     }
 
-    /// Asks without end.
+    /// Creates an endless generator of requests from `mix`.
     pub(crate) fn mix(mix: Mix, keys: Distribution, fresh: Fresh, value_bytes: ValueBytes, seed: u64) -> Generator {
         let source = Source::Mix { mix, picker: keys.picker(seed), fresh };
         Generator { source, random: Random::new(seed), value_bytes }
     }
 
-    /// Length of the longest value.
+    /// Returns the maximum value size.
     pub(crate) fn value_bytes_max(&self) -> u32 {
         self.value_bytes.max
     }
 
-    /// The next request; none if all were made.
+    /// Returns the next request, or `None` if the generator is exhausted.
     pub(crate) fn next(&mut self) -> Option<Ask> {
         let (kind, key) = match &mut self.source {
             Source::Cycle { stops, .. } if stops.load(Ordering::Relaxed) => return None,
@@ -208,7 +208,7 @@ impl Generator {
                 (Kind::Update, *next - 1)
             }
             Source::Mix { mix, picker, fresh } => match mix.choose(&mut self.random) {
-                // Behind the set another run may have been: such keys are created or replaced.
+                // An earlier run may have written keys after the set, so use an update, which creates or replaces.
                 Kind::Create if matches!(fresh, Fresh::Counted(_)) => (Kind::Update, fresh.next()),
                 Kind::Create => (Kind::Create, fresh.next()),
                 kind => (kind, picker.next(&mut self.random, fresh)),
@@ -221,10 +221,10 @@ impl Generator {
     }
 }
 
-/// Shortest key: sixteen digits.
+/// The minimum key size: sixteen hexadecimal digits.
 pub const KEY_BYTES_MIN: usize = 16;
 
-/// The key with this number, of this length: sixteen hexadecimal digits, then filler.
+/// Appends the key for `number`: sixteen hexadecimal digits, padded to `length` bytes.
 pub(crate) fn put_key(out: &mut Vec<u8>, number: u64, length: usize) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let start = out.len();
@@ -234,7 +234,7 @@ pub(crate) fn put_key(out: &mut Vec<u8>, number: u64, length: usize) {
     }
 }
 
-/// The number that [`put_key`] made this key of.
+/// Recovers the number from a key that [`put_key`] built.
 pub(crate) fn number_of_key(key: &[u8]) -> u64 {
     let digit = |digit: &u8| char::from(*digit).to_digit(16).expect("a key begins with hexadecimal digits");
     key[..KEY_BYTES_MIN].iter().fold(0, |number, next| number << 4 | u64::from(digit(next)))

@@ -1,8 +1,8 @@
-//! `raftkv bench compare`: this store beside others, started here, driven by the same generator with the same load, taking turns
-//! within one run. What is compared are ratios, pair by pair, because the same test drifts between runs.
+//! `raftkv bench compare`: compares raftkv with other stores. All are started locally and get the same load from the same generator,
+//! in alternation. Ratios are computed within each round, because the results of the same test drift over time.
 //!
-//! A turn has one run of each peer. A run is one peer alone: started on an empty directory, filled with the stated keys, loaded,
-//! ended. Keys, history and unwritten pages of earlier loads, and servers that wait, would slow some peers down more than others.
+//! A round has one run of each store. In a run only that store is up: it starts on an empty directory, is filled with the configured
+//! keys, is measured and is stopped. Keys, history and dirty pages of earlier loads, and idle servers, would slow some stores more than others.
 
 mod patience;
 mod shown;
@@ -19,36 +19,39 @@ use crate::peers::Peer;
 use crate::report::{Report, Run};
 use crate::{scratch, stolen};
 
-/// Flags of the comparison.
+/// Flags of `raftkv bench compare`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
-    /// With whom, separated by commas; `raftkv` is always measured
-    #[arg(long, value_delimiter = ',', default_value = "skeleton,etcd,redis", value_name = "PEER,...")]
+    /// Stores to compare with, separated by commas; `raftkv` is always measured
+    #[arg(long, value_delimiter = ',', default_value = "baseline,etcd,redis", value_name = "PEER,...")]
     against: Vec<Peer>,
-    /// Loads: update (existing keys), put (new keys), get or mix, with connections, and requests in flight on each where that
-    /// is more than one, such as update:64x16 [default: update, put and get, each with 1, 64, 256 and 64x16]
+    /// Loads: update (existing keys), put (new keys), get or mix, followed by the connections and optionally the requests in flight
+    /// on each, such as update:64x16 [default: update, put and get, each with 1, 64, 256 and 64x16]
     #[arg(long, value_delimiter = ',', value_name = "LOAD,...")]
     loads: Vec<Shape>,
-    /// Connections and requests in flight with which etcd is loaded where a load has more than one in flight, such as
-    /// 100x10: what it does best may be something else
+    /// Connections and requests in flight for etcd in pipelined loads, such as 100x10; etcd may perform best with other values
     #[arg(long, value_name = "CxD")]
     etcd: Option<Width>,
     #[command(flatten)]
     shape: ShapeArgs,
-    /// Directory of the servers' files; one that is empty, or that a benchmark made; emptied before, and removed
-    /// afterwards
+    /// Directory for the servers' files; must be empty or created by a benchmark. Emptied first and removed afterwards
     #[arg(long, default_value = "raftkv-bench-compare", value_name = "DIR")]
     dir: PathBuf,
-    /// On a virtual machine: measure a turn again if the host took more than 5 % of the processors (steal time), until
-    /// so many seconds have gone into discarded runs
-    #[arg(long, default_value_t = 0.0, value_parser = parse_seconds, value_name = "SECONDS")]
+    /// On a virtual machine: repeat a round if steal time exceeds 5 %, spending up to this many seconds on discarded runs
+    #[arg(
+        long = "retry-budget",
+        visible_alias = "patience",
+        default_value_t = 0.0,
+        value_parser = parse_seconds,
+        value_name = "SECONDS"
+    )]
     patience: f64,
-    /// Judge the ratios by the project's own goals
+    /// Check the ratios against the project's performance goals
     #[arg(long, hide = true)]
     goals: bool,
 }
 
-/// Loads that are measured unless others are asked for: each with each width.
+/// The default loads. Each runs with every entry of `WIDTHS`.
 const LOADS: [&str; 3] = ["update", "put", "get"];
 const WIDTHS: [&str; 4] = ["1", "64", "256", "64x16"];
 
@@ -59,46 +62,46 @@ impl Args {
         }
         let with_each_width = |load| WIDTHS.iter().map(move |width| format!("{load}:{width}"));
         let loads = LOADS.iter().flat_map(with_each_width);
-        loads.map(|load| load.parse().expect("a load as people type it")).collect()
+        loads.map(|load| load.parse().expect("the default loads are valid")).collect()
     }
 }
 
-/// What one load made of all peers.
+/// The results of all stores under one load.
 pub(crate) struct Compared {
     pub(crate) load: Load,
-    /// This store comes first.
+    /// One entry per store; raftkv is first.
     pub(crate) sides: Vec<Side>,
-    /// Those that cannot be asked for what the load asks for.
+    /// The stores that do not support this load.
     pub(crate) left_out: Vec<Peer>,
 }
 
 impl Compared {
-    /// What has to be said if the host disturbed runs that count.
+    /// Returns a warning if steal time disturbed any of the reported runs.
     pub(crate) fn warning(&self) -> Option<String> {
         stolen::warning(self.sides.iter().flat_map(|side| &side.report.runs))
     }
 
-    /// What has to be said if turns were discarded.
+    /// Returns a note if any rounds were discarded and repeated.
     pub(crate) fn repeated(&self) -> Option<String> {
         let causes = self.sides.iter().filter(|side| side.repeats_caused > 0);
         let causes: Vec<String> = causes.map(|side| format!("{} {}", side.peer.name(), side.repeats_caused)).collect();
-        (!causes.is_empty()).then(|| format!("turns repeated for steal time: {}", causes.join(", ")))
+        (!causes.is_empty()).then(|| format!("rounds repeated because of steal time: {}", causes.join(", ")))
     }
 }
 
-/// One peer under one load.
+/// The results of one store under one load.
 pub(crate) struct Side {
     pub(crate) peer: Peer,
-    /// What it is, with its version.
+    /// The store's description, including its version.
     pub(crate) version: String,
     pub(crate) report: Report,
-    /// Keys in the store when it began to be loaded, in every turn; none: it keeps no keys.
+    /// Keys in the store at the start of every run; `None` for the baseline, which stores no keys.
     pub(crate) stored_keys: Option<u64>,
-    /// Turns that were measured again because the host disturbed this peer's run.
+    /// The number of rounds that were repeated because steal time disturbed this store's run.
     pub(crate) repeats_caused: u32,
 }
 
-/// Measures and prints.
+/// Runs the comparison and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<Vec<Compared>> {
     let compared = compare(args, timeout)?;
     if in_json {
@@ -116,7 +119,7 @@ fn compare(args: &Args, timeout: Duration) -> io::Result<Vec<Compared>> {
             peers.push(*peer);
         }
     }
-    // Before anything is started: one that is not installed ends this.
+    // Check first that all stores are installed, so that a missing one fails before anything is started.
     let peers: Vec<(Peer, String)> =
         peers.into_iter().map(|peer| Ok((peer, peer.version()?))).collect::<io::Result<_>>()?;
     let (mut compared, mut patience) = (Vec::new(), Patience(Duration::from_secs_f64(args.patience)));
@@ -129,7 +132,7 @@ fn compare(args: &Args, timeout: Duration) -> io::Result<Vec<Compared>> {
     Ok(compared)
 }
 
-/// All peers that can be asked, one after the other, again and again; every other time the other way round.
+/// Runs all rounds of a load on the stores that support it. The order of the stores is reversed in every other round.
 fn take_turns(
     load: Load,
     peers: &[(Peer, String)],
@@ -165,7 +168,7 @@ fn take_turns(
 }
 
 impl Side {
-    /// One run of the peer alone, on a store that holds the load's keys and no others.
+    /// Starts the store, fills it with exactly the load's keys, and measures one run.
     fn run(&mut self, dir: &Path, timeout: Duration) -> io::Result<Run> {
         scratch::claim(dir)?;
         scratch::settle(dir)?;
@@ -175,13 +178,13 @@ impl Side {
         self.stored_keys = running.stored_keys()?;
         if let Some(stored) = self.stored_keys.filter(|stored| *stored != load.keys) {
             let (peer, keys) = (self.peer.name(), load.keys);
-            return Err(io::Error::other(format!("{peer} holds {stored} keys where {keys} were written")));
+            return Err(io::Error::other(format!("{peer} holds {stored} keys, but {keys} were written")));
         }
         running.measure(load, timeout)
     }
 }
 
-/// What this peer is loaded with.
+/// Returns the load for `peer`, with the `--etcd` override applied.
 fn load_of(peer: Peer, load: &Load, etcd: Option<Width>) -> Load {
     match etcd {
         Some(Width { connections, depth }) if peer == Peer::Etcd && load.depth > 1 => {
@@ -191,7 +194,7 @@ fn load_of(peer: Peer, load: &Load, etcd: Option<Width>) -> Load {
     }
 }
 
-/// A figure of ours over theirs, pair by pair.
+/// Computes the ratio of a metric, `ours` to `theirs`, for each pair of runs.
 pub(crate) fn ratio(ours: &Report, theirs: &Report, figure: impl Fn(&Run) -> f64) -> Figure {
     Figure::of(ours.runs.iter().zip(&theirs.runs).map(|(ours, theirs)| figure(ours) / figure(theirs).max(1e-9)))
 }

@@ -1,4 +1,4 @@
-//! Turns that a virtual machine's host has disturbed are measured again, for a bounded time.
+//! Repeats rounds that were disturbed by steal time, within a time budget.
 
 use std::io;
 use std::time::Duration;
@@ -6,21 +6,21 @@ use std::time::Duration;
 use crate::report::Run;
 use crate::stolen;
 
-/// How much more time may go into runs that are discarded.
+/// The remaining time that may be spent on discarded runs.
 pub(super) struct Patience(pub(super) Duration);
 
-/// What counts of one peer in one turn.
+/// The reported run of one store in one round.
 pub(super) struct Kept {
     pub(super) run: Run,
-    /// How many of its runs were disturbed, and made the turn begin again.
+    /// The number of this store's runs that were disturbed and restarted the round.
     pub(super) repeats_caused: u32,
 }
 
 impl Patience {
-    /// One run of each of so many peers, in a row and undisturbed while patience lasts. `run` also tells how long it took in all.
+    /// Runs each of `peers` stores once, restarting the round after a disturbed run while budget remains. `run` also returns its total duration.
     ///
-    /// A disturbed run discards those of the peers before it too, so that a ratio is always of neighbouring runs. Only steal time
-    /// decides. A peer that wakes many threads has more of it, so reports say whose runs were disturbed.
+    /// A disturbed run also discards the earlier runs of the round, so that a ratio always compares adjacent runs. Steal time is the only
+    /// criterion. A store that wakes many threads sees more steal time, so reports name the stores whose runs were disturbed.
     pub(super) fn turn(
         &mut self,
         peers: usize,
@@ -35,7 +35,7 @@ impl Patience {
                 Some(percent) if !self.0.is_zero() => {
                     self.0 = self.0.saturating_sub(std::mem::take(&mut spent));
                     let left = self.0.as_secs();
-                    eprintln!("the host took {percent:.0} %: this turn begins again; patience for {left} s more");
+                    eprintln!("steal time was {percent:.0} %: repeating this round; {left} s of retry budget left");
                     caused[peer] += 1;
                     runs.clear();
                 }
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
     use crate::stolen::tests::run;
 
-    /// A turn of three peers with runs of a second, on a host that takes this much of each: who ran, and what was kept.
+    /// Simulates a round of three stores with one-second runs and the given steal times. Returns the run order and the kept runs.
     fn turn(patience: &mut Patience, stolen: &[f64]) -> (Vec<usize>, Vec<(f64, u32)>) {
         let mut ran = Vec::new();
         let kept = patience.turn(3, |peer| {

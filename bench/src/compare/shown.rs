@@ -1,4 +1,4 @@
-//! A comparison, for people and for programs.
+//! Text and JSON output of a comparison.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::figure::Figure;
 use crate::goals;
 use crate::report::Run;
 
-/// For people; with the verdict on the project's own goals if it is asked for.
+/// Formats the comparison as text, including the check against the performance goals if `with_goals` is set.
 pub(super) fn as_text(compared: &[Compared], with_goals: bool) -> String {
     let mut text = String::new();
     for one @ Compared { load, sides, left_out } in compared {
@@ -20,7 +20,7 @@ pub(super) fn as_text(compared: &[Compared], with_goals: bool) -> String {
         );
         sides.iter().for_each(|side| text += &line(side));
         for peer in left_out {
-            text += &format!("  {:<9} {:>26}: it does not take all that is asked for\n", peer.name(), "left out");
+            text += &format!("  {:<9} {:>26}: it does not support this load\n", peer.name(), "left out");
         }
         text.extend(one.repeated().into_iter().chain(one.warning()).map(|words| format!("  {words}\n")));
         let Some((ours, others)) = sides.split_first() else { continue };
@@ -35,7 +35,7 @@ pub(super) fn as_text(compared: &[Compared], with_goals: bool) -> String {
         }
     }
     if compared.iter().any(|one| one.warning().is_some()) {
-        text += "disturbed runs distort rates and ratios: a larger --patience repeats them\n";
+        text += "disturbed runs distort rates and ratios: raise --retry-budget to repeat them\n";
     }
     if with_goals {
         text += &goals::as_text(compared);
@@ -46,10 +46,10 @@ pub(super) fn as_text(compared: &[Compared], with_goals: bool) -> String {
             text += &side.peer.caveat(&side.version).map_or(String::new(), |words| format!("{words}\n"));
         }
         if sides.len() > 1 {
-            text += "raftkv is ahead where its throughput has a ratio above 1, its p50 and CPU one below 1\n";
+            text += "raftkv is better if the throughput ratio is above 1, or the p50 or CPU ratio is below 1\n";
         }
         text += &format!(
-            "{}; each alone and started anew for each run, with {} keys; median [min-max]; {}\n",
+            "{}; each run alone after a fresh start, with {} keys; median [min-max]; {}\n",
             versions.join("; "),
             load.keys,
             crate::machine::description_with_limits(Path::new("."))
@@ -73,7 +73,7 @@ fn line(Side { peer, report, .. }: &Side) -> String {
     )
 }
 
-/// For programs.
+/// Formats the comparison as JSON.
 pub(super) fn as_json(compared: &[Compared], with_goals: bool) -> Value {
     let failed: u64 = compared.iter().flat_map(|compared| &compared.sides).map(|side| side.report.failures()).sum();
     let mut object = json!({
@@ -92,8 +92,8 @@ fn load_json(Compared { load, sides, left_out }: &Compared) -> Value {
     let figure = |figure: Figure| json!({ "median": figure.median, "min": figure.min, "max": figure.max });
     let reports = sides.iter().map(|Side { peer, version, report, stored_keys, repeats_caused }| {
         let mut object = report.as_json();
-        object["peer"] = peer.name().into();
-        object["version"] = version.as_str().into();
+        object["peer"] = peer.json_name().into();
+        object["version"] = version.replacen(peer.name(), peer.json_name(), 1).into();
         object["stored_keys"] = (*stored_keys).into();
         object["repeats_caused"] = (*repeats_caused).into();
         object
@@ -101,7 +101,7 @@ fn load_json(Compared { load, sides, left_out }: &Compared) -> Value {
     let ratios = sides.split_first().map(|(Side { report: ours, .. }, others)| {
         let ratios = others.iter().map(|Side { peer, report: theirs, .. }| {
             json!({
-                "against": peer.name(),
+                "against": peer.json_name(),
                 "per_second": figure(ratio(ours, theirs, Run::per_second)),
                 "p50": figure(ratio(ours, theirs, |run| run.measured.percentile_us(50.0))),
                 "p99": figure(ratio(ours, theirs, |run| run.measured.percentile_us(99.0))),
@@ -110,7 +110,7 @@ fn load_json(Compared { load, sides, left_out }: &Compared) -> Value {
         });
         ratios.collect::<Vec<_>>()
     });
-    let left_out: Vec<&str> = left_out.iter().map(|peer| peer.name()).collect();
+    let left_out: Vec<&str> = left_out.iter().map(|peer| peer.json_name()).collect();
     json!({
         "load": load.to_string(), "peers": reports.collect::<Vec<_>>(), "left_out": left_out, "ratios": ratios,
     })

@@ -1,5 +1,5 @@
-//! etcd: calls with one answer, as gRPC over HTTP/2, many streams on one connection. What etcd refuses comes without a message;
-//! its words stand in header fields that are not decoded here.
+//! The etcd protocol: unary gRPC calls, multiplexed on one HTTP/2 connection. A rejected call has no response message; its error
+//! text is in header fields, which are not decoded here.
 
 use std::collections::VecDeque;
 
@@ -10,46 +10,46 @@ use super::http2::{
 use super::{Answer, Broken, Dialect, Request, Step};
 use crate::workload::Kind;
 
-/// See the module.
+/// The client state of one connection to etcd.
 pub(crate) struct Etcd {
     put_headers: Vec<u8>,
     range_headers: Vec<u8>,
-    /// The server's settings are here.
+    /// Whether the server's SETTINGS frame has arrived.
     is_open: bool,
     next_stream: u32,
-    /// By slot.
+    /// The calls in flight, indexed by slot.
     calls: Vec<Call>,
-    /// Bytes of DATA that the server takes.
+    /// The connection's send window: the DATA bytes that the server still accepts.
     window: i64,
-    /// Frames that wait for the window, and of each call how many bytes and how many of them are DATA.
+    /// Frames waiting for the send window. `held_calls` has the total bytes and the DATA bytes of each waiting call.
     held: VecDeque<u8>,
     held_calls: VecDeque<(usize, i64)>,
-    /// Bytes of DATA that were received and not given back to the server's window.
+    /// Received DATA bytes that no WINDOW_UPDATE has acknowledged yet.
     taken: u32,
 }
 
-/// The call in a slot.
+/// A call in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Call {
-    /// 0: none.
+    /// The stream id, or 0 if the slot is free.
     stream: u32,
     reads: bool,
     message: Message,
 }
 
-/// What came of the answer's message.
+/// The response message that a call has received so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Message {
     #[default]
     Nothing,
-    /// Without a key.
+    /// A Range response without keys.
     Empty,
-    /// With one, or with what a Put says.
+    /// A Range response with a key, or the response to a write.
     Full,
 }
 
 impl Dialect for Etcd {
-    /// Such that key and value fit one frame.
+    /// Chosen so that key and value fit in one frame.
     const VALUE_BYTES_MAX: u32 = 12 * 1024;
 
     fn new() -> Self {
@@ -129,7 +129,7 @@ impl Etcd {
         self.send_or_hold(start, data.len() as i64, out);
     }
 
-    /// Gives the slot a new stream.
+    /// Assigns a new stream to `slot` and returns the stream id.
     fn begin(&mut self, slot: u32, reads: bool) -> u32 {
         let stream = self.next_stream;
         self.next_stream += 2;
@@ -140,7 +140,7 @@ impl Etcd {
         stream
     }
 
-    /// Takes the call at `start` back out of `out` if the window has no room for its `data` bytes.
+    /// Moves the call at `start` from `out` to the held queue if its `data` bytes exceed the send window or earlier calls are waiting.
     fn send_or_hold(&mut self, start: usize, data: i64, out: &mut Vec<u8>) {
         if self.held_calls.is_empty() && self.window >= data {
             self.window -= data;
@@ -174,7 +174,7 @@ impl Etcd {
         }
     }
 
-    /// Sends what the window takes by now.
+    /// Sends the held calls that now fit in the send window.
     fn release(&mut self, out: &mut Vec<u8>) {
         while let Some((bytes, data)) = self.held_calls.front().copied().filter(|(_, data)| *data <= self.window) {
             self.held_calls.pop_front();
@@ -194,7 +194,7 @@ impl Call {
     }
 }
 
-/// Appends a DATA frame with a PutRequest, or without a value a RangeRequest (linearizable: nothing else is said); its length.
+/// Appends a DATA frame with a PutRequest or, without a value, a RangeRequest (linearizable by default). Returns the payload length.
 fn put_message(out: &mut Vec<u8>, stream: u32, key: &[u8], value: Option<&[u8]>) -> usize {
     const KEY: u8 = 1 << 3 | 2;
     const VALUE: u8 = 2 << 3 | 2;
@@ -214,7 +214,7 @@ fn put_message(out: &mut Vec<u8>, stream: u32, key: &[u8], value: Option<&[u8]>)
     PREFIX_BYTES + message
 }
 
-/// Whether a RangeResponse, of which at least the beginning is here, has a key behind its header.
+/// Returns whether a RangeResponse has a key after its header. `message` may be a prefix of the response.
 fn has_keys(message: &[u8]) -> bool {
     const HEADER: u8 = 1 << 3 | 2;
     const KEYS: u8 = 2 << 3 | 2;
@@ -222,12 +222,12 @@ fn has_keys(message: &[u8]) -> bool {
         [HEADER, length, rest @ ..] if *length < 128 => rest.get(usize::from(*length)..),
         _ => Some(message),
     };
-    // A message that is cut off within its header goes on: it has more than that.
+    // A message that is cut off inside its header spans several frames, so it has more than a header.
     behind.is_none_or(|behind| behind.first() == Some(&KEYS))
 }
 
 fn varint_bytes(number: usize) -> usize {
-    (1..).find(|bytes| number >> (7 * bytes) == 0).expect("numbers end")
+    (1..).find(|bytes| number >> (7 * bytes) == 0).expect("a number has finitely many bits")
 }
 
 #[cfg(test)]
@@ -251,7 +251,7 @@ mod tests {
         etcd.ask(slot, &Request { kind, key: b"key", value: &[b'v'; 200], keys: 0 }, out);
     }
 
-    /// Ends a stream with this message, in bytes.
+    /// Encodes the frames that finish a stream with this response message.
     fn answer(stream: u32, message: Option<&[u8]>) -> Vec<u8> {
         let mut said = Vec::new();
         if let Some(message) = message {

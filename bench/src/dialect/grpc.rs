@@ -1,4 +1,4 @@
-//! gRPC beyond Put and Range: protobuf messages, and a call that streams them in both directions.
+//! gRPC support for calls other than Put and Range: protobuf messages and bidirectional streaming.
 
 use super::http2::{call_headers, flag, kind, put_frame, put_greeting, setting, Frame, FIRST_WINDOW, FRAME_BYTES_MAX};
 use super::Broken;
@@ -7,29 +7,29 @@ use super::Broken;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Message(Vec<u8>);
 
-/// A streaming call that has its connection to itself.
+/// A bidirectional streaming call, which is the only call on its connection.
 pub(super) struct Stream {
-    /// Bytes that the server takes on the connection, and on the stream.
+    /// The send windows of the connection and of the stream, in bytes.
     windows: [i64; 2],
-    /// The server's setting for a stream's window; a change of it moves the window.
+    /// The server's initial stream window size. A change of this setting adjusts the stream's send window.
     first_window: i64,
-    /// Messages that wait for the windows.
+    /// Encoded messages waiting for the send windows.
     held: Vec<u8>,
     /// Received messages; the last may be incomplete.
     received: Vec<u8>,
-    /// Bytes at the front of `received` that were handed out.
+    /// The number of bytes at the front of `received` that `next_message` has returned.
     read: usize,
-    /// Received bytes that were not given back to the server's windows.
+    /// Received bytes that no WINDOW_UPDATE has acknowledged yet.
     taken: u32,
 }
 
-/// The call's stream.
+/// The stream id of the streaming call.
 pub(super) const STREAM: u32 = 1;
-/// Received bytes that are given back in one piece.
+/// A WINDOW_UPDATE is sent after this many received bytes.
 pub(super) const GIVE_BACK: u32 = 1 << 20;
-/// Bytes before a message: compressed or not, length.
+/// Size of the gRPC message prefix: a compression flag and the length.
 pub(super) const PREFIX_BYTES: usize = 5;
-/// The wire type of a field that has a length.
+/// The protobuf wire type of length-delimited fields.
 const WITH_LENGTH: u8 = 2;
 
 impl Message {
@@ -50,7 +50,7 @@ impl Message {
         self.bytes(field, &message.0)
     }
 
-    /// Appends it with its prefix.
+    /// Appends the message and its gRPC prefix to `out`.
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         out.push(0);
         out.extend_from_slice(&(self.0.len() as u32).to_be_bytes());
@@ -70,7 +70,7 @@ impl Stream {
         }
     }
 
-    /// Greets the server and begins the call.
+    /// Appends the connection preface and starts the call.
     pub(super) fn open(&self, path: &str, out: &mut Vec<u8>) {
         put_greeting(out);
         put_frame(out, kind::HEADERS, flag::END_HEADERS, STREAM, &call_headers(path));
@@ -81,7 +81,7 @@ impl Stream {
         self.release(out);
     }
 
-    /// Takes the first frame of `input` and returns its length; 0 if it is incomplete.
+    /// Processes the first frame of `input` and returns its length, or 0 if the frame is incomplete.
     pub(super) fn take(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Broken> {
         let Some(frame) = Frame::split(input) else { return Ok(0) };
         match frame.kind {
@@ -111,7 +111,7 @@ impl Stream {
         Ok(frame.bytes())
     }
 
-    /// The next message that has arrived as a whole.
+    /// Returns the next complete message.
     pub(super) fn next_message(&mut self) -> Option<&[u8]> {
         let ([_, length @ ..], rest) = self.received[self.read..].split_first_chunk::<PREFIX_BYTES>()?;
         let message = rest.get(..u32::from_be_bytes(*length) as usize)?;
@@ -119,7 +119,7 @@ impl Stream {
         Some(message)
     }
 
-    /// Sends as much as both windows take.
+    /// Sends as many held bytes as both send windows allow.
     fn release(&mut self, out: &mut Vec<u8>) {
         let bytes = self.windows[0].min(self.windows[1]).clamp(0, self.held.len() as i64);
         for piece in self.held.drain(..bytes as usize).as_slice().chunks(FRAME_BYTES_MAX) {
@@ -129,7 +129,7 @@ impl Stream {
     }
 }
 
-/// Calls `visit` with each field's number and its value, or its length if it has one.
+/// Calls `visit` with each field's number and value. For a length-delimited field, the value is its length.
 pub(super) fn each_field(mut message: &[u8], mut visit: impl FnMut(u64, u64)) -> Result<(), Broken> {
     let senseless = || Broken("a message that makes no sense".into());
     while !message.is_empty() {

@@ -1,17 +1,17 @@
-//! As much of HTTP/2 (RFC 9113) as gRPC calls need: frames, header fields as literals, the windows of flow control.
+//! The subset of HTTP/2 (RFC 9113) that gRPC calls need: frames, literal header fields and flow control.
 
-/// Bytes of a frame's head.
+/// Size of a frame header.
 pub(super) const HEAD_BYTES: usize = 9;
-/// What a client says before its first frame.
+/// The client connection preface, sent before the first frame.
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Bytes of a frame's payload that everybody must take.
+/// The largest frame payload that every endpoint must accept.
 pub(super) const FRAME_BYTES_MAX: usize = 16_384;
-/// The window that every connection and stream begins with.
+/// The initial flow-control window of every connection and stream.
 pub(super) const FIRST_WINDOW: i64 = 65_535;
-/// The largest window there is.
+/// The maximum flow-control window.
 pub(super) const LAST_WINDOW: u32 = (1 << 31) - 1;
 
-/// Kinds of frames.
+/// Frame types.
 pub(super) mod kind {
     pub(in super::super) const DATA: u8 = 0;
     pub(in super::super) const HEADERS: u8 = 1;
@@ -22,7 +22,7 @@ pub(super) mod kind {
     pub(in super::super) const WINDOW_UPDATE: u8 = 8;
 }
 
-/// Flags of frames. ACK and END_STREAM share their bit.
+/// Frame flags. ACK and END_STREAM use the same bit.
 pub(super) mod flag {
     pub(in super::super) const ACK: u8 = 1;
     pub(in super::super) const END_STREAM: u8 = 1;
@@ -30,7 +30,7 @@ pub(super) mod flag {
     pub(in super::super) const PADDED: u8 = 8;
 }
 
-/// Settings.
+/// Identifiers in a SETTINGS frame.
 pub(super) mod setting {
     pub(in super::super) const HEADER_TABLE_SIZE: u16 = 1;
     pub(in super::super) const ENABLE_PUSH: u16 = 2;
@@ -47,7 +47,7 @@ pub(super) struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// The first frame of `input`, if it is here as a whole.
+    /// Parses the first frame of `input`, if it is complete.
     pub(super) fn split(input: &'a [u8]) -> Option<Frame<'a>> {
         let head = input.first_chunk::<HEAD_BYTES>()?;
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
@@ -56,7 +56,7 @@ impl<'a> Frame<'a> {
         Some(Frame { kind: head[3], flags: head[4], stream, payload })
     }
 
-    /// Bytes that it takes.
+    /// Returns the encoded size, including the header.
     pub(super) fn bytes(&self) -> usize {
         HEAD_BYTES + self.payload.len()
     }
@@ -66,19 +66,19 @@ impl<'a> Frame<'a> {
         self.flags & flag != 0
     }
 
-    /// The payload as a number of 31 bits: of WINDOW_UPDATE.
+    /// Returns the 31-bit increment of a WINDOW_UPDATE frame.
     pub(super) fn increment(&self) -> u32 {
         self.payload.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes) & LAST_WINDOW)
     }
 
-    /// Of SETTINGS: each identifier with its value.
+    /// Returns the identifiers and values of a SETTINGS frame.
     pub(super) fn settings(&self) -> impl Iterator<Item = (u16, u32)> + 'a {
         let (settings, _) = self.payload.as_chunks::<6>();
         settings.iter().map(|s| (u16::from_be_bytes([s[0], s[1]]), u32::from_be_bytes([s[2], s[3], s[4], s[5]])))
     }
 }
 
-/// Appends a frame's head.
+/// Appends a frame header.
 pub(super) fn put_head(out: &mut Vec<u8>, length: usize, kind: u8, flags: u8, stream: u32) {
     let length = u32::try_from(length).expect("frames are short").to_be_bytes();
     out.extend_from_slice(&[length[1], length[2], length[3], kind, flags]);
@@ -91,7 +91,7 @@ pub(super) fn put_frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, pay
     out.extend_from_slice(payload);
 }
 
-/// Appends a client's first words: no header table, no pushes, the largest windows.
+/// Appends the client preface and settings: no header table, no server push, maximum windows.
 pub(super) fn put_greeting(out: &mut Vec<u8>) {
     out.extend_from_slice(PREFACE);
     let ours =
@@ -100,7 +100,7 @@ pub(super) fn put_greeting(out: &mut Vec<u8>) {
     put_frame(out, kind::WINDOW_UPDATE, 0, 0, &(LAST_WINDOW - FIRST_WINDOW as u32).to_be_bytes());
 }
 
-/// Appends SETTINGS.
+/// Appends a SETTINGS frame.
 pub(super) fn put_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
     put_head(out, 6 * settings.len(), kind::SETTINGS, 0, 0);
     for (identifier, value) in settings {
@@ -109,8 +109,8 @@ pub(super) fn put_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
     }
 }
 
-/// The header fields of a gRPC call (RFC 7541): those of the static table by their index, all other text as literals that are
-/// not indexed, without Huffman's code.
+/// Encodes the headers of a gRPC call (RFC 7541). Static table entries are sent by index, and all other text as non-indexed
+/// literals without Huffman coding.
 pub(super) fn call_headers(path: &str) -> Vec<u8> {
     const METHOD_POST: u8 = 0x83;
     const SCHEME_HTTP: u8 = 0x86;

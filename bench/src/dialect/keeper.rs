@@ -1,4 +1,4 @@
-//! Dialects in which every request is a keep-alive of one session: the session whose id is the number of the request's key.
+//! Dialects in which every request is a lease keep-alive. The number of the request's key is the lease id.
 
 use std::collections::VecDeque;
 
@@ -10,13 +10,13 @@ use super::grpc::{each_field, Message, Stream};
 use super::{Answer, Broken, Dialect, Raftkv, Request, Step};
 use crate::workload::{number_of_key, Kind};
 
-/// raftkv: one request for each keep-alive, as the client library sends it.
+/// Keep-alives for raftkv: each is a separate request, as in the client library.
 pub(crate) struct RaftkvKeeper(Raftkv);
 
-/// etcd: all keep-alives of a connection are one call, as its client library sends them.
+/// Keep-alives for etcd: a connection sends all of them on one streaming call, as etcd's client library does.
 pub(crate) struct EtcdKeeper {
     stream: Stream,
-    /// Slots of the keep-alives under way; they are answered in order.
+    /// The slots of the keep-alives in flight. Responses arrive in request order.
     slots: VecDeque<u32>,
 }
 
@@ -71,7 +71,7 @@ impl Dialect for EtcdKeeper {
     }
 
     fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, Broken> {
-        // The field of a LeaseKeepAliveResponse; 0 or missing if the lease is gone.
+        // A field of LeaseKeepAliveResponse, which is 0 or missing if the lease has expired.
         const TTL: u64 = 3;
         let bytes = self.stream.take(input, out)?;
         let Some(message) = self.stream.next_message() else {

@@ -1,4 +1,4 @@
-//! Connections that watch a range of keys, many times over, and count what they are told.
+//! Connections that open many watches on one key range and count the events they receive.
 
 use std::collections::HashSet;
 
@@ -12,28 +12,28 @@ use protocol::RequestId;
 use super::grpc::{each_field, Message, Stream};
 use super::{Broken, Dialect, Raftkv, Step};
 
-/// What the watches of one connection were told.
+/// Counts of the events that one connection has received.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Heard {
-    /// Watches that have begun.
+    /// Watches that have started.
     pub(crate) begun: u64,
-    /// Changes, counted for each watch.
+    /// Changes, counted once for each watch that received them.
     pub(crate) changes: u64,
 }
 
-/// One connection's side of a protocol.
+/// The client side of a watch protocol on one connection.
 pub(crate) trait Listener {
-    /// Of a new connection that will have so many watches, each of all keys from this one on.
+    /// Creates the state of a new connection with `watches` watches, each on all keys starting at `from`.
     fn new(watches: u32, from: &'static [u8]) -> Self;
 
-    /// What is said first.
+    /// Appends the first bytes to send.
     fn greet(&mut self, out: &mut Vec<u8>);
 
-    /// Takes what has arrived as a whole, and gives its length; 0: more is needed. `out` takes what the protocol itself has to say.
+    /// Processes the first frame of `input` and returns its length, or 0 if it is incomplete. Protocol messages to send go to `out`.
     fn take(&mut self, input: &[u8], out: &mut Vec<u8>, heard: &mut Heard) -> Result<usize, Broken>;
 }
 
-/// raftkv: a watch is a request.
+/// Watches on raftkv: each watch is a separate request.
 pub(crate) struct RaftkvListener {
     greeting: Raftkv,
     watches: u32,
@@ -42,9 +42,9 @@ pub(crate) struct RaftkvListener {
 }
 
 const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// In a frame of events, behind request and revision.
+/// Offset of the part field in an events frame, after the request id and the revision.
 const PART_AT: usize = 16;
-/// In a frame of events, behind request, revision and part.
+/// Offset of the change count in an events frame, after the part field.
 const CHANGES_AT: usize = 20;
 
 impl Listener for RaftkvListener {
@@ -69,17 +69,17 @@ impl Listener for RaftkvListener {
         let Some((frame, bytes)) = split else { return Ok(0) };
         if frame.kind() != Ok(Kind::Events) {
             let said = Reply::decode(&frame).map(|reply| format!("{:?}", reply.header));
-            return Err(Broken(format!("a watch has ended: {}", said.unwrap_or_else(|error| error.to_string()))));
+            return Err(Broken(format!("the server closed a watch: {}", said.unwrap_or_else(|error| error.to_string()))));
         }
         let payload = frame.payload();
         let changes = payload.get(CHANGES_AT..).and_then(<[u8]>::first_chunk);
         let (Some(request), Some(changes)) = (payload.first_chunk(), changes) else {
-            return Err(Broken("events without a number".into()));
+            return Err(Broken("truncated events frame".into()));
         };
         if self.begun.len() < self.watches as usize && self.begun.insert(RequestId(u64::from_le_bytes(*request))) {
             heard.begun += 1;
         }
-        // The keys of a reset are no changes.
+        // Keys sent during a reset do not count as changes.
         if payload[PART_AT] == Part::Changes as u8 {
             heard.changes += u64::from(u32::from_le_bytes(*changes));
         }
@@ -87,7 +87,7 @@ impl Listener for RaftkvListener {
     }
 }
 
-/// etcd: all watches of a connection are one call.
+/// Watches on etcd: all watches of a connection share one streaming call.
 pub(crate) struct EtcdListener {
     watches: u32,
     from: &'static [u8],
@@ -101,7 +101,7 @@ impl Listener for EtcdListener {
 
     fn greet(&mut self, out: &mut Vec<u8>) {
         self.stream.open("/etcdserverpb.Watch/Watch", out);
-        // WatchRequest { create_request { key, range_end } }; a 0 stands for the first key, and for the end.
+        // WatchRequest { create_request { key, range_end } }; a 0 byte means the start or the end of the key space.
         let from = if self.from.is_empty() { &[0] } else { self.from };
         let create = Message::default().nested(1, &Message::default().bytes(1, from).bytes(2, &[0]));
         (0..self.watches).for_each(|_| self.stream.send(&create, out));
@@ -132,7 +132,7 @@ mod tests {
     use super::super::http2::{flag, kind, put_frame, put_settings};
     use super::*;
 
-    /// Hands over the bytes in pieces of this length.
+    /// Feeds `bytes` to the listener in chunks of `piece` bytes.
     fn hear(listener: &mut impl Listener, bytes: &[u8], piece: usize) -> Heard {
         let (mut heard, mut input) = (Heard::default(), Vec::new());
         for piece in bytes.chunks(piece) {
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn changes_of_etcd_are_counted_however_they_arrive() {
-        // A header, what the watch's number is, and that it was created; then two changes of three bytes.
+        // First a header, the watch id and the created flag; then two events of three bytes each.
         let created = [0, 0, 0, 0, 8, 0x0a, 2, 8, 7, 0x10, 1, 0x18, 1];
         let told = [0, 0, 0, 0, 10, 0x5a, 3, 1, 2, 3, 0x5a, 3, 1, 2, 3];
         let mut said = Vec::new();

@@ -1,4 +1,4 @@
-//! What a server is asked in: one small state machine for each connection, over bytes. No sockets, no clock.
+//! Client protocols ("dialects"). Each is a small per-connection state machine over bytes, without sockets or clocks.
 
 mod etcd;
 mod grpc;
@@ -19,58 +19,58 @@ pub(crate) use skeleton::Skeleton;
 
 use crate::workload::Kind;
 
-/// A request, ready to be put into bytes.
+/// A request, ready to be encoded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Request<'a> {
-    /// What is asked; never [`Kind::ReadThenUpdate`], which is two requests.
+    /// The operation; never [`Kind::ReadThenUpdate`], which is sent as two requests.
     pub(crate) kind: Kind,
     pub(crate) key: &'a [u8],
-    /// Empty unless it writes.
+    /// Empty unless the request is a write.
     pub(crate) value: &'a [u8],
-    /// Keys of a scan.
+    /// The number of keys to scan.
     pub(crate) keys: u32,
 }
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// It did what it was asked for.
+    /// The request succeeded.
     Done,
-    /// A read found nothing.
+    /// The key that was read does not exist.
     Missing,
-    /// It was not done, or perhaps not; why.
+    /// The request failed or its outcome is unknown. Holds the error message.
     Failed(String),
-    /// This server does not take it: who does, if it says so.
+    /// This server does not accept requests. `leader` is the leader's address, if the server reported it.
     Elsewhere { why: String, leader: Option<String> },
 }
 
-/// What the first of the received bytes are.
+/// The result of parsing the start of the received bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// The beginning of something that is not here as a whole.
+    /// The next message is incomplete.
     More,
-    /// Nothing that answers a request.
+    /// A message was consumed that is not the reply to a request.
     Passed { bytes: usize },
-    /// An answer to the request in this slot.
+    /// The reply to the request in `slot` was consumed.
     Answered { bytes: usize, slot: u32, answer: Answer },
 }
 
-/// The other side says what it must not; the connection is of no use.
+/// A protocol error, which makes the connection unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Broken(pub(crate) String);
 
-/// One connection's side of a protocol.
+/// The client side of a protocol on one connection.
 pub(crate) trait Dialect {
-    /// Largest value that it can be asked to write.
+    /// The largest value that this dialect can write.
     const VALUE_BYTES_MAX: u32;
 
-    /// Of a new connection, before its first byte.
+    /// Creates the state of a new connection.
     fn new() -> Self;
 
-    /// What is said first.
+    /// Appends the handshake.
     fn greet(&mut self, out: &mut Vec<u8>);
 
-    /// The same with the login of `access`, in a dialect that has one.
+    /// Appends the handshake and, if the protocol supports it, the login from `access`.
     fn greet_as(&mut self, _access: &client::Access, out: &mut Vec<u8>) {
         self.greet(out);
     }
@@ -78,12 +78,12 @@ pub(crate) trait Dialect {
     /// Whether requests may be sent yet.
     fn is_ready(&self) -> bool;
 
-    /// Appends a request. Its answer will name `slot`, which is not in use.
+    /// Appends a request. `slot` must be free, and identifies the reply.
     fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>);
 
-    /// Looks at what arrived; `out` takes what the protocol itself has to say.
+    /// Parses the next message in `input`. Protocol messages to send, such as acknowledgements, go to `out`.
     fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, Broken>;
 
-    /// Whether it knows this kind of request.
+    /// Whether the protocol supports this kind of request.
     fn knows(kind: Kind) -> bool;
 }

@@ -1,4 +1,4 @@
-//! raftkv's own protocol, without sessions: what is lost is counted as failed, not repeated.
+//! The raftkv protocol, without sessions: a lost request counts as failed and is not retried.
 
 use protocol::command::Command;
 use protocol::format::{negotiate, Hello, HelloReply};
@@ -10,15 +10,15 @@ use protocol::RequestId;
 use super::{Answer, Broken, Dialect, Request, Step};
 use crate::workload::Kind;
 
-/// Largest frame accepted: a page of a scan or a value.
+/// The largest accepted frame, which holds a scan page or a value.
 const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Request ids are slots + 1; this one is of requests whose answers nobody waits for.
+/// The id of requests whose replies are ignored. All other requests use their slot + 1.
 const UNATTENDED: RequestId = RequestId(u64::MAX);
 
-/// See the module.
+/// The client state of one connection to raftkv.
 pub(crate) struct Raftkv {
     welcome: bool,
-    /// LOGIN is not answered yet. Requests wait, so that their latency does not include it.
+    /// Whether the reply to LOGIN is outstanding. Requests wait for it, so that their latency excludes the login.
     logs_in: bool,
 }
 
@@ -103,7 +103,7 @@ impl Raftkv {
     }
 }
 
-/// The view that a scan's page pinned: it is given back at once.
+/// Returns the view that a scan page pinned, so that the caller can close it immediately.
 fn opened_view(reply: &Reply<'_>) -> Option<ViewId> {
     match &reply.body {
         ReplyBody::Page(page) => page.view,

@@ -1,13 +1,13 @@
-//! Redis: RESP, answered in the order of the requests.
+//! The Redis protocol (RESP). Replies arrive in request order.
 
 use std::collections::VecDeque;
 
 use super::{Answer, Broken, Dialect, Request, Step};
 use crate::workload::Kind;
 
-/// See the module.
+/// The client state of one connection to Redis.
 pub(crate) struct Redis {
-    /// Slots of the requests under way, in order.
+    /// The slots of the requests in flight, oldest first.
     asked: VecDeque<u32>,
 }
 
@@ -72,7 +72,7 @@ fn put_string(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// In decimal.
+/// Appends `number` in decimal.
 fn put_number(out: &mut Vec<u8>, number: usize) {
     let start = out.len();
     let mut rest = number;

@@ -1,20 +1,20 @@
-//! What the speed-of-light skeleton speaks: a length, a slot, and bytes to be kept. Nothing is checked and nothing is stored.
+//! The baseline's protocol: a length, a slot and the bytes to make durable. The server does not validate or index the bytes.
 //!
-//! | request | | answer | |
+//! | request offset | field | reply offset | field |
 //! |---|---|---|---|
-//! | 0 | length of all that follows (u32) | 0 | slot (u32) |
+//! | 0 | length of the rest (u32) | 0 | slot (u32) |
 //! | 4 | slot (u32) | | |
 //! | 8 | the record | | |
 
 use super::{Answer, Broken, Dialect, Request, Step};
 use crate::workload::Kind;
 
-/// Bytes before the record.
+/// Size of the request header.
 pub(crate) const HEAD_BYTES: usize = 8;
-/// Bytes of an answer.
+/// Size of a reply.
 pub(crate) const ANSWER_BYTES: usize = 4;
 
-/// See the module.
+/// The client side of the baseline's protocol, which has no state.
 pub(crate) struct Skeleton;
 
 impl Dialect for Skeleton {

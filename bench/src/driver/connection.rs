@@ -1,4 +1,4 @@
-//! One non-blocking connection: what is on its way out, the tail of what came in, and the requests that wait for answers.
+//! A non-blocking connection with its output buffer, its unparsed input and its requests in flight.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -11,19 +11,19 @@ use super::Dialer;
 use crate::dialect::{Answer, Broken, Dialect, Step};
 use crate::workload::Ask;
 
-/// A request that waits for its answer.
+/// A request in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Waiting {
     pub(super) ask: Ask,
-    /// When it was due: in a closed loop when it was sent. Nanoseconds of the driver's clock.
+    /// The scheduled time, in nanoseconds on the driver's clock. In a closed loop this is the send time.
     pub(super) due: u64,
-    /// When it was put into bytes.
+    /// The time at which the request was encoded.
     pub(super) sent: u64,
-    /// The second request of two that count as one.
+    /// Whether this is the update of a read-then-update pair, which counts as one operation.
     pub(super) second: bool,
 }
 
-/// Slots for the requests under way; an answer names its slot.
+/// The requests in flight, indexed by slot. A reply identifies its request by slot.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     slots: Vec<Option<Waiting>>,
@@ -31,12 +31,12 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    /// Slots in use.
+    /// Returns the number of slots in use.
     pub(super) fn len(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
-    /// Takes a free slot.
+    /// Stores a request in a free slot and returns the slot.
     pub(super) fn take(&mut self, waiting: Waiting) -> u32 {
         match self.free.pop() {
             Some(slot) => {
@@ -50,19 +50,19 @@ impl Slots {
         }
     }
 
-    /// Frees a slot; none if it was not in use.
+    /// Frees a slot and returns its request, or `None` if the slot was not in use.
     pub(super) fn free(&mut self, slot: u32) -> Option<Waiting> {
         let waiting = self.slots.get_mut(slot as usize)?.take()?;
         self.free.push(slot);
         Some(waiting)
     }
 
-    /// All that wait.
+    /// Iterates over the requests in flight.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Waiting> {
         self.slots.iter().flatten()
     }
 
-    /// Frees all; how many were in use.
+    /// Frees all slots and returns how many were in use.
     pub(super) fn clear(&mut self) -> usize {
         let count = self.len();
         self.slots.clear();
@@ -71,38 +71,38 @@ impl Slots {
     }
 }
 
-/// How a read went.
+/// The state of a socket after a read.
 pub(super) enum Filled {
-    /// The socket may have more.
+    /// The socket may have more data.
     More,
-    /// The socket is empty; an event tells when there is more.
+    /// The socket is empty until the next readiness event.
     Drained,
-    /// The connection has ended, or never began; why.
+    /// The connection was closed or could not be opened. Holds the reason.
     Ended(String),
 }
 
-/// See the module.
+/// A non-blocking connection that speaks the dialect `D`.
 pub(super) struct Connection<D> {
     stream: Transport<TcpStream>,
     pub(super) dialect: D,
     pub(super) out: Vec<u8>,
     written: usize,
-    /// Received bytes of something that is not here as a whole.
+    /// The received part of an incomplete message.
     rest: Vec<u8>,
     pub(super) slots: Slots,
-    /// Its server takes no more requests: it ends when all are answered, and the next one goes there, if it is known.
+    /// Set after a redirect, with the leader's address if known. The connection closes once all replies have arrived and reopens there.
     pub(super) leaving: Option<Option<SocketAddr>>,
-    /// When it was dialled, by the driver's clock.
+    /// The time of the connection attempt, on the driver's clock.
     pub(super) dialled: u64,
-    /// Its first requests are under way.
+    /// Whether the first requests have been submitted.
     pub(super) has_begun: bool,
 }
 
-/// Largest unfinished thing that a connection may have received, in bytes.
+/// The most bytes that a connection buffers for an incomplete message.
 const REST_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 impl<D: Dialect> Connection<D> {
-    /// Begins to connect.
+    /// Starts a non-blocking connect.
     pub(super) fn dial(
         dialer: &Dialer,
         address: SocketAddr,
@@ -111,7 +111,7 @@ impl<D: Dialect> Connection<D> {
         now: u64,
     ) -> io::Result<Self> {
         let mut stream = dialer.dial(address)?;
-        let _ = stream.socket().set_nodelay(true); // a socket that refuses it is slower, not wrong
+        let _ = stream.socket().set_nodelay(true); // a failure only costs performance
         registry.register(stream.socket(), token, Interest::READABLE | Interest::WRITABLE)?;
         let (mut dialect, mut out) = (D::new(), Vec::new());
         dialect.greet_as(&dialer.access, &mut out);
@@ -119,12 +119,12 @@ impl<D: Dialect> Connection<D> {
         Ok(Self { stream, dialect, out, written: 0, rest, slots, leaving: None, dialled: now, has_begun: false })
     }
 
-    /// Whether requests may be put on it.
+    /// Whether the connection accepts new requests.
     pub(super) fn takes_requests(&self) -> bool {
         self.leaving.is_none() && self.dialect.is_ready()
     }
 
-    /// One read, behind what is left of the read before; how many bytes `buffer` holds then.
+    /// Copies the unparsed input to `buffer` and reads once after it. Also returns the number of valid bytes in `buffer`.
     pub(super) fn receive(&mut self, buffer: &mut Vec<u8>) -> (Filled, usize) {
         let kept = self.rest.len();
         if buffer.len() < 2 * kept {
@@ -141,10 +141,10 @@ impl<D: Dialect> Connection<D> {
         }
     }
 
-    /// Calls `each` with every answer in what was received, in order, and keeps what is not whole.
+    /// Calls `each` for every reply in `input`, in order, and saves an incomplete message for the next read.
     pub(super) fn parse(&mut self, input: &[u8], mut each: impl FnMut(&mut Self, u32, Answer)) -> Result<(), Broken> {
         let mut parsed = 0;
-        // Also at the end of the input: the last frame of a stream may have brought several answers.
+        // Call the dialect even when the input is used up: a stream's last frame may contain several replies.
         loop {
             match self.dialect.next(&input[parsed..], &mut self.out)? {
                 Step::More => break,
@@ -163,7 +163,7 @@ impl<D: Dialect> Connection<D> {
         Ok(())
     }
 
-    /// Writes what is queued, as far as the socket takes it. The next event tells when it takes more.
+    /// Writes queued output until the socket would block. The next writable event resumes the write.
     pub(super) fn flush(&mut self) -> io::Result<()> {
         match self.write() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted || is_not_yet(&error) => Ok(()),
@@ -172,7 +172,7 @@ impl<D: Dialect> Connection<D> {
     }
 
     fn write(&mut self) -> io::Result<()> {
-        // TLS takes 64 KiB at a time, however much room the socket has.
+        // TLS accepts 64 KiB per write, whatever the socket's capacity.
         while self.written < self.out.len() {
             self.written += self.stream.write(&self.out[self.written..])?;
         }
@@ -182,7 +182,7 @@ impl<D: Dialect> Connection<D> {
     }
 }
 
-/// Also while the connection is still opening.
+/// Whether the operation would block or the connection is still being established.
 fn is_not_yet(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::NotConnected)
 }

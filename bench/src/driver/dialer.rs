@@ -1,4 +1,4 @@
-//! TLS and login of a load's connections.
+//! Opens a load's connections, with TLS and login if configured.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +13,7 @@ use crate::load::resolve;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dialer {
     pub(super) access: Access,
-    /// The host that each address was resolved from, which its certificate must name.
+    /// The host name that each address was resolved from. The server's certificate must match it.
     hosts: BTreeMap<SocketAddr, String>,
 }
 
@@ -23,7 +23,7 @@ impl Dialer {
         Self { access: access.clone(), hosts: endpoints.filter_map(host).collect() }
     }
 
-    /// Begins to connect.
+    /// Starts a non-blocking connect.
     pub(super) fn dial(&self, address: SocketAddr) -> io::Result<Transport<TcpStream>> {
         let host = self.hosts.get(&address).cloned().unwrap_or_else(|| address.ip().to_string());
         Transport::connect(&self.access, &host, address, TcpStream::connect)

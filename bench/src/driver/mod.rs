@@ -1,6 +1,6 @@
-//! The load generator's engine: one thread, many connections. Each turn of its loop waits once, reads each connection that has
-//! something once, answers go into histograms and new requests into the connections' buffers, and each buffer is written once.
-//! Nothing is allocated for a request.
+//! The load generator's event loop: one thread drives many connections. Each iteration polls once, reads each ready connection once,
+//! records replies in histograms, appends new requests to the connections' buffers, and writes each buffer once.
+//! Requests cause no allocations.
 
 mod connection;
 mod dialer;
@@ -23,53 +23,54 @@ use connection::{Connection, Filled, Waiting};
 pub(crate) use dialer::Dialer;
 use timer::Timer;
 
-/// What one thread does.
+/// One thread's share of a load.
 #[derive(Clone, Debug)]
 pub(crate) struct Share {
-    /// Addresses of the servers; all connections begin with the first one.
+    /// The servers' addresses. Every connection tries the first one first.
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) dialer: Dialer,
     pub(crate) connections: usize,
-    /// Requests in flight per connection: a closed loop.
+    /// Requests in flight per connection, in a closed loop.
     pub(crate) depth: usize,
-    /// Requests a second, all connections of this thread together: an open loop.
+    /// Requests per second over all of this thread's connections. If set, the load is an open loop.
     pub(crate) rate: Option<f64>,
     pub(crate) key_bytes: usize,
-    /// A request without an answer for so long is lost, and its connection with it.
+    /// A request fails, and its connection is closed, if no reply arrives within this time.
     pub(crate) timeout: Duration,
-    /// When answers begin to count.
+    /// The start of the measured interval.
     pub(crate) start: Instant,
-    /// When they cease to; none: when the generator has no more to ask, and all is answered.
+    /// The end of the measured interval. If `None`, the load runs until the generator is exhausted and all replies have arrived.
     pub(crate) end: Option<Instant>,
 }
 
-/// Drives `share`; `completed` follows along, for those who watch. What is answered between start and end counts; in an open
-/// loop what was due then. Requests under way at the end are waited for: they have a latency, and are no throughput.
+/// Runs `share` and publishes the running count of successes in `completed`.
+///
+/// A closed loop measures the requests answered between start and end, and an open loop those scheduled in that interval.
+/// Requests still in flight at the end are awaited; they count towards latency but not towards throughput.
 pub(crate) fn drive<D: Dialect>(share: &Share, generator: Generator, completed: &AtomicU64) -> io::Result<Measured> {
     Driver::<D>::new(share, generator)?.run(completed)
 }
 
-/// Requests of an open loop that may be under way: beyond, the server is hopelessly slower than the rate, and what is due waits
-/// here.
+/// The limit on requests in flight in an open loop. At the limit the server is far too slow for the rate, and due requests are held back.
 const PENDING_MAX: usize = 100_000;
-/// How long an open loop waits for what is under way when nothing more is due.
+/// How long an open loop waits for outstanding replies after the end.
 const GRACE: Duration = Duration::from_secs(1);
-/// Pause before a lost connection is opened again.
+/// The delay before reconnecting.
 const REDIAL: Duration = Duration::from_millis(10);
-/// Between two looks for lost requests; also the longest wait of a turn.
+/// The interval between checks for timed-out requests, and the longest poll timeout.
 const SWEEP: Duration = Duration::from_millis(100);
 const READ_BYTES: usize = 256 * 1024;
 const EVENTS: usize = 1024;
 const TIMER: Token = Token(usize::MAX);
 
-/// One place for a connection.
+/// A position in the connection table, which keeps its state across reconnects.
 struct Line<D> {
     open: Option<Connection<D>>,
-    /// Where the next dial goes.
+    /// The index of the address to connect to next.
     target: usize,
-    /// An address that a server named.
+    /// The leader's address from a redirect.
     hint: Option<SocketAddr>,
-    /// It has something to be written, and is in `dirty`.
+    /// Whether this line is listed in `dirty`.
     is_dirty: bool,
 }
 
@@ -79,28 +80,28 @@ struct Driver<'a, D> {
     poll: Poll,
     timer: Timer,
     lines: Vec<Line<D>>,
-    /// Lines that have something to be written.
+    /// Indexes of the lines that may have output to write.
     dirty: Vec<usize>,
-    /// Lines whose sockets may have more to read.
+    /// Indexes of the lines whose sockets may have more data.
     unread: VecDeque<usize>,
-    /// Lines to be opened, each with its time.
+    /// Lines to reopen, as (time of the next attempt, index).
     closed: VecDeque<(u64, usize)>,
     measured: Measured,
     value: Vec<u8>,
     key: Vec<u8>,
     began: Instant,
-    /// Of the driver's clock, in nanoseconds: when it was last read.
+    /// The last reading of the driver's clock, in nanoseconds since `began`.
     now: u64,
     start: u64,
     end: u64,
-    /// Of an open loop: when the next request is due, and the line that it goes to.
+    /// In an open loop, the scheduled time of the next request. `next_line` is the line to send it on.
     due: f64,
     next_line: usize,
-    /// Requests under way.
+    /// The number of requests in flight.
     pending: usize,
     exhausted: bool,
     swept: u64,
-    /// When an answer came last.
+    /// The time of the last reply.
     answered_at: u64,
     completed: u64,
 }
@@ -182,18 +183,18 @@ impl<'a, D: Dialect> Driver<'a, D> {
                 let is_silent = self.now > self.answered_at + nanos(self.share.timeout + GRACE);
                 self.exhausted && self.pending == 0 || is_silent
             }
-            // The time-out bounds both waits.
+            // The request timeout bounds both waits.
             (Some(_), None) => self.now >= self.end && self.pending == 0 && !self.is_greeting(),
             (Some(_), Some(_)) => self.now >= self.end && (self.pending == 0 || self.now >= self.end + nanos(GRACE)),
         }
     }
 
-    /// Whether a connection still waits for the server's greeting.
+    /// Whether any connection is still in its handshake.
     fn is_greeting(&self) -> bool {
         self.lines.iter().filter_map(|line| line.open.as_ref()).any(|connection| !connection.dialect.is_ready())
     }
 
-    /// How long nothing has to be done if no socket has news; less than a millisecond is the timer's.
+    /// Returns the poll timeout. In an open loop, also arms the timer, which has sub-millisecond resolution.
     fn patience(&mut self) -> io::Result<Duration> {
         if !self.unread.is_empty() {
             return Ok(Duration::ZERO);
@@ -215,7 +216,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
         Ok(Duration::from_millis(u64::try_from(wait.as_millis()).unwrap_or(0) + 1))
     }
 
-    /// Opens the lines whose time has come.
+    /// Opens the connections whose reconnect delay has passed.
     fn dial(&mut self) {
         while self.closed.front().is_some_and(|(when, _)| *when <= self.now.min(self.end)) {
             let Some((_, index)) = self.closed.pop_front() else { return };
@@ -232,7 +233,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
         }
     }
 
-    /// Of a closed loop: its first requests, as soon as it takes any.
+    /// In a closed loop, submits a connection's first requests as soon as it accepts them.
     fn begin(&mut self, connection: &mut Connection<D>) {
         if self.share.rate.is_none() && connection.takes_requests() && !connection.has_begun {
             connection.has_begun = true;
@@ -240,14 +241,14 @@ impl<'a, D: Dialect> Driver<'a, D> {
         }
     }
 
-    /// It has something to be written.
+    /// Schedules a line to be flushed.
     fn mark(&mut self, index: usize) {
         if !std::mem::replace(&mut self.lines[index].is_dirty, true) {
             self.dirty.push(index);
         }
     }
 
-    /// One read of one connection, and all that follows from it.
+    /// Reads once from a connection and handles the replies.
     fn read(&mut self, index: usize, buffer: &mut Vec<u8>) {
         let Some(mut connection) = self.lines[index].open.take() else { return };
         let (filled, length) = connection.receive(buffer);
@@ -308,7 +309,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
         }
     }
 
-    /// The generator's next request onto this connection.
+    /// Submits the generator's next request on this connection.
     fn submit_next(&mut self, connection: &mut Connection<D>, due: u64) {
         match self.generator.next() {
             Some(ask) => self.submit(connection, Waiting { ask, due, sent: self.now, second: false }),
@@ -332,7 +333,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
         self.pending += 1;
     }
 
-    /// Of an open loop: all that is due, over the connections in turn.
+    /// In an open loop, submits all requests that are due, round-robin over the connections.
     fn submit_due(&mut self) {
         let Some(rate) = self.share.rate else { return };
         while (self.due as u64) <= self.now && (self.due as u64) < self.end && self.pending < PENDING_MAX {
@@ -362,12 +363,12 @@ impl<'a, D: Dialect> Driver<'a, D> {
                 self.lose(index, &error.to_string());
             }
         }
-        // Lines that were marked meanwhile stand in the new list.
+        // Keep the lines that were marked during the loop.
         dirty.append(&mut self.dirty);
         self.dirty = dirty;
     }
 
-    /// The connection is over: what it had under way has failed, and it is opened again, elsewhere if it did not end on purpose.
+    /// Closes a connection, fails its requests in flight and schedules a reconnect: to the leader if known, otherwise to the next address.
     fn lose(&mut self, index: usize, why: &str) {
         let line = &mut self.lines[index];
         let mut pause = nanos(REDIAL);
@@ -387,7 +388,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
         self.closed.push_back((self.now + pause, index));
     }
 
-    /// Ends connections with requests that nobody answers.
+    /// Closes connections whose handshake or requests have timed out.
     fn sweep(&mut self) {
         if self.now < self.swept + nanos(SWEEP) {
             return;
@@ -405,7 +406,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
         }
     }
 
-    /// Counts as failed the requests that are still under way, and those of an open loop that were due and never sent.
+    /// Counts as failed the requests that are still in flight and, in an open loop, those that were due but never sent.
     fn give_up(&mut self) {
         let open = self.lines.iter().filter_map(|line| line.open.as_ref());
         let waiting = open.flat_map(|connection| connection.slots.iter());

@@ -1,4 +1,4 @@
-//! The engine against servers that echo slots: what counts, and when.
+//! Tests the driver's accounting against servers that echo slots.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -13,7 +13,7 @@ use crate::load::{self, Load, Target};
 use crate::process::Watched;
 use crate::workload::{Fresh, Mix};
 
-/// A request is its slot, and so is its answer.
+/// A dialect in which both a request and its reply consist of the slot.
 struct Echo;
 
 impl Dialect for Echo {
@@ -51,10 +51,10 @@ impl Dialect for Echo {
     }
 }
 
-/// Instead of a slot: the request in slot 0 is another server's, whose port follows.
+/// Sent in place of a slot to redirect the request in slot 0. The other server's port follows.
 const ELSEWHERE: u32 = u32::MAX;
 
-/// A server; each connection is given to `serve`.
+/// Starts a server that runs `serve` for each connection.
 fn server(serve: impl Fn(TcpStream) + Send + Sync + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
@@ -68,7 +68,7 @@ fn server(serve: impl Fn(TcpStream) + Send + Sync + 'static) -> SocketAddr {
     address
 }
 
-/// Echoes until the other side ends.
+/// Echoes until the client closes the connection.
 fn echo(mut stream: TcpStream) {
     let mut bytes = [0; 4096];
     while let Ok(length @ 1..) = stream.read(&mut bytes) {
@@ -93,7 +93,7 @@ fn share(addresses: Vec<SocketAddr>) -> Share {
     }
 }
 
-/// It has a warm-up, so that the number of measured requests does not depend on how soon the driver starts.
+/// Builds an open loop with a warm-up, so that the number of measured requests does not depend on how soon the driver starts.
 fn open_loop(rate: f64, duration: Duration) -> Share {
     let start = Instant::now() + Duration::from_millis(500);
     Share { rate: Some(rate), start, end: Some(start + duration), ..share(Vec::new()) }
@@ -130,7 +130,7 @@ fn an_open_loop_charges_a_stall_to_everybody_who_was_due_meanwhile() {
     let open = open_loop(1000.0, Duration::from_secs(1));
     let stall_end = open.start + Duration::from_millis(400);
     let address = server(move |stream| {
-        // The first read comes late; what is due meanwhile waits in the socket.
+        // Delay the first read. Requests sent in the meantime queue up in the socket.
         let _ = stream.peek(&mut [0]);
         std::thread::sleep(stall_end.saturating_duration_since(Instant::now()));
         echo(stream);
@@ -162,7 +162,7 @@ fn what_is_answered_after_the_end_has_its_latency_and_is_no_throughput() {
     let open = open_loop(1000.0, Duration::from_millis(300));
     let end = open.end.expect("it ends");
     let address = server(move |stream| {
-        // Nothing is answered before the end, all of it right then; the driver waits a second for it.
+        // Hold all replies until the end. The driver waits one more second for them.
         let _ = stream.peek(&mut [0]);
         std::thread::sleep(end.saturating_duration_since(Instant::now()));
         echo(stream);

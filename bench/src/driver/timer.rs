@@ -1,4 +1,4 @@
-//! A timer that wakes the poll to the microsecond; the poll's own time-out counts in milliseconds.
+//! A timer that wakes the poll with microsecond precision. The poll's own timeout is in milliseconds.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -13,7 +13,7 @@ use rustix::time::{TimerfdClockId, TimerfdFlags, TimerfdTimerFlags};
 pub(super) struct Timer(OwnedFd);
 
 impl Timer {
-    /// A timer that makes `token` readable.
+    /// Creates a timer that makes `token` readable when it fires.
     pub(super) fn new(token: Token, registry: &Registry) -> io::Result<Timer> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = Timer(timerfd_create(TimerfdClockId::Monotonic, flags)?);
@@ -21,7 +21,7 @@ impl Timer {
         Ok(timer)
     }
 
-    /// Wakes once, after this long.
+    /// Arms the timer to fire once after `wait`.
     pub(super) fn wake_after(&self, wait: Duration) -> io::Result<()> {
         let nanoseconds = wait.as_nanos().clamp(1, 1_000_000_000);
         let it_value =

@@ -1,5 +1,5 @@
-//! A slow follower: one of three nodes runs a tenth of the time, then not at all, then catches up under the same load. The
-//! leader's pace and memory must not depend on it.
+//! The slow-follower case: one of three nodes is throttled to 10 %, then stopped, and then catches up under the same load. The
+//! leader's throughput and memory must not depend on that follower.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,15 +17,15 @@ use crate::report::Report;
 use crate::servers::Servers;
 use crate::workload::{Kind, Mix};
 
-/// Of each tenth of a second the throttled node stands still for so long, and runs for the rest.
+/// In every 100 ms the throttled node is suspended for this long and runs for the rest.
 const STILL: Duration = Duration::from_millis(90);
 const RUNS: Duration = Duration::from_millis(10);
-/// How long a node may take to catch up once it runs again.
+/// The time limit for a resumed node to catch up.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// Between two looks at how far it is.
+/// The interval between checks of the node's applied index.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Measures the same load four times.
+/// Measures the same load with the follower running, throttled, stopped and catching up.
 pub(super) fn run(bench: &Bench<'_>, found: &mut Found) -> io::Result<()> {
     let cluster = bench.start(&[])?;
     let (servers, leader) = (&cluster.servers, cluster.leader);
@@ -49,7 +49,7 @@ pub(super) fn run(bench: &Bench<'_>, found: &mut Found) -> io::Result<()> {
     tell(found, (at_stop, missed), caught_up?, &cluster, before)
 }
 
-/// Runs `measure` while a node stands still for most of the time; it runs afterwards.
+/// Runs `measure` while `node` is suspended 90 % of the time, and leaves the node running.
 fn throttled(servers: &Servers, node: usize, measure: impl FnOnce() -> io::Result<Report>) -> io::Result<Report> {
     let end = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -85,32 +85,32 @@ fn tell(
     found.fact(
         "caught_up_seconds",
         caught_up,
-        format!("{caught_up:.2} s after it went on it had applied them, under load"),
+        format!("it applied them {caught_up:.2} s after resuming, under load"),
     );
-    found.fact("level_seconds", level, format!("{level:.2} s after the load ended it was level with the leader"));
+    found.fact("level_seconds", level, format!("it caught up with the leader {level:.2} s after the load stopped"));
     let peak = peak_resident(servers.pid(cluster.leader)).unwrap_or(0);
     let in_mb = |bytes: u64| bytes as f64 / 1e6;
-    let text = format!("leader's RSS {:.0} MB before, {:.0} MB at most", in_mb(before), in_mb(peak));
+    let text = format!("leader's RSS {:.0} MB before, {:.0} MB at peak", in_mb(before), in_mb(peak));
     found.fact("leader_resident_bytes_before", before as f64, text);
     let grown = peak as f64 / before.max(1) as f64;
-    found.fact("leader_resident_peak_ratio", grown, format!("that is {grown:.2} times"));
+    found.fact("leader_resident_peak_ratio", grown, format!("peak RSS / initial RSS: {grown:.2}"));
     Ok(())
 }
 
-/// What a node knows to be committed.
+/// Returns the commit index that `node` reports.
 pub(super) fn commit_index(servers: &Servers, node: usize) -> io::Result<Index> {
     let mut client = servers.client()?;
     let status = client.status_of(&servers.endpoints()[node]);
     status.map(|status| status.commit_index).map_err(|error| io::Error::other(error.to_string()))
 }
 
-/// Time from `since` until this node has applied up to `wanted`; asks nobody else.
+/// Polls `node` alone until it has applied `wanted`, and returns the time elapsed from `since`.
 pub(super) fn until_applied(servers: &Servers, node: usize, wanted: Index, since: Instant) -> io::Result<Duration> {
     let endpoint = servers.endpoints()[node].clone();
     let mut client =
         Client::new(Settings { timeout: Duration::from_secs(1), ..Settings::new(vec![endpoint.clone()]) })?;
     while since.elapsed() < PATIENCE {
-        // A node that just started, or is busy, answers a little later.
+        // A node that is starting or busy may not reply yet.
         if client.status_of(&endpoint).is_ok_and(|status| status.applied_index >= wanted) {
             return Ok(since.elapsed());
         }

@@ -1,4 +1,4 @@
-//! What was found at the edges, for people and for programs.
+//! Results of the edge cases, and their text and JSON output.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -10,23 +10,23 @@ use crate::limits::beside;
 use crate::machine;
 use crate::report::{Report, Run};
 
-/// What one edge showed.
+/// The results of one edge case.
 pub(super) struct Found {
     pub(super) edge: Edge,
-    /// One for each load.
+    /// One report per load.
     pub(super) rows: Vec<Report>,
-    /// Figures that are not a load's.
+    /// Measurements that do not belong to a single load.
     pub(super) facts: Vec<Fact>,
-    /// What could not be measured here, and why.
+    /// The loads that were skipped on this machine, with the reasons.
     pub(super) notes: Vec<String>,
 }
 
-/// A figure with its name.
+/// A named measurement.
 pub(super) struct Fact {
-    /// As programs know it; with its unit.
+    /// The JSON field name, which includes the unit.
     pub(super) name: &'static str,
     pub(super) value: f64,
-    /// As people read it; empty if another one's words tell it.
+    /// The line in the text report; empty if another measurement's line includes this value.
     pub(super) text: String,
 }
 
@@ -40,7 +40,7 @@ impl Found {
     }
 }
 
-/// For people.
+/// Formats the results as text.
 pub(super) fn as_text(all: &[Found]) -> String {
     let mut text = line(&["", "/s", "p50 us", "p99 us", "p99.9 us", "max us", "CPU us/op", "RSS MB", "failed"]);
     for found in all {
@@ -59,7 +59,7 @@ pub(super) fn as_text(all: &[Found]) -> String {
         }
     }
     text + &format!(
-        "three nodes; CPU of all servers for each operation, RSS of the largest server at the end; {}\n",
+        "three nodes; CPU of all servers per operation, RSS of the largest server at the end; {}\n",
         machine::description_with_limits(Path::new("."))
     )
 }
@@ -88,7 +88,7 @@ fn line(cells: &[&str; 9]) -> String {
     line.trim_end().to_owned() + "\n"
 }
 
-/// For programs.
+/// Formats the results as JSON.
 pub(super) fn as_json(all: &[Found]) -> Value {
     let edges = all.iter().map(|found| {
         let facts: Map<String, Value> =

@@ -1,4 +1,4 @@
-//! Many keys: how fast they are written, what each costs in memory, how fast they are updated and read, and how long restarts take.
+//! The many-keys case: measures fill time, memory per key, read and update performance, and restart times.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -13,17 +13,17 @@ use crate::process::{peak_resident, resident};
 use crate::report::Report;
 use crate::workload::{Kind, Mix};
 
-/// What memory is stated for.
+/// The key and value sizes for which memory use is reported.
 const KEY_BYTES: u32 = 16;
 const VALUE_BYTES: u32 = 64;
-/// What each may take besides, in bytes, where there are millions: the rest of the process's memory then counts for nothing.
+/// The goal for overhead per key, in bytes. It assumes millions of keys, so that the process's other memory is negligible.
 const OVERHEAD_MAX: u32 = 120;
-/// Connections and depth with which the keys are written: deep, because nothing but throughput counts.
+/// Connections and pipeline depth for the fill. The pipeline is deep because only throughput matters.
 const FILL: (u32, u32) = (16, 256);
-/// How long three nodes may take to load all of it.
+/// The time limit for three restarted nodes to load their state.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// Fills, measures, restarts.
+/// Fills a cluster, measures several loads, and then times restarts.
 pub(super) fn run(bench: &Bench<'_>, found: &mut Found) -> io::Result<()> {
     let mut cluster = bench.start(&[])?;
     let keys = bench.args.keys;
@@ -53,20 +53,20 @@ pub(super) fn run(bench: &Bench<'_>, found: &mut Found) -> io::Result<()> {
     found.fact(
         "leader_resident_peak_bytes",
         peak,
-        format!("leader's RSS {:.0} MB at most, in all of this", peak / 1e6),
+        format!("leader's RSS {:.0} MB at peak, over all loads", peak / 1e6),
     );
     restart(&mut cluster, found)
 }
 
-/// What the leader's memory has grown by for each key.
+/// Records the growth of the leader's RSS per key.
 fn tell_memory(found: &mut Found, cluster: &Cluster, empty: u64, bench: &Bench<'_>) {
     let full = resident(cluster.servers.pid(cluster.leader)).unwrap_or(0);
     let per_key = full.saturating_sub(empty) as f64 / bench.args.keys as f64;
     let overhead = per_key - f64::from(KEY_BYTES + VALUE_BYTES);
     let goal = if bench.args.goals { format!(" (goal: at most {OVERHEAD_MAX})") } else { String::new() };
     let text = format!(
-        "leader's RSS {:.0} MB empty, {:.0} MB with them: {per_key:.1} B for each key of {KEY_BYTES} B with a value of \
-         {VALUE_BYTES} B, {overhead:.1} B more than these{goal}",
+        "leader's RSS {:.0} MB empty, {:.0} MB filled: {per_key:.1} B per key of {KEY_BYTES} B with a value of \
+         {VALUE_BYTES} B, {overhead:.1} B of it overhead{goal}",
         empty as f64 / 1e6,
         full as f64 / 1e6,
     );
@@ -74,7 +74,7 @@ fn tell_memory(found: &mut Found, cluster: &Cluster, empty: u64, bench: &Bench<'
     found.facts.push(Fact { name: "overhead_bytes_per_key", value: overhead, text: String::new() });
 }
 
-/// A follower, then all three, are killed and started.
+/// Times the restart of a killed follower, and then of all three nodes.
 fn restart(cluster: &mut Cluster, found: &mut Found) -> io::Result<()> {
     let servers = &mut cluster.servers;
     let follower = (cluster.leader + 1) % 3;
@@ -83,12 +83,12 @@ fn restart(cluster: &mut Cluster, found: &mut Found) -> io::Result<()> {
     let since = Instant::now();
     servers.start_node(follower)?;
     let one = until_applied(servers, follower, committed, since)?.as_secs_f64();
-    found.fact("follower_restart_seconds", one, format!("a killed follower had all again {one:.1} s after its start"));
+    found.fact("follower_restart_seconds", one, format!("a killed follower caught up {one:.1} s after its restart"));
     (0..3).try_for_each(|node| servers.kill(node))?;
     let since = Instant::now();
     (0..3).try_for_each(|node| servers.start_node(node))?;
     let addresses: Vec<_> = servers.endpoints().iter().map(|endpoint| resolve(endpoint)).collect::<io::Result<_>>()?;
     let all = first_write::<Raftkv>(&addresses, since, PATIENCE)?.as_secs_f64();
-    found.fact("restart_seconds", all, format!("three killed nodes took a write {all:.1} s after their start"));
+    found.fact("restart_seconds", all, format!("three killed nodes accepted a write {all:.1} s after their restart"));
     Ok(())
 }

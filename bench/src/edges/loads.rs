@@ -1,4 +1,4 @@
-//! Edges that are loads and nothing else.
+//! Edge cases that consist only of loads.
 
 use std::io;
 
@@ -8,10 +8,10 @@ use crate::distribution::Spread;
 use crate::load::Load;
 use crate::workload::{Kind, Mix};
 
-/// Files that a process has open besides its connections: the log, sockets between nodes, and room.
+/// File descriptors reserved for uses other than client connections: the log, peer connections and a margin.
 const OTHER_FILES: u64 = 200;
 
-/// Measures all loads of an edge on one cluster.
+/// Measures all loads of an edge case on one cluster.
 pub(super) fn run(bench: &Bench<'_>, found: &mut Found) -> io::Result<()> {
     let cluster = bench.start(&[])?;
     for load in loads(bench, found.edge) {
@@ -54,7 +54,7 @@ fn loads(bench: &Bench<'_>, edge: Edge) -> Vec<Load> {
     }
 }
 
-/// Sizes of values with connections and depth (some megabytes in flight at most), and keys (some ten megabytes).
+/// (name, value size, (connections, depth), keys). Each load has at most a few megabytes in flight and stores at most tens of megabytes.
 const SIZES: [(&str, u32, (u32, u32), u64); 5] = [
     ("16 B", 16, (64, 4), 10_000),
     ("1 KiB", 1 << 10, (64, 4), 10_000),

@@ -1,5 +1,5 @@
-//! `raftkv bench edges`: how three nodes behave where loads are extreme. Each edge has a cluster of its own, started here with
-//! the defaults, so that the memory that it shows is its own.
+//! `raftkv bench edges`: measures three nodes under extreme loads. Each edge case starts its own cluster with default settings, so
+//! that its memory use is not affected by the other cases.
 
 mod follower;
 mod found;
@@ -23,16 +23,16 @@ use crate::servers::Servers;
 use crate::workload::Mix;
 use found::{as_json, as_text, Found};
 
-/// Flags of the measurement.
+/// Flags of `raftkv bench edges`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
-    /// Only these edges, separated by commas [default: all]
+    /// Edge cases to run, separated by commas [default: all]
     #[arg(long, value_delimiter = ',', value_name = "EDGE,...")]
     only: Vec<Edge>,
-    /// Keys of the edge `many-keys`; the others have 1,000,000 at most
+    /// Number of keys for `many-keys`; the other cases use at most 1,000,000
     #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
     keys: u64,
-    /// Numbers of connections of the edge `connections`
+    /// Connection counts for the `connections` case
     #[arg(
         long,
         value_delimiter = ',',
@@ -41,31 +41,30 @@ pub(crate) struct Args {
         value_name = "N,..."
     )]
     connections: Vec<u32>,
-    /// Connections and requests in flight on each, of the edge `pipelines`
+    /// Connections and requests in flight on each, for the `pipelines` case
     #[arg(long, value_delimiter = ',', default_value = "1x1024,64x256,64x512", value_name = "CxD,...")]
     pipelines: Vec<Width>,
     /// How long to measure each load, in seconds
     #[arg(long, default_value_t = 10.0, value_parser = parse_duration, value_name = "SECONDS")]
     duration: f64,
-    /// How long to load before measuring, in seconds
+    /// How long to run each load before measuring, in seconds
     #[arg(long, default_value_t = 2.0, value_parser = parse_seconds, value_name = "SECONDS")]
     warm_up: f64,
-    /// How often to measure each load; the report shows medians
+    /// Number of runs of each load; the report shows medians
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000), value_name = "N")]
     repeats: u32,
-    /// Directory of the servers' files; one that is empty, or that a benchmark made; emptied before, and removed
-    /// afterwards
+    /// Directory for the servers' files; must be empty or created by a benchmark. Emptied first and removed afterwards
     #[arg(long, default_value = "raftkv-bench-edges", value_name = "DIR")]
     dir: PathBuf,
-    /// Judge the figures by the project's own goals
+    /// Check the results against the project's performance goals
     #[arg(long, hide = true)]
     goals: bool,
 }
 
-/// Where a store may break.
+/// An edge case: a condition under which a store may perform badly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Edge {
-    /// One client with one request at a time: latency
+    /// Latency of one client with one request at a time
     OneClient,
     /// Thousands of connections
     Connections,
@@ -73,33 +72,33 @@ enum Edge {
     Pipelines,
     /// Values from 16 B to 1 MiB
     Values,
-    /// All or most requests go to few keys
+    /// All or most requests go to a few keys
     HotKeys,
-    /// One of three nodes runs a tenth of the time, then not at all, then catches up
+    /// One of three nodes is throttled to 10 %, then stopped, and then catches up
     SlowFollower,
-    /// One snapshot after another is taken
+    /// Snapshots are taken continuously
     Snapshot,
-    /// Ten million keys: memory for each, put and get, restarts
+    /// Ten million keys: memory per key, put and get, restarts
     ManyKeys,
 }
 
-/// The measurement of one edge.
+/// The settings that all edge cases share.
 struct Bench<'a> {
     args: &'a Args,
     timeout: Duration,
-    /// Files that this process may have open.
+    /// This process's limit on open files.
     files: u64,
 }
 
-/// A cluster of an edge's own.
+/// The cluster of one edge case.
 struct Cluster {
     servers: Servers,
     target: Target,
-    /// The node that led when it was started.
+    /// The index of the node that was leader after startup.
     leader: usize,
 }
 
-/// Measures the edges one after the other and prints what was found.
+/// Runs the edge cases in sequence and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<()> {
     // The servers inherit the limit.
     let bench = Bench { args, timeout, files: raise_file_limit() };
@@ -107,7 +106,7 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
     let mut all = Vec::new();
     for edge in edges {
         let found = bench.look_at(*edge).map_err(|error| {
-            io::Error::new(error.kind(), format!("{edge}: {error} (the servers' words are in {})", args.dir.display()))
+            io::Error::new(error.kind(), format!("{edge}: {error} (see the server logs in {})", args.dir.display()))
         })?;
         all.push(found);
     }
@@ -134,17 +133,17 @@ impl Bench<'_> {
         Ok(found)
     }
 
-    /// Three nodes with these flags besides the defaults.
+    /// Starts three nodes with `flags` in addition to the defaults.
     fn start(&self, flags: &[&str]) -> io::Result<Cluster> {
         let servers = Servers::start(&self.args.dir, 3, flags)?;
         let target = leader_first(&servers.endpoints(), self.timeout)?;
         let is_leader = |endpoint: &String| resolve(endpoint).is_ok_and(|address| address == target.addresses[0]);
         let leader = servers.endpoints().iter().position(is_leader);
-        let leader = leader.ok_or_else(|| io::Error::other("a node that was not started leads"))?;
+        let leader = leader.ok_or_else(|| io::Error::other("the leader is not a node of this benchmark"))?;
         Ok(Cluster { servers, target, leader })
     }
 
-    /// A load of this edge.
+    /// Builds a load with the configured duration, warm-up and number of runs.
     fn load(&self, name: &str, mix: Mix, width: (u32, u32)) -> Load {
         Load {
             connections: width.0,
@@ -156,7 +155,7 @@ impl Bench<'_> {
         }
     }
 
-    /// Writes the set of keys if the load asks for it, and measures.
+    /// Writes the key set if the load needs it, and then measures the load.
     fn measure(&self, load: &Load, cluster: &Cluster) -> io::Result<Report> {
         if load.mix.needs_keys() {
             fill::<Raftkv>(load, &cluster.target, self.timeout)?;
@@ -164,12 +163,12 @@ impl Bench<'_> {
         self.measure_filled(load, cluster)
     }
 
-    /// Measures; what is read is there already. Fails if a node has ended meanwhile: the others may not need it.
+    /// Measures a load whose keys exist already. Fails if a node has exited, which the load alone might not reveal.
     fn measure_filled(&self, load: &Load, cluster: &Cluster) -> io::Result<Report> {
         eprintln!("{}", load.shape());
         let report = measure::<Raftkv>(load, &cluster.target, self.timeout)?;
         match (0..3).find(|node| resident(cluster.servers.pid(*node)).is_none()) {
-            Some(node) => Err(io::Error::other(format!("node {node} has ended"))),
+            Some(node) => Err(io::Error::other(format!("node {node} has exited"))),
             None => Ok(report),
         }
     }

@@ -1,4 +1,4 @@
-//! A snapshot in progress: the same load without snapshots, and while one is taken after another.
+//! The snapshot case: the same load without snapshots and with continuous snapshots.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,12 +11,12 @@ use crate::process::peak_resident;
 use crate::snapshot::take_until;
 use crate::workload::{Kind, Mix};
 
-/// Most keys of the state.
+/// The maximum number of keys in the store.
 const KEYS_MAX: u64 = 1_000_000;
 
-/// Measures both.
+/// Measures the load without and with snapshots.
 pub(super) fn run(bench: &Bench<'_>, found: &mut Found) -> io::Result<()> {
-    // None but those that are asked for.
+    // Prevent automatic snapshots.
     let cluster = bench.start(&["--snapshot-log-bytes", "64GiB"])?;
     let load = |name: &str| {
         let load = bench.load(name, Mix::only(Kind::Update), (64, 4));
@@ -33,8 +33,8 @@ pub(super) fn run(bench: &Bench<'_>, found: &mut Found) -> io::Result<()> {
     });
     found.rows.push(row?);
     let taken = taken?;
-    found.fact("snapshots", taken.into(), format!("{taken} snapshots were taken meanwhile, the last to its end"));
+    found.fact("snapshots", taken.into(), format!("{taken} snapshots were taken; the last one finished after the load"));
     let peak = peak_resident(cluster.servers.pid(cluster.leader)).unwrap_or(0) as f64;
-    found.fact("leader_resident_peak_bytes", peak, format!("leader's RSS {:.0} MB at most", peak / 1e6));
+    found.fact("leader_resident_peak_bytes", peak, format!("leader's RSS {:.0} MB at peak", peak / 1e6));
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! `raftkv flamegraph`: where a node's processor time goes, under whatever load it has now. Samples by `perf record`, the stacks
-//! found by frame pointers; the picture is drawn here.
+//! `raftkv flamegraph`: profiles a node's CPU time under its current load. `perf record` takes the samples and unwinds the stacks
+//! by frame pointers; this module draws the graph.
 
 mod picture;
 mod stacks;
@@ -17,24 +17,24 @@ use crate::process::Watched;
 use crate::Environment;
 use stacks::Stacks;
 
-/// What to sample.
+/// Flags of `raftkv flamegraph`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct FlamegraphArgs {
-    /// Number of the node; it must run on this machine [default: the leader]
+    /// Id of the node, which must run on this machine [default: the leader]
     #[arg(long, value_name = "N")]
     node: Option<u32>,
     /// How long to sample
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=3600), value_name = "S")]
     seconds: u32,
-    /// Samples a second of processor time
+    /// Samples per second of CPU time
     #[arg(long, default_value_t = 499, value_parser = clap::value_parser!(u32).range(1..=20_000), value_name = "HZ")]
     frequency: u32,
-    /// File of the picture
+    /// Output file (SVG)
     #[arg(long, default_value = "flamegraph.svg", value_name = "FILE")]
     out: PathBuf,
 }
 
-/// Samples, draws, says where the picture is.
+/// Samples a node, writes the flame graph and prints its path.
 pub fn run(args: &FlamegraphArgs, environment: &Environment) -> ExitCode {
     match draw(args, environment) {
         Ok((node, stacks)) => {
@@ -43,14 +43,14 @@ pub fn run(args: &FlamegraphArgs, environment: &Environment) -> ExitCode {
                 println!("{}", serde_json::json!({ "ok": true, "node": node.0, "samples": samples, "file": args.out }));
             } else {
                 println!(
-                    "{samples} samples of node {node} in {} s; the picture is {file}, for a browser",
+                    "{samples} samples of node {node} in {} s; open {file} in a browser",
                     args.seconds
                 );
             }
             ExitCode::SUCCESS
         }
-        // It only looks: whatever ended it, the cluster is as it was.
-        Err(error) => (environment.fail)("there is no flamegraph", &error, Effect::None, environment.json),
+        // Profiling is read-only, so a failure has no effect on the cluster.
+        Err(error) => (environment.fail)("the flame graph could not be created", &error, Effect::None, environment.json),
     }
 }
 
@@ -61,14 +61,14 @@ fn draw(args: &FlamegraphArgs, environment: &Environment) -> io::Result<(NodeId,
     let _ = std::fs::remove_file(&samples); // perf may not have made it
     let stacks = Stacks::parse(&sampled?);
     if stacks.samples() == 0 {
-        return Err(io::Error::other(format!("node {node} used no processor time in {} s; load it", args.seconds)));
+        return Err(io::Error::other(format!("node {node} used no CPU time in {} s; put it under load", args.seconds)));
     }
     let title = format!("raftkv, node {node}: {} samples in {} s", stacks.samples(), args.seconds);
     std::fs::write(&args.out, picture::svg(&title, &stacks))?;
     Ok((node, stacks))
 }
 
-/// The node to sample, and its process.
+/// Finds the node to sample and its process id.
 fn process(wanted: Option<u32>, environment: &Environment) -> io::Result<(NodeId, u32)> {
     let Environment { endpoints, access, timeout, .. } = environment;
     let mut client =
@@ -87,34 +87,34 @@ fn process(wanted: Option<u32>, environment: &Environment) -> io::Result<(NodeId
     match Watched::listening(&[resolve(address)?]).pids() {
         [pid, ..] => Ok((status.id, *pid)),
         [] => Err(io::Error::other(format!(
-            "no process of this machine that we may look into listens at {address}; run it there, as the same user"
+            "no accessible local process listens on {address}; run this on the node's machine, as the node's user"
         ))),
     }
 }
 
-/// Why the first cannot be asked, if no other can either.
+/// Returns the first node's error if no node replied.
 fn nobody_answers(reports: &[NodeReport]) -> Option<client::Error> {
     let first = reports.first()?.status.as_ref().err()?;
     reports.iter().all(|report| report.status.is_err()).then(|| first.clone())
 }
 
-/// How perf finds the callers of a function: by frame pointers, or by copies of the stack, which cost the node more. A node is taken
-/// to be built as this program is.
+/// perf's unwinding method: frame pointers, or else DWARF, whose stack copies slow the node more. The node is assumed to be built
+/// like this program.
 const CALLERS: &str = if cfg!(frame_pointers) { "fp" } else { "dwarf" };
 
-/// Records, and gives what `perf script` says of it.
+/// Runs `perf record` and returns the output of `perf script`.
 fn sample(args: &FlamegraphArgs, pid: u32, file: &Path) -> io::Result<String> {
     let mut record = Command::new("perf");
     record.args(["record", "-e", "cpu-clock", "-F", &args.frequency.to_string(), "--call-graph", CALLERS]);
     record.args(["-p", &pid.to_string(), "-o"]).arg(file).args(["--", "sleep", &args.seconds.to_string()]);
     said(&mut record)?;
     let mut script = Command::new("perf");
-    // Inlined frames would be looked up one by one, for minutes.
+    // Resolving inlined frames would take minutes.
     script.args(["script", "--no-inline", "-F", "comm,tid,ip,sym,dso", "-i"]).arg(file);
     Ok(String::from_utf8_lossy(&said(&mut script)?.stdout).into_owned())
 }
 
-/// Runs perf, and says in words what may be wrong with it.
+/// Runs perf and turns its common failures into actionable errors.
 fn said(command: &mut Command) -> io::Result<Output> {
     let output = command.stdin(Stdio::null()).output().map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => {
@@ -129,9 +129,9 @@ fn said(command: &mut Command) -> io::Result<Output> {
     let is_forbidden =
         ["perf_event_paranoid", "Permission", "permitted", "No permission"].iter().any(|word| words.contains(word));
     Err(io::Error::other(if is_forbidden {
-        "the system does not let this user sample; `sysctl kernel.perf_event_paranoid=1`, or run this as root"
+        "this user is not allowed to use perf; run `sysctl kernel.perf_event_paranoid=1`, or run this as root"
             .to_owned()
     } else {
-        format!("perf failed: {}", words.trim().lines().next_back().unwrap_or("it says nothing"))
+        format!("perf failed: {}", words.trim().lines().next_back().unwrap_or("no error output"))
     }))
 }

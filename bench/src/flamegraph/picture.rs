@@ -1,5 +1,5 @@
-//! The picture: a rectangle for each function, as wide as its share of the samples, above those that called it. A click enlarges
-//! one, a search marks names; without scripts it is a picture still.
+//! Draws the flame graph: each function is a rectangle above its caller, as wide as its share of the samples. A click zooms in and
+//! a search highlights names. The graph is also readable with scripts disabled.
 
 use std::fmt::Write as _;
 
@@ -9,12 +9,12 @@ const WIDTH: f64 = 1200.0;
 const ROW: f64 = 18.0;
 const TOP: f64 = 54.0;
 const MARGIN: f64 = 10.0;
-/// What is narrower is left out, in pixels.
+/// Rectangles narrower than this many pixels are omitted.
 const NARROWEST: f64 = 0.15;
-/// Width of a letter, roughly.
+/// The approximate width of a character.
 const LETTER: f64 = 6.6;
 
-/// An SVG.
+/// Renders the flame graph as SVG.
 pub(super) fn svg(title: &str, stacks: &Stacks) -> String {
     let height = TOP + ROW * stacks.root.depth() as f64 + MARGIN;
     let mut out = format!(
@@ -36,15 +36,15 @@ pub(super) fn svg(title: &str, stacks: &Stacks) -> String {
     out
 }
 
-/// Where a function goes.
+/// The position of a function's rectangle.
 #[derive(Clone, Copy)]
 struct Box {
-    /// In samples.
+    /// The left edge, in samples.
     left: f64,
     level: usize,
-    /// All samples.
+    /// The total number of samples.
     all: f64,
-    /// Of the picture.
+    /// The height of the whole graph.
     height: f64,
 }
 
@@ -81,7 +81,7 @@ fn put(out: &mut String, name: &str, node: &Node, at: Box) {
     }
 }
 
-/// A path without what stands before the last two names.
+/// Shortens a path to its last two segments.
 fn short(name: &str) -> &str {
     if name.contains('<') {
         return name;
@@ -99,7 +99,7 @@ fn class(place: Place) -> &'static str {
     }
 }
 
-/// Ours warm, libraries yellow, the system blue; a little different for each name, always the same.
+/// Picks a colour: red for raftkv, yellow for libraries, blue for the kernel. The shade is a hash of the name.
 fn colour(name: &str, place: Place) -> String {
     let hash = name.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(u32::from(byte)));
     let (hue, spread, saturation, light) = match place {
@@ -146,7 +146,7 @@ function show(to) {
   byId('reset').setAttribute('visibility', to.w < 1 ? 'visible' : 'hidden');
 }
 function search() {
-  const wanted = prompt('Mark functions whose names hold:');
+  const wanted = prompt('Highlight functions whose names contain:');
   if (wanted === null) return;
   const marked = [];
   for (const f of frames) {

@@ -1,39 +1,39 @@
-//! Sampled stacks, folded into a tree: who called whom, and how often that was seen.
+//! Folds sampled stacks into a call tree with sample counts.
 
 use std::collections::BTreeMap;
 
-/// The tree. Its first level are threads.
+/// The call tree. The root's children are the threads.
 #[derive(Debug, Default)]
 pub(super) struct Stacks {
     pub(super) root: Node,
 }
 
-/// A function below its callers.
+/// A function in the call tree.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Node {
-    /// Samples in it and in what it called.
+    /// The number of samples in this function and its callees.
     pub(super) samples: u64,
     pub(super) callees: BTreeMap<String, Node>,
     pub(super) place: Place,
 }
 
-/// Where a function's code is.
+/// The origin of a function's code.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Place {
-    /// A name of a thread.
+    /// A thread name, not a function.
     #[default]
     Thread,
-    /// Our own crates.
+    /// A raftkv crate.
     Ours,
-    /// Other code of the process.
+    /// Other user-space code.
     Library,
-    /// The system.
+    /// The kernel.
     Kernel,
 }
 
 impl Stacks {
-    /// Reads what `perf script -F comm,tid,ip,sym,dso` prints: for each sample a line with the thread, then a line for each frame,
-    /// the innermost first, then an empty line.
+    /// Parses the output of `perf script -F comm,tid,ip,sym,dso`. Each sample is a line with the thread, one line per frame
+    /// (innermost first), and an empty line.
     pub(super) fn parse(script: &str) -> Stacks {
         let mut stacks = Stacks::default();
         for sample in script.split("\n\n") {
@@ -47,12 +47,12 @@ impl Stacks {
         stacks
     }
 
-    /// How many.
+    /// Returns the total number of samples.
     pub(super) fn samples(&self) -> u64 {
         self.root.samples
     }
 
-    /// One sample, the outermost frame first.
+    /// Adds one sample. `frames` starts with the outermost frame.
     fn add(&mut self, thread: &str, frames: impl Iterator<Item = (String, Place)>) {
         self.root.samples += 1;
         let mut node = &mut self.root;
@@ -65,19 +65,19 @@ impl Stacks {
 }
 
 impl Node {
-    /// Levels of calls, itself included.
+    /// Returns the height of this subtree, including this node.
     pub(super) fn depth(&self) -> usize {
         1 + self.callees.values().map(Node::depth).max().unwrap_or(0)
     }
 }
 
-/// `  55d0c0ffee name of a function (/path/of/the/program)`.
+/// Parses a line such as `  55d0c0ffee name of a function (/path/of/the/program)`.
 fn frame(line: &str) -> Option<(String, Place)> {
     let (_, rest) = line.trim().split_once(' ')?;
     let (symbol, object) = rest.rsplit_once(" (").unwrap_or((rest, ""));
     let name = readable(symbol.trim());
     let is_kernel = object.starts_with("[kernel") || object.starts_with("[guest.kernel") || object.starts_with("[vdso");
-    // All our crates' names begin like this.
+    // The names of all our crates start with "raftkv".
     let is_ours = name.contains("raftkv");
     let place = match (is_kernel, is_ours) {
         (true, _) => Place::Kernel,
@@ -87,7 +87,7 @@ fn frame(line: &str) -> Option<(String, Place)> {
     Some((name, place))
 }
 
-/// A symbol without what only a linker needs: Rust's hash at the end, and its way to write paths if nobody has undone that.
+/// Demangles a Rust symbol if necessary and removes its hash suffix.
 fn readable(symbol: &str) -> String {
     let symbol = undo_mangling(symbol).unwrap_or_else(|| symbol.to_owned());
     let without_hash = match symbol.rsplit_once("::h") {
@@ -97,7 +97,7 @@ fn readable(symbol: &str) -> String {
     without_hash.to_owned()
 }
 
-/// `_ZN6raftkv3foo17h0123456789abcdefE` -> `raftkv::foo::h0123456789abcdef`.
+/// Demangles `_ZN6raftkv3foo17h0123456789abcdefE` to `raftkv::foo::h0123456789abcdef`.
 fn undo_mangling(symbol: &str) -> Option<String> {
     let mut rest = symbol.strip_prefix("_ZN")?;
     let mut parts = Vec::new();

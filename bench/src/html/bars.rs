@@ -1,5 +1,5 @@
-//! Bars in groups, each with the range of its runs. Every group has a scale of its own: what is compared stands side by side, and a
-//! group of small figures can be read beside one of large ones. They are elements of the page, which it breaks to its width.
+//! Grouped bar charts that also show the range of the runs. Each group has its own scale, so that small values stay readable next
+//! to a group of large ones. The bars are HTML elements, so the groups wrap to the width of the page.
 
 use std::fmt::Write as _;
 
@@ -8,22 +8,21 @@ use super::lines::COLOURS;
 use super::scale::short;
 use crate::figure::Figure;
 
-/// Bars below each other.
+/// Horizontal bars that share a scale.
 pub(super) struct Group {
-    /// Empty: none is shown.
+    /// The heading, which is omitted if empty.
     pub(super) name: String,
     pub(super) bars: Vec<Bar>,
 }
 
-/// One bar.
 pub(super) struct Bar {
     pub(super) name: String,
-    /// Number of a colour of the style sheet.
+    /// An index into the style sheet's colours.
     pub(super) colour: usize,
     pub(super) figure: Figure,
 }
 
-/// All groups, as many side by side as the page is wide.
+/// Renders the groups side by side, wrapping at the page width.
 pub(super) fn html(groups: &[Group]) -> String {
     let groups: String = groups.iter().map(group).collect();
     format!("<div class=\"groups\">\n{groups}</div>\n")

@@ -1,4 +1,4 @@
-//! The page of a comparison. It is read by people who do not know this generator: terms are explained where they are used.
+//! The HTML report of a comparison. Its readers may not know this load generator, so terms are explained where they are used.
 
 use std::fmt::Write as _;
 
@@ -13,28 +13,28 @@ use crate::measured::percentile_us;
 use crate::peers::Peer;
 use crate::report::{Report, Run};
 
-/// A figure of a run: its title, which direction is better, and where it comes from.
+/// A plotted metric: its title, a note on which direction is better, and the function that extracts it from a run.
 type Plotted = (&'static str, &'static str, fn(&Run) -> f64);
 
 const PLOTTED: [Plotted; 3] = [
     ("Throughput, requests per second", "Longer bars are better.", Run::per_second),
     ("Median latency, microseconds", "Shorter bars are better.", |run| run.measured.percentile_us(50.0)),
     (
-        "Processor time of all servers for each request, microseconds",
-        "Shorter bars are better. Servers and load share this machine's cores.",
+        "CPU time of all servers per request, microseconds",
+        "Shorter bars are better. The servers and the load generator share this machine's cores.",
         |run| run.server_cpu_us().unwrap_or(0.0),
     ),
 ];
 
 impl Page {
-    /// A comparison: who and how, the ratios, bars for all loads, then each load by itself.
+    /// Adds a comparison: the setup, the ratios, bar charts of all loads, and a section for each load.
     pub(crate) fn comparison(mut self, compared: &[Compared]) -> Page {
         self.body += &introduction(compared);
         self.body += &ratios(compared);
         for (title, direction, figure) in PLOTTED {
             let groups: Vec<Group> = compared.iter().map(|compared| group(compared, figure)).collect();
             let range = match compared.iter().any(|compared| compared.load.repeats > 1) {
-                true => " The bar is the median of all runs, the thin line reaches from the lowest run to the highest.",
+                true => " The bar is the median of all runs; the thin line extends from the lowest run to the highest.",
                 false => "",
             };
             let _ = writeln!(
@@ -48,7 +48,7 @@ impl Page {
     }
 }
 
-/// A load in words: `update, 64 connections × 16`.
+/// Describes a load, such as `update, 64 connections × 16`.
 fn words(load: &Load) -> String {
     let Load { name, connections, depth, .. } = load;
     match (connections, depth) {
@@ -69,7 +69,7 @@ fn introduction(compared: &[Compared]) -> String {
         }
     }
     if compared.iter().flat_map(|compared| &compared.sides).any(|side| side.peer == Peer::Skeleton) {
-        out += "<dt>skeleton</dt><dd>No store, but what this machine allows at best: three processes that only send the same bytes to \
+        out += "<dt>baseline</dt><dd>Not a store, but the best case on this machine: three processes that only send the same bytes to \
                 each other and sync them to disk, without checking, ordering or keeping anything.</dd>\n";
     }
     for (name, meaning) in [
@@ -90,8 +90,8 @@ fn introduction(compared: &[Compared]) -> String {
     if let Some(Compared { load, .. }) = compared.first() {
         let _ = writeln!(
             out,
-            "<p style=\"margin-top:14px\">All are loaded by the same generator, which shares the machine with them, and take turns. \
-             For each run a store is started anew, alone, and holds exactly {} keys of {} B with values of {} B when the load \
+            "<p style=\"margin-top:14px\">The stores run in alternation under the same load generator, which shares their machine. \
+             For each run a single store is freshly started, and holds exactly {} keys of {} B with values of {} B when the load \
              begins; only <em>put</em> adds more.</p>",
             grouped(load.keys as f64, 0),
             load.key_bytes,
@@ -103,15 +103,15 @@ fn introduction(compared: &[Compared]) -> String {
 
 fn about(side: &Side) -> String {
     match side.peer {
-        Peer::Raftkv | Peer::Etcd => format!("{}: a write is answered when two have synced it to disk.", side.version),
+        Peer::Raftkv | Peer::Etcd => format!("{}: a write is acknowledged once two nodes have synced it to disk.", side.version),
         Peer::Redis => {
-            format!("{}: a write is answered when it is synced to disk, and there is no second copy.", side.version)
+            format!("{}: a write is acknowledged once it is synced to disk, and there is no second copy.", side.version)
         }
         Peer::Skeleton => side.version.clone(),
     }
 }
 
-/// How many times as much this store does, load by load.
+/// Renders the table of raftkv's throughput relative to each other store, with one row per load.
 fn ratios(compared: &[Compared]) -> String {
     let mut others: Vec<Peer> = Vec::new();
     for side in compared.iter().flat_map(|compared| compared.sides.iter().skip(1)) {
@@ -122,10 +122,10 @@ fn ratios(compared: &[Compared]) -> String {
     if others.is_empty() {
         return String::new();
     }
-    let heads: String = others.iter().map(|peer| format!("<th>times {}</th>", peer.name())).collect();
+    let heads: String = others.iter().map(|peer| format!("<th>× {}</th>", peer.name())).collect();
     let mut out = format!(
-        "<section><h2>raftkv's throughput beside the others'</h2><p>Higher is better for raftkv; 1 means as fast. Ratios are taken \
-         run by run: the median, and below it the range.</p>\
+        "<section><h2>raftkv's throughput relative to the other stores</h2><p>Higher is better for raftkv; 1 means equally fast. Ratios are computed \
+         per round; each cell shows the median, with the range below it.</p>\
          <div class=\"scroll\"><table><tr><th></th><th>raftkv per second</th>{heads}</tr>\n"
     );
     for Compared { load, sides, .. } in compared {
@@ -154,15 +154,15 @@ fn group(compared: &Compared, figure: fn(&Run) -> f64) -> Group {
     Group { name: words(&compared.load), bars: compared.sides.iter().map(bar).collect() }
 }
 
-/// One load by itself.
+/// Renders the section for one load.
 fn load(compared @ Compared { load, sides, left_out }: &Compared) -> String {
     let mut out = format!("<section><h2>{}</h2>", escaped(&words(load)));
     out += &table(sides);
     out.extend(compared.repeated().into_iter().chain(compared.warning()).map(|words| format!("<p>Note: {words}.</p>")));
     for peer in left_out {
         let why = match peer {
-            Peer::Skeleton => "it keeps no keys that could be read",
-            _ => "it does not take all that is asked for",
+            Peer::Skeleton => "it stores no keys to read",
+            _ => "it does not support this load",
         };
         let _ = writeln!(out, "<p>{} is left out: {why}.</p>", peer.name());
     }
@@ -179,7 +179,7 @@ fn load(compared @ Compared { load, sides, left_out }: &Compared) -> String {
     out + "</div></section>\n"
 }
 
-/// A row of the table: its title, digits, and where its figure comes from.
+/// A table row: its title, its decimal places, and the function that extracts its value.
 type Row = (&'static str, usize, fn(&Report) -> Option<Figure>);
 
 const ROWS: [Row; 9] = [
@@ -187,11 +187,11 @@ const ROWS: [Row; 9] = [
     ("median latency, ms", 2, |report| Some(latency_ms(report, 50.0))),
     ("99 % are faster than, ms", 2, |report| Some(latency_ms(report, 99.0))),
     ("99.9 % are faster than, ms", 2, |report| Some(latency_ms(report, 99.9))),
-    ("servers' processor time per request, µs", 1, |report| report.figure_if_known(Run::server_cpu_us)),
-    ("load generator's, µs", 1, |report| Some(report.figure(Run::driver_cpu_us))),
+    ("server CPU time per request, µs", 1, |report| report.figure_if_known(Run::server_cpu_us)),
+    ("load generator CPU time per request, µs", 1, |report| Some(report.figure(Run::driver_cpu_us))),
     ("memory of the largest server, MB", 0, |report| report.figure_if_known(|run| Some(run.resident_bytes()? / 1e6))),
     ("disk flushes per request", 4, |report| report.figure_if_known(Run::flushes)),
-    ("steal time (processors taken by the host), %", 1, |report| report.figure_if_known(|run| run.used.stolen_percent)),
+    ("steal time (CPU time taken by the host), %", 1, |report| report.figure_if_known(|run| run.used.stolen_percent)),
 ];
 
 fn latency_ms(report: &Report, percentile: f64) -> Figure {
@@ -213,7 +213,7 @@ fn table(sides: &[Side]) -> String {
     out + "</table></div>\n"
 }
 
-/// The median, and the range below it where there is one.
+/// Renders a table cell with the median and, for several runs, the range below it.
 fn cell(figure: Option<Figure>, digits: usize) -> String {
     let Some(Figure { median, min, max, count }) = figure else { return "<td></td>".to_owned() };
     let [median, min, max] = [median, min, max].map(|figure| grouped(figure, digits));
@@ -256,15 +256,15 @@ mod tests {
         get.left_out = vec![Peer::Skeleton];
         let page = Page::new("t", Path::new(".")).comparison(&[update, get]).body;
         for said in [
-            "<dt>skeleton</dt><dd>No store",
+            "<dt>baseline</dt><dd>Not a store",
             "64 connections × 16</dt>",
             "Replaces the value of an existing key",
             "Longer bars are better",
             "Shorter bars are better",
-            "the thin line reaches from the lowest run to the highest",
+            "the thin line extends from the lowest run to the highest",
             "holds exactly 10,000 keys",
             "keys in the store when the load began",
-            "skeleton is left out: it keeps no keys",
+            "baseline is left out: it stores no keys",
             "<td>4.00<small>4.00–<wbr>4.00</small></td>",
         ] {
             assert!(page.contains(said), "{said}: {page}");
@@ -272,7 +272,7 @@ mod tests {
         assert!(!page.contains("goal") && !page.contains("NaN") && !page.contains("64x16"), "{page}");
         let alone = Page::new("t", Path::new(".")).comparison(&[compared("put", Kind::Create, 1, &all[..1])]).body;
         assert!(
-            !alone.contains("skeleton") && !alone.contains("etcd"),
+            !alone.contains("baseline") && !alone.contains("etcd"),
             "what was not measured is not explained: {alone}"
         );
     }
@@ -283,7 +283,7 @@ mod tests {
         let page = |compared: &[Compared]| Page::new("t", Path::new(".")).comparison(compared).body;
         assert!(!page(&put).contains("disturbed") && !page(&put).contains("repeated"));
         put[0].sides[0].repeats_caused = 3;
-        assert!(page(&put).contains("turns repeated for steal time: raftkv 3."));
+        assert!(page(&put).contains("rounds repeated because of steal time: raftkv 3."));
         put[0].sides[1].report.runs[0].used.stolen_percent = Some(18.0);
         let page = page(&put);
         assert!(page.contains("disturbed some runs") && page.contains("the host disturbed 1 of 4 runs"), "{page}");

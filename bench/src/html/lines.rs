@@ -1,35 +1,35 @@
-//! A plot of lines over two axes.
+//! Line charts in SVG.
 
 use std::fmt::Write as _;
 
 use super::escaped;
 use super::scale::{short, Axis, Scale};
 
-/// See the module.
+/// A line chart.
 pub(super) struct Lines {
     pub(super) title: String,
-    /// What it shows, and how it spreads.
+    /// The label and scale of the x axis.
     pub(super) x: (String, Scale),
     pub(super) y: (String, Scale),
     pub(super) lines: Vec<Line>,
 }
 
-/// One line.
+/// A data series.
 pub(super) struct Line {
     pub(super) name: String,
-    /// Number of a colour of the style sheet.
+    /// An index into the style sheet's colours.
     pub(super) colour: usize,
     pub(super) points: Vec<(f64, f64)>,
 }
 
-/// Such that its text can be read where it is as wide as a phone.
+/// Chosen so that the chart's text is readable at the width of a phone screen.
 const WIDTH: f64 = 440.0;
 const HEIGHT: f64 = 290.0;
 const LEFT: f64 = 52.0;
 const RIGHT: f64 = 72.0;
 const TOP: f64 = 14.0;
 const BOTTOM: f64 = 46.0;
-/// Colours of the style sheet.
+/// The number of colours in the style sheet.
 pub(super) const COLOURS: usize = 8;
 
 impl Lines {
@@ -87,7 +87,7 @@ impl Lines {
         );
     }
 
-    /// Names at the ends of the lines, moved apart.
+    /// Draws each line's name at its end, spaced so that the names do not overlap.
     fn put_labels(&self, out: &mut String, mut labels: Vec<(f64, usize)>) {
         const APART: f64 = 15.0;
         labels.sort_by(|one, other| one.0.total_cmp(&other.0));

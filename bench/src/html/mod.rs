@@ -1,4 +1,4 @@
-//! A report as one page that needs nothing else: plots drawn here, light and dark.
+//! Self-contained HTML reports with inline charts and light and dark themes.
 
 mod bars;
 mod comparison;
@@ -17,14 +17,14 @@ use crate::sweep::Swept;
 use lines::{Line, Lines};
 use scale::Scale;
 
-/// A page in the making.
+/// An HTML report being built.
 pub(crate) struct Page {
     title: String,
     body: String,
 }
 
 impl Page {
-    /// With nothing but its head.
+    /// Creates a page with only its title and the machine description.
     pub(crate) fn new(title: &str, dir: &Path) -> Page {
         let body = format!(
             "<h1>{}</h1>\n<p class=\"machine\">{}</p>\n",
@@ -34,7 +34,7 @@ impl Page {
         Page { title: title.to_owned(), body }
     }
 
-    /// One load.
+    /// Adds the report of one load.
     pub(crate) fn report(mut self, report: &Report) -> Page {
         let _ = writeln!(self.body, "<section><h2>{}</h2>", escaped(&report.load.to_string()));
         let line = |(number, run): (usize, &Run)| Line {
@@ -49,7 +49,7 @@ impl Page {
         self
     }
 
-    /// A sweep: latency against throughput.
+    /// Adds a sweep: latency against throughput.
     pub(crate) fn sweep(mut self, swept: &Swept) -> Page {
         let _ = writeln!(self.body, "<section><h2>{}: latency against load</h2>", escaped(&swept.peak.load.name));
         let line = |(colour, at): (usize, f64)| Line {
@@ -58,14 +58,14 @@ impl Page {
             points: swept.steps.iter().map(|step| (step.per_second(), step.percentile_us(at))).collect(),
         };
         self.body += &Lines {
-            title: "Latency of rising loads, from when each request was due; lower is better. p99: 99 % of the requests were faster"
+            title: "Latency at rising rates, from each request's scheduled time; lower is better. p99: 99 % of the requests were faster"
                 .into(),
             x: ("requests per second".into(), Scale::Linear),
             y: ("latency, µs".into(), Scale::Log),
             lines: [50.0, 90.0, 99.0, 99.9].into_iter().enumerate().map(line).collect(),
         }
         .svg();
-        self.body += "<div class=\"scroll\"><table><tr><th>due /s</th><th>done /s</th><th>p50 us</th><th>p99 us</th><th>p99.9 us</th><th>max us</th></tr>\n";
+        self.body += "<div class=\"scroll\"><table><tr><th>target /s</th><th>actual /s</th><th>p50 us</th><th>p99 us</th><th>p99.9 us</th><th>max us</th></tr>\n";
         for step in &swept.steps {
             let figures = [50.0, 99.0, 99.9, 100.0].map(|at| format!("<td>{:.0}</td>", step.percentile_us(at)));
             let (due, done) = (step.load.rate.unwrap_or(0.0), step.per_second());
@@ -75,7 +75,7 @@ impl Page {
         self
     }
 
-    /// Writes it.
+    /// Writes the page to `path`.
     pub(crate) fn write(self, path: &Path) -> io::Result<()> {
         let title = escaped(&self.title);
         let page = format!(
@@ -88,7 +88,7 @@ impl Page {
     }
 }
 
-/// Fails if no page can be written there, before anything is measured for it.
+/// Checks that `path` is writable, so that a bad path fails before the measurement starts.
 pub(crate) fn check_writable(path: &Path) -> io::Result<()> {
     let existed = path.exists();
     std::fs::OpenOptions::new().append(true).create(true).open(path).map_err(|error| not_written(path, &error))?;

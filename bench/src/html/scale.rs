@@ -1,21 +1,21 @@
-//! From figures to places on a plot.
+//! Chart axes and number formatting.
 
-/// How an axis spreads its figures.
+/// How an axis maps values to positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scale {
-    /// Evenly, from 0.
+    /// Linear, starting at 0.
     Linear,
-    /// By factors.
+    /// Logarithmic.
     Log,
-    /// Percentiles: each nine has the same room.
+    /// Percentiles: 90, 99, 99.9 and so on are evenly spaced.
     Percentile,
 }
 
-/// Percentiles of a curve. The last one stands for the slowest.
+/// The percentiles of a latency curve. The last one stands in for the maximum.
 pub(super) const PERCENTILES: [f64; 13] =
     [0.0, 25.0, 50.0, 75.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.9, 99.95, 99.99, 99.999];
 
-/// An axis: what its ends are, and where its marks stand.
+/// An axis with its scale and range.
 pub(super) struct Axis {
     scale: Scale,
     low: f64,
@@ -23,7 +23,7 @@ pub(super) struct Axis {
 }
 
 impl Axis {
-    /// Around these figures.
+    /// Creates an axis that covers all `figures`.
     pub(super) fn around(scale: Scale, figures: impl Iterator<Item = f64>) -> Axis {
         let (mut low, mut high) = (f64::MAX, 0.0_f64);
         for figure in figures.filter(|figure| figure.is_finite()) {
@@ -37,7 +37,7 @@ impl Axis {
         Axis { scale, low, high: if high > low { high } else { low + 1.0 } }
     }
 
-    /// Its place, from 0 to 1.
+    /// Returns the position of a value on the axis, from 0 to 1.
     pub(super) fn place(&self, figure: f64) -> f64 {
         let on_axis = match self.scale {
             Scale::Linear => figure,
@@ -47,7 +47,7 @@ impl Axis {
         ((on_axis - self.low) / (self.high - self.low)).clamp(0.0, 1.0)
     }
 
-    /// Marks: figures with what is written there.
+    /// Returns the tick marks as (value, label).
     pub(super) fn marks(&self) -> Vec<(f64, String)> {
         match self.scale {
             Scale::Linear => {
@@ -65,19 +65,19 @@ impl Axis {
     }
 }
 
-/// 90 -> 1, 99 -> 2, 99.9 -> 3.
+/// Counts the nines of a percentile: 90 -> 1, 99 -> 2, 99.9 -> 3.
 fn nines(percentile: f64) -> f64 {
     -(1.0 - percentile.min(99.9999) / 100.0).log10()
 }
 
-/// The next figure that reads well, with one digit or 2.5 in front.
+/// Rounds up to a round number whose leading digits are a single digit, 1.5 or 2.5.
 fn nice_above(figure: f64) -> f64 {
     let power = 10_f64.powf(figure.log10().floor());
     let steps = [1.0, 1.5, 2.0, 2.5, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0];
     steps.into_iter().map(|step| step * power).find(|nice| *nice >= figure).unwrap_or(10.0 * power)
 }
 
-/// `1.5M`, `20k`, `7.5`.
+/// Formats a number compactly: `1.5M`, `20k`, `7.5`.
 pub(super) fn short(figure: f64) -> String {
     let (scaled, unit) = match figure.abs() {
         size if size >= 1e6 => (figure / 1e6, "M"),
@@ -90,7 +90,7 @@ pub(super) fn short(figure: f64) -> String {
     format!("{text}{unit}")
 }
 
-/// With so many digits behind the point, and a comma between thousands: `142,624`.
+/// Formats a number with `digits` decimal places and thousands separators: `142,624`.
 pub(super) fn grouped(figure: f64, digits: usize) -> String {
     let text = format!("{figure:.digits$}");
     let (whole, rest) = text.find('.').map_or((text.as_str(), ""), |point| text.split_at(point));

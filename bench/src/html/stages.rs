@@ -1,16 +1,16 @@
-//! Where the time of a leader goes: a bar for each stage, in a request's order, on one scale.
+//! A bar chart of the time that requests spend in each stage on the leader, in processing order.
 
 use super::bars::{self, Bar, Group};
 use super::escaped;
 use crate::figure::Figure;
 use crate::stages::Stage;
 
-/// What the bars are.
+/// The chart's caption.
 const MEANING: &str =
-    "Mean time in microseconds that a batch of requests spends in each stage. Stages overlap: quorum holds the \
-                       log's stages and replicate; replicate holds the peer's.";
+    "Mean time in microseconds that a batch of requests spends in each stage. Stages overlap: quorum includes the \
+                       log's stages and replicate; replicate includes the peer's stages.";
 
-/// Empty if nothing was measured.
+/// Renders the chart, or an empty string if no stage was measured.
 pub(super) fn html(whose: &str, stages: &[Stage]) -> String {
     if stages.is_empty() {
         return String::new();

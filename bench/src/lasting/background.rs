@@ -1,4 +1,4 @@
-//! A load that goes on for as long as something else takes.
+//! A background load that runs until other work completes.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,19 +13,19 @@ use crate::peers::{Peer, Running};
 use crate::report::Run;
 use crate::workload::{Generator, KEY_BYTES_MIN};
 
-/// Requests for a list of keys or sessions, one after the other and again.
+/// A load that cycles through a list of keys or leases.
 pub(super) struct Background<'a> {
     running: &'a Running,
     drive: Drive,
     numbers: Arc<[u64]>,
-    /// Requests a second; none: as many are in flight as the list is long.
+    /// Requests per second. If `None`, the load keeps as many requests in flight as the list has entries.
     rate: Option<f64>,
     timeout: Duration,
 }
 
 const CONNECTIONS_MAX: usize = 16;
 const VALUE_BYTES: u32 = 256;
-/// The shortest time-out: a put that waits for seconds is a latency to be reported, not a failure.
+/// The minimum request timeout. A put that takes seconds should be reported as latency, not as a failure.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 impl<'a> Background<'a> {
@@ -39,8 +39,8 @@ impl<'a> Background<'a> {
         Background { running, drive, numbers: sessions.into(), rate, timeout }
     }
 
-    /// Loads the leader until `work` is done and at least one request is answered, then waits for the requests under way. Requests count
-    /// from `start` on, processor time from now on.
+    /// Runs the load on the leader until `work` returns and at least one request has succeeded, then waits for the requests in flight.
+    /// Requests are counted from `start`, and CPU time from the time of the call.
     pub(super) fn during<T>(&self, start: Instant, work: impl FnOnce() -> T) -> io::Result<(Run, T)> {
         let Background { running, drive, rate, .. } = *self;
         let (connections, timeout) = (self.numbers.len().min(CONNECTIONS_MAX), self.timeout.max(PATIENCE));

@@ -1,4 +1,4 @@
-//! `raftkv bench expiry`: many keys expire in the same second. How late is the last one gone, and how long do puts take meanwhile?
+//! `raftkv bench expiry`: many keys expire in the same second. Measures the delay until the last key is removed, and put latency meanwhile.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -9,13 +9,13 @@ use crate::peers::setup::EXPIRING;
 use crate::peers::{Peer, Running};
 use crate::watchers::Watchers;
 
-/// Flags of the measurement.
+/// Flags of `raftkv bench expiry`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
-    /// Keys that expire
+    /// Number of keys that expire
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000), value_name = "N")]
     keys: u64,
-    /// Keys that share a lease at etcd; at raftkv each key has a deadline of its own
+    /// Keys per lease in etcd; in raftkv each key has its own deadline
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
     keys_per_lease: u64,
     /// Time from the first write to the deadline; doubled if the keys take longer to write
@@ -27,19 +27,19 @@ pub(crate) struct Args {
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  raftkv bench expiry                100,000 keys, at raftkv and at etcd
+  raftkv bench expiry                100,000 keys, on raftkv and on etcd
   raftkv bench expiry --peers raftkv --keys 1000000
   raftkv bench expiry --keys 10000 --keys-per-lease 1
-                                     a lease for each key at etcd";
+                                     one lease per key on etcd";
 
-/// The least time between the writing of the keys and their deadline.
+/// The minimum time between the last write of a key and the deadline.
 const REST: Duration = Duration::from_secs(1);
-/// A time to live is not doubled beyond this.
+/// The TTL is not doubled beyond this limit.
 const TTL_MAX: Duration = Duration::from_secs(3600);
-/// How long to wait for the next removal, after the deadline.
+/// How long to wait for the next removal once the deadline has passed.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Measures and prints.
+/// Runs the benchmark and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<()> {
     let mut ttl = Duration::from_secs(args.ttl);
     args.turns.run(&format!("{} keys expire", args.keys), in_json, |peer| {
@@ -48,13 +48,13 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
                 return Ok(phases);
             }
             ttl *= 2;
-            eprintln!("the keys were not written in time: once more with --ttl {}", ttl.as_secs());
+            eprintln!("the keys were not written in time; retrying with --ttl {}", ttl.as_secs());
         }
         Err(io::Error::other("the keys cannot be written before they expire: try fewer --keys"))
     })
 }
 
-/// None: `ttl` was too short to write the keys.
+/// Measures one round on one store. Returns `None` if `ttl` was too short to write the keys.
 fn turn(args: &Args, peer: Peer, ttl: Duration, timeout: Duration) -> io::Result<Option<Vec<Phase>>> {
     let running = args.turns.start(peer, timeout)?;
     let puts = Background::puts(&running, args.turns.rate, timeout);
@@ -80,7 +80,7 @@ fn turn(args: &Args, peer: Peer, ttl: Duration, timeout: Duration) -> io::Result
     })
 }
 
-/// Returns when the watcher was told of the last removal.
+/// Waits until the watcher has received the last removal, and returns that time.
 fn until_gone(watcher: &Watchers, keys: u64, deadline: Instant) -> io::Result<Instant> {
     loop {
         let gone = watcher.changes();
@@ -93,12 +93,12 @@ fn until_gone(watcher: &Watchers, keys: u64, deadline: Instant) -> io::Result<In
     }
 }
 
-/// The store's own count must agree with the watcher's.
+/// Checks that the store's key count agrees with the removals that the watcher received.
 fn check_gone(running: &Running) -> io::Result<()> {
     match running.stored_keys()?.unwrap_or(0) {
         PUT_KEYS => Ok(()),
         keys => {
-            Err(io::Error::other(format!("{} holds {keys} keys where {PUT_KEYS} should be left", running.peer.name())))
+            Err(io::Error::other(format!("{} holds {keys} keys, but {PUT_KEYS} should be left", running.peer.name())))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Keys and sessions that end by themselves, beside etcd. The peers take turns, each turn alone on a cluster that was started anew.
+//! Benchmarks of key expiry and lease keep-alives. raftkv and etcd run in alternation, each run alone on a fresh cluster.
 
 mod background;
 pub(crate) mod expiry;
@@ -18,55 +18,54 @@ use crate::peers::{Peer, Running};
 use crate::report::Run;
 use crate::{machine, scratch};
 
-/// Flags of both measurements.
+/// Flags that `raftkv bench expiry` and `raftkv bench sessions` share.
 #[derive(clap::Args, Clone, Debug)]
 struct Turns {
-    /// Who is measured, separated by commas: raftkv, etcd
+    /// Stores to measure, separated by commas: raftkv, etcd
     #[arg(long, value_delimiter = ',', default_value = "raftkv,etcd", value_parser = Peer::parse_replicated, value_name = "PEER,...")]
     peers: Vec<Peer>,
-    /// Puts of other keys that are due each second; their latency is measured
+    /// Puts per second on other keys, whose latency is measured
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=1_000_000), value_name = "N")]
     rate: u32,
     /// How long each steady load is measured
     #[arg(long, default_value_t = 2.0, value_parser = parse_duration, value_name = "SECONDS")]
     duration: f64,
-    /// Turns of each peer
+    /// Number of runs of each store
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000), value_name = "N")]
     repeats: u32,
-    /// Directory of the servers' files; one that is empty, or that a benchmark made; emptied before, and removed
-    /// afterwards
+    /// Directory for the servers' files; must be empty or created by a benchmark. Emptied first and removed afterwards
     #[arg(long, default_value = "raftkv-bench-lasting", value_name = "DIR")]
     dir: PathBuf,
 }
 
-/// The figures of one part of a turn. All turns have the same phases with the same rows.
+/// The results of one phase of a run. All runs have the same phases with the same rows.
 struct Phase {
-    /// Its name in JSON.
+    /// The JSON field name.
     name: &'static str,
     heading: String,
     rows: Vec<Row>,
 }
 
 struct Row {
-    /// Its name in JSON.
+    /// The JSON field name.
     name: &'static str,
     label: &'static str,
-    /// Digits behind the point.
+    /// The number of decimal places.
     digits: usize,
     value: f64,
 }
 
-/// All turns of one peer.
+/// All runs of one store.
 struct Side {
     peer: Peer,
     turns: Vec<Vec<Phase>>,
 }
 
-/// Keys that the puts replace.
+/// The number of keys that the background puts overwrite.
 const PUT_KEYS: u64 = 1_000;
 
 impl Turns {
-    /// Lets the peers take turns, the other way round every other time, and prints the report.
+    /// Runs all rounds, reversing the order of the stores in every other round, and prints the report.
     fn run(&self, title: &str, in_json: bool, mut turn: impl FnMut(Peer) -> io::Result<Vec<Phase>>) -> io::Result<()> {
         let versions = self.peers.iter().map(|peer| peer.version()).collect::<io::Result<Vec<String>>>()?;
         let mut sides: Vec<Side> = self.peers.iter().map(|peer| Side { peer: *peer, turns: Vec::new() }).collect();
@@ -82,7 +81,7 @@ impl Turns {
         crate::print(&match in_json {
             true => format!("{}\n", as_json(&sides, &versions)),
             false => format!(
-                "{title}; {} puts a second\n{}{}",
+                "{title}; {} puts per second\n{}{}",
                 self.rate,
                 as_text(&sides),
                 machine::foot(&versions, self.repeats)
@@ -90,7 +89,7 @@ impl Turns {
         })
     }
 
-    /// A new cluster that holds the keys of the puts.
+    /// Starts a fresh cluster and writes the keys for the background puts.
     fn start(&self, peer: Peer, timeout: Duration) -> io::Result<Running> {
         scratch::claim(&self.dir)?;
         scratch::settle(&self.dir)?;
@@ -99,7 +98,7 @@ impl Turns {
         Ok(running)
     }
 
-    /// Lets the time of a steady load pass.
+    /// Sleeps for the duration of a steady load.
     fn wait(&self) {
         std::thread::sleep(Duration::from_secs_f64(self.duration));
     }
@@ -129,7 +128,7 @@ impl Side {
     }
 }
 
-/// A column for each peer: 80 columns with two.
+/// Formats a table with one column per store. Two stores fit in 80 characters.
 fn as_text(sides: &[Side]) -> String {
     let line = |label: &str, cell: &dyn Fn(&Side) -> String| {
         sides.iter().fold(format!("  {label:<26}"), |line, side| line + &format!(" {:>25}", cell(side))) + "\n"

@@ -1,4 +1,4 @@
-//! `raftkv bench sessions`: what the keep-alives of many sessions cost, at their usual pace and as fast as they are answered.
+//! `raftkv bench sessions`: measures the cost of keep-alives for many leases, at their normal rate and at peak rate.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -8,13 +8,19 @@ use super::{Phase, Turns};
 use crate::args::parse_duration;
 use crate::peers::Peer;
 
-/// Flags of the measurement.
+/// Flags of `raftkv bench sessions`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
-    /// Sessions that are kept alive; leases, at etcd
-    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=16_000), value_name = "N")]
+    /// Number of leases to keep alive
+    #[arg(
+        long = "sessions",
+        visible_alias = "leases",
+        default_value_t = 10_000,
+        value_parser = clap::value_parser!(u64).range(1..=16_000),
+        value_name = "N"
+    )]
     sessions: u64,
-    /// Time between two keep-alives of a session; clients take a third of its time to live
+    /// Interval between the keep-alives of a lease; clients use a third of its time to live
     #[arg(long, default_value_t = 3.0, value_parser = parse_duration, value_name = "SECONDS")]
     every: f64,
     #[command(flatten)]
@@ -23,16 +29,16 @@ pub(crate) struct Args {
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  raftkv bench sessions              10,000 sessions, at raftkv and at etcd
-  raftkv bench sessions --every 1    each is kept alive once a second
+  raftkv bench sessions              10,000 leases, on raftkv and on etcd
+  raftkv bench sessions --every 1    one keep-alive per lease per second
   raftkv bench sessions --peers raftkv --sessions 1000 -o json";
 
-/// No session ends while others are opened, or while puts are measured alone.
+/// Long enough that no lease expires while the others are granted or while puts are measured alone.
 const TTL: Duration = Duration::from_secs(24 * 3600);
 
-/// Measures and prints.
+/// Runs the benchmark and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<()> {
-    args.turns.run(&format!("{} sessions", args.sessions), in_json, |peer| turn(args, peer, timeout))
+    args.turns.run(&format!("{} leases", args.sessions), in_json, |peer| turn(args, peer, timeout))
 }
 
 fn turn(args: &Args, peer: Peer, timeout: Duration) -> io::Result<Vec<Phase>> {
@@ -42,11 +48,11 @@ fn turn(args: &Args, peer: Peer, timeout: Duration) -> io::Result<Vec<Phase>> {
     let steady = |load: &Background<'_>| load.during(Instant::now(), || args.turns.wait()).map(|(run, ())| run);
     let puts = Background::puts(&running, args.turns.rate, timeout);
     let mut phases = vec![Phase::new("alone", "puts alone").puts(&steady(&puts)?)];
-    let paced = Phase::new("paced", &format!("each session is kept alive every {} s", args.every));
-    let peak = Phase::new("peak", "as many keep-alives in flight as there are sessions");
+    let paced = Phase::new("paced", &format!("each lease is kept alive every {} s", args.every));
+    let peak = Phase::new("peak", "as many keep-alives in flight as there are leases");
     for (phase, rate) in [(paced, Some(args.sessions as f64 / args.every)), (peak, None)] {
         let keep_alives = Background::keep_alives(&running, &sessions, rate, timeout);
-        // First without puts, so that processor time and log entries are those of the keep-alives.
+        // Run without puts first, so that all CPU time and log entries are due to the keep-alives.
         let before = running.level()?;
         let kept = steady(&keep_alives)?;
         let entries = running.level()?.saturating_sub(before) as f64;

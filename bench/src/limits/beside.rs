@@ -1,4 +1,4 @@
-//! What this machine can do at best, in one line that stands beside every report: a figure means little without it.
+//! A one-line summary of this machine's limits. Reports include it, because results mean little without it.
 
 use std::fmt;
 use std::io;
@@ -11,31 +11,31 @@ use serde_json::{json, Value};
 use super::{disk, wake, Limit};
 use crate::measured::percentile_us;
 
-/// Of each of the three; with the file that is filled before, a second in all.
+/// The duration of each of the three measurements. Including the preparation of the file, they take about a second in total.
 const DURATION: Duration = Duration::from_millis(200);
-/// The smallest append of the table.
+/// The smallest append size that `raftkv bench limits` measures.
 const APPEND_BYTES: usize = 512;
 
-/// The three things that a durable, replicated write waits for: p50 and p99, in microseconds.
+/// The p50 and p99 latencies, in microseconds, of the three operations that a durable, replicated write waits for.
 pub(crate) struct Beside {
     sync: [f64; 2],
     round_trip: [f64; 2],
     wake: [f64; 2],
 }
 
-/// Measured once in this process, on a file in `dir` that is removed; to be called when nothing is loaded. None: it cannot be
-/// written there.
+/// Returns the machine's limits, or `None` if `dir` is not writable. The first call measures them with a temporary file in `dir`,
+/// and must happen while no load is running.
 pub(crate) fn beside(dir: &Path) -> Option<&'static Beside> {
     static MEASURED: OnceLock<Option<Beside>> = OnceLock::new();
     MEASURED.get_or_init(|| measure(dir).ok()).as_ref()
 }
 
-/// For the foot of a table; empty if there is none.
+/// Formats the summary as a table footer, which is empty if the limits could not be measured.
 pub(crate) fn foot(dir: &Path) -> String {
     beside(dir).map_or(String::new(), |beside| format!("  {beside}\n"))
 }
 
-/// For programs; null if there is none.
+/// Formats the summary as JSON, which is null if the limits could not be measured.
 pub(crate) fn as_json(dir: &Path) -> Value {
     let pair = |[p50, p99]: [f64; 2]| json!({ "p50_us": p50, "p99_us": p99 });
     beside(dir).map_or(
@@ -65,7 +65,7 @@ impl fmt::Display for Beside {
         let Beside { sync, round_trip, wake } = self;
         write!(
             f,
-            "at best here, p50 (p99): a sync of {APPEND_BYTES} B {:.0} us ({:.0}), a round trip {:.0} us ({:.0}), a wake \
+            "machine limits, p50 (p99): sync of {APPEND_BYTES} B {:.0} us ({:.0}), round trip {:.0} us ({:.0}), wake-up \
              {:.0} us ({:.0})",
             sync[0], sync[1], round_trip[0], round_trip[1], wake[0], wake[1]
         )
@@ -81,7 +81,7 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("raftkv-beside-{}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("a directory");
         let line = beside(&dir).expect("it can be written there").to_string();
-        assert!(line.starts_with("at best here") && !line.contains('\n') && !line.contains(" 0 us"), "{line}");
+        assert!(line.starts_with("machine limits") && !line.contains('\n') && !line.contains(" 0 us"), "{line}");
         assert!(as_json(&dir)["sync"]["p50_us"].as_f64().is_some_and(|us| us > 0.0));
         std::fs::remove_dir(&dir).expect("it is empty");
     }

@@ -1,4 +1,4 @@
-//! What a synced append costs, alone and beside others, what the disk writes for it, and how fast it takes large pieces.
+//! Disk limits: the latency of synced appends with one or several writers, their write amplification, and sequential bandwidth.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -13,14 +13,14 @@ use super::Limit;
 use crate::measured::histogram;
 use crate::process;
 
-/// Bytes of each file; filled in pieces of a page, as the servers' log is.
+/// The size of each file. Files are prefilled one page at a time, like the servers' log.
 const FILE_BYTES: u64 = 32 * 1024 * 1024;
 const PIECE_BYTES: usize = 4096;
 const APPENDS: [usize; 2] = [512, 4096];
 const WRITERS: usize = 3;
 const SEQUENTIAL: [usize; 2] = [64 * 1024, 1024 * 1024];
 
-/// All of it, on files in `dir`.
+/// Runs all disk measurements on files in `dir`.
 pub(super) fn measure(dir: &Path, duration: Duration) -> io::Result<Vec<Limit>> {
     let mut limits = Vec::new();
     for writers in [1, WRITERS] {
@@ -34,7 +34,7 @@ pub(super) fn measure(dir: &Path, duration: Duration) -> io::Result<Vec<Limit>> 
     Ok(limits)
 }
 
-/// So many threads, each with a file of its own.
+/// Measures synced appends from `writers` threads, each with its own file.
 pub(super) fn appends(dir: &Path, duration: Duration, bytes: usize, writers: usize) -> io::Result<Limit> {
     let files: Vec<File> =
         (0..writers).map(|writer| filled(&dir.join(format!("append-{writer}")))).collect::<io::Result<_>>()?;
@@ -56,7 +56,7 @@ pub(super) fn appends(dir: &Path, duration: Duration, bytes: usize, writers: usi
     let amplification = disk_bytes.map(|disk| disk / bytes as f64);
     let note = match (flushes, disk_bytes, amplification) {
         (Some(flushes), Some(disk), Some(times)) => {
-            format!("{disk:.0} B written ({times:.1}x), {flushes:.2} flushes a sync; whole machine")
+            format!("{disk:.0} B written ({times:.1}x), {flushes:.2} flushes per sync; whole machine")
         }
         _ => String::new(),
     };
@@ -88,7 +88,7 @@ fn append(file: &File, bytes: usize, duration: Duration) -> io::Result<Histogram
     Ok(latencies)
 }
 
-/// Large pieces, each synced.
+/// Measures the bandwidth of large writes, each followed by a sync.
 fn sequential(dir: &Path, duration: Duration, bytes: usize) -> io::Result<Limit> {
     let file = filled(&dir.join("sequential"))?;
     let begin = Instant::now();
@@ -99,7 +99,7 @@ fn sequential(dir: &Path, duration: Duration, bytes: usize) -> io::Result<Limit>
     Ok(Limit { name, latencies: Some(latencies), note, numbers })
 }
 
-/// A file of zeroes, synced.
+/// Creates a zero-filled file and syncs it.
 fn filled(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
     let zeroes = [0; PIECE_BYTES];

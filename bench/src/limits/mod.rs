@@ -1,5 +1,5 @@
-//! `raftkv bench limits`: what this machine can do at all. Each figure is something that a durable, replicated write has to pay
-//! for: a sync, a round trip, a wake; and the skeleton pays for all of them and nothing else.
+//! `raftkv bench limits`: measures the costs that every durable, replicated write has on this machine: a sync, a round trip and a
+//! thread wake-up. Also measures the baseline, which has these costs and no others.
 
 pub(crate) mod beside;
 mod disk;
@@ -22,38 +22,38 @@ use crate::report::{Report, Run};
 use crate::skeleton::{Skeleton, Sync};
 use crate::workload::{Kind, Mix};
 
-/// What to measure.
+/// Flags of `raftkv bench limits`.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
-    /// Directory on the disk to measure; its files are removed afterwards
+    /// Directory on the disk to measure; the benchmark's files are removed afterwards
     #[arg(long, default_value = ".", value_name = "DIR")]
     dir: PathBuf,
-    /// Seconds of each measurement
+    /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 2.0, value_parser = crate::args::parse_duration, value_name = "SECONDS")]
     duration: f64,
-    /// How often each load of the skeleton is measured
+    /// Number of runs of each load on the baseline
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100), value_name = "N")]
     repeats: u32,
-    /// How the skeleton makes bytes durable
+    /// How the baseline makes writes durable
     #[arg(long, default_value = "fdatasync", value_name = "MODE")]
     sync: Sync,
-    /// Loads of the skeleton: connections, and requests in flight on each
+    /// Loads for the baseline: connections, and requests in flight on each
     #[arg(long, value_delimiter = ',', default_value = "1x1,64x1,256x1,64x16", value_name = "CxD,...")]
     loads: Vec<Width>,
 }
 
-/// One figure with its latencies.
+/// The result of measuring one limit.
 pub(crate) struct Limit {
     pub(crate) name: String,
-    /// In nanoseconds; none of a bandwidth.
+    /// Latencies in nanoseconds, if they were recorded.
     pub(crate) latencies: Option<Histogram<u64>>,
-    /// What else is to be said.
+    /// Additional results for the text report.
     pub(crate) note: String,
-    /// The same for programs.
+    /// Additional results for the JSON report.
     pub(crate) numbers: Value,
 }
 
-/// Measures, prints, removes its files.
+/// Runs the benchmark, removes its files and prints the report.
 pub(crate) fn run(args: &Args, in_json: bool) -> io::Result<()> {
     let dir = args.dir.join(format!("raftkv-bench-limits-{}", std::process::id()));
     std::fs::create_dir_all(&dir)?;
@@ -103,7 +103,7 @@ fn as_text(dir: &Path, limits: &[Limit], skeleton: &[Report], sync: Sync) -> Str
         text += &format!("  {}\n", limit.note);
     }
     let sync = sync.to_possible_value().expect("no mode is skipped");
-    text += &format!("\nspeed of light: three processes that only move and sync bytes ({})\n", sync.get_name());
+    text += &format!("\nbaseline: three processes that only move and sync bytes ({})\n", sync.get_name());
     text += &format!("  {:<10} {:>26} {:>22} {:>9} {:>18}\n", "", "/s", "p50 us", "p99 us", "CPU us/op");
     for report in skeleton {
         text += &format!(

@@ -1,4 +1,4 @@
-//! What it costs to reach another thread: over a loopback connection, and by a wake of its poll.
+//! The latency of reaching another thread, over a loopback connection and by waking its poll.
 
 use std::io::{self, Read, Write};
 use std::net::TcpListener;
@@ -16,7 +16,7 @@ const MESSAGE_BYTES: usize = 64;
 const SOCKET: Token = Token(0);
 const WAKE: Token = Token(1);
 
-/// 64 bytes to another thread and back, each side asleep in its poll.
+/// Measures the round trip of 64 bytes to another thread, with both threads blocking in poll.
 pub(super) fn round_trip(duration: Duration) -> io::Result<Limit> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let near = std::net::TcpStream::connect(listener.local_addr()?)?;
@@ -41,24 +41,24 @@ pub(super) fn round_trip(duration: Duration) -> io::Result<Limit> {
     Ok(Limit { name, latencies: Some(latencies), note: String::new(), numbers: json!({ "bytes": MESSAGE_BYTES }) })
 }
 
-/// From the call that wakes to the return of the other thread's poll.
+/// Measures the time from a wake call until the other thread's poll returns.
 pub(super) fn wake(duration: Duration) -> io::Result<Limit> {
     let mut poll = Poll::new()?;
     let waker = Waker::new(poll.registry(), WAKE)?;
     let began = Instant::now();
-    // When the last wake was sent, in nanoseconds since `began`; 0 once it was noticed.
+    // The time of the last wake in nanoseconds since `began`, or 0 once the other thread has seen it.
     let sent = AtomicU64::new(0);
     let mut latencies = histogram();
     std::thread::scope(|scope| {
         let (sent, waker) = (&sent, &waker);
         scope.spawn(move || {
             while began.elapsed() < duration {
-                // Long enough for the other one to fall asleep.
+                // Give the other thread time to block.
                 std::thread::sleep(Duration::from_micros(100));
                 let was_noticed = sent.load(Ordering::Acquire) == 0;
                 if was_noticed {
                     sent.store(began.elapsed().as_nanos() as u64, Ordering::Release);
-                    // A wake that fails is a sample less.
+                    // A failed wake only loses a sample.
                     let _ = waker.wake();
                 }
             }
@@ -97,7 +97,7 @@ impl End {
         Ok(End { stream, poll, events: Events::with_capacity(4) })
     }
 
-    /// Waits for a message; false: the other end is gone.
+    /// Waits for a message. Returns false if the other end has closed the connection.
     fn receive(&mut self) -> io::Result<bool> {
         let mut received = 0;
         while received < MESSAGE_BYTES {

@@ -1,4 +1,4 @@
-//! Three nodes of a peer that can be killed, stopped and started one by one.
+//! A three-node raftkv or etcd cluster whose nodes can be killed, suspended and started individually.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,32 +21,32 @@ use crate::scratch;
 use crate::servers::Servers;
 use crate::workload::Generator;
 
-/// Nodes of a cluster.
+/// The number of nodes in a cluster.
 pub(crate) const NODES: usize = 3;
-/// How long nodes may take to be level, and to take a write.
+/// The time limit for the nodes to catch up, and for the first write to succeed.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Between two looks at how far they are.
+/// The interval between checks of the nodes' applied indexes.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// A cluster; its processes are killed when it is dropped, its files stay.
+/// A local cluster. Dropping it kills the processes and keeps the files.
 pub(crate) enum Cluster {
     Raftkv(Servers),
     Etcd(etcd::Nodes),
 }
 
-/// What a node says of itself.
+/// The status that a node reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Position {
     pub(super) leads: bool,
-    /// Index of the last entry that it has applied.
+    /// The index of the last applied entry.
     pub(super) applied: u64,
 }
 
-/// The driver, in one peer's dialect.
+/// The driver function, instantiated for one store's dialect.
 pub(crate) type Drive = fn(&Share, Generator, &AtomicU64) -> io::Result<Measured>;
 
 impl Cluster {
-    /// Finds addresses and empties the directory; nothing runs yet.
+    /// Allocates addresses and empties the directory, without starting any node.
     pub(crate) fn prepare(peer: Peer, dir: &Path) -> io::Result<Cluster> {
         let dir = dir.join(peer.name());
         scratch::claim(&dir)?;
@@ -54,18 +54,18 @@ impl Cluster {
             Peer::Raftkv => Servers::prepare(&dir, NODES as u32, &[]).map(Cluster::Raftkv),
             Peer::Etcd => etcd::Nodes::prepare(&dir, NODES).map(Cluster::Etcd),
             Peer::Skeleton | Peer::Redis => {
-                let text = format!("{} elects no leader", peer.name());
+                let text = format!("{} has no leader election", peer.name());
                 Err(io::Error::new(io::ErrorKind::Unsupported, text))
             }
         }
     }
 
-    /// Starts all nodes; waits for nothing.
+    /// Starts all nodes without waiting for them to serve.
     pub(crate) fn start(&mut self) -> io::Result<()> {
         (0..NODES).try_for_each(|node| self.start_node(node))
     }
 
-    /// Starts a node that does not run; waits for nothing.
+    /// Starts a node that is not running, without waiting for it to serve.
     pub(crate) fn start_node(&mut self, node: usize) -> io::Result<()> {
         match self {
             Cluster::Raftkv(servers) => servers.start_node(node),
@@ -73,7 +73,7 @@ impl Cluster {
         }
     }
 
-    /// Kills a node and waits until it is gone.
+    /// Kills a node and waits for it to exit.
     pub(crate) fn kill(&mut self, node: usize) -> io::Result<()> {
         match self {
             Cluster::Raftkv(servers) => servers.kill(node),
@@ -81,7 +81,7 @@ impl Cluster {
         }
     }
 
-    /// Sends a node a signal; waits for nothing.
+    /// Sends a signal to a node and returns immediately.
     pub(crate) fn signal(&self, node: usize, signal: Signal) -> io::Result<()> {
         match self {
             Cluster::Raftkv(servers) => servers.signal(node, signal),
@@ -89,7 +89,7 @@ impl Cluster {
         }
     }
 
-    /// Where clients connect, by node.
+    /// Returns the client address of each node.
     pub(crate) fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
         match self {
             Cluster::Raftkv(servers) => servers.endpoints().iter().map(|endpoint| resolve(endpoint)).collect(),
@@ -97,7 +97,7 @@ impl Cluster {
         }
     }
 
-    /// Time from `since` to the first acknowledged write of those that are sent from now on.
+    /// Sends writes until one is acknowledged, and returns the time elapsed from `since`.
     pub(crate) fn first_write(&self, since: Instant) -> io::Result<Duration> {
         match self {
             Cluster::Raftkv(_) => first_write::<dialect::Raftkv>(&self.addresses()?, since, PATIENCE),
@@ -117,7 +117,7 @@ impl Cluster {
         }
     }
 
-    /// What drives a load on it.
+    /// Returns the driver function for this cluster's protocol.
     pub(crate) fn drive(&self) -> Drive {
         match self {
             Cluster::Raftkv(_) => drive::<dialect::Raftkv>,
@@ -125,7 +125,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until every node has applied what any of them had, and tells which one leads.
+    /// Waits until all nodes have caught up and exactly one is leader, and returns the leader's index.
     pub(crate) fn level_leader(&self) -> io::Result<usize> {
         let (deadline, mut newest) = (Instant::now() + PATIENCE, u64::MAX);
         while Instant::now() < deadline {
@@ -138,10 +138,10 @@ impl Cluster {
             newest = positions.iter().map(|position| position.applied).max().unwrap_or(u64::MAX);
             std::thread::sleep(LOOK);
         }
-        Err(io::Error::new(io::ErrorKind::TimedOut, "the nodes are not level, or none leads"))
+        Err(io::Error::new(io::ErrorKind::TimedOut, "the nodes did not catch up or elect a leader in time"))
     }
 
-    /// Lets another node lead than this one, and waits until it does.
+    /// Transfers leadership away from `leader` and waits for the transfer to complete.
     pub(crate) fn transfer(&self, leader: usize) -> io::Result<()> {
         let servers = match self {
             Cluster::Etcd(nodes) => return nodes.transfer(leader),
@@ -161,7 +161,7 @@ impl Cluster {
 }
 
 impl Position {
-    /// Asks a node of raftkv.
+    /// Queries a raftkv node.
     pub(super) fn of_raftkv(endpoint: &str) -> io::Result<Position> {
         let mut client =
             Client::new(Settings { timeout: Duration::from_secs(1), ..Settings::new(vec![endpoint.to_owned()]) })?;

@@ -1,4 +1,4 @@
-//! etcd: a cluster of its own on loopback.
+//! Runs a local etcd cluster on loopback addresses.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -17,15 +17,15 @@ use crate::process::Watched;
 use crate::servers::free_addresses;
 
 const PACKAGE: &str = "etcd-server";
-/// For a node to say how far it is; it is asked again.
+/// The timeout of a status request. Callers retry.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Its name and version.
+/// Returns etcd's name and version.
 pub(super) fn version() -> io::Result<String> {
     Ok(version_of("etcd", PACKAGE)?.replace(" Version:", ""))
 }
 
-/// Its nodes, each with its files below one directory; they are killed when this is dropped.
+/// The nodes of an etcd cluster, with their files under one directory. They are killed on drop.
 pub(crate) struct Nodes {
     dir: PathBuf,
     clients: Vec<SocketAddr>,
@@ -33,7 +33,7 @@ pub(crate) struct Nodes {
     pub(super) children: Children,
 }
 
-/// Starts so many nodes with their files in `dir`; the leader's address comes first.
+/// Starts `nodes` nodes with their files in `dir`. The leader's address is first in the target.
 pub(super) fn start(dir: &Path, nodes: usize) -> io::Result<(Target, Nodes)> {
     let mut cluster = Nodes::prepare(dir, nodes)?;
     (0..nodes).try_for_each(|node| cluster.start_node(node))?;
@@ -46,7 +46,7 @@ pub(super) fn start(dir: &Path, nodes: usize) -> io::Result<(Target, Nodes)> {
     Ok((Target::plain(addresses, Watched::processes(children.pids())), cluster))
 }
 
-/// With the address of the node that leads now in front: the others take writes too, but send them on to it.
+/// Moves the current leader's address to the front. Followers accept writes too, but forward them to the leader.
 pub(super) fn leader_first(target: &Target) -> Target {
     let mut target = target.clone();
     let leads = |address: &SocketAddr| Position::of(*address).is_ok_and(|position| position.leads);
@@ -57,18 +57,18 @@ pub(super) fn leader_first(target: &Target) -> Target {
 }
 
 impl Nodes {
-    /// Finds addresses; nothing runs yet.
+    /// Allocates addresses without starting any node.
     pub(super) fn prepare(dir: &Path, nodes: usize) -> io::Result<Nodes> {
         let (dir, children) = (dir.to_owned(), Children::default());
         Ok(Nodes { dir, clients: free_addresses(nodes)?, peers: free_addresses(nodes)?, children })
     }
 
-    /// Where clients connect.
+    /// Returns the client address of each node.
     pub(super) fn clients(&self) -> &[SocketAddr] {
         &self.clients
     }
 
-    /// Lets another node lead than this one.
+    /// Transfers leadership from `leader` to the next node.
     pub(super) fn transfer(&self, leader: usize) -> io::Result<()> {
         let next = self.clients[(leader + 1) % self.clients.len()];
         let status = object_in(&ask(next, "maintenance/status", "{}", LOOK)?);
@@ -77,11 +77,11 @@ impl Nodes {
         let said = object_in(&answer);
         match said.is_object() && said["error"].is_null() {
             true => Ok(()),
-            false => Err(io::Error::other(format!("etcd does not let another node lead: {said}"))),
+            false => Err(io::Error::other(format!("etcd did not transfer leadership: {said}"))),
         }
     }
 
-    /// Starts a node that does not run; the first time in the order of their numbers. Waits for nothing.
+    /// Starts a node that is not running, without waiting for it to serve. Nodes must first be started in index order.
     pub(super) fn start_node(&mut self, number: usize) -> io::Result<()> {
         let member = |(number, peer): (usize, &SocketAddr)| format!("n{number}=http://{peer}");
         let cluster = self.peers.iter().enumerate().map(member).collect::<Vec<_>>().join(",");
@@ -105,24 +105,24 @@ fn node(dir: &Path, number: usize, client: SocketAddr, peer: SocketAddr, cluster
 }
 
 impl Position {
-    /// What this node says of itself.
+    /// Queries the etcd node at `address`.
     pub(super) fn of(address: SocketAddr) -> io::Result<Position> {
         ask(address, "maintenance/status", "{}", LOOK).map(|answer| position_in(&answer))
     }
 }
 
-/// How many keys there are: a linearizable count from the first key on.
+/// Counts all keys with a linearizable range request.
 pub(super) fn stored_keys(address: SocketAddr) -> io::Result<u64> {
     let answer = ask(address, "kv/range", r#"{"key":"AA==","range_end":"AA==","count_only":true}"#, PATIENCE)?;
-    // An empty store's count is left out of its answer.
+    // etcd omits the count if it is 0.
     match (&object_in(&answer)["count"], answer.contains("\"header\"")) {
         (Value::String(count), _) => count.parse().map_err(io::Error::other),
         (Value::Null, true) => Ok(0),
-        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "etcd does not say how many keys it has")),
+        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "etcd did not report its key count")),
     }
 }
 
-/// Calls etcd's JSON gateway; the answer with its head.
+/// Calls etcd's JSON gateway and returns the HTTP response, including its headers.
 fn ask(address: SocketAddr, call: &str, body: &str, patience: Duration) -> io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(patience))?;
@@ -136,13 +136,13 @@ fn ask(address: SocketAddr, call: &str, body: &str, patience: Duration) -> io::R
     Ok(answer)
 }
 
-/// The object in an answer with its head; null if there is none.
+/// Extracts the JSON object from an HTTP response, or null if there is none.
 fn object_in(answer: &str) -> Value {
     let object = answer.find('{').zip(answer.rfind('}')).and_then(|(start, end)| answer.get(start..=end));
     object.and_then(|object| serde_json::from_str(object).ok()).unwrap_or_default()
 }
 
-/// It leads if member and leader are the same.
+/// Parses a status response. The node is leader if its member id equals the leader id.
 fn position_in(answer: &str) -> Position {
     let status = object_in(answer);
     let leader = status["leader"].as_str();
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!(position("{"), (false, 0));
     }
 
-    /// What our client writes, etcd's own client reads.
+    /// Checks this crate's etcd client against etcd's own client.
     #[test]
     fn etcdctl_reads_what_the_driver_has_written() {
         for program in ["etcd", "etcdctl"] {

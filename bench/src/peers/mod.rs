@@ -1,4 +1,4 @@
-//! Stores to be compared with, as children of this process: the same generator, the same workload, the same disk.
+//! The stores under comparison ("peers"). They run as child processes, with the same load generator, workload and disk.
 
 pub(crate) mod cluster;
 mod etcd;
@@ -23,12 +23,13 @@ use crate::skeleton::{Skeleton, Sync};
 use crate::workload::Kind;
 use cluster::Position;
 
-/// Who can be measured.
+/// A store that can be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Peer {
-    /// This store, three nodes
+    /// raftkv, three nodes
     Raftkv,
-    /// The speed of light: three processes that only move and sync bytes
+    /// Three processes that only send and sync bytes: the best case on this machine
+    #[value(name = "baseline", alias = "skeleton")]
     Skeleton,
     /// etcd, three nodes
     Etcd,
@@ -36,14 +37,14 @@ pub(crate) enum Peer {
     Redis,
 }
 
-/// A peer that runs; its processes are killed when it is dropped.
+/// A running store. Its processes are killed on drop.
 pub(crate) struct Running {
     pub(crate) peer: Peer,
     pub(crate) target: Target,
     _processes: Processes,
 }
 
-#[allow(dead_code, reason = "kept for their drop alone")]
+#[allow(dead_code, reason = "held only to be dropped")]
 enum Processes {
     Own(Servers),
     Skeleton(Skeleton),
@@ -51,29 +52,37 @@ enum Processes {
     Redis(Children),
 }
 
-/// How long a peer may take to serve.
+/// The time limit for a store to start serving, and for setup requests.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 impl Peer {
-    /// As typed.
+    /// Returns the name used on the command line and in text and HTML reports.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Peer::Raftkv => "raftkv",
-            Peer::Skeleton => "skeleton",
+            Peer::Skeleton => "baseline",
             Peer::Etcd => "etcd",
             Peer::Redis => "redis",
         }
     }
 
-    /// Parses a peer of a measurement that needs a cluster.
-    pub(crate) fn parse_replicated(text: &str) -> Result<Peer, String> {
-        match Peer::from_str(text, false) {
-            Ok(peer @ (Peer::Raftkv | Peer::Etcd)) => Ok(peer),
-            _ => Err(format!("`{text}` cannot be measured here; raftkv and etcd can")),
+    /// Returns the name used in JSON output, where the baseline keeps the name that it was released with.
+    pub(crate) fn json_name(self) -> &'static str {
+        match self {
+            Peer::Skeleton => "skeleton",
+            other => other.name(),
         }
     }
 
-    /// Whether it can be asked for all that a load asks for; sizes too.
+    /// Parses a store's name for a benchmark that needs a cluster: raftkv or etcd.
+    pub(crate) fn parse_replicated(text: &str) -> Result<Peer, String> {
+        match Peer::from_str(text, false) {
+            Ok(peer @ (Peer::Raftkv | Peer::Etcd)) => Ok(peer),
+            _ => Err(format!("this benchmark does not support `{text}`; use raftkv or etcd")),
+        }
+    }
+
+    /// Whether the store supports all of the load's request kinds and its value size.
     pub(crate) fn takes(self, load: &Load) -> bool {
         fn takes<D: Dialect>(load: &Load) -> bool {
             load.value_bytes.max <= D::VALUE_BYTES_MAX
@@ -87,17 +96,17 @@ impl Peer {
         }
     }
 
-    /// What it is, with its version; fails if it is not installed.
+    /// Describes the store, including its version. Fails if it is not installed.
     pub(crate) fn version(self) -> io::Result<String> {
         Ok(match self {
             Peer::Raftkv => format!("raftkv {}, three nodes", env!("CARGO_PKG_VERSION")),
-            Peer::Skeleton => "skeleton, three processes that only move and sync bytes".to_owned(),
+            Peer::Skeleton => "baseline, three processes that only move and sync bytes".to_owned(),
             Peer::Etcd => format!("{}, three nodes", etcd::version()?),
             Peer::Redis => format!("{}, one node, appendfsync always", redis::version()?),
         })
     }
 
-    /// Why this version shows less than the peer can do.
+    /// Returns a warning if this version is known to be slower than newer versions of the store.
     pub(crate) fn caveat(self, version: &str) -> Option<&'static str> {
         const READS: &str =
             "etcd before 3.5 needs about twice the processor time for a linearizable read: compare with a newer one";
@@ -105,7 +114,7 @@ impl Peer {
         (self == Peer::Etcd && minor < 5).then_some(READS)
     }
 
-    /// Starts it on an empty directory and waits until it serves.
+    /// Starts the store on an empty directory and waits until it serves requests.
     pub(crate) fn start(self, dir: &Path) -> io::Result<Running> {
         let dir = dir.join(self.name());
         std::fs::create_dir_all(&dir)?;
@@ -142,7 +151,7 @@ impl Running {
         }
     }
 
-    /// How many keys it holds now, in its own words; none if it keeps no keys.
+    /// Queries the store for its number of keys. Returns `None` for the baseline, which stores no keys.
     pub(crate) fn stored_keys(&self) -> io::Result<Option<u64>> {
         let address = self.target.addresses[0];
         match self.peer {
@@ -158,7 +167,7 @@ impl Running {
         }
     }
 
-    /// Where the leader listens now, or the only server.
+    /// Returns the address of the leader, or of the only server.
     pub(crate) fn leader(&self) -> SocketAddr {
         match self.peer {
             Peer::Etcd => etcd::leader_first(&self.target).addresses[0],
@@ -166,7 +175,7 @@ impl Running {
         }
     }
 
-    /// Waits until every node of raftkv or etcd has applied what any of them had, and returns that index.
+    /// Waits until every raftkv or etcd node has reached the highest applied index among them, and returns that index.
     pub(crate) fn level(&self) -> io::Result<u64> {
         let applied = |address: &SocketAddr| match self.peer {
             Peer::Etcd => Position::of(*address).ok().map(|position| position.applied),
@@ -182,13 +191,13 @@ impl Running {
             }
             std::thread::sleep(Duration::from_millis(10));
         }
-        Err(io::Error::new(io::ErrorKind::TimedOut, format!("the nodes of {} are not level", self.peer.name())))
+        Err(io::Error::new(io::ErrorKind::TimedOut, format!("the nodes of {} did not catch up in time", self.peer.name())))
     }
 
-    /// One run.
+    /// Measures one run of the load.
     pub(crate) fn measure(&self, load: &Load, timeout: Duration) -> io::Result<Run> {
         match self.peer {
-            // Its driver follows redirects.
+            // The raftkv driver follows redirects to the leader.
             Peer::Raftkv => measure_once::<dialect::Raftkv>(load, &self.target, timeout),
             Peer::Skeleton => measure_once::<dialect::Skeleton>(load, &self.target, timeout),
             Peer::Etcd => measure_once::<dialect::Etcd>(load, &etcd::leader_first(&self.target), timeout),
@@ -197,18 +206,18 @@ impl Running {
     }
 }
 
-/// Starts a program of a package; says which package if it is not there.
+/// Starts a program. If it is missing, the error names the Debian `package` to install.
 fn spawn(command: &mut Command, package: &str) -> io::Result<Child> {
     tied_to_this_process(command).spawn().map_err(|error| not_there(error, command, package))
 }
 
-/// What a program of a package prints until it ends, whatever its exit code; it ends with this process.
+/// Runs a program and returns its stdout and stderr, whatever its exit code. The program is killed if this process exits.
 pub(crate) fn output_of(command: &mut Command, package: &str) -> io::Result<String> {
     let said = tied_to_this_process(command).output().map_err(|error| not_there(error, command, package))?;
     Ok(String::from_utf8_lossy(&said.stdout).into_owned() + &String::from_utf8_lossy(&said.stderr))
 }
 
-/// The first line of what a program says of its version.
+/// Returns the first line of a program's `--version` output.
 fn version_of(program: &str, package: &str) -> io::Result<String> {
     let said = output_of(Command::new(program).arg("--version"), package)?;
     Ok(said.lines().next().unwrap_or_default().trim().to_owned())
@@ -219,11 +228,11 @@ fn not_there(error: io::Error, command: &Command, package: &str) -> io::Error {
     if error.kind() != io::ErrorKind::NotFound {
         return io::Error::new(error.kind(), format!("{program} cannot be started: {error}"));
     }
-    let how = format!("`RUNLEVEL=1 apt-get install {package}` brings it without starting a service");
+    let how = format!("`RUNLEVEL=1 apt-get install {package}` installs it without starting a service");
     io::Error::new(io::ErrorKind::NotFound, format!("{program} is not installed; {how}, or leave it out of --against"))
 }
 
-/// Asks until there is an answer. Fails when a process has ended, or at the deadline.
+/// Calls `ask` until it returns a value. Fails if a child exits or the time limit passes.
 fn wait_until_served<T>(
     what: &str,
     dir: &Path,
@@ -236,7 +245,7 @@ fn wait_until_served<T>(
             return Ok(answer);
         }
         if children.ended().is_some() || Instant::now() >= deadline {
-            return Err(io::Error::other(format!("{what} does not serve; its words are in {}", dir.display())));
+            return Err(io::Error::other(format!("{what} did not start serving; see its logs in {}", dir.display())));
         }
         std::thread::sleep(Duration::from_millis(10));
     }

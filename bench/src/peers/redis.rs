@@ -1,4 +1,4 @@
-//! Redis: one node whose append-only file is synced before each answer.
+//! Runs a single Redis node that syncs its append-only file before each reply.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -14,14 +14,14 @@ use crate::servers::free_addresses;
 
 const PACKAGE: &str = "redis-server";
 
-/// Its name and version.
+/// Returns Redis's name and version.
 pub(super) fn version() -> io::Result<String> {
     let version = version_of("redis-server", PACKAGE)?;
     let number = version.split_whitespace().find_map(|word| word.strip_prefix("v=")).unwrap_or("");
     Ok(format!("Redis {number}"))
 }
 
-/// How many keys there are.
+/// Returns the number of keys.
 pub(super) fn stored_keys(address: SocketAddr) -> io::Result<u64> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(PATIENCE))?;
@@ -29,10 +29,10 @@ pub(super) fn stored_keys(address: SocketAddr) -> io::Result<u64> {
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line)?;
     let count = line.trim_end().strip_prefix(':').and_then(|count| count.parse().ok());
-    count.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("Redis counts its keys as `{line}`")))
+    count.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("unexpected reply to DBSIZE: `{line}`")))
 }
 
-/// Threads for its sockets, as its configuration file recommends: none besides the main one below four cores.
+/// Returns the number of I/O threads that redis.conf recommends: only the main thread on fewer than four cores.
 fn io_threads(cores: usize) -> usize {
     match cores {
         0..4 => 1,
@@ -41,7 +41,7 @@ fn io_threads(cores: usize) -> usize {
     }
 }
 
-/// Starts it with its files in `dir`.
+/// Starts Redis with its files in `dir`.
 pub(super) fn start(dir: &Path) -> io::Result<(Target, Children)> {
     let address = free_addresses(1)?[0];
     let mut command = Command::new("redis-server");

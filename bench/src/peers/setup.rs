@@ -1,4 +1,4 @@
-//! Sessions and expiring keys, made before a measurement by calls that wait for their answers. None of this is timed.
+//! Creates leases and expiring keys before a measurement, using blocking calls. This setup is not timed.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -12,16 +12,16 @@ use protocol::transaction::{self, Lasts, TransactionBuilder};
 use super::{Peer, Running, PATIENCE};
 use crate::dialect::{Answer, Dialect as _, Etcd, Message, Step};
 
-/// Prefix of the expiring keys; it sorts behind all keys of a load.
+/// The prefix of the expiring keys, which sorts after all keys of a load.
 pub(crate) const EXPIRING: &[u8] = b"x";
-/// Calls under way at once, each on a connection of its own.
+/// The number of concurrent calls, each on its own connection.
 const CALLERS: u64 = 32;
-/// Keys of one transaction: they fit one frame of HTTP/2.
+/// Keys per transaction, chosen so that a transaction fits in one HTTP/2 frame.
 const KEYS_PER_CALL: u64 = 50;
 const VALUE: [u8; 256] = [b'v'; 256];
 
 impl Running {
-    /// Opens so many sessions (leases, at etcd) and returns their ids.
+    /// Grants `count` leases and returns their ids.
     pub(crate) fn open_sessions(&self, count: u64, ttl: Duration) -> io::Result<Vec<u64>> {
         let leader = self.leader();
         match self.peer {
@@ -33,12 +33,12 @@ impl Running {
         }
     }
 
-    /// Writes keys that expire at `deadline`; at etcd, whose leases last whole seconds, in the second that begins then. Returns the
-    /// latest deadline that was asked for. Fails once `deadline` has passed.
+    /// Writes keys that expire at `deadline`. etcd's lease TTLs are whole seconds, so its keys expire up to a second later. Returns the
+    /// latest requested deadline. Fails once `deadline` has passed.
     pub(crate) fn write_expiring(&self, keys: u64, keys_per_lease: u64, deadline: Instant) -> io::Result<Instant> {
         let left = || {
             let left = deadline.checked_duration_since(Instant::now());
-            left.ok_or_else(|| io::Error::other("the keys expire before all are written"))
+            left.ok_or_else(|| io::Error::other("the deadline passed before all keys were written"))
         };
         let calls = keys.div_ceil(KEYS_PER_CALL);
         let keys_of = |call: u64| call * KEYS_PER_CALL..keys.min((call + 1) * KEYS_PER_CALL);
@@ -62,7 +62,7 @@ impl Running {
     }
 }
 
-/// Makes the calls numbered below `count`; the results come in any order.
+/// Runs the calls numbered `0..count` on several threads. The results are unordered.
 fn in_parallel<C, T: Send>(
     count: u64,
     dial: impl Fn() -> io::Result<C> + Sync,
@@ -82,7 +82,7 @@ fn in_parallel<C, T: Send>(
     })
 }
 
-/// Of 16 bytes, like the keys of a load.
+/// Builds a 16-byte key, the same size as a load's keys.
 fn expiring_key(number: u64) -> Vec<u8> {
     [EXPIRING, format!("{number:015x}").as_bytes()].concat()
 }
@@ -92,12 +92,12 @@ fn write_lasting(client: &mut Client, keys: Range<u64>, ttl: Duration) -> io::Re
     for key in keys.map(expiring_key) {
         let fits =
             builder.then(transaction::Step::change(Operation::Update { key: &key, value: &VALUE }).lasting(lasts));
-        assert!(fits, "a transaction takes the keys of one call");
+        assert!(fits, "the keys of one call fit in a transaction");
     }
     client.transaction(builder.transaction()).map(drop).map_err(io::Error::other)
 }
 
-/// A connection to etcd with one call at a time.
+/// A blocking connection to etcd that makes one call at a time.
 struct EtcdCaller {
     stream: TcpStream,
     dialect: Etcd,
@@ -114,7 +114,7 @@ impl EtcdCaller {
         Ok(EtcdCaller { stream, dialect, input: Vec::new(), out })
     }
 
-    /// Makes a lease with this id, and returns the id.
+    /// Grants a lease with this id and returns the id.
     fn grant(&mut self, id: u64, ttl: Duration) -> io::Result<u64> {
         self.call("/etcdserverpb.Lease/LeaseGrant", &Message::default().number(1, ttl.as_secs()).number(2, id))?;
         Ok(id)

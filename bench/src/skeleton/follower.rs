@@ -1,14 +1,14 @@
-//! A follower: what has arrived is made durable in one piece, and acknowledged by how many bytes that makes in all.
+//! The baseline's follower: makes the bytes of each read durable and acknowledges them with the total durable byte count.
 
 use std::io::{self, Read, Write};
 use std::net::TcpListener;
 
 use super::journal::Journal;
 
-/// Largest piece.
+/// The size of the read buffer.
 const PIECE_BYTES: usize = 1024 * 1024;
 
-/// Serves the leader, until it is gone.
+/// Serves the leader until it closes the connection.
 pub(super) fn serve(listener: &TcpListener, mut journal: Journal) -> io::Result<()> {
     let (mut leader, _) = listener.accept()?;
     leader.set_nodelay(true)?;

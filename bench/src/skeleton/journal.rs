@@ -1,4 +1,4 @@
-//! A file to which batches are appended, round and round.
+//! The baseline's log: a fixed-size file that wraps around when full.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -10,23 +10,23 @@ use rustix::fs::{fcntl_getfl, fcntl_setfl, OFlags};
 
 use super::Sync;
 
-/// Bytes of the file; filled in pieces of a page, as the servers' segments are, so that a small append dirties a page only.
+/// The file size. The file is prefilled one page at a time, like the servers' segments, so that a small append dirties only one page.
 const FILE_BYTES: u64 = 64 * 1024 * 1024;
 const PIECE_BYTES: usize = 4096;
 
-/// See the module.
+/// A circular file to which batches are appended durably.
 pub(super) struct Journal {
     file: File,
     sync: Sync,
     at: u64,
-    /// For direct writes: aligned memory, which begins with the written part of the page at `at`.
+    /// An aligned buffer for direct writes. It starts with the already written part of the page at `at`.
     pages: Option<MmapMut>,
-    /// Bytes made durable since it was opened.
+    /// The number of bytes made durable since the journal was created.
     pub(super) durable: u64,
 }
 
 impl Journal {
-    /// Makes the file, full of zeroes and synced.
+    /// Creates the file, fills it with zeroes and syncs it.
     pub(super) fn new(path: &Path, sync: Sync) -> io::Result<Journal> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true);
@@ -48,7 +48,7 @@ impl Journal {
         Ok(Journal { file, sync, at: 0, pages, durable: 0 })
     }
 
-    /// Makes a batch durable.
+    /// Appends a batch and makes it durable.
     pub(super) fn append(&mut self, batch: &[u8]) -> io::Result<()> {
         if self.at + batch.len() as u64 > FILE_BYTES {
             self.at = 0;
@@ -71,7 +71,7 @@ impl Journal {
     }
 }
 
-/// True where the servers write their log directly: on ext4 and XFS, if the disk takes a page that way. Writes zeroes to the first page.
+/// Whether the servers would use direct I/O here: on ext4 and XFS, if a direct write of one page succeeds. Zeroes the first page.
 fn takes_direct(file: &File) -> io::Result<bool> {
     let kind = i128::from(rustix::fs::fstatfs(file)?.f_type);
     if ![libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC].map(i128::from).contains(&kind) {

@@ -1,4 +1,4 @@
-//! The leader: one loop over all its sockets. Each turn takes what every client has sent as one batch.
+//! The baseline's leader: a single event loop. Each iteration combines the requests of all clients into one batch.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -13,15 +13,15 @@ use crate::dialect::skeleton::HEAD_BYTES;
 const LISTENER: Token = Token(usize::MAX);
 const EVENTS: usize = 4096;
 const READ_BYTES: usize = 256 * 1024;
-/// Longest record; what is longer comes from nobody we know.
+/// The maximum record size. A client that sends a longer record is disconnected.
 const RECORD_BYTES_MAX: usize = 128 * 1024;
 
-/// A socket with what could not be written yet.
+/// A socket with its unsent output and unparsed input.
 struct Socket {
     stream: TcpStream,
     out: Vec<u8>,
     written: usize,
-    /// Received bytes of something that is not here as a whole.
+    /// The received part of an incomplete message.
     rest: Vec<u8>,
 }
 
@@ -30,9 +30,9 @@ struct Follower {
     durable: u64,
 }
 
-/// A record that waits for its second copy.
+/// A record that is not yet durable on a majority.
 struct Pending {
-    /// It ends there in the order of all bytes.
+    /// The record's end offset in the replicated byte stream.
     end: u64,
     client: usize,
     slot: [u8; 4],
@@ -41,18 +41,18 @@ struct Pending {
 struct Leader {
     poll: Poll,
     followers: Vec<Follower>,
-    /// By token, behind the followers'.
+    /// Indexed by token minus the number of followers.
     clients: Vec<Option<Socket>>,
     unread: Vec<Token>,
     batch: Vec<u8>,
-    /// Bytes of all batches.
+    /// The total size of all batches so far.
     taken: u64,
     pending: VecDeque<Pending>,
     dirty: Vec<usize>,
     journal: Journal,
 }
 
-/// Serves clients, until it is killed.
+/// Serves clients until the process is killed.
 pub(super) fn serve(listener: TcpListener, followers: &[SocketAddr], journal: Journal) -> io::Result<()> {
     let poll = Poll::new()?;
     let mut links = Vec::new();
@@ -110,7 +110,7 @@ impl Leader {
         Ok(())
     }
 
-    /// One read of one socket; a client that is gone is forgotten, a follower that is gone ends the skeleton.
+    /// Reads once from a socket. A disconnected client is dropped; a disconnected follower is an error that stops the leader.
     fn read(&mut self, token: Token, buffer: &mut [u8]) -> io::Result<()> {
         let Some(client) = token.0.checked_sub(self.followers.len()) else {
             return self.read_follower(token, buffer);
@@ -132,7 +132,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Whole records go into the batch; how many bytes are left.
+    /// Moves complete records into the batch. Returns the number of bytes left over, or `usize::MAX` for an invalid length.
     fn take_records(&mut self, client: usize, mut input: &[u8]) -> usize {
         while let Some(length) = input.first_chunk::<4>() {
             let whole = u32::from_le_bytes(*length) as usize + 4;
@@ -163,7 +163,7 @@ impl Leader {
         Ok(())
     }
 
-    /// The batch to the followers, then into the own journal.
+    /// Sends the batch to the followers, and then appends it to the local journal.
     fn replicate(&mut self) -> io::Result<()> {
         if self.batch.is_empty() {
             return Ok(());
@@ -178,7 +178,7 @@ impl Leader {
         Ok(())
     }
 
-    /// What two of three have made durable.
+    /// Replies to the records that are durable on a majority.
     fn answer(&mut self) {
         let mut durable: Vec<u64> = self.followers.iter().map(|follower| follower.durable).collect();
         durable.push(self.journal.durable);
@@ -208,7 +208,7 @@ impl Socket {
         Ok(Socket { stream, out: Vec::new(), written: 0, rest: Vec::new() })
     }
 
-    /// One read behind what is left of the read before: the bytes in `buffer`, and whether the socket may have more.
+    /// Copies the unparsed input to `buffer` and reads once after it. Returns the valid length and whether the socket may have more data.
     fn receive(&mut self, buffer: &mut [u8]) -> io::Result<(usize, bool)> {
         let kept = self.rest.len();
         buffer[..kept].copy_from_slice(&self.rest);
@@ -221,7 +221,7 @@ impl Socket {
         }
     }
 
-    /// One write of what is queued, if there is anything.
+    /// Makes one write call if any output is queued.
     fn flush(&mut self) -> io::Result<()> {
         if self.written == self.out.len() {
             return Ok(());

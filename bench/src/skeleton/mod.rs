@@ -1,6 +1,6 @@
-//! The speed of light: a leader and two followers, three single-threaded processes that only move and sync bytes. The leader
-//! takes what all clients have sent, hands it to the followers in one write each, makes it durable itself, and answers what two of
-//! three have made durable. No Raft, no checksums, no store: what a replicated store can at best come near to on this machine.
+//! The baseline: an upper bound on what a replicated store can achieve on this machine. A leader and two followers, each a
+//! single-threaded process, only send and sync bytes, without Raft, checksums or a store. The leader batches all client requests,
+//! sends the batch to each follower in one write, syncs it locally, and replies once two of the three have made it durable.
 
 mod follower;
 mod journal;
@@ -18,34 +18,34 @@ use crate::load::Target;
 use crate::process::Watched;
 use journal::Journal;
 
-/// How the skeleton makes bytes durable.
+/// How the baseline makes writes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Sync {
     /// pwrite and fdatasync, as the servers' log does without direct I/O
     Fdatasync,
-    /// The same with whole pages and O_DIRECT, on ext4 and XFS
+    /// pwrite of whole pages with O_DIRECT, and fdatasync; on ext4 and XFS
     Direct,
     /// pwrite into a file opened with O_DSYNC
     Dsync,
-    /// Not at all: the price of moving bytes alone
+    /// No sync: measures only the cost of moving bytes
     None,
 }
 
-/// One process of a skeleton; only the parent that starts it knows what to say.
+/// Flags of one baseline process. They are internal: the parent benchmark sets them.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct NodeArgs {
-    /// Its file
+    /// Path of the journal file
     #[arg(long)]
     journal: PathBuf,
-    /// How bytes are made durable
+    /// How writes are made durable
     #[arg(long)]
     sync: Sync,
-    /// Where the followers listen; a node without any is one
+    /// Addresses of the followers; without any, this process is a follower
     #[arg(long, value_delimiter = ',')]
     followers: Vec<SocketAddr>,
 }
 
-/// Runs one process of it: says where it listens, and serves until it is killed.
+/// Runs one baseline process: prints its listen address and serves until it is killed.
 pub(crate) fn run_node(args: &NodeArgs) -> io::Result<()> {
     let journal = Journal::new(&args.journal, args.sync)?;
     let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -54,14 +54,14 @@ pub(crate) fn run_node(args: &NodeArgs) -> io::Result<()> {
         true => follower::serve(&listener, journal),
         false => leader::serve(listener, &args.followers, journal),
     };
-    // The other processes are ended one by one, by the same parent.
+    // The parent kills the processes one at a time, so a closed connection is a normal exit.
     served.or_else(|error| match error.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => Ok(()),
         _ => Err(error),
     })
 }
 
-/// A running skeleton; its processes are killed when it is dropped.
+/// A running baseline. Its processes are killed on drop.
 pub(crate) struct Skeleton {
     pub(crate) target: Target,
     _children: Children,
@@ -99,9 +99,9 @@ fn spawn(dir: &Path, number: u32, sync: Sync, followers: &[SocketAddr]) -> io::R
     match line.trim().parse() {
         Ok(address) => Ok((child, address)),
         Err(_) => {
-            let _ = child.kill(); // it may have ended by itself
+            let _ = child.kill(); // the child may have exited already
             let _ = child.wait();
-            Err(io::Error::other("a process of the skeleton did not start"))
+            Err(io::Error::other("a baseline process did not start"))
         }
     }
 }
