@@ -1,6 +1,6 @@
-//! What was typed -> what it means, once. One table of settings serves flags, environment and TOML: a setting called
+//! Parses and validates the server's settings. One table defines flags, environment variables and TOML keys: the setting
 //! `election-timeout` is the flag `--election-timeout`, the variable `RAFTKV_ELECTION_TIMEOUT` and the TOML key
-//! `election-timeout`. Flags win over variables, variables over the file.
+//! `election-timeout`. Flags override variables, and variables override the file.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a configuration is a file of a machine")]
 
 mod commands;
@@ -40,19 +40,19 @@ pub use tls::{ClientCerts, TlsVersion};
 use value::Bounds;
 pub use value::{Addresses, ClusterLevel, Listen, Patience};
 
-/// Why there is no configuration. The text is one or two sentences for a person, with what to do.
+/// An error in the configuration. The text is a message for the operator that includes the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigError {
-    /// Something is missing on the command line: exit 2.
+    /// A required setting is missing. Exit code 2.
     Usage(String),
-    /// What was given is refused: exit 78.
+    /// A setting is invalid. Exit code 78.
     Refused(String),
-    /// A name that decides about this node has no address yet: exit 75, try again.
+    /// A host name needed to identify this node does not resolve yet. Exit code 75 (try again).
     NotYet(String),
 }
 
 impl ConfigError {
-    /// The process's exit code.
+    /// Returns the exit code for this error.
     pub fn exit_code(&self) -> i32 {
         match self {
             ConfigError::Usage(_) => exit::USAGE,
@@ -72,13 +72,13 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// Reads the file, if one is named, and checks everything. Names of this machine may have no address yet.
+/// Reads the configuration file, if any, and validates all settings. The node's own host names may still be unresolved.
 pub fn load(args: ServeArgs) -> Result<Config, ConfigError> {
     check(&Typed::read(args)?)
 }
 
-/// [`load`], again and again until this machine's own names have addresses: at boot, and in the first seconds of a pod, they may
-/// have none. `say` gets each reason to wait once.
+/// Retries [`load`] until this machine's host names resolve, which they may not do at boot or in the first seconds of a pod.
+/// `say` is called once for each distinct reason to wait.
 pub fn load_when_names_are_known(args: &ServeArgs, say: impl FnMut(&str)) -> Result<Config, ConfigError> {
     when_names_are_known(
         || load(args.clone()),
@@ -102,7 +102,7 @@ fn when_names_are_known(
                 Some(why) => why.to_owned(),
                 None => {
                     let waited =
-                        said.last().map(|why| format!("waited {} s to begin: {why}", begun.elapsed().as_secs()));
+                        said.last().map(|why| format!("waited {} s before starting: {why}", begun.elapsed().as_secs()));
                     config.warnings.extend(waited);
                     return Ok(config);
                 }
@@ -116,7 +116,7 @@ fn when_names_are_known(
     }
 }
 
-/// Fills in defaults and refuses what cannot work.
+/// Applies defaults and validates the settings.
 fn check(typed: &Typed) -> Result<Config, ConfigError> {
     let settings = &typed.settings;
     let mut warnings = typed.warnings.clone();
@@ -143,7 +143,7 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
     let state_bytes_max = size(typed, "state-bytes-max", state_bytes_max, limits::STATE_BYTES)?;
     if let Some(memory) = memory.filter(|memory| *memory <= state_bytes_max) {
         warnings.push(format!(
-            "{} is more than the {} MiB of memory that this process may have: it would be killed before it refuses writes",
+            "{} is more than the {} MiB of memory available to this process: it would be killed before it starts refusing writes",
             typed.name("state-bytes-max"),
             memory >> 20
         ));
@@ -190,7 +190,7 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
     })
 }
 
-/// [`missing`], with the reason if that is an empty variable.
+/// Like [`missing`], but also reports when the setting's variable is set and empty.
 fn absent(typed: &Typed, key: &str, what: &str) -> ConfigError {
     match typed.is_empty(key) {
         true => missing(key, &format!("{} is set, but empty; it is {what}", source::variable(key))),
@@ -208,7 +208,7 @@ fn members(id: NodeId, typed: &Typed, warnings: &mut Vec<String>) -> Result<Vec<
     let mut members = match &settings.peers {
         Some(_) if settings.join.is_some() => {
             return refuse(format!(
-                "{} waits for a cluster that exists, and {} would form one: leave one of them away",
+                "{} joins an existing cluster, but {} forms a new one: set only one of them",
                 typed.name("join"),
                 typed.name("peers")
             ));
@@ -216,7 +216,7 @@ fn members(id: NodeId, typed: &Typed, warnings: &mut Vec<String>) -> Result<Vec<
         Some(Peers(members)) => members.clone(),
         None => {
             if typed.is_empty("peers") {
-                warnings.push(format!("{} is empty: this node is a cluster of its own", source::variable("peers")));
+                warnings.push(format!("{} is empty: this node forms a single-node cluster", source::variable("peers")));
             }
             vec![listen::alone(id, typed, warnings)?]
         }
@@ -224,12 +224,12 @@ fn members(id: NodeId, typed: &Typed, warnings: &mut Vec<String>) -> Result<Vec<
     members.sort_by_key(|member| member.id);
     check_members(id, typed, &members)?;
     if members.len() == 1 && typed.origin("peers") == Origin::Variable {
-        // systemd's `Environment=` ends an unquoted value at its first space.
-        warnings.push(format!("{} names this node alone: it is a cluster of its own", typed.name("peers")));
+        // systemd's `Environment=` truncates an unquoted value at its first space.
+        warnings.push(format!("{} lists only this node: it forms a single-node cluster", typed.name("peers")));
     }
     if members.len() % 2 == 0 {
         let (even, odd) = (members.len(), members.len() - 1);
-        warnings.push(format!("{even} members survive the loss of no more nodes than {odd} would; use an odd number"));
+        warnings.push(format!("{even} members tolerate no more failures than {odd}; use an odd number"));
     }
     let own = members.iter().find(|member| member.id == id).expect("check_members found it");
     agree(typed, "advertise-client", settings.advertise_client.as_ref(), &own.client_address)?;
@@ -240,7 +240,7 @@ fn members(id: NodeId, typed: &Typed, warnings: &mut Vec<String>) -> Result<Vec<
 fn check_members(id: NodeId, typed: &Typed, members: &[Member]) -> Result<(), ConfigError> {
     let peers = if typed.settings.peers.is_some() { typed.name("peers") } else { "this node".to_owned() };
     if members.len() > limits::MEMBERS_MAX {
-        return refuse(format!("{peers} names {} members; at most {} can be", members.len(), limits::MEMBERS_MAX));
+        return refuse(format!("{peers} names {} members; the maximum is {}", members.len(), limits::MEMBERS_MAX));
     }
     if let Some(what) = conflict(members) {
         return refuse(format!("{peers} {what}"));
@@ -255,7 +255,7 @@ fn check_members(id: NodeId, typed: &Typed, members: &[Member]) -> Result<(), Co
     Ok(())
 }
 
-/// An advertised address beside `--peers` may only repeat what every other node was told.
+/// Checks that an advertised address matches this node's entry in `--peers`, which is the address that the other nodes use.
 fn agree(typed: &Typed, key: &str, advertise: Option<&String>, listed: &str) -> Result<(), ConfigError> {
     match advertise.map(|address| plain(address)) {
         Some(address) if address != listed => refuse(format!(
@@ -266,7 +266,7 @@ fn agree(typed: &Typed, key: &str, advertise: Option<&String>, listed: &str) -> 
     }
 }
 
-/// The times that depend on each other: heartbeats, elections, and what a request waits for.
+/// Checks the election timeout against the heartbeat interval and the longest request deadline. Returns the first two.
 fn timeouts(typed: &Typed, warnings: &mut Vec<String>) -> Result<(Span, Span), ConfigError> {
     let (default_election, default_heartbeat) = (limits::ELECTION_TIMEOUT_MIN_MS, limits::HEARTBEAT_MS);
     let election = typed.settings.election_timeout.unwrap_or(Millis(default_election));
@@ -285,7 +285,7 @@ fn timeouts(typed: &Typed, warnings: &mut Vec<String>) -> Result<(Span, Span), C
     let deadline = Millis(limits::REQUEST_DEADLINE_MS_MAX);
     if election.0 * 2 > deadline.0 {
         warnings.push(format!(
-            "{} {election}: a silent leader is replaced after up to twice that, longer than any request waits ({deadline})",
+            "{} {election}: replacing an unresponsive leader can take twice as long, which is longer than any request waits ({deadline})",
             typed.name("election-timeout"),
         ));
     }
@@ -299,7 +299,7 @@ fn replace_lost_after(typed: &Typed) -> Result<Option<Span>, ConfigError> {
     }
 }
 
-/// Whole pages, and room for the largest entry beside the headers.
+/// Returns the segment size, rounded up to whole pages. A segment must hold the largest entry plus the headers.
 fn segment_bytes(typed: &Typed, key_bytes_max: usize, value_bytes_max: usize) -> Result<u64, ConfigError> {
     let bytes = size(typed, "segment-bytes", typed.settings.segment_bytes, limits::SEGMENT_BYTES)?;
     let bytes = bytes.next_multiple_of(4096);
@@ -321,7 +321,7 @@ fn size(typed: &Typed, key: &str, given: Option<Size>, limits: limits::SizeLimit
     bounded(typed, key, size, size.0).map(|Size(bytes)| bytes)
 }
 
-/// The value, if `number`, which is the same in its smallest unit, is within the setting's bounds.
+/// Returns `value` if it is within the setting's bounds. `number` is the same value in the setting's smallest unit.
 fn bounded<T: fmt::Display>(typed: &Typed, key: &str, value: T, number: u64) -> Result<T, ConfigError> {
     let bounds = Bounds::of(key).expect("a setting that is checked so has bounds");
     if number < bounds.min || number > bounds.max {

@@ -1,4 +1,4 @@
-//! `raftkv config`: a file to begin with, what is wrong with one, and what counts in the end.
+//! The `raftkv config` commands: print a template, check a configuration, and show the effective settings.
 
 use clap::{ArgMatches, Subcommand};
 use engine::limits::{self, memory::Holder, memory::Shape};
@@ -12,41 +12,41 @@ use super::{check, preflight, ConfigError};
 use crate::logging::Output;
 use crate::server::Config;
 
-/// What can be done with settings, without a server.
+/// The subcommands of `raftkv config`. None needs a running server.
 #[derive(Subcommand, Clone, Debug)]
 pub enum ConfigCommand {
     /// Print a file with every setting, its meaning and its default
     Template,
-    /// Say what is wrong with a file, flags and variables, if anything
+    /// Check a configuration file, flags and variables for errors
     Check {
-        /// List the most memory that each buffer and queue can take if clients do their worst
+        /// List the worst-case memory use of each buffer and queue
         #[arg(long)]
         memory: bool,
-        /// The sources.
+        /// The file, flags and variables to check.
         #[command(flatten)]
         args: Box<ServeArgs>,
     },
-    /// Show every setting as a server would have it
+    /// Show the effective value of every setting
     Show {
-        /// Say where each comes from: flag, variable, file and line, or default
+        /// Also show the source of each value: flag, variable, file and line, or default
         #[arg(long)]
         origin: bool,
-        /// The sources.
+        /// The file, flags and variables to read.
         #[command(flatten)]
         args: Box<ServeArgs>,
     },
 }
 
-/// One setting as a server has it.
+/// The effective value of one setting.
 struct Effective {
     key: String,
     value: Option<String>,
-    /// Where it comes from, in words.
+    /// The source of the value, for display.
     origin: String,
 }
 
-/// Runs one command; `matches` are those it was parsed from, and `empty` the variables that say nothing. Gives the text for
-/// standard output.
+/// Runs `command` and returns the text for standard output. `matches` is the parsed command line, and `empty` lists the
+/// environment variables that are set but empty.
 pub fn run(
     command: ConfigCommand,
     matches: &ArgMatches,
@@ -91,7 +91,7 @@ fn verdict(config: &Config) -> String {
         config.data.display()
     );
     let mib = |bytes: u64| bytes >> 20;
-    let state = format!("\nthe state may have {} MiB (state-bytes-max)", mib(config.state_bytes_max));
+    let state = format!("\nthe state is limited to {} MiB (state-bytes-max)", mib(config.state_bytes_max));
     let memory = match config.memory {
         Some(memory) if memory > config.state_bytes_max => {
             format!(
@@ -101,7 +101,7 @@ fn verdict(config: &Config) -> String {
             )
         }
         Some(_) => "\nnothing is left for buffers and snapshots".to_owned(),
-        None => "\nthe system does not tell how much memory this process may have".to_owned(),
+        None => "\nthe system does not report how much memory is available to this process".to_owned(),
     };
     let probes = config.listen_probes.as_ref().map(|at| format!("\n  probes   {at}"));
     let tls = config.tls.as_ref().map(|tls| {
@@ -114,7 +114,7 @@ fn worst_cases(config: &Config) -> String {
     let (holders, mib) = (memory(config), |bytes: u64| bytes as f64 / f64::from(1 << 20));
     let sum = mib(holders.iter().map(|holder| holder.bytes).sum());
     let lines = holders.iter().map(|Holder { what, bytes }| format!("\n  {:>8.1} MiB  {what}", mib(*bytes)));
-    format!("\nmemory beside the state, if clients do their worst: {sum:.1} MiB{}", lines.collect::<String>())
+    format!("\nworst-case memory use, excluding the state: {sum:.1} MiB{}", lines.collect::<String>())
 }
 
 fn verdict_as_json(config: &Config) -> Value {
@@ -132,7 +132,7 @@ fn verdict_as_json(config: &Config) -> Value {
     })
 }
 
-/// What a node with these settings may hold beside its state.
+/// Returns the worst-case memory use of a node with these settings, excluding its state.
 fn memory(config: &Config) -> Vec<Holder> {
     let shape = Shape {
         io_threads: config.io_threads,
@@ -190,7 +190,7 @@ fn log_file(config: &Config) -> Option<String> {
 
 fn show(effective: &[Effective], with_origin: bool) -> String {
     let line = |setting: &Effective| match &setting.value {
-        // What it is short for counts; beside that a file must not say it again.
+        // Commented out: `log-file` is shorthand for a sink that `log-sinks` already shows, and a file may not set both.
         Some(value) if setting.key == "log-file" => format!("#log-file = {}", toml_value(value)),
         Some(value) => format!("{} = {}", setting.key, toml_value(value)),
         None => format!("#{} is not set", setting.key),

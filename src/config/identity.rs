@@ -1,4 +1,4 @@
-//! The settings that say which node of which cluster this is: all that a data directory is made from.
+//! The settings that identify a node and its cluster. They are all that is needed to create a data directory.
 
 use std::path::{Path, PathBuf};
 
@@ -12,31 +12,31 @@ use super::source::{ServeArgs, Typed};
 use super::value::reader;
 use super::{absent, machine, members, paths, ConfigError, Settings};
 
-/// Those settings as flags; a `--config` file may have any others beside them.
+/// The identity settings as flags. A `--config` file may also contain other settings.
 #[derive(Clone, Debug, clap::Args)]
 pub struct IdentityArgs {
-    /// Directory of the node's files, as the server's --data will say; created if missing. {id} stands for the node's number
+    /// Data directory, the same as the server's --data; created if missing. {id} is replaced by the node id
     #[arg(long, env = "RAFTKV_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// The node's number in the cluster [default: the only entry of --peers that is an address of this machine]
+    /// Node id [default: the only entry of --peers with an address of this machine]
     #[arg(long, env = "RAFTKV_ID", value_parser = reader::<u32>("id"), value_name = "N")]
     pub id: Option<u32>,
-    /// All members of the new cluster, as every server's --peers will say [default: a cluster of this node]
+    /// All members of the new cluster, the same as every server's --peers [default: a single-node cluster]
     #[arg(long, env = "RAFTKV_PEERS", value_parser = reader::<Peers>("peers"), value_name = "ID=CLIENT/PEER,...")]
     pub peers: Option<Peers>,
-    /// The server's settings file, which may say all three
+    /// The server's configuration file, which may set `data`, `id` and `peers`
     #[arg(long, env = "RAFTKV_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Those of them that stand in a variable.
+    /// The keys whose values came from environment variables.
     #[arg(skip)]
     variables: Vec<String>,
-    /// Variables that are set and empty, which counts as unset.
+    /// Variables that are set but empty. They are treated as unset.
     #[arg(skip)]
     empty: Vec<String>,
 }
 
 impl IdentityArgs {
-    /// As [`ServeArgs::note_variables`].
+    /// See [`ServeArgs::note_variables`].
     pub fn note_variables(&mut self, matches: &ArgMatches, empty: &[String]) {
         let in_variable = |key: &&str| matches.value_source(key) == Some(ValueSource::EnvVariable);
         self.variables = ["data", "id", "peers", "config"].into_iter().filter(in_variable).map(str::to_owned).collect();
@@ -44,35 +44,35 @@ impl IdentityArgs {
     }
 }
 
-/// Which node this is.
+/// A node's id, data directory and cluster members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Its number.
+    /// The node id.
     pub id: NodeId,
-    /// Its directory.
+    /// The data directory.
     pub data: PathBuf,
     /// All members, this one included, sorted by id.
     pub members: Vec<Member>,
 }
 
-/// Reads and checks who the node of a restore is, and nothing else. `has_diverged` looks at its data directory.
+/// Reads and validates only the identity of the node being restored. `has_diverged` inspects its data directory.
 pub fn identity(args: IdentityArgs, has_diverged: fn(&Path) -> bool) -> Result<Identity, ConfigError> {
     let IdentityArgs { data, id, peers, config, variables, empty } = args;
     let settings = Settings { data, id, peers, ..Settings::default() };
     let typed = Typed::read(ServeArgs::new(config, settings, variables, empty))?;
     let identity = Identity::of(&typed, &mut Vec::new())?;
-    // A node that has diverged stays in its cluster; any other restore founds one.
+    // A diverged node stays in its cluster. Any other restore creates a new cluster.
     if typed.settings.join.is_some() && !has_diverged(&identity.data) {
         return Err(ConfigError::Refused(format!(
-            "{} waits for a cluster that exists, and a restore makes a new one: replace it by the same `peers` on every machine, \
-             with all of today's members",
+            "{} joins an existing cluster, but a restore creates a new one: replace it with the same `peers` on every machine, \
+             listing all current members",
             typed.name("join")
         )));
     }
     Ok(identity)
 }
 
-/// The client addresses in a node's settings file, its own first. A file that all nodes share need not tell which is its own.
+/// Returns the client addresses in a node's configuration file. The node's own address comes first, if the file identifies the node.
 pub fn endpoints(file: &Path) -> Result<Vec<String>, ConfigError> {
     let typed = Typed::read(ServeArgs::new(Some(file.to_owned()), Settings::default(), Vec::new(), Vec::new()))?;
     let members = match (Identity::of(&typed, &mut Vec::new()), &typed.settings.peers) {
@@ -87,7 +87,7 @@ pub fn endpoints(file: &Path) -> Result<Vec<String>, ConfigError> {
 }
 
 impl Identity {
-    /// What to do with a directory that was made for this node, as a command that can be pasted. `config`: the file that was named.
+    /// Returns instructions for starting the restored node, with a command to paste. `config` is the `--config` file, if any.
     pub fn next_step(&self, config: Option<&Path>) -> String {
         let Identity { id, data, members } = self;
         let mut command = format!("raftkv serve --id {id} --data {}", quoted(&data.display().to_string()));
@@ -110,15 +110,15 @@ impl Identity {
         )
     }
 
-    /// `warnings`: what is allowed but unwise.
+    /// Determines the identity from the settings. Valid but unwise settings add to `warnings`.
     pub(super) fn of(typed: &Typed, warnings: &mut Vec<String>) -> Result<Identity, ConfigError> {
         let settings = &typed.settings;
         let id = NodeId(match (settings.id, &settings.peers) {
             (Some(id), _) => id,
             (None, Some(Peers(members))) => machine::own_id(members)?,
-            (None, None) => return Err(absent(typed, "id", "this node's number, from 0")),
+            (None, None) => return Err(absent(typed, "id", "this node's id, from 0")),
         });
-        let data = settings.data.as_ref().ok_or_else(|| absent(typed, "data", "the directory of this node's files"))?;
+        let data = settings.data.as_ref().ok_or_else(|| absent(typed, "data", "this node's data directory"))?;
         let members = members(id, typed, warnings)?;
         let data = paths::path(typed, "data", data, id, paths::holds_data, warnings)?;
         Ok(Identity { id, data, members })

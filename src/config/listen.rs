@@ -1,4 +1,4 @@
-//! Where a node listens, and what it tells others of that: the one place that decides it, for clients, peers and the admin port.
+//! Determines the addresses that a node listens on and advertises, for clients, peers and the admin port.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -16,7 +16,7 @@ use crate::net::listen::{joined, ListenAt};
 use crate::net::port::Port;
 use crate::server::{AdminListen, RedisConfig};
 
-/// The places where a node listens.
+/// The listen addresses of a node.
 pub(super) struct Places {
     pub(super) client: ListenAt,
     pub(super) peer: ListenAt,
@@ -24,7 +24,7 @@ pub(super) struct Places {
     pub(super) probes: Option<ListenAt>,
 }
 
-/// Decides them for the node `id` of `members`.
+/// Determines the listen addresses of node `id` in `members`.
 pub(super) fn places(
     typed: &Typed,
     id: NodeId,
@@ -49,7 +49,7 @@ pub(super) fn places(
     Ok(Places { client, peer, admin, probes })
 }
 
-/// The setting that says where a node listens if `key`, one of its two addresses to listen on, does not.
+/// Returns the setting that supplies the listen address when `key` (`listen-client` or `listen-peer`) is not set.
 fn origin_of<'a>(settings: &Settings, key: &'a str) -> &'a str {
     let advertised = match key {
         "listen-client" => ("advertise-client", &settings.advertise_client),
@@ -62,7 +62,7 @@ fn origin_of<'a>(settings: &Settings, key: &'a str) -> &'a str {
     }
 }
 
-/// The addresses that `text` means on this machine. `others`: the ports for peers of the other members.
+/// Resolves the listen address `text` on this machine. `others` holds the peer addresses of the other members.
 fn place(
     typed: &Typed,
     kind: Port,
@@ -81,9 +81,9 @@ fn place(
     let hidden = addresses.as_ref().ok().filter(|addresses| !are_exposed(addresses)).map(|addresses| addresses[0].ip());
     let is_name = address.ip().is_none() && !host.eq_ignore_ascii_case("localhost");
     match hidden {
-        // Debian writes the machine's own name into /etc/hosts with an address that leads nobody else there.
+        // Debian maps the machine's own name to a loopback address in /etc/hosts, which other machines cannot reach.
         Some(hidden) if is_name => {
-            let hidden = format!("{host} is {hidden} on this machine, which leads no other member here");
+            let hidden = format!("{host} is {hidden} on this machine, which other members cannot reach");
             match reachable(others.iter().map(|other| way_to(other))) {
                 Reachable::Enough => {}
                 Reachable::From(ips) => {
@@ -101,7 +101,7 @@ fn place(
         }
         Some(_) if key == "peers" && are_elsewhere(others) => {
             warning =
-                Some(format!("{setting}: the other members are told {host} of this node, which is their own machine"));
+                Some(format!("{setting}: this node's address is {host}, which for the other members means their own machine"));
         }
         _ => {}
     }
@@ -115,34 +115,34 @@ fn place(
     }
     let addresses = addresses.map_err(|why| format!("{setting}: {why}"));
     warning = warning.or(match &addresses {
-        Err(why) => Some(format!("{why}; a node that starts waits for it")),
+        Err(why) => Some(format!("{why}; the node will wait for it at startup")),
         Ok(all) if all.iter().any(|address| address.ip().is_unspecified() || is_local(*address)) => None,
         Ok(all) => Some(format!("{setting}: this machine does not have the address {}", all[0].ip())),
     });
-    // Both ports mostly have the same host: once is enough.
+    // Both ports usually have the same host, so warn only once.
     warnings.extend(warning.filter(|warning| !warnings.contains(warning)));
     Ok(ListenAt { name: text.into_owned(), addresses })
 }
 
-/// Whether other machines may reach one of them.
+/// Returns true if any of the addresses is not a loopback address.
 fn are_exposed(addresses: &[SocketAddr]) -> bool {
     addresses.iter().any(|address| !address.ip().to_canonical().is_loopback())
 }
 
-/// Whether one of them is certainly another machine: nothing is looked up.
+/// Returns true if any of `others` is an IP address of another machine. Host names are not resolved.
 fn are_elsewhere(others: &[&str]) -> bool {
     let ip = |other: &&str| Address::parse(other).ok()?.ip();
     others.iter().filter_map(ip).any(|ip| !ip.to_canonical().is_loopback() && !is_local((ip, 0).into()))
 }
 
-/// Whether the other members reach a node that has only loopback addresses.
+/// Whether the other members can reach a node whose name resolves only to loopback addresses.
 #[derive(Debug, PartialEq, Eq)]
 enum Reachable {
-    /// All are on this machine.
+    /// Loopback is enough, because the other members are on this machine.
     Enough,
-    /// Not there, but at these addresses of this machine, from which it reaches them.
+    /// The node must also listen on these local addresses, from which it reaches the other members.
     From(Vec<IpAddr>),
-    /// That cannot be told yet, and why.
+    /// Reachability cannot be determined yet, for the given reason.
     Unknown(String),
 }
 
@@ -165,7 +165,7 @@ fn reachable(ways: impl Iterator<Item = Way>) -> Reachable {
     }
 }
 
-/// As asked for; else on loopback two above the port for clients, where that is nobody else's.
+/// Returns the configured admin address. The default is loopback at the client port plus two, unless a member uses that port.
 fn admin(
     typed: &Typed,
     client: &ListenAt,
@@ -182,7 +182,7 @@ fn admin(
     }
     let port = |address: &str| Address::parse(address).map(|address| address.port);
     let wanted = match port(&client.name).expect("it was parsed before") {
-        0 => Some(0), // any port for clients: any port for this, too
+        0 => Some(0), // if the system picks the client port, it picks this port too
         port => port.checked_add(2),
     };
     let mut taken = members.iter().flat_map(|member| [&member.client_address, &member.peer_address]);
@@ -193,7 +193,7 @@ fn admin(
     }))
 }
 
-/// The Redis ports, which are off unless they are asked for, and their settings.
+/// Returns the Redis settings. The Redis ports are off by default.
 pub(super) fn redis(typed: &Typed, warnings: &mut Vec<String>) -> Result<RedisConfig, ConfigError> {
     let settings = &typed.settings;
     let mut at = |port, key, given: &Option<Listen>| match given {
@@ -211,7 +211,7 @@ pub(super) fn redis(typed: &Typed, warnings: &mut Vec<String>) -> Result<RedisCo
     })
 }
 
-/// The only member of a cluster without `--peers`.
+/// Returns the sole member of a cluster configured without `--peers`.
 pub(super) fn alone(id: NodeId, typed: &Typed, warnings: &mut Vec<String>) -> Result<Member, ConfigError> {
     let Settings { advertise_client, advertise_peer, listen_client, listen_peer, .. } = &typed.settings;
     let port = limits::BASE_PORT + 10 * u16::try_from(id.0.min(5_000)).expect("at most 5000");
@@ -227,7 +227,7 @@ pub(super) fn alone(id: NodeId, typed: &Typed, warnings: &mut Vec<String>) -> Re
         let own = format!("127.0.0.1:{}", address.port);
         let name = typed.name(&format!("listen-{kind}"));
         warnings.push(format!(
-            "{name} {listen} is no address to connect to: others are told {own}; --advertise-{kind} can name another"
+            "{name} {listen} is not an address to connect to, so the node advertises {own}; set --advertise-{kind} to change that"
         ));
         Ok(own)
     };
@@ -239,13 +239,13 @@ pub(super) fn alone(id: NodeId, typed: &Typed, warnings: &mut Vec<String>) -> Re
     })
 }
 
-/// An address that others are to use.
+/// Validates an address that is advertised to clients or peers.
 fn advertised(typed: &Typed, key: &str, text: &str) -> Result<String, ConfigError> {
     let (name, text) = (typed.name(key), plain(text));
     client::check_address(&text).map_err(|why| ConfigError::Refused(format!("{name}: {why}")))?;
     if Address::parse(&text).is_ok_and(|address| address.is_unspecified()) {
         return refuse(format!(
-            "{name} {text} is no address to connect to; name the one that leads others to this node"
+            "{name} {text} is not an address to connect to; use the address at which others reach this node"
         ));
     }
     Ok(text.into_owned())

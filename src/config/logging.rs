@@ -1,4 +1,4 @@
-//! The settings of the text log: `log`, `log-file`, `log-sinks`, `log-pattern`, `log-sync`.
+//! The settings of the server log: `log`, `log-file`, `log-sinks`, `log-pattern`, `log-sync`.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -13,12 +13,12 @@ use super::source::Typed;
 use super::{paths, refuse, ConfigError};
 use crate::logging::{parse_level, FilterError, Form, Options, Output, PatternError, Rotation, Sink};
 
-/// Sinks with their options, all separated by commas or semicolons: `console` or `file=PATH` begins one, and behind it
-/// may stand `level=LEVEL`, `json`, and for files `rotate=SIZE`, `rotate=hour`, `rotate=day`, `keep=N`, `gzip`.
+/// A list of sinks and their options, separated by commas or semicolons. Each sink starts with `console` or `file=PATH`, optionally
+/// followed by `level=LEVEL` and `json`. Files also accept `rotate=SIZE`, `rotate=hour`, `rotate=day`, `keep=N` and `gzip`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSinks(pub Vec<Sink>);
 
-/// Fills in defaults and refuses what cannot work.
+/// Applies defaults and validates the logging settings.
 pub(super) fn options(typed: &Typed, id: NodeId, warnings: &mut Vec<String>) -> Result<Options, ConfigError> {
     let settings = &typed.settings;
     let wrong = |key: &str, error: &dyn fmt::Display| ConfigError::Refused(format!("{}: {error}", typed.name(key)));
@@ -30,7 +30,7 @@ pub(super) fn options(typed: &Typed, id: NodeId, warnings: &mut Vec<String>) -> 
         let text = typed.text("log-pattern", text);
         if text.trim().is_empty() {
             return refuse(format!(
-                "{} is empty: all lines would be; leave it out for the default",
+                "{} is empty, which would make every log line empty; omit it to use the default",
                 typed.name("log-pattern")
             ));
         }
@@ -39,7 +39,7 @@ pub(super) fn options(typed: &Typed, id: NodeId, warnings: &mut Vec<String>) -> 
     options.sinks = match (&settings.log_file, &settings.log_sinks) {
         (Some(_), Some(_)) => {
             let (file, sinks) = (typed.name("log-file"), typed.name("log-sinks"));
-            return refuse(format!("{file} is short for one sink; name it in {sinks} instead, as file=PATH"));
+            return refuse(format!("{file} is shorthand for a single sink; list the file in {sinks} instead, as file=PATH"));
         }
         (Some(path), None) => vec![Sink::file(path.clone())],
         (None, Some(LogSinks(sinks))) => sinks.clone(),
@@ -57,13 +57,13 @@ pub(super) fn options(typed: &Typed, id: NodeId, warnings: &mut Vec<String>) -> 
 
 fn check_sinks(sinks: &[Sink]) -> Result<(), String> {
     if sinks.len() > limits::LOG_SINKS_MAX {
-        return Err(format!("there can be {} sinks, not {}", limits::LOG_SINKS_MAX, sinks.len()));
+        return Err(format!("at most {} sinks are allowed, not {}", limits::LOG_SINKS_MAX, sinks.len()));
     }
     let mut paths = Vec::new();
     for sink in sinks {
         let Output::File { path, rotation, keep, .. } = &sink.output else { continue };
         if *keep > limits::LOG_FILES_KEPT_MAX {
-            return Err(format!("keep={keep}: a number of files is from 0 to {}", limits::LOG_FILES_KEPT_MAX));
+            return Err(format!("keep={keep}: the number of files must be from 0 to {}", limits::LOG_FILES_KEPT_MAX));
         }
         let sizes = limits::LOG_ROTATE_BYTES;
         if matches!(rotation, Rotation::Size(bytes) if *bytes < sizes.min || *bytes > sizes.max) {
@@ -87,7 +87,7 @@ impl FromStr for LogSinks {
                 (("console", ""), _) => sinks.push(Sink::console()),
                 (("file", path), _) if !path.is_empty() => sinks.push(Sink::file(PathBuf::from(path))),
                 (_, Some(sink)) => option(sink, word)?,
-                (_, None) => return Err(format!("`{word}` is not a sink; it begins with console or file=PATH")),
+                (_, None) => return Err(format!("`{word}` is not a sink; a sink begins with console or file=PATH")),
             }
         }
         if sinks.is_empty() {
@@ -107,14 +107,14 @@ fn option(sink: &mut Sink, word: &str) -> Result<(), String> {
         ("gzip", "", Output::File { compress, .. }) => *compress = true,
         ("keep", number, Output::File { keep, .. }) => {
             let most = limits::LOG_FILES_KEPT_MAX;
-            *keep = number.parse().map_err(|_| format!("keep={number}: a number of files is from 0 to {most}"))?;
+            *keep = number.parse().map_err(|_| format!("keep={number}: the number of files must be from 0 to {most}"))?;
         }
         ("rotate", "hour", Output::File { rotation, .. }) => *rotation = Rotation::Hour,
         ("rotate", "day", Output::File { rotation, .. }) => *rotation = Rotation::Day,
         ("rotate", size, Output::File { rotation, .. }) => *rotation = Rotation::Size(size_of(size)?),
         _ => {
             return Err(format!(
-                "`{word}` says nothing about a sink; there are level, json, and for files rotate, keep, gzip"
+                "`{word}` is not a sink option; the options are level, json, and for files rotate, keep, gzip"
             ))
         }
     }
@@ -184,7 +184,7 @@ mod tests {
     use super::super::source::parse;
     use super::*;
 
-    /// Of node 7, as a file named `f` says.
+    /// Parses `text` as the configuration file `f` of node 7.
     fn given(text: &str) -> Result<Options, String> {
         options(&parse(Path::new("f"), text)?, NodeId(7), &mut Vec::new()).map_err(|error| error.to_string())
     }

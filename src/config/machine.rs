@@ -1,4 +1,4 @@
-//! What this machine knows of names and addresses, and which node of the cluster it is where a file serves all nodes.
+//! Resolves names and routes on this machine, and infers the node id when all nodes share one configuration file.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
@@ -13,13 +13,13 @@ use super::{missing, ConfigError};
 pub(super) enum Way {
     /// The member is on this machine.
     Here,
-    /// From this address of its own.
+    /// The member is reached from this local address.
     From(IpAddr),
-    /// Not now, and why: the name has no address, or no network leads there.
+    /// The member is unreachable for the given reason: its name does not resolve, or there is no route.
     None(String),
 }
 
-/// The addresses of `host:port`, each once. Err: why there are none, which may be over soon.
+/// Resolves `host:port` to distinct addresses. An error may be temporary.
 pub(super) fn look_up(address: &str) -> Result<Vec<SocketAddr>, String> {
     let Address { host, port } = Address::parse(address)?;
     let found = (host, port).to_socket_addrs().map_err(|error| {
@@ -39,7 +39,7 @@ pub(super) fn look_up(address: &str) -> Result<Vec<SocketAddr>, String> {
     Ok(addresses)
 }
 
-/// How this machine reaches `host:port`.
+/// Determines how this machine reaches `host:port`.
 pub(super) fn way_to(address: &str) -> Way {
     let addresses = match look_up(address) {
         Ok(addresses) => addresses,
@@ -52,13 +52,13 @@ pub(super) fn way_to(address: &str) -> Way {
     for address in addresses {
         match route_to(address) {
             Ok(from) => return Way::From(from),
-            Err(error) => why = format!("no network leads to {}: {error}", address.ip()),
+            Err(error) => why = format!("no route to {}: {error}", address.ip()),
         }
     }
     Way::None(why)
 }
 
-/// The address that this machine would connect from. A datagram socket that connects sends nothing.
+/// Returns the source address for a connection to `to`. Connecting a datagram socket sends no packets.
 fn route_to(to: SocketAddr) -> io::Result<IpAddr> {
     let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0))?;
@@ -66,7 +66,7 @@ fn route_to(to: SocketAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-/// The only member whose address for peers belongs to this machine.
+/// Returns the id of the only member whose peer address belongs to this machine.
 pub(super) fn own_id(members: &[Member]) -> Result<u32, ConfigError> {
     let own_name = host_name();
     let mut own = Vec::new();
@@ -81,20 +81,20 @@ pub(super) fn own_id(members: &[Member]) -> Result<u32, ConfigError> {
     match (own.as_slice(), unknown) {
         ([id], _) => Ok(*id),
         ([], Some(why)) => Err(ConfigError::NotYet(format!(
-            "it is not known yet which node this is: none of --peers has an address of this machine, and {why}; \
-             --id or RAFTKV_ID would say it"
+            "cannot determine this node's id yet: none of --peers has an address of this machine, and {why}; \
+             set --id or RAFTKV_ID"
         ))),
-        ([], None) => Err(missing("id", "this node's number; none of --peers has an address of this machine")),
+        ([], None) => Err(missing("id", "this node's id; none of --peers has an address of this machine")),
         (several, _) => {
             let named: Vec<String> = several.iter().map(u32::to_string).collect();
             let what =
-                format!("this node's number; nodes {} of --peers have addresses of this machine", named.join(", "));
+                format!("this node's id; nodes {} of --peers have addresses of this machine", named.join(", "));
             Err(missing("id", &what))
         }
     }
 }
 
-/// Whether the host is this machine: by its name, or because one can listen there.
+/// Returns true if the host is this machine: it has this machine's name, or resolves to a local address.
 fn is_here(address: &str, own_name: Option<&str>) -> Result<bool, String> {
     let host = Address::parse(address).map_or("", |address| address.host);
     if own_name.is_some_and(|own| own == host || own.split('.').next() == Some(host)) {
@@ -103,7 +103,7 @@ fn is_here(address: &str, own_name: Option<&str>) -> Result<bool, String> {
     Ok(look_up(address)?.into_iter().any(is_local))
 }
 
-/// Whether the address is one of this machine's: one can listen there.
+/// Returns true if the address belongs to this machine, which is tested by binding to it.
 pub(super) fn is_local(mut address: SocketAddr) -> bool {
     address.set_port(0);
     !address.ip().is_unspecified() && TcpListener::bind(address).is_ok()

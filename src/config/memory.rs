@@ -1,22 +1,22 @@
-//! How much memory this process may have: the machine's, or less where a control group (a container, a unit of systemd)
-//! or `ulimit -d` bounds it.
+//! The memory available to this process: the machine's total, or a lower limit set by a control group (a container or a
+//! systemd unit) or by `ulimit -d`.
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-/// Bytes; none where the system does not tell.
+/// Returns the memory limit in bytes, or `None` if the system reports none.
 pub(super) fn available() -> Option<u64> {
     available_below(Path::new("/"))
 }
 
-/// `root` has `proc` and `sys`.
+/// Like [`available`], but reads `proc` and `sys` under `root`.
 fn available_below(root: &Path) -> Option<u64> {
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let bounds = groups.lines().flat_map(|line| bounds_of(root, line));
     bounds.chain(machine(root)).chain(data_limit(root)).min()
 }
 
-/// RLIMIT_DATA also counts the untouched stacks of threads, so they are taken off.
+/// Returns RLIMIT_DATA minus an allowance for thread stacks, which count against it even when untouched.
 fn data_limit(root: &Path) -> Option<u64> {
     const STACK_BYTES: u64 = 24 << 20;
     let text = fs::read_to_string(root.join("proc/self/limits")).ok()?;
@@ -31,8 +31,8 @@ fn machine(root: &Path) -> Option<u64> {
     kib.checked_mul(1024)
 }
 
-/// The bounds of one line of `/proc/self/cgroup`: of the group and of all above it. A container sees its own group as the
-/// root, whatever the line says.
+/// Returns the memory limits of the group in one line of `/proc/self/cgroup`, and of all its ancestors. Inside a container, the
+/// container's own group is mounted as the root, regardless of the path in the line.
 fn bounds_of(root: &Path, line: &str) -> Vec<u64> {
     let mut fields = line.splitn(3, ':').skip(1);
     let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { return Vec::new() };
@@ -47,7 +47,7 @@ fn bounds_of(root: &Path, line: &str) -> Vec<u64> {
     let group: PathBuf = names.collect();
     let read = |directory: &Path, file: &str| {
         let text = fs::read_to_string(root.join(mount).join(directory).join(file)).ok()?;
-        text.trim().parse().ok() // "max" is no bound
+        text.trim().parse().ok() // "max" means unlimited
     };
     group.ancestors().flat_map(|directory| files.iter().filter_map(move |file| read(directory, file))).collect()
 }
@@ -56,7 +56,7 @@ fn bounds_of(root: &Path, line: &str) -> Vec<u64> {
 mod tests {
     use super::*;
 
-    /// A system with these files.
+    /// Returns the memory limit of a system that has these files.
     fn system(files: &[(&str, &str)]) -> Option<u64> {
         let root = tempfile::tempdir().expect("a directory");
         for (path, text) in files {
@@ -90,7 +90,7 @@ mod tests {
         let version_1 = [
             MACHINE,
             ("proc/self/cgroup", "5:cpu,cpuacct:/x\n4:memory:/docker/1f\n"),
-            ("sys/fs/cgroup/memory/memory.limit_in_bytes", "1048576\n"), // what a container sees
+            ("sys/fs/cgroup/memory/memory.limit_in_bytes", "1048576\n"), // as seen inside a container
         ];
         assert_eq!(system(&version_1), Some(1 << 20));
         let limits = |soft| format!("Max file size  1  1  bytes\nMax data size   {soft}   unlimited   bytes\n");

@@ -1,4 +1,4 @@
-//! Which files and directories a node uses.
+//! Expands the paths in settings.
 
 use std::path::{Path, PathBuf};
 
@@ -8,8 +8,8 @@ use protocol::NodeId;
 use super::source::{Origin, Typed};
 use super::ConfigError;
 
-/// The path that the setting `key` means by `typed_path`, with the node's number for `{id}`. A path that differs from the text
-/// (`~`, a line end behind it) gives way to the literal one where that `is_in_use`: a node keeps its data.
+/// Expands the path in setting `key`: replaces `{id}` and `~`, and strips a trailing newline. If the path with only `{id}` replaced
+/// `is_in_use`, that path is kept with a warning, so that a node never loses its existing data.
 pub(super) fn path(
     typed: &Typed,
     key: &str,
@@ -28,7 +28,7 @@ pub(super) fn path(
     }
     if is_in_use(Path::new(&literal)) {
         let instead = match &intended {
-            Ok(intended) => format!("move it to {}, which is meant", intended.path.display()),
+            Ok(intended) => format!("move it to the intended path, {}", intended.path.display()),
             Err(why) => why.clone(),
         };
         warnings.push(format!(
@@ -42,7 +42,7 @@ pub(super) fn path(
     Ok(intended.path)
 }
 
-/// Whether a node has written its files there.
+/// Returns true if the directory contains a node's meta files.
 pub(super) fn holds_data(directory: &Path) -> bool {
     ["meta-a", "meta-b"].iter().any(|name| directory.join(name).exists())
 }

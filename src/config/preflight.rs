@@ -1,4 +1,4 @@
-//! Faults that a server finds by failing to start, and that `config check` must therefore predict.
+//! Checks that let `config check` predict errors which a server would otherwise find only at startup.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use super::ConfigError;
 use crate::server::Config;
 
-/// Refuses two listeners on one port.
+/// Rejects two listeners on the same port.
 pub(super) fn check_ports(config: &Config) -> Result<(), ConfigError> {
     let [redis, redis_cluster] = config.redis.listen.each_ref().map(Option::as_ref);
     let listeners = [
@@ -35,7 +35,8 @@ fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     one.port() == other.port() && one.port() != 0 && (one.ip() == other.ip() || has_wildcard)
 }
 
-/// A warning if the owner of the data directory cannot read the TLS key, which root can. Further groups of that user are not known here.
+/// Warns if the owner of the data directory cannot read the TLS key, which a check run as root would not notice.
+/// That user's supplementary groups are not considered.
 pub(super) fn unreadable_key(config: &Config) -> Option<String> {
     let path = &config.tls.as_ref()?.files.key;
     let (key, data) = (path.metadata().ok()?, config.data.ancestors().find_map(|dir| dir.metadata().ok())?);

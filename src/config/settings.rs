@@ -1,4 +1,4 @@
-//! The table of settings: one line serves the flag, the variable, the key of the file, and their help.
+//! The table of settings. Each entry defines a flag, an environment variable, a TOML key and their help text.
 
 use std::path::PathBuf;
 
@@ -9,27 +9,27 @@ use super::tls::{ClientCerts, TlsVersion};
 use super::value::{read, reader, Addresses, ClusterLevel, Listen, Patience, Reads};
 use crate::net::tls::Mode;
 
-/// Declares the settings, and the operations that need to name them all.
+/// Declares the settings and generates the methods that enumerate them.
 macro_rules! settings {
     ($($(#[$attribute:meta])* $name:ident: $type:ty,)*) => {
-        /// The settings of one source, as typed; what is missing is `None`.
+        /// The settings from one source, before validation. Unset values are `None`.
         #[derive(Clone, Debug, Default, clap::Args)]
         pub struct Settings {
             $($(#[$attribute])* pub $name: Option<$type>,)*
         }
 
         impl Settings {
-            /// These settings, and `other`'s where these say nothing.
+            /// Returns these settings, with unset values taken from `other`.
             pub fn or(self, other: Settings) -> Settings {
                 Settings { $($name: self.$name.or(other.$name),)* }
             }
 
-            /// Every key, in order.
+            /// Returns all keys in declaration order.
             pub fn keys() -> Vec<String> {
                 vec![$(key(stringify!($name)),)*]
             }
 
-            /// Reads one value. Err: why it cannot be; `None`: there is no such key.
+            /// Parses `text` into the setting `name`. Returns `None` if there is no such setting.
             pub(super) fn read(&mut self, name: &str, text: &str) -> Option<Result<(), String>> {
                 $(if name == key(stringify!($name)) {
                     return Some(read(name, text).map(|value| self.$name = Some(value)));
@@ -37,7 +37,7 @@ macro_rules! settings {
                 None
             }
 
-            /// Whether the file may write this key's value as a list.
+            /// Returns true if the file may give this setting as a TOML array.
             pub(super) fn is_list(name: &str) -> bool {
                 $(if name == key(stringify!($name)) {
                     return <$type as Notation>::IS_LIST;
@@ -45,7 +45,7 @@ macro_rules! settings {
                 false
             }
 
-            /// Every key with its value as it can be typed.
+            /// Returns every key with its value in command-line syntax.
             pub(super) fn shown(&self) -> Vec<(String, Option<String>)> {
                 vec![$((key(stringify!($name)), self.$name.as_ref().map(Notation::show)),)*]
             }
@@ -53,151 +53,157 @@ macro_rules! settings {
     };
 }
 
-/// A field's name as people write it.
+/// Converts a field name to a setting's key.
 fn key(field: &str) -> String {
     field.replace('_', "-")
 }
 
 settings! {
-    /// This node's number in the cluster, from 0 [default: the only entry of --peers that is an address of this machine]
+    /// Id of this node, from 0 [default: the only entry of --peers with an address of this machine]
     #[arg(long, env = "RAFTKV_ID", value_parser = reader::<u32>("id"), value_name = "N")]
     id: u32,
-    /// Directory of this node's files; created if missing. {id} stands for the node's number
+    /// Data directory; created if missing. {id} is replaced by the node id
     #[arg(long, env = "RAFTKV_DATA", value_name = "DIR")]
     data: PathBuf,
-    /// A name for people, shown by `status`
+    /// Display name of this node, shown by `status`
     #[arg(long, env = "RAFTKV_NAME", value_name = "TEXT")]
     name: String,
-    /// All first members of the cluster, this node included; the same on every node [default: a cluster of this node]
+    /// Initial members of the cluster, including this node; must be the same on every node [default: a single-node cluster]
     #[arg(long, env = "RAFTKV_PEERS", value_parser = reader::<Peers>("peers"), value_name = "ID=CLIENT/PEER,...")]
     peers: Peers,
-    /// Wait until an existing cluster admits this node, and look for it at these members' addresses for peers [default: form a cluster of --peers]
+    /// Peer addresses of an existing cluster to join; the node waits until it is admitted [default: form a cluster from --peers]
     #[arg(long, env = "RAFTKV_JOIN", value_parser = reader::<Addresses>("join"), value_name = "HOST:PORT,...")]
     join: Addresses,
-    /// A member's disk is replaced when its node has run with another one for so long; `never`: only by `member replace` [default: 5m]
+    /// Replace a member automatically after it has run this long with a new data directory; `never`: only by `member replace` [default: 5m]
     #[arg(long, env = "RAFTKV_REPLACE_LOST_DISK", value_parser = reader::<Patience>("replace-lost-disk"), value_name = "TIME")]
     replace_lost_disk: Patience,
-    /// `hold`: store nothing that the version before an upgrade cannot read, and refuse what would need it; `auto`: use what all members know [default: auto]
+    /// `hold`: keep the data readable by the previous version, and refuse requests that need a newer format; `auto`: use the features that
+    /// all members support [default: auto]
     #[arg(long, env = "RAFTKV_CLUSTER_LEVEL", value_parser = reader::<ClusterLevel>("cluster-level"), value_name = "MODE")]
     cluster_level: ClusterLevel,
-    /// Where to listen for clients [default: this node's entry in --peers]
+    /// Address to listen on for clients [default: this node's entry in --peers]
     #[arg(long, env = "RAFTKV_LISTEN_CLIENT", value_name = "HOST:PORT")]
     listen_client: String,
-    /// Where to listen for peers [default: this node's entry in --peers]
+    /// Address to listen on for peers [default: this node's entry in --peers]
     #[arg(long, env = "RAFTKV_LISTEN_PEER", value_name = "HOST:PORT")]
     listen_peer: String,
-    /// Where to serve /metrics, /livez, /readyz and /status over HTTP, or `off` [default: 127.0.0.1, two above the port for clients]
+    /// HTTP address for /metrics, /livez, /readyz and /status, or `off` [default: 127.0.0.1, client port + 2]
     #[arg(long, env = "RAFTKV_LISTEN_ADMIN", value_parser = reader::<Listen>("listen-admin"), value_name = "HOST:PORT")]
     listen_admin: Listen,
-    /// Where to serve only /livez and /readyz, to anybody, or `off` [default: off]
+    /// HTTP address for only /livez and /readyz, without authentication, or `off` [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_PROBES", value_parser = reader::<Listen>("listen-probes"), value_name = "HOST:PORT")]
     listen_probes: Listen,
-    /// Where to listen for plain and Sentinel clients of Redis; by convention three above the port for clients [default: off]
+    /// Address to listen on for standalone and Sentinel Redis clients; by convention the client port + 3 [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_REDIS", value_parser = reader::<Listen>("listen-redis"), value_name = "HOST:PORT")]
     listen_redis: Listen,
-    /// Where to listen for clients of Redis Cluster; by convention four above the port for clients [default: off]
+    /// Address to listen on for Redis Cluster clients; by convention the client port + 4 [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_REDIS_CLUSTER", value_parser = reader::<Listen>("listen-redis-cluster"), value_name = "HOST:PORT")]
     listen_redis_cluster: Listen,
     /// How long a Redis command waits for a leader before it is refused [default: 1500ms]
     #[arg(long, env = "RAFTKV_REDIS_LEADER_WAIT", value_parser = reader::<Millis>("redis-leader-wait"), value_name = "TIME")]
     redis_leader_wait: Millis,
-    /// Let FLUSHDB empty database 0, which also holds the keys of all other clients [default: false]
+    /// Allow FLUSHDB on database 0, which also holds the keys of all non-Redis clients [default: false]
     #[arg(long, env = "RAFTKV_REDIS_FLUSH_DB0", value_parser = reader::<bool>("redis-flush-db0"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     redis_flush_db0: bool,
-    /// Address for clients that the cluster tells others [default: this node's entry in --peers]
+    /// Address at which clients reach this node [default: this node's entry in --peers]
     #[arg(long, env = "RAFTKV_ADVERTISE_CLIENT", value_name = "HOST:PORT")]
     advertise_client: String,
-    /// Address for peers that the cluster tells others [default: this node's entry in --peers]
+    /// Address at which peers reach this node [default: this node's entry in --peers]
     #[arg(long, env = "RAFTKV_ADVERTISE_PEER", value_name = "HOST:PORT")]
     advertise_peer: String,
-    /// Threads that serve clients [default: 1]
+    /// Number of threads that serve clients [default: 1]
     #[arg(long, env = "RAFTKV_IO_THREADS", value_parser = reader::<u16>("io-threads"), value_name = "N")]
     io_threads: u16,
-    /// A silent leader is replaced after 1 to 1.5 of these [default: 1s]
+    /// An unresponsive leader is replaced after 1 to 1.5 times this timeout [default: 1s]
     #[arg(long, env = "RAFTKV_ELECTION_TIMEOUT", value_parser = reader::<Millis>("election-timeout"), value_name = "TIME")]
     election_timeout: Millis,
-    /// Time between two signs of life of a leader [default: 100ms]
+    /// Interval between the leader's heartbeats [default: 100ms]
     #[arg(long, env = "RAFTKV_HEARTBEAT", value_parser = reader::<Millis>("heartbeat"), value_name = "TIME")]
     heartbeat: Millis,
-    /// `round`: a leader asks a majority before it reads; `lease`: it reads alone, and relies on the clocks' rates; `auto`: leases if the cluster was formed with them or has used them [default: auto]
+    /// How the leader confirms reads. `round`: by asking a majority; `lease`: by a read lease, which relies on clock rates; `auto`: by a
+    /// read lease if the cluster was formed with read leases or has used them [default: auto]
     #[arg(long, env = "RAFTKV_READS", value_parser = reader::<Reads>("reads"), value_name = "MODE")]
     reads: Reads,
-    /// Listen on other than loopback addresses although anybody who connects is let in [default: false]
+    /// Allow listening on non-loopback addresses without requiring TLS; anyone who can connect gets in [default: false]
     #[arg(long, env = "RAFTKV_INSECURE", value_parser = reader::<bool>("insecure"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     insecure: bool,
-    /// `off`; `accept` TLS beside plain connections; `prefer`: also dial peers with it; `require` it [default: require with --tls-cert, else off]
+    /// `off`: no TLS; `accept`: accept TLS and plain connections; `prefer`: also use TLS to connect to peers; `require`: only TLS
+    /// [default: require with --tls-cert, else off]
     #[arg(long, env = "RAFTKV_TLS", value_parser = reader::<Mode>("tls"), value_name = "MODE")]
     tls: Mode,
-    /// This node's certificate, then its intermediates, in PEM. {id} stands for the node's number
+    /// PEM file with this node's certificate, followed by its intermediates. {id} is replaced by the node id
     #[arg(long, env = "RAFTKV_TLS_CERT", value_name = "FILE")]
     tls_cert: PathBuf,
-    /// The private key of that certificate
+    /// PEM file with the private key of this node's certificate
     #[arg(long, env = "RAFTKV_TLS_KEY", value_name = "FILE")]
     tls_key: PathBuf,
-    /// The authorities that issue the nodes' certificates
+    /// PEM file with the CAs that issue node certificates
     #[arg(long, env = "RAFTKV_TLS_CA", value_name = "FILE")]
     tls_ca: PathBuf,
-    /// The DNS name that every node's certificate has, and no other certificate [default: raftkv]
+    /// DNS name that identifies node certificates; every node's certificate must have it, and no other certificate may [default: raftkv]
     #[arg(long, env = "RAFTKV_TLS_CLUSTER_NAME", value_name = "NAME")]
     tls_cluster_name: String,
-    /// Whether a certificate is `required` of clients that speak TLS, or `optional` [default: required]
+    /// Whether a certificate is `required` or `optional` for TLS clients [default: required]
     #[arg(long, env = "RAFTKV_TLS_CLIENT_CERTS", value_parser = reader::<ClientCerts>("tls-client-certs"), value_name = "MODE")]
     tls_client_certs: ClientCerts,
-    /// The authorities that issue the clients' certificates [default: those of --tls-ca]
+    /// PEM file with the CAs that issue client certificates [default: the same as --tls-ca]
     #[arg(long, env = "RAFTKV_TLS_CLIENT_CA", value_name = "FILE")]
     tls_client_ca: PathBuf,
-    /// Revocation lists for the certificates of nodes and clients
+    /// PEM file with revocation lists for node and client certificates
     #[arg(long, env = "RAFTKV_TLS_CRL", value_name = "FILE")]
     tls_crl: PathBuf,
-    /// Oldest TLS that clients may speak, 1.2 or 1.3; nodes speak 1.3 [default: 1.3]
+    /// Minimum TLS version for clients, 1.2 or 1.3; nodes always use 1.3 [default: 1.3]
     #[arg(long, env = "RAFTKV_TLS_VERSION_MIN", value_parser = reader::<TlsVersion>("tls-version-min"), value_name = "VERSION")]
     tls_version_min: TlsVersion,
-    /// What to log: error, warn, info, debug, trace, or a filter such as `info,raft=debug` [default: info]
+    /// Log level: error, warn, info, debug, trace, or a filter such as `info,raft=debug` [default: info]
     #[arg(long, env = "RAFTKV_LOG", value_name = "FILTER")]
     log: String,
-    /// Log to this file instead of standard error. {id} stands for the node's number
+    /// Log to this file instead of standard error. {id} is replaced by the node id
     #[arg(long, env = "RAFTKV_LOG_FILE", value_name = "FILE")]
     log_file: PathBuf,
-    /// Where to log, each with options: console,level=L,json and file=FILE,level=L,json,rotate=64MiB (or hour, or day),keep=8,gzip [default: console]
+    /// Log destinations with their options: console,level=L,json and file=FILE,level=L,json,rotate=64MiB (or hour, or day),keep=8,gzip
+    /// [default: console]
     #[arg(long, env = "RAFTKV_LOG_SINKS", value_parser = reader::<LogSinks>("log-sinks"), value_name = "SINK,...")]
     log_sinks: LogSinks,
-    /// A line's layout: strftime's codes, %{level} %{thread} %{file} %{line} %{module} %{logger} %{message} [default: time, level, thread, logger, message]
+    /// Layout of a log line: strftime codes and %{level} %{thread} %{file} %{line} %{module} %{logger} %{message} [default: time, level,
+    /// thread, logger, message]
     #[arg(long, env = "RAFTKV_LOG_PATTERN", value_name = "TEXT")]
     log_pattern: String,
-    /// Write the log in the thread that logs, and let it wait [default: false]
+    /// Write the server log synchronously, blocking the thread that logs [default: false]
     #[arg(long, env = "RAFTKV_LOG_SYNC", value_parser = reader::<bool>("log-sync"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     log_sync: bool,
-    /// Size of one file of the log [default: 16MiB]
+    /// Size of one segment file of the Raft log [default: 16MiB]
     #[arg(long, env = "RAFTKV_SEGMENT_BYTES", value_parser = reader::<Size>("segment-bytes"), value_name = "SIZE")]
     segment_bytes: Size,
-    /// On ext4 and XFS, write the log around the page cache (O_DIRECT) [default: true]
+    /// Bypass the page cache (O_DIRECT) when writing the Raft log on ext4 and XFS [default: true]
     #[arg(long, env = "RAFTKV_DIRECT_IO", value_parser = reader::<bool>("direct-io"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     direct_io: bool,
-    /// Longest new key; longer ones that exist stay usable [default: 4KiB]
+    /// Maximum size of a new key; existing longer keys remain usable [default: 4KiB]
     #[arg(long, env = "RAFTKV_KEY_BYTES_MAX", value_parser = reader::<Size>("key-bytes-max"), value_name = "SIZE")]
     key_bytes_max: Size,
-    /// Longest new value [default: 1MiB]
+    /// Maximum size of a new value [default: 1MiB]
     #[arg(long, env = "RAFTKV_VALUE_BYTES_MAX", value_parser = reader::<Size>("value-bytes-max"), value_name = "SIZE")]
     value_bytes_max: Size,
-    /// Requests in progress per io thread; beyond, sockets wait [default: 16384]
+    /// Maximum requests in flight per I/O thread; further requests wait in their sockets [default: 16384]
     #[arg(long, env = "RAFTKV_CREDITS", value_parser = reader::<u32>("credits"), value_name = "N")]
     credits: u32,
-    /// Connections that one IP address may have at the ports for clients, handshakes included; 0: no bound [default: 0]
+    /// Maximum client connections per IP address, including handshakes; 0 means unlimited [default: 0]
     #[arg(long, env = "RAFTKV_CLIENTS_PER_ADDRESS", value_parser = reader::<u32>("clients-per-address"), value_name = "N")]
     clients_per_address: u32,
-    /// `false`: a crash leaves no core dump, and only root can attach a debugger or profiler [default: true]
+    /// Allow core dumps; with `false`, a crash leaves none and only root can attach a debugger or profiler [default: true]
     #[arg(long, env = "RAFTKV_CORE_DUMPS", value_parser = reader::<bool>("core-dumps"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     core_dumps: bool,
-    /// Memory for the clients' read buffers, all io threads together [default: 64MiB; less with under 2 GiB of memory]
+    /// Memory for client read buffers, shared by all I/O threads [default: 64MiB; less with under 2 GiB of memory]
     #[arg(long, env = "RAFTKV_POOL_BYTES", value_parser = reader::<Size>("pool-bytes"), value_name = "SIZE")]
     pool_bytes: Size,
-    /// Most bytes of keys, values and sessions; beyond, writes that enlarge the state are refused [default: what the memory of this machine or container leaves]
+    /// Maximum total size of keys, values and sessions; above it, writes that grow the state are refused [default: derived from the memory
+    /// of the machine or container]
     #[arg(long, env = "RAFTKV_STATE_BYTES_MAX", value_parser = reader::<Size>("state-bytes-max"), value_name = "SIZE")]
     state_bytes_max: Size,
-    /// A snapshot is taken when the log has grown by so much since the last one, or by the state's size if that is more [default: 64MiB]
+    /// Take a snapshot when the Raft log has grown by this much since the last one, or by the size of the state if that is larger [default: 64MiB]
     #[arg(long, env = "RAFTKV_SNAPSHOT_LOG_BYTES", value_parser = reader::<Size>("snapshot-log-bytes"), value_name = "SIZE")]
     snapshot_log_bytes: Size,
-    /// Bytes of snapshots written in a second, as many sent to other nodes, and as many to clients that save one [default: 16MiB]
+    /// Rate limit for snapshots, applied separately to writing them, sending them to peers, and sending backups to clients [default: 16MiB]
     #[arg(long, env = "RAFTKV_SNAPSHOT_BYTES_PER_SECOND", value_parser = reader::<Size>("snapshot-bytes-per-second"), value_name = "SIZE")]
     snapshot_bytes_per_second: Size,
 }

@@ -1,4 +1,4 @@
-//! Where each setting comes from: a flag, a variable, a line of the file, or nowhere.
+//! Merges flags, environment variables and the configuration file, and tracks the source of each setting.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,31 +11,31 @@ use toml::de::{DeTable, DeValue};
 
 use super::{ConfigError, Settings};
 
-/// The flag that names the file; the file itself cannot.
+/// The flag that names the configuration file. It is not a valid key inside the file.
 const CONFIG: &str = "config";
 
-/// What `raftkv serve` takes: the settings, and the file with more of them.
+/// The arguments of `raftkv serve`: the settings and an optional configuration file.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct ServeArgs {
     /// TOML file with any of the settings below
     #[arg(long, env = "RAFTKV_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The settings.
+    /// The settings from flags and environment variables.
     #[command(flatten)]
     pub settings: Settings,
-    /// Keys whose values stand in a variable.
+    /// The keys whose values came from environment variables.
     #[arg(skip)]
     variables: Vec<String>,
-    /// Variables that are set and empty, which counts as unset.
+    /// Variables that are set but empty. They are treated as unset.
     #[arg(skip)]
     empty: Vec<String>,
-    /// Variables that nobody reads, and that are nearly a setting's.
+    /// Unknown variables whose names closely resemble that of a setting.
     #[arg(skip)]
     misspelt: Vec<String>,
 }
 
 impl ServeArgs {
-    /// These settings, and what `config` says beside them. `variables`: the keys that stand in one; `empty`: those that are.
+    /// Creates the arguments directly. `variables` lists the keys that came from the environment, and `empty` the empty variables.
     pub(super) fn new(
         config: Option<PathBuf>,
         settings: Settings,
@@ -45,8 +45,8 @@ impl ServeArgs {
         ServeArgs { config, settings, variables, empty, misspelt: Vec::new() }
     }
 
-    /// Notes which of the settings stand in variables, and which variables are `empty`. `matches` are those of the command that
-    /// these were parsed by.
+    /// Records which settings came from environment variables, and which variables are `empty`. `matches` is the parsed command
+    /// line that these arguments came from.
     pub fn note_variables(&mut self, matches: &ArgMatches, empty: &[String]) {
         let in_variable = |key: &String| matches.value_source(&key.replace('-', "_")) == Some(ValueSource::EnvVariable);
         let keys = Settings::keys().into_iter().chain([CONFIG.to_owned()]);
@@ -57,25 +57,25 @@ impl ServeArgs {
     }
 }
 
-/// Where a setting was typed.
+/// The source of a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// On the command line.
+    /// A command-line flag.
     Flag,
-    /// In a variable.
+    /// An environment variable.
     Variable,
-    /// In the file.
+    /// A line of the configuration file.
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// From 1.
+        /// The line number, starting at 1.
         line: usize,
     },
-    /// Nowhere.
+    /// The setting was not given.
     Default,
 }
 
-/// The settings of all sources, and where each comes from.
+/// The merged settings from all sources, with the origin of each.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Typed {
     pub(super) settings: Settings,
@@ -86,7 +86,7 @@ pub(super) struct Typed {
 }
 
 impl Typed {
-    /// Flags win over variables, variables over the file.
+    /// Merges the sources. Flags override variables, and variables override the file.
     pub(super) fn read(args: ServeArgs) -> Result<Typed, ConfigError> {
         let mut typed = match &args.config {
             Some(path) => {
@@ -110,17 +110,17 @@ impl Typed {
         Ok(typed)
     }
 
-    /// Where the setting comes from.
+    /// Returns the source of the setting.
     pub(super) fn origin(&self, key: &str) -> Origin {
         self.origins.get(key).cloned().unwrap_or(Origin::Default)
     }
 
-    /// Whether the setting's variable is set and empty.
+    /// Returns true if the setting's variable is set but empty.
     pub(super) fn is_empty(&self, key: &str) -> bool {
         self.empty.contains(&variable(key))
     }
 
-    /// The setting's text without a line end behind it, and in a variable without the quotes that a file of variables leaves.
+    /// Strips a trailing newline from a setting's text. For a variable, also strips the quotes that an environment file may leave.
     pub(super) fn text<'a>(&self, key: &str, text: &'a str) -> &'a str {
         match self.origin(key) {
             Origin::Variable => unquoted(text),
@@ -128,7 +128,7 @@ impl Typed {
         }
     }
 
-    /// The setting as it was typed: `--heartbeat`, `RAFTKV_HEARTBEAT`, or `heartbeat (raftkv.toml:7)`.
+    /// Returns the setting's name as the user wrote it: `--heartbeat`, `RAFTKV_HEARTBEAT`, or `heartbeat (raftkv.toml:7)`.
     pub(super) fn name(&self, key: &str) -> String {
         let origin = self.origin(key);
         match origin {
@@ -150,7 +150,7 @@ impl fmt::Display for Origin {
     }
 }
 
-/// The environment's name of a setting.
+/// Returns the name of a setting's environment variable.
 pub(super) fn variable(key: &str) -> String {
     format!("RAFTKV_{}", key.to_uppercase().replace('-', "_"))
 }
@@ -163,7 +163,7 @@ fn read_file(path: &Path) -> Result<Typed, ConfigError> {
     parse(path, &text).map_err(refused)
 }
 
-/// Reads the text of a file. Err: the file, the line, and what is wrong there.
+/// Parses a configuration file. An error names the file, the line and the cause.
 pub(super) fn parse(path: &Path, text: &str) -> Result<Typed, String> {
     let line = |offset: usize| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
     let at = |offset: usize| Origin::File { path: path.to_owned(), line: line(offset) };
@@ -197,7 +197,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Typed, String> {
     Ok(typed)
 }
 
-/// What is usually wrong with a line that is not TOML.
+/// Suggests the likely mistake in a line that is not valid TOML.
 fn hint(line: &str) -> String {
     let odd = line.chars().find_map(look_alike);
     let is_yaml = |(key, _): (&str, &str)| Settings::keys().iter().any(|known| known == key.trim());
@@ -207,7 +207,7 @@ fn hint(line: &str) -> String {
             "; variables are for the environment, a file of settings has lines such as `id = 0`".to_owned()
         }
         None if line.trim_start().starts_with('{') => "; a file of settings has lines such as `id = 0`".to_owned(),
-        None if line.starts_with("```") => "; leave the lines with ``` away".to_owned(),
+        None if line.starts_with("```") => "; remove the lines with ```".to_owned(),
         None if line.split_once(':').is_some_and(is_yaml) => {
             "; write `=` instead of `:`, and text in quotes".to_owned()
         }
@@ -215,7 +215,7 @@ fn hint(line: &str) -> String {
     }
 }
 
-/// A value of the file as it would be typed on the command line; a list's items are separated by commas there.
+/// Converts a TOML value to command-line syntax, joining array items with commas.
 fn as_text(value: &DeValue<'_>, is_list: bool) -> Result<String, String> {
     match value {
         DeValue::String(text) => Ok(text.clone().into_owned()),
@@ -226,12 +226,12 @@ fn as_text(value: &DeValue<'_>, is_list: bool) -> Result<String, String> {
             let items: Result<Vec<String>, String> = items.iter().map(|item| as_text(item.get_ref(), false)).collect();
             Ok(items?.join(","))
         }
-        DeValue::Array(_) => Err("a list fits nowhere here; write one value".to_owned()),
-        other => Err(format!("a {} fits nowhere here", other.type_str())),
+        DeValue::Array(_) => Err("a list is not allowed here; write one value".to_owned()),
+        other => Err(format!("a {} is not allowed here", other.type_str())),
     }
 }
 
-/// The known key most like this one, and how many letters differ.
+/// Returns the known key closest to `typed`, and their edit distance.
 fn nearest(typed: &str) -> (String, usize) {
     let distance = |known: &String| strsim::damerau_levenshtein(known, typed);
     let nearest = Settings::keys().into_iter().min_by_key(distance).expect("there are settings");
@@ -239,10 +239,10 @@ fn nearest(typed: &str) -> (String, usize) {
     (nearest, distance)
 }
 
-/// Words for a key of the file that there is not.
+/// Returns a suggestion for an unknown key in the file.
 fn did_you_mean(key: &str) -> String {
     let typed = key.to_lowercase().replace('_', "-");
-    // A variable's name.
+    // The user may have written the name of the environment variable.
     let typed = typed.strip_prefix("raftkv-").unwrap_or(&typed);
     match nearest(typed) {
         (nearest, distance) if distance <= 2.max(typed.len() / 2) => format!("; did you mean `{nearest}`?"),
@@ -250,7 +250,7 @@ fn did_you_mean(key: &str) -> String {
     }
 }
 
-/// The variable that was meant by one that is not read, such as `RAFTKV_PEER`: without it, a node would be a cluster of its own.
+/// Returns the variable that `name` probably misspells. A typo such as `RAFTKV_PEER` would silently create a single-node cluster.
 fn misspelt(name: &str) -> Option<String> {
     let typed = name.strip_prefix("RAFTKV_")?.to_lowercase().replace('_', "-");
     let (nearest, distance) = nearest(&typed);

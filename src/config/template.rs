@@ -1,4 +1,4 @@
-//! The settings described: as a file to begin with, and as a page of the documentation.
+//! Generates the configuration template and the documentation table from the settings' help texts.
 
 use clap::Command;
 
@@ -6,18 +6,18 @@ use super::settings::Settings;
 use super::source::variable;
 use crate::server::RELOADABLE;
 
-/// One setting in words.
+/// The documentation of one setting.
 pub(super) struct Description {
     pub(super) key: String,
-    /// What it is, without its default.
+    /// The help text, without the default.
     pub(super) help: String,
-    /// What counts if nothing is said: a value, or words.
+    /// The default: a literal value or a description.
     pub(super) default: Option<String>,
-    /// What `--help` calls its value.
+    /// The value's placeholder in `--help`.
     pub(super) form: String,
 }
 
-/// Values that stand in the template where there is no default that could.
+/// Example values for the settings that have no literal default.
 const EXAMPLES: &[(&str, &str)] = &[
     ("id", "0"),
     ("pool-bytes", "64MiB"),
@@ -39,7 +39,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("log-pattern", "%Y-%m-%dT%H:%M:%S.%6fZ %{level:5} %{thread} %{logger}: %{message}"),
 ];
 
-/// What a file cannot do without: these lines are to be edited.
+/// The settings that the user must edit. The template leaves them uncommented.
 const ESSENTIAL: &[(&str, &str)] = &[
     ("data", "\"/var/lib/raftkv/node-{id}\""),
     (
@@ -49,7 +49,7 @@ const ESSENTIAL: &[(&str, &str)] = &[
     ),
 ];
 
-/// All settings, in the order of the help.
+/// Returns all settings in `--help` order.
 pub(super) fn descriptions() -> Vec<Description> {
     let command = <Settings as clap::Args>::augment_args(Command::new("serve"));
     let describe = |argument: &clap::Arg| {
@@ -65,7 +65,7 @@ pub(super) fn descriptions() -> Vec<Description> {
     command.get_arguments().map(describe).collect()
 }
 
-/// A value as the file writes it: numbers and truth values bare, all else in quotes.
+/// Formats a value as TOML: numbers and booleans bare, everything else quoted.
 pub(super) fn toml_value(text: &str) -> String {
     if text.parse::<u64>().is_ok() || text.parse::<bool>().is_ok() {
         text.to_owned()
@@ -75,7 +75,7 @@ pub(super) fn toml_value(text: &str) -> String {
 }
 
 impl Description {
-    /// The default, where it is a value and not words.
+    /// Returns the default if it is a literal value rather than a description.
     pub(super) fn default_value(&self) -> Option<&str> {
         self.default.as_deref().filter(|default| !default.contains(' '))
     }
@@ -85,14 +85,14 @@ impl Description {
     }
 }
 
-/// A file with every setting: what is essential to be edited, the rest commented out with its default.
+/// Returns a configuration file with every setting. All but the essential settings are commented out and show their defaults.
 pub(super) fn template() -> String {
     let mut text = "\
-# Settings of a raftkv node. Write the addresses of your machines into `peers`, the same on every node; all else may stay.
+# Settings of a raftkv node. List your machines in `peers`, the same on every node. The rest can stay as it is.
 # Every key is also a flag and a variable: `heartbeat` is --heartbeat and RAFTKV_HEARTBEAT.
-# Flags win over variables, variables over this file. The same file may serve all nodes: {id} in a path is the node's
-# number, and a node finds its number by its address in `peers` where --id or RAFTKV_ID does not say it.
-#   raftkv config check --config FILE     what is wrong with it, if anything
+# Flags override variables, and variables override this file. All nodes can share one file: {id} in a path is replaced
+# by the node id. Without --id or RAFTKV_ID, a node finds its id by looking for its own address in `peers`.
+#   raftkv config check --config FILE     reports any errors
 #   raftkv config show --config FILE --origin
 "
     .to_owned();
@@ -123,10 +123,10 @@ fn example(description: &Description) -> &str {
         .expect("a setting without a default value has an example; add it to EXAMPLES")
 }
 
-/// The table of docs/configuration.md.
+/// Returns the table in docs/configuration.md.
 #[cfg_attr(not(test), allow(dead_code, reason = "the page is checked in; a test keeps it equal to this"))]
 pub(super) fn markdown() -> String {
-    let mut text = "| key | value | default | SIGHUP | what |\n|---|---|---|---|---|\n".to_owned();
+    let mut text = "| key | value | default | SIGHUP | description |\n|---|---|---|---|---|\n".to_owned();
     for description in descriptions() {
         let reloads = if description.is_reloadable() { "reloads" } else { "restart" };
         let default = description.default.as_deref().unwrap_or("none");
@@ -134,7 +134,7 @@ pub(super) fn markdown() -> String {
         text.push_str(&format!("| `{key}` | `{form}` | {default} | {reloads} | {help} |\n"));
     }
     text.push_str(&format!(
-        "\nThe flag of `heartbeat` is `--heartbeat`, its variable `{}`; likewise for all.\n",
+        "\nEvery key is also a flag and a variable: `heartbeat` is `--heartbeat` and `{}`.\n",
         variable("heartbeat")
     ));
     text

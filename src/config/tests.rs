@@ -41,8 +41,8 @@ fn every_setting_has_one_name_as_flag_variable_and_key() {
         let variable = format!("RAFTKV_{}", key.to_uppercase().replace('-', "_"));
         assert_eq!(argument.get_env().and_then(|name| name.to_str()), Some(variable.as_str()), "{key}");
         let error =
-            source::parse(Path::new("f"), &format!("{key} = {{ wrong = 1 }}")).expect_err("a table fits nowhere");
-        assert_eq!(error, format!("f:1: {key}: a table fits nowhere here"));
+            source::parse(Path::new("f"), &format!("{key} = {{ wrong = 1 }}")).expect_err("a table is not allowed");
+        assert_eq!(error, format!("f:1: {key}: a table is not allowed here"));
     }
     Serve::command().debug_assert();
 }
@@ -71,7 +71,7 @@ fn flags_win_over_the_file() {
     assert_eq!(config.segment_bytes, 4 << 20);
 }
 
-/// Settings of a file named `f`.
+/// Parses and validates `text` as a configuration file named `f`.
 fn in_file(text: &str) -> Result<Config, String> {
     check(&source::parse(Path::new("f"), text)?).map_err(|error| error.to_string())
 }
@@ -113,7 +113,7 @@ fn an_error_names_file_line_and_what_would_do() {
     );
     for text in ["heartbeat = [50]", "data = [\"d\"]", "log = [\"info\", \"raft=debug\"]", "peers = [[\"0=a:1/a:2\"]]"]
     {
-        assert!(error(text).ends_with("a list fits nowhere here; write one value"), "{text}");
+        assert!(error(text).ends_with("a list is not allowed here; write one value"), "{text}");
     }
     assert_eq!(error("id = 0\nid = 1"), "f:2: this is not TOML: duplicate key `id`");
     assert!(error("id = 0\nname\u{a0}= 1\nid = 2")
@@ -122,7 +122,7 @@ fn an_error_names_file_line_and_what_would_do() {
     assert!(error("RAFTKV_DATA=d\n").contains("variables are for the environment"));
     assert!(error("{\"id\": 0}").ends_with("; a file of settings has lines such as `id = 0`"));
     assert!(error("id: 0\n").ends_with("; write `=` instead of `:`, and text in quotes"));
-    assert!(error("```toml\nid = 0\n```\n").contains("leave the lines with ``` away"));
+    assert!(error("```toml\nid = 0\n```\n").contains("remove the lines with ```"));
     assert!(error("id = ").starts_with("f:1: this is not TOML: "));
     let node = "id = 0\ndata = \"d\"\n";
     assert_eq!(error(&format!("{node}io-threads = 99")), "io-threads (f:3) is 99; it must be from 1 to 48 threads");
@@ -147,7 +147,7 @@ fn the_template_is_valid_and_shows_the_defaults() {
     let config = in_file(&text.replace("#id = 0", "id = 1")).expect("valid as it is");
     assert_eq!(config.data, Path::new("/var/lib/raftkv/node-1"));
     assert_eq!(config.members.len(), 3);
-    // Every setting is in it, and can be commented in; where it shows a default, that changes nothing.
+    // Every setting is present and can be uncommented. Uncommenting a default changes nothing.
     let mut typed = source::parse(Path::new("f"), &text).expect("valid");
     for description in template::descriptions() {
         assert!(
@@ -181,7 +181,7 @@ fn the_page_of_settings_is_up_to_date() {
 
 #[test]
 fn the_same_file_serves_all_nodes() {
-    // 127.0.0.1 is every machine's; 192.0.2.0/24 is nobody's.
+    // 127.0.0.1 is local on every machine, and 192.0.2.0/24 on none.
     let list = "0=192.0.2.1:7400/192.0.2.1:7401,1=127.0.0.1:7410/127.0.0.1:7411,2=192.0.2.3:7420/192.0.2.3:7421";
     let config = in_file(&format!("peers = \"{list}\"\ndata = \"d/{{id}}\"\nlog-file = \"l-{{id}}\"")).expect("node 1");
     assert_eq!((config.id, config.data.as_path()), (NodeId(1), Path::new("d/1")));
@@ -251,7 +251,7 @@ fn one_node_needs_no_peers() {
     assert_eq!(config.listen_peer.to_string(), format!("127.0.0.1:{}", limits::BASE_PORT + 21));
 }
 
-/// Whatever has bounds says them, however far beyond them it is, in whichever source.
+/// An out-of-range error states the bounds, however large the value is and whichever source it came from.
 #[test]
 fn every_number_out_of_bounds_names_its_bounds() {
     let mut bounded = 0;
@@ -276,7 +276,7 @@ fn every_number_out_of_bounds_names_its_bounds() {
     assert!(bounded >= 11, "{bounded}");
 }
 
-/// Each way to write three peers in a file gives three members, or a refusal that names the setting and the line.
+/// Each way of writing three peers in a file yields three members, or an error that names the setting and the line.
 #[test]
 fn three_peers_in_a_file_are_three_members_or_refused() {
     let members =
@@ -315,12 +315,12 @@ fn a_wrong_address_is_refused_under_the_name_that_was_typed() {
     }
     for key in ["advertise-client", "advertise-peer"] {
         let error = in_file(&format!("{node}{key} = \"[::]:7400\"")).expect_err("no address to connect to");
-        assert!(error.starts_with(&format!("{key} (f:3) [::]:7400 is no address to connect to")), "{error}");
+        assert!(error.starts_with(&format!("{key} (f:3) [::]:7400 is not an address to connect to")), "{error}");
     }
     let open = format!("{node}insecure = true\nlisten-client = \"0.0.0.0:7400\"");
     let config = in_file(&open).expect("a node that is alone may listen everywhere");
     assert_eq!(config.members[0].client_address, "127.0.0.1:7400");
-    assert!(config.warnings[0].starts_with("listen-client (f:4) 0.0.0.0:7400 is no address"), "{:?}", config.warnings);
+    assert!(config.warnings[0].starts_with("listen-client (f:4) 0.0.0.0:7400 is not an address"), "{:?}", config.warnings);
 }
 
 #[test]
@@ -364,7 +364,7 @@ fn an_empty_pattern_is_refused() {
     assert!(error.starts_with("log-pattern (f:3) is empty"), "{error}");
 }
 
-/// As in the first seconds of a pod: the reason is said once, and the node begins as soon as its name has an address.
+/// As in the first seconds of a pod, each reason is reported once, and the node starts as soon as its name resolves.
 #[test]
 fn a_node_waits_until_its_own_name_has_an_address() {
     let known = three(&[]).expect("valid");
@@ -377,7 +377,7 @@ fn a_node_waits_until_its_own_name_has_an_address() {
         when_names_are_known(|| loads.next().expect("known now"), |why| said.push(why.to_owned()), || rests += 1);
     assert_eq!(said, ["which node?", "kv-0:7400 has no address"]);
     assert_eq!(rests, 3);
-    assert!(config.expect("known").warnings[0].contains("kv-0:7400 has no address"), "for the text log");
+    assert!(config.expect("known").warnings[0].contains("kv-0:7400 has no address"), "for the server log");
     let refused =
         when_names_are_known(|| Err(ConfigError::Refused("no".to_owned())), |_| {}, || panic!("it does not wait"));
     assert_eq!(refused.expect_err("at once").exit_code(), exit::REFUSED);

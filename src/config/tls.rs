@@ -1,4 +1,4 @@
-//! The settings of TLS, and which ports they guard.
+//! The TLS settings, and which ports they protect.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -16,41 +16,41 @@ use crate::net::port::Port;
 use crate::net::tls::{Contents, Credentials, FileError, Files, Mode, Policy};
 use crate::server::TlsConfig;
 
-/// Whether a client that speaks TLS must present a certificate.
+/// Whether a TLS client must present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientCerts {
-    /// It must.
+    /// A client without a certificate is refused.
     Required,
-    /// It may.
+    /// A client may connect without a certificate.
     Optional,
 }
 
-/// A version of TLS.
+/// A TLS protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsVersion {
-    /// 1.2.
+    /// TLS 1.2.
     V12,
-    /// 1.3.
+    /// TLS 1.3.
     V13,
 }
 
-/// `tls`, or its default. An authority alone does not turn it on: shells have RAFTKV_TLS_CA for the client commands.
+/// Returns the `tls` setting or its default. A CA alone does not enable TLS, because shells set RAFTKV_TLS_CA for client commands.
 fn mode(settings: &Settings) -> Mode {
     let has_files = settings.tls_cert.is_some() || settings.tls_key.is_some();
     settings.tls.unwrap_or(if has_files { Mode::Require } else { Mode::Off })
 }
 
-/// Why anybody who reaches the port can use it. None: it gives nothing away, or takes a certificate while `default` is
-/// unrestricted, which the running node enforces.
+/// Returns why the port is open to anyone who can reach it. Returns `None` if the port exposes nothing, or if TLS is required: the
+/// running node then demands a certificate for as long as the user `default` is unrestricted.
 pub(super) fn why_unguarded(settings: &Settings, port: Port) -> Option<&'static str> {
     match (port, mode(settings)) {
         (Port::Probes, _) | (_, Mode::Require) => None,
         (_, Mode::Off) => Some("nothing is encrypted or authenticated without --tls-cert"),
-        (_, Mode::Accept | Mode::Prefer) => Some("plain connections are let in until --tls is `require`"),
+        (_, Mode::Accept | Mode::Prefer) => Some("plain connections are accepted until --tls is `require`"),
     }
 }
 
-/// Reads and checks the files of the node `id` of `members`. None: TLS is off.
+/// Reads and validates the TLS files of node `id`. Returns `None` if TLS is off.
 pub(super) fn load(
     typed: &Typed,
     id: NodeId,
@@ -74,7 +74,7 @@ pub(super) fn load(
     warnings.extend(material.validity.warning(UnixTime::now().as_secs() as i64));
     let host = members.iter().find(|member| member.id == id).and_then(client_host);
     if let Some(host) = host.as_ref().filter(|host| !material.is_valid_for(host)) {
-        warnings.push(format!("the TLS certificate does not name {host}: clients that dial this node there refuse it"));
+        warnings.push(format!("the TLS certificate does not name {host}: clients that connect to this address will reject it"));
     }
     if files.key.metadata().is_ok_and(|key| key.permissions().mode() & 0o004 != 0) {
         warnings.push(format!(
@@ -103,13 +103,13 @@ fn files(typed: &Typed, id: NodeId, warnings: &mut Vec<String>) -> Result<Files,
     Ok(Files {
         cert: needed("tls-cert", &settings.tls_cert, "this node's certificate, which TLS needs")?,
         key: needed("tls-key", &settings.tls_key, "the private key of this node's certificate")?,
-        ca: needed("tls-ca", &settings.tls_ca, "the authority that issues the nodes' certificates")?,
+        ca: needed("tls-ca", &settings.tls_ca, "the CA that issues the nodes' certificates")?,
         client_ca: path("tls-client-ca", &settings.tls_client_ca)?,
         crl: path("tls-crl", &settings.tls_crl)?,
     })
 }
 
-/// Clients are sent to the leader's own address, and verify that host.
+/// Returns the host that clients verify in this node's certificate when they are redirected to it as the leader.
 fn client_host(own: &Member) -> Option<String> {
     let address = Address::parse(&own.client_address).ok()?;
     Some(address.ip().map_or_else(|| address.host.to_owned(), |ip| ip.to_string()))

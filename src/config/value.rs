@@ -1,4 +1,4 @@
-//! Values of settings: their bounds, and how an error names them. How values are written is `notation`'s.
+//! The value types of settings, their bounds, and the errors that report them. The `notation` crate defines the syntax.
 
 use std::fmt;
 
@@ -13,11 +13,11 @@ use crate::server::ReadsBy;
 pub enum Listen {
     /// Do not listen.
     Off,
-    /// Listen here.
+    /// Listen on this address.
     At(String),
 }
 
-/// The least and the most that a setting may be.
+/// The minimum and maximum of a setting.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
     pub(super) min: u64,
@@ -25,17 +25,17 @@ pub(super) struct Bounds {
     unit: Unit,
 }
 
-/// What a bounded setting counts.
+/// The unit of a bounded setting.
 #[derive(Clone, Copy, Debug)]
 enum Unit {
     Bytes,
     Millis,
-    /// Things of this name; nothing for mere numbers.
+    /// A count, printed with this suffix. The suffix is empty for plain numbers.
     Things(&'static str),
 }
 
 impl Bounds {
-    /// Those of the setting with this key.
+    /// Returns the bounds of the setting `key`, if it has any.
     pub(super) fn of(key: &str) -> Option<Bounds> {
         let things = |min: u64, max: u64, name| Some(Bounds { min, max, unit: Unit::Things(name) });
         let bytes = |limits: SizeLimits| Some(Bounds { min: limits.min, max: limits.max, unit: Unit::Bytes });
@@ -46,7 +46,7 @@ impl Bounds {
             "election-timeout" | "heartbeat" => {
                 Some(Bounds { min: 1, max: limits::ELECTION_TIMEOUT_MS_MAX, unit: Unit::Millis })
             }
-            // Reads wait for their permission as long, also while there is a leader.
+            // This also limits how long a read waits for its read permit, even while there is a leader.
             "redis-leader-wait" => Some(Bounds { min: 100, max: limits::REQUEST_DEADLINE_MS_MAX, unit: Unit::Millis }),
             "replace-lost-disk" => Some(Bounds {
                 min: limits::REPLACE_LOST_DISK_MS_MIN,
@@ -76,41 +76,41 @@ impl fmt::Display for Bounds {
     }
 }
 
-/// Reads the setting with this key. Err: why it cannot be, and what would do.
+/// Parses the value of the setting `key`. An error gives the cause and the valid values.
 pub(super) fn read<T: Notation>(key: &str, text: &str) -> Result<T, String> {
     T::read(text).map_err(|misread| match (misread, Bounds::of(key)) {
         (Misread::Shape(words), _) => words,
         (Misread::Range, Some(bounds)) => format!("{} is out of bounds; it must be {bounds}", text.trim()),
-        (Misread::Range, None) => format!("{} is beyond any number here", text.trim()),
+        (Misread::Range, None) => format!("{} is out of range", text.trim()),
     })
 }
 
-/// The same for a flag and its variable.
+/// Returns a clap parser that applies [`read`] to a flag or its environment variable.
 pub(super) fn reader<T: Notation + Clone + Send + Sync + 'static>(
     key: &'static str,
 ) -> impl TypedValueParser<Value = T> {
     variable_or_flag(move |text, _| read(key, text))
 }
 
-/// `HOST:PORT,...`, in any of the ways in which a list is written.
+/// A list of `HOST:PORT` addresses, in any supported list syntax.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses(pub Vec<String>);
 
-/// How long something is waited for, if not for ever.
+/// A timeout that can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patience {
-    /// For ever.
+    /// The timeout never expires.
     Never,
-    /// For so long.
+    /// The timeout expires after this time.
     For(Millis),
 }
 
 /// Whether the cluster's feature level may rise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterLevel {
-    /// It rises when a request has use for it.
+    /// The level rises when a request needs it.
     Auto,
-    /// It stays.
+    /// The level stays unchanged.
     Hold,
 }
 
@@ -131,7 +131,7 @@ impl Notation for ClusterLevel {
     }
 }
 
-/// The setting `reads`.
+/// The value of the `reads` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reads(pub ReadsBy);
 
