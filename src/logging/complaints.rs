@@ -1,4 +1,4 @@
-//! What lasts is told at once, then more and more rarely, with how often it was met: a text log is for reading.
+//! Rate limiting for recurring messages. The first occurrence is logged at once; later ones are logged with a count, at growing intervals.
 
 use std::collections::BTreeMap;
 
@@ -6,23 +6,23 @@ use engine::limits;
 use engine::time::{Span, Time};
 use log::{log, Level};
 
-/// Something that may happen again and again.
+/// The rate limiter for one recurring event.
 #[derive(Debug, Default)]
 pub struct Repeats {
-    /// Until then it is only counted.
+    /// Until this time, occurrences are counted but not logged.
     next: Time,
     pause: Span,
     untold: u64,
 }
 
-/// What one thread says again and again, each text with its repeats.
+/// The rate limiters of one thread, keyed by message text.
 #[derive(Debug, Default)]
 pub struct Complaints {
     told: BTreeMap<String, Repeats>,
 }
 
 impl Repeats {
-    /// It was met `times` more. If it is to be told now: how often it was met since it was told last.
+    /// Records `times` more occurrences. If the event is due to be logged, returns the count since it was last logged.
     pub fn met(&mut self, now: Time, times: u64) -> Option<u64> {
         self.untold += times;
         if now < self.next {
@@ -37,19 +37,19 @@ impl Repeats {
         Some(std::mem::take(&mut self.untold))
     }
 
-    /// It was not met for a whole pause: the next time it is news.
+    /// Returns true if the event has not occurred for a whole interval, which resets the backoff.
     fn is_over(&self, now: Time) -> bool {
         now >= self.next + self.pause
     }
 }
 
 impl Complaints {
-    /// Logs a warning, or counts it if the same one was logged lately.
+    /// Logs a warning, or only counts it if the same text was logged recently.
     pub fn say(&mut self, now: Time, text: String) {
         self.tell(now, Level::Warn, text);
     }
 
-    /// The same, at any level.
+    /// Logs `text` at `level`, or only counts it if the same text was logged recently.
     pub fn tell(&mut self, now: Time, level: Level, text: String) {
         if self.told.len() >= limits::COMPLAINTS_MAX && !self.told.contains_key(&text) {
             self.told.retain(|_, repeats| !repeats.is_over(now));
@@ -60,7 +60,7 @@ impl Complaints {
         match self.told.entry(text.clone()).or_default().met(now, 1) {
             None => {}
             Some(1) => log!(level, "{text}"),
-            Some(times) => log!(level, "{text} ({times} times since this was last said)"),
+            Some(times) => log!(level, "{text} ({times} times since this was last logged)"),
         }
     }
 }

@@ -1,6 +1,7 @@
-//! Compression of rotated files, beside the logging thread: it takes a second for a large file, and lines must not wait
-//! for it. A file appears under its compressed name when it is whole and on the disk, and only when that name is on the disk,
-//! too, the original leaves; whatever a killed process or a power failure left is done again.
+//! Compresses rotated files in a separate thread, because a large file takes a second and must not delay logging.
+//!
+//! The compressed file gets its final name only when it is complete and synced. The original is removed only after the rename
+//! is synced too. Work interrupted by a crash or power failure is redone.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};
@@ -18,9 +19,9 @@ use crate::background::Task;
 
 pub(super) struct Compressor {
     rotated: Rotated,
-    /// One run at a time; it takes all files that it finds.
+    /// The latest run. Only one is active at a time, and it compresses all the files that it finds.
     running: Option<JoinHandle<()>>,
-    /// Something was put aside since that run began.
+    /// Whether a file was rotated since the latest run started.
     again: bool,
 }
 
@@ -29,13 +30,13 @@ impl Compressor {
         Compressor { rotated, running: None, again: false }
     }
 
-    /// There may be something to do.
+    /// Requests a run, because there may be new files to compress.
     pub(super) fn start(&mut self) {
         self.again = true;
         self.tick();
     }
 
-    /// Begins another run if one is wanted and none is under way.
+    /// Starts a run if one was requested and none is active.
     pub(super) fn tick(&mut self) {
         if !self.again || self.running.as_ref().is_some_and(|running| !running.is_finished()) {
             return;
@@ -59,7 +60,7 @@ fn compress_all(rotated: &Rotated) {
     for file in files.iter().filter(|file| !file.is_compressed) {
         match compress(&file.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => failed(&file.path, &error),
-            _ => {} // a file that is gone was too old to stay
+            _ => {} // a missing file has been pruned
         }
     }
     if BACKGROUND.failures(Task::CompressTextLog) == failures {
@@ -77,7 +78,7 @@ fn compress(path: &Path) -> io::Result<()> {
     fs::remove_file(path)
 }
 
-/// Writes a compressed copy. Returns when it is on the disk.
+/// Writes a compressed copy of `path` and syncs it.
 fn pack(path: &Path, copy: &Path) -> io::Result<()> {
     let mut source = BufReader::new(File::open(path)?);
     let mut encoder = GzEncoder::new(File::create(copy)?, Compression::default());
@@ -88,7 +89,7 @@ fn pack(path: &Path, copy: &Path) -> io::Result<()> {
 fn sync_directory_of(path: &Path) -> io::Result<()> {
     let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match File::open(directory)?.sync_all() {
-        // A file system that cannot sync a directory (fsync(2): EINVAL) keeps names in its own order.
+        // Some file systems cannot sync a directory (fsync(2): EINVAL). Rely on their own ordering then.
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
         synced => synced,
     }

@@ -1,4 +1,4 @@
-//! The process's last words: panics, fatal signals, and its end.
+//! Process exit: handles panics and fatal signals, flushes the log, and writes final messages to standard error.
 
 use std::fmt::{self, Write as _};
 use std::mem::MaybeUninit;
@@ -11,13 +11,13 @@ use rustix::event::{poll, PollFd, PollFlags, Timespec};
 use super::front::{Front, Route};
 use super::FRONT;
 
-/// How long an end waits for a log that makes no progress. A busy disk or processor stalls it for some tenths of a second.
+/// How long an exiting process waits for a stalled log. A busy disk or CPU can stall the log for several hundred milliseconds.
 const LOG_STALL: Duration = Duration::from_secs(1);
-/// How long last words wait for standard error.
+/// How long a direct write waits for standard error to become writable.
 const PATIENCE: Duration = Duration::from_millis(200);
 
-/// From here on, a panic in any thread prints where and why, flushes the log and ends the process with exit code 70:
-/// a thread of a server that is gone without the others noticing is worse than no server.
+/// Installs a panic hook that prints the location and cause, flushes the log and exits with code 70. A server that has silently
+/// lost a thread is worse than a stopped server.
 pub fn exit_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
@@ -30,18 +30,18 @@ pub fn exit_on_panic() {
     }));
 }
 
-/// The process's last words, straight to standard error, cut at [`limits::LAST_WORDS_BYTES_MAX`]. Waits 200 ms at most,
-/// whoever holds the lock of standard error and however stuck it is: if nobody reads there, they are lost.
+/// Writes a message directly to standard error, truncated to [`limits::LAST_WORDS_BYTES_MAX`]. Ignores the lock on standard error
+/// and waits at most 200 ms. If the stream is still blocked by then, the message is lost.
 pub fn say(words: fmt::Arguments<'_>) {
     let mut text = Words { bytes: [0; limits::LAST_WORDS_BYTES_MAX], len: 0 };
-    // An error says that the words were cut; what fits is said.
+    // An error means that the message was truncated. Write the part that fits.
     let _ = write!(text, "raftkv: {words}");
     text.bytes[text.len] = b'\n';
     say_in_signal_handler(&text.bytes[..=text.len]);
 }
 
-/// [`say`] for a signal handler, or for words in pieces: writes the bytes as they are, with `poll` and `write` alone. False:
-/// they could not be written. No more than [`limits::LAST_WORDS_BYTES_MAX`] at once, or a pipe may take a part and wait.
+/// Writes raw bytes to standard error using only `poll` and `write`, so it is async-signal-safe. Returns false on failure.
+/// Pass at most [`limits::LAST_WORDS_BYTES_MAX`] bytes, or a pipe may accept some of them and then block.
 pub fn say_in_signal_handler(words: &[u8]) -> bool {
     let patience = Timespec { tv_sec: 0, tv_nsec: PATIENCE.as_nanos() as i64 };
     let mut stderr = [PollFd::from_borrowed_fd(rustix::stdio::stderr(), PollFlags::OUT)];
@@ -50,7 +50,7 @@ pub fn say_in_signal_handler(words: &[u8]) -> bool {
         && rustix::io::write(rustix::stdio::stderr(), words).is_ok_and(|written| written > 0)
 }
 
-/// Last words of any length as they are, and a line's end, for as long as somebody takes them.
+/// Writes text of any length and a newline directly to standard error. Stops at the first write that fails or times out.
 pub fn say_whole(text: &str) {
     let said = text.as_bytes().chunks(limits::LAST_WORDS_BYTES_MAX).all(say_in_signal_handler);
     if said {
@@ -58,7 +58,7 @@ pub fn say_whole(text: &str) {
     }
 }
 
-/// Text in a fixed buffer, so that last words need neither memory nor a lock; one byte stays free for the line's end.
+/// A fixed buffer for formatting a message without allocating or locking. One byte is reserved for the newline.
 struct Words {
     bytes: [u8; limits::LAST_WORDS_BYTES_MAX],
     len: usize,
@@ -76,39 +76,39 @@ impl fmt::Write for Words {
     }
 }
 
-/// Ends the process, with what was logged written for as long as the sinks take it: within a second if they are stuck, within
-/// [`limits::LOG_FLUSH_MS_MAX`] in any case. No destructor runs.
+/// Flushes the log and exits without running destructors. The flush gives up after a second without progress, and after
+/// [`limits::LOG_FLUSH_MS_MAX`] in any case.
 pub fn end_process(code: i32) -> ! {
     super::flush(LOG_STALL);
     end_process_at_once(code)
 }
 
-/// Ends the process at once: what was logged and not written yet is lost, and so is everything else in memory (C-6).
+/// Exits immediately. Queued log lines are lost, like everything else in memory (C-6).
 pub fn end_process_at_once(code: i32) -> ! {
-    // SAFETY: `_exit` ends the process without running anything of ours; it has no precondition.
+    // SAFETY: `_exit` terminates the process without running any of our code, and has no preconditions.
     unsafe { libc::_exit(code) }
 }
 
-/// Waits for the logging thread to write what is queued, for a moment. May be called in a signal handler; does nothing
-/// for a synchronous log, which has nothing queued.
+/// Waits briefly for the logging thread to drain its queue. Safe to call in a signal handler. Does nothing for a synchronous
+/// log, which has no queue.
 pub fn flush_in_signal_handler() {
     if let Some(Route::Queue(queue)) = FRONT.get().map(Front::route) {
         queue.flush(LOG_STALL);
     }
 }
 
-/// Signals that end a process because of what it did itself. SIGBUS is the server's own: a page of the mapped log.
+/// Signals raised by a fault in the process itself. The server handles SIGBUS separately, as a read error in the mapped log.
 const FATAL: [libc::c_int; 4] = [libc::SIGSEGV, libc::SIGILL, libc::SIGFPE, libc::SIGABRT];
 
-/// What was in force for each of them before.
+/// The previous action of each signal in [`FATAL`].
 static BEFORE: [OnceLock<libc::sigaction>; FATAL.len()] = [const { OnceLock::new() }; FATAL.len()];
 
-/// From here on, a fatal signal first flushes the log, then does what it did before (as a rule: a core dump).
+/// Installs handlers for fatal signals that flush the log and then fall back to the previous action, usually a core dump.
 pub fn exit_on_fatal_signals() {
     let handler: extern "C" fn(libc::c_int, *mut libc::siginfo_t, *mut libc::c_void) = on_fatal_signal;
     for (signal, before) in FATAL.iter().zip(&BEFORE) {
-        // SAFETY: the handler has the signature that sigaction wants with SA_SIGINFO, and lives for ever; a zeroed
-        // sigaction has an empty mask. The old action is written whole when the call returns 0, and only then read.
+        // SAFETY: the handler is a static function with the signature that SA_SIGINFO requires, and a zeroed sigaction has
+        // an empty mask. `old` is read only after the call returned 0, which means that it is fully initialised.
         unsafe {
             let mut action: libc::sigaction = std::mem::zeroed();
             action.sa_sigaction = handler as usize;
@@ -122,13 +122,13 @@ pub fn exit_on_fatal_signals() {
     }
 }
 
-/// Makes only async-signal-safe calls. A fault of our own happens again when this returns, and meets what was in force
-/// before (Rust's own handler knows a stack that overflowed); a signal that somebody sent is sent again and ends the
-/// process.
+/// Flushes the log, using only async-signal-safe calls. After a real fault, the handler restores the previous action and returns,
+/// so the fault recurs and reaches that action (Rust's own handler reports stack overflows). A signal sent by a process is
+/// raised again with the default action, which terminates this process.
 extern "C" fn on_fatal_signal(signal: libc::c_int, about: *mut libc::siginfo_t, _context: *mut libc::c_void) {
     flush_in_signal_handler();
     let before = FATAL.iter().position(|fatal| *fatal == signal).and_then(|number| BEFORE[number].get());
-    // SAFETY: `about` is the kernel's, valid during the handler; the old action was stored before the handler was
+    // SAFETY: the kernel keeps `about` valid during the handler; the old action was stored before the handler was
     // installed; sigaction, signal and raise are async-signal-safe.
     unsafe {
         match before {

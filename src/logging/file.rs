@@ -1,6 +1,6 @@
-//! One file of the log: appended to, rotated, and found again when somebody took it away. Time comes with the lines, so
-//! that rotation is the same in virtual time. Nothing here ends the process: what cannot be written is lost, counted, and
-//! said on standard error.
+//! A log file sink: appends lines, rotates the file, and reopens it after it was moved or deleted. The caller supplies the time,
+//! so rotation also works in virtual time. Errors are never fatal: lines that cannot be written are dropped, counted, and
+//! reported on standard error.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -27,38 +27,38 @@ pub(super) struct LogFile {
     rotation: Rotation,
     rotated: Rotated,
     compressor: Option<Compressor>,
-    /// None while it cannot be opened.
+    /// `None` while the file cannot be opened.
     open: Option<Open>,
     /// Lines that are not written yet.
     buffer: Vec<u8>,
-    /// When the file was last looked at, and when it may be rotated after that failed.
+    /// The time of the last check of the path. `rotate_after` is the earliest time to retry a failed rotation.
     looked: u64,
     rotate_after: u64,
-    /// The newest moment that it was told.
+    /// The latest time supplied by the caller.
     now: u64,
     health: Health,
 }
 
 struct Open {
     file: File,
-    /// Device and inode: is it still what the path names?
+    /// Device and inode, used to detect that the path now names another file.
     identity: (u64, u64),
-    /// How long it is.
+    /// The file's length.
     bytes: u64,
-    /// Hour or day of its lines; none before the first.
+    /// The hour or day of the file's lines; `None` before the first line.
     period: Option<u64>,
-    /// It ends in the middle of a line.
+    /// Whether the file ends in the middle of a line.
     torn: bool,
 }
 
-/// Whether lines arrive.
+/// The failure state of a log file.
 #[derive(Default)]
 struct Health {
-    /// Lines lost since they last did.
+    /// Lines lost since the last successful write.
     lost: u64,
-    /// When standard error was last told; none: all is well.
+    /// When a failure was last reported on standard error; `None` while writes succeed.
     said: Option<u64>,
-    /// A line for the log itself.
+    /// A pending message about this file, to be written to the log.
     notice: Option<String>,
 }
 
@@ -85,11 +85,11 @@ impl LogFile {
             now,
             health: Health::default(),
         };
-        file.compress(); // what an earlier life left
+        file.compress(); // files left uncompressed by an earlier process
         Ok(file)
     }
 
-    /// Takes a line, rotating before it if that is due.
+    /// Buffers a line, first rotating the file if that is due.
     pub(super) fn line(&mut self, text: &[u8], at: u64) {
         self.now = self.now.max(at);
         if self.is_due(text.len(), at) {
@@ -105,7 +105,7 @@ impl LogFile {
         }
     }
 
-    /// Writes what it was given. What cannot be written is lost.
+    /// Writes the buffered lines. Lines that cannot be written are lost.
     pub(super) fn write(&mut self) {
         if self.buffer.is_empty() {
             return;
@@ -128,7 +128,7 @@ impl LogFile {
         self.buffer.clear();
     }
 
-    /// Looks, once a while, whether the path still names the open file; opens it anew if not.
+    /// Periodically checks that the path still names the open file, and reopens it if not.
     pub(super) fn tick(&mut self, now: u64) {
         self.now = self.now.max(now);
         if let Some(compressor) = &mut self.compressor {
@@ -145,7 +145,7 @@ impl LogFile {
         }
     }
 
-    /// Opens the path anew; whatever was open is left as it is.
+    /// Reopens the path. The previously open file is left in place.
     pub(super) fn reopen(&mut self, now: u64) {
         self.write();
         self.now = self.now.max(now);
@@ -158,7 +158,7 @@ impl LogFile {
         }
     }
 
-    /// A line that the log should have about this file.
+    /// Takes the pending message about this file, if any.
     pub(super) fn take_notice(&mut self) -> Option<String> {
         self.health.notice.take()
     }
@@ -176,12 +176,12 @@ impl LogFile {
                 let there = open.bytes + self.buffer.len() as u64;
                 there > 0 && there + more as u64 > max
             }
-            // A clock that goes back does not begin an old period again.
+            // If the clock goes back, stay in the current period.
             Rotation::Hour | Rotation::Day => open.period.is_some_and(|period| self.rotation.period(at) > Some(period)),
         }
     }
 
-    /// Puts the file aside under its own name and begins a new one.
+    /// Renames the file to its rotated name and opens a new one.
     fn rotate(&mut self, at: u64) {
         let start = self.open.as_ref().and_then(|open| self.rotation.start(open.period?));
         let renamed = self.rotated.free_name(start).and_then(|name| std::fs::rename(&self.path, name));
@@ -191,7 +191,7 @@ impl LogFile {
         }
         self.reopen(at);
         if let Err(error) = self.rotated.prune() {
-            self.failed("cannot remove old files beside", &error);
+            self.failed("cannot remove old rotated files of", &error);
         }
         self.compress();
     }
@@ -202,7 +202,7 @@ impl LogFile {
         }
     }
 
-    /// Tells standard error: at once, and then once a while for as long as it lasts.
+    /// Records a failure. Reports it on standard error immediately, and then periodically while it persists.
     fn failed(&mut self, what: &str, error: &io::Error) {
         COUNTERS.failures.fetch_add(1, Ordering::Relaxed);
         BACKGROUND.failed(Task::WriteTextLog, format_args!("{what} {}: {error}", self.path.display()));
@@ -248,8 +248,8 @@ impl Open {
         })
     }
 
-    /// Appends lines; says how many bytes it got rid of if not all. The rest of a line that was torn off, by a full disk or
-    /// by a process that was killed, is never continued: a new line begins.
+    /// Appends lines. An error includes the number of bytes written. If a full disk or a killed process left a partial line, a
+    /// newline is written first.
     fn append(&mut self, text: &[u8]) -> Result<(), (usize, io::Error)> {
         if self.torn {
             self.append_bytes(b"\n").map_err(|(_, error)| (0, error))?;
@@ -280,7 +280,7 @@ impl Open {
 }
 
 impl Rotation {
-    /// Hour or day of a moment, counted from the epoch; none for a rotation that has no periods.
+    /// Returns the number of the hour or day since the epoch that contains `at`, or `None` if rotation is not by time.
     fn period(self, at: u64) -> Option<u64> {
         match self {
             Rotation::Never | Rotation::Size(_) => None,
@@ -289,7 +289,7 @@ impl Rotation {
         }
     }
 
-    /// How rotated files of a period are named: `2026-11-23T22`, `2026-11-23`.
+    /// Formats a period as the suffix of a rotated file: `2026-11-23T22` or `2026-11-23`.
     fn start(self, period: u64) -> Option<String> {
         let (nanos, format) = match self {
             Rotation::Never | Rotation::Size(_) => return None,

@@ -1,5 +1,5 @@
-//! What is logged at all: `info,raft=debug`. The filtering is `env_logger`'s; this is its list of directives, checked and
-//! changeable.
+//! Log filters such as `info,raft=debug`. `env_logger` does the filtering; this module validates and updates its list of
+//! directives.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,37 +10,37 @@ use log::LevelFilter;
 
 use super::names::OWN;
 
-/// Levels by the logger's name; the longest name that a logger begins with decides, and the empty one stands for all.
+/// Log levels by logger name. The longest matching prefix wins, and the empty name matches every logger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     levels: BTreeMap<String, LevelFilter>,
 }
 
-/// Why a text is no filter.
+/// An error from parsing a filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FilterError {
-    /// This is not a level.
+    /// An invalid level.
     Level(String),
-    /// This is not a logger's name.
+    /// An invalid logger name.
     Name(String),
-    /// More, or longer, than a filter may be.
+    /// The filter has too many directives or bytes.
     TooLong,
 }
 
 impl Filter {
-    /// These levels, and `change`'s where it names the same.
+    /// Returns this filter merged with `change`, whose directives take precedence.
     pub fn with(&self, change: &Filter) -> Result<Filter, FilterError> {
         let mut levels = self.levels.clone();
         levels.extend(change.levels.iter().map(|(name, level)| (name.clone(), *level)));
         Filter { levels }.checked()
     }
 
-    /// Tells `env_logger`. A room's bare name stands for the room (`raft` for `engine::raft`) beside a crate's; but `raft`
-    /// alone would be the beginning of all our names.
+    /// Returns an `env_logger` builder for this filter. A bare name matches both a crate and our module of that name (`raft` for
+    /// `engine::raft`). A name such as `raft`, which is a prefix of all our logger names, matches only the module.
     pub(super) fn build(&self) -> env_logger::Builder {
         let mut builder = env_logger::Builder::new();
         builder.filter_level(LevelFilter::Off);
-        // The audit log is not silenced by accident: only `off` does it, or a directive of its own (C-64).
+        // Only `off` or an explicit directive silences the audit log, so that it cannot happen by accident (C-64).
         if self.levels.get("") != Some(&LevelFilter::Off) {
             builder.filter_module(&format!("{OWN}::audit"), LevelFilter::Info);
         }
@@ -69,7 +69,7 @@ impl Filter {
 }
 
 impl Default for Filter {
-    /// Info, for all.
+    /// Returns the filter `info`.
     fn default() -> Filter {
         Filter { levels: BTreeMap::from([(String::new(), LevelFilter::Info)]) }
     }
@@ -78,8 +78,8 @@ impl Default for Filter {
 impl FromStr for Filter {
     type Err = FilterError;
 
-    /// Directives separated by commas or semicolons: LEVEL or NAME=LEVEL. `env_logger` takes NAME alone, too, for all of its lines; here a
-    /// mistyped level would then silence everything else.
+    /// Parses LEVEL or NAME=LEVEL directives, separated by commas or semicolons. Unlike `env_logger`, this rejects a bare NAME:
+    /// a mistyped level would be read as a name and silence all other loggers.
     fn from_str(text: &str) -> Result<Filter, FilterError> {
         if text.len() > limits::LOG_FILTER_BYTES_MAX {
             return Err(FilterError::TooLong);
@@ -102,7 +102,7 @@ impl FromStr for Filter {
     }
 }
 
-/// A level by its name, or by the one that syslog and other loggers give it; in upper or lower case.
+/// Parses a level name, ignoring case. Also accepts the names used by syslog and other loggers.
 pub fn parse_level(text: &str) -> Result<LevelFilter, FilterError> {
     let level = match text.to_ascii_lowercase().as_str() {
         "warning" => Ok(LevelFilter::Warn),

@@ -1,4 +1,4 @@
-//! What `log`'s macros reach: an `env_logger` per thread, with a pipe into the queue.
+//! The `log::Log` implementation: one `env_logger` per thread, each piped into the queue.
 
 use std::cell::{OnceCell, RefCell};
 use std::io::{self, Write};
@@ -13,23 +13,23 @@ use super::record::{self, Line};
 use super::sinks::Sinks;
 use super::{Filter, FilterError, COUNTERS};
 
-/// Which way lines take.
+/// The path that lines take to the sinks.
 pub(super) enum Route {
-    /// To the logging thread.
+    /// Through the queue to the logging thread.
     Queue(Arc<Queue>),
-    /// Straight to the sinks.
+    /// Directly to the sinks, in the calling thread.
     Direct(Mutex<Sinks>),
 }
 
 pub(super) struct Front {
     route: Route,
-    /// No sink wants more.
+    /// The most verbose level that any sink accepts.
     level_max: LevelFilter,
     filters: Mutex<Filters>,
-    /// Held from reading the filter to putting the changed one in force, so that no change is lost. Threads that log do not
-    /// take it.
+    /// Held during a read-modify-write of the filter, so that no concurrent change is lost. Threads that only log never
+    /// take this lock.
     changing: Mutex<()>,
-    /// Raised with each change of the filter; threads compare.
+    /// Incremented on each filter change, so that threads can detect that their logger is stale.
     generation: AtomicU64,
 }
 
@@ -39,7 +39,7 @@ struct Filters {
 }
 
 thread_local! {
-    /// This thread's logger, with the generation of the filter that it was made for.
+    /// This thread's logger, with the filter generation that it was built for.
     static LOGGER: RefCell<(u64, Option<env_logger::Logger>)> = const { RefCell::new((0, None)) };
     /// This thread's name, looked up once.
     static THREAD: OnceCell<String> = const { OnceCell::new() };
@@ -59,7 +59,7 @@ impl Front {
         self.filters().in_force.clone()
     }
 
-    /// Tells `log` below which level its macros need not call at all.
+    /// Sets the maximum level of the `log` crate, so that its macros skip disabled levels.
     pub(super) fn apply_level(&self) {
         let level = self.filter().build().build().filter();
         log::set_max_level(level.min(self.level_max));
@@ -104,7 +104,7 @@ impl Front {
 }
 
 impl Front {
-    /// This thread's logger. None: the thread is ending and has no memory of its own any more.
+    /// Calls `use_logger` with this thread's logger. Returns `None` if the thread is exiting and its thread-locals are destroyed.
     fn with_logger<R>(&'static self, use_logger: impl FnOnce(&env_logger::Logger) -> R) -> Option<R> {
         LOGGER
             .try_with(|own| {
@@ -116,7 +116,7 @@ impl Front {
             .flatten()
     }
 
-    /// Hands the record over. Where it would be dropped it is not even formatted: too much logging costs little.
+    /// Logs the record. If the queue is full, the record is dropped before formatting, which keeps excessive logging cheap.
     fn log_with(&self, logger: &env_logger::Logger, record: &Record<'_>) {
         match &self.route {
             Route::Queue(queue) if queue.is_full() && logger.matches(record) => queue.drop_one(),
@@ -124,8 +124,8 @@ impl Front {
         }
     }
 
-    /// Makes this thread's logger anew if the filter has changed. Waits for nobody: while somebody else holds the filter,
-    /// or a message that is being formatted logs itself, the old one stays for another line.
+    /// Rebuilds this thread's logger if the filter has changed. To avoid blocking, the old logger is kept for one more line
+    /// if another thread holds the filter lock, or if this call comes from formatting another message.
     fn renew(&'static self, own: &RefCell<(u64, Option<env_logger::Logger>)>) {
         let generation = self.generation.load(Ordering::Acquire);
         if own.borrow().0 == generation {
@@ -179,7 +179,7 @@ impl Log for Front {
     }
 }
 
-/// The pipe into the queue. `env_logger` writes each line whole.
+/// The `env_logger` target that pushes to the queue. Each write is exactly one line.
 struct Handover(Arc<Queue>);
 
 impl Write for Handover {
@@ -193,7 +193,7 @@ impl Write for Handover {
     }
 }
 
-/// The pipe into the sinks.
+/// The `env_logger` target that writes directly to the sinks.
 struct Direct(&'static Mutex<Sinks>);
 
 impl Write for Direct {
@@ -212,7 +212,7 @@ impl Write for Direct {
     }
 }
 
-/// The name under which this thread's lines appear.
+/// Calls `use_name` with the thread name shown in this thread's lines.
 fn with_thread_name<R>(use_name: impl FnOnce(&str) -> R) -> R {
     let mut use_name = Some(use_name);
     let mut with = |name: &str| use_name.take().map(|use_name| use_name(name));

@@ -1,18 +1,18 @@
-//! The text log: behind `log` and `env_logger`, in front of several sinks.
+//! The server log: a backend for `log` and `env_logger` that writes to several sinks.
 //!
 //! ```text
 //!  any thread                                             the logging thread
-//!  log::info!(..) -> env_logger of this thread: its       pops, joins repeated lines, lays each line out
+//!  log::info!(..) -> env_logger of this thread: its       pops, merges repeated lines, formats each line
 //!    filter, its buffer; Target::Pipe -> queue.push  ==>  for each sink (pattern or JSON), writes, rotates
 //! ```
 //!
-//! `env_logger` filters and formats the message; its pipe is a slot of a bounded queue. A thread that logs never waits: a
-//! full queue drops the line and counts it, and the count is itself logged. Each thread has its own `env_logger`, so that
-//! not even the pipe's mutex is shared; when the levels change, each thread makes itself a new one. A line of usual length
-//! costs the calling thread no allocation.
+//! `env_logger` filters and formats the message, and pipes it into a bounded queue. Logging never blocks: if the queue is full,
+//! the line is dropped and counted, and the count is logged later. Each thread has its own `env_logger`, so threads do not even
+//! share the pipe's mutex. When the filter changes, each thread builds a new logger. A line of typical length needs no
+//! allocation in the calling thread.
 //!
-//! `flush` waits, as long as something moves and for a bounded time, until everything logged before it is written: the end of a process calls it, the
-//! hook that turns a panic in any thread into exit code 70, and the handler of fatal signals.
+//! `flush` waits until all earlier lines are written, but gives up if the writer stalls or a time limit passes. It is called
+//! on normal exit, by the panic hook (exit code 70), and by the handler of fatal signals.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "the sink has a clock, a thread and files")]
 
 pub mod complaints;
@@ -47,18 +47,18 @@ pub use pattern::{Pattern, PatternError};
 use queue::Queue;
 use sinks::Sinks;
 
-/// The process's logger. Leaked by being static: threads may log until the last moment.
+/// The global logger. It is never dropped, so threads can log until the process exits.
 static FRONT: OnceLock<Front> = OnceLock::new();
 
-/// What the log counts about itself.
+/// Statistics of the server log.
 struct Counters {
-    /// Lines that were handed to the sinks.
+    /// Lines passed to the sinks.
     lines: AtomicU64,
     /// Lines dropped because the queue was full.
     dropped: AtomicU64,
     /// Lines that a sink could not write.
     lost: AtomicU64,
-    /// Operations on a sink that failed: writing, opening, rotating, compressing.
+    /// Failed sink operations: write, open, rotate or compress.
     failures: AtomicU64,
 }
 
@@ -69,16 +69,16 @@ static COUNTERS: Counters = Counters {
     failures: AtomicU64::new(0),
 };
 
-/// The process's background tasks: the log is there before any other.
+/// The status of the process's background tasks. It lives here because logging starts before any other task.
 static BACKGROUND: LazyLock<Background> = LazyLock::new(Background::default);
 
-/// The state of the process's background tasks, the log's own among them.
+/// Returns the status of the process's background tasks, including those of the server log.
 pub fn background() -> Background {
     BACKGROUND.clone()
 }
 
-/// Opens the sinks, starts the logging thread (unless the log is synchronous) and makes this the process's logger. The
-/// first call counts; later ones change nothing.
+/// Opens the sinks, starts the logging thread (unless the log is synchronous) and installs the global logger. Only the first
+/// call has any effect.
 pub fn start(options: Options) -> io::Result<()> {
     if FRONT.get().is_some() {
         return Ok(());
@@ -100,38 +100,38 @@ pub fn start(options: Options) -> io::Result<()> {
     Ok(())
 }
 
-/// Lines dropped so far because the queue was full.
+/// Returns the number of lines dropped so far because the queue was full.
 pub fn dropped() -> u64 {
     COUNTERS.dropped.load(Ordering::Relaxed)
 }
 
-/// What the log has counted about itself.
+/// A snapshot of the server log's statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counts {
-    /// Lines.
+    /// Lines passed to the sinks.
     pub lines: u64,
-    /// Lines that were dropped, because more was logged than could be written.
+    /// Lines dropped because the queue was full.
     pub dropped: u64,
     /// Lines that a sink could not write.
     pub lost: u64,
-    /// Operations on a sink that failed.
+    /// Failed sink operations.
     pub failures: u64,
 }
 
-/// As of now.
+/// Returns the current statistics.
 pub fn counters() -> Counts {
     let [lines, dropped, lost, failures] = [&COUNTERS.lines, &COUNTERS.dropped, &COUNTERS.lost, &COUNTERS.failures]
         .map(|count| count.load(Ordering::Relaxed));
     Counts { lines, dropped, lost, failures }
 }
 
-/// The filter in force.
+/// Returns the current filter.
 pub fn filter() -> Filter {
     FRONT.get().map(Front::filter).unwrap_or_default()
 }
 
-/// Changes levels from now on: directives of `text` replace those for the same names, the others stay. Gives the filter
-/// that is in force now.
+/// Merges the directives in `text` into the current filter and returns the result. Directives for other logger names are
+/// kept.
 pub fn change_filter(text: &str) -> Result<Filter, FilterError> {
     let change: Filter = text.parse()?;
     match FRONT.get() {
@@ -140,19 +140,19 @@ pub fn change_filter(text: &str) -> Result<Filter, FilterError> {
     }
 }
 
-/// Puts another filter in force, as if the log had been started with it (a configuration was read anew).
+/// Replaces both the current and the initial filter, after the configuration was reloaded.
 pub fn set_filter(filter: Filter) {
     if let Some(front) = FRONT.get() {
         front.set(filter);
     }
 }
 
-/// Goes back to the filter that the log was started with, and gives it.
+/// Restores the initial filter and returns it.
 pub fn reset_filter() -> Filter {
     FRONT.get().map(Front::reset).unwrap_or_default()
 }
 
-/// Opens all files anew, soon: somebody has moved them away (SIGHUP).
+/// Requests that all log files be reopened, as needed after external rotation (SIGHUP).
 pub fn reopen() {
     match FRONT.get().map(Front::route) {
         Some(Route::Queue(queue)) => queue.ask_to_reopen(),
@@ -161,8 +161,8 @@ pub fn reopen() {
     }
 }
 
-/// Waits until everything logged so far is written, also the count of a line that repeats. True if it was; false if nothing
-/// moved for `patience`, or after [`engine::limits::LOG_FLUSH_MS_MAX`].
+/// Waits until all earlier lines are written, including the count of a repeated line. Returns false if the writer made no
+/// progress for `patience`, or after [`engine::limits::LOG_FLUSH_MS_MAX`].
 pub fn flush(patience: Duration) -> bool {
     match FRONT.get().map(Front::route) {
         Some(Route::Queue(queue)) => queue.flush(patience),

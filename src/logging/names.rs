@@ -4,10 +4,10 @@ use engine::limits::LOG_NAME_BYTES_MAX;
 
 use super::record::prefix;
 
-/// The beginning of the names of all our loggers.
+/// The common prefix of our logger names.
 pub(super) const OWN: &str = "raftkv";
 
-/// Space for a name that differs from its module's path. It lives on the stack, because logging must not allocate.
+/// A buffer for a logger name that differs from its module path. It lives on the stack, because logging must not allocate.
 pub(super) struct NameBuffer([u8; LOG_NAME_BYTES_MAX]);
 
 impl NameBuffer {
@@ -15,7 +15,7 @@ impl NameBuffer {
         NameBuffer([0; LOG_NAME_BYTES_MAX])
     }
 
-    /// The name that users know for the module with this path.
+    /// Returns the user-facing logger name for a module path.
     pub(super) fn name_of<'a>(&'a mut self, path: &'a str) -> &'a str {
         let Some(module) = path.strip_prefix("raftkv_engine") else { return path };
         let module = prefix(module.strip_prefix("::base").unwrap_or(module), LOG_NAME_BYTES_MAX - OWN.len());

@@ -1,4 +1,4 @@
-//! How to log.
+//! The options of the server log.
 
 use std::path::PathBuf;
 
@@ -7,79 +7,79 @@ use log::LevelFilter;
 
 use super::{Filter, Pattern};
 
-/// How to log. [`Default`]: lines of the default pattern at level info to standard error, asynchronously.
+/// Logging options. The default writes level info to standard error, asynchronously and with the default pattern.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {
-    /// What is logged at all.
+    /// The filter applied before any sink.
     pub filter: Filter,
-    /// Where lines go; each sink gets those of its level.
+    /// The destinations. Each has its own level.
     pub sinks: Vec<Sink>,
-    /// How a line is laid out where it is not JSON.
+    /// The line layout for sinks that do not use JSON.
     pub pattern: Pattern,
-    /// Write in the thread that logs, and let it wait.
+    /// Whether to write in the calling thread, which then blocks on the sinks.
     pub synchronous: bool,
 }
 
-/// One place where lines go.
+/// A log destination with its level and format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sink {
-    /// Where.
+    /// The destination.
     pub output: Output,
-    /// Nothing above this level, whatever the filter lets through.
+    /// The most verbose level that this sink accepts, even if the filter allows more.
     pub level: LevelFilter,
-    /// How a line looks there.
+    /// The line format.
     pub form: Form,
 }
 
-/// Where lines go.
+/// The destination of a sink.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Standard error.
     Console,
-    /// Appended to a file.
+    /// A file, opened for appending.
     File {
-        /// The file that is written to; rotated ones lie beside it.
+        /// The path of the active file. Rotated files are kept in the same directory.
         path: PathBuf,
-        /// When it is put aside.
+        /// When the file is rotated.
         rotation: Rotation,
-        /// Rotated files that stay; older ones are removed.
+        /// The number of rotated files to keep. Older files are removed.
         keep: usize,
-        /// Rotated files are compressed (gzip).
+        /// Whether rotated files are compressed with gzip.
         compress: bool,
     },
 }
 
-/// How a line looks.
+/// The format of a log line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Form {
-    /// By the pattern.
+    /// Text laid out by the configured pattern.
     #[default]
     Pattern,
     /// A JSON object.
     Json,
 }
 
-/// When a file is put aside and a new one begun.
+/// When a log file is rotated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Rotation {
-    /// Never by us; somebody else moves it away and sends SIGHUP.
+    /// Never. An external tool may move the file and send SIGHUP.
     #[default]
     Never,
-    /// Before it grows beyond so many bytes.
+    /// Before the file would exceed this many bytes.
     Size(u64),
-    /// At the first line of another hour (UTC).
+    /// At the first line of a new hour (UTC).
     Hour,
-    /// At the first line of another day (UTC).
+    /// At the first line of a new day (UTC).
     Day,
 }
 
 impl Sink {
-    /// Standard error, everything.
+    /// Returns a sink that writes all levels to standard error.
     pub fn console() -> Sink {
         Sink { output: Output::Console, level: LevelFilter::Trace, form: Form::Pattern }
     }
 
-    /// A file that is never rotated, everything.
+    /// Returns a sink that writes all levels to a file, without rotation.
     pub fn file(path: PathBuf) -> Sink {
         let output = Output::File { path, rotation: Rotation::Never, keep: limits::LOG_FILES_KEPT, compress: false };
         Sink { output, level: LevelFilter::Trace, form: Form::Pattern }

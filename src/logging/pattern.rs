@@ -1,4 +1,4 @@
-//! How a line looks: strftime's codes for the time (UTC), `%{name}` for the rest; or a JSON object.
+//! Formats a log line as JSON or by a pattern: strftime codes for the time (UTC), and `%{name}` for other fields.
 
 use std::fmt;
 use std::io::Write as _;
@@ -10,8 +10,8 @@ use jiff::{Timestamp, Zoned};
 
 use super::record::Line;
 
-/// The layout of a line: text, strftime's codes, and `%{level}`, `%{thread}`, `%{file}`, `%{line}`, `%{module}`,
-/// `%{logger}`, `%{message}`, each with a least width if wanted: `%{level:5}`.
+/// The layout of a line: text, strftime codes, and `%{level}`, `%{thread}`, `%{file}`, `%{line}`, `%{module}`,
+/// `%{logger}`, `%{message}`. A field may have a minimum width, as in `%{level:5}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pattern {
     text: String,
@@ -20,7 +20,7 @@ pub struct Pattern {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
-    /// For strftime: codes and text.
+    /// Literal text and strftime codes.
     Time(String),
     /// One of the line's fields, padded to this width.
     Field(Field, usize),
@@ -50,12 +50,12 @@ const FIELDS: [(&str, Field); 7] = [
 /// `2026-11-23T03:42:13.123456Z INFO  raft raftkv::server: text`.
 const DEFAULT: &str = "%Y-%m-%dT%H:%M:%S.%6fZ %{level:5} %{thread} %{logger}: %{message}";
 
-/// Why a text is no pattern; a sentence.
+/// An error from parsing a pattern, with a message for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PatternError(String);
 
 impl Pattern {
-    /// Appends the line, with its end. Nothing in it can begin another line or steer a terminal.
+    /// Appends the line and a newline. Control characters are escaped, so a field cannot start a new line or control a terminal.
     pub(super) fn render(&self, line: &Line<'_>, out: &mut Vec<u8>) {
         let time = utc(line.at);
         for part in &self.parts {
@@ -86,7 +86,7 @@ fn render_field(field: Field, width: usize, line: &Line<'_>, out: &mut Vec<u8>) 
     out.resize(out.len() + width.saturating_sub(written), b' ');
 }
 
-/// Control characters but tabs appear as `\n`, `\r`, `\u{1b}`, ...: no client can forge a line.
+/// Escapes control characters except tabs (`\n`, `\r`, `\u{1b}`, ...), so that a client cannot forge a log line.
 fn escape(text: &str, out: &mut Vec<u8>) {
     let is_control = |c: char| c.is_control() && c != '\t';
     if !text.chars().any(is_control) {
@@ -101,7 +101,7 @@ fn escape(text: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// Appends the line as one JSON object, with its end.
+/// Appends the line as one JSON object and a newline.
 pub(super) fn render_json(line: &Line<'_>, out: &mut Vec<u8>) {
     let time = utc(line.at).strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string();
     let fields = [
@@ -129,7 +129,7 @@ fn json_string(text: &str, out: &mut Vec<u8>) {
     serde_json::to_writer(out, text).expect("a string can be written to memory");
 }
 
-/// The moment as a date; the epoch for what no calendar has.
+/// Converts nanoseconds since the epoch to a UTC date. An out-of-range value yields the epoch.
 pub(super) fn utc(nanoseconds: u64) -> Zoned {
     Timestamp::from_nanosecond(i128::from(nanoseconds)).unwrap_or_default().to_zoned(TimeZone::UTC)
 }
@@ -160,7 +160,7 @@ impl FromStr for Pattern {
     }
 }
 
-/// Where the first `%{` stands that is not the end of `%%`.
+/// Returns the offset of the first `%{`, skipping escaped `%%`.
 fn field_start(text: &str) -> Option<usize> {
     let mut bytes = text.bytes().enumerate();
     while let Some((at, byte)) = bytes.next() {
@@ -182,7 +182,7 @@ fn push_time(format: &str, parts: &mut Vec<Part>) -> Result<(), PatternError> {
     Ok(())
 }
 
-/// `level` or `level:5`.
+/// Parses a field such as `level` or `level:5`.
 fn field(text: &str) -> Result<Part, PatternError> {
     let (name, width) = text.split_once(':').unwrap_or((text, "0"));
     let known = FIELDS.iter().find(|(known, _)| *known == name);
@@ -190,7 +190,7 @@ fn field(text: &str) -> Result<Part, PatternError> {
         (Some((_, field)), Ok(width)) if width <= limits::LOG_FIELD_WIDTH_MAX => Ok(Part::Field(*field, width)),
         (None, _) => {
             let known = FIELDS.map(|(name, _)| name).join(", ");
-            Err(PatternError(format!("`%{{{text}}}` is not known; there are {known}")))
+            Err(PatternError(format!("`%{{{text}}}` is not known; the fields are {known}")))
         }
         _ => Err(PatternError(format!("`{width}` is not a width from 0 to {}", limits::LOG_FIELD_WIDTH_MAX))),
     }

@@ -1,4 +1,4 @@
-//! The queue between the threads that log and the one that writes: bounded, without locks, dropping when full.
+//! The bounded, lock-free queue from the threads that log to the writer thread. Lines are dropped when it is full.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::OnceLock;
@@ -12,8 +12,8 @@ use rustix::thread::{gettid, Pid};
 
 use super::COUNTERS;
 
-/// One line as [`super::record::encode`] wrote it. Short ones lie in the queue itself, so that handing one over allocates
-/// nothing.
+/// One line, encoded by [`super::record::encode`]. Short lines are stored inline, so that queueing them does not
+/// allocate.
 pub(super) enum Slot {
     Short { len: u16, bytes: [u8; limits::LOG_SHORT_LINE_BYTES] },
     Long(Box<[u8]>),
@@ -39,22 +39,22 @@ impl Slot {
 
 pub(super) struct Queue {
     slots: ArrayQueue<Slot>,
-    /// Set once by the thread that writes.
+    /// Set once by the writer thread.
     writer: OnceLock<Writer>,
-    /// The writer is about to sleep, or sleeps.
+    /// Whether the writer is sleeping or about to sleep.
     asleep: AtomicBool,
-    /// Somebody waits for the next sweeps.
+    /// Whether a thread is waiting for a flush.
     flush_wanted: AtomicBool,
     reopen_wanted: AtomicBool,
-    /// Passes over the queue that the writer has completed, each with everything written that it found.
+    /// The number of completed sweeps. In one sweep the writer drains the queue and writes all the lines that it found.
     sweeps: AtomicU64,
-    /// Lines that the writer has taken, and sweeps: grows while it is not stuck.
+    /// A progress counter, incremented each time the writer pops or finds the queue empty. It stops while the writer is stuck.
     moved: AtomicU64,
 }
 
 struct Writer {
     thread: Thread,
-    /// The kernel's number of it.
+    /// The kernel's thread id.
     number: Pid,
 }
 
@@ -71,7 +71,7 @@ impl Queue {
         }
     }
 
-    /// Hands a line over, or drops and counts it. Never waits.
+    /// Queues a line, or drops and counts it if the queue is full. Never blocks.
     pub(super) fn push(&self, line: &[u8]) {
         if self.slots.push(Slot::new(line)).is_err() {
             self.drop_one();
@@ -79,12 +79,12 @@ impl Queue {
         self.wake();
     }
 
-    /// Whether a line that came now would be dropped.
+    /// Returns true if a line pushed now would be dropped.
     pub(super) fn is_full(&self) -> bool {
         self.slots.is_full()
     }
 
-    /// Counts a line that is not handed over.
+    /// Counts a dropped line.
     pub(super) fn drop_one(&self) {
         COUNTERS.dropped.fetch_add(1, Ordering::Relaxed);
     }
@@ -94,16 +94,16 @@ impl Queue {
         self.wake();
     }
 
-    /// Waits until what was pushed before is written; gives up when nothing has moved for `patience`, or after
-    /// [`limits::LOG_FLUSH_MS_MAX`]. Calls nothing that a signal handler may not: an atomic, the clock, a futex (`unpark`)
-    /// and `poll`. In the writer itself it does nothing.
+    /// Waits until all lines pushed so far are written. Gives up after `patience` without progress, or after
+    /// [`limits::LOG_FLUSH_MS_MAX`]. Safe in a signal handler: it uses only atomics, the clock, a futex (`unpark`) and `poll`.
+    /// Returns false immediately when called by the writer thread.
     pub(super) fn flush(&self, patience: Duration) -> bool {
         let Some(writer) = self.writer.get() else { return false };
         if writer.number == gettid() {
             return false;
         }
         self.flush_wanted.store(true, Ordering::SeqCst);
-        // The sweep that is under way may have passed what was pushed last; the one after it has not.
+        // The current sweep may have missed the last line pushed, but the next sweep cannot.
         let wanted = self.sweeps.load(Ordering::SeqCst) + 2;
         let start = Instant::now();
         let (mut moved, mut moved_at) = (self.moved.load(Ordering::Relaxed), start);
@@ -118,13 +118,13 @@ impl Queue {
             }
             self.flush_wanted.store(true, Ordering::SeqCst);
             self.wake();
-            // Only waits, for a millisecond.
+            // Sleep for a millisecond.
             let _ = poll(&mut [], Some(&Timespec { tv_sec: 0, tv_nsec: 1_000_000 }));
         }
         true
     }
 
-    /// Pairs with `sleep`: either the writer sees what was stored before this, or this sees that it sleeps.
+    /// Wakes the writer. The fence pairs with the one in `sleep`: either the writer sees the earlier stores, or this thread sees `asleep`.
     fn wake(&self) {
         std::sync::atomic::fence(Ordering::SeqCst);
         if self.asleep.load(Ordering::Relaxed) && self.asleep.swap(false, Ordering::Relaxed) {
@@ -137,7 +137,7 @@ impl Queue {
 
 /// The writer's side.
 impl Queue {
-    /// Says who writes: the calling thread.
+    /// Registers the calling thread as the writer.
     pub(super) fn attach(&self) {
         let _ = self.writer.set(Writer { thread: thread::current(), number: gettid() });
     }
@@ -155,17 +155,17 @@ impl Queue {
         self.reopen_wanted.swap(false, Ordering::SeqCst)
     }
 
-    /// Whether somebody waits for everything to be written. Asked before a sweep, which then writes all that it finds.
+    /// Takes the pending flush request. The writer calls this before a sweep, which must then write everything that it finds.
     pub(super) fn take_flush(&self) -> bool {
         self.flush_wanted.swap(false, Ordering::SeqCst)
     }
 
-    /// Everything that was found is written.
+    /// Records a completed sweep.
     pub(super) fn swept(&self) {
         self.sweeps.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Sleeps until there is something to do, at most `limit`.
+    /// Sleeps until there is work, for at most `limit`.
     pub(super) fn sleep(&self, limit: Duration) {
         self.asleep.store(true, Ordering::Relaxed);
         std::sync::atomic::fence(Ordering::SeqCst);

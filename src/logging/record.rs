@@ -1,4 +1,4 @@
-//! A line on its way from the thread that logs to the one that writes: a fixed head, four names, the message.
+//! The encoding of a line in the log queue: a fixed header, four names, and the message.
 
 use std::fmt::{self, Write as _};
 use std::io;
@@ -6,12 +6,12 @@ use std::io;
 use engine::limits;
 use log::{Level, Record};
 
-/// Time, level, line number, lengths of the four names.
+/// The header holds the time, the level, the line number, and the lengths of the four names.
 const HEAD_BYTES: usize = 8 + 1 + 4 + 4;
-/// Stands where a message was longer than a line may be.
+/// The suffix of a truncated message.
 const CUT: &str = " (cut)";
 
-/// One line, not laid out yet.
+/// A log line before formatting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Line<'a> {
     /// Nanoseconds since the Unix epoch.
@@ -27,7 +27,7 @@ pub(super) struct Line<'a> {
     pub(super) message: &'a str,
 }
 
-/// Appends a record; the message is cut at the longest line. Nothing behind the cut is formatted.
+/// Encodes a record. The message is truncated at the maximum length, and the rest of it is never formatted.
 pub(super) fn encode(out: &mut impl io::Write, record: &Record<'_>, at: u64, thread: &str) -> io::Result<()> {
     let names = [thread, record.target(), record.module_path().unwrap_or(""), record.file().unwrap_or("")];
     let names = names.map(|name| prefix(name, limits::LOG_NAME_BYTES_MAX));
@@ -45,7 +45,7 @@ pub(super) fn encode(out: &mut impl io::Write, record: &Record<'_>, at: u64, thr
     Ok(())
 }
 
-/// Text that ends at a bound.
+/// A writer that truncates its output after `left` bytes.
 struct Bounded<'a, W> {
     out: &'a mut W,
     left: usize,
@@ -63,7 +63,7 @@ impl<W: io::Write> fmt::Write for Bounded<'_, W> {
     }
 }
 
-/// At most `bytes` of the text, whole characters.
+/// Returns the longest prefix of at most `bytes` bytes that ends at a character boundary.
 pub(super) fn prefix(text: &str, bytes: usize) -> &str {
     let mut end = text.len().min(bytes);
     while !text.is_char_boundary(end) {
@@ -73,7 +73,7 @@ pub(super) fn prefix(text: &str, bytes: usize) -> &str {
 }
 
 impl<'a> Line<'a> {
-    /// What `encode` wrote. None: it did not.
+    /// Decodes the output of `encode`. Returns `None` if the bytes are malformed.
     pub(super) fn decode(bytes: &'a [u8]) -> Option<Line<'a>> {
         let (head, mut rest) = bytes.split_at_checked(HEAD_BYTES)?;
         let level = Level::iter().find(|level| *level as u8 == head[8])?;

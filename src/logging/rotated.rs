@@ -1,7 +1,6 @@
-//! Names of the files that were put aside: `raftkv.log.000017` (size), `raftkv.log.2026-11-23T22`, `raftkv.log.2026-11-23`
-//! (`-002` and so on behind it if that is taken), each with `.gz` when compressed. A name is given once and never changes,
-//! so that neither a restart nor a compression under way can mistake one file for another. Files with other names are
-//! nobody's business here.
+//! Names of rotated files: `raftkv.log.000017` (by size), `raftkv.log.2026-11-23T22` or `raftkv.log.2026-11-23` (by time). A date
+//! that is already taken gets the suffix `-002` and so on, and compression adds `.gz`. Rotated files are never renumbered, so
+//! neither a restart nor a running compression can mistake one file for another. Files with other names are ignored.
 
 use std::fs;
 use std::io;
@@ -13,17 +12,17 @@ use engine::limits;
 #[derive(Clone)]
 pub(super) struct Rotated {
     directory: PathBuf,
-    /// The log's own name and a dot.
+    /// The log file's name followed by a dot.
     prefix: String,
     keep: usize,
 }
 
-/// One of them.
+/// One rotated file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RotatedFile {
     pub(super) path: PathBuf,
     pub(super) is_compressed: bool,
-    /// The name behind the prefix, without `.gz`.
+    /// The part of the name after the prefix, without `.gz`.
     suffix: String,
 }
 
@@ -39,7 +38,7 @@ impl Rotated {
         Rotated { directory, prefix: format!("{name}."), keep }
     }
 
-    /// All of them, oldest first.
+    /// Lists the rotated files, oldest first.
     pub(super) fn list(&self) -> io::Result<Vec<RotatedFile>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
@@ -58,7 +57,7 @@ impl Rotated {
         Ok(files)
     }
 
-    /// A name for the next one: that of its period, or else the next number.
+    /// Returns an unused name for the next rotated file, based on `period` or else on the next number.
     pub(super) fn free_name(&self, period: Option<String>) -> io::Result<PathBuf> {
         let taken = self.list()?;
         let suffix = match period {
@@ -77,7 +76,7 @@ impl Rotated {
         Ok(self.directory.join(format!("{}{suffix}", self.prefix)))
     }
 
-    /// Removes the oldest until as many are left as may stay. A file and its compressed copy are one: for a moment both are there.
+    /// Removes all but the newest `keep` files. A file and its compressed copy, which briefly coexist, count as one.
     pub(super) fn prune(&self) -> io::Result<()> {
         let files = self.list()?;
         let mut names: Vec<&str> = files.iter().map(|file| &*file.suffix).collect();
@@ -93,18 +92,18 @@ impl Rotated {
     }
 }
 
-/// Oldest first: numbers by their size, then periods by their time, and the files of one period by the number behind it.
+/// Returns the sort key, oldest first: numbered files by number, then dated files by date and by the number after the date.
 fn order(suffix: &str) -> (Option<&str>, usize, &str) {
     (period_of(suffix), suffix.len(), suffix)
 }
 
-/// The date in front, with its hour if it has one.
+/// Returns the date at the start of `suffix`, including the hour if present.
 fn period_of(suffix: &str) -> Option<&str> {
     let date = suffix.get(..10).filter(|date| is_shaped(date, "0000-00-00"))?;
     Some(suffix.get(..13).filter(|hour| is_shaped(&hour[10..], "T00")).unwrap_or(date))
 }
 
-/// Whether there are digits where the shape has zeroes, and the same characters elsewhere.
+/// Returns true if `text` matches `shape`, in which `0` stands for any digit.
 fn is_shaped(text: &str, shape: &str) -> bool {
     text.len() == shape.len()
         && text.bytes().zip(shape.bytes()).all(|(byte, shape)| match shape {
@@ -113,13 +112,13 @@ fn is_shaped(text: &str, shape: &str) -> bool {
         })
 }
 
-/// A number as we write it: at least `width` digits, and no zero in front of more.
+/// Parses a number that is zero-padded to `width` digits. Any other padding is rejected.
 fn number(text: &str, width: usize) -> Option<u64> {
     let number = text.parse().ok().filter(|number| (1..=limits::LOG_FILE_NUMBER_MAX).contains(number))?;
     (format!("{number:0width$}") == text).then_some(number)
 }
 
-/// A number, or a date, with an hour or without, with a number behind it or without.
+/// Returns true if `suffix` is a number, or a date with an optional hour and an optional number.
 fn is_rotated(suffix: &str) -> bool {
     match period_of(suffix) {
         Some(period) => {

@@ -1,4 +1,4 @@
-//! All sinks together: joins repeated lines, and gives each sink those of its level in its form.
+//! The set of open sinks. Merges repeated lines, then filters and formats each line for each sink.
 
 use std::io::{self, Write as _};
 use std::sync::atomic::Ordering;
@@ -18,7 +18,7 @@ pub(super) struct Sinks {
     sinks: Vec<OpenSink>,
     pattern: Pattern,
     repeated: Repeated,
-    /// One line, laid out.
+    /// A scratch buffer for one formatted line.
     text: Vec<u8>,
 }
 
@@ -29,12 +29,12 @@ struct OpenSink {
 }
 
 enum Place {
-    /// With what is not written yet.
+    /// Standard error, with the bytes not yet written.
     Console(Vec<u8>),
     File(Box<LogFile>),
 }
 
-/// The line before, and how often it came again.
+/// The previous line and the number of times it has been repeated.
 #[derive(Default)]
 struct Repeated {
     level: Option<Level>,
@@ -45,13 +45,13 @@ struct Repeated {
     line: u32,
     message: String,
     count: u64,
-    /// When the first of `count` came, and the last.
+    /// The times of the first and the last of the counted repeats.
     first: u64,
     last: u64,
 }
 
 impl Sinks {
-    /// Opens them. A file that cannot be opened now is an error; later ones are survived.
+    /// Opens the sinks. A file that cannot be opened now is an error, whereas later failures are tolerated.
     pub(super) fn open(sinks: Vec<Sink>, pattern: Pattern, now: u64) -> io::Result<Sinks> {
         let open = |Sink { output, level, form }| {
             let place = match output {
@@ -66,7 +66,7 @@ impl Sinks {
         Ok(Sinks { sinks, pattern, repeated: Repeated::default(), text: Vec::new() })
     }
 
-    /// Takes one line. It is written at the latest by the next [`Sinks::write`]; one that repeats the line before is only
+    /// Buffers one line until the next [`Sinks::write`] at the latest. A line that repeats the previous line is only
     /// counted.
     pub(super) fn line(&mut self, line: &Line<'_>) {
         COUNTERS.lines.fetch_add(1, Ordering::Relaxed);
@@ -78,7 +78,7 @@ impl Sinks {
         self.hand_out(line);
     }
 
-    /// A line of the log about itself.
+    /// Logs a message about the logging system itself.
     pub(super) fn notice(&mut self, at: u64, level: Level, message: &str) {
         self.line(&Line {
             at,
@@ -92,7 +92,7 @@ impl Sinks {
         });
     }
 
-    /// Time has come this far: repeated lines are told after a while, files are looked at.
+    /// Does periodic work: logs the repeat count when it is due, and checks the files.
     pub(super) fn tick(&mut self, now: u64) {
         if now.saturating_sub(self.repeated.first) >= limits::LOG_REPEAT_MS * NANOS_PER_MS {
             self.say_repeated();
@@ -109,7 +109,7 @@ impl Sinks {
         }
     }
 
-    /// Writes what it was given.
+    /// Writes the buffered lines of all sinks.
     pub(super) fn write(&mut self) {
         for sink in &mut self.sinks {
             match &mut sink.place {
@@ -119,14 +119,14 @@ impl Sinks {
         }
     }
 
-    /// Writes everything, also the count of a line that repeats.
+    /// Writes all buffered lines and any pending repeat count.
     pub(super) fn finish(&mut self, now: u64) {
         self.say_repeated();
         self.tick(now);
         self.write();
     }
 
-    /// Opens all files anew.
+    /// Reopens all files.
     pub(super) fn reopen(&mut self, now: u64) {
         self.say_repeated();
         self.write();
@@ -138,7 +138,7 @@ impl Sinks {
             }
         }
         if files > 0 {
-            self.notice(now, Level::Info, "the log's files are opened anew");
+            self.notice(now, Level::Info, "reopened the log files");
         }
     }
 
@@ -187,7 +187,7 @@ impl Sinks {
     }
 }
 
-/// What nobody reads is lost and counted; there is nobody left to tell.
+/// Writes `text` to standard error. On failure the lines are only counted as lost, since there is nowhere to report the error.
 fn write_console(text: &mut Vec<u8>) {
     if !text.is_empty() && io::stderr().write_all(text).is_err() {
         COUNTERS.failures.fetch_add(1, Ordering::Relaxed);
@@ -196,13 +196,13 @@ fn write_console(text: &mut Vec<u8>) {
     text.clear();
 }
 
-/// How many lines end in there.
+/// Returns the number of newlines in `text`.
 pub(super) fn lines(text: &[u8]) -> u64 {
     text.iter().filter(|byte| **byte == b'\n').count() as u64
 }
 
 impl Repeated {
-    /// Counts the line if it says what the one before said.
+    /// Returns true, and counts the repeat, if `line` repeats the previous line.
     fn is_again(&mut self, line: &Line<'_>) -> bool {
         let again = self.level == Some(line.level) && self.message == line.message && self.logger == line.logger;
         if again {

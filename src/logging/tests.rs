@@ -1,4 +1,4 @@
-//! Sinks under virtual time and in trouble; whole processes are in `tests/system/logging`.
+//! Tests of sinks under virtual time and I/O failures. Process-level tests are in `tests/system/logging`.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -18,7 +18,7 @@ const HOUR: u64 = 3_600 * SECOND;
 /// 2026-11-23T22:00:00Z.
 const START: u64 = 1_795_471_200 * SECOND;
 
-/// Sinks in a directory of their own, under a clock that stands where it is put.
+/// Sinks in a temporary directory, with a manual clock.
 struct Bench {
     directory: TempDir,
     sinks: Sinks,
@@ -42,7 +42,7 @@ impl Bench {
         self.sinks.line(&line);
     }
 
-    /// What one turn of the logging thread does.
+    /// Runs one iteration of the logging thread's loop.
     fn turn(&mut self) {
         self.sinks.tick(self.now);
         self.sinks.write();
@@ -168,7 +168,7 @@ fn a_clock_that_goes_back_overwrites_nothing() {
     }
     bench.turn();
     assert_eq!(bench.read("log.2026-11-24T00"), "00:00:00 INFO b\n23:00:00 INFO late\n");
-    // An hour that is over, rotated by a process whose clock was behind: the name is taken.
+    // Simulate a process with a wrong clock that has already used this hour's name.
     File::create(bench.directory.path().join("log.2026-11-24T01")).expect("a file");
     bench.now = START + 4 * HOUR;
     bench.say(Level::Info, "d");
@@ -225,8 +225,8 @@ fn rotated_files_are_compressed_also_those_of_an_earlier_life() {
     assert!(unpacked("log.000042.gz").starts_with("22:00:00 INFO line 00\n"));
 }
 
-/// What each step of a compression leaves if the power fails behind it: names and contents that were synced, and the others in
-/// either state. The next start ends with one whole copy.
+/// Recreates the files that a power failure can leave after each step of a compression, with unsynced names and contents in
+/// either state. The next start must produce one complete copy.
 #[test]
 fn a_power_failure_at_any_step_of_a_compression_costs_no_line() {
     let text = "kept through a power failure\n".repeat(1_000);
@@ -287,7 +287,7 @@ fn a_file_that_was_moved_away_is_begun_anew_when_asked_or_after_a_second() {
     bench.say(Level::Info, "new");
     bench.turn();
     assert_eq!(bench.read("moved"), "22:00:00 INFO old\n");
-    assert_eq!(bench.read("log"), "22:00:00 INFO the log's files are opened anew\n22:00:00 INFO new\n");
+    assert_eq!(bench.read("log"), "22:00:00 INFO reopened the log files\n22:00:00 INFO new\n");
     fs::rename(&path, &moved).expect("moved");
     bench.now += SECOND;
     bench.turn();
@@ -325,7 +325,7 @@ fn a_directory_that_vanished_is_survived_counted_and_found_again() {
     assert!(text.contains("can be written again: 20 lines were lost"), "{text}");
 }
 
-/// A small file system of its own; none where the process may not mount.
+/// A small private tmpfs. Mounting it fails without privileges.
 struct SmallDisk(TempDir);
 
 impl SmallDisk {

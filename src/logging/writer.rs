@@ -1,4 +1,4 @@
-//! The thread that writes: the only one that waits for a terminal or a file.
+//! The writer thread, which is the only thread that blocks on a terminal or log file.
 
 use std::io;
 use std::sync::{Arc, Barrier};
@@ -12,8 +12,8 @@ use super::queue::Queue;
 use super::record::Line;
 use super::sinks::Sinks;
 
-/// Starts the thread, and waits until it has said that it is there: a flush finds it from then on, however soon the
-/// process ends.
+/// Starts the writer thread and waits until it has registered with the queue, so that a flush works even if the process exits
+/// immediately.
 pub(super) fn start(queue: Queue, sinks: Sinks) -> io::Result<Arc<Queue>> {
     let queue = Arc::new(queue);
     let own = Arc::clone(&queue);
@@ -28,7 +28,7 @@ pub(super) fn start(queue: Queue, sinks: Sinks) -> io::Result<Arc<Queue>> {
     Ok(queue)
 }
 
-/// Writes for as long as the process lives: whatever is queued goes out in as few writes as its sinks allow.
+/// Drains the queue until the process exits, batching lines into as few writes as the sinks allow.
 fn run(queue: &Queue, mut sinks: Sinks) {
     yield_to_others();
     let mut dropped_before = super::dropped();
@@ -60,8 +60,8 @@ fn run(queue: &Queue, mut sinks: Sinks) {
     }
 }
 
-/// Lets the threads that serve clients go first: this one wakes up often, and must not preempt them each time. A refusal
-/// changes nothing.
+/// Lowers this thread's priority, so that its frequent wake-ups do not preempt the threads that serve clients. Failure is
+/// ignored.
 fn yield_to_others() {
     if seccomp::is_survived(lower_priority) {
         lower_priority();

@@ -1,4 +1,4 @@
-//! A server that logs as much as it is told to, in a process of its own: the benchmark starts itself again with [`ROLE`] set.
+//! A server process that logs on command. The benchmark starts it by running itself again with [`ROLE`] set.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
@@ -11,9 +11,9 @@ use log::info;
 use raftkv::config::{self, ServeArgs};
 use support::{wait_for, Ports};
 
-/// The variable that says which part a process plays.
+/// The environment variable that selects the role of a process.
 pub const ROLE: &str = "LOGGING_ROLE";
-/// Lines of one burst.
+/// Number of lines in one burst.
 pub const LINES: u64 = 1_000_000;
 
 #[derive(Parser)]
@@ -22,15 +22,15 @@ struct Serve {
     args: ServeArgs,
 }
 
-/// This binary as another process.
+/// Returns a command that runs this binary in `role`.
 pub fn again(role: &str) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("this binary"));
     command.env(ROLE, role).stderr(Stdio::null()).stdin(Stdio::piped()).stdout(Stdio::piped());
     command
 }
 
-/// A server, with a thread that logs, or two that only compute, for as many milliseconds as it is told to. 0 ms of logging
-/// are one burst.
+/// Runs a server that reads commands from standard input. A command keeps one thread logging, or two threads spinning, for
+/// a given number of milliseconds. Logging for 0 ms produces one burst.
 pub fn serve() {
     std::thread::spawn(|| {
         for line in std::io::stdin().lines().map_while(Result::ok) {
@@ -55,7 +55,7 @@ fn log_for(start: Instant, time: Duration) -> u64 {
     lines
 }
 
-/// As many busy threads as logging has: the one that logs, and the one that writes.
+/// Keeps two threads busy, as logging does with the calling thread and the writer thread.
 fn compute_for(start: Instant, time: Duration) -> u64 {
     let compute = move || while start.elapsed() < time {};
     let other = std::thread::spawn(compute);
@@ -64,7 +64,7 @@ fn compute_for(start: Instant, time: Duration) -> u64 {
     0
 }
 
-/// Its process, and what it answered.
+/// A handle to the server process.
 pub struct Server {
     child: Child,
     orders: ChildStdin,
@@ -82,7 +82,7 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// A cluster of one, that logs into a file in `log`.
+    /// Starts a single-node cluster that logs to a file in the directory `log`.
     pub fn start(directory: &Path, log: &Path, ports: &Ports) -> Server {
         let peers = format!("0={}/{}", ports.client(0), ports.peer(0));
         let sink = format!("file={},rotate=64MiB", log.join("log").display());
@@ -100,12 +100,12 @@ impl Server {
         server
     }
 
-    /// Begins work: `log` or `compute`, for so long.
+    /// Starts the workload `what` (`log` or `compute`) for `time`.
     pub fn order(&mut self, what: &str, time: Duration) {
         writeln!(self.orders, "{what} {}", time.as_millis()).expect("it listens");
     }
 
-    /// Waits for the ordered work: how long it took, and how many lines were logged.
+    /// Waits for the workload to finish. Returns its duration and the number of lines logged.
     pub fn answer(&mut self) -> (Duration, u64) {
         let mut line = String::new();
         self.answers.read_line(&mut line).expect("it answers");
@@ -113,13 +113,13 @@ impl Server {
         (Duration::from_micros(micros.parse().expect("a number")), lines.parse().expect("a number"))
     }
 
-    /// One of the counters in its status.
+    /// Returns a counter from the server's status.
     pub fn counter(&mut self, name: &str) -> u64 {
         let status = self.client.status_of(&self.address).expect("a status");
         status.counters.iter().find(|(counter, _)| counter == name).expect("a counter").1
     }
 
-    /// Puts one key after the other for as long as `more` says so, given how many there were; how long each took, sorted.
+    /// Puts keys sequentially while `more`, given the count so far, returns true. Returns the sorted latencies.
     pub fn puts(&mut self, mut more: impl FnMut(usize) -> bool) -> Vec<Duration> {
         let mut times = Vec::new();
         while more(times.len()) {

@@ -1,8 +1,8 @@
-//! What logging costs those who write: put latencies of a single node on loopback, beside nothing, beside a burst of a
-//! million lines, beside logging without a pause, and beside as many threads that only compute; in turns.
+//! Measures how logging affects the put latency of a single node on loopback. Each round runs four background loads: none, a
+//! burst of a million lines, continuous logging, and the same number of threads spinning without logging.
 //!
 //! ```text
-//! cargo bench -p raftkv-server --bench logging  five turns; a number behind `--` for more
+//! cargo bench -p raftkv-server --bench logging  five rounds; add a number after `--` for more
 //! ```
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "real processes take real time")]
 
@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 use burst::{Server, ROLE};
 use support::Ports;
 
-/// Puts of each kind in one turn.
+/// Number of puts per background load in one round.
 const PUTS: usize = 1_000;
-/// Longer than the puts of one kind take.
+/// Duration of a background load; longer than its puts take.
 const BUSY: Duration = Duration::from_secs(3);
 
-/// What the puts go on beside, as the table calls it.
+/// The background loads, as named in the table's headings.
 const KINDS: [&str; 4] = ["nothing", "a million lines", "logging", "computing"];
 
 fn main() {
@@ -28,7 +28,7 @@ fn main() {
     }
     let turns = std::env::args().find_map(|word| word.parse::<usize>().ok()).unwrap_or(5).max(1);
     let directory = tempfile::tempdir().expect("a directory");
-    // Elsewhere, so that it is not the disk's write-back of the text that the log's syncs wait for.
+    // Use another file system, so that syncs of the Raft log do not wait for write-back of the server log.
     let memory = Path::new("/dev/shm");
     let log = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.expect("a directory");
     let mut server = Server::start(directory.path(), log.path(), &Ports::take());
@@ -50,7 +50,7 @@ fn main() {
     println!("| p99, times | {} | | |", ratios.join(" | "));
 }
 
-/// Latencies beside each of [`KINDS`], lines in a second while it only logged, and which part of them was dropped.
+/// Runs one round. Returns the latencies under each of [`KINDS`], the lines logged per second, and the percentage dropped.
 fn one_turn(server: &mut Server) -> ([[u128; 2]; KINDS.len()], f64, f64) {
     let quiet = percentiles(&server.puts(|done| done < PUTS));
     server.order("log", Duration::ZERO);
@@ -69,14 +69,14 @@ fn one_turn(server: &mut Server) -> ([[u128; 2]; KINDS.len()], f64, f64) {
     ([quiet, burst, logging, computing], handed as f64 / took.as_secs_f64(), share)
 }
 
-/// Puts for as long as the work goes on, no more than are wanted.
+/// Measures up to [`PUTS`] puts while the background load `work` runs.
 fn beside(server: &mut Server, work: &str) -> [u128; 2] {
     let start = Instant::now();
     server.order(work, BUSY);
     percentiles(&server.puts(|done| done < PUTS && start.elapsed() < BUSY))
 }
 
-/// Waits until the log has written what it has.
+/// Waits until the log queue is drained.
 fn settle(server: &mut Server) {
     let mut before = 0;
     support::wait_for(Duration::from_secs(60), "the log is written", || {
