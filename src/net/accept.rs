@@ -1,4 +1,4 @@
-//! Accepting, some at a time: who connects faster than sockets are accepted must not keep a thread from its other work.
+//! Accepts connections in bounded batches, so that a flood of connections cannot starve a thread's other work.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,7 +16,7 @@ use super::local::LocalListener;
 use super::port::Port;
 use super::stream::Stream;
 
-/// Errors of accept(2) that concern only the connection that was to be accepted, which has ended meanwhile ("Error handling").
+/// Errors of accept(2) that affect only the pending connection, which has already failed. See "Error handling" in the man page.
 const OF_ONE: [i32; 9] = [
     libc::ECONNABORTED,
     libc::ENETDOWN,
@@ -29,22 +29,22 @@ const OF_ONE: [i32; 9] = [
     libc::ENETUNREACH,
 ];
 
-/// The sockets at which one thread accepts: one for each address of each of its ports.
+/// The listening sockets of one thread: one for each address of each of its ports.
 pub struct Listeners {
     sockets: Vec<Listener>,
-    /// When somebody may wait to be accepted: the poll has said so, or it is tried again.
+    /// When to accept next: immediately after a readiness event, or later to retry after an error.
     due: Time,
-    /// From the thread that accepts in this one's place; see [`Listeners::divert`].
+    /// Connections from the thread that accepts on behalf of this one; see [`Listeners::divert`].
     link: Option<Receiver<Vec<(Stream, Seat)>>>,
-    /// Taken from the link, and left for the next turn.
+    /// Connections received from `link` but deferred to the next iteration.
     arrived: VecDeque<(Stream, Seat)>,
 }
 
-/// Counts the connections that one thread has accepted and the next has not taken yet, wherever they are.
+/// Counts the connections in transit from the accepting thread to the thread that will serve them.
 #[derive(Debug, Default)]
 pub struct Seats(Arc<()>);
 
-/// One of [`Seats`], until it is dropped.
+/// A guard that counts one connection in [`Seats`] until it is dropped.
 #[derive(Debug)]
 pub struct Seat {
     _counted: Arc<()>,
@@ -57,19 +57,19 @@ enum Listener {
 }
 
 impl Default for Listeners {
-    /// None: nobody is ever accepted.
+    /// Returns an empty set, which never accepts a connection.
     fn default() -> Listeners {
         Listeners::of(Vec::new())
     }
 }
 
 impl Listeners {
-    /// All sockets listen already.
+    /// Wraps sockets that are already listening.
     pub fn new(port: Port, sockets: Vec<TcpListener>) -> Listeners {
         Listeners::of(sockets.into_iter().map(|socket| Listener::Tcp(port, socket)).collect())
     }
 
-    /// The socket in the data directory.
+    /// Wraps the Unix socket in the data directory.
     pub fn local(listener: LocalListener) -> Listeners {
         Listeners::of(vec![Listener::Local(listener)])
     }
@@ -85,19 +85,19 @@ impl Listeners {
         self.due = self.due.min(other.due);
     }
 
-    /// Gives the TCP sockets away, for another thread; what that sends over `link` is accepted here instead. Call it before
-    /// [`Listeners::register`].
+    /// Splits off the TCP sockets for another thread. The connections which that thread sends over `link` are then accepted here
+    /// instead. Call this before [`Listeners::register`].
     pub fn divert(&mut self, link: Receiver<Vec<(Stream, Seat)>>) -> Listeners {
         self.link = Some(link);
         Listeners::of(self.sockets.extract_if(.., |listener| matches!(listener, Listener::Tcp(..))).collect())
     }
 
-    /// Whether another thread has sent connections: one of the things to look at before sleeping.
+    /// Returns true if another thread has sent connections. The event loop must check this before sleeping.
     pub fn has_arrivals(&self) -> bool {
         !self.arrived.is_empty() || self.link.as_ref().is_some_and(|link| !link.is_empty())
     }
 
-    /// Lets events with this token tell that any of them has something to accept.
+    /// Registers all sockets for read readiness under one token.
     pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
         self.sockets.iter_mut().try_for_each(|listener| match listener {
             Listener::Tcp(_, socket) => registry.register(socket, token, Interest::READABLE),
@@ -105,18 +105,18 @@ impl Listeners {
         })
     }
 
-    /// There was such an event.
+    /// Records a readiness event on any of the sockets.
     pub fn ready(&mut self) {
         self.due = Time(0);
     }
 
-    /// When to call [`Listeners::accept`] next, if the poll says nothing; a time that has come: at once.
+    /// Returns when to call [`Listeners::accept`] if no event arrives first. A time in the past means immediately.
     pub fn due(&self) -> Time {
         self.due
     }
 
-    /// Takes waiting sockets, at most `at_most` from each listener. Err: of those who wait, none can be accepted now; most likely,
-    /// too many files are open. No event tells when that has passed: it is tried again after a while.
+    /// Accepts up to `at_most` pending connections from each listener. An error usually means that too many files are open. No event
+    /// signals the end of that condition, so a retry is scheduled.
     pub fn accept(&mut self, now: Time, at_most: usize, mut take: impl FnMut(Stream)) -> io::Result<()> {
         if let Some(link) = &mut self.link {
             while let Some(mut batch) = link.take() {
@@ -144,7 +144,7 @@ impl Listeners {
         failed
     }
 
-    /// Takes one waiting socket, from each listener in turn. Err: as for [`Listeners::accept`].
+    /// Accepts one pending connection, trying the listeners round-robin. Errors are as for [`Listeners::accept`].
     pub fn accept_one(&mut self, now: Time) -> io::Result<Option<Stream>> {
         if now < self.due {
             return Ok(None);
@@ -165,7 +165,7 @@ impl Listeners {
         Ok(None)
     }
 
-    /// The TCP addresses of a port.
+    /// Returns the bound TCP addresses of a port.
     pub fn addresses(&self, port: Port) -> io::Result<Vec<SocketAddr>> {
         let address = |listener: &Listener| match listener {
             Listener::Tcp(of, socket) if *of == port => Some(socket.local_addr()),
@@ -182,12 +182,12 @@ impl fmt::Debug for Listeners {
 }
 
 impl Seats {
-    /// One more.
+    /// Counts one more connection until the returned guard is dropped.
     pub fn take(&self) -> Seat {
         Seat { _counted: self.0.clone() }
     }
 
-    /// How many exist.
+    /// Returns the number of live guards.
     pub fn taken(&self) -> usize {
         Arc::strong_count(&self.0) - 1
     }
@@ -204,9 +204,9 @@ impl Listener {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Accepted {
-    /// Nobody waits: the next one raises an event.
+    /// The backlog is empty, so the next connection raises an event.
     All,
-    /// More may wait, and raise no event.
+    /// More connections may be pending, and they will not raise an event.
     More,
 }
 

@@ -1,5 +1,5 @@
-//! A client's connection. Reading draws on the pool, and only while bytes are there that are no whole frame yet; writing
-//! collects replies and sends them in one go.
+//! A client connection. It holds a read buffer from the pool only while there is unprocessed input. Replies are collected and
+//! sent in one write.
 
 use std::io::{self, ErrorKind, Write};
 
@@ -12,40 +12,40 @@ use crate::net::port::Port;
 use crate::net::stream::{Origin, Received, Remote, Stream};
 use crate::net::tls::Session;
 
-/// A stream with what was received and what is to be sent.
+/// A stream with its input and output buffers.
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
-    /// Received and not taken.
+    /// Received bytes that are not yet consumed.
     pub incoming: Incoming,
-    /// To be sent.
+    /// Bytes waiting to be sent.
     pub outgoing: Outgoing,
 }
 
-/// What came of reading once.
+/// The result of one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Filled {
-    /// Bytes came, and more may be there.
+    /// Bytes were read, and more may be available.
     Some,
-    /// Bytes came, and there were no more: the next ones raise an event, unless the end was announced already.
+    /// Bytes were read and the socket is now empty. New bytes raise an event, but an EOF that the poll has already reported does not.
     SomeAndDrained,
     /// The socket is empty.
     Drained,
-    /// The client has closed its direction.
+    /// The client has shut down its sending side.
     Closed,
     /// The pool is exhausted; the socket was not read.
     NoBuffer,
 }
 
-/// Received bytes; holds no buffer while it is empty.
+/// The received bytes of a connection. Holds no buffer while empty.
 #[derive(Debug, Default)]
 pub struct Incoming {
     buffer: Option<Buffer>,
-    /// Bytes at the front of the buffer that were taken.
+    /// The number of consumed bytes at the front of the buffer.
     taken: usize,
 }
 
-/// Replies on their way out.
+/// Encoded replies waiting to be sent.
 #[derive(Debug, Default)]
 pub struct Outgoing {
     bytes: Vec<u8>,
@@ -53,55 +53,55 @@ pub struct Outgoing {
 }
 
 impl Connection {
-    /// Takes over a connected stream.
+    /// Wraps a connected stream.
     pub fn new(stream: Stream) -> Self {
         Self { stream, incoming: Incoming::default(), outgoing: Outgoing::default() }
     }
 
-    /// Hands the stream on, with what was received and not taken, and what is to be sent.
+    /// Converts this into a peer connection, keeping unconsumed input and unsent output.
     pub fn hand_over(self) -> PeerConnection {
         let Outgoing { bytes, sent } = self.outgoing;
         PeerConnection::taken_over(self.stream, self.incoming.untaken(), &bytes[sent..])
     }
 
-    /// For registration with a poll.
+    /// Returns the stream, for registration with a poll.
     pub fn stream(&mut self) -> &mut Stream {
         &mut self.stream
     }
 
-    /// What the transport proves about the client.
+    /// Returns the client's identity as established by the transport.
     pub fn origin(&self) -> Origin<'_> {
         self.stream.origin()
     }
 
-    /// The client's address, for display.
+    /// Returns the client's address, for display.
     pub fn remote(&self) -> Remote {
         self.stream.remote()
     }
 
-    /// The port at which the client came in.
+    /// Returns the port on which the client connected.
     pub fn port(&self) -> Port {
         self.stream.port()
     }
 
-    /// Whether the client has begun a frame, or a TLS record, that is not taken yet.
+    /// Returns true if there is unconsumed input: part of a frame or of a TLS record.
     pub fn holds_input(&self) -> bool {
         !self.incoming.untaken().is_empty() || self.is_inside_record()
     }
 
-    /// Whether a part of a TLS record has arrived.
+    /// Returns true if a TLS record has arrived only in part.
     pub fn is_inside_record(&self) -> bool {
         self.stream.tls().is_some_and(Session::is_inside_record)
     }
 
-    /// Reads once. Take all frames after it. `frame_bytes_max` bounds what a buffer is taken for.
+    /// Reads once. The caller must then consume all complete frames. `frame_bytes_max` limits the size of buffer that a frame can claim.
     pub fn fill(&mut self, buffers: &mut Buffers, frame_bytes_max: usize) -> io::Result<Filled> {
-        // A wrong length is reported by `next_frame`; here it only must not take a buffer.
+        // `next_frame` reports an invalid length. Here it just must not claim a large buffer.
         let needed = frame::needed(self.incoming.untaken(), frame_bytes_max).unwrap_or(frame::HEADER_BYTES);
         self.fill_up_to(buffers, needed)
     }
 
-    /// Reads once, into a buffer that holds at least `needed` bytes: more than are untaken.
+    /// Reads once into a buffer of at least `needed` bytes. `needed` must exceed the number of unconsumed bytes.
     pub fn fill_up_to(&mut self, buffers: &mut Buffers, needed: usize) -> io::Result<Filled> {
         let Some(buffer) = self.incoming.room(buffers, needed) else {
             return Ok(Filled::NoBuffer);
@@ -116,7 +116,7 @@ impl Connection {
         Ok(filled)
     }
 
-    /// Sends as much as the socket takes. True: nothing is left; false: go on when the socket is writable.
+    /// Writes as much as the socket accepts. Returns true if everything was sent; otherwise call again when the socket is writable.
     pub fn flush(&mut self) -> io::Result<bool> {
         let Outgoing { bytes, sent } = &mut self.outgoing;
         while *sent < bytes.len() {
@@ -124,8 +124,8 @@ impl Connection {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(n) => *sent += n,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    // A slow reader may never be done: what it has taken is dropped all the same. Less is moved than was
-                    // sent since the last time.
+                    // A slow reader may never drain the buffer, so discard the sent bytes now. This copies fewer bytes than were
+                    // sent since the last compaction.
                     if *sent > bytes.len() / 2 {
                         bytes.drain(..*sent);
                         *sent = 0;
@@ -138,7 +138,7 @@ impl Connection {
         }
         bytes.clear();
         if bytes.capacity() > CLIENT_OUT_BYTES_KEPT {
-            // Shrunk in place, it would leave a hole in the heap that is just too small for the next reply of its size.
+            // Shrinking in place would leave a hole in the heap that is just too small for the next reply of this size.
             *bytes = Vec::new();
         }
         *sent = 0;
@@ -147,7 +147,7 @@ impl Connection {
 }
 
 impl Incoming {
-    /// The next whole frame.
+    /// Consumes and returns the next complete frame, if any.
     pub fn next_frame(&mut self, frame_bytes_max: usize) -> Result<Option<Frame<'_>>, FrameError> {
         let Some(buffer) = &self.buffer else { return Ok(None) };
         match frame::split(&buffer[self.taken..], frame_bytes_max)? {
@@ -159,17 +159,17 @@ impl Incoming {
         }
     }
 
-    /// Counts so many of the untaken bytes as taken.
+    /// Marks `bytes` more bytes as consumed.
     pub fn take(&mut self, bytes: usize) {
         self.taken += bytes;
     }
 
-    /// The bytes that no frame was made of yet.
+    /// Returns the unconsumed bytes.
     pub fn untaken(&self) -> &[u8] {
         self.buffer.as_ref().map_or(&[], |buffer| &buffer[self.taken..])
     }
 
-    /// Gives the buffer back if all of it was taken.
+    /// Returns the buffer to the pool if all its bytes are consumed.
     pub fn release(&mut self, buffers: &mut Buffers) {
         if self.untaken().is_empty() {
             self.taken = 0;
@@ -179,7 +179,7 @@ impl Incoming {
         }
     }
 
-    /// A buffer with room for the rest of the frame that has begun.
+    /// Returns a buffer with capacity for the rest of the current frame, or `None` if the pool is exhausted.
     fn room(&mut self, buffers: &mut Buffers, needed: usize) -> Option<&mut Buffer> {
         self.release(buffers);
         match &mut self.buffer {
@@ -198,17 +198,17 @@ impl Incoming {
 }
 
 impl Outgoing {
-    /// Where replies are appended.
+    /// Returns the buffer to which replies are appended.
     pub fn out(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }
 
-    /// Bytes that are not sent.
+    /// Returns the number of unsent bytes.
     pub fn unsent(&self) -> usize {
         self.bytes.len() - self.sent
     }
 
-    /// Bytes of memory that unsent replies take: room that was sent from stays until all of them are sent.
+    /// Returns the memory held by unsent replies. The buffer's whole capacity counts until all of them are sent.
     pub fn held(&self) -> usize {
         if self.unsent() == 0 {
             0
@@ -328,7 +328,7 @@ mod tests {
     #[test]
     fn a_slow_reader_that_is_never_done_costs_no_more_than_what_it_owes() {
         let (mut connection, mut client) = pair();
-        // Small ones, so that the sockets never take all that is to be sent.
+        // Use small socket buffers, so that the kernel never accepts all of the output.
         SockRef::from(connection.stream().tcp().expect("TCP"))
             .set_send_buffer_size(32 * 1024)
             .expect("a socket has a buffer");

@@ -1,21 +1,21 @@
-//! The open connections of each remote address, against a common bound (`clients-per-address`).
+//! Counts open connections per remote address to enforce `clients-per-address`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Only addresses with a connection. Locked when one opens or closes.
+/// Connection counts, without entries for zero. Locked whenever a connection opens or closes.
 type Counts = Arc<Mutex<BTreeMap<IpAddr, u32>>>;
 
-/// Shared by all threads that accept clients.
+/// The per-address connection limit, shared by all threads that accept clients.
 #[derive(Debug)]
 pub struct Hosts {
     counts: Counts,
-    /// At least 1.
+    /// The maximum number of connections per address; at least 1.
     bound: u32,
 }
 
-/// One counted connection, until it is dropped.
+/// A guard that counts one connection against its address until it is dropped.
 #[derive(Debug)]
 pub struct Stay {
     counts: Counts,
@@ -23,12 +23,12 @@ pub struct Stay {
 }
 
 impl Hosts {
-    /// None for a bound of 0, which stands for no bound.
+    /// Creates the limit. Returns `None` for a bound of 0, which means unlimited.
     pub fn bounded(bound: u32) -> Option<Hosts> {
         (bound > 0).then(|| Hosts { counts: Counts::default(), bound })
     }
 
-    /// Counts a connection; none if its address has enough.
+    /// Counts a new connection. Returns `None` if its address has reached the limit.
     pub fn admit(&self, address: IpAddr) -> Option<Stay> {
         let address = address.to_canonical();
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! Sockets that listen: one for each address that the configuration gives for a kind of connection.
+//! Binds listening sockets, one for each configured address of a port.
 
 use std::fmt;
 use std::io;
@@ -13,17 +13,17 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::accept::Listeners;
 use super::port::Port;
 
-/// Where a server listens for one kind of connection.
+/// The configured listen address of one port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenAt {
-    /// `host:port`, as the settings name it.
+    /// The `host:port` given in the settings.
     pub name: String,
-    /// The name's addresses on this machine, at least one. Err: why they are not known yet.
+    /// The resolved addresses (at least one), or the reason why the name does not resolve yet.
     pub addresses: Result<Vec<SocketAddr>, String>,
 }
 
 impl fmt::Display for ListenAt {
-    /// The addresses, or the name if they are not known.
+    /// Writes the addresses, or the name if it is unresolved.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.addresses {
             Ok(addresses) => f.write_str(&joined(addresses)),
@@ -32,12 +32,12 @@ impl fmt::Display for ListenAt {
     }
 }
 
-/// The addresses as a part of a sentence.
+/// Joins the addresses with "and", for use in a message.
 pub fn joined(addresses: &[SocketAddr]) -> String {
     addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(" and ")
 }
 
-/// Listens on every address of `at` that this machine has, at least one.
+/// Listens on every address of `at` that belongs to this machine. Fails if there is none.
 pub fn listen(kind: Port, at: &ListenAt) -> Result<Listeners, StartError> {
     let whom = kind.whom();
     let refused = |exit_code, text| Err(StartError { exit_code, text });
@@ -49,7 +49,7 @@ pub fn listen(kind: Port, at: &ListenAt) -> Result<Listeners, StartError> {
     let mut absent = None;
     let mut port = None;
     for address in addresses {
-        // The port that the system chose for the first address is that of all.
+        // If the system chose the port for the first address, use the same port for the others.
         let mut address = *address;
         address.set_port(port.unwrap_or(address.port()));
         let bound = bind(address).and_then(|listener| Ok((listener.local_addr()?.port(), listener)));
@@ -85,16 +85,16 @@ pub fn listen(kind: Port, at: &ListenAt) -> Result<Listeners, StartError> {
     }
 }
 
-/// `[::]` stands for all addresses, IPv4 and IPv6, whatever the system's default is; every other address for itself.
+/// Binds a listening socket. `[::]` accepts both IPv4 and IPv6, regardless of the system default.
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking().cloexec(), Some(Protocol::TCP))?;
-    // A port is free as soon as its last process has ended.
+    // Allow rebinding as soon as the previous process has exited.
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
         socket.set_only_v6(!address.ip().is_unspecified())?;
     }
     socket.bind(&address.into())?;
-    // The system may let fewer wait (`net.core.somaxconn`).
+    // The system may cap the backlog (`net.core.somaxconn`).
     socket.listen(limits::CONNECTIONS_WAITING_MAX)?;
     Ok(TcpListener::from_std(socket.into()))
 }
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn an_address_that_the_machine_lacks_is_left_out_if_there_is_another() {
-        // 192.0.2.0/24 is nobody's.
+        // No machine has an address in 192.0.2.0/24.
         let listeners = listen(Port::Clients, &at(&["192.0.2.1:0", "127.0.0.1:0"])).expect("one is here");
         assert_eq!(listeners.addresses(Port::Clients).expect("bound").len(), 1);
         let error = listen(Port::Clients, &at(&["192.0.2.1:0"])).expect_err("none is here");
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn the_unspecified_ipv6_address_takes_ipv4_connections() {
-        // A machine without IPv6 has nothing to test here but the refusal.
+        // On a machine without IPv6, only the error can be tested.
         match listen(Port::Clients, &at(&["[::]:0"])) {
             Ok(listeners) => {
                 let port = listeners.addresses(Port::Clients).expect("bound")[0].port();

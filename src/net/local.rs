@@ -13,7 +13,7 @@ use socket2::{Domain, SockAddr, Socket, Type};
 /// The socket's name in the data directory.
 pub const NAME: &str = "raftkv.sock";
 
-/// The listening socket. Its name is removed with it.
+/// The listening Unix socket. Dropping it removes the socket file.
 #[derive(Debug)]
 pub struct LocalListener {
     pub(super) socket: UnixListener,
@@ -21,7 +21,7 @@ pub struct LocalListener {
 }
 
 impl LocalListener {
-    /// Listens in `directory`. The caller holds its lock, so a socket that is there already belongs to a process that has ended.
+    /// Listens in `directory`. The caller holds the directory lock, so any existing socket file is stale and is replaced.
     pub fn bind(directory: &Path) -> io::Result<LocalListener> {
         let path = directory.join(NAME);
         if fs::symlink_metadata(&path).is_ok_and(|found| found.file_type().is_socket()) {
@@ -29,7 +29,7 @@ impl LocalListener {
         }
         let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking().cloexec(), None)?;
         by_short_path(directory, |short| socket.bind(&SockAddr::unix(short)?))?;
-        // Nobody can connect before `listen`, whatever the umask has allowed until here.
+        // No client can connect before `listen`, so the umask's permissions are never exposed.
         fs::set_permissions(&path, Permissions::from_mode(0o600))?;
         socket.listen(limits::CONNECTIONS_WAITING_MAX)?;
         Ok(LocalListener { socket: UnixListener::from_std(socket.into()), path })
@@ -38,7 +38,7 @@ impl LocalListener {
 
 impl Drop for LocalListener {
     fn drop(&mut self) {
-        let _ = fs::remove_file(&self.path); // else the next start does
+        let _ = fs::remove_file(&self.path); // on failure, the next start removes it
     }
 }
 

@@ -1,4 +1,4 @@
-//! Mechanism without policy: sockets, connections, frames in and out.
+//! Networking primitives: sockets, connections and framing. Policy belongs to the `server` module.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where sockets are")]
 
 pub mod accept;

@@ -1,4 +1,4 @@
-//! How long the other side of a connection may be silent: the socket options that make the system ask, and give up.
+//! TCP keepalive and user-timeout options, which make the kernel detect a dead peer and close the connection.
 
 use std::io;
 use std::time::Duration;
@@ -8,31 +8,31 @@ use socket2::{SockRef, TcpKeepalive};
 
 use crate::net::stream::Stream;
 
-/// What is set on a socket. Messages leave at once in any case.
+/// The keepalive options of a socket. Applying them also sets `TCP_NODELAY`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
-    /// A connection on which nothing came for so long is asked whether it is there (`TCP_KEEPIDLE`).
+    /// Idle time before the first keepalive probe (`TCP_KEEPIDLE`).
     idle: Duration,
-    /// Time between two questions without an answer (`TCP_KEEPINTVL`).
+    /// Time between unanswered probes (`TCP_KEEPINTVL`).
     interval: Duration,
-    /// Questions without an answer after which the connection ends (`TCP_KEEPCNT`).
+    /// Number of unanswered probes after which the connection closes (`TCP_KEEPCNT`).
     probes: u32,
-    /// Sent bytes, or a question, that the other system does not acknowledge for so long end the connection
-    /// (`TCP_USER_TIMEOUT`); none: as the system is set up.
+    /// How long data or a probe may stay unacknowledged before the connection closes (`TCP_USER_TIMEOUT`). `None` keeps the
+    /// system default.
     silence: Option<Duration>,
 }
 
 impl Patience {
-    /// With a client.
+    /// The options for client connections.
     pub const CLIENT: Patience = Patience {
         idle: Duration::from_secs(limits::CLIENT_KEEPALIVE_S),
         interval: Duration::from_secs(limits::CLIENT_KEEPALIVE_INTERVAL_S),
         probes: limits::CLIENT_KEEPALIVE_PROBES,
         silence: None,
     };
-    /// With a node, for Raft's messages.
+    /// The options for peer connections that carry Raft messages.
     pub const PEER: Patience = Patience::of_nodes(limits::PEER_SILENCE_MS);
-    /// With a node, for a snapshot.
+    /// The options for peer connections that carry a snapshot.
     pub const SNAPSHOT: Patience = Patience::of_nodes(limits::SNAPSHOT_IDLE_MS);
 
     const fn of_nodes(silence_ms: u64) -> Patience {
@@ -44,7 +44,7 @@ impl Patience {
         }
     }
 
-    /// Sets the options of a connected, or connecting, socket.
+    /// Sets the options on a connected or connecting socket.
     pub fn apply(&self, stream: &Stream) -> io::Result<()> {
         let Some(stream) = stream.tcp() else { return Ok(()) };
         stream.set_nodelay(true)?;
@@ -61,7 +61,7 @@ mod tests {
 
     use super::*;
 
-    /// What the system has for the socket.
+    /// Reads the socket's options back from the kernel.
     fn read_back(stream: &Stream) -> Patience {
         let socket = SockRef::from(stream.tcp().expect("TCP"));
         assert!(socket.keepalive().expect("an option") && socket.tcp_nodelay().expect("an option"));

@@ -1,8 +1,8 @@
-//! A connection between two nodes. It draws on nobody's pool (C-27): what it may hold is the peer's inflight window and
-//! one largest frame in each direction, by the sizes in `limits`.
+//! A connection between two nodes. It does not use the clients' buffer pool (C-27). Its memory is bounded by the peer's
+//! in-flight window plus one maximum-size frame in each direction; see `limits`.
 //!
-//! Reading: one buffer per connection, frames are cut out of it in place. Writing: frame heads and small bodies are copied
-//! into one buffer, larger bodies are kept by reference, and everything leaves in vectored writes.
+//! Each connection has one read buffer, in which frames are parsed in place. For writing, frame headers and small bodies are
+//! copied into one buffer, larger bodies are kept by reference, and both are sent with vectored writes.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Write};
@@ -20,10 +20,10 @@ use protocol::message::{Envelope, Message};
 
 use crate::net::stream::{Received, Stream};
 
-/// Slices in one vectored write.
+/// The maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 64;
 
-/// Both directions of one connection.
+/// A stream to another node, with its input and output buffers.
 #[derive(Debug)]
 pub struct PeerConnection {
     stream: Stream,
@@ -31,18 +31,18 @@ pub struct PeerConnection {
     outgoing: Outgoing,
 }
 
-/// What came of a turn of reading.
+/// The result of one round of reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
     /// The socket is empty.
     Drained,
-    /// There is more to read: take another turn without waiting for the socket.
+    /// More input may be available. Read again without waiting for an event.
     More,
-    /// The other side has closed its direction.
+    /// The peer has shut down its sending side.
     Closed,
 }
 
-/// Received bytes: `start..end` of `bytes` is not taken yet.
+/// The read buffer. `bytes[start..end]` is received but not yet consumed.
 #[derive(Debug)]
 struct Incoming {
     bytes: Vec<u8>,
@@ -50,7 +50,7 @@ struct Incoming {
     end: usize,
 }
 
-/// Bytes to send, in order: pieces, of which the copied ones lie one behind the other in `copied`.
+/// The send queue, as an ordered list of pieces. The bytes of all copied pieces are stored contiguously in `copied`.
 #[derive(Debug, Default)]
 struct Outgoing {
     pieces: VecDeque<Piece>,
@@ -59,9 +59,9 @@ struct Outgoing {
     copied_sent: usize,
     /// Bytes of the first piece that were sent.
     first_sent: usize,
-    /// Bytes not sent.
+    /// Total bytes not yet sent.
     queued: usize,
-    /// At most so many of them are verdicts, which take no room from Raft's messages.
+    /// An upper bound on the queued bytes that are results of forwarded writes. They do not count against the limit for Raft messages.
     verdicts: usize,
 }
 
@@ -72,13 +72,13 @@ enum Piece {
 }
 
 impl PeerConnection {
-    /// Takes over a connected, or connecting, stream.
+    /// Wraps a connected or connecting stream.
     pub fn new(stream: Stream) -> PeerConnection {
         let incoming = Incoming { bytes: vec![0; PEER_READ_BUFFER_BYTES], start: 0, end: 0 };
         PeerConnection { stream, incoming, outgoing: Outgoing::default() }
     }
 
-    /// Takes over a stream on which `received` has arrived and was not taken, and `unsent` is to be sent.
+    /// Wraps a stream that is already in use, with its unconsumed input `received` and its pending output `unsent`.
     pub fn taken_over(stream: Stream, received: &[u8], unsent: &[u8]) -> PeerConnection {
         let mut connection = PeerConnection::new(stream);
         let Incoming { bytes, end, .. } = &mut connection.incoming;
@@ -89,20 +89,20 @@ impl PeerConnection {
         connection
     }
 
-    /// For registration with a poll, and for socket options.
+    /// Returns the stream, for registration with a poll and for socket options.
     pub fn stream(&mut self) -> &mut Stream {
         &mut self.stream
     }
 
-    /// Reads what is there, as much as fits one turn. Take all frames with [`PeerConnection::next_frame`] after it: room for
-    /// the next turn is made of what was taken.
+    /// Reads available input, up to the budget of one iteration. The caller must then consume all frames with
+    /// [`PeerConnection::next_frame`] to free the buffer for the next read.
     pub fn fill(&mut self) -> io::Result<Turn> {
         self.fill_until(false)
     }
 
-    /// As [`PeerConnection::fill`], but a read that leaves room ends it: of a stream, less than there was room for is all there
-    /// was, and the next bytes raise an event (epoll(7), edge-triggered). An end that was announced before raises none: call
-    /// [`PeerConnection::fill`] from then on.
+    /// Like [`PeerConnection::fill`], but stops after a short read: the socket is then empty, and new bytes raise an event (epoll(7),
+    /// edge-triggered). An EOF that the poll has already reported raises no further event, so use [`PeerConnection::fill`] after
+    /// such a report.
     pub fn fill_of_open_stream(&mut self) -> io::Result<Turn> {
         self.fill_until(true)
     }
@@ -130,7 +130,7 @@ impl PeerConnection {
         Ok(Turn::More)
     }
 
-    /// The next whole frame that was received. `bytes_max` bounds it: small before HELLO.
+    /// Consumes and returns the next complete frame. `bytes_max` limits its size, and is small until HELLO has been received.
     pub fn next_frame(&mut self, bytes_max: usize) -> Result<Option<Frame<'_>>, FrameError> {
         debug_assert!(bytes_max <= PEER_FRAME_BYTES_MAX);
         let Incoming { bytes, start, end } = &mut self.incoming;
@@ -143,15 +143,15 @@ impl PeerConnection {
         }
     }
 
-    /// The received bytes that are not taken yet; before HELLO, to recognise a stranger early.
+    /// Returns the unconsumed bytes. Used before HELLO to detect a foreign protocol early.
     pub fn untaken(&self) -> &[u8] {
         &self.incoming.bytes[self.incoming.start..self.incoming.end]
     }
 
-    /// Queues a message. False: too much is queued already, and the message is dropped, which Raft survives.
+    /// Queues a message. Returns false and drops the message if the queue is full, which Raft tolerates.
     #[must_use]
     pub fn send(&mut self, envelope: &Envelope) -> bool {
-        // Nobody repeats a verdict: without it, the outcome of its write is unknown.
+        // The result of a forwarded write is never resent. If it is dropped, the outcome of the write is unknown.
         let Outgoing { queued, verdicts, .. } = &mut self.outgoing;
         let more = if matches!(envelope.message, Message::ForwardReply { .. }) { envelope.encoded_len() } else { 0 };
         *verdicts = VERDICT_BYTES_MAX.min(more + (*verdicts).min(*queued));
@@ -170,34 +170,34 @@ impl PeerConnection {
         true
     }
 
-    /// Queues the first frame of the side that connects.
+    /// Queues HELLO, the first frame of the connecting side.
     pub fn send_hello(&mut self, hello: &Hello) {
         self.outgoing.copy(|out| hello.encode(out));
     }
 
-    /// Queues the first frame of the side that accepts.
+    /// Queues the reply to HELLO, the first frame of the accepting side.
     pub fn send_hello_reply(&mut self, reply: &HelloReply) {
         self.outgoing.copy(|out| reply.encode(out));
     }
 
-    /// Bytes that wait to be sent.
+    /// Returns the number of bytes waiting to be sent.
     pub fn queued(&self) -> usize {
         self.outgoing.queued
     }
 
-    /// Queues whole frames, or nothing. The caller bounds what it queues.
+    /// Queues zero or more encoded frames. The caller is responsible for bounding the queue.
     pub fn send_frames(&mut self, frames: Vec<u8>) {
         if !frames.is_empty() {
             self.outgoing.share(frames.into());
         }
     }
 
-    /// Whether something is queued.
+    /// Returns true if there is unsent output.
     pub fn wants_flush(&self) -> bool {
         self.outgoing.queued > 0
     }
 
-    /// Sends as much as the socket takes. True: nothing is left; false: go on when the socket is writable.
+    /// Writes as much as the socket accepts. Returns true if everything was sent; otherwise call again when the socket is writable.
     pub fn flush(&mut self) -> io::Result<bool> {
         while self.outgoing.queued > 0 {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
@@ -215,12 +215,12 @@ impl PeerConnection {
 }
 
 impl Incoming {
-    /// Moves the rest to the front, and grows for a frame that is larger than the buffer; shrinks when that has passed.
+    /// Moves unconsumed bytes to the front. Grows the buffer for an oversized frame, and shrinks it again afterwards.
     fn make_room(&mut self) {
         self.bytes.copy_within(self.start..self.end, 0);
         self.end -= self.start;
         self.start = 0;
-        // A wrong length is reported by `next_frame`; here it only must not allocate.
+        // `next_frame` reports an invalid length. Here it just must not cause an allocation.
         let needed = frame::needed(&self.bytes[..self.end], PEER_FRAME_BYTES_MAX).unwrap_or(0);
         let wanted = needed.max(PEER_READ_BUFFER_BYTES);
         if wanted > self.bytes.len() || self.end == 0 && self.bytes.len() > PEER_READ_BUFFER_BYTES {
@@ -231,7 +231,7 @@ impl Incoming {
 }
 
 impl Outgoing {
-    /// Appends bytes that `write` writes.
+    /// Queues the bytes that `write` appends to the copy buffer.
     fn copy(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let before = self.copied.len();
         write(&mut self.copied);
@@ -243,13 +243,13 @@ impl Outgoing {
         }
     }
 
-    /// Appends bytes that stay where they are.
+    /// Queues bytes by reference, without copying.
     fn share(&mut self, bytes: Bytes) {
         self.queued += bytes.len();
         self.pieces.push_back(Piece::Shared(bytes));
     }
 
-    /// The first bytes to send; says how many slices are filled.
+    /// Fills `slices` from the front of the queue and returns how many were filled.
     fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; SLICES_MAX]) -> usize {
         let mut copied = &self.copied[self.copied_sent..];
         let mut skip = self.first_sent;
@@ -270,7 +270,7 @@ impl Outgoing {
         used
     }
 
-    /// Takes the first `n` bytes off.
+    /// Removes `n` sent bytes from the front of the queue.
     fn sent(&mut self, mut n: usize) {
         self.queued -= n;
         while n > 0 {
@@ -293,7 +293,7 @@ impl Outgoing {
         if self.copied_sent == self.copied.len() || self.copied_sent >= PEER_READ_BUFFER_BYTES {
             self.copied.drain(..self.copied_sent);
             self.copied_sent = 0;
-            self.copied.shrink_to(PEER_FRAME_BYTES_MAX); // more had gathered behind a slow link
+            self.copied.shrink_to(PEER_FRAME_BYTES_MAX); // a slow link may have made it grow
         }
     }
 }
@@ -307,7 +307,7 @@ mod tests {
 
     use super::*;
 
-    /// Two connected sockets; the second one blocks.
+    /// Returns two connected sockets, of which the second is blocking.
     fn pair() -> (PeerConnection, StdStream) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let blocking = StdStream::connect(listener.local_addr().expect("bound")).expect("connect");
@@ -343,7 +343,7 @@ mod tests {
         }
     }
 
-    /// Reads until one whole message is there.
+    /// Reads until one complete message has arrived.
     fn receive(connection: &mut PeerConnection) -> Envelope {
         loop {
             let turn = connection.fill().expect("read");

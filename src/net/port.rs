@@ -1,6 +1,6 @@
 //! The table of a node's ports.
 
-/// Where a connection came in, or which port of another node it leads to.
+/// The kind of port on which a connection was accepted, or to which it was dialled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
     /// The port for clients, and the socket in the data directory.
@@ -9,22 +9,22 @@ pub enum Port {
     Peers,
     /// The admin port.
     Admin,
-    /// The port that has only `/livez` and `/readyz`.
+    /// The port that serves only `/livez` and `/readyz`.
     Probes,
-    /// The port for plain and Sentinel clients of Redis.
+    /// The port for standalone and Sentinel Redis clients.
     Redis,
-    /// The port for clients of Redis Cluster.
+    /// The port for Redis Cluster clients.
     RedisCluster,
 }
 
-/// The protocol that a port speaks inside TLS, or without it.
+/// The application protocol of a port, with or without TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Speech {
     /// raftkv's frames, beginning with a HELLO.
     Frames,
-    /// Text, which never begins like a TLS record.
+    /// A text protocol, whose first byte never looks like a TLS record.
     Text {
-        /// The answer to a plain connection under `tls = require`. None: it is let in, and each request is judged.
+        /// The reply to a plain connection under `tls = require`. With `None`, the connection is accepted and each request is checked.
         refusal: Option<&'static str>,
     },
 }
@@ -32,7 +32,7 @@ pub enum Speech {
 const RESP: Speech = Speech::Text { refusal: Some("-ERR this port needs TLS: use rediss:// or redis-cli --tls\r\n") };
 
 impl Port {
-    /// All ports, in the order of their declaration.
+    /// All ports, in declaration order.
     pub const ALL: &[Port] = &[Port::Clients, Port::Peers, Port::Admin, Port::Probes, Port::Redis, Port::RedisCluster];
 
     fn row(self) -> (&'static str, Speech) {
@@ -46,12 +46,12 @@ impl Port {
         }
     }
 
-    /// The end of the phrase "the port for ...".
+    /// Returns the words that complete "the port for ..." in messages.
     pub fn whom(self) -> &'static str {
         self.row().0
     }
 
-    /// The port's protocol.
+    /// Returns the port's protocol.
     pub fn speech(self) -> Speech {
         self.row().1
     }

@@ -1,4 +1,4 @@
-//! Connections that end for a reason that an operator can mend: counted by port and cause, and told with the remedy.
+//! Counts refused connections by port and cause, and logs each cause with its remedy for the operator.
 
 use std::fmt::Display;
 use std::io::Write as _;
@@ -14,34 +14,34 @@ use super::port::Port;
 use super::stream::Stream;
 use crate::logging::complaints::Repeats;
 
-/// Why the connection ended.
+/// The reason why a connection was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// No more can be open: files, or what the threads can hold.
+    /// The limit on open files or on connections per thread was reached.
     Limit,
-    /// HTTP was spoken.
+    /// The client sent HTTP.
     Http,
-    /// TLS was spoken under `tls = off`.
+    /// The client used TLS under `tls = off`.
     Tls,
-    /// Neither of these, nor raftkv's.
+    /// The client used an unknown protocol.
     OtherProtocol,
-    /// A node at the port for clients, or a client at the one for peers.
+    /// A node connected to the client port, or a client to the peer port.
     OtherPort,
-    /// No TLS was spoken under `tls = require`.
+    /// The client did not use TLS under `tls = require`.
     Plain,
     /// The TLS handshake failed.
     Handshake,
-    /// Its address has `clients-per-address` connections.
+    /// The client's address already has `clients-per-address` connections.
     Address,
 }
 
-/// Shared by all threads that have sockets; none waits for another.
+/// The refusal counters, shared by all threads that own sockets. Updating them never blocks.
 #[derive(Debug, Default)]
 pub struct Refusals {
     by_port: [[Refused; Cause::ALL.len()]; Port::ALL.len()],
 }
 
-/// Connections of one port that ended for one cause.
+/// The counter and log rate limiter for one port and cause.
 #[derive(Debug, Default)]
 struct Refused {
     count: AtomicU64,
@@ -49,7 +49,7 @@ struct Refused {
 }
 
 impl Cause {
-    /// All of them, in their order.
+    /// All causes, in declaration order.
     pub const ALL: [Cause; 8] = [
         Cause::Limit,
         Cause::Http,
@@ -61,7 +61,7 @@ impl Cause {
         Cause::Address,
     ];
 
-    /// The protocol of somebody whose first bytes are no HELLO.
+    /// Guesses the protocol of a connection whose first bytes are not a HELLO.
     pub fn of(first_bytes: &[u8]) -> Cause {
         const METHODS: [&[u8]; 10] =
             [b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"CONN", b"OPTI", b"TRAC", b"PATC", b"PRI "];
@@ -72,7 +72,7 @@ impl Cause {
         }
     }
 
-    /// The value of the metric's label.
+    /// Returns the value of the metric's label.
     pub fn name(self) -> &'static str {
         match self {
             Cause::Limit => "limit",
@@ -86,38 +86,39 @@ impl Cause {
         }
     }
 
-    /// What happened, and what to do.
+    /// Returns the explanation and remedy for the log message.
     fn words(self, port: Port) -> &'static str {
         match (self, port) {
             (Cause::Limit, _) => {
-                "no more can be open; raise the limit of open files (`ulimit -n`, LimitNOFILE= in a systemd unit), or look \
-                 for clients that leave connections behind"
+                "too many connections are open; raise the limit of open files (`ulimit -n`, LimitNOFILE= in a systemd unit), or look \
+                 for clients that leak connections"
             }
-            (Cause::Address, _) => "its address has all the connections that it may; look at that host, or raise `clients-per-address`",
-            (Cause::Http, _) => "HTTP was spoken; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`)",
-            (Cause::Tls, _) => "TLS was spoken, and this node has `tls = off`; give it a certificate, or turn TLS off there",
-            (Cause::Plain, Port::Peers) => "no TLS was spoken; all nodes need `tls = prefer` before one has `require`",
-            (Cause::Plain, _) => "no TLS was spoken, and this node has `tls = require`; turn TLS on in that client",
+            (Cause::Address, _) => "its address has reached the connection limit; check that host, or raise `clients-per-address`",
+            (Cause::Http, _) => "it sent HTTP; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`)",
+            (Cause::Tls, _) => "it used TLS, but this node has `tls = off`; give this node a certificate, or turn TLS off at the other end",
+            (Cause::Plain, Port::Peers) => "it did not use TLS; all nodes need `tls = prefer` before one has `require`",
+            (Cause::Plain, _) => "it did not use TLS, but this node has `tls = require`; turn TLS on in that client",
             (Cause::Handshake, _) => "the TLS handshake failed; `raftkv log level debug` shows the cause of each",
             (Cause::OtherProtocol, Port::Peers) => {
-                "another protocol than raftkv's was spoken; only nodes connect here, so look for what else knows this port"
+                "it did not use raftkv's protocol; only nodes should connect here, so check what else uses this port"
             }
             (Cause::OtherProtocol, _) => {
-                "another protocol than raftkv's was spoken; look for a client of something else, or a health check that sends bytes"
+                "it did not use raftkv's protocol; look for a client of another service, or a health check that sends data"
             }
-            (Cause::OtherPort, Port::Clients) => "a node looked for a peer; `peers` has ID=CLIENT/PEER, in this order",
-            (Cause::OtherPort, _) => "a client came; clients use the other port, `listen-client`",
+            (Cause::OtherPort, Port::Clients) => "it is a node looking for a peer; entries in `peers` are ID=CLIENT/PEER, in this order",
+            (Cause::OtherPort, _) => "it is a client; clients use the other port, `listen-client`",
         }
     }
 }
 
 impl Refusals {
-    /// One connection that was open.
+    /// Records that an accepted connection was closed for `cause`.
     pub fn closed(&self, now: Time, port: Port, cause: Cause, stream: &Stream) {
         self.refused(now, port, cause, 1, || format!("closed a connection from {}", stream.remote()));
     }
 
-    /// One connection whose first bytes are no HELLO. TLS gets a plain answer, by which it tells this from a node that is stopping.
+    /// Records a connection whose first bytes are not a HELLO. A TLS client gets a plaintext reply, so that it can distinguish this
+    /// refusal from a node that is shutting down.
     pub fn stranger(&self, now: Time, cause: Cause, stream: &mut Stream) {
         if cause == Cause::Tls {
             tell(stream, Reason::Malformed, "the node has `tls = off`");
@@ -125,11 +126,11 @@ impl Refusals {
         self.closed(now, stream.port(), cause, stream);
     }
 
-    /// So many connections; `what` says what was done to the last of them.
+    /// Records `times` refused connections. `what` describes what happened to the last one.
     pub fn refused<D: Display>(&self, now: Time, port: Port, cause: Cause, times: u64, what: impl FnOnce() -> D) {
         let refused = &self.of(port)[cause as usize];
         refused.count.fetch_add(times, Ordering::Relaxed);
-        // Who holds it is telling the same.
+        // If the lock is held, another thread is already logging the same message.
         let Some(times) = refused.repeats.try_lock().ok().and_then(|mut repeats| repeats.met(now, times)) else {
             return;
         };
@@ -137,11 +138,11 @@ impl Refusals {
         let whom = port.whom();
         match times {
             1 => warn!("{what} at the port for {whom}: {words}"),
-            _ => warn!("{what} at the port for {whom}: {words} ({times} times since this was last said)"),
+            _ => warn!("{what} at the port for {whom}: {words} ({times} times since this was last logged)"),
         }
     }
 
-    /// How many there were of each cause.
+    /// Returns the number of refusals on `port` for each cause.
     pub fn counts(&self, port: Port) -> impl Iterator<Item = (Cause, u64)> + '_ {
         Cause::ALL.into_iter().map(move |cause| (cause, self.of(port)[cause as usize].count.load(Ordering::Relaxed)))
     }
@@ -151,11 +152,11 @@ impl Refusals {
     }
 }
 
-/// Refuses a HELLO that was not read, on a stream that has sent nothing yet.
+/// Sends a HELLO refusal without reading the HELLO. Nothing may have been sent on the stream before.
 pub fn tell(stream: &mut Stream, reason: Reason, text: &str) {
     let mut frame = Vec::new();
     HelloReply::Refused(Refusal::new(reason, text)).encode(&mut frame);
-    let _ = stream.write(&frame); // a new socket has room, and a broken one is closed anyway
+    let _ = stream.write(&frame); // a new socket's send buffer is empty, and a broken socket is closed anyway
 }
 
 #[cfg(test)]

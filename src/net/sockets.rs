@@ -1,5 +1,5 @@
-//! The sockets of one thread's poll: those that listen, and the connections, each in a slot. A slot's key knows which of its lives
-//! it means: an answer for a connection that is gone finds nothing, even if its slot is used again.
+//! The sockets registered with one thread's poll: the listeners and a slab of connections. Keys include a generation, so a reply
+//! for a closed connection never reaches a new connection in the same slot.
 
 use std::io;
 use std::ops::{Index, IndexMut};
@@ -12,60 +12,60 @@ use super::accept::Listeners;
 use super::patience::Patience;
 use super::stream::Stream;
 
-/// Readiness of the listeners.
+/// The token shared by all listeners.
 const LISTENERS: Token = Token(0);
-/// Readiness of a thread's waker, in each poll that has one.
+/// The token of a thread's waker, in every poll that has one.
 pub const WAKER: Token = Token(1);
-/// Readiness of the connection in slot `n` is `Token(n + FIRST)`.
+/// The connection in slot `n` has `Token(n + FIRST)`.
 const FIRST: usize = 2;
 
-/// Something with a socket.
+/// A connection type that owns a stream.
 pub trait Socket {
-    /// The socket.
+    /// Returns the stream.
     fn stream(&mut self) -> &mut Stream;
 }
 
-/// Names one life of one slot.
+/// Identifies one connection, even after its slot has been reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// Position.
+    /// The index in the slab.
     pub slot: u32,
-    /// Rises each time the slot is used again.
+    /// Distinguishes successive connections in the same slot.
     pub generation: u32,
 }
 
-/// What the poll says of a connection.
+/// A readiness event for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ready {
-    /// Which.
+    /// The connection's key.
     pub key: Key,
-    /// There may be something to read, an end or an error included.
+    /// Whether a read may return data, EOF or an error.
     pub readable: bool,
-    /// There may be room for what is to be sent.
+    /// Whether a write may succeed.
     pub writable: bool,
-    /// It has ended on the other side, or has an error: no further event tells of that.
+    /// Whether the other side has closed the connection or an error occurred. No later event repeats this.
     pub ends: bool,
 }
 
-/// See the module's head.
+/// The listeners and connections of one poll.
 #[derive(Debug)]
 pub struct Sockets<C> {
     registry: Registry,
-    /// Those that listen.
+    /// The listening sockets.
     pub listeners: Listeners,
     slots: Slab<(u32, C)>,
-    /// Of the next connection in any slot; wraps after four billion connections, when nothing old is left.
+    /// The generation of the newest connection. It wraps after four billion connections, by when no old key is left.
     generation: u32,
 }
 
 impl<C: Socket> Sockets<C> {
-    /// With `listeners` in the poll of `registry`, and no connection.
+    /// Creates a set without connections, and registers `listeners` with `registry`.
     pub fn new(registry: Registry, mut listeners: Listeners) -> io::Result<Self> {
         listeners.register(&registry, LISTENERS)?;
         Ok(Self { registry, listeners, slots: Slab::new(), generation: 0 })
     }
 
-    /// An event of the poll. None: it is none of a connection that is here.
+    /// Translates a poll event. Returns `None` if the event is not for a current connection.
     pub fn ready(&mut self, event: &Event) -> Option<Ready> {
         if event.token() == LISTENERS {
             self.listeners.ready();
@@ -78,7 +78,7 @@ impl<C: Socket> Sockets<C> {
         Some(Ready { key, readable: event.is_readable() || ends, writable: event.is_writable(), ends })
     }
 
-    /// Adds a connection, which is connected or connecting, and sets its socket's options. Err: it cannot be used.
+    /// Sets the socket options of a connected or connecting stream and registers it. On failure, returns the connection with the error.
     pub fn insert(&mut self, patience: Option<Patience>, mut connection: C) -> Result<Key, (io::Error, C)> {
         let vacant = self.slots.vacant_entry();
         let slot = u32::try_from(vacant.key()).expect("fewer than four billion sockets are open");
@@ -93,7 +93,7 @@ impl<C: Socket> Sockets<C> {
         Ok(Key { slot, generation: self.generation })
     }
 
-    /// Takes a connection out of here and of the poll. Whoever means to go on with it looks whether the latter succeeded.
+    /// Removes a connection and deregisters it. A caller that keeps using the connection must check the deregistration result.
     pub fn take(&mut self, key: Key) -> Option<(C, io::Result<()>)> {
         self.get(key)?;
         let (_, mut connection) = self.slots.remove(key.slot as usize);
@@ -103,14 +103,14 @@ impl<C: Socket> Sockets<C> {
 }
 
 impl<C> Sockets<C> {
-    /// The connection with this very key.
+    /// Returns the connection for `key`, unless it has been removed.
     pub fn get(&self, key: Key) -> Option<&C> {
         self.slots
             .get(key.slot as usize)
             .and_then(|(generation, value)| (*generation == key.generation).then_some(value))
     }
 
-    /// The same, to be changed.
+    /// Returns the connection for `key` mutably, unless it has been removed.
     pub fn get_mut(&mut self, key: Key) -> Option<&mut C> {
         match self.slots.get_mut(key.slot as usize) {
             Some((generation, value)) if *generation == key.generation => Some(value),
@@ -118,24 +118,24 @@ impl<C> Sockets<C> {
         }
     }
 
-    /// All connections.
+    /// Iterates over all connections.
     pub fn iter(&self) -> impl Iterator<Item = (Key, &C)> {
         self.slots.iter().map(|(slot, (generation, value))| (Key { slot: slot as u32, generation: *generation }, value))
     }
 
-    /// The same, to be changed.
+    /// Iterates mutably over all connections.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (Key, &mut C)> {
         self.slots
             .iter_mut()
             .map(|(slot, (generation, value))| (Key { slot: slot as u32, generation: *generation }, value))
     }
 
-    /// How many connections there are.
+    /// Returns the number of connections.
     pub fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// None at all.
+    /// Returns true if there are no connections.
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
@@ -144,7 +144,7 @@ impl<C> Sockets<C> {
 impl<C> Index<Key> for Sockets<C> {
     type Output = C;
 
-    /// For a connection that the caller has seen in this turn.
+    /// Panics if the connection has been removed. Use only for keys seen in the current iteration of the event loop.
     fn index(&self, key: Key) -> &C {
         self.get(key).expect("a connection that is here")
     }

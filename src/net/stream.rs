@@ -1,4 +1,4 @@
-//! The byte stream beneath every connection: TCP, TLS over TCP, or a Unix socket. None of them blocks.
+//! The non-blocking byte stream under every connection: TCP, TLS over TCP, or a Unix socket.
 
 use std::fmt;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
@@ -11,10 +11,11 @@ use super::hosts::{Hosts, Stay};
 use super::port::Port;
 use super::tls::Session;
 
-/// A connected, or connecting, stream.
+/// A connected or connecting stream.
 ///
-/// Bytes that a write did not take must be the first that are offered next: TLS may have encrypted them already. They count as
-/// written only when the socket has all their ciphertext, so pending TLS output is part of what the caller has not sent (C-55).
+/// After a partial or blocked write, the next write must start with the unwritten bytes, because TLS may have encrypted them already.
+/// Bytes count as written only when the socket has accepted all their ciphertext, so the caller's unsent bytes include any pending
+/// TLS output (C-55).
 #[derive(Debug)]
 pub struct Stream {
     transport: Transport,
@@ -30,65 +31,65 @@ enum Transport {
     Local(UnixStream),
 }
 
-/// What the transport proves about the other side.
+/// The identity of the other side, as established by the transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin<'a> {
-    /// TCP without TLS: nothing.
+    /// TCP without TLS. The other side is unauthenticated.
     Plain,
-    /// TLS without a certificate: nothing, but nobody else reads along.
+    /// TLS without a certificate. The other side is unauthenticated, but the traffic is encrypted.
     Tls,
-    /// TLS with a verified certificate. Its names: the common name, then the DNS, URI and email alternative names; maybe none.
+    /// TLS with a verified certificate. Holds the common name, then the DNS, URI and email alternative names; the list may be empty.
     Certified(&'a [String]),
-    /// The socket in the data directory: the other side may open the node's files.
+    /// The Unix socket in the data directory. The other side has access to the node's files.
     Local,
 }
 
 /// The other side's address, for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remote {
-    /// Over TCP.
+    /// A TCP address.
     At(SocketAddr),
-    /// Over the socket in the data directory.
+    /// The Unix socket in the data directory.
     Local,
 }
 
 /// The result of one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Received {
-    /// So many bytes, with TLS maybe none. More may be there without raising an event: read again.
+    /// This many bytes were read (possibly 0 with TLS). More may be available without a new event, so read again.
     More(usize),
-    /// So many bytes, with TLS maybe none, and that was all: the next ones raise an event. An end that the poll has announced
-    /// already raises no other.
+    /// This many bytes were read (possibly 0 with TLS), and the socket is now empty. New bytes raise an event, but an EOF that the
+    /// poll has already reported does not.
     All(usize),
     /// The socket is empty.
     Nothing,
-    /// The other side has closed its direction.
+    /// The other side has shut down its sending side.
     End,
 }
 
 impl Stream {
-    /// A TCP connection with `remote`.
+    /// Wraps a TCP connection to `remote`.
     pub fn plain(socket: TcpStream, port: Port, remote: SocketAddr) -> Stream {
         Stream { transport: Transport::Plain(socket), port, remote: Remote::At(remote), stay: None }
     }
 
-    /// A client's connection to the socket in the data directory.
+    /// Wraps a client's connection to the Unix socket in the data directory.
     pub fn local(socket: UnixStream) -> Stream {
         Stream { transport: Transport::Local(socket), port: Port::Clients, remote: Remote::Local, stay: None }
     }
 
-    /// Begins to connect to another node; see [`Stream::establish`].
+    /// Starts connecting to another node; see [`Stream::establish`].
     pub fn dial(address: SocketAddr) -> io::Result<Stream> {
         Ok(Stream::plain(TcpStream::connect(address)?, Port::Peers, address))
     }
 
-    /// Puts TLS on a plain stream that has carried nothing yet; see [`Stream::establish`].
+    /// Upgrades an unused plain stream to TLS; see [`Stream::establish`].
     pub fn secure(self, session: impl FnOnce(TcpStream) -> io::Result<Session>) -> io::Result<Stream> {
         let Transport::Plain(socket) = self.transport else { return Err(ErrorKind::Unsupported.into()) };
         Ok(Stream { transport: Transport::Tls(Box::new(session(socket)?)), ..self })
     }
 
-    /// Returns true once TCP has answered and the handshake, if any, is complete. Until then, call it after each event.
+    /// Returns true once TCP is connected and the TLS handshake, if any, is complete. Until then, call this after each event.
     pub fn establish(&mut self) -> io::Result<bool> {
         match &mut self.transport {
             Transport::Plain(socket) => is_connected(socket),
@@ -97,24 +98,24 @@ impl Stream {
         }
     }
 
-    /// The port that it belongs to.
+    /// Returns the port that the stream belongs to.
     pub fn port(&self) -> Port {
         self.port
     }
 
-    /// The other side's address.
+    /// Returns the other side's address.
     pub fn remote(&self) -> Remote {
         self.remote
     }
 
-    /// Counts a TCP connection among those of its address, once. False: these are too many.
+    /// Counts a TCP connection against the limit of its address, at most once. Returns false if the limit has been reached.
     pub fn count_among(&mut self, hosts: &Hosts) -> bool {
         let (Remote::At(address), None) = (self.remote, &self.stay) else { return true };
         self.stay = hosts.admit(address.ip());
         self.stay.is_some()
     }
 
-    /// What is proved about the other side.
+    /// Returns the other side's identity as established by the transport.
     pub fn origin(&self) -> Origin<'_> {
         match &self.transport {
             Transport::Plain(_) => Origin::Plain,
@@ -123,7 +124,7 @@ impl Stream {
         }
     }
 
-    /// The TCP socket, for its options.
+    /// Returns the TCP socket, for setting options.
     pub fn tcp(&self) -> Option<&TcpStream> {
         match &self.transport {
             Transport::Plain(socket) => Some(socket),
@@ -132,7 +133,7 @@ impl Stream {
         }
     }
 
-    /// The TLS session, if there is one.
+    /// Returns the TLS session, if there is one.
     pub fn tls(&self) -> Option<&Session> {
         match &self.transport {
             Transport::Tls(session) => Some(session),
@@ -140,7 +141,7 @@ impl Stream {
         }
     }
 
-    /// The socket, for registration with a poll.
+    /// Returns the socket, for registration with a poll.
     pub fn source(&mut self) -> &mut dyn Source {
         match &mut self.transport {
             Transport::Plain(socket) => socket,
@@ -159,7 +160,7 @@ impl Stream {
         }
     }
 
-    /// Closes this side's direction.
+    /// Shuts down the sending side.
     pub fn finish(&mut self) -> io::Result<()> {
         match &mut self.transport {
             Transport::Plain(socket) => socket.shutdown(Shutdown::Write),
@@ -205,13 +206,13 @@ impl fmt::Display for Remote {
     }
 }
 
-/// One read of a socket.
+/// Reads a socket once, retrying only if interrupted.
 #[inline]
 pub fn read_once(mut socket: impl Read, into: &mut [u8]) -> io::Result<Received> {
     loop {
         return match socket.read(into) {
             Ok(0) => Ok(Received::End),
-            // Of a stream, less than there was room for is all there was (epoll(7), edge-triggered).
+            // A short read means that a stream socket is empty (epoll(7), edge-triggered).
             Ok(n) if n < into.len() => Ok(Received::All(n)),
             Ok(n) => Ok(Received::More(n)),
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(Received::Nothing),
@@ -234,7 +235,7 @@ fn is_connected(socket: &TcpStream) -> io::Result<bool> {
 
 #[cfg(test)]
 impl Stream {
-    /// A connected socket that does not block, as if accepted at the port for clients.
+    /// Wraps a connected non-blocking socket, as if accepted on the client port.
     pub fn from_std(socket: std::net::TcpStream) -> Stream {
         let remote = socket.peer_addr().expect("it is connected");
         Stream::plain(TcpStream::from_std(socket), Port::Clients, remote)

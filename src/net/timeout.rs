@@ -1,10 +1,10 @@
-//! Timeouts of connections, as values that tests can shorten.
+//! Connection timeouts that tests can shorten.
 
 use std::sync::LazyLock;
 
 use engine::time::Span;
 
-/// The timeout of a limit in milliseconds. A build with debug assertions divides it by `TEST_TIMEOUT_DIVISOR`; a release build never does.
+/// Converts a limit in milliseconds to a timeout. Only builds with debug assertions divide it by `TEST_TIMEOUT_DIVISOR`.
 #[inline]
 pub fn timeout(limit_ms: u64) -> Span {
     static DIVISOR: LazyLock<u64> = LazyLock::new(|| {

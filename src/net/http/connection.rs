@@ -1,5 +1,5 @@
-//! One connection: a head is read, answered, and only then is the next one looked at, so that a
-//! connection holds at most one head and one answer.
+//! An HTTP connection. Each request is answered before the next is parsed, so a connection buffers at most one request head
+//! and one response.
 
 use std::io::{self, Write as _};
 
@@ -11,45 +11,45 @@ use crate::net::sockets::Socket;
 use crate::net::stream::{read_once, Received, Stream};
 use crate::net::timeout::timeout;
 
-/// A connection.
+/// The state of one HTTP connection.
 pub struct Connection {
     stream: Stream,
     stage: Stage,
-    /// Bytes of a head, and what came with it.
+    /// The request head being read, and any bytes that arrived after it.
     input: Vec<u8>,
-    /// The answer under way.
+    /// The response being sent.
     output: Vec<u8>,
     sent: usize,
-    /// It is closed then, whatever it does until.
+    /// The connection is closed at this time unless it has moved on to another stage.
     deadline: Time,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Waits for a head.
+    /// Waiting for a request head.
     Open,
-    /// Sends an answer.
+    /// Sending a response.
     Answering {
-        /// It is the last one.
+        /// Whether the connection closes after this response.
         is_last: bool,
     },
-    /// The last answer is sent. What still comes is thrown away until the other side closes: closing with unread bytes
-    /// would reset the connection, and the answer might be lost.
+    /// The last response has been sent. Input is discarded until the client closes, because closing with unread bytes would
+    /// reset the connection and could lose the response.
     Draining,
 }
 
-/// What a turn came to.
+/// The result of serving a connection once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// Nothing more to do until the socket says so.
+    /// There is nothing to do until the next socket event.
     Waits,
-    /// More to do: it goes on after the others.
+    /// There is more to do after the other connections have been served.
     More,
-    /// Close it.
+    /// The connection must be closed.
     Over,
 }
 
-/// What one read of the socket came to.
+/// The result of one socket read.
 enum Filled {
     Some,
     Nothing,
@@ -63,19 +63,19 @@ impl Socket for Connection {
 }
 
 impl Connection {
-    /// A connection that was accepted.
+    /// Wraps an accepted stream.
     pub fn new(now: Time, stream: Stream) -> Connection {
         let deadline = now + timeout(limits::ADMIN_HEAD_MS);
         Connection { stream, stage: Stage::Open, input: Vec::new(), output: Vec::new(), sent: 0, deadline }
     }
 
-    /// When it is closed, whatever it does until then.
+    /// Returns the time at which the connection times out.
     pub fn deadline(&self) -> Time {
         self.deadline
     }
 
-    /// Goes on as far as the socket allows, through one request at most; `answer` is given it and its stream. Without an answer
-    /// the request is offered again in the next turn.
+    /// Processes at most one request, as far as the socket allows. `answer` receives the request and its stream. If it returns `None`,
+    /// the same request is passed again on the next call.
     pub fn turn(&mut self, now: Time, answer: impl FnOnce(&Request, &Stream) -> Option<Answer>) -> Turn {
         self.try_turn(now, answer).unwrap_or(Turn::Over)
     }
@@ -105,7 +105,8 @@ impl Connection {
         }
     }
 
-    /// Reads until a head is complete, or cannot become one. The first byte of a head starts its clock. None: the turn is over.
+    /// Reads until a request head is complete or invalid. The head's first byte starts its timeout. Returns `None` if the read budget
+    /// of this iteration is used up.
     fn read_head(&mut self, now: Time) -> io::Result<Option<Parsed>> {
         for _ in 0..limits::ADMIN_READS_PER_TURN {
             let parsed = if self.input.is_empty() { Parsed::Incomplete } else { parse(&self.input) };
@@ -144,7 +145,7 @@ impl Connection {
         self.deadline = now + timeout(limits::ADMIN_ANSWER_MS);
     }
 
-    /// True: the answer is sent.
+    /// Writes the response. Returns true once all of it is sent.
     fn flush(&mut self) -> io::Result<bool> {
         while self.sent < self.output.len() {
             match self.stream.write(&self.output[self.sent..]) {
@@ -173,7 +174,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Throws away what comes, a bounded amount per turn. Nothing is decrypted: after `close_notify` TLS could send no alert.
+    /// Discards a bounded amount of input. Nothing is decrypted, because TLS cannot send an alert after `close_notify`.
     fn drain(&mut self) -> io::Result<Turn> {
         let Some(socket) = self.stream.tcp() else { return Ok(Turn::Over) };
         for _ in 0..limits::ADMIN_READS_PER_TURN {

@@ -1,4 +1,4 @@
-//! A small HTTP server's part that every page needs: the head of a GET, and an answer.
+//! A minimal HTTP server: parses GET and HEAD requests and encodes responses.
 
 mod connection;
 
@@ -10,42 +10,42 @@ use httparse::Header;
 
 pub use connection::{Connection, Turn};
 
-/// What the bytes of a connection begin with.
+/// The result of parsing the start of a connection's input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parsed {
-    /// No whole head yet.
+    /// The request head is not complete yet.
     Incomplete,
-    /// A request that can be answered.
+    /// A valid request.
     Request(Request),
-    /// Something else: answer with this status, then close.
+    /// An invalid or unsupported request. Respond with this status, then close.
     Refused(Status),
 }
 
-/// A request for a page.
+/// A parsed GET or HEAD request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// Of the target, without a query.
+    /// The path of the request target, without the query.
     pub path: String,
-    /// HEAD: the answer has no body.
+    /// Whether the method is HEAD, whose response has no body.
     pub is_head: bool,
-    /// The connection goes on after the answer.
+    /// Whether the connection stays open after the response.
     pub keep_alive: bool,
-    /// Bytes of its head.
+    /// The length of the request head in bytes.
     pub len: usize,
-    /// Of its `Authorization` field.
+    /// The credentials in the `Authorization` header.
     pub login: Option<Basic>,
 }
 
 /// Credentials of Basic authentication (RFC 7617).
 #[derive(Clone, PartialEq, Eq)]
 pub struct Basic {
-    /// The user's.
+    /// The user name.
     pub name: String,
-    /// Never shown.
+    /// The password, which `Debug` omits.
     pub password: Box<[u8]>,
 }
 
-/// What an answer says first.
+/// An HTTP status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     /// 200.
@@ -70,12 +70,12 @@ pub enum Status {
     VersionNotSupported,
 }
 
-/// An answer's body, with what its head must say of it.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Its first line.
+    /// The status code.
     pub status: Status,
-    /// What the body is.
+    /// The value of the `Content-Type` header.
     pub content_type: &'static str,
     /// The body.
     pub body: String,
@@ -83,7 +83,7 @@ pub struct Answer {
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Looks for a request at the beginning of `bytes`.
+/// Parses a request at the start of `bytes`.
 pub fn parse(bytes: &[u8]) -> Parsed {
     let mut headers = [httparse::EMPTY_HEADER; limits::ADMIN_HEADERS_MAX];
     let mut head = httparse::Request::new(&mut headers);
@@ -134,17 +134,17 @@ enum Body {
     Some,
 }
 
-/// Values of all lines of a field, in order.
+/// Returns the values of all headers called `name`, in order.
 fn values<'a>(fields: &'a [Header<'a>], name: &'a str) -> impl Iterator<Item = &'a [u8]> {
     fields.iter().filter(move |header| header.name.eq_ignore_ascii_case(name)).map(|header| header.value)
 }
 
-/// Elements of a field that is a list: several lines are one list (RFC 9110, section 5.3).
+/// Returns the elements of a list-valued header. Repeated headers form one list (RFC 9110, section 5.3).
 fn elements<'a>(fields: &'a [Header<'a>], name: &'a str) -> impl Iterator<Item = &'a [u8]> {
     values(fields, name).flat_map(|value| value.split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }
 
-/// RFC 9112, section 3.2: one valid Host line, which only HTTP/1.0 may leave out.
+/// Checks for exactly one valid Host header, which only HTTP/1.0 may omit (RFC 9112, section 3.2).
 fn has_one_host(fields: &[Header<'_>], is_1_1: bool) -> bool {
     let mut hosts = values(fields, "host");
     match (hosts.next(), hosts.next()) {
@@ -154,7 +154,7 @@ fn has_one_host(fields: &[Header<'_>], is_1_1: bool) -> bool {
     }
 }
 
-/// `host` or `host:port`; the host may be a name, an address, or `[address]`.
+/// Returns true for `host` or `host:port`, where the host is a name, an address, or `[address]`.
 fn is_authority(bytes: &[u8]) -> bool {
     let host_end = match bytes.iter().position(|byte| *byte == b']') {
         Some(end) if bytes[0] == b'[' => end + 1,
@@ -167,7 +167,7 @@ fn is_authority(bytes: &[u8]) -> bool {
     !host.is_empty() && host.iter().all(is_host_byte) && is_port
 }
 
-/// RFC 9112, section 6: none if two readers of the request could disagree on where it ends.
+/// Determines whether the request has a body. Returns `None` if its length is ambiguous (RFC 9112, section 6).
 fn framing(fields: &[Header<'_>], is_1_1: bool) -> Option<Body> {
     let mut lengths = elements(fields, "content-length");
     let length = lengths.next();
@@ -183,7 +183,7 @@ fn framing(fields: &[Header<'_>], is_1_1: bool) -> Option<Body> {
     }
 }
 
-/// The path of a request target: `/metrics`, or the absolute form that proxies are sent, `http://host:port/metrics`.
+/// Returns the path of a request target in origin form (`/metrics`) or absolute form (`http://host:port/metrics`).
 fn path(target: &str) -> Option<&str> {
     const SCHEME: &str = "http://";
     if target.starts_with('/') {
@@ -210,7 +210,7 @@ impl fmt::Debug for Basic {
 }
 
 impl Status {
-    /// Number and words of the first line.
+    /// Returns the status code and reason phrase.
     fn line(self) -> &'static str {
         match self {
             Status::Ok => "200 OK",
@@ -226,32 +226,32 @@ impl Status {
         }
     }
 
-    /// What a person should know about a refusal.
+    /// Returns the body of an error response with this status.
     fn words(self) -> &'static str {
         match self {
-            Status::Unauthorized | Status::Forbidden => "this page is not open to everybody",
+            Status::Unauthorized | Status::Forbidden => "this page requires authorization",
             Status::NotFound => "there is no such page",
-            Status::MethodNotAllowed => "GET and HEAD are answered here",
-            Status::ContentTooLarge => "a request here has no body",
-            Status::HeadTooLarge => "the request's head is too large",
-            Status::VersionNotSupported => "HTTP/1.0 and HTTP/1.1 are spoken here",
-            Status::Ok | Status::BadRequest | Status::Unavailable => "this is not a request that can be read",
+            Status::MethodNotAllowed => "only GET and HEAD are supported",
+            Status::ContentTooLarge => "a request must not have a body",
+            Status::HeadTooLarge => "the request headers are too large",
+            Status::VersionNotSupported => "only HTTP/1.0 and HTTP/1.1 are supported",
+            Status::Ok | Status::BadRequest | Status::Unavailable => "the request is malformed",
         }
     }
 }
 
 impl Answer {
-    /// Plain words.
+    /// Returns a plain-text response.
     pub fn text(status: Status, body: String) -> Answer {
         Answer { status, content_type: TEXT, body }
     }
 
-    /// What was asked for cannot be answered.
+    /// Returns the standard error response for `status`.
     pub fn refusal(status: Status) -> Answer {
         Answer::text(status, format!("{}\n", status.words()))
     }
 
-    /// The whole answer's bytes, behind what is in `out` already.
+    /// Appends the encoded response to `out`.
     pub fn write(&self, is_head: bool, keep_alive: bool, out: &mut Vec<u8>) {
         let Answer { status, content_type, body } = self;
         let connection = if keep_alive { "keep-alive" } else { "close" };

@@ -1,15 +1,15 @@
-//! Fields of a certificate. Nothing here verifies one.
+//! Extracts fields from certificates, without verifying them.
 
 use engine::limits::tls::EXPIRY_WARNING_S;
 use jiff::Timestamp;
 use x509_parser::prelude::{FromDer as _, GeneralName, GeneralSubtree, NameConstraints, X509Certificate};
 
-/// When a certificate is valid, in seconds since the Unix epoch.
+/// The validity period of a certificate, in seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// The first second.
+    /// The first valid second (`notBefore`).
     pub begins: i64,
-    /// The last second.
+    /// The last valid second (`notAfter`).
     pub ends: i64,
 }
 
@@ -19,12 +19,13 @@ impl Validity {
         Some(Validity { begins: validity.not_before.timestamp(), ends: validity.not_after.timestamp() })
     }
 
-    /// The end, for people.
+    /// Formats the expiry date for display.
     pub fn end(&self) -> String {
         date(self.ends)
     }
 
-    /// A warning in the last 14 days. For a short-lived certificate, in its last quarter: tools renew those after two thirds.
+    /// Returns a warning during the last 14 days of validity. A short-lived certificate warns only in its last quarter, because
+    /// tools renew it after two thirds.
     pub fn warning(&self, now: i64) -> Option<String> {
         let ahead = EXPIRY_WARNING_S.min((self.ends - self.begins) / 4);
         let verb = if now > self.ends { "expired" } else { "expires" };
@@ -33,19 +34,19 @@ impl Validity {
     }
 }
 
-/// Seconds since the Unix epoch, for people.
+/// Formats seconds since the Unix epoch as a UTC date.
 pub fn date(seconds: i64) -> String {
     Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX).strftime("%Y-%m-%d %H:%M UTC").to_string()
 }
 
-/// Whether `wanted` is among the DNS names. A wildcard does not count: it was issued for something else (C-57).
+/// Returns true if `wanted` is among the DNS names. A wildcard never matches, since it was issued for another purpose (C-57).
 pub fn has_dns_name(der: &[u8], wanted: &str) -> bool {
     let is_wanted =
         |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(name) if name.eq_ignore_ascii_case(wanted));
     parse(der).is_some_and(|certificate| alternative_names(&certificate).iter().any(is_wanted))
 }
 
-/// The common name, then the DNS, URI and email alternative names.
+/// Returns the common name, then the DNS, URI and email alternative names.
 pub fn names(der: &[u8]) -> Vec<String> {
     let Some(certificate) = parse(der) else { return Vec::new() };
     let common = certificate.subject().iter_common_name().filter_map(|name| Some((0, name.as_str().ok()?)));
@@ -60,9 +61,11 @@ pub fn names(der: &[u8]) -> Vec<String> {
     names.into_iter().map(|(_, name)| name.to_owned()).collect()
 }
 
-/// The names that may stand for a user. Path validation applies name constraints only to alternative names of the constrained kind, so a
-/// confined issuer could put any user into the common name. Here every name must be one that all issuers may use: those in the `chain`, and
-/// those `trusted` ones that it names. None: the chain is empty.
+/// Returns the certificate's names that may identify a user, or `None` if the chain is empty.
+///
+/// Path validation applies name constraints only to alternative names of the constrained kind, so a constrained issuer could put
+/// any user into the common name. This function therefore keeps only the names that every issuer's constraints allow. The issuers
+/// are the intermediates in `chain` and the `trusted` CAs that the chain refers to.
 pub fn user_names<C: AsRef<[u8]>>(chain: &[C], trusted: &[C]) -> Option<Vec<String>> {
     let mut names = names(chain.first()?.as_ref());
     let chain: Vec<_> = chain.iter().filter_map(|der| parse(der.as_ref())).collect();
@@ -85,7 +88,7 @@ pub fn user_names<C: AsRef<[u8]>>(chain: &[C], trusted: &[C]) -> Option<Vec<Stri
     Some(names)
 }
 
-/// Whether `name` is a DNS name in a constraint's domain. A leading dot leaves the domain itself out.
+/// Returns true if `name` is a DNS name within a constraint's domain. A leading dot excludes the domain itself.
 fn is_in_domain(name: &str, domain: &str) -> bool {
     let (name, domain) = (name.to_ascii_lowercase(), domain.to_ascii_lowercase());
     let is_dns_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
@@ -94,7 +97,7 @@ fn is_in_domain(name: &str, domain: &str) -> bool {
     is_dns_name && name.strip_suffix(&domain).is_some_and(is_boundary)
 }
 
-/// None: it is malformed.
+/// Parses a DER certificate. Returns `None` if it is malformed.
 pub fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate)
 }

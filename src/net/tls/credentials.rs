@@ -1,7 +1,7 @@
-//! What a node presents and trusts at each port, and what it keeps of earlier files while the authority changes (C-58).
+//! The certificates that a node presents and trusts on each port, including those retained during a CA rotation (C-58).
 //!
-//! Trusting the former authority is half of it: a node that has not got the new files yet refuses the new certificate. So nodes
-//! name the authorities that they trust in each handshake, and each presents its newest certificate from one of those.
+//! Trusting the former CA is not enough, because a node that does not have the new files yet rejects the new certificate. Nodes
+//! therefore list their trusted CAs in each handshake, and each presents its newest certificate from a CA that the other trusts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,18 +25,18 @@ use crate::net::stream::Stream;
 
 const ONLY_TLS13: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
 
-/// Immutable: a reload makes new ones.
+/// The TLS configurations of all ports. They are immutable: a reload builds new credentials.
 pub struct Credentials {
-    /// The settings.
+    /// The TLS settings.
     pub policy: Policy,
-    /// The newest files.
+    /// The most recently loaded certificate files.
     pub material: Arc<Material>,
-    /// The material's, then the former ones.
+    /// The CAs and revocation lists of `material`, followed by those retained from earlier files.
     trust: Trust,
-    /// The lists of newer files that do not match; see [`Credentials::with_newer_lists`].
+    /// Revocation lists from newer files that failed validation as a set; see [`Credentials::with_newer_lists`].
     newer_lists: Vec<Arc<Revocations>>,
     identities: Arc<Identities>,
-    /// The authorities of clients that have name constraints.
+    /// The client CAs that have name constraints.
     confined: Arc<[CertificateDer<'static>]>,
     for_clients: Arc<ServerConfig>,
     for_admin: Arc<ServerConfig>,
@@ -44,17 +44,17 @@ pub struct Credentials {
     for_dials: Arc<ClientConfig>,
 }
 
-/// A node's certificates, the newest first; at least one.
+/// A node's certificates, newest first. Never empty.
 #[derive(Debug)]
 struct Identities(Vec<Identity>);
 
 impl Credentials {
-    /// Those of a start.
+    /// Builds the credentials at startup.
     pub fn new(policy: Policy, material: Material) -> Credentials {
         Credentials::build(policy, material.trust.clone(), Vec::new(), Arc::new(material), &[])
     }
 
-    /// With new files. Authorities that they no longer name stay trusted, with their revocations.
+    /// Returns credentials for reloaded files. CAs that were removed from the files stay trusted, along with their revocation lists.
     pub fn renewed(&self, material: Material) -> Credentials {
         let (new, mut trust) = (&material.trust, material.trust.clone());
         let former = self.trust.authorities.iter().filter(|authority| !new.authorities.contains(authority));
@@ -68,31 +68,31 @@ impl Credentials {
         Credentials::build(self.policy.clone(), trust, Vec::new(), Arc::new(material), &self.identities.0)
     }
 
-    /// Trusting only what the files name.
+    /// Returns credentials that trust only the CAs in the current files.
     pub fn without_former(&self) -> Credentials {
         self.trusting(self.material.trust.clone(), self.newer_lists.clone())
     }
 
-    /// With the revocation lists in `file` too: they only take trust away, so they need not wait until the other files match.
-    /// None: that changes nothing, or they cannot be read.
+    /// Returns credentials that also apply the revocation lists in `file`. The lists only reduce trust, so they can take effect before
+    /// the other files are consistent. Returns `None` if the lists are unchanged or unreadable.
     pub fn with_newer_lists(&self, file: Option<&Path>) -> Option<Credentials> {
         let lists =
             file.map(|path| read_revocations(&PemFile::read("tls-crl", path)?)).transpose().ok()?.unwrap_or_default();
         (lists != self.newer_lists).then(|| self.trusting(self.trust.clone(), lists))
     }
 
-    /// How many authorities are trusted although the files no longer name them.
+    /// Returns the number of CAs that are still trusted although they were removed from the files.
     pub fn former_authorities(&self) -> usize {
         self.trust.authorities.len() - self.material.trust.authorities.len()
     }
 
-    /// Whether a node's chain is accepted without the former authorities.
+    /// Returns true if a node's chain verifies without the former CAs.
     pub fn is_current(&self, chain: &[CertificateDer<'_>]) -> bool {
         let authorities = &self.material.trust.authorities;
         chain.split_first().is_some_and(|(own, rest)| verify_issued(authorities, own, rest, UnixTime::now()).is_ok())
     }
 
-    /// Puts TLS on an accepted stream, by the rules of its port.
+    /// Upgrades an accepted stream to TLS, using the configuration of its port.
     pub fn accept(&self, stream: Stream) -> io::Result<Stream> {
         let config = match stream.port() {
             Port::Peers => &self.for_peers,
@@ -102,7 +102,7 @@ impl Credentials {
         stream.secure(|socket| Ok(Session::accept(socket, config.clone())?.trusting(self.confined.clone())))
     }
 
-    /// Puts TLS on a stream to another node.
+    /// Upgrades an outgoing stream to another node to TLS.
     pub fn dial(&self, stream: Stream) -> io::Result<Stream> {
         let name = ServerName::DnsName(self.policy.cluster_name.clone());
         stream.secure(|socket| Session::dial(socket, self.for_dials.clone(), name))
@@ -158,7 +158,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// Without resumption: a resumed session would outlive its certificate's revocation.
+/// Builds a server configuration. Resumption is disabled, because a resumed session would outlive its certificate's revocation.
 fn server(
     versions: &[&'static SupportedProtocolVersion],
     verifier: Arc<dyn ClientCertVerifier>,
@@ -175,7 +175,7 @@ fn server(
 }
 
 impl Identities {
-    /// Keeps the newest certificate of each `trusted` authority.
+    /// Keeps the newest certificate from each `trusted` CA.
     fn new(newest: &Identity, earlier: &[Identity], trusted: &[Authority]) -> Identities {
         let mut kept = vec![newest.clone()];
         for identity in earlier {

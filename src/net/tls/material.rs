@@ -1,4 +1,4 @@
-//! A node's certificate files, checked against each other: the other nodes would accept what passes (C-58).
+//! Validates a node's certificate files against each other, by the same rules that the other nodes apply (C-58).
 
 use std::cmp::Reverse;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use super::revocations::Revocations;
 use super::verifier::{verify_issued, Authority, NodeVerifier, Trust, PROVIDER};
 use super::{words, Files};
 
-/// The bytes of all files. Comparing them finds every change: in place, by a rename, or behind a link.
+/// The contents of all TLS files. Comparing contents detects every kind of change: in place, by rename, or through a symlink.
 #[derive(PartialEq, Eq)]
 pub struct Contents {
     cert: PemFile,
@@ -26,11 +26,11 @@ pub struct Contents {
     crl: Option<PemFile>,
 }
 
-/// Files that match each other.
+/// A validated, consistent set of TLS files.
 pub struct Material {
-    /// What it was made of.
+    /// The raw contents of the files.
     pub contents: Contents,
-    /// Of the certificate that ends first: the node's, an intermediate, or their authority's.
+    /// The validity of the certificate that expires first: the node's, an intermediate's, or the CA's.
     pub validity: Validity,
     pub(super) identity: Identity,
     pub(super) trust: Trust,
@@ -40,9 +40,9 @@ pub struct Material {
 /// A node's chain and key.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// What is presented.
+    /// The certificate chain and its signing key.
     pub key: Arc<CertifiedKey>,
-    /// Whoever trusts one of these accepts it.
+    /// The CAs under which the chain verifies. A peer that trusts any of them accepts the chain.
     pub issuers: Vec<Authority>,
 }
 
@@ -59,7 +59,7 @@ impl Contents {
         })
     }
 
-    /// Checks that they make a node of this cluster now.
+    /// Checks that the files currently identify a node of this cluster.
     pub fn check(self, cluster_name: &DnsName<'static>) -> Result<Material, FileError> {
         let now = UnixTime::now();
         let (authorities, validities) = read_authorities(&self.ca)?;
@@ -99,15 +99,15 @@ impl Contents {
 }
 
 impl Material {
-    /// Whether a client that dials `host` accepts the node's certificate.
+    /// Returns true if the node's certificate is valid for `host`.
     pub fn is_valid_for(&self, host: &str) -> bool {
         let (Ok(own), Ok(name)) = ((&self.identity.key.cert[0]).try_into(), host.try_into()) else { return false };
         rustls::client::verify_server_name(&own, &name).is_ok()
     }
 }
 
-/// The intermediates without those that verification does not need, such as an expired cross-certificate. Of two that would do, the one that
-/// ends later is kept.
+/// Returns only the intermediates that verification needs, dropping for example an expired cross-certificate. Of two
+/// alternatives, the one that expires later is kept.
 fn needed<'a>(
     issuers: &[Authority],
     own: &CertificateDer<'_>,
@@ -140,7 +140,7 @@ fn read_authorities(file: &PemFile) -> Result<(Vec<Authority>, Vec<Validity>), F
     let certificates = file.sections::<CertificateDer<'static>>("certificate")?;
     if certificates.len() > AUTHORITIES_MAX {
         return Err(file
-            .error(format!("it has more than {AUTHORITIES_MAX} authorities; name your own, not the system's bundle")));
+            .error(format!("it has more than {AUTHORITIES_MAX} CAs; use your own CA file, not the system's bundle")));
     }
     let (mut authorities, mut validities) = (Vec::new(), Vec::new());
     for (number, der) in (1..).zip(certificates) {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! Files --pem--> Material --+--> Credentials --> Session
-//!                (checked)  |    (what is shown and trusted, by port)
+//!                (checked)  |    (presented and trusted certificates, by port)
 //!       former Credentials -+
 //! ```
 
@@ -28,48 +28,48 @@ pub use words::explain;
 
 use super::port::Speech;
 
-/// The steps from a plain cluster to an encrypted one. Nodes at neighbouring steps work together (C-54).
+/// The steps from a plaintext cluster to an encrypted one. Nodes in adjacent modes can communicate (C-54).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
     /// No TLS.
     Off,
-    /// Accepts both, dials without TLS.
+    /// Accepts TLS and plain connections, and dials without TLS.
     Accept,
-    /// Accepts both, dials with TLS.
+    /// Accepts TLS and plain connections, and dials with TLS.
     Prefer,
     /// Only TLS.
     Require,
 }
 
-/// The settings that last as long as the process.
+/// The TLS settings that cannot change without a restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// `tls`.
+    /// The `tls` setting.
     pub mode: Mode,
-    /// The DNS name that makes a certificate a node's.
+    /// The DNS name that identifies node certificates.
     pub cluster_name: DnsName<'static>,
-    /// A client that speaks TLS must present a certificate.
+    /// Whether a TLS client must present a certificate.
     pub requires_client_certs: bool,
-    /// Clients may speak TLS 1.2. Nodes never do.
+    /// Whether clients may use TLS 1.2. Nodes always use TLS 1.3.
     pub allows_tls12: bool,
 }
 
-/// The files that the settings name.
+/// The paths of the TLS files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
     /// The node's certificate, then its intermediates.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The node's private key.
     pub key: PathBuf,
-    /// The authorities of nodes.
+    /// The CAs that issue node certificates.
     pub ca: PathBuf,
-    /// The authorities of clients; none: those of nodes.
+    /// The CAs that issue client certificates. `None` means the same as for nodes.
     pub client_ca: Option<PathBuf>,
     /// Revocation lists.
     pub crl: Option<PathBuf>,
 }
 
-/// Whether a connection's first bytes are TLS. None: more of them are needed.
+/// Returns whether a connection starts with TLS, or `None` if more bytes are needed to decide.
 pub fn begins(speech: Speech, first_bytes: &[u8]) -> Option<bool> {
     const HANDSHAKE: u8 = 0x16;
     match (speech, first_bytes) {

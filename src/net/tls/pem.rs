@@ -1,4 +1,4 @@
-//! One file of certificates, keys or revocation lists.
+//! A PEM file of certificates, keys or revocation lists.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -8,18 +8,18 @@ use std::path::{Path, PathBuf};
 use engine::limits::tls::FILE_BYTES_MAX;
 use rustls::pki_types::pem::PemObject;
 
-/// Why a file cannot be used. It never quotes the contents, which may be a key.
+/// An error in a TLS file. It never quotes the contents, which may be a private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileError {
     /// The setting that names the file.
     pub key: &'static str,
-    /// The file.
+    /// The file's path.
     pub path: PathBuf,
-    /// Cause and remedy.
+    /// The cause and the remedy.
     pub why: String,
 }
 
-/// A file's bytes, and where they are from.
+/// A file's contents, with its path and the setting that names it.
 #[derive(PartialEq, Eq)]
 pub struct PemFile {
     key: &'static str,
@@ -35,12 +35,12 @@ impl PemFile {
         Ok(PemFile { bytes, ..file })
     }
 
-    /// All sections of one kind, at least one. `what` names the kind.
+    /// Returns all sections of one type, and fails if there is none. `what` names the type in error messages.
     pub fn sections<T: PemObject>(&self, what: &str) -> Result<Vec<T>, FileError> {
         client::pem::sections(&self.bytes, what).map_err(|why| self.error(why))
     }
 
-    /// An error about this file.
+    /// Creates an error for this file.
     pub fn error(&self, why: impl Into<String>) -> FileError {
         FileError { key: self.key, path: self.path.clone(), why: why.into() }
     }

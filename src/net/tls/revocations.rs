@@ -1,7 +1,8 @@
-//! Revoked certificates.
+//! Certificate revocation lists.
 //!
-//! The lists are the operator's own file, trusted like `tls-ca`, and can only take trust away: their signatures and dates are not
-//! checked. All lists count. (webpki takes the first one with the issuer's name, and two authorities share a name during a rotation.)
+//! The lists come from the operator's own file, are trusted like `tls-ca`, and can only reduce trust, so their signatures and dates
+//! are not checked. Every list is consulted. webpki uses only the first list with the issuer's name, which is not enough when
+//! two CAs share a name during a rotation.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ pub struct Revocations {
 }
 
 impl Revocations {
-    /// None: it is malformed.
+    /// Parses a DER revocation list. Returns `None` if it is malformed.
     pub fn parse(der: &[u8]) -> Option<Revocations> {
         let (_, list) = CertificateRevocationList::from_der(der).ok()?;
         Some(Revocations {
@@ -26,13 +27,14 @@ impl Revocations {
         })
     }
 
-    /// Whether this list makes `old` needless. Without key identifiers they may come from two authorities of one name.
+    /// Returns true if this list replaces `old`. Without key identifiers the lists may come from two CAs with the same name, so this
+    /// list must then contain every serial number in `old`.
     pub fn supersedes(&self, old: &Revocations) -> bool {
         (&self.issuer, &self.issuer_key) == (&old.issuer, &old.issuer_key)
             && (self.issuer_key.is_some() || self.serials.is_superset(&old.serials))
     }
 
-    /// Whether the list revokes the certificate.
+    /// Returns true if the list revokes the certificate.
     pub fn contains(&self, certificate: &X509Certificate<'_>) -> bool {
         let keys = self.issuer_key.as_deref().zip(issuer_key(certificate.extensions()));
         self.issuer == certificate.issuer().as_raw()

@@ -1,7 +1,7 @@
-//! The records of one TLS connection, on rustls' unbuffered interface (C-55).
+//! The record layer of one TLS connection, built on rustls' unbuffered API (C-55).
 //!
-//! Ciphertext passes through one buffer per thread, and plaintext goes to the caller's. A connection holds bytes of its own only
-//! while a record is incomplete, the caller's buffer is full, or the socket is.
+//! Ciphertext passes through one buffer per thread, and plaintext goes into the caller's buffer. A connection buffers bytes itself
+//! only while a record is incomplete, or while the caller's buffer or the socket is full.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice, Read as _, Write as _};
@@ -20,13 +20,13 @@ use super::certificate;
 use crate::net::stream::{read_once, Received};
 
 thread_local! {
-    /// Records on their way in or out.
+    /// A scratch buffer for incoming or outgoing records.
     static CIPHERTEXT: RefCell<Vec<u8>> = RefCell::new(vec![0; CHUNK_BYTES + RECORD_BYTES_MAX]);
     /// The slices of a vectored write, joined so that they share records.
     static GATHERED: RefCell<Vec<u8>> = RefCell::new(vec![0; CHUNK_BYTES]);
 }
 
-/// A socket with TLS on it. Errors of the protocol wrap a [`rustls::Error`].
+/// A TLS connection over a TCP socket. Protocol errors wrap a [`rustls::Error`].
 pub struct Session {
     pub(in crate::net) socket: TcpStream,
     side: Side,
@@ -37,9 +37,9 @@ pub struct Session {
     encrypted: usize,
     /// Bytes that the other side may still send in the handshake.
     allowance: usize,
-    /// Of the other side's verified certificate.
+    /// The user names in the other side's verified certificate.
     names: Option<Vec<String>>,
-    /// Trusted authorities with name constraints: the other side need not send them.
+    /// The trusted CAs that have name constraints. They are kept here because the other side need not send them in its chain.
     confined: Arc<[CertificateDer<'static>]>,
     has_failed: bool,
 }
@@ -49,18 +49,18 @@ enum Side {
     Dials(UnbufferedClientConnection),
 }
 
-/// Output of rustls that has not found its place yet.
+/// Output of rustls that could not be delivered yet.
 #[derive(Default)]
 struct Pending {
-    /// Decrypted bytes for which the caller had no room.
+    /// Decrypted bytes that did not fit into the caller's buffer.
     plaintext: Vec<u8>,
-    /// Records for which the socket had no room.
+    /// Records that the socket has not accepted yet.
     ciphertext: Vec<u8>,
-    /// A `close_notify` follows the plaintext.
+    /// Whether a `close_notify` was received after the plaintext.
     is_closed: bool,
 }
 
-/// The same expression for both sides, which share no trait.
+/// Evaluates one expression for either side, since the two rustls types share no trait.
 macro_rules! either {
     ($side:expr, $connection:ident => $body:expr) => {
         match $side {
@@ -71,12 +71,12 @@ macro_rules! either {
 }
 
 impl Session {
-    /// The server's side of an accepted socket.
+    /// Creates the server side of a session on an accepted socket.
     pub fn accept(socket: TcpStream, config: Arc<ServerConfig>) -> io::Result<Session> {
         Ok(Session::new(socket, Side::Accepts(UnbufferedServerConnection::new(config).map_err(invalid)?)))
     }
 
-    /// The client's side of a socket that is connected or connecting.
+    /// Creates the client side of a session on a connected or connecting socket.
     pub fn dial(socket: TcpStream, config: Arc<ClientConfig>, name: ServerName<'static>) -> io::Result<Session> {
         let side = Side::Dials(UnbufferedClientConnection::new(config, name).map_err(invalid)?);
         let mut session = Session::new(socket, side);
@@ -99,28 +99,28 @@ impl Session {
         }
     }
 
-    /// The same session, whose other side may have a certificate from one of these authorities with name constraints.
+    /// Sets the name-constrained CAs that may have issued the other side's certificate.
     pub(super) fn trusting(mut self, confined: Arc<[CertificateDer<'static>]>) -> Session {
         self.confined = confined;
         self
     }
 
-    /// The other side's certificates, its own first.
+    /// Returns the other side's certificate chain, leaf first.
     pub fn chain(&self) -> &[CertificateDer<'static>] {
         self.state().peer_certificates().unwrap_or_default()
     }
 
-    /// The names in the other side's certificate, once the handshake has verified one.
+    /// Returns the names in the other side's certificate, once the handshake has verified it.
     pub fn names(&self) -> Option<&[String]> {
         self.names.as_deref()
     }
 
-    /// Whether a record has begun and is incomplete.
+    /// Returns true if a record has arrived only in part.
     pub fn is_inside_record(&self) -> bool {
         !self.partial.is_empty()
     }
 
-    /// Goes on as far as the socket allows. Returns true when the handshake is complete; data may have come with its end.
+    /// Advances the handshake as far as the socket allows. Returns true once it is complete; application data may already be buffered.
     pub(in crate::net) fn handshake(&mut self) -> io::Result<bool> {
         while self.flush()? {
             if !self.state().is_handshaking() {
@@ -139,7 +139,7 @@ impl Session {
         Ok(false)
     }
 
-    /// Gives what was decrypted before, or else reads the socket once.
+    /// Returns previously decrypted bytes if there are any, and otherwise reads the socket once.
     pub(in crate::net) fn receive(&mut self, into: &mut [u8]) -> io::Result<Received> {
         let kept = &mut self.pending.plaintext;
         if !kept.is_empty() {
@@ -150,7 +150,7 @@ impl Session {
         if self.pending.is_closed {
             return Ok(Received::End);
         }
-        // Enough to complete a record, and so little that at most one record's worth is left over.
+        // Read enough to complete a record, but so little that at most one record's worth is left over.
         let wanted = into.len().clamp(RECORD_BYTES_MAX - self.partial.len(), CHUNK_BYTES);
         let (read, n) = self.read(wanted, into)?;
         let has_more = engine::sabotage!(DecryptedIsForgotten, !self.pending.plaintext.is_empty(), false)
@@ -158,7 +158,7 @@ impl Session {
         Ok(match read {
             Received::All(_) if !has_more => Received::All(n),
             Received::All(_) | Received::More(_) => Received::More(n),
-            // Frames tell their own length, so an end without `close_notify` cuts nothing off unnoticed.
+            // Frames carry their length, so truncation is detected even without `close_notify`.
             Received::Nothing | Received::End => read,
         })
     }
@@ -182,7 +182,7 @@ impl Session {
         Ok(mem::take(&mut self.encrypted))
     }
 
-    /// Sends `close_notify`, once, if the socket takes it now.
+    /// Sends `close_notify` at most once, and only if the socket accepts it immediately.
     pub(in crate::net) fn notify_close(&mut self) {
         if self.state().is_handshaking() || !matches!(self.flush(), Ok(true)) {
             return;
@@ -199,7 +199,7 @@ impl Session {
         either!(&self.side, connection => connection)
     }
 
-    /// Reads up to `wanted` bytes of ciphertext. Returns the socket's result, and the bytes that were decrypted `into`.
+    /// Reads up to `wanted` bytes of ciphertext. Returns the socket's result and the number of bytes decrypted into `into`.
     fn read(&mut self, wanted: usize, into: &mut [u8]) -> io::Result<(Received, usize)> {
         self.check()?;
         CIPHERTEXT.with_borrow_mut(|records| {
@@ -211,7 +211,7 @@ impl Session {
         })
     }
 
-    /// Processes all whole `records` and keeps the rest. Returns the bytes that were written `into`.
+    /// Processes all complete records and keeps the remainder. Returns the number of bytes written to `into`.
     fn decrypt(&mut self, mut records: &mut [u8], mut into: &mut [u8]) -> io::Result<usize> {
         let room = into.len();
         loop {
@@ -246,7 +246,7 @@ impl Session {
         })
     }
 
-    /// Returns true if no ciphertext is left.
+    /// Writes pending ciphertext. Returns true if none is left.
     fn flush(&mut self) -> io::Result<bool> {
         self.check()?;
         let sent = write_some(&self.socket, &self.pending.ciphertext)?;
@@ -254,14 +254,14 @@ impl Session {
         Ok(self.pending.ciphertext.is_empty())
     }
 
-    /// Sends the alert that tells the other side why, if the socket takes it now.
+    /// Marks the session as failed, and sends the TLS alert if the socket accepts it immediately.
     fn fail(&mut self) {
         while self.state().wants_write() && self.step(&mut [], &mut &mut [][..]).is_ok() {}
         let _ = self.flush(); // the first error is the one to report
         self.has_failed = true;
     }
 
-    /// rustls must not be called after a failure: `partial` is no longer what its offsets mean.
+    /// Returns an error if the session has failed. rustls must not be called then, because its offsets into `partial` are invalid.
     fn check(&self) -> io::Result<()> {
         if self.has_failed {
             return Err(ErrorKind::BrokenPipe.into());
@@ -283,7 +283,7 @@ impl fmt::Debug for Session {
 }
 
 impl Pending {
-    /// Takes one output of rustls. Returns the input bytes that are done with, and whether another output may follow.
+    /// Handles one output of rustls. Returns the number of input bytes to discard, and whether another output may follow.
     fn take<D>(&mut self, status: UnbufferedStatus<'_, '_, D>, into: &mut &mut [u8]) -> io::Result<(usize, bool)> {
         let mut discard = status.discard;
         match status.state.map_err(invalid)? {
@@ -312,7 +312,7 @@ impl Pending {
     }
 }
 
-/// Writes until the socket is full. Returns how much it took.
+/// Writes until the socket would block. Returns the number of bytes written.
 fn write_some(mut socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     let mut sent = 0;
     while sent < bytes.len() {
@@ -327,7 +327,7 @@ fn write_some(mut socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     Ok(sent)
 }
 
-/// Removes the first `n` bytes, and with the last ones the memory.
+/// Removes the first `n` bytes, and frees the allocation if none remain.
 fn consume(bytes: &mut Vec<u8>, n: usize) {
     if n == bytes.len() {
         *bytes = Vec::new();

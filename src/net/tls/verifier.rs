@@ -1,4 +1,4 @@
-//! Which certificates are accepted: a node's (C-57), and a client's.
+//! Certificate verification for nodes (C-57) and clients.
 
 use std::sync::{Arc, LazyLock};
 
@@ -15,7 +15,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use super::certificate;
 use super::revocations::Revocations;
 
-/// The algorithms of all ports (C-56). Nodes ask each other for AES-128-GCM, the cheapest.
+/// The cryptographic algorithms of all ports (C-56). Nodes prefer AES-128-GCM, which is the cheapest.
 pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     #[allow(deprecated, reason = "ring has no post-quantum key exchange: docs/tls.md says so")]
     let ring = crypto::ring::default_provider();
@@ -24,23 +24,23 @@ pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     Arc::new(provider)
 });
 
-/// A root or intermediate at which chains end. Equal ones have the same name and key, and may differ in their dates.
+/// A trusted root or intermediate CA. Two CAs are equal if they have the same name and key, even if their dates differ.
 #[derive(Clone, Debug)]
 pub struct Authority {
     anchor: TrustAnchor<'static>,
     certificate: CertificateDer<'static>,
 }
 
-/// Authorities, and what they have taken back.
+/// A set of trusted CAs and revocation lists.
 #[derive(Clone, Debug, Default)]
 pub struct Trust {
-    /// A chain must end at one of them.
+    /// The CAs. A valid chain must end at one of them.
     pub authorities: Vec<Authority>,
-    /// No certificate of a chain may be in one of them.
+    /// The revocation lists. No certificate in a valid chain may appear in any of them.
     pub revocations: Vec<Arc<Revocations>>,
 }
 
-/// Accepts the nodes of one cluster, by the same rule whichever side has dialled.
+/// Verifies that a certificate belongs to a node of this cluster. The same rule applies to incoming and outgoing connections.
 #[derive(Debug)]
 pub struct NodeVerifier {
     trust: Trust,
@@ -48,19 +48,19 @@ pub struct NodeVerifier {
     hints: Vec<DistinguishedName>,
 }
 
-/// Accepts clients.
+/// Verifies client certificates.
 #[derive(Debug)]
 pub struct ClientVerifier {
     trust: Trust,
-    /// None: all authorities are revoked.
+    /// The chain verifier, or `None` if all CAs are revoked.
     chains: Option<Arc<dyn ClientCertVerifier>>,
     is_mandatory: bool,
 }
 
-/// How a node tells another that it trusts an authority: a name whose common name is a hash of the key. The authority's own name
-/// would not do, since its successor often has the same.
+/// Returns the name by which a node announces that it trusts a CA. Its common name is a hash of the CA's subject and key. The subject
+/// alone would be ambiguous, because a CA's successor often has the same name.
 pub fn hint(authority: &Authority) -> DistinguishedName {
-    /// SET { SEQUENCE { commonName, UTF8String of 32 bytes } }, up to those bytes.
+    /// The DER encoding of SET { SEQUENCE { commonName, UTF8String of 32 bytes } }, without the 32 bytes.
     const HEAD: [u8; 11] = [0x31, 41, 0x30, 39, 0x06, 3, 0x55, 4, 3, 0x0c, 32];
     let hash = digest(&SHA256, &[&*authority.anchor.subject, &*authority.anchor.subject_public_key_info].concat());
     let hex: String = hash.as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
@@ -89,14 +89,14 @@ fn roots(authorities: &[Authority]) -> RootCertStore {
 }
 
 impl Authority {
-    /// None: it is malformed.
+    /// Parses a CA certificate. Returns `None` if it is malformed.
     pub fn new(certificate: CertificateDer<'static>) -> Option<Authority> {
         let mut store = RootCertStore::empty();
         store.add(certificate.clone()).ok()?;
         Some(Authority { anchor: store.roots.pop()?, certificate })
     }
 
-    /// The certificate, if it has name constraints.
+    /// Returns the certificate if it has name constraints.
     pub fn confined(&self) -> Option<CertificateDer<'static>> {
         self.anchor.name_constraints.is_some().then(|| self.certificate.clone())
     }
@@ -109,7 +109,7 @@ impl PartialEq for Authority {
 }
 
 impl Trust {
-    /// An intermediate that is an authority itself appears in no chain, so its revocation has to count here.
+    /// Removes revoked CAs. An intermediate that is trusted directly appears in no chain, so its revocation must be checked here.
     fn without_revoked(self) -> Trust {
         let unrevoked =
             self.authorities.iter().filter(|authority| self.refuse_revoked(&authority.certificate, &[]).is_ok());
@@ -128,7 +128,7 @@ impl Trust {
 }
 
 impl NodeVerifier {
-    /// For certificates with `cluster_name`.
+    /// Creates a verifier that requires the DNS name `cluster_name`.
     pub fn new(trust: Trust, cluster_name: DnsName<'static>) -> NodeVerifier {
         let trust = trust.without_revoked();
         NodeVerifier { hints: trust.authorities.iter().map(hint).collect(), trust, cluster_name }
@@ -150,7 +150,7 @@ impl NodeVerifier {
 }
 
 impl ClientVerifier {
-    /// `is_mandatory`: a client without a certificate is refused. One with a bad certificate always is.
+    /// Creates a verifier. A missing certificate is rejected only if `is_mandatory`; an invalid certificate is always rejected.
     pub fn new(trust: Trust, is_mandatory: bool) -> ClientVerifier {
         let trust = trust.without_revoked();
         let roots = Arc::new(roots(&trust.authorities));
@@ -159,7 +159,7 @@ impl ClientVerifier {
     }
 }
 
-/// The methods that all verifiers share: the other side proves that it has its certificate's key.
+/// Implements the signature checks shared by all verifiers, which prove that the other side holds its certificate's key.
 macro_rules! signature_checks {
     () => {
         signature_checks!(verify_tls12_signature);

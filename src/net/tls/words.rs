@@ -1,4 +1,4 @@
-//! Failures of TLS in an operator's words.
+//! Explains TLS failures for operators.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use rustls::{CertificateError, Error, InvalidMessage};
 
 use super::certificate::date;
 
-/// Why a connection failed; "it" is the other side. The same cause gives the same words, so that repeats can be counted.
+/// Explains why a connection failed; in the text, "it" is the other side. Each cause has a fixed text, so that repeats can be counted.
 pub fn explain(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(Error::InvalidCertificate(error)) => format!("its certificate {}", flaw(error)),
@@ -22,7 +22,7 @@ pub fn explain(error: &io::Error) -> String {
     }
 }
 
-/// The end of the sentence "the certificate ...".
+/// Returns the words that complete the sentence "the certificate ...".
 pub fn flaw(error: &CertificateError) -> String {
     use CertificateError::*;
     match error {
@@ -31,9 +31,9 @@ pub fn flaw(error: &CertificateError) -> String {
             format!("is not valid before {}; check the clocks", date(not_before.as_secs() as i64))
         }
         Revoked => "is revoked (tls-crl)".to_owned(),
-        UnknownIssuer => "is not from a trusted authority, or its intermediates are missing".to_owned(),
+        UnknownIssuer => "is not from a trusted CA, or its intermediates are missing".to_owned(),
         BadSignature => {
-            "has a signature that does not verify: another authority of the same name, or a wrong or weak key"
+            "has a signature that does not verify: another CA of the same name, or a wrong or weak key"
                 .to_owned()
         }
         NotValidForName => "lacks the cluster's name (tls-cluster-name)".to_owned(),
@@ -44,7 +44,7 @@ pub fn flaw(error: &CertificateError) -> String {
             "is signed with an unsupported algorithm; use SHA-256 or SHA-384 with ECDSA or RSA, or Ed25519".to_owned()
         }
         BadEncoding => "is malformed".to_owned(),
-        Other(cause) => format!("cannot be used ({cause}); it must be X.509 version 3, and not an authority's own"),
+        Other(cause) => format!("cannot be used ({cause}); it must be X.509 version 3, and not a CA certificate"),
         other => format!("cannot be used: {other}"),
     }
 }
