@@ -9,7 +9,8 @@ use serde_json::json;
 
 use crate::restore::Source;
 
-/// Prints what the file says of itself, or why it cannot be used, and returns the exit code: 9 if it is damaged. A pipe is always read whole.
+/// Prints a snapshot file's metadata or the reason why the file is unusable. Returns the exit code, which is 9 for a damaged file.
+/// A pipe is always read to the end.
 pub fn run(file: &Path, reads_all: bool, as_json: bool) -> u8 {
     let source = Source::open(file).map_err(SnapshotError::Disk);
     let report = source.and_then(|source| match source {
@@ -34,7 +35,8 @@ pub fn run(file: &Path, reads_all: bool, as_json: bool) -> u8 {
     exit
 }
 
-/// Log time lags by the cluster's outages (C-25) and a copy of a file may be newer, so the snapshot was taken between the two dates.
+/// Formats the two dates between which the snapshot was taken. Log time lags by the cluster's downtime (C-25), and the
+/// modification time is later if the file is a copy.
 fn dates(report: &Report, file: &Path) -> String {
     let logged = i64::try_from(report.log_time().0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     let modified = file.metadata().ok().filter(|file| file.is_file()).and_then(|file| file.modified().ok());
@@ -48,7 +50,7 @@ fn dates(report: &Report, file: &Path) -> String {
     lines.into_iter().filter_map(line).collect()
 }
 
-/// A reader that has gone away, as `head` does, is no error.
+/// Prints `text` and returns the exit code. A closed pipe, as with `head`, is not an error.
 fn print(text: &str) -> u8 {
     match writeln!(io::stdout(), "{text}") {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => 1,

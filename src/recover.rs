@@ -1,6 +1,6 @@
-//! What is left when a majority of a cluster's nodes is lost for good: which surviving data directory knows most, what in it is
-//! uncertain, and its state as a snapshot file, from which `raftkv snapshot restore` makes a new cluster. The directories stay as
-//! they are.
+//! Recovery after the permanent loss of a majority. Finds the most up-to-date surviving data directory, lists its writes that may
+//! be uncommitted, and saves its state as a snapshot file, from which `raftkv snapshot restore` creates a new cluster. The
+//! directories are not modified.
 
 mod plan;
 mod save;
@@ -19,49 +19,49 @@ use protocol::{ClusterId, Index};
 pub use plan::{plan, Plan};
 pub use save::{save, Saved};
 
-/// Why a directory cannot be used, or no file be written.
+/// An error from reading a data directory or writing the snapshot file.
 #[derive(Debug)]
 pub enum RecoverError {
-    /// No node has its data there.
+    /// The directory contains no node data.
     NoNode(PathBuf),
     /// The node belongs to no cluster yet, or nothing was ever written.
     Empty(PathBuf),
-    /// The node has stopped because its state is wrong, or was removed; the text says so.
+    /// The directory is marked as unusable, for example because the node diverged or was removed. The text gives the reason.
     Unfit(String),
-    /// A server runs there.
+    /// A server is running in the directory.
     InUse(PathBuf),
     /// The directories belong to different clusters.
     OtherCluster {
-        /// One of them.
+        /// The directory that differs from the others.
         dir: PathBuf,
-        /// Whose it is.
+        /// The cluster of that directory.
         cluster: ClusterId,
-        /// Whose the others are.
+        /// The cluster of the other directories.
         expected: ClusterId,
     },
-    /// Two directories are the same node's.
+    /// Two directories belong to the same node.
     Twice(PathBuf, PathBuf),
-    /// The state can end only between these.
+    /// `--until` is out of range.
     Until {
-        /// Where the newest snapshot ends, and the last entry.
+        /// The valid range: from the index of the newest snapshot to that of the last entry.
         possible: (Index, Index),
     },
-    /// A node would take the file for its own.
+    /// The output file's name could be mistaken for one of a node's own files.
     Name(PathBuf),
-    /// The file is there already.
+    /// The output file already exists.
     Exists(PathBuf),
-    /// Meta files or log.
+    /// An error in the meta files or the log.
     Log(WalError),
-    /// A snapshot.
+    /// An error in reading or writing a snapshot.
     Snapshot(SnapshotError),
-    /// Another file.
+    /// An I/O error on another file.
     Disk(Failed),
-    /// An entry that cannot be executed.
+    /// A log entry cannot be applied.
     Impossible(String),
 }
 
 impl RecoverError {
-    /// For programs: a name, and the exit code.
+    /// Returns the machine-readable error code and the exit code.
     pub fn code(&self) -> (&'static str, u8) {
         match self {
             RecoverError::NoNode(_) => ("NO_NODE", 2),
@@ -81,17 +81,17 @@ impl RecoverError {
         }
     }
 
-    /// What to do.
+    /// Returns the remedy to show to the operator.
     pub fn hint(&self) -> String {
         match self {
-            RecoverError::NoNode(_) => "name the directory that the node's `data` setting names".to_owned(),
+            RecoverError::NoNode(_) => "give the directory from the node's `data` setting".to_owned(),
             RecoverError::Empty(_) | RecoverError::Unfit(_) => "use the directories of the other nodes".to_owned(),
-            RecoverError::InUse(_) => "stop the server: its directory must not change meanwhile".to_owned(),
-            RecoverError::OtherCluster { .. } => "name directories of one cluster at a time".to_owned(),
-            RecoverError::Twice(..) => "one of them is a copy: name the one in which the node ran last".to_owned(),
+            RecoverError::InUse(_) => "stop the server: its data directory must not change during recovery".to_owned(),
+            RecoverError::OtherCluster { .. } => "give directories of only one cluster".to_owned(),
+            RecoverError::Twice(..) => "one of them is a copy: give the one that the node used last".to_owned(),
             RecoverError::Until { possible: (first, last) } => format!("--until takes {first} to {last}"),
             RecoverError::Exists(_) | RecoverError::Name(_) => "name another file".to_owned(),
-            _ if self.is_full() => "make room, or name a file on another disk".to_owned(),
+            _ if self.is_full() => "free some space, or name a file on another disk".to_owned(),
             RecoverError::Disk(_) | RecoverError::Log(WalError::Disk(_)) => {
                 "see the system's message; root can read every node's directory".to_owned()
             }
@@ -134,17 +134,17 @@ impl fmt::Display for RecoverError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             RecoverError::NoNode(dir) => write!(f, "no node has its data in {}", dir.display()),
-            RecoverError::Empty(dir) => write!(f, "the node in {} has never got any data", dir.display()),
+            RecoverError::Empty(dir) => write!(f, "the node in {} has never received any data", dir.display()),
             RecoverError::Unfit(why) | RecoverError::Impossible(why) => f.write_str(why),
             RecoverError::InUse(dir) => write!(f, "a server is running in {}", dir.display()),
             RecoverError::OtherCluster { dir, cluster, expected } => {
                 write!(f, "{} belongs to cluster {:016x}, the others to {:016x}", dir.display(), cluster.0, expected.0)
             }
             RecoverError::Twice(one, other) => {
-                write!(f, "{} and {} are the data of the same node", one.display(), other.display())
+                write!(f, "{} and {} belong to the same node", one.display(), other.display())
             }
             RecoverError::Until { possible: (first, last) } => {
-                write!(f, "the state can end at revisions {first} to {last} only")
+                write!(f, "the state can be saved only at revisions {first} to {last}")
             }
             RecoverError::Exists(file) => write!(f, "{} exists", file.display()),
             RecoverError::Name(file) => write!(f, "{} is named like a file that a node writes", file.display()),

@@ -1,8 +1,8 @@
-//! A data directory made of a backup: that of a node that belongs to no cluster yet and knows how its cluster is to begin
-//! (C-42); and what a start makes of it.
+//! Creates a data directory from a backup, and checks such a directory at startup. The restored node belongs to no cluster yet,
+//! but holds the initial state of the cluster that it will form (C-42).
 //!
-//! While the files are written the directory has a marker, which goes last. A start refuses a directory with one, and another
-//! restore begins anew there.
+//! A marker file exists while the files are being written, and is removed last. A server refuses to start on a directory with
+//! the marker, and another restore starts over.
 
 pub mod damaged;
 mod diverged;
@@ -21,25 +21,25 @@ use protocol::{ClusterId, NodeId};
 
 pub use diverged::{mark as mark_diverged, mark_removed, mark_stale};
 
-/// Says that the directory's files are being written.
+/// The marker file of a restore in progress.
 const MARKER: &str = "RESTORING";
-/// What was read from a stream, until it is verified and rewritten.
+/// The temporary copy of a streamed backup, kept until it has been verified and rewritten.
 const SPOOL: &str = "RESTORING.source";
-/// How the names of a node's files begin.
+/// The name prefixes of a node's files.
 const NODE_FILES: [&str; 3] = ["meta-", "log-", "snapshot-"];
-/// That of the log's: nobody but a server writes these.
+/// The name prefix of log segments, which only a server writes.
 const LOG_FILES: &str = "log-";
 
 /// Where the backup comes from.
 pub enum Source {
     /// A file.
     File(PathBuf),
-    /// Anything that can be read once.
+    /// A stream that can be read only once.
     Stream(Box<dyn Read>),
 }
 
 impl Source {
-    /// `-` is standard input. A pipe or a device is read as a stream.
+    /// Opens a backup. `-` means standard input, and a pipe or device is read as a stream.
     #[allow(clippy::disallowed_types, reason = "a pipe is no file of a disk")]
     pub fn open(path: &Path) -> Result<Source, Failed> {
         if path == Path::new("-") {
@@ -52,38 +52,38 @@ impl Source {
     }
 }
 
-/// Whether the node in this directory has stopped because its state differs from its cluster's (C-43).
+/// Returns true if the node in this directory stopped because its state diverged from its cluster's (C-43).
 pub fn has_diverged(dir: &Path) -> bool {
     diverged::is_marked(&Disk::real(), dir)
 }
 
-/// Whose directory is to be made.
+/// The node whose data directory is to be created.
 #[derive(Clone, Debug)]
 pub struct NewNode {
-    /// Its number.
+    /// The node id.
     pub id: NodeId,
-    /// Its directory.
+    /// The data directory.
     pub data: PathBuf,
-    /// The members of its cluster, itself included, as its `--peers` will say.
+    /// The members of the new cluster, including this node. They must match the node's `--peers`.
     pub members: Vec<Member>,
 }
 
-/// What was made.
+/// The result of a restore.
 #[derive(Clone, Copy, Debug)]
 pub struct RestoredNode {
-    /// The backup.
+    /// A summary of the backup.
     pub source: Summary,
-    /// The provisional id of the cluster that the node is to form: the same on all of its founders.
+    /// The provisional id of the cluster that the node will form. It is the same on all founding members.
     pub cluster: ClusterId,
 }
 
 impl RestoredNode {
-    /// The node belongs to the backup's cluster, and goes on there.
+    /// Returns true if the restore only replaced the state of a diverged node, which stays in the backup's cluster.
     pub fn is_replaced_state(&self) -> bool {
         self.cluster == self.source.cluster
     }
 
-    /// As one JSON object.
+    /// Returns the result as a JSON object.
     pub fn json(&self) -> serde_json::Value {
         let Summary { cluster, position, keys, sessions, .. } = self.source;
         serde_json::json!({
@@ -107,33 +107,33 @@ impl fmt::Display for RestoredNode {
     }
 }
 
-/// Why no directory was made. What was written of it was removed, or is refused by a start.
+/// An error from a restore. Any partial output has been removed, or is marked so that a server refuses to start on it.
 #[derive(Debug)]
 pub enum RestoreError {
-    /// The backup cannot be used, or not be written.
+    /// The backup is unusable, or the snapshot cannot be written.
     Snapshot(SnapshotError),
     /// The meta files cannot be written.
     Meta(WalError),
-    /// The directory has this file of a node.
+    /// The directory already contains this file of a node.
     HasData(PathBuf),
-    /// The node's state differs from its cluster's (C-43), and this is a snapshot of another cluster.
+    /// The node has diverged (C-43), but the backup is from another cluster.
     OtherCluster(ClusterId),
-    /// The same, and the node has this snapshot, which is newer.
+    /// The node has diverged, but the backup is older than this snapshot of its own.
     TooOld(PathBuf),
-    /// A server runs there, or another restore.
+    /// A server or another restore is using the directory.
     InUse(PathBuf),
-    /// Neither of these.
+    /// Any other I/O error.
     Disk(Failed),
 }
 
-/// Makes the data directory of a node from a backup. All of it is durable when this returns. `random`: the system's entropy.
+/// Creates a node's data directory from a backup. All files are durable on return. `random` supplies system entropy.
 pub fn restore(
     source: Source,
     node: &NewNode,
     random: impl Fn() -> io::Result<u64>,
 ) -> Result<RestoredNode, RestoreError> {
     if let Source::File(path) = &source {
-        // What is left of an interrupted restore is removed; that must not be the backup.
+        // The leftovers of an interrupted restore are removed, so the backup must not be mistaken for one.
         let place = |path: &Path| std::fs::canonicalize(path).ok();
         let is_inside = place(path).is_some_and(|file| file.parent() == place(&node.data).as_deref());
         if is_inside && path.file_name().is_some_and(|name| begins_with(Path::new(name), &NODE_FILES)) {
@@ -145,7 +145,7 @@ pub fn restore(
     restore_on(&Disk::real(), source, node, [random()?, random()?], &|dir| give_to_owner_of(&place, dir))
 }
 
-/// `settle`: what is to be done with the directory before its files count.
+/// Restores on `disk`. `settle` is called on the directory just before the marker is removed, to set the files' owner.
 fn restore_on(
     disk: &Disk,
     source: Source,
@@ -154,7 +154,7 @@ fn restore_on(
     settle: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<RestoredNode, RestoreError> {
     let dir = node.data.as_path();
-    // Before anything is written; a stream is verified once it is a file.
+    // Verify a file before writing anything. A stream is verified after it has been spooled.
     let verified = match &source {
         Source::File(path) => Some(Backup::open(disk, path)?),
         Source::Stream(_) => None,
@@ -169,18 +169,18 @@ fn restore_on(
         settle(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
         return diverged::unmark(disk, dir).map(|()| replaced);
     }
-    let lock = begin(disk, dir)?; // a start refuses the directory from here on
+    let lock = begin(disk, dir)?; // from here on, a server refuses to start on the directory
     let made = verified
         .map_or_else(|| spool(disk, dir, source), Ok)
         .and_then(|backup| make(disk, &backup, node, lock.clone(), random, settle));
     if made.is_err() {
-        // If that fails, too, the marker stays, and says what to do.
+        // If the cleanup fails too, the marker remains, and the next start explains what to do.
         let _ = clear(disk, dir).and_then(|()| remove(disk, dir, MARKER));
     }
     made
 }
 
-/// Locks the directory, refuses one with data, and puts the marker there.
+/// Locks the directory, checks that it has no node data, and creates the marker.
 fn begin(disk: &Disk, dir: &Path) -> Result<DirLock, RestoreError> {
     let lock = disk.lock_dir(dir).map_err(|error| match error {
         LockError::Held => RestoreError::InUse(dir.to_owned()),
@@ -202,7 +202,7 @@ fn begin(disk: &Disk, dir: &Path) -> Result<DirLock, RestoreError> {
     Ok(lock)
 }
 
-/// Writes a stream to a file of the directory, and stops at its first wrong byte.
+/// Copies a stream to a file in the directory, stopping at the first invalid byte.
 fn spool(disk: &Disk, dir: &Path, source: Source) -> Result<Backup, RestoreError> {
     let Source::Stream(stream) = source else { unreachable!("a file was verified") };
     let path = dir.join(SPOOL);
@@ -216,7 +216,7 @@ fn spool(disk: &Disk, dir: &Path, source: Source) -> Result<Backup, RestoreError
     Ok(Backup::open(disk, &path)?)
 }
 
-/// Writes the node's files; the directory is a node's once the marker is gone.
+/// Writes the node's files. Removing the marker at the end commits the restore.
 fn make(
     disk: &Disk,
     backup: &Backup,
@@ -232,7 +232,7 @@ fn make(
     let taker = Taker { node: node.id, incarnation: directory.meta().incarnation };
     backup.write(&beginning, taker, random[1], dir)?;
     remove(disk, dir, SPOOL)?;
-    remove(disk, dir, damaged::MOVED)?; // it belongs to another cluster now
+    remove(disk, dir, damaged::MOVED)?; // the node now belongs to another cluster
     settle(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
     remove(disk, dir, MARKER)?;
@@ -240,14 +240,14 @@ fn make(
     Ok(RestoredNode { source: backup.summary(), cluster: beginning.format.cluster })
 }
 
-/// The directory, or the nearest one above it that exists.
+/// Returns `dir` if it exists, or else its nearest existing ancestor.
 fn first_existing(dir: &Path) -> PathBuf {
     let named = dir.ancestors().filter(|place| *place != Path::new(""));
     named.map(Path::to_owned).find(|place| place.exists()).unwrap_or_else(|| ".".into())
 }
 
-/// Whoever restores as root makes files that the server's own user cannot open. They, and what was created to hold them, belong
-/// to whom the `place` belongs in which they were made.
+/// Changes the owner of the new files and directories to the owner of `place`, the existing directory in which they were created.
+/// Otherwise a restore run as root would create files that the server's user cannot open.
 fn give_to_owner_of(place: &Path, dir: &Path) -> io::Result<()> {
     let owner = std::fs::metadata(place)?;
     let files = std::fs::read_dir(dir)?.map(|file| file.map(|file| file.path())).collect::<io::Result<Vec<_>>>()?;
@@ -262,7 +262,7 @@ fn give_to_owner_of(place: &Path, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes everything that an earlier restore has written, but for the marker.
+/// Removes everything that an earlier restore wrote, except the marker.
 fn clear(disk: &Disk, dir: &Path) -> Result<(), RestoreError> {
     let names = disk.list(dir).map_err(RestoreError::io("list", dir))?;
     for name in names.iter().filter(|name| begins_with(name, &NODE_FILES) || *name == Path::new(SPOOL)) {
@@ -272,7 +272,7 @@ fn clear(disk: &Disk, dir: &Path) -> Result<(), RestoreError> {
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))
 }
 
-/// Removes a file, if it is there.
+/// Removes a file if it exists.
 fn remove(disk: &Disk, dir: &Path, name: &str) -> Result<(), RestoreError> {
     let path = dir.join(name);
     match disk.unlink(&path) {
@@ -281,12 +281,12 @@ fn remove(disk: &Disk, dir: &Path, name: &str) -> Result<(), RestoreError> {
     }
 }
 
-/// Whether a node would take a file of this name for its own.
+/// Returns true if a node would treat a file with this name as its own.
 pub fn is_node_file(name: &Path) -> bool {
     begins_with(name, &NODE_FILES)
 }
 
-/// Whether this is a segment or a meta file: a running node must not lose one (C-76).
+/// Returns true for a log segment or a meta file, which a running node must not lose (C-76).
 pub fn is_log_or_meta(name: &Path) -> bool {
     begins_with(name, &[LOG_FILES, "meta-"]) && name.extension().is_none()
 }
@@ -295,22 +295,22 @@ fn begins_with(name: &Path, beginnings: &[&str]) -> bool {
     name.to_str().is_some_and(|name| beginnings.iter().any(|beginning| name.starts_with(beginning)))
 }
 
-/// At a start: why a directory is refused, if a restore has not finished it, or if its state is known to be wrong.
+/// Checks the directory's markers at startup. Fails if a restore was interrupted, or if the node is diverged, removed or stale.
 pub fn refuse_unfinished(disk: &Disk, dir: &Path) -> Result<(), String> {
     if diverged::is_marked(disk, dir) {
         return Err(diverged::refusal(dir));
     }
-    let names = disk.list(dir).unwrap_or_default(); // one that is not there is no unfinished one
+    let names = disk.list(dir).unwrap_or_default(); // a missing directory has no markers
     if names.iter().any(|name| name == Path::new(diverged::REMOVED)) {
         return Err(format!(
-            "the cluster has removed this node's disk ({} says how). To have the node back, start it with a new data directory \
+            "this node was removed from the cluster (see {}). To add it again, start it with a new data directory \
              and --join, and admit it with `raftkv member add`",
             dir.join(diverged::REMOVED).display()
         ));
     }
     if names.iter().any(|name| name == Path::new(diverged::STALE)) {
         return Err(format!(
-            "this data directory is a copy, or was rolled back, and must not vote ({} says how that was found). Start the node with \
+            "this data directory is a copy, or was rolled back, and must not vote (see {} for details). Start the node with \
              the original. If that is lost, remove this directory: `raftkv member replace` then admits the new one",
             dir.join(diverged::STALE).display()
         ));
@@ -319,13 +319,14 @@ pub fn refuse_unfinished(disk: &Disk, dir: &Path) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{} was to be restored from a backup, and that was interrupted: run `raftkv snapshot restore` again",
+        "the restore of {} from a backup was interrupted: run `raftkv snapshot restore` again",
         dir.display()
     ))
 }
 
-/// At a start of a restored node whose cluster is not formed: what it forms. `beginning` is its snapshot's Format, `members` are
-/// the settings'. The members are those it was restored for; where it is to be alone, its addresses are still the settings' to say.
+/// Returns the identity of the cluster that a restored node forms at startup. `beginning` comes from the node's snapshot, and
+/// `members` from its settings. The member list given to the restore takes precedence, except that a single-node cluster
+/// takes its addresses from the settings.
 pub fn formation(dir: &Path, members: &[Member], beginning: &Format) -> Result<Format, String> {
     let ids = |members: &[Member]| members.iter().map(|member| member.id).collect::<Vec<_>>();
     let names = |members: &[Member]| {
@@ -352,7 +353,7 @@ pub fn formation(dir: &Path, members: &[Member], beginning: &Format) -> Result<F
     }
     let list = restored.iter().map(|member| format!("{}={}/{}", member.id, member.client_address, member.peer_address));
     let list = list.collect::<Vec<_>>().join(",");
-    warn!("--peers has other addresses than the list that this node was restored with, which counts: {list}");
+    warn!("--peers has different addresses than this node was restored with; using the restored list: {list}");
     Ok(beginning.clone())
 }
 
@@ -362,7 +363,7 @@ impl RestoreError {
         move |source| RestoreError::Disk(Failed::to(operation, path)(source))
     }
 
-    /// For programs: a name, and the exit code.
+    /// Returns the machine-readable error code and the exit code.
     pub fn code(&self) -> (&'static str, u8) {
         match self {
             RestoreError::Snapshot(SnapshotError::Damaged { .. }) => ("DAMAGED", 9),
@@ -375,7 +376,7 @@ impl RestoreError {
         }
     }
 
-    /// What to do.
+    /// Returns the remedy to show to the operator.
     pub fn hint(&self) -> String {
         match self {
             // A saved backup is readable by its owner only.
@@ -386,14 +387,14 @@ impl RestoreError {
             }
             RestoreError::Snapshot(error) => error.hint().to_owned(),
             RestoreError::HasData(_) => {
-                "name an empty or a new directory; to replace that node's data for good, move its directory away"
+                "name an empty or a new directory; to replace that node's data permanently, move its directory away"
                     .to_owned()
             }
             RestoreError::OtherCluster(_) | RestoreError::TooOld(_) => {
-                "`raftkv snapshot save` takes a new one from the cluster's other nodes".to_owned()
+                "take a new snapshot from the cluster's other nodes with `raftkv snapshot save`".to_owned()
             }
             RestoreError::InUse(_) => "stop the server, or name another directory".to_owned(),
-            _ if self.is_full() => "make room, or name a directory on another disk".to_owned(),
+            _ if self.is_full() => "free some space, or name a directory on another disk".to_owned(),
             _ => "see the system's message above".to_owned(),
         }
     }
@@ -434,16 +435,16 @@ impl fmt::Display for RestoreError {
         match self {
             RestoreError::Snapshot(error) => error.fmt(f),
             RestoreError::Meta(error) => error.fmt(f),
-            RestoreError::HasData(file) => write!(f, "the directory has data of a node: {}", file.display()),
+            RestoreError::HasData(file) => write!(f, "the directory already contains a node's data: {}", file.display()),
             RestoreError::OtherCluster(cluster) => {
                 write!(
                     f,
-                    "the node's own state is to be replaced, and this is one of another cluster, {:016x}",
+                    "cannot replace the node's state: this snapshot is from another cluster, {:016x}",
                     cluster.0
                 )
             }
             RestoreError::TooOld(own) => {
-                write!(f, "the node's own state is to be replaced, and this one is older than {}", own.display())
+                write!(f, "cannot replace the node's state: this snapshot is older than {}", own.display())
             }
             RestoreError::InUse(dir) => write!(f, "{} is in use by a running server or restore", dir.display()),
             RestoreError::Disk(failed) => failed.fmt(f),

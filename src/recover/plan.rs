@@ -1,7 +1,7 @@
-//! Which of the surviving directories knows most, and what is uncertain in it.
+//! Chooses the most up-to-date surviving directory and lists its writes that may be uncommitted.
 //!
-//! The one whose last entry has the highest term, and the highest index among those, has every committed entry that any of them
-//! has: the leader of that term had them all, and logs with the same last term have one history.
+//! The chosen log is the one whose last entry has the highest term, and then the highest index. It contains every committed entry
+//! found in any survivor: the leader of that term had all of them, and of two logs with the same last term one is a prefix of the other.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -16,18 +16,18 @@ use serde_json::{json, Value};
 use super::survivor::Survivor;
 use super::RecoverError;
 
-/// How many of the newest uncertain writes are shown.
+/// The maximum number of uncertain writes to show.
 const SHOWN: usize = 10;
-/// How much of a key is shown.
+/// The maximum number of characters of a key to show.
 const KEY_CHARS: usize = 40;
 
-/// What there is, and what to do with it.
+/// A report on the surviving directories, with the recommended next step.
 #[derive(Debug)]
 pub struct Plan {
     cluster: ClusterId,
-    /// Who votes in that cluster, as far as is known here.
+    /// The cluster's voters, according to the chosen directory.
     voters: Vec<NodeId>,
-    /// Those of them whose directories are here.
+    /// The voters whose directories are present and undamaged.
     present: Vec<NodeId>,
     rows: Vec<Row>,
     /// The directory to use.
@@ -35,11 +35,11 @@ pub struct Plan {
     uncertain: Uncertain,
 }
 
-/// One directory.
+/// The findings for one directory.
 #[derive(Debug)]
 struct Row {
     dir: PathBuf,
-    /// Or why it cannot be used.
+    /// The directory's summary, or the reason why it is unusable.
     found: Result<Found, RecoverError>,
 }
 
@@ -48,22 +48,22 @@ struct Found {
     node: NodeId,
     last: EntryId,
     snapshot: Index,
-    /// What its log ends before.
+    /// The damage that cuts the log short, if any.
     damage: Option<String>,
 }
 
 /// Writes that may or may not have been acknowledged.
 #[derive(Debug, Default)]
 struct Uncertain {
-    /// All up to here is committed.
+    /// All entries up to this index are known to be committed.
     certain: Index,
     last: Index,
     writes: u64,
-    /// The newest of them, ascending.
+    /// The newest uncertain writes, in index order.
     newest: Vec<(Index, String)>,
 }
 
-/// Looks at all the directories.
+/// Examines all directories and chooses the one to recover from.
 pub fn plan(dirs: &[PathBuf]) -> Result<Plan, RecoverError> {
     plan_on(&Disk::real(), dirs)
 }
@@ -143,7 +143,7 @@ impl Uncertain {
     }
 }
 
-/// What an entry writes, in words; none if it is no write.
+/// Describes the write in an entry. Returns `None` if the entry is not a write.
 fn write(entry: &Entry) -> Option<(Index, String)> {
     if entry.header.kind != EntryKind::Command {
         return None;
@@ -169,7 +169,7 @@ fn write(entry: &Entry) -> Option<(Index, String)> {
                 let first = with_key("a Redis write of", written.next()?.0);
                 format!("{first}{}", if written.next().is_some() { ", ..." } else { "" })
             }
-            Command::CloseLease { lease } => format!("close session {lease}, with its keys"),
+            Command::CloseLease { lease } => format!("close lease {lease} and remove its keys"),
             _ => return None,
         },
     };
@@ -196,12 +196,12 @@ fn with_key(verb: &str, key: &[u8]) -> String {
 }
 
 impl Plan {
-    /// A majority is here: nothing is lost, and the cluster goes on once they are started.
+    /// Returns true if a majority of voters survived. Nothing is lost then, and starting them resumes the cluster.
     pub fn is_majority(&self) -> bool {
         self.present.len() > self.voters.len() / 2
     }
 
-    /// As one JSON object.
+    /// Returns the plan as a JSON object.
     pub fn json(&self) -> Value {
         let row = |row: &Row| match &row.found {
             Ok(found) => json!({
@@ -249,7 +249,7 @@ impl Plan {
         writeln!(f, "It has everything up to revision {last}.")?;
         if *writes > 0 {
             match certain {
-                Index(0) => writeln!(f, "It has no snapshot, so nothing says which of its writes were committed. As")?,
+                Index(0) => writeln!(f, "It has no snapshot, so it is unknown which of its writes were committed. As")?,
                 certain => writeln!(f, "Certainly committed: up to {certain}, where its newest snapshot ends. As")?,
             }
             writeln!(f, "a rule nearly all of the other {writes} were acknowledged, too. The newest are")?;
@@ -257,7 +257,7 @@ impl Plan {
                 writeln!(f, "  {index:>10}  {what}")?;
             }
         }
-        writeln!(f, "What only the lost nodes had is gone: writes that were acknowledged last may be\namong it.")
+        writeln!(f, "Writes that only the lost nodes had are gone. They may include the most\nrecently acknowledged writes.")
     }
 }
 
@@ -280,7 +280,7 @@ impl fmt::Display for Plan {
         self.rows(f)?;
         if self.is_majority() {
             let others = if self.present.len() < self.voters.len() {
-                "\n`raftkv member replace` then gives the others new disks."
+                "\n`raftkv member replace` then admits the others with new data directories."
             } else {
                 ""
             };
@@ -293,7 +293,7 @@ impl fmt::Display for Plan {
         self.uncertain(f)?;
         writeln!(
             f,
-            "\nSave its state, and make a new cluster of it; `data` in the settings is to\nname a new directory:"
+            "\nSave its state and create a new cluster from it. The `data` setting must\nname a new directory:"
         )?;
         writeln!(f, "  raftkv recover save {} recovered.snap", word(&self.choice))?;
         write!(f, "  raftkv snapshot restore recovered.snap --config raftkv.toml")

@@ -1,4 +1,4 @@
-//! A stopped node's state after its last entry, as a snapshot file.
+//! Saves a stopped node's state, including its whole log, as a snapshot file.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use super::survivor::Survivor;
 use super::RecoverError;
 use crate::restore;
 
-/// What was saved.
+/// A summary of the saved snapshot.
 #[derive(Debug)]
 pub struct Saved {
     dir: PathBuf,
@@ -23,8 +23,8 @@ pub struct Saved {
     summary: Summary,
 }
 
-/// Executes the log of the node in `dir` on its newest snapshot, up to the entry `until` or all of it, and writes the state to
-/// `file`, which appears when it is whole. `boot`: random.
+/// Replays the log in `dir` on top of its newest snapshot, up to the entry `until` or to the end, and writes the state to `file`.
+/// The file appears only when it is complete. `boot` must be a random number.
 pub fn save(dir: &Path, file: &Path, until: Option<Index>, boot: u64) -> Result<Saved, RecoverError> {
     save_on(&Disk::real(), dir, file, until, boot)
 }
@@ -53,7 +53,7 @@ pub(super) fn save_on(
     }
     let (header, store) = replay(disk, &survivor, until, boot)?;
     let partial = partial(file);
-    let _ = disk.unlink(&partial); // of an interrupted one
+    let _ = disk.unlink(&partial); // left by an interrupted save
     let written = snapshot::write(disk, &partial, &header, &store);
     let summary = written.inspect_err(|_| drop(disk.unlink(&partial)))?;
     disk.rename(&partial, file).map_err(RecoverError::io("rename", &partial))?;
@@ -61,7 +61,7 @@ pub(super) fn save_on(
     Ok(Saved { dir: dir.to_owned(), file: file.to_owned(), summary })
 }
 
-/// The state after the entry `until`, and what its snapshot says of itself.
+/// Returns the snapshot header and the state after applying the entry `until`.
 fn replay(disk: &Disk, survivor: &Survivor, until: Index, boot: u64) -> Result<(Header, Store), RecoverError> {
     let restored = survivor.snapshot.as_ref().map(|backup| snapshot::load(disk, backup.path())).transpose()?;
     let mut position = survivor.certain();
@@ -88,7 +88,7 @@ fn partial(file: &Path) -> PathBuf {
 }
 
 impl Saved {
-    /// As one JSON object.
+    /// Returns the summary as a JSON object.
     pub fn json(&self) -> Value {
         let Summary { position, keys, sessions, bytes, .. } = self.summary;
         json!({
@@ -103,6 +103,6 @@ impl fmt::Display for Saved {
         let Summary { position, keys, bytes, .. } = self.summary;
         let (index, file) = (position.id.index, self.file.display());
         writeln!(f, "saved {keys} keys as of revision {index}: {bytes} bytes in {file}")?;
-        write!(f, "make a new cluster of it: raftkv snapshot restore {file} --config raftkv.toml")
+        write!(f, "create a new cluster from it: raftkv snapshot restore {file} --config raftkv.toml")
     }
 }

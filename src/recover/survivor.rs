@@ -13,21 +13,21 @@ use protocol::{Entry, Position};
 use super::RecoverError;
 use crate::restore::{self, damaged};
 
-/// A stopped node's data, locked and unchanged.
+/// A stopped node's data directory, locked and opened read-only.
 #[derive(Debug)]
 pub(super) struct Survivor {
     pub(super) dir: PathBuf,
     pub(super) format: Format,
-    /// The newest that can be read.
+    /// The newest readable snapshot.
     pub(super) snapshot: Option<Backup>,
     pub(super) log: FrozenLog,
     frozen: Frozen,
 }
 
 impl Survivor {
-    /// Reads and checks snapshot and log.
+    /// Reads and verifies the snapshot and the log.
     pub(super) fn open(disk: &Disk, dir: &Path) -> Result<Survivor, RecoverError> {
-        // The old files of a node that waits for a new copy are one level deeper (C-34).
+        // A node that is waiting for a new copy keeps its old files in a subdirectory (C-34).
         let aside = dir.join(damaged::ASIDE);
         match Self::open_at(disk, dir) {
             Err(RecoverError::Empty(_) | RecoverError::NoNode(_))
@@ -47,7 +47,7 @@ impl Survivor {
         let newest = Newest::find(disk, dir, format.cluster)?;
         let position = newest.found.as_ref().and_then(|backup| backup.position_in(format.cluster));
         let log = match (frozen.log(position), newest.damaged.into_iter().next()) {
-            // The log begins where the damaged one ends.
+            // The log starts where the damaged snapshot ends.
             (Err(WalError::Uncovered { .. }), Some(damaged)) => return Err(damaged.into()),
             (log, _) => log?.ok_or_else(empty)?,
         };
@@ -61,24 +61,24 @@ impl Survivor {
         self.frozen.meta()
     }
 
-    /// Up to here the node knew that everything is committed; it may be so for later entries.
+    /// Returns the position up to which entries are known to be committed. Later entries may be committed too.
     pub(super) fn certain(&self) -> Position {
         self.snapshot.as_ref().and_then(|backup| backup.position_in(self.format.cluster)).unwrap_or(self.log.base)
     }
 
-    /// The members, if they have ever changed.
+    /// Returns the latest membership configuration, or `None` if the membership has never changed.
     pub(super) fn changed(&self) -> Option<Arc<Configuration>> {
         let last = self.log.configurations.last();
         let of_log = last.map(|(_, configuration)| Arc::new(configuration.clone()));
         of_log.or_else(|| self.snapshot.as_ref()?.configuration())
     }
 
-    /// Who votes, by its last entry.
+    /// Returns the voters as of the last log entry.
     pub(super) fn voters(&self) -> Vec<Member> {
         self.changed().map_or_else(|| self.format.members.clone(), |changed| changed.voters.clone())
     }
 
-    /// Calls `visit` with the entries behind what is certain, some at a time.
+    /// Calls `visit` with batches of the entries that are not known to be committed.
     pub(super) fn uncertain(
         &self,
         mut visit: impl FnMut(&[Entry]) -> Result<(), RecoverError>,

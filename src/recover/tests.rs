@@ -1,4 +1,4 @@
-//! What is left of clusters that lost their majority.
+//! Tests of recovery after a lost majority.
 
 use std::path::{Path, PathBuf};
 
@@ -26,7 +26,7 @@ fn format() -> Format {
     Format { cluster: CLUSTER, members: (0..3).map(member).collect() }
 }
 
-/// The data directory of a node that was stopped: an update of the key `k` at each index, in these terms.
+/// Creates the data directory of a stopped node whose log has one update of the key `k` for each element of `terms`.
 fn node(disk: &Disk, id: u32, terms: &[u64]) -> PathBuf {
     let dir = PathBuf::from(format!("/node-{id}"));
     let (mut wal, found) = Wal::open(disk, &dir, Options::new(NodeId(id), u64::from(id) + 1)).expect("a log");
@@ -52,14 +52,14 @@ fn disk() -> Disk {
     Disk::virtual_(VirtualDisk::new())
 }
 
-/// The newest value in a saved file.
+/// Returns the value and revision of `k` in a saved file.
 fn value(disk: &Disk, file: &Path) -> (Vec<u8>, Index) {
     let store = Store::restore(snapshot::load(disk, file).expect("it is whole"));
     let found = store.get(b"k").expect("it was written");
     (found.value.to_vec(), found.revision)
 }
 
-/// The longer log may be that of a leader whom nobody followed any more.
+/// The longer log may belong to a deposed leader.
 #[test]
 fn the_last_term_counts_before_the_length() {
     let disk = disk();
@@ -70,7 +70,7 @@ fn the_last_term_counts_before_the_length() {
     assert!(!plan.is_majority() && plan.to_string().contains("recover save /node-2"), "{plan}");
 }
 
-/// Directories name their own disks as members, so only one of these is a member to the other.
+/// Each test directory lists only its own real disk id as a member, so the two do not recognise each other.
 #[test]
 fn a_node_with_another_disk_is_none_of_the_majority() {
     let disk = disk();
@@ -99,7 +99,7 @@ fn the_whole_log_is_saved_or_a_part_of_it_and_the_directory_stays() {
     assert_eq!(disk.list(&dir).expect("it is there"), names);
     assert_eq!(disk.list(Path::new("/out")).expect("it is there").len(), 2, "nothing half-done is left");
 
-    // The state goes on from a snapshot as it does from the beginning.
+    // Replaying from a snapshot gives the same state as replaying from the beginning.
     let own = dir.join("snapshot-0000000000000002");
     assert!(matches!(save_on(&disk, &dir, &own, Some(Index(2)), 1), Err(RecoverError::Name(_))));
     let from = disk.open(part).expect("it is there");
@@ -113,12 +113,12 @@ fn the_whole_log_is_saved_or_a_part_of_it_and_the_directory_stays() {
     assert!(plan["certain_index"] == 2 && plan["uncertain_writes"] == 2, "{plan}");
 }
 
-/// A damaged log is good up to there; also where a start has set it aside.
+/// A damaged log is usable up to the damage, even after a start has moved it aside.
 #[test]
 fn what_is_before_the_damage_can_be_saved() {
     let disk = disk();
     let dir = node(&disk, 0, &[1, 1, 2, 3]);
-    // Another start says that the log was synced up to its end.
+    // Opening the log again records that it was synced up to its end.
     drop(Wal::open(&disk, &dir, Options::new(NodeId(0), 9)).expect("a log"));
     let log = disk.open(&dir.join("log-0000000000000001")).expect("it is there");
     let mut bytes = vec![0; log.size().expect("it can be read") as usize];

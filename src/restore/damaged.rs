@@ -1,10 +1,10 @@
-//! A node whose data is damaged, or partly lost, goes on as one with a new disk (C-34). The old files stay as they are, one level
-//! deeper, until the cluster counts with the new ones.
+//! A node whose data is damaged or partly lost rejoins its cluster with a new disk id (C-34). The old files are kept unchanged in a
+//! subdirectory until the node is a voter again.
 //!
 //! ```text
 //! data directory
-//!   DAMAGED    whose data it was, and why: the files are being moved
-//!   REJOINS    the same: all are moved, and the node waits for a new copy, or is getting it
+//!   DAMAGED    marker with the former ids and the cause: the files are being moved
+//!   REJOINS    the same marker, renamed: all files are moved, and the node is waiting for or receiving a new copy
 //!   damaged/   the old files; `raftkv recover` reads them there
 //! ```
 
@@ -21,25 +21,25 @@ use super::{begins_with, NODE_FILES};
 const MOVING: &str = "DAMAGED";
 pub(super) const MOVED: &str = "REJOINS";
 const UNFINISHED: &str = "DAMAGED.tmp";
-/// Where the old files are.
+/// The subdirectory that holds the old files.
 pub const ASIDE: &str = "damaged";
-/// What the disk remembers of starts: the new one begins with the next.
+/// The file that records the node's starts. It is moved too, so that the new disk id begins with an empty history.
 const STARTS: &str = "starts";
 
-/// The disk that a node had before its data was damaged.
+/// The identity that a node had before its data was damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Former {
-    /// Its cluster.
+    /// The node's cluster.
     pub cluster: ClusterId,
-    /// That life of the disk.
+    /// The former disk id.
     pub incarnation: Incarnation,
 }
 
-/// At a start, before anything else: finishes what was interrupted. Whose data was set aside, if the node may still need it.
+/// Completes an interrupted move; call this first at startup. Returns the former identity if the node has not yet rejoined as a voter.
 pub fn resume(disk: &Disk, dir: &Path) -> Result<Option<Former>, WalError> {
     disk.create_dir(dir)?;
     let _lock = lock(disk, dir)?;
-    let names = disk.list(dir).unwrap_or_default(); // one that is not there has none
+    let names = disk.list(dir).unwrap_or_default(); // a missing directory has no markers
     let has = |marker: &str| names.iter().any(|name| name == Path::new(marker));
     if has(MOVING) {
         let former = read(disk, &dir.join(MOVING))?;
@@ -53,10 +53,10 @@ pub fn resume(disk: &Disk, dir: &Path) -> Result<Option<Former>, WalError> {
     }
 }
 
-/// Sets everything aside, because of `why`. Err: that cannot be, in words.
+/// Marks the data as damaged because of `why`, and moves all of it aside. Returns the former identity.
 pub fn set_aside(disk: &Disk, dir: &Path, why: &str) -> Result<Former, WalError> {
     let _lock = lock(disk, dir)?;
-    let unknown = || WalError::Refused { reason: "no file says to which cluster the node belongs".to_owned() };
+    let unknown = || WalError::Refused { reason: "no file identifies the node's cluster".to_owned() };
     let (cluster, incarnation) = wal::whose(disk, dir).ok_or_else(unknown)?;
     let former = Former { cluster, incarnation };
     mark(disk, dir, former, why)?;
@@ -64,17 +64,17 @@ pub fn set_aside(disk: &Disk, dir: &Path, why: &str) -> Result<Former, WalError>
     Ok(former)
 }
 
-/// Marks the data as damaged: [`resume`] sets it aside at the next start at the latest. The caller holds the directory's lock.
+/// Marks the data as damaged, so that [`resume`] moves it aside at the next start at the latest. The caller holds the directory lock.
 pub fn mark(disk: &Disk, dir: &Path, former: Former, why: &str) -> Result<(), WalError> {
     let aside = dir.join(ASIDE);
     if disk.list(&aside).is_ok_and(|names| !names.is_empty()) {
-        let reason = format!("data that was damaged before is still in {}; move that away", aside.display());
+        let reason = format!("previously damaged data is still in {}; move it away", aside.display());
         return Err(WalError::Refused { reason });
     }
     let text = format!("{:016x} {:016x}\n{why}\n", former.cluster.0, former.incarnation.0);
     let (path, unfinished) = (dir.join(MOVING), dir.join(UNFINISHED));
     let marked = || -> Result<(), Failed> {
-        let _ = disk.unlink(&unfinished); // of an interrupted one
+        let _ = disk.unlink(&unfinished); // left by an interrupted attempt
         let file = disk.create(&unfinished).map_err(Failed::to("create", &unfinished))?;
         file.write_at(0, text.as_bytes()).map_err(Failed::to("write", &unfinished))?;
         file.sync().map_err(Failed::to("sync", &unfinished))?;
@@ -89,15 +89,15 @@ pub fn mark(disk: &Disk, dir: &Path, former: Former, why: &str) -> Result<(), Wa
     Ok(())
 }
 
-/// The node votes again: what was set aside is not needed any more.
+/// Removes the old files and the marker. Called once the node is a voter again.
 pub fn forget(disk: &Disk, dir: &Path) {
     let aside = dir.join(ASIDE);
     let forget = || -> io::Result<()> {
-        // An operator may have taken it away.
+        // An operator may have removed the subdirectory.
         for name in disk.list(&aside).unwrap_or_default() {
             disk.unlink(&aside.join(name))?;
         }
-        let _ = disk.remove_dir(&aside); // what else is in there is not ours
+        let _ = disk.remove_dir(&aside); // fails if it contains anything that is not ours
         disk.unlink(&dir.join(MOVED))?;
         disk.sync_dir(dir)
     };
@@ -139,6 +139,6 @@ fn read(disk: &Disk, path: &Path) -> Result<Former, WalError> {
         let hex = |word| u64::from_str_radix(word, 16).ok();
         Some(Former { cluster: ClusterId(hex(cluster)?), incarnation: Incarnation(hex(incarnation)?) })
     };
-    let reason = || format!("{} does not say whose data was set aside", path.display());
+    let reason = || format!("{} does not contain the former cluster id and disk id", path.display());
     parse().ok_or_else(|| WalError::Refused { reason: reason() })
 }

@@ -1,6 +1,6 @@
-//! A node whose state differs from that of the majority (C-43): as it stops it marks its data directory, so that no restart serves
-//! that state, votes by it or spreads it; and a restore in such a directory puts a good state in its place. Identity, vote and log
-//! stay: what the node has acknowledged is not forgotten.
+//! Handles a node whose state has diverged from the majority's (C-43). Before it stops, the node marks its data directory, so that
+//! a restart cannot serve that state, vote with it or send it to others. A restore into a marked directory replaces only the
+//! state. The node keeps its identity, vote and log, so it forgets nothing that it has acknowledged.
 
 use std::path::{Path, PathBuf};
 
@@ -12,22 +12,22 @@ use protocol::NodeId;
 
 use super::{remove, RestoreError, RestoredNode};
 
-/// Its text says what was found.
+/// The marker file of a diverged node. Its contents describe the divergence.
 pub(super) const MARKER: &str = "DIVERGED";
-/// The same of a node that was removed.
+/// The marker file of a node that was removed from its cluster.
 pub(super) const REMOVED: &str = "REMOVED";
-/// The same of a copy or a rollback (C-38).
+/// The marker file of a data directory that was copied or rolled back (C-38).
 pub(super) const STALE: &str = "STALE";
 const SNAPSHOTS: &str = "snapshot-";
-/// What the operator does.
+/// The operator's instructions for repairing a diverged node.
 const REMEDY: &str =
     "Take a good state from the other nodes with `raftkv snapshot save good.snap`, put it in place of this one with \
                       `raftkv snapshot restore good.snap` and this node's settings, and start the node";
 
-/// The node stops because of what `why` says. Gives back what is to be said to the operator.
+/// Marks the directory as diverged because of `why`. Returns the message for the operator.
 pub fn mark(disk: &Disk, dir: &Path, why: &str) -> String {
     if !write_mark(disk, dir, MARKER, why) {
-        error!("the node must not be started before its state was replaced");
+        error!("the node must not be started until its state has been replaced");
     }
     format!("{why}. {REMEDY}")
 }
@@ -46,19 +46,19 @@ pub(super) fn is_marked(disk: &Disk, dir: &Path) -> bool {
     disk.list(dir).is_ok_and(|names| names.iter().any(|name| name == Path::new(MARKER)))
 }
 
-/// Why a start refuses such a directory.
+/// Returns the error message for starting a node on a diverged directory.
 pub(super) fn refusal(dir: &Path) -> String {
     let marker = dir.join(MARKER);
-    format!("the state of this node differs from that of the majority; {} says where. {REMEDY}", marker.display())
+    format!("the state of this node differs from that of the majority; see {} for details. {REMEDY}", marker.display())
 }
 
-/// The cluster has removed this node's disk, as `why` says: no start goes on with it. Gives back what is to be said.
+/// Marks the directory as removed from its cluster, which prevents any further start. Returns `why`.
 pub fn mark_removed(disk: &Disk, dir: &Path, why: String) -> String {
     write_mark(disk, dir, REMOVED, &why);
     why
 }
 
-/// The data directory is a copy or was rolled back, as `why` says. Gives that back.
+/// Marks the directory as a copy or rollback, which prevents any further start. Returns `why`.
 pub fn mark_stale(disk: &Disk, dir: &Path, why: String) -> String {
     if !write_mark(disk, dir, STALE, &why) {
         error!("the node must not be started with this data directory again");
@@ -66,8 +66,8 @@ pub fn mark_stale(disk: &Disk, dir: &Path, why: String) -> String {
     why
 }
 
-/// Puts the state of `backup`, a snapshot of the same cluster that is not older than the node's own, in place of these. The
-/// marker goes last: what was interrupted is done again.
+/// Replaces the node's snapshots with `backup`, which must be from the same cluster and no older than they are. The caller removes
+/// the marker afterwards, so an interrupted replacement can be repeated.
 pub(super) fn replace_state(
     disk: &Disk,
     backup: &Backup,
@@ -80,12 +80,12 @@ pub(super) fn replace_state(
     let format = directory.meta().format.clone().filter(|format| format.cluster == source.cluster);
     let format = format.ok_or(RestoreError::OtherCluster(source.cluster))?;
     let own = snapshots(disk, dir)?;
-    // The log may begin right behind the newest. Indexes have one length, so names are ordered as they are.
+    // The log may start right after the newest snapshot. Indexes in names have a fixed width, so names sort by index.
     let name = dir.join(format!("{SNAPSHOTS}{:016x}", source.position.id.index.0));
     if let Some(newer) = own.iter().find(|own| own.extension().is_none() && **own > name) {
         return Err(RestoreError::TooOld(newer.clone()));
     }
-    // An interrupted restore has left a part of it.
+    // A file with the target name may be a partial copy left by an interrupted restore.
     let (same, others): (Vec<_>, Vec<_>) = own.into_iter().partition(|own| *own == name);
     let unlink = |path: &PathBuf| disk.unlink(path).map_err(RestoreError::io("remove", path));
     same.iter().try_for_each(unlink)?;
@@ -93,12 +93,12 @@ pub(super) fn replace_state(
     let beginning = Beginning { format, position: source.position, configuration: backup.configuration() };
     backup.write(&beginning, taker, random[1], dir)?;
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
-    // Only now: the log may need one that is as new as these, also after an interruption.
+    // Remove the old snapshots last: even after an interruption, the log needs a snapshot at least as new as they are.
     others.iter().try_for_each(unlink)?;
     Ok(RestoredNode { source, cluster: source.cluster })
 }
 
-/// The state is good, and all of it durable: the node may be started.
+/// Removes the marker, allowing the node to start. The new state must already be durable.
 pub(super) fn unmark(disk: &Disk, dir: &Path) -> Result<(), RestoreError> {
     remove(disk, dir, MARKER)?;
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))

@@ -1,4 +1,4 @@
-//! Restores on a virtual disk: crashed at every operation, refused, repeated.
+//! Tests of restores on a virtual disk, including crashes at every operation, refusals and retries.
 #![allow(clippy::disallowed_methods, reason = "a test has files of its own")]
 
 use std::io::Cursor;
@@ -30,7 +30,7 @@ fn node(id: u32) -> NewNode {
     NewNode { id: NodeId(id), data: "/new".into(), members: (0..3).map(member).collect() }
 }
 
-/// Keys and sessions at index 305, term 7, and the file of their snapshot.
+/// Returns a store with keys and sessions at index 305, term 7, and the path of its snapshot.
 fn backup(disk: &VirtualDisk, boot: u64) -> (Store, PathBuf) {
     let mut store = Store::new();
     for number in 1..=305u64 {
@@ -74,7 +74,7 @@ fn names(disk: &VirtualDisk) -> Vec<String> {
     names.into_iter().map(|name| name.to_string_lossy().into_owned()).filter(|name| name != "LOCK").collect()
 }
 
-/// What a start finds.
+/// Opens the directory as a starting node would, and returns its meta data and state.
 fn start(disk: &VirtualDisk, node: &NewNode) -> (wal::Meta, Restored) {
     let disk = Disk::virtual_(disk.clone());
     refuse_unfinished(&disk, &node.data).expect("it is finished");
@@ -84,7 +84,7 @@ fn start(disk: &VirtualDisk, node: &NewNode) -> (wal::Meta, Restored) {
     (directory.meta().clone(), restored)
 }
 
-/// Keys with all that is known of them.
+/// Returns all keys with their values, revisions and versions.
 fn state(store: &Store) -> Vec<(Vec<u8>, Vec<u8>, [u64; 3])> {
     let mut reader = store.reader();
     let pinned = reader.pin();
@@ -110,8 +110,8 @@ fn c42_everything_is_carried_and_no_revision_is_given_out_again() {
     assert_ne!(made.cluster, OLD_CLUSTER);
     assert!(snapshot::is_beginning(&restored.format));
     assert_eq!(restored.position.log_time, LogTime(1_700_000_000_000));
-    // The schedule: a client of the old cluster knows a session, or a key's revision, of after the backup; here others would
-    // get that number, and it would write in their session, or replace what it has never read.
+    // Counterexample: a client of the old cluster holds a session id or revision issued after the backup. If the new cluster reused
+    // that number, the client would write in another client's session, or overwrite a value that it has never read.
     assert_eq!(restored.position.id.index, Index(305 + limits::RESTORE_REVISIONS_SKIPPED));
     let new = Store::restore(restored);
     assert_eq!(state(&new), state(&old));
@@ -215,7 +215,7 @@ fn what_cannot_be_restored_leaves_nothing() {
     assert!(matches!(run(&disk, Source::File(file), &node(0)), Err(RestoreError::InUse(_))));
 }
 
-/// A node of the old cluster with a log and a snapshot up to `index`, which stopped because its state differs.
+/// Creates a diverged node of `cluster` with a log and a snapshot up to `index`.
 fn diverged(disk: &VirtualDisk, cluster: ClusterId, index: u64) {
     let disk = Disk::virtual_(disk.clone());
     let (mut log, _) = Wal::open(&disk, Path::new("/new"), wal::Options::new(NodeId(1), 1)).expect("a new log");
@@ -272,7 +272,7 @@ fn c43_another_cluster_s_state_and_an_older_one_are_refused() {
     }
 }
 
-/// A stream may come for hours; what it writes is not another restore's to remove.
+/// Reading a stream may take hours, and another restore must not remove its files meanwhile.
 #[test]
 fn c42_the_directory_is_locked_while_a_stream_is_read() {
     struct Stream {
@@ -320,7 +320,7 @@ fn c42_a_start_forms_what_was_restored_and_refuses_other_nodes() {
     let moved = |id| Member { client_address: "127.0.0.1:8400".to_owned(), ..member(id) };
     assert_eq!(forms(&node(0).members, &three).expect("the same"), three);
     assert_eq!(forms(&[moved(0), member(1), member(2)], &three).expect("with a warning"), three);
-    // Without its --peers, or restored without them, a node would form a cluster by itself.
+    // If `--peers` were omitted at the start or at the restore, the node would form a cluster by itself.
     for (members, beginning, named) in
         [(&[member(0)][..], &three, "nodes 0, 1, 2"), (&node(0).members, &alone, "node 0,")]
     {
@@ -332,8 +332,8 @@ fn c42_a_start_forms_what_was_restored_and_refuses_other_nodes() {
     assert_eq!(own.members[0].incarnation, alone.members[0].incarnation);
 }
 
-/// Root restores into a directory of the server's user, or below one. Without the right to give files away, all of them are
-/// one's own.
+/// Root restores into or below a directory owned by the server's user. Without the privilege to change owners, all files simply
+/// belong to the test's user.
 #[test]
 fn files_belong_to_whom_their_place_belongs() {
     let virtual_disk = VirtualDisk::new();
