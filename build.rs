@@ -1,10 +1,10 @@
-//! Gives the program the commit that it is built from, as `RAFTKV_COMMIT`.
+//! Passes the commit being built to the compiler as `RAFTKV_COMMIT`.
 //!
-//! The first of these that knows it: the variable `RAFTKV_COMMIT`, the file that `cargo package` leaves in a crate, git, the
-//! file that `git archive` fills in. A tree of none of these kinds builds as "unknown".
+//! The sources are tried in this order: the variable `RAFTKV_COMMIT`, the file that `cargo package` leaves in a crate, git, and
+//! the file that `git archive` fills in. If none has a commit, the value is "unknown".
 //!
-//! A release build follows git: it is made anew after a commit or a checkout. A development build is not, which would compile
-//! everything again after each commit; it names the commit at which its target directory began, with a `+`.
+//! A release build reruns this script after each commit or checkout. A development build does not, because that would recompile
+//! everything after each commit. It reports the commit of the first build in its target directory, followed by `+`.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a build script reads files and runs git")]
 
 use std::env;
@@ -12,7 +12,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Digits of a commit that are shown.
+/// Number of digits in an abbreviated commit hash.
 const DIGITS: usize = 12;
 const VARIABLE: &str = "RAFTKV_COMMIT";
 /// Written by `cargo package`.
@@ -33,7 +33,7 @@ fn main() {
     println!("cargo::rustc-env={VARIABLE}={}", commit.as_deref().unwrap_or("unknown"));
 }
 
-/// The first commit in a file: as many hexadecimal digits as one has.
+/// Returns the first commit hash (40 hexadecimal digits) in a file, abbreviated.
 fn in_file(path: &Path) -> Option<String> {
     let text = fs::read_to_string(path).ok()?;
     text.split(|letter: char| !letter.is_ascii_hexdigit()).find(|word| word.len() == 40).map(short)
@@ -43,7 +43,7 @@ fn short(commit: &str) -> String {
     commit.chars().take(DIGITS).collect()
 }
 
-/// The commit that is checked out, if this directory is a repository of its own and not one inside somebody else's.
+/// Returns the checked-out commit if `root` is the top of a git repository. An enclosing repository is ignored.
 fn of_git(root: &Path, is_release: bool) -> Option<String> {
     if !root.join(".git").exists() {
         return None;
@@ -52,7 +52,7 @@ fn of_git(root: &Path, is_release: bool) -> Option<String> {
     if !is_release {
         return Some(format!("{commit}+"));
     }
-    // The log of HEAD grows with every commit and checkout; where none is kept, HEAD and its branch have to do.
+    // The reflog of HEAD grows with every commit and checkout. Without a reflog, watch HEAD and its branch instead.
     let branch = git(root, &["symbolic-ref", "-q", "HEAD"]);
     let watched = |name: &str| git(root, &["rev-parse", "--git-path", name]).map(|path| root.join(path));
     let log = watched("logs/HEAD").filter(|path| path.exists());
@@ -62,14 +62,14 @@ fn of_git(root: &Path, is_release: bool) -> Option<String> {
             [Some("HEAD"), branch.as_deref(), Some("packed-refs")].into_iter().flatten().filter_map(watched).collect()
         }
     };
-    // One that does not exist would count as changed each time.
+    // Cargo would treat a missing file as changed on every build.
     for file in files.iter().filter(|path| path.exists()) {
         println!("cargo::rerun-if-changed={}", file.display());
     }
     Some(commit)
 }
 
-/// What git says, if there is one and it says something.
+/// Runs git and returns its output, or `None` if git is missing, fails or prints nothing.
 fn git(root: &Path, arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").arg("-C").arg(root).args(arguments).output().ok()?;
     let said = String::from_utf8(output.stdout).ok()?.trim().to_owned();

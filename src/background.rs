@@ -1,30 +1,30 @@
-//! Background tasks: whether the last attempt of each failed, and why. Whoever does the work says how an attempt ended;
-//! replies, `status` and `/metrics` read it.
+//! The status of background tasks: whether the last attempt of each task failed, and why. The thread that runs a task records
+//! the outcome; replies, `status` and `/metrics` report it.
 
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Work that no client waits for, or that goes on without its client.
+/// Work that no client waits for, or that continues after its client has gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
     /// Writing a snapshot of this node's state.
     TakeSnapshot,
     /// Fetching another node's snapshot and loading it.
     FetchSnapshot,
-    /// Writing to the log: it waits for space.
+    /// Writing to the Raft log. Fails while the log is waiting for free space.
     WriteLog,
     /// Preparing the log's next segment.
     PrepareSegment,
-    /// Keeping space in reserve on the disk.
+    /// Keeping a reserve of disk space.
     KeepReserve,
-    /// Writing, opening or rotating a file of the text log.
+    /// Writing, opening or rotating a file of the server log.
     WriteTextLog,
-    /// Compressing rotated files of the text log.
+    /// Compressing rotated files of the server log.
     CompressTextLog,
 }
 
-/// The state of all tasks of a process. Clones share it.
+/// The status of all background tasks in the process. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Background {
     tasks: Arc<[State; Task::ALL.len()]>,
@@ -32,14 +32,14 @@ pub struct Background {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The last attempt failed. Written under the lock of `why`.
+    /// Whether the last attempt failed. Written only while `why` is locked.
     is_failing: AtomicBool,
     failures: AtomicU64,
     why: Mutex<String>,
 }
 
 impl Task {
-    /// All of them, in order.
+    /// All tasks, in declaration order.
     pub const ALL: [Task; 7] = [
         Task::TakeSnapshot,
         Task::FetchSnapshot,
@@ -50,7 +50,7 @@ impl Task {
         Task::CompressTextLog,
     ];
 
-    /// The name in metrics.
+    /// Returns the task's label in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Task::TakeSnapshot => "take_snapshot",
@@ -63,22 +63,22 @@ impl Task {
         }
     }
 
-    /// What a failure means, for a person.
+    /// Returns the prefix of the message that reports a failure of this task.
     fn failure(self) -> &'static str {
         match self {
             Task::TakeSnapshot => "no snapshot could be taken",
             Task::FetchSnapshot => "no snapshot could be fetched",
-            Task::WriteLog => "the log waits for space, and this node with it",
+            Task::WriteLog => "this node is stalled until the log has free space",
             Task::PrepareSegment => "the log's next segment could not be prepared",
-            Task::KeepReserve => "room",
-            Task::WriteTextLog => "the text log has holes",
-            Task::CompressTextLog => "the text log could not be compressed",
+            Task::KeepReserve => "disk space",
+            Task::WriteTextLog => "the server log is losing lines",
+            Task::CompressTextLog => "the server log could not be compressed",
         }
     }
 }
 
 impl Background {
-    /// An attempt failed, for this reason.
+    /// Records a failed attempt and its reason.
     pub fn failed(&self, task: Task, why: impl Display) {
         let state = self.state(task);
         let mut text = lock(&state.why);
@@ -87,7 +87,7 @@ impl Background {
         state.is_failing.store(true, Ordering::Release);
     }
 
-    /// An attempt succeeded. Costs one load while all is well.
+    /// Records a successful attempt. Costs one atomic load unless the task was failing.
     pub fn succeeded(&self, task: Task) {
         let state = self.state(task);
         if state.is_failing.load(Ordering::Acquire) {
@@ -97,14 +97,14 @@ impl Background {
         }
     }
 
-    /// Why the last attempt failed; none if it did not.
+    /// Returns why the last attempt failed, or `None` if it succeeded.
     pub fn failure(&self, task: Task) -> Option<String> {
         let state = self.state(task);
         let text = lock(&state.why);
         state.is_failing.load(Ordering::Acquire).then(|| format!("{}: {text}", task.failure()))
     }
 
-    /// Attempts that failed since the process started.
+    /// Returns the number of failed attempts since the process started.
     pub fn failures(&self, task: Task) -> u64 {
         self.state(task).failures.load(Ordering::Relaxed)
     }
@@ -114,7 +114,7 @@ impl Background {
     }
 }
 
-/// A panic under the lock leaves a text that is whole: it is replaced in one assignment.
+/// Ignores poisoning: the text is replaced in one assignment, so a panic cannot leave it half-written.
 fn lock(text: &Mutex<String>) -> std::sync::MutexGuard<'_, String> {
     text.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,6 +1,6 @@
-//! The server of raftkv: threads, sockets, TLS, settings, logging, backup and recovery around the engine.
+//! The raftkv server: threads, sockets, TLS, settings, logging, backup and recovery around the engine.
 //!
-//! `docs/architecture.md` is the map.
+//! See `docs/architecture.md` for an overview.
 
 pub mod background;
 pub mod config;

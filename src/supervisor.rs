@@ -1,5 +1,5 @@
-//! What a supervisor is told (systemd's `Type=notify`): the node serves, its raft thread turns, it stops. Datagrams to the socket
-//! that NOTIFY_SOCKET names; without that variable nothing is sent.
+//! Notifications for a service manager (systemd's `Type=notify`): readiness, watchdog pings from the raft thread, and shutdown.
+//! They are sent as datagrams to NOTIFY_SOCKET. If that variable is unset, nothing is sent.
 
 use std::ffi::OsStr;
 use std::io;
@@ -12,19 +12,19 @@ use std::time::Duration;
 use engine::time::{Span, Time};
 use log::warn;
 
-/// The time between two looks at a start that is loading.
+/// The interval between progress checks while the node loads its data.
 const LOADING_CHECK: Duration = Duration::from_secs(5);
-/// The processor time between two looks that counts as progress; a process that waits for a hung disk uses less.
+/// The CPU time per check that counts as progress. A process blocked on a hung disk uses less.
 const LOADING_PROGRESS: Span = Span::millis(5);
 
 /// The connection to the supervisor, if there is one.
 pub struct Supervisor {
     socket: Option<UnixDatagram>,
-    /// The raft thread has to be heard of this often.
+    /// The watchdog timeout: the raft thread must send a ping at least this often.
     watchdog: Option<Span>,
 }
 
-/// The raft thread's sign of life.
+/// Sends watchdog pings from the raft thread.
 pub struct Watchdog {
     socket: Option<UnixDatagram>,
     every: Span,
@@ -32,21 +32,21 @@ pub struct Watchdog {
 }
 
 impl Supervisor {
-    /// As the process's environment names it.
+    /// Connects to the supervisor named in the environment, if any.
     pub fn from_environment() -> Supervisor {
         let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
         let socket = variable("NOTIFY_SOCKET").and_then(|name| {
             let connected = connect(&name);
-            connected.map_err(|error| warn!("NOTIFY_SOCKET: the supervisor cannot be told anything: {error}")).ok()
+            connected.map_err(|error| warn!("NOTIFY_SOCKET: cannot connect to the supervisor: {error}")).ok()
         });
         let number = |name: &str| variable(name)?.to_str()?.parse::<u64>().ok();
-        // Both variables are inherited: they may be meant for a process above this one.
+        // Both variables are inherited, so they may be meant for an ancestor process.
         let is_ours = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));
         let watchdog = number("WATCHDOG_USEC").filter(|micros| is_ours && *micros > 0).map(Span::micros);
         Supervisor { socket, watchdog }
     }
 
-    /// Runs `load`, which may take long. The supervisor is asked for more time for as long as the process's `cpu_time` shows progress.
+    /// Runs `load`, which may be slow, and extends the supervisor's start timeout while `cpu_time` shows progress.
     pub fn while_loading<T>(&self, cpu_time: fn() -> Span, load: impl FnOnce() -> T) -> T {
         if self.socket.is_none() {
             return load();
@@ -60,7 +60,7 @@ impl Supervisor {
                 }
             };
             if let Err(error) = std::thread::Builder::new().name("loading".to_owned()).spawn_scoped(scope, extend) {
-                warn!("the supervisor cannot be asked for more time: {error}");
+                warn!("cannot extend the supervisor's start timeout: {error}");
             }
             let result = load();
             drop(loading);
@@ -68,24 +68,24 @@ impl Supervisor {
         })
     }
 
-    /// A process that restarts itself is started already, and under the watchdog.
+    /// Extends the start timeout if loading has progressed. Also pings the watchdog, which is already active if the process restarted itself.
     fn extend_start(&self, used: &mut Span, now_used: Span) {
         if now_used.0.saturating_sub(std::mem::replace(used, now_used).0) >= LOADING_PROGRESS.0 {
             tell(self.socket.as_ref(), "EXTEND_TIMEOUT_USEC=90000000\nWATCHDOG=1");
         }
     }
 
-    /// Clients are served, or will be as soon as the cluster has a leader.
+    /// Reports that the node serves clients, or will as soon as the cluster has a leader.
     pub fn ready(&self) {
         tell(self.socket.as_ref(), "READY=1");
     }
 
-    /// The node ends its threads, which may take a moment.
+    /// Reports that the node is shutting down, which may take a moment.
     pub fn stopping(&self) {
         tell(self.socket.as_ref(), "STOPPING=1");
     }
 
-    /// For the raft thread. Three signs of life fit into the time after which the supervisor ends the process.
+    /// Returns the raft thread's watchdog, which pings three times per watchdog timeout.
     pub fn watchdog(&self) -> Watchdog {
         let socket =
             self.socket.as_ref().filter(|_| self.watchdog.is_some()).and_then(|socket| socket.try_clone().ok());
@@ -95,7 +95,7 @@ impl Supervisor {
 }
 
 impl Watchdog {
-    /// The raft thread has begun a turn.
+    /// Sends a ping if one is due. The raft thread calls this at the start of each iteration.
     pub fn turned(&mut self, now: Time) {
         if now >= self.next && self.socket.is_some() {
             tell(self.socket.as_ref(), "WATCHDOG=1");
@@ -103,13 +103,13 @@ impl Watchdog {
         }
     }
 
-    /// When the thread has to turn next.
+    /// Returns the time at which the next ping is due.
     pub fn deadline(&self) -> Time {
         self.next
     }
 }
 
-/// An address that begins with `@` is in the abstract namespace.
+/// Connects to the notification socket. An address that begins with `@` is in the abstract namespace.
 fn connect(name: &OsStr) -> io::Result<UnixDatagram> {
     let address = match name.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
@@ -122,10 +122,10 @@ fn connect(name: &OsStr) -> io::Result<UnixDatagram> {
     Ok(socket)
 }
 
-/// A message that the supervisor has no room for is lost; the next sign of life follows.
+/// Sends a notification. It is lost if the supervisor's socket is full, which is tolerable because pings repeat.
 fn tell(socket: Option<&UnixDatagram>, message: &str) {
     if let Some(Err(error)) = socket.map(|socket| socket.send(message.as_bytes())) {
-        warn!("the supervisor cannot be told {message}: {error}");
+        warn!("cannot send {message} to the supervisor: {error}");
     }
 }
 

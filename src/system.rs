@@ -1,4 +1,4 @@
-//! What the threads ask of the kernel: clocks, entropy, signals. The pure layers get the answers as arguments.
+//! Kernel services for the server's threads: clocks, entropy and signals. The pure layers receive these values as arguments.
 #![allow(clippy::disallowed_types, reason = "this is where clocks are")]
 
 use std::io;
@@ -10,13 +10,13 @@ use engine::time::{Span, Time};
 use rustix::rand::{getrandom, GetRandomFlags};
 use rustix::time::{clock_gettime, ClockId};
 
-/// Now, on the clock that counts suspend (C-14, C-25).
+/// Returns the current time on the monotonic clock that includes suspend (C-14, C-25).
 pub fn now() -> Time {
     let at = clock_gettime(ClockId::Boottime);
     Time(at.tv_sec as u64 * 1_000_000_000 + at.tv_nsec as u64)
 }
 
-/// Replaces the process by a new start of the same command line, under the same pid. Returns only if that fails.
+/// Re-executes the program with the same command line and pid. Returns only on failure.
 pub fn restart() -> io::Error {
     match std::env::current_exe() {
         Ok(program) => std::process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
@@ -24,16 +24,16 @@ pub fn restart() -> io::Error {
     }
 }
 
-/// Milliseconds since the Unix epoch; for log time only (C-25).
+/// Returns milliseconds since the Unix epoch. Use this only for log time (C-25).
 pub fn wall_clock_ms() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The processor time of this process, in user mode and in the kernel.
+/// Returns the user and system CPU time of this process.
 pub fn cpu_time() -> [Span; 2] {
     let mut usage = std::mem::MaybeUninit::<libc::rusage>::zeroed();
-    // SAFETY: the call writes to one valid rusage, of which zeroes are a value too.
+    // SAFETY: the call writes to one valid rusage, and an all-zero rusage is also valid.
     let usage = unsafe {
         libc::getrusage(libc::RUSAGE_SELF, usage.as_mut_ptr());
         usage.assume_init()
@@ -41,23 +41,23 @@ pub fn cpu_time() -> [Span; 2] {
     [usage.ru_utime, usage.ru_stime].map(|time| Span::micros((time.tv_sec * 1_000_000 + time.tv_usec).cast_unsigned()))
 }
 
-/// 64 bits of the kernel's entropy.
+/// Returns 64 random bits from the kernel.
 pub fn random() -> io::Result<u64> {
     let mut bytes = [0; 8];
-    // So few bytes come whole: the kernel promises that for up to 256.
+    // The kernel guarantees that reads of up to 256 bytes are never short.
     getrandom(&mut bytes, GetRandomFlags::empty())?;
     Ok(u64::from_ne_bytes(bytes))
 }
 
-/// Keeps the memory of the process out of core dumps, also those that are piped to a collector, and from debuggers of the same user.
+/// Disables core dumps, including those piped to a collector, and prevents debuggers of the same user from attaching.
 pub fn forbid_core_dumps() -> std::io::Result<()> {
     Ok(rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?)
 }
 
-/// Lets the process open as many files as it may, since each client is one; tells how many that is.
+/// Raises the limit on open files to the hard limit, since each client needs a descriptor. Returns the resulting limit.
 pub fn raise_file_limit() -> usize {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: all calls take a pointer to one valid rlimit. A refusal changes nothing; the last one tells what counts.
+    // SAFETY: all calls take a pointer to one valid rlimit. If setrlimit fails, the last call still reads the effective limit.
     let known = unsafe {
         if libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) == 0 {
             limit.rlim_cur = limit.rlim_max;
@@ -72,14 +72,14 @@ pub fn raise_file_limit() -> usize {
     }
 }
 
-/// Lets a write beyond the process's file size limit (`ulimit -f`, LimitFSIZE=) fail with an error that can be told, as on a full
-/// disk. The signal that comes with it would end the process without a word. For all commands; call it before there are threads.
+/// Ignores SIGXFSZ, so that a write beyond the file size limit (`ulimit -f`, LimitFSIZE=) returns an error, as on a full disk,
+/// instead of silently killing the process. Applies to all commands; call it before starting any thread.
 pub fn fail_beyond_file_size_limit() {
-    // SAFETY: no pointers; nobody has a handler for this signal.
+    // SAFETY: the call takes no pointers, and no handler is installed for this signal.
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }
 
-/// Signals for the server, blocked in every thread so that only [`Signals::wait_for_end`] takes them.
+/// The signals that control the server. They are blocked in every thread, so that only [`Signals::wait_for_end`] receives them.
 pub struct Signals {
     set: libc::sigset_t,
 }
@@ -102,7 +102,7 @@ impl Signals {
         Signals { set }
     }
 
-    /// Sleeps until SIGTERM or SIGINT arrives, and says which; each SIGHUP until then is `on_hangup`'s.
+    /// Blocks until SIGTERM or SIGINT arrives, and returns that signal. Calls `on_hangup` for each SIGHUP in the meantime.
     pub fn wait_for_end(&self, mut on_hangup: impl FnMut()) -> i32 {
         loop {
             match self.wait() {
@@ -121,35 +121,35 @@ impl Signals {
     }
 }
 
-/// Lets SIGTERM and SIGINT end this process at once, and SIGHUP do nothing, until [`Signals::block`] takes them. Without a handler
-/// the system would not deliver them to the first process of a container.
+/// Makes SIGTERM and SIGINT exit the process immediately, and SIGHUP do nothing, until [`Signals::block`] is called. Without a
+/// handler, the kernel would not deliver these signals to PID 1 of a container.
 pub fn end_on_signals() {
     extern "C" fn handler(signal: libc::c_int) {
         if signal != libc::SIGHUP {
-            // SAFETY: `_exit` is async-signal-safe; nothing was started that would have to be ended.
+            // SAFETY: `_exit` is async-signal-safe, and nothing that needs a clean shutdown has been started.
             unsafe { libc::_exit(engine::exit::OK) }
         }
     }
     let handler: extern "C" fn(libc::c_int) = handler;
     for signal in [libc::SIGTERM, libc::SIGINT, libc::SIGHUP] {
-        // SAFETY: the handler has the signature that `signal` wants, lives for ever and makes only async-signal-safe calls.
+        // SAFETY: the handler is a static function with the signature that `signal` requires, and makes only async-signal-safe calls.
         unsafe { libc::signal(signal, handler as libc::sighandler_t) };
     }
 }
 
-/// Turns SIGBUS into exit 74: a page of the mapped log cannot be read (a bad sector, or the file was cut by somebody else),
-/// and what stands there is not known. The handler makes only async-signal-safe calls.
+/// Makes SIGBUS exit with code 74. The signal means that a page of the mapped log is unreadable, because of a bad sector or because
+/// another process truncated the file. The handler makes only async-signal-safe calls.
 pub fn exit_on_unreadable_map() {
     extern "C" fn handler(_: libc::c_int) {
         const WORDS: &[u8] =
-            b"raftkv: a page of the mapped log cannot be read (SIGBUS): the disk failed, or the file was cut\n";
+            b"raftkv: a page of the mapped log cannot be read (SIGBUS): the disk failed, or the file was truncated\n";
         crate::logging::flush_in_signal_handler();
         crate::logging::say_in_signal_handler(WORDS);
         crate::logging::end_process_at_once(engine::exit::IO)
     }
     let handler: extern "C" fn(libc::c_int) = handler;
-    // SAFETY: the handler has the signature that sigaction wants without SA_SIGINFO, and lives for ever; a zeroed
-    // sigaction is one without flags and with an empty mask.
+    // SAFETY: the handler is a static function with the signature that sigaction requires without SA_SIGINFO. A zeroed
+    // sigaction has no flags and an empty mask.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         action.sa_sigaction = handler as usize;
@@ -158,7 +158,7 @@ pub fn exit_on_unreadable_map() {
     }
 }
 
-/// The name of a signal that [`Signals::wait_for_end`] may return.
+/// Returns the name of a signal that [`Signals::wait_for_end`] may return.
 pub fn signal_name(signal: i32) -> &'static str {
     match signal {
         libc::SIGTERM => "SIGTERM",
