@@ -1,4 +1,4 @@
-//! The face of raftkv: dispatch only.
+//! The entry point of raftkv: parses the command line and dispatches to the subcommands.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -34,19 +34,19 @@ enum Command {
     /// Run one node of a cluster
     #[command(before_help = SERVE_EXAMPLES)]
     Serve(Box<ServeArgs>),
-    /// Begin, check and show a node's settings
+    /// Create, check or show a node's settings
     #[command(subcommand, before_help = CONFIG_EXAMPLES)]
     Config(ConfigCommand),
     /// Measure a cluster under load
     #[command(before_help = BENCH_EXAMPLES)]
     Bench(bench::BenchArgs),
-    /// Draw where a node's processor time goes, under the load that it has now
+    /// Profile a running node's CPU time and draw a flame graph
     #[command(before_help = FLAMEGRAPH_EXAMPLES)]
     Flamegraph(bench::flamegraph::FlamegraphArgs),
-    /// Save a backup of a cluster, and restore it; look into snapshot files
+    /// Back up and restore a cluster; inspect and verify snapshot files
     #[command(before_help = SNAPSHOT_EXAMPLES, subcommand_required = true, arg_required_else_help = true)]
     Snapshot(SnapshotArgs),
-    /// After a majority of the nodes is lost for good: what the others still have, saved for a new cluster
+    /// Recover data from the surviving nodes after a majority is permanently lost
     #[command(subcommand, before_help = RECOVER_EXAMPLES)]
     Recover(RecoverVerb),
     #[command(flatten)]
@@ -61,48 +61,48 @@ struct SnapshotArgs {
 
 #[derive(Subcommand)]
 enum SnapshotVerb {
-    /// Write a consistent snapshot of the running cluster to a file of this machine
+    /// Save a consistent snapshot of the running cluster to a local file
     #[command(before_help = SAVE_EXAMPLES)]
     Save(cli::SaveArgs),
-    /// Make the data directory of a node of a new cluster from a snapshot
+    /// Create a node's data directory for a new cluster from a snapshot
     #[command(before_help = RESTORE_EXAMPLES)]
     Restore {
-        /// A file that `snapshot save` has written, or one of a node's data directory; - = standard input
+        /// Snapshot file from `snapshot save` or from a node's data directory; - = standard input
         file: PathBuf,
         #[command(flatten)]
         node: IdentityArgs,
     },
-    /// Let a node write its state to a file in its data directory now
+    /// Make a node write a snapshot to its data directory now
     Take(cli::TakeArgs),
-    /// Show what a file says of itself in its header and footer
+    /// Show the metadata in a snapshot file's header and footer
     Inspect {
-        /// A file that `snapshot save` has written, or one of a node's data directory; - = standard input
+        /// Snapshot file from `snapshot save` or from a node's data directory; - = standard input
         file: PathBuf,
     },
-    /// Read all of a file and compare every checksum; exit code 9 if it is damaged
+    /// Verify every checksum of a snapshot file; exit code 9 if it is damaged
     Verify {
-        /// A file that `snapshot save` has written, or one of a node's data directory; - = standard input
+        /// Snapshot file from `snapshot save` or from a node's data directory; - = standard input
         file: PathBuf,
     },
 }
 
 #[derive(Subcommand)]
 enum RecoverVerb {
-    /// Say which of the surviving data directories to use, and what is uncertain in it; changes nothing
+    /// Show which surviving data directory to recover from, and which writes are uncertain; changes nothing
     #[command(before_help = RECOVER_PLAN_EXAMPLES)]
     Plan {
-        /// The data directories of all nodes that are left, stopped; copies from other machines will do
+        /// Data directories of all surviving nodes, which must be stopped; copies are accepted
         #[arg(required = true, value_name = "DIR")]
         dirs: Vec<PathBuf>,
     },
-    /// Write the whole state of a stopped node to a file, for `raftkv snapshot restore`; its directory stays as it is
+    /// Save a stopped node's state to a file for `raftkv snapshot restore`; the data directory is not changed
     #[command(before_help = RECOVER_SAVE_EXAMPLES)]
     Save {
         /// The node's data directory
         dir: PathBuf,
         /// The file to write; it must not exist
         file: PathBuf,
-        /// Leave out the writes after this revision [default: the last one that the node has]
+        /// Omit the writes after this revision [default: the node's last revision]
         #[arg(long, value_name = "REVISION")]
         until: Option<u64>,
     },
@@ -114,7 +114,7 @@ const PACKAGE_SETTINGS: &str = "/etc/raftkv/raftkv.toml";
 /// Set by `build.rs`.
 const COMMIT: &str = env!("RAFTKV_COMMIT");
 
-/// What `--version` shows; `-V` shows its first line.
+/// The output of `--version`; `-V` prints only its first line.
 static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
     let Build { version, commit, formats } = server::build(COMMIT);
     let formats: Vec<String> = formats.iter().map(|(name, version)| format!("{name} {version}")).collect();
@@ -123,18 +123,18 @@ static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
 
 const EXAMPLES: &str = "\
 Examples:
-  raftkv dev                       a local cluster; Ctrl-C stops it
+  raftkv dev                       run a local cluster; Ctrl-C stops it
   raftkv put hello raftkv          create a key
-  raftkv get hello                 show it
-  raftkv status                    one line per node
-  raftkv serve --id 0 --data d0    one node by hand";
+  raftkv get hello                 show its value
+  raftkv status                    show one line per node
+  raftkv serve --id 0 --data d0    run a single node";
 
 const SERVE_EXAMPLES: &str = "\
 Examples:
-  raftkv serve --id 0 --data data-0        a cluster of this node alone
-  raftkv serve --config node-0.toml        its keys are named like flags
-  RAFTKV_DATA=data-0 raftkv serve --id 0   so are variables
-Flags win over variables, variables over the file.
+  raftkv serve --id 0 --data data-0        a single-node cluster
+  raftkv serve --config node-0.toml        settings are named like the flags
+  RAFTKV_DATA=data-0 raftkv serve --id 0   so are environment variables
+Flags override variables, and variables override the file.
 
 Three nodes, one terminal each; --peers is the same, --id and --data differ:
   PEERS=0=127.0.0.1:7400/127.0.0.1:7401
@@ -144,9 +144,9 @@ Three nodes, one terminal each; --peers is the same, --id and --data differ:
 
 const CONFIG_EXAMPLES: &str = "\
 Examples:
-  raftkv config template > raftkv.toml    every setting, meaning and default
+  raftkv config template > raftkv.toml    all settings with their defaults
   raftkv config check --config raftkv.toml --id 0
-                                          exit code 78 if it cannot be used
+                                          exit code 78 if the file is invalid
   raftkv config show --config raftkv.toml --id 0 --origin";
 
 const BENCH_EXAMPLES: &str = "\
@@ -154,14 +154,14 @@ Examples:
   raftkv bench put                   one request at a time: latency
   raftkv bench put -c 8 -d 16        8 connections, 16 in flight on each
   raftkv bench get -c 8 -d 16        linearizable reads
-  raftkv bench update --rate 5000    an open loop: 5000 are due each second
+  raftkv bench update --rate 5000    open loop at 5000 requests per second
   raftkv bench mix --ycsb b -c 64    a mix of reads and updates
-  raftkv bench compare --repeats 5   beside etcd and Redis, all started here
+  raftkv bench compare --repeats 5   compare with etcd and Redis, run locally
   raftkv bench sweep get --report sweep.html
-  raftkv bench limits                what this machine can do at all
-  raftkv bench storage --dir .       what the disk can do; needs no cluster
-  raftkv bench restart               how long a server with a million keys takes
-  raftkv bench snapshot              what a snapshot costs those who write";
+  raftkv bench limits                measure this machine's baseline limits
+  raftkv bench storage --dir .       measure the disk; needs no cluster
+  raftkv bench restart               restart time with a million keys
+  raftkv bench snapshot              the effect of a snapshot on writes";
 
 const FLAMEGRAPH_EXAMPLES: &str = "\
 Examples:
@@ -170,31 +170,31 @@ Examples:
 
 const SNAPSHOT_EXAMPLES: &str = "\
 Examples:
-  raftkv snapshot save b.snap        all that is acknowledged by now, in a file
+  raftkv snapshot save b.snap        back up all acknowledged writes
   raftkv snapshot restore b.snap --data d0 --id 0
-                                     a new cluster with that state
-  raftkv snapshot verify b.snap      exit code 9 if a byte is wrong
+                                     create a new cluster from that file
+  raftkv snapshot verify b.snap      exit code 9 if the file is damaged
   raftkv snapshot inspect d0/snapshot-00000000000186a0
-                                     whose state it is, at which index
-  raftkv snapshot take               the leader writes one now; --node N: node N";
+                                     show the snapshot's cluster and index
+  raftkv snapshot take               snapshot the leader now (or --node N)";
 
 const RECOVER_EXAMPLES: &str = "\
 Examples:
-  raftkv recover plan d0 d1          which of them knows most, what to do next
-  raftkv recover save d1 last.snap   all that node 1 had, in a file
+  raftkv recover plan d0 d1          pick the most complete data directory
+  raftkv recover save d1 last.snap   save node 1's state to a file
   raftkv snapshot restore last.snap --data new --id 1
-                                     a new cluster with that state";
+                                     create a new cluster from that file";
 
 const RECOVER_PLAN_EXAMPLES: &str = "\
 Examples:
   raftkv recover plan /var/lib/raftkv/node
   raftkv recover plan db2/node db3/node
-                                     those of two machines, copied here
+                                     directories copied from two machines
 Stop the nodes first.";
 
 const RECOVER_SAVE_EXAMPLES: &str = "\
 Examples:
-  raftkv recover save d1 last.snap   all that node 1 had
+  raftkv recover save d1 last.snap   save node 1's state
   raftkv recover save d1 last.snap --until 9000
                                      without the writes after revision 9000";
 
@@ -204,24 +204,24 @@ Examples:
   raftkv --endpoints db1:7400 snapshot save b.snap
                                      from that node
   raftkv snapshot save - | gzip > b.gz
-                                     exit code 0 only if all of it came
+                                     exit code 0 only if it is complete
   raftkv --endpoints db1:7400 snapshot save --local b.snap
-                                     its own state, without a majority";
+                                     its local state; needs no majority";
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:
   raftkv snapshot restore b.snap --data d0 --id 0
-                                     a cluster of one node
+                                     a single-node cluster
   raftkv snapshot restore b.snap --config raftkv.toml
-                                     the node whose settings these are
+                                     the node described by this settings file
   gunzip -c b.gz | raftkv snapshot restore - --data d0 --id 0
 
-Three nodes: the same file and --peers on each machine, its own --id and --data:
+Three nodes: use the same file and --peers, but each node's own --id and --data:
   PEERS=0=a:7400/a:7401,1=b:7400/b:7401,2=c:7400/c:7401
   raftkv snapshot restore b.snap --data d0 --id 0 --peers $PEERS
 
-A node that stopped because its state differs from the majority's keeps its
-cluster: there, only the state is replaced.";
+A node that stopped because its state differs from the majority's stays in its
+cluster; only its state is replaced.";
 
 fn main() -> ExitCode {
     let empty = forget_empty_variables();
@@ -268,7 +268,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// The addresses of the cluster that this machine's node belongs to: by the named settings file, or else by the package's.
+/// Returns the addresses of the cluster that this machine's node belongs to, from the named settings file or else the Debian package's.
 fn own_cluster(named: Option<&Path>, globals: &cli::Globals) -> Result<Option<Vec<String>>, config::ConfigError> {
     match named {
         Some(file) if !globals.has_endpoints_flag() => return config::endpoints(file).map(Some),
@@ -281,8 +281,8 @@ fn own_cluster(named: Option<&Path>, globals: &cli::Globals) -> Result<Option<Ve
     Ok(config::endpoints(Path::new(PACKAGE_SETTINGS)).ok().filter(|_| !is_local_cluster_there()))
 }
 
-/// The command line, and what clap matched of it. Where it has an unknown flag that can be none, or bytes that are not
-/// UTF-8, keys and values are looked at once more.
+/// Parses the command line. If clap fails on an unknown flag or on invalid UTF-8, parsing is retried with such arguments escaped as
+/// keys and values.
 fn parse(words: &[OsString]) -> Result<(Line, ArgMatches), clap::Error> {
     let parse = |words: &[OsString]| {
         let matches = cli::abridge(cli::fit(Line::command())).try_get_matches_from(words)?;
@@ -297,12 +297,12 @@ fn parse(words: &[OsString]) -> Result<(Line, ArgMatches), clap::Error> {
     })
 }
 
-/// What was matched by the innermost command.
+/// Returns the matches of the innermost subcommand.
 fn last_command(matches: &ArgMatches) -> &ArgMatches {
     matches.subcommand().map_or(matches, |(_, inner)| last_command(inner))
 }
 
-/// Whether `-o json` was typed, on a command line that cannot be read otherwise.
+/// Whether the arguments contain `-o json`. Used when the command line cannot be parsed.
 fn wants_json(arguments: impl Iterator<Item = OsString>) -> bool {
     let mut after_flag = false;
     for argument in arguments {
@@ -315,7 +315,7 @@ fn wants_json(arguments: impl Iterator<Item = OsString>) -> bool {
     false
 }
 
-/// The first paragraph of clap's words, and its tip: what is wrong, without the usage behind it.
+/// Reduces a clap error to one line: its first paragraph and its tip, without the usage text.
 fn one_line(words: &str) -> String {
     let Some(words) = words.strip_prefix("error: ") else { return "a command is missing".to_owned() };
     let what = words.lines().map(str::trim).take_while(|line| !line.is_empty()).collect::<Vec<_>>().join(" ");
@@ -350,7 +350,7 @@ fn run_snapshot(verb: &SnapshotVerb, globals: &cli::Globals) -> ExitCode {
     }
 }
 
-/// Begins to check a snapshot's file as it comes.
+/// Creates a checker that validates a snapshot file while it is downloaded.
 fn check_snapshot() -> cli::SnapshotCheck {
     let mut arriving = snapshot::Arriving::default();
     Box::new(move |bytes| match arriving.push(bytes) {
@@ -371,7 +371,7 @@ fn restore(file: &Path, node: &IdentityArgs, globals: &cli::Globals) -> ExitCode
         Ok(restored) if as_json => cli::print(&restored.json().to_string()),
         Ok(restored) => {
             let next = identity.next_step(node.config.as_deref());
-            // A node that goes on in its cluster waits for no others.
+            // A node that stays in its cluster does not wait for other nodes to be restored.
             let lines = if restored.is_replaced_state() { 1 } else { usize::MAX };
             cli::print(&format!("{restored}\n{}", next.lines().take(lines).collect::<Vec<_>>().join("\n")))
         }
@@ -408,12 +408,12 @@ fn recover(verb: &RecoverVerb, globals: &cli::Globals) -> ExitCode {
 
 fn serve(args: ServeArgs, as_json: bool) -> ExitCode {
     system::end_on_signals();
-    let wait = |why: &str| logging::say(format_args!("{why}; waiting until it is known"));
+    let wait = |why: &str| logging::say(format_args!("{why}; waiting until the name resolves"));
     let config = match config::load_when_names_are_known(&args, wait) {
         Ok(config) => config,
         Err(error) => return refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
     };
-    // Flags and variables stay as they were at the start; the file is read anew.
+    // A reload reads the file again; flags and variables keep their values from startup.
     let reload = Box::new(move || config::load(args.clone()).map_err(|error| error.to_string()));
     match server::serve(config, Hooks { commit: COMMIT, status_as_json: cli::status_as_json, reload }) {
         Ok(()) => ExitCode::SUCCESS,
@@ -421,7 +421,7 @@ fn serve(args: ServeArgs, as_json: bool) -> ExitCode {
     }
 }
 
-/// Says why a server is not started, or would not be: as last words, because the log may hold standard error by now.
+/// Reports why a server cannot start. The message goes through `logging`, because the server log may already own standard error.
 fn refuse(exit: i32, name: &str, why: &str, as_json: bool) -> ExitCode {
     if as_json {
         let object = serde_json::json!({ "ok": false, "code": name, "exit": exit, "message": why });
@@ -481,12 +481,28 @@ mod tests {
         let said = typed("raftkv --cacert ca.crt status").err().expect("refused").to_string();
         assert!(said.contains("a similar argument exists: '--tls-ca'"), "{said}");
         let said = typed("raftkv version").err().expect("refused").to_string();
-        assert!(said.contains("tip: `raftkv --version` shows it"), "{said}");
+        assert!(said.contains("tip: use `raftkv --version`"), "{said}");
         let said = typed("raftkv log list").err().expect("refused").to_string();
         assert!(!said.contains("scan"), "{said}");
     }
 
-    /// All commands with their paths, the program itself first.
+    #[test]
+    fn the_released_names_for_leases_are_aliases() {
+        let parsed = |line: &str| match typed(line) {
+            Ok((Line { command: Command::Client(command), .. }, _)) => format!("{command:?}"),
+            _ => panic!("{line}"),
+        };
+        for (released, shown) in [
+            ("raftkv session open --ttl 30s", "raftkv lease open --ttl 30s"),
+            ("raftkv session close 40", "raftkv lease close 40"),
+            ("raftkv put k v --owner 40", "raftkv put k v --lease 40"),
+            ("raftkv update k v --owner=40", "raftkv update k v --lease=40"),
+        ] {
+            assert_eq!(parsed(released), parsed(shown));
+        }
+    }
+
+    /// Collects all commands with their paths, starting with the program itself.
     fn commands(command: &clap::Command, path: &str, found: &mut Vec<(String, clap::Command)>) {
         found.push((path.to_owned(), command.clone()));
         for inner in command.get_subcommands().filter(|inner| inner.get_name() != "help") {

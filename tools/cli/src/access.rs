@@ -15,24 +15,24 @@ use notation::{decode, existing_or_intended, plain, truth, variable_or_flag};
 use crate::password;
 use crate::report::Report;
 
-/// Where the help shows these flags.
+/// The help heading of these flags.
 pub(crate) const HEADING: &str = "Access options";
-/// Bounds what is read of a PEM or password file; a system's whole bundle of authorities has a quarter of this.
+/// The size limit for a PEM or password file. A system's complete CA bundle is about a quarter of this.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Flags of every command that connects. The three PEM files share ids and types with the settings that stand in for them in `serve`.
+/// Flags of every command that connects. The three PEM flags have the same ids and types as the settings that override them in `serve`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct AccessArgs {
-    /// Use TLS, and trust the authorities in this PEM file
+    /// Use TLS, and trust the CAs in this PEM file
     #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// The client's certificate; it names the user
+    /// Client certificate, which identifies the user
     #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_TLS_CERT", hide_env_values = true, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
-    /// Its key [default: NAME.key beside NAME.crt, else in the certificate's file]
+    /// Key of the client certificate [default: NAME.key next to NAME.crt, else the certificate file]
     #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_TLS_KEY", hide_env_values = true, value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// The name in the nodes' certificates [default: the host that is dialled]
+    /// Name expected in the nodes' certificates [default: the endpoint's host]
     #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_TLS_SERVER_NAME", value_name = "NAME")]
     tls_server_name: Option<String>,
     /// Log in, with the password from --password-file, RAFTKV_PASSWORD or a prompt
@@ -41,17 +41,17 @@ pub struct AccessArgs {
     /// File with the password of --user
     #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_PASSWORD_FILE", hide_env_values = true, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Send the password without TLS beyond loopback
+    /// Allow sending the password without TLS to addresses other than loopback
     #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_ALLOW_UNENCRYPTED_PASSWORD", value_parser = variable_or_flag(parse_truth))]
     allow_unencrypted_password: bool,
-    /// A command with several clients reads its files and prompts once.
+    /// The cached credentials, so that a command with several clients reads its files and prompts only once.
     #[arg(skip)]
     loaded: OnceLock<Access>,
 }
 
-/// A user and its password.
+/// A user name and password.
 type Login = (String, Vec<u8>);
-/// Inode, size and change time of a file: they differ once it was replaced or written.
+/// A file's inode, size and change time, used to detect that it was replaced or modified.
 type Stamp = (u64, u64, i64, i64);
 
 fn stamp(path: &Path) -> Option<Stamp> {
@@ -73,7 +73,7 @@ impl AccessArgs {
             let (flags, last) = (AssertUnwindSafe(self.clone()), Mutex::new((stamps, access.clone())));
             access = access.renewed_by(move || {
                 let (mut last, stamps) = (last.lock().unwrap_or_else(PoisonError::into_inner), flags.stamps());
-                // Files that are being replaced may not fit together yet: the last good credentials stay in use.
+                // Files may not match while they are being replaced, so the last valid credentials stay in use.
                 if let Some(Ok(renewed)) = (stamps != last.0).then(|| flags.reread(login.as_ref(), &last.1)) {
                     *last = (stamps, renewed);
                 }
@@ -98,7 +98,7 @@ impl AccessArgs {
         access
     }
 
-    /// Reads the regular files again. What came from a pipe, a variable or the prompt is kept.
+    /// Reads the regular files again. Credentials from a pipe, a variable or the prompt are kept.
     fn reread(&self, login: Option<&Login>, last: &Access) -> Result<Access, Report> {
         let is_file = |path: &PathBuf| stamp(path).is_some();
         let login = if self.password_file.as_ref().is_some_and(is_file) { self.login()? } else { login.cloned() };
@@ -121,13 +121,13 @@ impl AccessArgs {
         Some(self.tls_key.clone().or_else(beside).unwrap_or_else(|| certificate.clone()))
     }
 
-    /// No login, whatever the variables say.
+    /// Returns settings without a login, ignoring the environment variables.
     pub(crate) fn anonymous(authority: Option<PathBuf>) -> Result<Self, Report> {
         let flags = Self::default().trusting(authority);
         Ok(Self { loaded: flags.with_login(None)?.into(), ..flags })
     }
 
-    /// The same credentials for a cluster whose authority is known; none: it has no TLS.
+    /// Returns the same credentials for a cluster with the given CA, or without TLS for `None`.
     pub(crate) fn trusting(&self, authority: Option<PathBuf>) -> Self {
         let (tls_cert, tls_key) =
             if authority.is_some() { (self.tls_cert.clone(), self.tls_key.clone()) } else { (None, None) };
@@ -168,7 +168,7 @@ impl AccessArgs {
         let Some(user) = &self.user else {
             if self.password_file.is_some() || variable.is_some() {
                 let hint =
-                    "--user or RAFTKV_USER says who logs in; `raftkv user` sets a password from --new-password-file";
+                    "name the user with --user or RAFTKV_USER; to set a password with `raftkv user`, use --new-password-file";
                 return Err(Report::usage("--password-file and RAFTKV_PASSWORD need --user").hinting(hint));
             }
             return Ok(None);
@@ -178,14 +178,14 @@ impl AccessArgs {
             (Some(file), _) => password::from_file("--password-file", file)?,
             (None, Some(variable)) => password::from_line("RAFTKV_PASSWORD", &variable.into_vec())?,
             (None, None) => {
-                password::prompt(&format!("Password of {user}: "), "give it with --password-file or RAFTKV_PASSWORD")?
+                password::prompt(&format!("Password for {user}: "), "give it with --password-file or RAFTKV_PASSWORD")?
             }
         };
         Ok(Some((user, password)))
     }
 }
 
-/// The bytes of the small file that `flag` names.
+/// Reads the small file given with `flag`.
 pub(crate) fn read(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
     if path.to_string_lossy().contains("-----BEGIN") {
         return Err(Report::usage(format!("{flag} and its variable take the name of a file, not its contents")));
@@ -199,7 +199,7 @@ pub(crate) fn read(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
     }
 }
 
-/// PEM text in UTF-8. A file that is no text stays as it is, for the parser to name.
+/// Reads a PEM file and converts it to UTF-8. A binary file is returned unchanged, so that the PEM parser reports the error.
 pub(crate) fn read_pem(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
     let bytes = read(flag, path)?;
     Ok(decode(&bytes).map(|text| text.as_bytes().to_vec()).unwrap_or(bytes))
@@ -207,14 +207,14 @@ pub(crate) fn read_pem(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
 
 fn unfit(flag: &str, path: &Path, why: impl std::fmt::Display) -> Report {
     Report::usage(format!("{flag} {}: {why}", path.display()))
-        .hinting("mend that file, or name another; a RAFTKV_ variable may stand for the flag")
+        .hinting("fix that file or name another; the value may come from a RAFTKV_ variable instead of the flag")
 }
 
 fn parse_truth(text: &str, _: bool) -> Result<bool, String> {
     truth(&plain(text)).map_err(|_| format!("`{text}` is neither true nor false"))
 }
 
-/// The name of a denial for scripts.
+/// Returns the error code of a denial, for scripts.
 pub(crate) fn name(denial: Denial) -> &'static str {
     match denial {
         Denial::TlsRequired => "TLS_REQUIRED",
@@ -228,18 +228,18 @@ pub(crate) fn name(denial: Denial) -> &'static str {
     }
 }
 
-/// The remedy of a denial in the command line's terms.
+/// Returns the remedy for a denial, in terms of command-line flags.
 pub(crate) fn hint(denial: Denial) -> &'static str {
     match denial {
-        Denial::TlsRequired => "--tls-ca or RAFTKV_TLS_CA names the cluster's authority; that of `raftkv dev --tls` is raftkv-dev/tls/ca.crt",
-        Denial::TlsUnavailable => "leave --tls-ca and RAFTKV_TLS_CA away, or enable `tls` on the node; if it has TLS, its log says why it closes connections",
-        Denial::NodeAuthority => "--tls-ca must hold the authority that has issued the node's certificate",
+        Denial::TlsRequired => "give the cluster's CA certificate with --tls-ca or RAFTKV_TLS_CA; for `raftkv dev --tls` it is raftkv-dev/tls/ca.crt",
+        Denial::TlsUnavailable => "omit --tls-ca and RAFTKV_TLS_CA, or enable `tls` on the node; if TLS is enabled, its server log shows why it closes connections",
+        Denial::NodeAuthority => "--tls-ca must contain the CA that issued the node's certificate",
         Denial::NodeName => "use one of the certificate's names in --endpoints, or as --tls-server-name",
-        Denial::ClientCertificate => "--tls-cert names a certificate from the cluster's authority; `raftkv certificate new NAME` issues one",
-        Denial::UnencryptedPassword => "use --tls-ca; on a network that encrypts by itself, --allow-unencrypted-password",
+        Denial::ClientCertificate => "--tls-cert must name a certificate issued by the cluster's CA; `raftkv certificate new NAME` issues one",
+        Denial::UnencryptedPassword => "use --tls-ca, or --allow-unencrypted-password if the network itself is encrypted",
         Denial::Login => "check --user and the password; an administrator sets a new one with `raftkv user password`",
-        Denial::Permission => "`raftkv user whoami` shows your permissions; --user or --tls-cert says who you are, `raftkv user grant` gives more",
-        Denial::BeyondSocket => "use --endpoints unix:DATA-DIRECTORY there, or add an administrator's credentials here",
+        Denial::Permission => "`raftkv user whoami` shows your permissions; --user or --tls-cert selects the user; `raftkv user grant` adds permissions",
+        Denial::BeyondSocket => "use --endpoints unix:DATA-DIRECTORY on that node's machine, or give an administrator's credentials",
         other => other.remedy(),
     }
 }

@@ -1,4 +1,4 @@
-//! What may be typed: verbs, flags and their help.
+//! The client's subcommands and flags, and their help texts.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -13,30 +13,30 @@ use protocol::{Sequence, SessionId};
 use crate::access::AccessArgs;
 use crate::certificate::CertificateArgs;
 use crate::user::UserVerb;
-use crate::{examples, session};
+use crate::{examples, lease};
 
-/// How keys and values may be typed.
+/// Help texts for the notations of keys and values.
 const KEY: &str =
-    "Text, - (standard input), @FILE, hex:.., b64:.., or text:.. to escape those; 1 byte to 4 KiB, or less where key-bytes-max says so";
+    "Text, - (standard input), @FILE, hex:.., b64:.., or text:.. to escape those; 1 byte to 4 KiB, or key-bytes-max if lower";
 const VALUE: &str =
-    "Text, - (standard input), @FILE, hex:.., b64:.., or text:.. to escape those; at most 1 MiB, or less where value-bytes-max says so";
+    "Text, - (standard input), @FILE, hex:.., b64:.., or text:.. to escape those; at most 1 MiB, or value-bytes-max if lower";
 
-/// Where the help shows the flags of every client command.
+/// The help heading of the flags common to all client commands.
 const CLIENT_OPTIONS: &str = "Client options";
 
-/// Flags of every client command.
+/// Flags common to all client commands.
 #[derive(Args, Clone, Debug)]
 pub struct Globals {
     /// Client addresses of nodes, host:port or unix:DATA-DIRECTORY, separated by commas [default: the local cluster of `raftkv dev`]
     #[arg(long, global = true, help_heading = CLIENT_OPTIONS, env = "RAFTKV_ENDPOINTS", value_parser = variable_or_flag(parse_endpoints), value_name = "HOST:PORT,...")]
     pub endpoints: Vec<Endpoints>,
-    /// How long one operation may take [default: 5s; each record of an import 1m, so that it outlives elections]
+    /// Time limit for one operation [default: 5s; for import, 1m per record to survive elections]
     #[arg(long, global = true, help_heading = CLIENT_OPTIONS, env = "RAFTKV_TIMEOUT", value_parser = variable_or_flag(duration), value_name = "TIME")]
     pub timeout: Option<Duration>,
-    /// Form of results and errors: text, or json (one object, or one per line; errors too, on standard error)
-    #[arg(short, long, global = true, help_heading = CLIENT_OPTIONS, value_enum, default_value = "text", hide_possible_values = true, value_name = "FORM")]
+    /// Output format: text, or json (one object, or one per line; errors too, on standard error)
+    #[arg(short, long, global = true, help_heading = CLIENT_OPTIONS, value_enum, default_value = "text", hide_possible_values = true, value_name = "FORMAT")]
     pub output: Output,
-    /// Show a redirect (302 with the leader's address) instead of following it
+    /// Report a redirect to the leader instead of following it
     #[arg(long, global = true, help_heading = CLIENT_OPTIONS)]
     pub no_redirect: bool,
     /// TLS and login
@@ -44,14 +44,14 @@ pub struct Globals {
     pub access: AccessArgs,
 }
 
-/// Addresses from one flag, or from the variable.
+/// Addresses from one `--endpoints` flag, or from `RAFTKV_ENDPOINTS`.
 #[derive(Clone, Debug)]
 pub struct Endpoints {
     addresses: Vec<String>,
     is_variable: bool,
 }
 
-/// How long one operation may take where nobody says so.
+/// The default time limit for one operation.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Globals {
@@ -60,17 +60,17 @@ impl Globals {
         self.endpoints.iter().any(|endpoints| !endpoints.is_variable)
     }
 
-    /// Takes these addresses as if they had been given.
+    /// Sets the endpoints as if they had been given with `--endpoints`.
     pub fn set_endpoints(&mut self, addresses: Vec<String>) {
         self.endpoints = vec![Endpoints { addresses, is_variable: false }];
     }
 
-    /// The addresses that were given; none for the local cluster.
+    /// Returns the given addresses; empty if the local cluster is to be used.
     pub(crate) fn given_endpoints(&self) -> Vec<String> {
         self.endpoints.iter().flat_map(|endpoints| endpoints.addresses.clone()).collect()
     }
 
-    /// Says what is wrong with the given addresses, if anything.
+    /// Validates the given addresses.
     pub(crate) fn check_endpoints(&self) -> Result<(), String> {
         for Endpoints { addresses, is_variable } in &self.endpoints {
             let name = if *is_variable { "RAFTKV_ENDPOINTS: " } else { "" };
@@ -85,26 +85,26 @@ impl Globals {
         Ok(())
     }
 
-    /// How long one operation may take.
+    /// Returns the time limit for one operation.
     pub fn timeout(&self) -> Duration {
         self.timeout.unwrap_or(TIMEOUT)
     }
 }
 
-/// Form of results and errors.
+/// The output format of results and errors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people, and plain enough for pipes
+    /// Human-readable text, also suitable for pipes
     #[default]
     Text,
     /// One JSON object, or one per line for streams; errors too, on standard error
     Json,
 }
 
-/// The client's verbs.
+/// The client's subcommands.
 #[derive(Subcommand, Clone, Debug)]
 pub enum ClientCommand {
-    /// Create a key; an existing one is refused
+    /// Create a key; fails if it already exists
     #[command(before_help = examples::PUT)]
     Put {
         /// Key
@@ -113,7 +113,7 @@ pub enum ClientCommand {
         /// Value
         #[arg(help = VALUE, allow_negative_numbers = true)]
         value: String,
-        /// How long it lasts
+        /// The key's TTL or lease
         #[command(flatten)]
         lasts: LastsArgs,
     },
@@ -126,7 +126,7 @@ pub enum ClientCommand {
         /// Value
         #[arg(help = VALUE, allow_negative_numbers = true)]
         value: String,
-        /// How long it lasts
+        /// The key's TTL or lease
         #[command(flatten)]
         lasts: LastsArgs,
     },
@@ -143,19 +143,19 @@ pub enum ClientCommand {
         /// Key
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
-        /// Only if this is its revision, as `get -o json` shows it
+        /// Remove the key only if it is at this revision (see `get -o json`)
         #[arg(long, value_name = "N")]
         revision: Option<u64>,
     },
-    /// Show when a key ends by itself, or change it
+    /// Show or change a key's time to live
     #[command(before_help = examples::TTL)]
     Ttl {
         /// Key
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
-        /// From now on: 30s, 5m, 2h; `none` = it stays until it is removed
+        /// New time to live: 30s, 5m, 2h; `none` = never expire
         #[arg(value_parser = parse_ttl)]
-        ttl: Option<Ttl>,
+        ttl: Option<TtlArg>,
     },
     /// Set a key if its revision is the expected one
     #[command(before_help = examples::CAS)]
@@ -163,57 +163,57 @@ pub enum ClientCommand {
         /// Key
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
-        /// The key's revision, as `get -o json` shows it; 0 = it must not exist
+        /// Expected revision (see `get -o json`); 0 = the key must not exist
         revision: u64,
         /// Value
         #[arg(help = VALUE, allow_negative_numbers = true)]
         value: String,
     },
-    /// Add to a number that is kept as decimal text, and show the sum
+    /// Add to a key's decimal integer value and show the sum
     #[command(before_help = examples::INCREMENT)]
     Increment {
-        /// Key; a missing one counts as 0
+        /// Key; a missing key counts as 0
         #[arg(help = KEY, allow_negative_numbers = true)]
         key: String,
-        /// What to add
+        /// Amount to add
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
     },
-    /// Apply several operations at once: all of them, or none
+    /// Apply several operations atomically
     #[command(before_help = examples::BATCH)]
     Batch {
-        /// File of JSON lines, one operation each; `-` or nothing = standard input
+        /// File of JSON lines, one operation each; `-` or omitted = standard input
         file: Option<PathBuf>,
     },
-    /// Apply steps if conditions hold, all at once
+    /// Check conditions and apply steps atomically
     #[command(before_help = examples::TRANSACTION)]
     Transaction {
-        /// File with one JSON object; `-` or nothing = standard input
+        /// File with one JSON object; `-` or omitted = standard input
         file: Option<PathBuf>,
     },
-    /// Tell every change of some keys as it happens, or run a command for them
+    /// Print changes to keys as they happen, or run a command on changes
     #[command(before_help = examples::WATCH)]
     Watch(WatchArgs),
     /// Run a command while holding a lock
     #[command(before_help = examples::LOCK)]
     Lock(LockArgs),
-    /// Campaign for a name, and lead until the process ends; or show who leads
+    /// Campaign in a leader election, or show its current leader
     #[command(before_help = examples::ELECT)]
     Elect(ElectArgs),
-    /// Sessions that own keys, by hand
-    #[command(before_help = examples::SESSION)]
-    Session(SessionArgs),
-    /// Ask what became of a write whose outcome is unknown
+    /// Manage leases; a key attached to a lease expires with it
+    #[command(alias = "session", before_help = examples::LEASE)]
+    Lease(SessionArgs),
+    /// Look up the result of a write whose outcome is unknown
     #[command(before_help = examples::OUTCOME)]
     Outcome {
-        /// Session and sequence, as the error showed them
+        /// Session and sequence number, as shown in the error
         #[arg(value_name = "SESSION/SEQUENCE", value_parser = parse_number)]
         number: Number,
     },
-    /// Do one request, and show where its time went
+    /// Send one request and show the time spent in each stage
     #[command(before_help = examples::EXPLAIN)]
     Explain(ExplainArgs),
-    /// List keys in bytewise order, as of one moment
+    /// List keys in bytewise order, as of a single revision
     #[command(before_help = examples::SCAN)]
     Scan(ScanArgs),
     /// Load keys from JSON lines
@@ -222,32 +222,32 @@ pub enum ClientCommand {
     /// Write keys as JSON lines, sorted by key
     #[command(before_help = examples::EXPORT)]
     Export(ExportArgs),
-    /// Show all nodes, and what is not as it should be
+    /// Show all nodes and any problems
     #[command(before_help = examples::STATUS)]
     Status {
-        /// Look again after this, until interrupted: redraws on a terminal, else prints one block after the other
+        /// Refresh at this interval until interrupted; redraws on a terminal, otherwise appends
         #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1s", value_parser = variable_or_flag(duration))]
         watch: Option<Duration>,
-        /// Ask only the node at the first endpoint, and fail only if it does not answer: for health checks
+        /// Query only the first endpoint, and fail only if it does not answer (for health checks)
         #[arg(long, conflicts_with = "watch")]
         local: bool,
-        /// Without --endpoints, ask the nodes of this settings file [default: /etc/raftkv/raftkv.toml, unless `raftkv dev` runs]
+        /// Without --endpoints, query the nodes in this settings file [default: /etc/raftkv/raftkv.toml, unless `raftkv dev` is running]
         #[arg(long, value_name = "FILE")]
         config: Option<std::path::PathBuf>,
     },
-    /// Compare the states of all nodes
+    /// Check that all nodes have the same state
     #[command(before_help = examples::VERIFY)]
     Verify,
-    /// Show who is in the cluster, change that, or let another node lead
+    /// Show or change the cluster's members, or transfer leadership
     #[command(before_help = examples::MEMBER)]
     Member(MemberArgs),
     /// Show or change users and their permissions
     #[command(subcommand, before_help = examples::USER)]
     User(UserVerb),
-    /// Create an authority, and certificates for nodes and users
+    /// Create a CA, and certificates for nodes and users
     #[command(before_help = examples::CERTIFICATE)]
     Certificate(CertificateArgs),
-    /// Show or change what the nodes log
+    /// Show or change the nodes' log levels
     #[command(before_help = examples::LOG)]
     Log(LogArgs),
     /// Run a local cluster for development
@@ -256,53 +256,53 @@ pub enum ClientCommand {
     /// Print a completion script for a shell
     #[command(before_help = examples::COMPLETION)]
     Completion {
-        /// Which shell
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
-    /// Write the manual's pages, one for each command, into a directory
+    /// Write the man pages, one per command, to a directory
     #[command(before_help = examples::MAN)]
     Man {
-        /// The directory; created if missing
+        /// Output directory; created if missing
         dir: PathBuf,
     },
 }
 
-/// How long a written key lasts.
+/// Flags that set when a written key expires.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LastsArgs {
-    /// It ends by itself after this: 30s, 5m, 2h; `none` = never [default: as before, a new key never]
+    /// Time to live: 30s, 5m, 2h; `none` = never expire [default: unchanged; none for a new key]
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
-    pub ttl: Option<Ttl>,
-    /// It ends with this session, as `session open` shows it
-    #[arg(long, value_name = "SESSION", conflicts_with = "ttl", value_parser = clap::value_parser!(u64).range(1..))]
+    pub ttl: Option<TtlArg>,
+    /// Attach the key to this lease (see `lease open`); the key expires with it
+    #[arg(long = "lease", alias = "owner", value_name = "LEASE", conflicts_with = "ttl", value_parser = clap::value_parser!(u64).range(1..))]
     pub owner: Option<u64>,
 }
 
-/// How long a key lasts.
+/// A time to live as given on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ttl {
-    /// Until it is removed.
+pub enum TtlArg {
+    /// The key never expires.
     Never,
-    /// So many milliseconds.
+    /// The key expires after this many milliseconds.
     For(u64),
 }
 
 /// Arguments of `watch`.
 #[derive(Args, Clone, Debug)]
 pub struct WatchArgs {
-    /// Only keys that begin with this
+    /// Only keys with this prefix
     #[arg(allow_negative_numbers = true)]
     pub prefix: Option<String>,
-    /// Begin with the changes after this revision, instead of those from now on
+    /// Start with the changes after this revision [default: from now on]
     #[arg(long, value_name = "REVISION")]
     pub from: Option<u64>,
-    /// Begin with all keys there are
+    /// Start with all existing keys
     #[arg(long, conflicts_with = "from")]
     pub current: bool,
-    /// Leave the values out
+    /// Omit the values
     #[arg(long)]
     pub keys_only: bool,
-    /// Run this for the keys there are, and again after changes; it gets them as JSON lines
+    /// Command to run for the existing keys and again after changes; receives JSON lines on standard input
     #[arg(last = true, value_name = "COMMAND")]
     pub command: Vec<OsString>,
 }
@@ -310,18 +310,18 @@ pub struct WatchArgs {
 /// Arguments of `lock`.
 #[derive(Args, Clone, Debug)]
 pub struct LockArgs {
-    /// The lock's name; who wants it has a key below it
+    /// Name of the lock; the holder and each waiter create a key with this prefix
     pub name: String,
-    /// A holder that is not heard of for so long has lost it
+    /// Time to live of the holder's lease; the lock is lost if the lease is not renewed in time
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_lease)]
     pub ttl: u64,
-    /// Give up if it is not free after this; 0s = at once [default: wait as long as it takes]
+    /// Maximum time to wait for the lock; 0s = do not wait [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = parse_wait)]
     pub wait: Option<Duration>,
-    /// After a signal to stop, kill the command if it still runs so much later [default: wait for it]
+    /// Kill the command if it is still running this long after a stop signal [default: wait for it]
     #[arg(long, value_name = "TIME", value_parser = parse_wait)]
     pub kill_after: Option<Duration>,
-    /// What to run; it is ended if the lock is lost
+    /// Command to run; terminated if the lock is lost
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub command: Vec<OsString>,
 }
@@ -329,69 +329,71 @@ pub struct LockArgs {
 /// Arguments of `elect`.
 #[derive(Args, Clone, Debug)]
 pub struct ElectArgs {
-    /// What is led
+    /// Name of the election
     pub name: String,
-    /// What others are to know of the leader, such as its address; nothing = show that of the present one
+    /// Value to publish while leading, such as an address; omit it to show the current leader's value
     #[arg(allow_negative_numbers = true)]
     pub value: Option<String>,
-    /// A leader that is not heard of for so long is none any more
+    /// Time to live of the leader's lease; leadership is lost if the lease is not renewed in time
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_lease)]
     pub ttl: u64,
-    /// After a signal to stop, kill the command if it still runs so much later [default: wait for it]
+    /// Kill the command if it is still running this long after a stop signal [default: wait for it]
     #[arg(long, value_name = "TIME", value_parser = parse_wait)]
     pub kill_after: Option<Duration>,
-    /// Run this while leading; it is ended if another may lead
+    /// Command to run while leading; terminated if leadership is lost
     #[arg(last = true, requires = "value", value_name = "COMMAND")]
     pub command: Vec<OsString>,
 }
 
-/// Arguments of `session`.
+/// Arguments of `lease`.
 #[derive(Args, Clone, Debug)]
 pub struct SessionArgs {
-    /// What to do
+    /// The subcommand
     #[command(subcommand)]
     pub verb: SessionVerb,
 }
 
-/// Verbs of `session`.
+/// Subcommands of `lease`.
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum SessionVerb {
-    /// Open a session, and show its number
-    #[command(before_help = examples::SESSION)]
+    /// Open a lease and print its id
+    #[command(before_help = examples::LEASE)]
     Open {
-        /// It ends when it is not kept for so long, from 2s to 24h
+        /// Time to live, from 2s to 24h; the lease expires unless it is renewed in time
         #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_lease)]
         ttl: u64,
     },
-    /// Let a session last for its time again
-    #[command(before_help = examples::SESSION)]
+    /// Renew a lease for its full time to live
+    #[command(before_help = examples::LEASE)]
     Keep {
-        /// Its number
+        /// Lease id
+        #[arg(value_name = "LEASE")]
         session: u64,
     },
-    /// End a session; its keys are removed
-    #[command(before_help = examples::SESSION)]
+    /// Close a lease and remove its keys
+    #[command(before_help = examples::LEASE)]
     Close {
-        /// Its number
+        /// Lease id
+        #[arg(value_name = "LEASE")]
         session: u64,
     },
-    /// Show the sessions that may own keys, with the time that each has left
-    #[command(before_help = examples::SESSION)]
+    /// List the open leases and their remaining time
+    #[command(before_help = examples::LEASE)]
     List,
 }
 
 /// Arguments of `explain`.
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
-    /// What to do
+    /// The subcommand
     #[command(subcommand)]
     pub verb: ExplainVerb,
 }
 
-/// What `explain` can do.
+/// Subcommands of `explain`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum ExplainVerb {
-    /// Create a key; an existing one is refused
+    /// Create a key; fails if it already exists
     #[command(before_help = examples::EXPLAIN)]
     Put {
         /// Key
@@ -444,22 +446,22 @@ impl ExplainVerb {
 /// Arguments of `scan`.
 #[derive(Args, Clone, Debug)]
 pub struct ScanArgs {
-    /// Only keys that begin with this
+    /// Only keys with this prefix
     #[arg(allow_negative_numbers = true)]
     pub prefix: Option<String>,
-    /// First key
+    /// Start of the range (inclusive)
     #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
     pub from: Option<String>,
-    /// First key that is not shown any more
+    /// End of the range (exclusive)
     #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
     pub to: Option<String>,
-    /// At most so many keys
+    /// Maximum number of keys
     #[arg(long, value_name = "N")]
     pub limit: Option<u64>,
-    /// Leave the values out
+    /// Omit the values
     #[arg(long)]
     pub keys_only: bool,
-    /// Only show how many keys there are
+    /// Show only the number of keys
     #[arg(long, conflicts_with = "keys_only")]
     pub count: bool,
 }
@@ -467,9 +469,9 @@ pub struct ScanArgs {
 /// Arguments of `import`.
 #[derive(Args, Clone, Debug)]
 pub struct ImportArgs {
-    /// File of JSON objects {"key":..,"value":..}, or what Consul, etcdctl or `raftkv scan` print; `-` or nothing = standard input
+    /// File of JSON objects {"key":..,"value":..}, or the output of Consul, etcdctl or `raftkv scan`; `-` or omitted = standard input
     pub file: Option<PathBuf>,
-    /// Create only (put): existing keys are reported and left alone
+    /// Only create keys; existing keys are reported and not changed
     #[arg(long)]
     pub create: bool,
 }
@@ -477,10 +479,10 @@ pub struct ImportArgs {
 /// Arguments of `export`.
 #[derive(Args, Clone, Debug)]
 pub struct ExportArgs {
-    /// Only keys that begin with this
+    /// Only keys with this prefix
     #[arg(allow_negative_numbers = true)]
     pub prefix: Option<String>,
-    /// The asked node's own state, however old; its applied index goes to standard error
+    /// Export the first endpoint's local state, which may be stale; prints its applied index to standard error
     #[arg(long)]
     pub local: bool,
 }
@@ -488,7 +490,7 @@ pub struct ExportArgs {
 /// Arguments of `log`.
 #[derive(Args, Clone, Debug)]
 pub struct LogArgs {
-    /// What to do
+    /// The subcommand
     #[command(subcommand)]
     pub verb: LogVerb,
 }
@@ -496,97 +498,97 @@ pub struct LogArgs {
 /// Arguments of `member`.
 #[derive(Args, Clone, Debug)]
 pub struct MemberArgs {
-    /// What to do
+    /// The subcommand
     #[command(subcommand)]
     pub verb: MemberVerb,
 }
 
-/// Verbs of `member`.
+/// Subcommands of `member`.
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum MemberVerb {
     /// Show all members, and how many failures the cluster tolerates
     #[command(before_help = examples::MEMBER)]
     List,
-    /// Let a node lead in place of the one that does; clients hardly notice it
+    /// Transfer leadership to another node, with minimal interruption
     #[command(before_help = examples::MEMBER)]
     Lead {
-        /// Its number [default: whichever suits best]
+        /// Node id [default: the most suitable node]
         #[arg(value_parser = clap::value_parser!(u32).range(0..=1023))]
         node: Option<u32>,
     },
-    /// Admit a node that waits (`serve --join`), and show how it catches up until it has a vote
+    /// Add a node started with `serve --join`, and show its progress until it is a voter
     #[command(before_help = examples::MEMBER)]
     Add {
-        /// Its number
+        /// Node id
         #[arg(value_parser = clap::value_parser!(u32).range(0..=1023))]
         node: u32,
-        /// It gets all entries and no vote, until `member promote`
+        /// Add the node as a learner, which does not vote until `member promote`
         #[arg(long)]
         learner: bool,
-        /// Only say whether it can be done
+        /// Check the change without making it
         #[arg(long)]
         dry_run: bool,
     },
-    /// Take a member out of the cluster; its process ends, its data is kept
+    /// Remove a member; its process exits and its data is kept
     #[command(before_help = examples::MEMBER)]
     Remove {
-        /// Its number
+        /// Node id
         #[arg(value_parser = clap::value_parser!(u32).range(0..=1023))]
         node: u32,
-        /// Only say whether it can be done
+        /// Check the change without making it
         #[arg(long)]
         dry_run: bool,
     },
-    /// Admit the new disk of a member whose former one is lost
+    /// Admit a member's new data directory in place of a lost one
     #[command(before_help = examples::MEMBER)]
     Replace {
-        /// Its number
+        /// Node id
         #[arg(value_parser = clap::value_parser!(u32).range(0..=1023))]
         node: u32,
-        /// Only say whether it can be done
+        /// Check the change without making it
         #[arg(long)]
         dry_run: bool,
     },
-    /// Give a member without a vote its vote
+    /// Promote a learner to a voter
     #[command(before_help = examples::MEMBER)]
     Promote {
-        /// Its number
+        /// Node id
         #[arg(value_parser = clap::value_parser!(u32).range(0..=1023))]
         node: u32,
-        /// Only say whether it can be done
+        /// Check the change without making it
         #[arg(long)]
         dry_run: bool,
     },
-    /// Tell the cluster that a member is reached elsewhere
+    /// Change a member's addresses
     #[command(before_help = examples::MEMBER)]
     Move {
-        /// Its number
+        /// Node id
         #[arg(value_parser = clap::value_parser!(u32).range(0..=1023))]
         node: u32,
-        /// Its new address for clients
+        /// New client address
         #[arg(long, value_name = "HOST:PORT")]
         client: String,
-        /// Its new address for peers
+        /// New peer address
         #[arg(long, value_name = "HOST:PORT")]
         peer: String,
-        /// Only say whether it can be done
+        /// Check the change without making it
         #[arg(long)]
         dry_run: bool,
     },
 }
 
-/// Verbs of `log`.
+/// Subcommands of `log`.
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum LogVerb {
-    /// Show the levels in force, or change them until the node restarts or reads another `log` on SIGHUP
+    /// Show the log levels, or change them until the node restarts or reloads a changed `log` setting on SIGHUP
     #[command(before_help = examples::LOG)]
     Level {
-        /// LEVEL or NAME=LEVEL, separated by commas; names that are not mentioned keep theirs
+        /// LEVEL or MODULE=LEVEL, separated by commas; other modules keep their levels
         filter: Option<String>,
         /// Only this node [default: all]
         #[arg(long, value_name = "N")]
         node: Option<u32>,
-        /// Back to what the node's configuration says
+        /// Reset the levels to the node's `log` setting
         #[arg(long, conflicts_with = "filter")]
         reset: bool,
     },
@@ -595,16 +597,16 @@ pub enum LogVerb {
 /// Arguments of `dev`.
 #[derive(Args, Clone, Debug)]
 pub struct DevArgs {
-    /// What to do; nothing = run a cluster in the foreground
+    /// The subcommand; without one, a cluster runs in the foreground
     #[command(subcommand)]
     pub verb: Option<DevVerb>,
-    /// Number of nodes: 1, 3, 5, 7 or 9 [default: 3, or as the cluster was made]
+    /// Number of nodes: 1, 3, 5, 7 or 9 [default: 3, or that of the existing cluster]
     #[arg(long, global = true, value_name = "N")]
     pub nodes: Option<u32>,
-    /// Directory of data and logs
+    /// Directory for data and logs
     #[arg(long, global = true, default_value = "raftkv-dev", value_parser = directory(), value_name = "DIR")]
     pub dir: PathBuf,
-    /// Port of node 0 for clients; node i uses this + 10 i, its peers + 1 [default: 7400, or as the cluster was made]
+    /// Client port of node 0; node i uses PORT + 10*i, and the next port for peers [default: 7400, or that of the existing cluster]
     #[arg(long, global = true, value_name = "PORT")]
     pub base_port: Option<u16>,
     /// Require TLS from now on, with certificates in DIR/tls
@@ -612,30 +614,30 @@ pub struct DevArgs {
     pub tls: bool,
 }
 
-/// Verbs of `dev`.
+/// Subcommands of `dev`.
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum DevVerb {
-    /// Start a cluster in the background; returns when it serves
+    /// Start a cluster in the background and wait until it is ready
     Start,
-    /// Stop it; its data stays
+    /// Stop the cluster and keep its data
     Stop,
-    /// Stop it and remove its data
+    /// Stop the cluster and remove its data
     Wipe,
-    /// Show its processes and its status
+    /// Show the cluster's processes and status
     Status,
     /// Kill a node with SIGKILL
     Kill {
-        /// Node number
+        /// Node id
         node: u32,
     },
-    /// Start a node again (and stop it cleanly before, if it runs)
+    /// Restart a node, stopping it cleanly first if it is running
     Restart {
-        /// Node number
+        /// Node id
         node: u32,
     },
 }
 
-/// "40/7".
+/// Parses `SESSION/SEQUENCE`, such as "40/7".
 fn parse_number(text: &str) -> Result<Number, String> {
     let wrong = || format!("`{text}` is not SESSION/SEQUENCE, such as 40/7");
     let (session, sequence) = text.split_once('/').ok_or_else(wrong)?;
@@ -643,30 +645,30 @@ fn parse_number(text: &str) -> Result<Number, String> {
     Ok(Number { session: SessionId(part(session)?), sequence: Sequence(part(sequence)?) })
 }
 
-fn parse_ttl(text: &str) -> Result<Ttl, String> {
+fn parse_ttl(text: &str) -> Result<TtlArg, String> {
     if text.eq_ignore_ascii_case("none") || text.eq_ignore_ascii_case("never") {
-        return Ok(Ttl::Never);
+        return Ok(TtlArg::Never);
     }
-    session::ttl(text).map(Ttl::For)
+    lease::ttl(text).map(TtlArg::For)
 }
 
 fn parse_wait(text: &str) -> Result<Duration, String> {
-    session::millis(text).map(Duration::from_millis)
+    lease::millis(text).map(Duration::from_millis)
 }
 
 fn parse_lease(text: &str) -> Result<u64, String> {
     let (shortest, longest) = (2_000, 24 * 3_600_000);
-    let out_of_bounds = || format!("`{text}` is out of bounds; a session's time is from 2s to 24h");
-    session::millis(text)
+    let out_of_bounds = || format!("`{text}` is out of bounds; a lease's time to live must be from 2s to 24h");
+    lease::millis(text)
         .and_then(|ms| Some(ms).filter(|ms| (shortest..=longest).contains(ms)).ok_or_else(out_of_bounds))
 }
 
-/// A directory, with the home directory for `~`: no shell replaces that in `--dir=~/kv`.
+/// Parses a directory and expands `~`, which shells do not expand in `--dir=~/kv`.
 pub(crate) fn directory() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| existing_or_intended(&path, false))
 }
 
-/// Whatever is wrong with an address is said by the commands that need it: a node ignores the variables of clients.
+/// Splits the addresses without validating them. Only the commands that use them do, so that a bad client variable cannot stop a node.
 fn parse_endpoints(text: &str, is_variable: bool) -> Result<Endpoints, String> {
     let addresses = items(&plain(text)).into_iter().map(str::to_owned).collect();
     Ok(Endpoints { addresses, is_variable })

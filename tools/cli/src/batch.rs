@@ -1,4 +1,4 @@
-//! batch: operations from JSON lines, all or none.
+//! `raftkv batch`: applies operations from JSON lines atomically.
 
 use std::io::Read;
 use std::path::Path;
@@ -15,9 +15,9 @@ use crate::records::{self, Fields, Form, Input};
 use crate::report::Report;
 use crate::{exit, output, text};
 
-/// One line, with bytes of its own.
+/// A parsed input line that owns its key and value.
 struct Line {
-    /// Which line of the input it is, from 1 on.
+    /// The line number, starting at 1.
     number: u64,
     what: What,
     key: Vec<u8>,
@@ -25,7 +25,7 @@ struct Line {
 }
 
 const HINT_TOO_LARGE: &str =
-    "all keys and values of a batch together are as long as one key and one value at most: split the batch";
+    "a batch's keys and values together must not exceed the size of one maximum key and value: split the batch";
 
 enum What {
     Put,
@@ -38,17 +38,18 @@ enum What {
 pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -> Result<ExitCode, Report> {
     let input = Input::open(file).and_then(|input| input.reader().map_err(|error| error.to_string()));
     let lines = parse(input.map_err(Report::usage)?).map_err(|what| {
-        let hint = "`raftkv batch --help` shows the operations; mend the line and apply all of it again".to_owned();
+        let hint = "`raftkv batch --help` shows the operations; fix the line and run the whole batch again".to_owned();
         Report { hint, ..Report::usage(format!("nothing was applied: {what}")) }
     })?;
     let mut builder = BatchBuilder::default();
     let has_room = lines.iter().all(|line| builder.push(line.operation()));
     assert!(has_room, "they were counted when they were read");
-    let Some(batch) = builder.batch() else { return Err(Report::usage("there is no operation")) };
+    let Some(batch) = builder.batch() else { return Err(Report::usage("the input contains no operations")) };
     let written = client.batch(batch).map_err(|error| refused(&error, &lines))?;
     match globals.output {
         Output::Text => {
-            output::applied(&format!("applied {} operations (revision {})", lines.len(), written.revision))?
+            let operations = text::counted(lines.len() as u64, "operation");
+            output::applied(&format!("applied {operations} (revision {})", written.revision))?;
         }
         Output::Json => {
             let object =
@@ -59,7 +60,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// Which line stands in the way of the whole.
+/// Reports a refused batch, naming the line that caused the refusal.
 fn refused(error: &client::Error, lines: &[Line]) -> Report {
     let line = match error.more {
         More::Refused(refused) => lines.get(refused.position as usize),
@@ -79,7 +80,7 @@ fn refused(error: &client::Error, lines: &[Line]) -> Report {
     report
 }
 
-/// The operations of a batch.
+/// Parses the operations of a batch.
 fn parse(input: impl Read) -> Result<Vec<Line>, String> {
     let mut lines = Vec::new();
     let mut take = |fields: Fields| {
@@ -102,18 +103,18 @@ fn line_of(fields: &Fields) -> Result<Line, String> {
         Some("update") => (What::Update, true),
         Some("remove") => (What::Remove, false),
         Some("cas") => {
-            let revision = fields.part("revision")?.as_u64().ok_or("\"revision\" is no revision")?;
+            let revision = fields.part("revision")?.as_u64().ok_or("\"revision\" is not a non-negative integer")?;
             (What::CompareAndSet(revision), true)
         }
         Some("increment") => {
-            (What::Increment(fields.part("by")?.as_i64().ok_or("\"by\" is no number of 64 bits")?), false)
+            (What::Increment(fields.part("by")?.as_i64().ok_or("\"by\" is not a 64-bit integer")?), false)
         }
         _ => {
             let op = text::excerpt(&op.to_string());
-            return Err(format!("{op} is no operation: put, update, remove, cas or increment"));
+            return Err(format!("{op} is not an operation: use put, update, remove, cas or increment"));
         }
     };
-    // A mistyped name would be left out silently, and something else be applied than was meant.
+    // Reject unknown fields: ignoring a mistyped name would apply a different operation than intended.
     let is_known = |name: &str| match name {
         "op" | "key" => true,
         "value" => has_value,
@@ -198,12 +199,12 @@ mod tests {
     #[test]
     fn malformed_lines_are_named_with_what_is_wrong() {
         for (text, word) in [
-            ("{", "line 1: the object has no end"),
-            ("\"put\"", "line 1: a record is a JSON object, {..}, and here stands `\"put\"`"),
+            ("{", "line 1: the object is not closed"),
+            ("\"put\"", "line 1: expected a JSON object, {..}, but found `\"put\"`"),
             ("\n{\"op\":\"put\",\"key\":\"a\"}", "line 2: no \"value\""),
-            ("{\"op\":\"push\",\"key\":\"a\"}", "\"push\" is no operation"),
-            ("{\"op\":\"cas\",\"key\":\"a\",\"revision\":-1,\"value\":\"\"}", "\"revision\" is no revision"),
-            ("{\"op\":\"increment\",\"key\":\"a\",\"by\":1.5}", "\"by\" is no number"),
+            ("{\"op\":\"push\",\"key\":\"a\"}", "\"push\" is not an operation"),
+            ("{\"op\":\"cas\",\"key\":\"a\",\"revision\":-1,\"value\":\"\"}", "\"revision\" is not a non-negative integer"),
+            ("{\"op\":\"increment\",\"key\":\"a\",\"by\":1.5}", "\"by\" is not a 64-bit integer"),
             ("{\"key\":\"a\"}", "no \"op\""),
             (
                 "{\"op\":\"put\",\"key\":\"a\",\"value\":\"1\",\"valeu\":\"2\"}",

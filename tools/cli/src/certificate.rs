@@ -1,4 +1,4 @@
-//! certificate: a cluster's own authority, and certificates for nodes and users. Needs no cluster.
+//! `raftkv certificate`: creates a cluster's CA and issues certificates for nodes and users. No running cluster is needed.
 
 pub(crate) mod files;
 pub(crate) mod issue;
@@ -16,9 +16,9 @@ use crate::{examples, exit, output};
 use files::{Existing, Pair};
 use issue::{Holder, Issued};
 
-/// The name that makes a certificate a node's, unless another is given.
+/// The default DNS name that marks a certificate as a node certificate.
 pub(crate) const CLUSTER_NAME: &str = "raftkv";
-/// Every node's certificate names these, for clients on its machine.
+/// The loopback names included in every node certificate, for clients on the node's machine.
 pub(crate) const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 pub(crate) const AUTHORITY_DAYS: u32 = 3650;
 const DAYS_MAX: i64 = 36_500;
@@ -28,17 +28,17 @@ const DAYS_MAX: i64 = 36_500;
 pub struct CertificateArgs {
     #[command(subcommand)]
     verb: Verb,
-    /// Directory of the authority (ca.crt, ca.key) and of the new files
+    /// Directory of the CA (ca.crt, ca.key) and of the new files
     #[arg(long, global = true, default_value = ".", value_parser = directory(), value_name = "DIR")]
     dir: PathBuf,
 }
 
 #[derive(Subcommand, Clone, Debug)]
 enum Verb {
-    /// Create an authority: ca.crt for everyone, ca.key to be kept secret
-    #[command(before_help = examples::CERTIFICATE)]
+    /// Create a CA: distribute ca.crt and keep ca.key secret
+    #[command(name = "new-authority", before_help = examples::CERTIFICATE)]
     NewAuthority {
-        /// How long it is valid
+        /// Validity period in days
         #[arg(long, default_value_t = AUTHORITY_DAYS, value_parser = value_parser!(u32).range(1..=DAYS_MAX), value_name = "N")]
         days: u32,
     },
@@ -49,10 +49,10 @@ enum Verb {
 
 #[derive(Args, Clone, Debug)]
 struct NewArgs {
-    /// The user's name; with --node, the node's host
+    /// User name; with --node, the node's host name
     #[arg(value_parser = crate::user::parse_name)]
     name: String,
-    /// For a node: its holder can serve clients and connect as a peer
+    /// Issue a node certificate, valid for serving clients and connecting to peers
     #[arg(long)]
     node: bool,
     /// Names and addresses at which clients reach the node, besides NAME and loopback
@@ -61,10 +61,10 @@ struct NewArgs {
     /// The nodes' tls-cluster-name
     #[arg(long, requires = "node", default_value = CLUSTER_NAME, value_parser = parse_dns_name, value_name = "NAME")]
     cluster_name: String,
-    /// How long it is valid; no longer than the authority
+    /// Validity period in days; limited by the CA's expiry
     #[arg(long, default_value_t = 365, value_parser = value_parser!(u32).range(1..=DAYS_MAX), value_name = "N")]
     days: u32,
-    /// Replace the files if they exist; without --host and --cluster-name, a node keeps its names
+    /// Replace existing files; without --host and --cluster-name, a node certificate keeps its names
     #[arg(long)]
     force: bool,
 }
@@ -73,10 +73,10 @@ pub(crate) fn run(arguments: &CertificateArgs, globals: &Globals) -> Result<Exit
     match &arguments.verb {
         Verb::NewAuthority { days } => {
             let (pair, issued) = (Pair::authority(&arguments.dir), issue::authority(*days)?);
-            pair.write(&issued, Existing::Refuse("an authority is never replaced: choose another --dir"))?;
-            let next = "Whoever has ca.key can be any user or node: keep it off the nodes.\n\
+            pair.write(&issued, Existing::Refuse("a CA is never replaced: choose another --dir"))?;
+            let next = "Anyone with ca.key can impersonate any user or node: keep it off the nodes.\n\
                         Next: `raftkv certificate new HOST --node` for each node";
-            tell(globals, &pair, &issued, "an authority", &[], next)
+            tell(globals, &pair, &issued, "a CA", &[], next)
         }
         Verb::New(new) => issue_one(new, &arguments.dir, globals),
     }
@@ -86,7 +86,7 @@ fn issue_one(new: &NewArgs, dir: &Path, globals: &Globals) -> Result<ExitCode, R
     let NewArgs { name, cluster_name, .. } = new;
     if name.eq_ignore_ascii_case(files::AUTHORITY) {
         return Err(
-            Report::usage(format!("`{name}` is the name of the authority's files")).hinting("choose another name")
+            Report::usage(format!("`{name}` is reserved for the CA's files")).hinting("choose another name")
         );
     }
     let (authority, pair) = (Pair::authority(dir), Pair::of(dir, name));
@@ -100,7 +100,7 @@ fn issue_one(new: &NewArgs, dir: &Path, globals: &Globals) -> Result<ExitCode, R
     let issued = authority.read_authority()?.issue(name, holder, new.days)?;
     pair.write(&issued, if new.force { Existing::Replace } else { Existing::Refuse("--force replaces it") })?;
     if !dropped.is_empty() {
-        eprintln!("note: unlike the former certificate, this one is not valid for {}", dropped.join(", "));
+        eprintln!("note: unlike the previous certificate, this one is not valid for {}", dropped.join(", "));
     }
     let flags = format!("--tls-ca {} --tls-cert {}", authority.certificate.display(), pair.certificate.display());
     if new.node {
@@ -144,7 +144,7 @@ fn tell(
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// An IP address, a DNS name, or `*.` and a DNS name.
+/// Parses an IP address, a DNS name, or a wildcard DNS name (`*.example.com`).
 fn parse_host(text: &str) -> Result<String, String> {
     let text = text.trim();
     match (text.trim_matches(['[', ']']).parse::<IpAddr>(), text.strip_prefix("*.")) {
@@ -162,7 +162,7 @@ fn parse_dns_name(text: &str) -> Result<String, String> {
     };
     let ends_in_number = name.bytes().rev().take_while(|byte| *byte != b'.').all(|byte| byte.is_ascii_digit());
     if name.len() > 253 || ends_in_number || !name.split('.').all(is_label) {
-        return Err(format!("`{text}` is no DNS name such as db1.example.com; leave any port away"));
+        return Err(format!("`{text}` is not a DNS name such as db1.example.com; do not include a port"));
     }
     Ok(name.to_ascii_lowercase())
 }

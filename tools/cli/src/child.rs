@@ -1,6 +1,7 @@
-//! The one way to run a user's command, for `lock`, `elect` and `watch` (C-79).
+//! Runs a user's command for `lock`, `elect` and `watch` (C-79).
 //!
-//! The command gets a process group of its own, so that signals reach the programs that a script starts. It gets the terminal when it uses it.
+//! The command runs in its own process group, so that signals also reach the programs that a script starts. The group is moved to the
+//! foreground when it uses the terminal.
 
 mod guardian;
 
@@ -19,21 +20,21 @@ use crate::report::Report;
 use crate::signals::{self, Event, Signals};
 use guardian::Guardian;
 
-/// How long a process group has between SIGTERM and SIGKILL when its lock is lost, or when this process is killed.
+/// The time between SIGTERM and SIGKILL for a process group when its lock is lost or this process is killed.
 pub(crate) const GRACE: Duration = Duration::from_secs(5);
 
 /// Starts one command at a time.
 pub(crate) struct Launcher<'a> {
     command: &'a [OsString],
     guardian: Guardian,
-    /// This process inherited an ignored SIGCHLD, and so does the command.
+    /// Whether this process inherited an ignored SIGCHLD. If so, the command inherits it too.
     ignores_children: bool,
 }
 
 /// A running command and its process group.
 pub(crate) struct Job<'a> {
     guardian: &'a Guardian,
-    /// The group has the id of the command's own process.
+    /// The process group id, which equals the command's pid.
     group: pid_t,
     /// The exit status of the command's own process.
     status: Option<ExitStatus>,
@@ -43,7 +44,7 @@ pub(crate) struct Job<'a> {
 }
 
 impl<'a> Launcher<'a> {
-    /// Call it before connections are opened: the guardian would keep them open.
+    /// Creates a launcher. Call this before opening connections, because the forked guardian would keep them open.
     pub(crate) fn new(command: &'a [OsString]) -> Result<Self, Report> {
         let ignores_children = signals::is_ignored(SIGCHLD);
         // SAFETY: both calls take numbers and touch no memory. With SIGCHLD ignored, no exit status could be read; as a subreaper this
@@ -56,7 +57,7 @@ impl<'a> Launcher<'a> {
         Ok(Self { command, guardian, ignores_children })
     }
 
-    /// Starts the command; `prepare` sets its variables and input. Block [`Signals::block_for_child`] first.
+    /// Starts the command; `prepare` sets its environment and input. Call [`Signals::block_for_child`] first.
     pub(crate) fn start(&self, prepare: impl FnOnce(&mut Command) -> &mut Command) -> Result<Job<'_>, Report> {
         let (program, arguments) = self.command.split_first().expect("there is a command");
         let mut command = Command::new(program);
@@ -79,7 +80,7 @@ impl<'a> Launcher<'a> {
 }
 
 impl Job<'_> {
-    /// Waits for a signal and passes it on. Returns it if it asks this process to end.
+    /// Waits up to `timeout` for a signal and forwards it to the group. Returns the signal if it is a stop signal.
     pub(crate) fn tend(&mut self, signals: &Signals, timeout: Duration) -> Option<c_int> {
         let event = signals.wait_for(timeout);
         self.reap();
@@ -96,17 +97,17 @@ impl Job<'_> {
         }
     }
 
-    /// The status of the command's own process, once that has ended.
+    /// Returns the exit status of the command's own process, if it has exited.
     pub(crate) fn status(&self) -> Option<ExitStatus> {
         self.status
     }
 
-    /// Whether every process of the group has ended.
+    /// Whether every process in the group has exited.
     pub(crate) fn is_over(&self) -> bool {
         self.status.is_some() && !signal_group(self.group, 0)
     }
 
-    /// Sends a signal that a suspended group acts on too.
+    /// Sends a signal followed by SIGCONT, so that a suspended group also acts on it.
     pub(crate) fn interrupt(&self, signal: c_int) {
         self.signal(signal);
         self.signal(SIGCONT);
@@ -116,7 +117,7 @@ impl Job<'_> {
         signal_group(self.group, signal);
     }
 
-    /// Collects all children that have ended, and follows the command when the terminal suspends it.
+    /// Reaps all exited children, and handles the command being suspended by the terminal.
     fn reap(&mut self) {
         loop {
             let mut status = 0;
@@ -145,7 +146,7 @@ impl Job<'_> {
         }
     }
 
-    /// Puts the group into the terminal's foreground. False: this process is not there itself.
+    /// Moves the group to the terminal's foreground. Returns false if this process is not in the foreground itself.
     fn lend_terminal(&mut self) -> bool {
         let Ok(terminal) = File::open("/dev/tty") else { return false };
         let descriptor = terminal.as_raw_fd();
@@ -173,7 +174,7 @@ impl Drop for Job<'_> {
     }
 }
 
-/// Signals a process group; 0 only asks. False: the group has no process any more. May be called after a fork.
+/// Signals a process group; signal 0 only checks that it exists. Returns false if the group is empty. Safe to call after a fork.
 fn signal_group(group: pid_t, signal: c_int) -> bool {
     // SAFETY: the call takes numbers and touches no memory. The id of a group is not reused while the group has a process, and callers stop
     // once it has none.

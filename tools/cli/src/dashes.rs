@@ -1,5 +1,5 @@
-//! Keys and values that a command line takes for something else: text that begins with a dash (a certificate, a YAML file, an item
-//! of a list), and bytes that are not UTF-8 (a file's name in an older encoding).
+//! Escapes keys and values that clap would reject: text that starts with a dash (a certificate, a YAML file, a list item), and bytes
+//! that are not UTF-8 (a file name in a legacy encoding).
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
@@ -7,14 +7,13 @@ use std::os::unix::ffi::OsStrExt as _;
 use crate::args::ClientCommand;
 use crate::text;
 
-/// The command line with keys and values spelt out that it cannot hold otherwise: `text:` before each word that begins with a dash
-/// and can be no flag, and `hex:..` for bytes that are not UTF-8. None if there is no such word. A mistyped flag is not taken for
-/// text.
+/// Escapes the arguments: adds `text:` to each one that starts with a dash but cannot be a flag, and converts invalid UTF-8 to
+/// `hex:..`. Returns `None` if nothing needs escaping. A mistyped flag is not treated as text.
 pub fn as_text(words: &[OsString]) -> Option<Vec<OsString>> {
     let end = words.iter().position(|word| word == "--").unwrap_or(words.len());
     let spelt_out = |(position, word): (usize, &OsString)| match word.to_str() {
         Some(text) => (position < end && text.starts_with('-') && !may_be_flag(text)).then(|| format!("text:{text}")),
-        // Of a file's name or a flag's value the bytes would mean something else.
+        // Escaping would change the meaning of a file name or a flag's value.
         None => (!begins_form(word.as_bytes())).then(|| text::show(word.as_bytes())),
     };
     let spelt: Vec<Option<String>> = words.iter().enumerate().map(spelt_out).collect();
@@ -27,7 +26,7 @@ fn begins_form(word: &[u8]) -> bool {
     [&b"-"[..], b"@", b"text:", b"hex:", b"b64:"].iter().any(|form| word.starts_with(form))
 }
 
-/// `-`, `-o`, `-ojson`, `-5`, `--output`, `--output=..`: letters, digits and dashes up to a `=`.
+/// Whether `word` has the syntax of a flag: only letters, digits, dots and dashes up to any `=`, as in `-o`, `-5` or `--output=..`.
 fn may_be_flag(word: &str) -> bool {
     let name = word.strip_prefix("--").unwrap_or(&word[1..]);
     let name = name.split_once('=').map_or(name, |(name, _)| name);
@@ -35,7 +34,7 @@ fn may_be_flag(word: &str) -> bool {
 }
 
 impl ClientCommand {
-    /// Whether its arguments are keys and values, which may be any text.
+    /// Whether the command's arguments are keys and values, which may be any text.
     pub fn takes_text(&self) -> bool {
         use ClientCommand::{Cas, Explain, Export, Get, Increment, Put, Remove, Scan, Update};
         matches!(

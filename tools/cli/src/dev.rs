@@ -1,4 +1,4 @@
-//! dev: a local cluster of child processes, in the foreground or the background.
+//! `raftkv dev`: a local cluster of child processes, in the foreground or the background.
 
 mod process;
 mod state;
@@ -22,15 +22,15 @@ use crate::{exit, output, status, table};
 use process::{Outlives, Process};
 use state::{Locked, State};
 
-/// A leader serves within this, or something is wrong.
+/// The timeout for a cluster to elect a leader, or for a restarted node to answer.
 const READY_WITHIN: Duration = Duration::from_secs(20);
-/// A node that was started again has met the leader within this, usually.
+/// The time to wait for a restarted node to learn of the leader.
 const LEADER_WITHIN: Duration = Duration::from_secs(3);
-/// A server that was asked to stop has this long.
+/// The time a server has to exit after SIGTERM.
 const STOP_WITHIN: Duration = Duration::from_secs(5);
-/// Between two looks at a condition.
+/// The polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Exit code when a port is taken, as the server's.
+/// The exit code for a port in use; the server uses the same code.
 const BUSY: u8 = 73;
 
 pub(crate) fn run(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
@@ -40,7 +40,7 @@ pub(crate) fn run(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Re
         Some(DevVerb::Stop) => {
             let mut locked = existing(arguments)?;
             let stopped = stop_all(&mut locked)?;
-            let text = format!("{} stopped; data stays in {}", nodes(stopped), arguments.dir.display());
+            let text = format!("{} stopped; data is kept in {}", nodes(stopped), arguments.dir.display());
             done(globals, &text, json!({ "stopped": stopped, "dir": arguments.dir }))
         }
         Some(DevVerb::Wipe) => wipe(arguments, globals),
@@ -50,7 +50,7 @@ pub(crate) fn run(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Re
     }
 }
 
-/// Says what was done: a line for people, or one object with `fields`.
+/// Prints the result: `text`, or a JSON object with `fields`.
 fn done(globals: &Globals, text: &str, mut fields: Value) -> Result<ExitCode, Report> {
     match globals.output {
         Output::Text => output::applied(text)?,
@@ -66,17 +66,17 @@ fn failed(what: &str, error: &std::io::Error) -> Report {
     Report::local(format!("{what}: {error}"), Effect::None)
 }
 
-/// The state of a cluster that was made before, under its lock.
+/// Locks and returns the state of an existing cluster.
 fn existing(arguments: &DevArgs) -> Result<Locked, Report> {
     let found = State::open(&arguments.dir).map_err(|error| failed("the cluster's state cannot be read", &error))?;
     found.ok_or_else(|| {
         let mut report = Report::usage(format!("there is no cluster in {}", arguments.dir.display()));
-        report.hint = "`raftkv dev start` makes one; --dir says where".to_owned();
+        report.hint = "`raftkv dev start` creates one; --dir selects the directory".to_owned();
         report
     })
 }
 
-/// The state of a cluster, made new where there is none; the flags must agree with what it was made with.
+/// Locks and returns the cluster's state, creating it if needed. The flags must match an existing cluster.
 fn open_or_make(arguments: &DevArgs) -> Result<Locked, Report> {
     let nodes = arguments.nodes.unwrap_or(3);
     if !(1..=9).contains(&nodes) || nodes.is_multiple_of(2) {
@@ -85,23 +85,23 @@ fn open_or_make(arguments: &DevArgs) -> Result<Locked, Report> {
     let base_port = arguments.base_port.unwrap_or(crate::LOCAL_BASE_PORT);
     if base_port.checked_add(100).is_none() || base_port < 1024 {
         return Err(Report::usage(format!(
-            "{base_port} is no base port: it must leave room for the nodes' ports, from 1024 on"
+            "{base_port} is not a valid base port: it must be from 1024 to 65435"
         )));
     }
     let locked = State::open_or_make(&arguments.dir, nodes, base_port)
-        .map_err(|error| failed("the cluster's directory cannot be made", &error))?;
+        .map_err(|error| failed("the cluster's directory cannot be created", &error))?;
     let made = locked.state();
     let differs = arguments.nodes.is_some_and(|nodes| nodes != made.nodes)
         || arguments.base_port.is_some_and(|port| port != made.base_port);
     if differs {
-        let (nodes, port, dir) = (made.nodes, made.base_port, arguments.dir.display());
-        let mut report = Report::usage(format!("the cluster in {dir} was made with {nodes} nodes from port {port} on"));
-        report.hint = "leave --nodes and --base-port away, choose another --dir, or `raftkv dev wipe` it".to_owned();
+        let (nodes, port, dir) = (self::nodes(made.nodes as usize), made.base_port, arguments.dir.display());
+        let mut report = Report::usage(format!("the cluster in {dir} was created with {nodes} and base port {port}"));
+        report.hint = "omit --nodes and --base-port, choose another --dir, or run `raftkv dev wipe`".to_owned();
         return Err(report);
     }
     if arguments.tls && tls::authority(locked.dir()).is_none() {
         if (0..made.nodes).any(|node| made.running(node).is_some()) {
-            let hint = format!("`raftkv dev stop{}` first; its data stays", dir_flag(&arguments.dir));
+            let hint = format!("run `raftkv dev stop{}` first; the data is kept", dir_flag(&arguments.dir));
             return Err(Report::usage("the cluster runs without TLS").hinting(&hint));
         }
         tls::create(locked.dir())?;
@@ -109,28 +109,28 @@ fn open_or_make(arguments: &DevArgs) -> Result<Locked, Report> {
     Ok(locked)
 }
 
-/// A client that asks starting nodes, without the user's credentials.
+/// Creates a client for polling nodes during startup, without the user's credentials.
 fn probe(globals: &Globals, dir: &Path, endpoints: Vec<String>) -> Result<Client, Report> {
     let access = AccessArgs::anonymous(tls::authority(dir))?;
     crate::client_of(&Globals { timeout: Some(Duration::from_millis(500)), access, ..globals.clone() }, endpoints)
 }
 
-/// The endpoint at which a node answers even when `default` is restricted.
+/// Returns a node's Unix socket endpoint, which works even when the user `default` is restricted.
 fn socket(dir: &Path, node: u32) -> String {
     format!("unix:{}/node-{node}", dir.display())
 }
 
-/// Starts the nodes that do not run, and says which.
+/// Starts the nodes that are not running, and returns their processes.
 fn start_missing(locked: &mut Locked, outlives: Outlives) -> Result<Vec<(u32, Child)>, Report> {
     let missing: Vec<u32> = (0..locked.state().nodes).filter(|node| locked.state().running(*node).is_none()).collect();
     for node in &missing {
         let first = locked.state().client_port(*node);
         for port in first..first + 5 {
             if TcpListener::bind(("127.0.0.1", port)).is_err() {
-                let mut report = Report::local(format!("port {port}, wanted by node {node}, is taken"), Effect::None);
+                let mut report = Report::local(format!("port {port} for node {node} is already in use"), Effect::None);
                 report.exit = BUSY;
                 report.hint =
-                    "stop what listens there (`ss -ltnp` shows it), or choose another --base-port and --dir".to_owned();
+                    "stop the process that uses it (see `ss -ltnp`), or choose another --base-port and --dir".to_owned();
                 return Err(report);
             }
         }
@@ -146,17 +146,17 @@ fn start_node(locked: &mut Locked, node: u32, outlives: Outlives) -> Result<Chil
     let child = process::spawn(locked.dir(), locked.state(), node, outlives)
         .map_err(|error| failed(&format!("node {node} cannot be started"), &error))?;
     let process =
-        Process::of(node, child.id()).map_err(|error| failed(&format!("node {node} ended at once"), &error))?;
+        Process::of(node, child.id()).map_err(|error| failed(&format!("node {node} exited immediately"), &error))?;
     locked.note(process).map_err(|error| failed("the cluster's state cannot be written", &error))?;
     Ok(child)
 }
 
-/// Waits until a leader serves. Fails early if a node has ended.
+/// Waits until there is a leader. Fails early if a node has exited.
 fn wait_until_ready(globals: &Globals, state: &State, dir: &Path) -> Result<u32, Report> {
     let deadline = Instant::now() + READY_WITHIN;
     let endpoints: Vec<String> = (0..state.nodes).flat_map(|node| [state.endpoint(node), socket(dir, node)]).collect();
     loop {
-        // A new client for each look: none of them remembers that a node was not there yet.
+        // Each poll uses a new client, which does not remember earlier connection failures.
         let mut client = probe(globals, dir, endpoints.clone())?;
         if let Some(leader) = leader(&mut client) {
             return Ok(leader);
@@ -164,7 +164,7 @@ fn wait_until_ready(globals: &Globals, state: &State, dir: &Path) -> Result<u32,
         let ended = (0..state.nodes).find(|node| state.noted(*node).is_some() && state.running(*node).is_none());
         if ended.is_some() || Instant::now() >= deadline {
             let what = match ended {
-                Some(node) => format!("node {node} has ended; the end of its log:\n{}", process::log_tail(dir, node)),
+                Some(node) => format!("node {node} has exited; the end of its log:\n{}", process::log_tail(dir, node)),
                 None => format!(
                     "no leader after {} s; the end of node 0's log:\n{}",
                     READY_WITHIN.as_secs(),
@@ -189,7 +189,7 @@ fn start(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
     let leader = wait_until_ready(globals, locked.state(), &arguments.dir)?;
     let state = locked.state();
     let running = state.nodes as usize - started.len();
-    let already = if running > 0 { format!(" ({running} ran already)") } else { String::new() };
+    let already = if running > 0 { format!(" ({running} already running)") } else { String::new() };
     let text = format!(
         "running: {}{already}, node {leader} leads; data in {}\n{}",
         nodes(state.nodes as usize),
@@ -210,7 +210,7 @@ fn foreground(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report
     let mut children = start_missing(&mut locked, Outlives::Nobody)?;
     let state = locked.state().clone();
     let ran = state.nodes as usize - children.len();
-    // Other terminals may kill and restart from here on.
+    // Release the lock, so that other terminals can kill and restart nodes.
     drop(locked);
     let ready = wait_until_ready(globals, &state, &arguments.dir);
     let leader = match ready {
@@ -231,9 +231,9 @@ fn foreground(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report
     ))?;
     let redis = state.client_port(leader) + 3;
     output::line(&format!("  redis    127.0.0.1:{redis} (cluster clients: {})", redis + 1))?;
-    output::line(&format!("  data     {} (kept between runs; logs beside it)", arguments.dir.display()))?;
+    output::line(&format!("  data     {} (kept between runs; includes the logs)", arguments.dir.display()))?;
     if ran > 0 {
-        output::line(&format!("  note     {ran} of the nodes ran already; Ctrl-C stops them too"))?;
+        output::line(&format!("  note     {ran} already running; Ctrl-C stops all nodes"))?;
     }
     output::line(&next_steps(&state, &arguments.dir, leader, false))?;
     output::line("Ctrl-C stops the cluster.")?;
@@ -241,11 +241,11 @@ fn foreground(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report
         report_ended(arguments, &mut children)?;
     }
     let stopped = stop_and_reap(arguments, &mut children)?;
-    output::line(&format!("\n{} stopped; data stays in {}", nodes(stopped), arguments.dir.display()))?;
+    output::line(&format!("\n{} stopped; data is kept in {}", nodes(stopped), arguments.dir.display()))?;
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// Says which children have ended; one that another terminal has replaced needs no words.
+/// Reports the children that have exited, except those already restarted from another terminal.
 fn report_ended(arguments: &DevArgs, children: &mut Vec<(u32, Child)>) -> Result<(), Report> {
     let mut ended = Vec::new();
     children.retain_mut(|(node, child)| match child.try_wait() {
@@ -263,7 +263,7 @@ fn report_ended(arguments: &DevArgs, children: &mut Vec<(u32, Child)>) -> Result
             .is_some_and(|now| now.pid != pid);
         if !replaced {
             output::line(&format!(
-                "node {node} has ended ({status}); `raftkv dev restart {node}{}` starts it again",
+                "node {node} has exited ({status}); `raftkv dev restart {node}{}` starts it again",
                 dir_flag(&arguments.dir)
             ))?;
         }
@@ -280,7 +280,7 @@ fn stop_and_reap(arguments: &DevArgs, children: &mut [(u32, Child)]) -> Result<u
     Ok(stopped)
 }
 
-/// SIGTERM to all, a bounded wait, SIGKILL to the rest. Returns how many ran.
+/// Sends SIGTERM to all nodes, and SIGKILL to those that do not exit in time. Returns the number that were running.
 fn stop_all(locked: &mut Locked) -> Result<usize, Report> {
     let running: Vec<Process> = (0..locked.state().nodes).filter_map(|node| locked.state().running(node)).collect();
     for process in &running {
@@ -291,7 +291,7 @@ fn stop_all(locked: &mut Locked) -> Result<usize, Report> {
         std::thread::sleep(LOOK_EVERY);
     }
     for process in running.iter().filter(|process| process.is_alive()) {
-        eprintln!("node {} did not stop in {} s: killed", process.id, STOP_WITHIN.as_secs());
+        eprintln!("node {} did not stop within {} s and was killed", process.id, STOP_WITHIN.as_secs());
         process.kill_and_wait();
     }
     locked.forget_all().map_err(|error| failed("the cluster's state cannot be written", &error))?;
@@ -306,7 +306,7 @@ fn wipe(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(failed("the data cannot be removed", &error)),
         _ => Ok(()),
     };
-    // Only what a cluster made; a file of someone else's stays, and so does the directory then.
+    // Remove only the cluster's own files. If other files exist, the directory is kept.
     for node in 0..nodes {
         removed(std::fs::remove_dir_all(dir.join(format!("node-{node}"))))?;
         removed(std::fs::remove_file(process::log_path(&dir, node)))?;
@@ -315,7 +315,7 @@ fn wipe(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
     locked.remove().map_err(|error| failed("the cluster's state cannot be removed", &error))?;
     let left = std::fs::remove_dir(&dir).is_err();
     let words = if left { " (other files are left in it)" } else { "" };
-    let text = format!("the cluster in {} is gone{words}", dir.display());
+    let text = format!("the cluster in {} was removed{words}", dir.display());
     done(globals, &text, json!({ "dir": dir, "other_files_left": left }))
 }
 
@@ -360,7 +360,7 @@ fn kill(arguments: &DevArgs, globals: &Globals, node: u32) -> Result<ExitCode, R
     let locked = existing(arguments)?;
     known_node(&locked, node)?;
     let Some(process) = locked.state().running(node) else {
-        return done(globals, &format!("node {node} does not run"), json!({ "node": node, "killed": false }));
+        return done(globals, &format!("node {node} is not running"), json!({ "node": node, "killed": false }));
     };
     process.kill_and_wait();
     let text = format!(
@@ -385,14 +385,14 @@ fn restart(arguments: &DevArgs, globals: &Globals, node: u32) -> Result<ExitCode
     start_node(&mut locked, node, Outlives::Parent)?;
     let (state, address) = (locked.state(), locked.state().endpoint(node));
     let deadline = Instant::now() + READY_WITHIN;
-    // It belongs to the cluster again once it knows the leader; without a quorum there is none to wait for.
+    // The node has rejoined once it knows the leader. Without a quorum there is no leader to wait for.
     let in_its_cluster = Instant::now() + LEADER_WITHIN;
     let quorum = (0..state.nodes).filter(|node| state.running(*node).is_some()).count() > state.nodes as usize / 2;
     loop {
         let mut client = probe(globals, locked.dir(), vec![address.clone()])?;
         if let Ok(status) = client.status_of(&address).or_else(|_| client.status_of(&socket(locked.dir(), node))) {
             if status.leader.is_some() || !quorum || Instant::now() >= in_its_cluster {
-                let text = format!("node {node} runs again at {address}");
+                let text = format!("node {node} is running again at {address}");
                 return done(globals, &text, json!({ "node": node, "address": address }));
             }
         }
@@ -419,7 +419,7 @@ fn dir_flag(dir: &Path) -> String {
     }
 }
 
-/// The next three things to try, ready to be pasted.
+/// Returns suggested next commands, ready to paste.
 fn next_steps(state: &State, dir: &Path, leader: u32, background: bool) -> String {
     let mut text = Vec::new();
     if state.base_port != crate::LOCAL_BASE_PORT {

@@ -1,16 +1,16 @@
-//! Bytes written as digits: hexadecimal and base64, as the usual tools print them.
+//! Decodes hexadecimal and base64 as common tools print them.
 
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::general_purpose::STANDARD as PADDED;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::{DecodeError, Engine as _};
 
-/// With `=` at the end or without.
+/// Accepts base64 with or without `=` padding.
 const LENIENT: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
 
-/// The bytes of base64, in the standard alphabet or the one for URLs, padded or not. Blanks and line ends mean nothing:
-/// `base64 FILE` prints a line end after 76 letters.
+/// Decodes base64 in the standard or URL-safe alphabet, with or without padding. Whitespace is ignored, because `base64 FILE` wraps
+/// lines at 76 characters.
 pub(crate) fn from_base64(text: &str) -> Result<Vec<u8>, String> {
     let letters: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
     let is_for_urls = letters.iter().any(|letter| matches!(letter, b'-' | b'_'));
@@ -18,22 +18,21 @@ pub(crate) fn from_base64(text: &str) -> Result<Vec<u8>, String> {
     GeneralPurpose::new(alphabet, LENIENT).decode(letters).map_err(words)
 }
 
-/// The bytes of base64 as programs write it into a field of their own: padded, and nothing between its letters. Much plain text
-/// would pass for anything looser.
+/// Decodes strict base64: padded and without whitespace. A more lenient decoder would mistake much plain text for base64.
 pub(crate) fn from_padded_base64(text: &str) -> Result<Vec<u8>, String> {
     PADDED.decode(text).map_err(words)
 }
 
 fn words(error: DecodeError) -> String {
     match error {
-        DecodeError::InvalidByte(_, b'=') => "`=` stands at its end only".to_owned(),
-        DecodeError::InvalidByte(_, letter @ b'!'..=b'~') => format!("`{}` is none of its letters", char::from(letter)),
-        DecodeError::InvalidByte(_, byte) => format!("the byte {byte:02x} is none of its letters"),
+        DecodeError::InvalidByte(_, b'=') => "`=` is allowed only at its end".to_owned(),
+        DecodeError::InvalidByte(_, letter @ b'!'..=b'~') => format!("`{}` is not a valid character", char::from(letter)),
+        DecodeError::InvalidByte(_, byte) => format!("the byte {byte:02x} is not a valid character"),
         _ => "its end is missing or damaged".to_owned(),
     }
 }
 
-/// The bytes of pairs of hexadecimal digits. Blanks and line ends mean nothing: `xxd -p` prints a line end after 60 digits.
+/// Decodes pairs of hexadecimal digits. Whitespace is ignored, because `xxd -p` wraps lines at 60 digits.
 pub(crate) fn from_hex(text: &str) -> Option<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let digits: Option<Vec<u8>> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).map(digit).collect();

@@ -1,9 +1,9 @@
-//! Text with line breaks on one line: `$'port = 80\nname = "x"\n'`, as bash and zsh write and read it. Pasted into a shell it
-//! means the same as when a script hands it on unread.
+//! Encodes multi-line text on one line in the quoting of bash and zsh: `$'port = 80\nname = "x"\n'`. The text has the same meaning
+//! whether a shell expands it or a script passes it on literally.
 
 use std::fmt::Write as _;
 
-/// `text` on one line, without control characters.
+/// Encodes `text` on one line, escaping control characters.
 pub(crate) fn encode(text: &str) -> String {
     let mut line = "$'".to_owned();
     for letter in text.chars() {
@@ -25,12 +25,12 @@ pub(crate) fn encode(text: &str) -> String {
     line
 }
 
-/// Whether `text` is shown in this form. A shell ends an argument at a NUL, so text with one is not.
+/// Whether `text` should be shown in this notation. Text with a NUL is excluded, because a shell ends an argument there.
 pub(crate) fn is_needed(text: &str) -> bool {
     text.chars().any(char::is_control) && !text.contains('\0')
 }
 
-/// The text of a line that [`encode`] made. Anything else that looks alike is none: it stays what was typed.
+/// Decodes a line produced by [`encode`]. Returns `None` for any other text, even if it looks similar.
 pub(crate) fn decode(line: &str) -> Option<String> {
     let mut letters = line.strip_prefix("$'")?.strip_suffix('\'')?.bytes();
     let mut bytes = Vec::new();

@@ -1,4 +1,4 @@
-//! What stands first in each command's help: lines that can be pasted, at most 80 columns wide.
+//! The examples at the top of each command's help. They can be pasted into a shell and are at most 80 columns wide.
 
 pub(crate) const PUT: &str = "\
 Examples:
@@ -6,14 +6,14 @@ Examples:
   raftkv put photo @photo.jpg        the value is a file
   date | raftkv put now -            the value is standard input
   raftkv put hex:00ff b64:AP8=       any bytes
-  raftkv put seen yes --ttl 30s      it ends by itself after 30 seconds";
+  raftkv put seen yes --ttl 30s      the key expires after 30 seconds";
 
 pub(crate) const UPDATE: &str = "\
 Examples:
   raftkv update hello again          create a key, or replace its value
   raftkv update conf @app.toml       the value is a file
   raftkv update -o json hello again  for scripts
-  raftkv update web/1 up --owner 40  it ends with session 40";
+  raftkv update web/1 up --lease 40  the key expires with lease 40";
 
 pub(crate) const GET: &str = "\
 Examples:
@@ -24,59 +24,60 @@ Examples:
 pub(crate) const REMOVE: &str = "\
 Examples:
   raftkv remove hello                exit code 3 if there is no such key
-  raftkv remove hello --revision 42  exit code 4 if it was written since";
+  raftkv remove hello --revision 42  exit code 4 if its revision is not 42";
 
 pub(crate) const TTL: &str = "\
 Examples:
-  raftkv ttl hello                   when it ends by itself
-  raftkv ttl hello 5m                in five minutes from now
-  raftkv ttl hello none              never";
+  raftkv ttl hello                   show the remaining time to live
+  raftkv ttl hello 5m                expire in five minutes
+  raftkv ttl hello none              never expire";
 
 pub(crate) const TRANSACTION: &str = "\
 Examples:
   raftkv transaction move.json       exit code 3: no such key; 4: it exists, or
                                      a condition of a step failed
   echo '{\"then\":[{\"op\":\"get\",\"key\":\"a\"}]}' | raftkv transaction -o json
-Form:
+Format:
   {\"if\":   [{\"key\":\"a\",\"exists\":true}, {\"key\":\"b\",\"revision\":42}],
    \"then\": [{\"op\":\"update\",\"key\":\"a\",\"value\":\"1\",\"ttl\":\"30s\"},
             {\"op\":\"remove\",\"key\":\"b\"}],
    \"else\": [{\"op\":\"get\",\"key\":\"b\"}]}
-Conditions: exists, revision, create_revision, version, owner or value; with
-  \"is\":\"!=\", \"<\", \"<=\", \">\" or \">=\" they compare otherwise than equal.
+Conditions: exists, revision, create_revision, version, value or owner (lease).
+  They test equality unless \"is\" is \"!=\", \"<\", \"<=\", \">\" or \">=\".
 Steps: get, put, update, remove, cas (revision), increment (by), keep (only
-  changes how long it lasts); \"ttl\" or \"owner\" say when the key ends;
-  \"optional\":true goes on if the step is refused.";
+  changes the expiry). \"ttl\" or \"owner\" (lease) sets when the key expires;
+  \"optional\":true continues if the step is refused.";
 
 pub(crate) const WATCH: &str = "\
 Examples:
   raftkv watch                       every change of any key, from now on
-  raftkv watch app/ --current        first all keys that begin with app/
+  raftkv watch app/ --current        start with the existing keys under app/
   raftkv watch app/ -- ./reload.sh   run once, and again after changes
-  raftkv watch -o json --from 42     what has happened since revision 42
-Lines: + KEY VALUE was written, - KEY is gone. It goes on at another node when
-one is lost; what it may have missed then begins with reset, and all keys.";
+  raftkv watch -o json --from 42     the changes after revision 42
+Output: + KEY VALUE for a write, - KEY for a removal. If a node fails, the watch
+moves to another. If it may have missed changes, it prints reset and all keys.";
 
 pub(crate) const LOCK: &str = "\
 Examples:
-  raftkv lock backup -- ./backup.sh  run it here, and nowhere else meanwhile
+  raftkv lock backup -- ./backup.sh  run the command while holding the lock
   raftkv lock backup --wait 30s -- ./backup.sh
-                                     exit code 4 if it is still held then
-The command finds a number in RAFTKV_LOCK_TOKEN that rises with each holder:
-what it writes to is to refuse a lower one than it has seen.";
+                                     exit code 4 if not acquired within 30 s
+RAFTKV_LOCK_TOKEN gives the command a fencing token that grows with each holder.
+A protected resource should reject tokens lower than the highest it has seen.";
 
 pub(crate) const ELECT: &str = "\
 Examples:
   raftkv elect main 10.0.0.7:80 -- ./main.sh
-                                     run it while this one leads
-  raftkv elect main                  show who leads; exit code 3 if nobody does";
+                                     run the command while elected
+  raftkv elect main                  show the leader; exit code 3 if none";
 
-pub(crate) const SESSION: &str = "\
+pub(crate) const LEASE: &str = "\
 Examples:
-  id=$(raftkv session open --ttl 30s)
-  raftkv put web/1 10.0.0.7:80 --owner $id
-  raftkv session keep $id            before its 30 seconds have passed
-  raftkv session close $id           web/1 is gone";
+  id=$(raftkv lease open --ttl 30s)
+  raftkv put web/1 10.0.0.7:80 --lease $id
+  raftkv lease keep $id              renew it before the 30 seconds have passed
+  raftkv lease close $id             also removes web/1
+`raftkv session` and --owner are aliases of `raftkv lease` and --lease.";
 
 pub(crate) const CAS: &str = "\
 Examples:
@@ -87,7 +88,7 @@ Examples:
 pub(crate) const INCREMENT: &str = "\
 Examples:
   raftkv increment hits              add 1, and show the sum
-  raftkv increment stock -5          exit code 4 if the value is no number, or
+  raftkv increment stock -5          exit code 4 if the value is not a number or
                                      the sum does not fit 64 bits
   raftkv increment -o json hits      sum_text is exact where sum is rounded (jq)";
 
@@ -97,7 +98,7 @@ Examples:
                                      exit code 3: no such key; 4: it exists, or
                                      a condition failed
   echo '{\"op\":\"increment\",\"key\":\"hits\",\"by\":2}' | raftkv batch
-Lines (at most 128, together as long as one key and one value):
+At most 128 lines; total size at most that of one maximum key and value:
   {\"op\":\"put\",\"key\":\"a\",\"value\":\"1\"}       create; \"update\" also replaces
   {\"op\":\"remove\",\"key\":\"b\"}
   {\"op\":\"cas\",\"key\":\"c\",\"revision\":42,\"value\":\"2\"}
@@ -105,22 +106,22 @@ Lines (at most 128, together as long as one key and one value):
 
 pub(crate) const OUTCOME: &str = "\
 Examples:
-  raftkv outcome 40/7                the number that the error showed
-                                     exit code 0: it was executed, 5: it never
-                                     was and never will be, 6: unknown";
+  raftkv outcome 40/7                the number shown in the error
+                                     exit code 0: executed; 5: never executed
+                                     and never will be; 6: unknown";
 
 pub(crate) const EXPLAIN: &str = "\
 Examples:
-  raftkv explain put hello raftkv    microseconds of each stage and each node
+  raftkv explain put hello raftkv    microseconds per stage and per node
   raftkv explain get hello           where a read waits
   raftkv explain update -o json hello again";
 
 pub(crate) const SCAN: &str = "\
 Examples:
   raftkv scan                        all keys with their values
-  raftkv scan users/                 those that begin with users/
-  raftkv scan --from b --to d        from b on, before d
-  raftkv scan users/ --count         how many
+  raftkv scan users/                 only keys that begin with users/
+  raftkv scan --from b --to d        from b (inclusive) to d (exclusive)
+  raftkv scan users/ --count         count the keys
   raftkv scan --keys-only --limit 9";
 
 pub(crate) const IMPORT: &str = "\
@@ -133,20 +134,20 @@ Examples:
 
 pub(crate) const EXPORT: &str = "\
 Examples:
-  raftkv export > keys.jsonl         all keys as of one moment
-  raftkv export users/               those that begin with users/
+  raftkv export > keys.jsonl         all keys, as of a single revision
+  raftkv export users/               only keys that begin with users/
   raftkv --endpoints 127.0.0.1:7410 export --local
-                                     what this node has, leader or not";
+                                     this node's local state, possibly stale";
 
 pub(crate) const STATUS: &str = "\
 Examples:
-  raftkv status                      what is wrong, and one line per node
+  raftkv status                      any problems, and one line per node
                                      exit code 9 if something is wrong, 5 if no
                                      node answers
   raftkv status --watch              every second; --watch=250ms, --watch=1m
   raftkv status -o json              with counters, versions and problems
   raftkv status --local              one node: exit code 0 if it answers
-  raftkv status --config raftkv.toml the cluster of the node with these settings
+  raftkv status --config raftkv.toml the cluster in this settings file
   raftkv --endpoints 127.0.0.1:7600 status";
 
 pub(crate) const VERIFY: &str = "\
@@ -159,40 +160,40 @@ Examples:
 pub(crate) const MEMBER: &str = "\
 Examples:
   raftkv member list                 all nodes, and how many more may fail
-  raftkv member lead 1               node 1 leads from now on
-  raftkv member lead                 any other node does
+  raftkv member lead 1               make node 1 the leader
+  raftkv member lead                 make any other node the leader
   raftkv member add 3                admit node 3, which runs with --join
-  raftkv member replace 2            node 2 has a new disk, the old one is lost
-  raftkv member remove 4 --dry-run   what would become of it";
+  raftkv member replace 2            admit node 2's new data directory
+  raftkv member remove 4 --dry-run   show the effect without removing it";
 
 pub(crate) const LOG: &str = "\
 Examples:
-  raftkv log level                         what each node logs
-  raftkv log level debug                   all nodes, all of it
-  raftkv log level raft=debug --node 1     one room of one node
-  raftkv log level --reset                 back to what `log` says
-Changes last until the node restarts, or reads another `log` on SIGHUP.";
+  raftkv log level                         show each node's levels
+  raftkv log level debug                   all modules of all nodes
+  raftkv log level raft=debug --node 1     one module of one node
+  raftkv log level --reset                 back to the `log` setting
+Changes apply until the node restarts or reloads a changed `log` on SIGHUP.";
 
 pub(crate) const USER: &str = "\
 Examples:
-  raftkv user add app1               asks for its password
+  raftkv user add app1               prompts for the password
   raftkv user grant app1 read,write app1/
-  raftkv --user app1 user whoami     what app1 may do
+  raftkv --user app1 user whoami     show app1's permissions
   raftkv user list
 
-Every client has the permissions of `default`: at first, all. To end that:
+Every client has the permissions of `default`, initially all. To restrict them:
   raftkv user add root
   raftkv user grant root admin ''
   raftkv user revoke default read,write ''";
 
 pub(crate) const USER_PASSWORD: &str = "\
 Examples:
-  raftkv user add app1               asks for its password
+  raftkv user add app1               prompts for the password
   raftkv user add app2 --new-password-file app2.password
   raftkv user add app3 --no-password
-                                     it connects with a certificate
+                                     app3 authenticates with a certificate
   raftkv --endpoints unix:/var/lib/raftkv/node user password root
-                                     a lost password, on the leader's machine";
+                                     reset a password, on the leader's machine";
 
 pub(crate) const CERTIFICATE: &str = "\
 Examples:
@@ -201,16 +202,16 @@ Examples:
                                      db1.crt and db1.key, for a node
   raftkv certificate new app1        for the user app1
   raftkv certificate new app1 --force --days 90
-                                     renew it";
+                                     renew the certificate";
 
 pub(crate) const DEV: &str = "\
 Examples:
   raftkv dev                         three nodes; Ctrl-C stops them
   raftkv dev start                   the same in the background
-  raftkv dev --tls                   encrypted, with certificates of its own
+  raftkv dev --tls                   with TLS and generated certificates
   raftkv dev kill 0                  kill -9 of a node
   raftkv dev restart 0               start it again
-  raftkv dev wipe                    stop all and remove the data
+  raftkv dev wipe                    stop all nodes and remove their data
   raftkv dev start --nodes 5 --dir five --base-port 7600";
 
 pub(crate) const COMPLETION: &str = "\
@@ -223,29 +224,29 @@ pub(crate) const MAN: &str = "\
 Examples:
   raftkv man ~/.local/share/man/man1    then: man raftkv, man raftkv-serve";
 
-/// Examples of subcommands that the help of their group leaves out.
+/// Examples for subcommands that their parent command's help omits.
 const OF_SUBCOMMANDS: &str = "\
 Examples:
-  raftkv bench calibrate             this load generator beside other tools
-  raftkv bench edges                 extreme loads, each on a cluster of its own
-  raftkv bench expiry                how late keys go when many expire at once
+  raftkv bench calibrate             compare the load generator with other tools
+  raftkv bench edges                 extreme loads, each on a new cluster
+  raftkv bench expiry                expiry delay when many keys expire at once
   raftkv bench failover              how long writes pause when a leader is lost
-  raftkv bench sessions              what many sessions cost those who write
-  raftkv bench watch                 how many changes watchers get in a second
+  raftkv bench sessions              the effect of many leases on writes
+  raftkv bench watch                 changes delivered to watchers per second
   raftkv dev status                  one line per node of the local cluster
   raftkv dev stop                    stop all nodes, and keep their data
-  raftkv explain remove hello        microseconds of each stage and each node
+  raftkv explain remove hello        microseconds per stage and per node
   raftkv member move 2 --client db4:7400 --peer db4:7401
-                                     node 2 runs on another machine now
-  raftkv member promote 3            give the learner 3 a vote
-  raftkv session list                open sessions, their time left and keys
-  raftkv user remove app1            app1 cannot log in any more";
+                                     node 2 has moved to another machine
+  raftkv member promote 3            make learner 3 a voter
+  raftkv lease list                  open leases, time left and number of keys
+  raftkv user remove app1            app1 can no longer log in";
 
-/// The examples of the subcommand with these words, among those of its group and [`OF_SUBCOMMANDS`].
+/// Selects the examples for the subcommand `words` from those of its parent command and [`OF_SUBCOMMANDS`].
 pub(crate) fn of_subcommand(words: &str, of_group: &str) -> String {
     let (mut own, mut is_its) = ("Examples:".to_owned(), false);
     for line in of_group.lines().chain(OF_SUBCOMMANDS.lines()) {
-        // A line that is set in further belongs to the example above.
+        // A further indented line continues the example above it.
         if !line.starts_with("   ") {
             is_its = line.starts_with("  ") && format!("{line} ").contains(&format!(" {words} "));
         }

@@ -2,11 +2,11 @@
 
 use protocol::reply::{Reason, Status};
 
-/// Done.
+/// Success.
 pub(crate) const DONE: u8 = 0;
-/// Anything that has no code of its own.
+/// Any failure that has no more specific code.
 pub(crate) const OTHER: u8 = 1;
-/// Bad usage, or a request that makes no sense.
+/// Bad usage or an invalid request.
 pub(crate) const USAGE: u8 = 2;
 /// No such key.
 pub(crate) const NOT_FOUND: u8 = 3;
@@ -18,12 +18,12 @@ pub(crate) const NOT_APPLIED: u8 = 5;
 pub(crate) const UNKNOWN: u8 = 6;
 /// Access is denied: TLS, the login or a permission.
 pub(crate) const DENIED: u8 = 7;
-/// Too large, or overloaded, or out of space.
+/// The request is too large, or the cluster is overloaded or out of space.
 pub(crate) const LIMIT: u8 = 8;
 /// A check found problems.
 pub(crate) const PROBLEMS: u8 = 9;
 
-/// The exit code of an answer.
+/// Maps a reply's status and reason to an exit code.
 pub(crate) fn code(status: Status, reason: Reason) -> u8 {
     match status {
         Status::Ok | Status::Created => DONE,

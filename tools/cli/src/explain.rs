@@ -1,4 +1,4 @@
-//! explain: one request, and where its time went.
+//! `raftkv explain`: sends one request and shows the time spent in each stage.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -13,8 +13,8 @@ use crate::args::{ExplainVerb, Globals, Output};
 use crate::report::Report;
 use crate::{exit, json, output, snapshot, table, text};
 
-/// Writes ask the leader and reads the first node that answers, so that no redirect is in the figures; connections are open
-/// by then. With --no-redirect they ask who was named. Without a session, so that opening one is not in them either.
+/// Sends a write to the leader (with `--no-redirect`, to the given endpoint) and a read to the first node that answers. Connections
+/// are opened beforehand and no session is used, so the timings include no redirect, connection setup or session setup.
 pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &ExplainVerb) -> Result<ExitCode, Report> {
     let (key, value) = text::parse_both(verb.key(), verb.value().unwrap_or_default()).map_err(Report::usage)?;
     let key = key.bytes;
@@ -50,12 +50,12 @@ fn as_text(did: &str, key: &[u8], explained: &Explained, round_trip: Duration) -
     let total = round_trip.as_micros();
     let head = format!("{did} {} (revision {})", text::show(key), explained.revision);
     let Some(receipt) = &explained.receipt else {
-        return format!("{head} in {total} us; no receipt: the node was explaining another request, say it again");
+        return format!("{head} in {total} us; no receipt: the node was explaining another request; try again");
     };
     let inside = inside(receipt);
     let way = total.saturating_sub(inside.into());
     let node = receipt.node;
-    let head = format!("{head} in {total} us: {inside} us in node {node}, {way} us on the way");
+    let head = format!("{head} in {total} us: {inside} us in node {node}, {way} us in transit");
     let stages: Vec<Vec<String>> = receipt
         .stages
         .iter()
@@ -74,10 +74,10 @@ fn member_row(receipt: &Receipt, member: &MemberTimes) -> Vec<String> {
     let leads = member.node == receipt.node;
     let closes = receipt.closed_by == Some(member.node);
     let words = match (member.durable_us, leads, closes) {
-        (None, _, _) => "no word in time",
-        (_, true, true) => "leads; closed the quorum",
-        (_, true, false) => "leads",
-        (_, false, true) => "closed the quorum",
+        (None, _, _) => "no reply in time",
+        (_, true, true) => "leader; completed the quorum",
+        (_, true, false) => "leader",
+        (_, false, true) => "completed the quorum",
         (_, false, false) => "",
     };
     let of = |us: u32| if member.durable_us.is_some() { us.to_string() } else { "-".to_owned() };
@@ -85,17 +85,17 @@ fn member_row(receipt: &Receipt, member: &MemberTimes) -> Vec<String> {
     vec![member.node.to_string(), durable, of(member.queue_us), of(member.sync_us), words.to_owned()]
 }
 
-/// What ends a stage.
+/// Describes the event that ends a stage.
 fn meaning(stage: Stage) -> &'static str {
     match stage {
-        Stage::Decode => "it was decoded, from the wake that brought it",
-        Stage::Queue => "the raft thread took it",
-        Stage::Propose => "it was on its way to the log and to the followers",
-        Stage::Quorum => "a majority had it on disk",
-        Stage::Apply => "it was executed",
-        Stage::Held => "the other nodes' times were there; only `explain` waits",
-        Stage::Permission => "the leader was confirmed, and the state new enough",
-        Stage::Reply => "the answer was written",
+        Stage::Decode => "the request was decoded (from the wakeup that read it)",
+        Stage::Queue => "the raft thread dequeued the request",
+        Stage::Propose => "the entry was passed to the log and the followers",
+        Stage::Quorum => "a majority had the entry on disk",
+        Stage::Apply => "the entry was applied",
+        Stage::Held => "the other nodes' timings arrived (only `explain` waits)",
+        Stage::Permission => "the leader was confirmed and the state was up to date",
+        Stage::Reply => "the reply was written",
         Stage::Other(_) => "?",
     }
 }
@@ -146,10 +146,10 @@ mod tests {
         let round_trip = Duration::from_micros(1500);
         let explained = Explained { created: true, revision: Index(12), receipt: Some(receipt) };
         let text = as_text("created", b"k", &explained, round_trip);
-        assert!(text.starts_with("created k (revision 12) in 1500 us: 1220 us in node 1, 280 us on the way"), "{text}");
-        assert!(text.contains("\nquorum  1204  a majority had it on disk\n"), "{text}");
-        assert!(text.contains("\n   2           1204     20   700  closed the quorum\n"), "{text}");
-        assert!(text.ends_with("\n   0              -      -     -  no word in time"), "{text}");
+        assert!(text.starts_with("created k (revision 12) in 1500 us: 1220 us in node 1, 280 us in transit"), "{text}");
+        assert!(text.contains("\nquorum  1204  a majority had the entry on disk\n"), "{text}");
+        assert!(text.contains("\n   2           1204     20   700  completed the quorum\n"), "{text}");
+        assert!(text.ends_with("\n   0              -      -     -  no reply in time"), "{text}");
         let none = Explained { receipt: None, ..explained };
         assert!(as_text("created", b"k", &none, round_trip).contains("in 1500 us; no receipt: "));
     }

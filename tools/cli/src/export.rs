@@ -1,4 +1,4 @@
-//! export: one JSON object per line, sorted by key, as of one moment.
+//! `raftkv export`: writes one JSON object per key, sorted by key, as of a single revision.
 
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Write};
@@ -26,7 +26,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
     let mut before = None;
     if arguments.local {
         let address = client.pipeline().settings().endpoints.first().cloned().expect("a client has an endpoint");
-        // Asked first: what the node knows to be committed by now has to be in what it shows.
+        // Fetch the status first: the export should contain everything that the node knows to be committed at this point.
         before = Some(caught_up(client, &address, globals.timeout()).map_err(|error| Report::of(&error, "export"))?);
         options.read_mode = ReadMode::Local;
         options.only = Some(address);
@@ -37,24 +37,25 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
     }
     let Some(status) = before else { return Ok(ExitCode::from(exit::DONE)) };
     if let Some(why) = doubt(&status, revision) {
+        let keys = text::counted(count, "key");
         return Err(Report {
             name: "UNCERTAIN".to_owned(),
             exit: exit::PROBLEMS,
             effect: Effect::None,
-            what: format!("{count} keys were exported as of revision {revision}, and writes may be missing: {why}"),
-            hint: "once a majority of the nodes runs again, `raftkv export` shows everything; `raftkv status` shows which are there"
+            what: format!("exported {keys} as of revision {revision}, but writes may be missing: {why}"),
+            hint: "once a majority is running again, `raftkv export` is complete; `raftkv status` shows which nodes are up"
                 .to_owned(),
             leader: None,
         });
     }
     match globals.output {
-        Output::Text => eprintln!("keys of this node's own state: {count}; applied index {revision}"),
+        Output::Text => eprintln!("keys in this node's local state: {count}; applied index {revision}"),
         Output::Json => eprintln!("{}", json!({ "ok": true, "keys": count, "applied_index": revision })),
     }
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// The node's status once it has applied what it knew to be committed, or when `patience` ends.
+/// Waits until the node has applied its initial commit index, or until `patience` elapses, and returns its status.
 pub(crate) fn caught_up(client: &mut Client, address: &str, patience: Duration) -> Result<NodeStatus, Error> {
     let begun = Instant::now();
     let mut status = client.status_of(address)?;
@@ -66,7 +67,7 @@ pub(crate) fn caught_up(client: &mut Client, address: &str, patience: Duration) 
     Ok(NodeStatus { commit_index, ..status })
 }
 
-/// Writes all keys to standard output; gives their number and the revision that they show.
+/// Writes all keys to standard output. Returns the number of keys and the revision of the scan.
 fn write_all(client: &mut Client, options: ScanOptions, globals: &Globals) -> Result<(u64, u64), Report> {
     let mut progress = Progress::new(None);
     let mut out = BufWriter::with_capacity(1 << 20, io::stdout().lock());
@@ -78,7 +79,8 @@ fn write_all(client: &mut Client, options: ScanOptions, globals: &Globals) -> Re
             Err(error) => {
                 whole(out.flush())?;
                 let mut report = Report::of(&error, "export");
-                report.what = format!("the export is not complete, it ends after {count} keys: {}", report.what);
+                let keys = text::counted(count, "key");
+                report.what = format!("the export is not complete, it stopped after {keys}: {}", report.what);
                 return Err(report);
             }
         };
@@ -96,13 +98,13 @@ fn write_all(client: &mut Client, options: ScanOptions, globals: &Globals) -> Re
     if count > 0 && scan.last_expiry().is_none() {
         output::note(
             globals,
-            "this node's version does not tell which keys expire, so the export has no times to live",
+            "this node's version does not report which keys expire, so the export has no times to live",
         );
     }
     Ok((count, scan.revision().map_or(0, |revision| revision.0)))
 }
 
-/// Some file systems only tell at the end that what was written did not arrive.
+/// Syncs standard output if it is a file, because some file systems report write errors only then.
 fn settle() -> io::Result<()> {
     let out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     if !out.metadata()?.is_file() {
@@ -114,28 +116,28 @@ fn settle() -> io::Result<()> {
     }
 }
 
-/// Half an export is no success, unless its reader went away, who wants no more of it.
+/// Reports a write error as an incomplete export. A closed pipe is not an error.
 fn whole<T>(written: io::Result<T>) -> Result<T, Report> {
     output::check(written)
         .map_err(|report| Report { what: format!("the export is not complete: {}", report.what), ..report })
 }
 
-/// Why a node's own state may lack writes that clients were told of; none if it follows a leader and has caught up.
+/// Explains why a node's local state may lack acknowledged writes. Returns `None` if the node has a leader and has caught up.
 pub(crate) fn doubt(status: &NodeStatus, revision: u64) -> Option<String> {
     let committed = status.commit_index.0;
     if committed > revision {
-        return Some(format!("the node knows of committed ones up to revision {committed}, and has yet to apply them"));
+        return Some(format!("the node knows of committed writes up to revision {committed}, but has not applied them yet"));
     }
     if status.leader.is_some() {
         return None;
     }
     let open = status.durable_index.0.saturating_sub(revision);
-    let log = if open == 0 {
-        String::new()
-    } else {
-        format!(", nor whether the last {open} entries of its own log took effect")
+    let log = match open {
+        0 => String::new(),
+        1 => ", nor whether the last entry of its own log took effect".to_owned(),
+        _ => format!(", nor whether the last {open} entries of its own log took effect"),
     };
-    Some(format!("the node has no leader, so that it cannot know what the others have committed{log}"))
+    Some(format!("the node has no leader, so it cannot know what the others have committed{log}"))
 }
 
 #[cfg(test)]

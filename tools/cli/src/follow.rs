@@ -1,4 +1,4 @@
-//! watch: every change of a range, as it happens; or a command that runs for them.
+//! `raftkv watch`: prints the changes in a key range as they happen, or runs a command on changes.
 
 use std::ffi::OsString;
 use std::io::{BufWriter, Write as _};
@@ -16,16 +16,16 @@ use crate::scan::range;
 use crate::signals::{self, Signals};
 use crate::{endpoints_of_one_cluster, json, output, records, text};
 
-/// How long one wait for events lasts; the loop around it never ends by itself.
+/// The timeout of one wait for events. The wait is repeated indefinitely.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// A watch of a healthy cluster is never quiet for so long.
+/// The time without events after which a warning is printed. A healthy cluster sends events more often.
 const QUIET: Duration = Duration::from_secs(3);
-/// Before a command that has failed is run again: the first time, and at most.
+/// The initial and maximum delay before a failed command is run again.
 const RETRY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
-/// After a run, the changes that came meanwhile are collected for at most so long, or until none comes for [`BACKLOG_GAP`].
+/// The maximum time spent collecting the changes that arrived during a run. A gap of [`BACKLOG_GAP`] ends the collection earlier.
 const BACKLOG: Duration = Duration::from_secs(1);
 const BACKLOG_GAP: Duration = Duration::from_millis(20);
-/// Between two attempts to find a node.
+/// The pause between attempts to reach a node.
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, Report> {
@@ -61,15 +61,15 @@ pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, 
     }
 }
 
-/// Events without end; what comes in the way is said once.
+/// An endless stream of watch events. Each outage is reported once.
 struct Events<'a> {
     watch: Watch,
     access: client::Access,
     endpoints: Vec<String>,
     options: WatchOptions,
-    /// When the last event came. Nodes send one a second.
+    /// The arrival time of the last event. Nodes send at least one event per second.
     heard: Instant,
-    /// That nothing is heard.
+    /// Whether the current outage has been reported.
     is_told: bool,
     has_begun: bool,
     globals: &'a Globals,
@@ -81,7 +81,7 @@ impl Events<'_> {
             match self.watch.next(PATIENCE) {
                 Ok(Some(event)) => {
                     if self.is_told {
-                        eprintln!("the cluster is heard again");
+                        eprintln!("the watch has resumed");
                     }
                     (self.heard, self.is_told, self.has_begun) = (Instant::now(), false, true);
                     return Ok(event);
@@ -96,20 +96,20 @@ impl Events<'_> {
                 }
             }
             if !self.is_told && self.heard.elapsed() >= QUIET {
-                eprintln!("no node can tell what changes: none is reached, or they have no majority; trying on");
+                eprintln!("the watch is interrupted: no node is reachable, or there is no majority; retrying");
                 self.is_told = true;
             }
         }
     }
 
-    /// An event that has arrived already, unless `until` has passed. An error comes again with the next call of [`Events::next`].
+    /// Returns an event that has already arrived, unless `until` has passed. Errors are left for the next call of [`Events::next`].
     fn next_at_once(&mut self, until: Instant) -> Option<Event> {
         let event = (Instant::now() < until).then(|| self.watch.next(BACKLOG_GAP))?.ok()??;
         self.heard = Instant::now();
         Some(event)
     }
 
-    /// Begins anew, with all keys.
+    /// Restarts the watch, beginning with all existing keys.
     fn renew(&mut self) {
         self.options.start = Start::State;
         self.watch = Watch::with_access(self.endpoints.clone(), self.options.clone(), self.access.clone());
@@ -117,14 +117,14 @@ impl Events<'_> {
     }
 }
 
-/// Runs the command once for the state, then after changes. Changes during a run trigger one more run. If the command fails, it is run again
-/// with all keys: a change that it did not process would be missing for ever.
+/// Runs the command once for the existing keys, then after changes. Changes during a run trigger one more run. A failed command is
+/// run again with all keys, because it would otherwise never see the changes that it failed to process.
 fn run_each(events: &mut Events<'_>, command: &[OsString]) -> Result<ExitCode, Report> {
     let launcher = Launcher::new(command)?;
     let (mut lines, mut pause) = (Vec::new(), RETRY[0]);
     let mut backlog_until = Instant::now();
     loop {
-        // Until the changes are complete, and none are left that arrived during the last run.
+        // Collect events until a revision is complete and the backlog from the last run is drained.
         let mut event = events.next()?;
         loop {
             match &event {
@@ -149,7 +149,7 @@ fn run_each(events: &mut Events<'_>, command: &[OsString]) -> Result<ExitCode, R
             (pause, backlog_until) = (RETRY[0], Instant::now() + BACKLOG);
         } else {
             let program = command[0].to_string_lossy();
-            eprintln!("`{program}` ended with {status}; it runs again in {} s, with all keys", pause.as_secs());
+            eprintln!("`{program}` failed ({status}); running it again in {} s, with all keys", pause.as_secs());
             std::thread::sleep(pause);
             pause = RETRY[1].min(pause * 2);
             events.renew();
@@ -157,12 +157,12 @@ fn run_each(events: &mut Events<'_>, command: &[OsString]) -> Result<ExitCode, R
     }
 }
 
-/// Runs the command with these lines as its input. A signal to stop is passed on, and ends this process once the command's group has ended.
+/// Runs the command with `lines` as its input. A stop signal is forwarded, and terminates this process after the command's group has exited.
 fn run_once(launcher: &Launcher<'_>, lines: Vec<String>) -> Result<ExitStatus, Report> {
     let signals = Signals::block_for_child();
     let mut job = launcher.start(|command| command.stdin(Stdio::piped()))?;
     let mut input = BufWriter::new(job.input.take().expect("it is piped"));
-    // A command that does not read its input has no use for it.
+    // Write errors are ignored, because the command need not read its input.
     let feed = move || drop(lines.iter().try_for_each(|line| writeln!(input, "{line}")).and_then(|()| input.flush()));
     let fed = std::thread::Builder::new().name("input".to_owned()).spawn(feed);
     fed.map_err(|error| Report::local(format!("the command's input cannot be written: {error}"), Effect::None))?;
@@ -191,8 +191,8 @@ fn line(event: &Event) -> String {
 
 fn reason(why: Removal) -> &'static str {
     match why {
-        Removal::Expired => " (its time has passed)",
-        Removal::OwnerEnded => " (its owner has ended)",
+        Removal::Expired => " (expired)",
+        Removal::OwnerEnded => " (its lease expired or was closed)",
         _ => "",
     }
 }

@@ -1,4 +1,4 @@
-//! import: one record after the other, in bounded memory.
+//! `raftkv import`: streams records into the cluster, in bounded memory.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,20 +19,20 @@ use crate::records::{self, Fault, Fields, Form, Input, Pair};
 use crate::report::Report;
 use crate::{exit, output, text};
 
-/// Records in flight.
+/// The maximum number of records in flight.
 const DEPTH: usize = 256;
-/// And their bytes, but for a single one: a record's time runs while it waits behind the others.
+/// The maximum bytes in flight; a single record may exceed it. The limit is needed because a record's timeout runs while it is queued.
 const DEPTH_BYTES: usize = 4 * 1024 * 1024;
-/// Read ahead: so many pieces, of so many bytes at most.
+/// The number of chunks read ahead, each of at most [`CHUNK_BYTES`].
 const CHUNKS: usize = 4;
 const CHUNK_BYTES: usize = 256 * 1024;
-/// How long a record is tried where nobody says so: an import outlives elections.
+/// The default timeout per record, long enough for an import to survive elections.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Duplicates that are named.
+/// The maximum number of duplicate keys named in the output.
 const NAMED_MAX: usize = 5;
-const HINT_FORM: &str = r#"a record is {"key":"..","value":".."}, with {"b64":".."} for what is not UTF-8"#;
+const HINT_FORM: &str = r#"a record is {"key":"..","value":".."}, with {"b64":".."} for data that is not UTF-8"#;
 
-/// What has become of the records so far.
+/// The results of the records completed so far.
 #[derive(Debug, Default)]
 struct Tally {
     done: u64,
@@ -42,7 +42,7 @@ struct Tally {
     failed: Option<(Sent, Error)>,
 }
 
-/// A record that is not answered yet.
+/// A record that is waiting for its reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Sent {
     line: u64,
@@ -50,8 +50,8 @@ struct Sent {
     value_bytes: usize,
 }
 
-/// Records on their way. No two of them have the same key: repeated after an unknown outcome, or sent to another node,
-/// an earlier record would overtake and replace a later one.
+/// The records in flight. Their keys are distinct, because a record that is retried or sent to another node could otherwise
+/// overwrite a later record for the same key.
 #[derive(Debug, Default)]
 struct InFlight {
     sent: BTreeMap<u64, Sent>,
@@ -79,12 +79,12 @@ impl InFlight {
     }
 }
 
-/// An import under way.
+/// A running import.
 struct Import<'a> {
     client: &'a mut Client,
-    /// Existing keys are left alone.
+    /// Whether existing keys are left unchanged (`--create`).
     creates: bool,
-    /// Of each record.
+    /// The timeout per record.
     timeout: Duration,
     input: Input,
     progress: Progress,
@@ -92,7 +92,7 @@ struct Import<'a> {
     count: u64,
     tally: Tally,
     in_flight: InFlight,
-    /// Why this process cannot wait for its sockets.
+    /// The error from polling the sockets, if that failed.
     broken: Option<io::Error>,
 }
 
@@ -109,7 +109,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ImportArgs
         in_flight: InFlight::default(),
         broken: None,
     };
-    // A file is looked through before its first record is written; a pipe cannot be read twice.
+    // A regular file is validated before any record is written. A pipe cannot be read twice.
     let fault = match import.look_through() {
         None => import.write_all()?,
         fault => fault,
@@ -119,7 +119,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ImportArgs
 }
 
 impl Import<'_> {
-    /// Reads all of a regular file, and gives what is wrong in it.
+    /// Validates a regular file in full, and returns its first error.
     fn look_through(&mut self) -> Option<Fault> {
         if !self.input.is_regular() {
             return None;
@@ -135,7 +135,7 @@ impl Import<'_> {
         read.and_then(|()| self.input.rewind().map_err(|error| Fault::unread(&error))).err()
     }
 
-    /// Writes one record after the other. What was read is finished, whatever comes after it.
+    /// Writes all records. Records that were already sent are completed even if later input is invalid.
     fn write_all(&mut self) -> Result<Option<Fault>, Report> {
         let chunks = match self.input.reader() {
             Ok(reader) => chunks_of(reader),
@@ -153,20 +153,20 @@ impl Import<'_> {
         }
         match &self.broken {
             Some(error) => {
-                Err(Report::local(format!("this process cannot wait for its sockets: {error}"), Effect::Unknown))
+                Err(Report::local(format!("this process cannot poll its sockets: {error}"), Effect::Unknown))
             }
             None if self.tally.failed.is_some() => Ok(None),
             None => Ok(fault),
         }
     }
 
-    /// Sends a record as soon as there is room. Err: the import ends here.
+    /// Sends a record as soon as the in-flight limits allow. Fails if the import has been aborted.
     fn write(&mut self, pair: &Pair) -> io::Result<()> {
         while !self.in_flight.has_room(&pair.key, pair.value.len()) && !self.has_ended() {
             self.settle();
         }
         if self.has_ended() {
-            return Err(io::Error::other("the import has ended"));
+            return Err(io::Error::other("the import was aborted"));
         }
         self.count += 1;
         self.send(self.count, pair);
@@ -181,7 +181,7 @@ impl Import<'_> {
         let (key, value) = (pair.key.as_slice(), pair.value.as_slice());
         let operation = if self.creates { Operation::Put { key, value } } else { Operation::Update { key, value } };
         let mut builder = TransactionBuilder::default();
-        // A key that was about to expire is written too, and replaces what is there.
+        // A key that was about to expire is still written, and replaces any existing value.
         let expiry = pair.ttl_ms.map(|ms| Lasts::For(ms.max(1))).or(pair.was_owned.then_some(Lasts::Forever));
         let command = match expiry {
             Some(expiry) => {
@@ -196,7 +196,7 @@ impl Import<'_> {
         self.in_flight.begin(number, pair.line, key, value.len());
     }
 
-    /// Waits for some ends and counts them.
+    /// Polls for completions and counts them.
     fn settle(&mut self) {
         let (tally, in_flight) = (&mut self.tally, &mut self.in_flight);
         let mut done = |completion: Completion<'_>| {
@@ -221,7 +221,7 @@ impl Import<'_> {
         if tally.were_owned > 0 {
             let owned = tally.were_owned;
             let text = format!(
-                "records with an owner ({owned}) were imported as permanent keys: remove those that were locks"
+                "records with a lease ({owned}) were imported as permanent keys: remove any that were locks"
             );
             output::note(globals, &text);
         }
@@ -235,34 +235,34 @@ impl Import<'_> {
             .to_string(),
         };
         match (self.trouble(fault), output::try_line(&said)) {
-            // What went wrong with the records comes first, whether or not anybody reads the figures.
+            // An import error takes precedence over a failure to print the summary.
             (Some(report), _) => Err(report),
             (None, Err(error)) if error.kind() != ErrorKind::BrokenPipe => Err(unsaid(tally, &said, &error)),
             (None, _) => Ok(ExitCode::from(code)),
         }
     }
 
-    /// Why not everything was imported, and how to go on.
+    /// Reports why the import is incomplete, and how to continue.
     fn trouble(&self, fault: Option<Fault>) -> Option<Report> {
         let again = match self.tally.done {
             0 => "import it again",
-            _ if self.creates => "import all of it again: the keys that are there now are left alone",
-            _ => "import all of it again: what is there already is replaced by the same",
+            _ if self.creates => "import all of it again: existing keys are left alone",
+            _ => "import all of it again: keys already imported are rewritten with the same values",
         };
         if let Some((sent, error)) = &self.tally.failed {
             return Some(self.tally.report(sent, error, again));
         }
         let there = self.tally.there("nothing");
         let mut report = Report::usage(format!("{}; {there}", fault?));
-        report.hint = format!("{HINT_FORM}; mend the line, then {again}");
-        // Exit code and name say that the input is wrong; that a part of it was written must not be denied.
+        report.hint = format!("{HINT_FORM}; fix the line, then {again}");
+        // The exit code and name indicate invalid input, but the effect must show that part of it was written.
         report.effect = if self.tally.done == 0 { Effect::None } else { Effect::Applied };
         Some(report)
     }
 }
 
 impl Tally {
-    /// The first failure is told, but one that may have been applied all the same goes before those that were not.
+    /// Records a failure. The first one is reported, except that a possibly applied write takes precedence over unapplied ones.
     fn fail(&mut self, sent: Sent, error: Error) {
         let is_told =
             self.failed.as_ref().is_some_and(|(_, told)| told.effect != Effect::None || error.effect == Effect::None);
@@ -296,7 +296,7 @@ impl Tally {
 
     fn as_text(&self, took: f64) -> String {
         let rate = self.done as f64 / took.max(1e-9);
-        let mut said = format!("imported {} keys in {took:.1} s ({rate:.0}/s)", self.done);
+        let mut said = format!("imported {} in {took:.1} s ({rate:.0}/s)", text::counted(self.done, "key"));
         if self.duplicates > 0 {
             let more = if self.duplicates > self.named.len() as u64 { ", ..." } else { "" };
             let names = self.named.join(", ");
@@ -306,7 +306,7 @@ impl Tally {
     }
 }
 
-/// Reads ahead on a thread of its own: a read from a pipe may wait for hours.
+/// Reads ahead on a separate thread, because a read from a pipe can block for hours.
 fn chunks_of(mut input: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u8>>> {
     let (sender, chunks) = std::sync::mpsc::sync_channel(CHUNKS);
     std::thread::spawn(move || loop {
@@ -321,7 +321,7 @@ fn chunks_of(mut input: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u
             chunk.truncate(length);
             chunk
         });
-        // Nobody listens any more: the import has ended.
+        // A send error means that the import has finished.
         if sender.send(chunk).is_err() || has_failed {
             return;
         }
@@ -329,7 +329,7 @@ fn chunks_of(mut input: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u
     chunks
 }
 
-/// What was read ahead. Where there is nothing yet, the records that were sent go on meanwhile.
+/// A reader over the read-ahead chunks. While no input is available, it keeps polling the records in flight.
 struct Ahead<'a, 'b> {
     chunks: Receiver<io::Result<Vec<u8>>>,
     chunk: Cursor<Vec<u8>>,
@@ -347,7 +347,7 @@ impl Read for Ahead<'_, '_> {
                 Err(TryRecvError::Empty) => {
                     let mut import = self.import.borrow_mut();
                     if import.has_ended() {
-                        return Err(io::Error::other("the import has ended"));
+                        return Err(io::Error::other("the import was aborted"));
                     }
                     if import.client.pipeline().pending() > 0 {
                         import.settle();
@@ -370,7 +370,7 @@ fn unsaid(tally: &Tally, said: &str, error: &std::io::Error) -> Report {
             Effect::None,
         );
     }
-    Report { hint: "import may be repeated".to_owned(), ..Report::unsaid(said, error) }
+    Report { hint: "the import can safely be repeated".to_owned(), ..Report::unsaid(said, error) }
 }
 
 #[cfg(test)]

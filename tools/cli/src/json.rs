@@ -6,7 +6,7 @@ use serde_json::{json, Value};
 
 use crate::{digits, text};
 
-/// Bytes as a JSON value.
+/// Encodes bytes as a JSON value.
 pub(crate) fn from_bytes(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => Value::from(text),
@@ -14,7 +14,7 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Value {
     }
 }
 
-/// The bytes of a JSON value made by [`from_bytes`].
+/// Decodes a JSON value produced by [`from_bytes`].
 pub(crate) fn to_bytes(value: &Value) -> Result<Vec<u8>, String> {
     if let Some(text) = value.as_str() {
         return Ok(text.as_bytes().to_vec());
@@ -22,14 +22,14 @@ pub(crate) fn to_bytes(value: &Value) -> Result<Vec<u8>, String> {
     let encoded = value.as_object().filter(|object| object.len() == 1).and_then(|object| object.get("b64"));
     let Some(encoded) = encoded.and_then(Value::as_str) else {
         let document =
-            if value.is_object() || value.is_array() { "; `jq '.value |= tojson'` makes one of it" } else { "" };
+            if value.is_object() || value.is_array() { "; `jq '.value |= tojson'` converts it to a string" } else { "" };
         let value = text::excerpt(&value.to_string());
         return Err(format!("{value} is neither a string nor {{\"b64\": \"..\"}}{document}"));
     };
     digits::from_base64(encoded).map_err(|error| format!("`{}` is not base64: {error}", text::excerpt(encoded)))
 }
 
-/// One line of an export: a key, its value, and its time to live or owner.
+/// Formats one line of an export: a key, its value, and its time to live or lease.
 pub(crate) fn record(key: &[u8], value: &[u8], (ttl_ms, owner): (Option<u64>, Option<u64>)) -> String {
     let end = ttl_ms.map(|ms| format!(",\"ttl_ms\":{ms}")).or(owner.map(|owner| format!(",\"owner\":{owner}")));
     // Written by hand for a stable order: key first.

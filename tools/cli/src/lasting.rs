@@ -1,4 +1,4 @@
-//! Keys that end by themselves: `--ttl`, `--owner`, `ttl`, and removals under a condition.
+//! Key expiry (`--ttl`, `--lease` and `raftkv ttl`) and conditional removal.
 
 use std::process::ExitCode;
 
@@ -10,23 +10,23 @@ use protocol::reply::{Effect, RefusedOperation};
 use protocol::Index;
 use serde_json::{json, Value};
 
-use crate::args::{Globals, LastsArgs, Output, Ttl};
+use crate::args::{Globals, LastsArgs, Output, TtlArg};
 use crate::report::Report;
 use crate::{exit, json, output, status, text};
 
 impl LastsArgs {
-    /// What was typed of how long the key lasts.
+    /// Converts the flags to the expiry of a write.
     pub(crate) fn lasts(&self) -> Lasts {
         match (self.ttl, self.owner) {
             (_, Some(owner)) => Lasts::With(SessionId(owner)),
-            (Some(Ttl::Never), None) => Lasts::Forever,
-            (Some(Ttl::For(ms)), None) => Lasts::For(ms),
+            (Some(TtlArg::Never), None) => Lasts::Forever,
+            (Some(TtlArg::For(ms)), None) => Lasts::For(ms),
             (None, None) => Lasts::AsBefore,
         }
     }
 }
 
-/// One step, which is not refused. Returns whether it created the key, and the revision.
+/// Applies one operation with an expiry, as a one-step transaction. Returns whether the key was created, and the revision.
 pub(crate) fn change(client: &mut Client, operation: Operation<'_>, lasts: Lasts) -> Result<(bool, Index), Error> {
     let step = Step { action: Action::Change(operation), lasts, may_be_refused: false };
     let decision = steps(client, &[], &[step], &[])?;
@@ -48,7 +48,7 @@ fn steps(
     client.transaction(builder.transaction())
 }
 
-/// Removes a key that is as it was read.
+/// Removes a key if it is still at `revision`.
 pub(crate) fn remove_unchanged(client: &mut Client, key: &[u8], revision: Index) -> Result<Index, Error> {
     let is_unchanged = Condition::unchanged(key, revision);
     let remove = Step::change(Operation::Remove { key });
@@ -73,8 +73,8 @@ pub(crate) fn remove_unchanged(client: &mut Client, key: &[u8], revision: Index)
     })
 }
 
-/// Shows when a key ends, or changes it.
-pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option<Ttl>) -> Result<ExitCode, Report> {
+/// Shows or changes a key's time to live.
+pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option<TtlArg>) -> Result<ExitCode, Report> {
     let key = text::parse_key(key).map_err(Report::usage)?.bytes;
     let failed = |error: Error| Report::of(&error, &text::name(&key));
     if let Some(ttl) = ttl {
@@ -82,8 +82,8 @@ pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option
         let keep = Step { action: Action::Keep { key: &key }, lasts, may_be_refused: false };
         let decision = steps(client, &[], &[keep], &[]).map_err(failed)?;
         let (words, ttl_ms) = match ttl {
-            Ttl::Never => ("never ends by itself".to_owned(), Value::Null),
-            Ttl::For(ms) => (format!("ends in {}", status::span(ms)), json!(ms)),
+            TtlArg::Never => ("never expires".to_owned(), Value::Null),
+            TtlArg::For(ms) => (format!("expires in {}", status::span(ms)), json!(ms)),
         };
         let line = match globals.output {
             Output::Text => format!("{} {words} (revision {})", text::show(&key), decision.revision),
@@ -109,7 +109,7 @@ pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// A key's milliseconds to live and its owner, as JSON shows them.
+/// Returns a key's remaining milliseconds and its lease id, for the JSON fields `ttl_ms` and `owner`.
 pub(crate) fn ttl_and_owner(end: Option<KeyEnd>) -> (Option<u64>, Option<u64>) {
     match end {
         Some(KeyEnd { ends: Ends::At(_), left_ms }) => (Some(left_ms), None),
@@ -120,9 +120,9 @@ pub(crate) fn ttl_and_owner(end: Option<KeyEnd>) -> (Option<u64>, Option<u64>) {
 
 fn words(end: &KeyEnd) -> String {
     match end.ends {
-        Ends::At(_) => format!("ends in {}", status::span(end.left_ms)),
-        Ends::With(session) => format!("ends with session {session}"),
-        _ => "never ends by itself".to_owned(),
+        Ends::At(_) => format!("expires in {}", status::span(end.left_ms)),
+        Ends::With(session) => format!("expires with lease {session}"),
+        _ => "never expires".to_owned(),
     }
 }
 
@@ -140,7 +140,7 @@ fn no_key() -> Error {
     }
 }
 
-/// Adds `ttl_ms` or `owner` to the JSON object of a key that has one.
+/// Adds `ttl_ms` or `owner` to a key's JSON object if the key has a TTL or a lease.
 pub(crate) fn with_end(mut object: Value, end: Option<KeyEnd>) -> Value {
     let (ttl_ms, owner) = ttl_and_owner(end);
     for (name, number) in [("ttl_ms", ttl_ms), ("owner", owner)] {

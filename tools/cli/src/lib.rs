@@ -1,4 +1,4 @@
-//! The command line of raftkv's client, and local clusters for development.
+//! The client commands of raftkv, and local clusters for development.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -24,6 +24,7 @@ mod follow;
 mod import;
 mod json;
 mod lasting;
+mod lease;
 mod lock;
 mod log_level;
 mod manual;
@@ -37,7 +38,6 @@ mod records;
 mod report;
 mod scan;
 mod screen;
-mod session;
 mod signals;
 mod snapshot;
 mod status;
@@ -63,31 +63,31 @@ pub use snapshot::{SaveArgs, SnapshotCheck, TakeArgs};
 pub use synonyms::suggest;
 use verbs::Verb;
 
-/// The local cluster of `raftkv dev`, as large as one can be.
+/// The maximum number of nodes in a local cluster of `raftkv dev`.
 const LOCAL_NODES: u16 = 9;
 const LOCAL_BASE_PORT: u16 = 7400;
-/// How long a local node may take to say which cluster it belongs to.
+/// The timeout for asking a local node which cluster it belongs to.
 const LOCAL_PATIENCE: Duration = Duration::from_millis(500);
-/// A cluster that is not there is reported after this.
+/// The time after which a cluster that cannot be reached is reported as unreachable.
 const UNREACHABLE_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Shows a command line that cannot be read, as `-o json` wants it, and gives the exit code.
+/// Prints a usage error as JSON and returns the exit code.
 pub fn usage_as_json(what: &str) -> ExitCode {
     Report::usage(what).show(Output::Json)
 }
 
-/// Says why `bench` or `flamegraph` has nothing to report, and gives the exit code. `effect`: what is there of it if the error does
-/// not tell.
+/// Reports why `bench` or `flamegraph` has no result, and returns the exit code. `effect` is reported if the error does not
+/// determine the effect.
 pub fn not_measured(what: &str, error: &std::io::Error, effect: protocol::reply::Effect, as_json: bool) -> ExitCode {
     Report::not_measured(what, error, effect).show(if as_json { Output::Json } else { Output::Text })
 }
 
-/// Prints a result that is there already; a reader that has gone away is no error.
+/// Prints a result. A closed pipe is not an error.
 pub fn print(text: &str) -> ExitCode {
     output::line(text).map_or_else(|report| report.show(Output::Text), |()| ExitCode::SUCCESS)
 }
 
-/// A node's status as `raftkv status -o json` shows it among all nodes.
+/// Formats a node's status like its entry in `raftkv status -o json`.
 pub fn status_as_json(status: &protocol::reply::NodeStatus) -> String {
     status::node_as_json(status).to_string()
 }
@@ -97,19 +97,19 @@ pub fn run(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Comma
     dispatch(command, globals, whole).unwrap_or_else(|report| report.show(globals.output))
 }
 
-/// Lets a node take a snapshot of its state.
+/// Runs `snapshot take`.
 pub fn take_snapshot(arguments: &TakeArgs, globals: &Globals) -> ExitCode {
     let taken = connect(globals).and_then(|mut client| snapshot::take(&mut client, globals, arguments));
     taken.unwrap_or_else(|report| report.show(globals.output))
 }
 
-/// Saves a snapshot of the cluster; `check` begins to check a file.
+/// Runs `snapshot save`. `check` creates a checker for the downloaded file.
 pub fn save_snapshot(arguments: &SaveArgs, globals: &Globals, check: fn() -> SnapshotCheck) -> ExitCode {
     let saved = connect(globals).and_then(|mut client| snapshot::save(&mut client, globals, arguments, check));
     saved.unwrap_or_else(|report| report.show(globals.output))
 }
 
-/// Says why a command on this machine's files did nothing, and gives the exit code.
+/// Reports that a command on local files failed without effect, and returns the exit code.
 pub fn refuse(name: &str, exit: u8, what: String, hint: String, globals: &Globals) -> ExitCode {
     Report { name: name.to_owned(), exit, hint, ..Report::local(what, Effect::None) }.show(globals.output)
 }
@@ -133,7 +133,7 @@ fn dispatch(command: ClientCommand, globals: &Globals, whole: fn() -> clap::Comm
         _ => {}
     }
     let mut settings = settings_of(globals, checked_endpoints(globals)?);
-    // What is explained is sent once; the opening of a session would stand in its figures.
+    // `explain` sends its request without a session, because opening one would distort the timings.
     settings.sessions = !matches!(command, ClientCommand::Explain(_));
     let client = &mut client_with(globals, settings)?;
     if globals.endpoints.is_empty() {
@@ -163,7 +163,7 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
         }
         ClientCommand::Ttl { key, ttl } => lasting::ttl(client, globals, &key, ttl),
         ClientCommand::Transaction { file } => transaction::run(client, globals, file.as_deref()),
-        ClientCommand::Session(arguments) => session::run(client, globals, &arguments.verb),
+        ClientCommand::Lease(arguments) => lease::run(client, globals, &arguments.verb),
         ClientCommand::Get { key } => verbs::get(client, globals, &key),
         ClientCommand::Cas { key, revision, value } => verbs::cas(client, globals, &key, revision, &value),
         ClientCommand::Increment { key, by } => verbs::increment(client, globals, &key, by),
@@ -191,7 +191,7 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
     }
 }
 
-/// The addresses to start from: as said, or the local cluster.
+/// Returns the initial endpoints: the given ones, or else those of the local cluster.
 pub fn endpoints(globals: &Globals) -> Vec<String> {
     if !globals.endpoints.is_empty() {
         return globals.given_endpoints();
@@ -199,7 +199,7 @@ pub fn endpoints(globals: &Globals) -> Vec<String> {
     (0..LOCAL_NODES).map(|node| format!("127.0.0.1:{}", LOCAL_BASE_PORT + 10 * node)).collect()
 }
 
-/// TLS and login as the flags say. Err: the exit code, after the cause has been shown.
+/// Loads the TLS and login settings from the flags. On failure, prints the error and returns the exit code.
 pub fn access(globals: &Globals) -> Result<client::Access, ExitCode> {
     globals.access.load().map_err(|report| report.show(globals.output))
 }
@@ -209,7 +209,7 @@ fn checked_endpoints(globals: &Globals) -> Result<Vec<String>, Report> {
     Ok(endpoints(globals))
 }
 
-/// For commands with several clients: guessed endpoints at which another cluster answers than the first are left out.
+/// Returns the endpoints for commands with several clients. Default endpoints that answer for a different cluster than the first are omitted.
 fn endpoints_of_one_cluster(globals: &Globals) -> Result<Vec<String>, Report> {
     let mut endpoints = checked_endpoints(globals)?;
     if globals.endpoints.is_empty() {
@@ -233,7 +233,7 @@ fn client_of(globals: &Globals, endpoints: Vec<String>) -> Result<Client, Report
 
 fn client_with(globals: &Globals, settings: Settings) -> Result<Client, Report> {
     Client::with_access(settings, globals.access.load()?)
-        .map_err(|error| Report::local(format!("no socket can be had: {error}"), Effect::None))
+        .map_err(|error| Report::local(format!("cannot create a socket: {error}"), Effect::None))
 }
 
 fn settings_of(globals: &Globals, endpoints: Vec<String>) -> Settings {

@@ -1,4 +1,4 @@
-//! lock and elect: a command that runs while a session holds a name.
+//! `raftkv lock` and `raftkv elect`: run a command while a lease holds a lock.
 
 use std::process::{ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use crate::report::Report;
 use crate::signals::Signals;
 use crate::{connect, endpoints_of_one_cluster, exit, json, output, settings_of, text};
 
-/// How often it is looked whether the command has ended and the session lasts.
+/// The interval between checks that the command is running and the lock is still held.
 const LOOK: Duration = Duration::from_millis(100);
 
 pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, Report> {
@@ -29,8 +29,8 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
         Err(GaveUp::Stopped) => Err(Report {
             name: "STOPPED".to_owned(),
             exit: exit::NOT_APPLIED,
-            hint: "run it again to wait again".to_owned(),
-            ..Report::local(format!("`{}` was not free yet; the command was not run", text::name(&name)), Effect::None)
+            hint: "run it again to continue waiting".to_owned(),
+            ..Report::local(format!("`{}` was still held when a stop signal arrived; the command was not run", text::name(&name)), Effect::None)
         }),
         Err(GaveUp::TimeIsUp) => {
             let has = connect(globals).ok().and_then(|mut client| client::holder(&mut client, &name).ok().flatten());
@@ -38,7 +38,7 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
             Err(Report {
                 name: "LOCKED".to_owned(),
                 exit: exit::CONFLICT,
-                hint: "--wait gives it more time; the command was not run".to_owned(),
+                hint: "the command was not run; use a longer --wait".to_owned(),
                 ..Report::local(format!("the lock `{}` is held{has}", text::name(&name)), Effect::None)
             })
         }
@@ -58,11 +58,11 @@ pub(crate) fn elect(globals: &Globals, arguments: &ElectArgs) -> Result<ExitCode
         None => lead(globals, &signals, lock, &name),
         Some(launcher) => run(&signals, lock, launcher, arguments.kill_after),
     })?;
-    // Who is told to end before it leads has done what it was to do.
+    // A candidate that is stopped before it is elected exits successfully.
     Ok(held.unwrap_or(ExitCode::from(exit::DONE)))
 }
 
-/// Leads until it is told to end.
+/// Holds leadership until a stop signal arrives or leadership is lost.
 fn lead(globals: &Globals, signals: &Signals, lock: &Lock<'_>, name: &[u8]) -> Result<ExitCode, Report> {
     let token = lock.token();
     output::applied(&match globals.output {
@@ -79,25 +79,25 @@ fn lead(globals: &Globals, signals: &Signals, lock: &Lock<'_>, name: &[u8]) -> R
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// A lock, and how it is to be had.
+/// The parameters for acquiring a lock.
 struct Wanted<'a> {
     name: &'a [u8],
     value: &'a [u8],
     ttl: u64,
-    /// None: as long as it takes.
+    /// The maximum time to wait; `None` means no limit.
     wait: Option<Duration>,
 }
 
-/// Why a lock was not waited for any longer.
+/// The reason for abandoning the wait for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum GaveUp {
     TimeIsUp,
-    /// This process was told to end.
+    /// This process received a stop signal.
     Stopped,
 }
 
 impl Wanted<'_> {
-    /// Does a job while the lock is held. A session that ends while the lock is waited for is followed by another one.
+    /// Acquires the lock and runs `job` while holding it. If the lease expires during the wait, a new lease is opened.
     fn hold(
         &self,
         settings: &Settings,
@@ -136,14 +136,14 @@ impl Wanted<'_> {
         }
     }
 
-    /// Nothing was done that anybody waits for, whatever became of the session.
+    /// Reports a failure to acquire the lock. The command was not run, so a retry is safe even if a lease operation's outcome is unknown.
     fn not_held(&self, error: &client::Error) -> Report {
         let report = Report::of(error, &text::name(self.name));
-        let what = format!("`{}` was not taken, and nothing was run: {}", text::name(self.name), report.what);
+        let what = format!("`{}` was not acquired, and nothing was run: {}", text::name(self.name), report.what);
         if error.denial().is_some() {
             return Report { what, ..report };
         }
-        let hint = "`raftkv status` shows how the cluster is; try again".to_owned();
+        let hint = "`raftkv status` shows the cluster's health; try again".to_owned();
         Report { what, hint, exit: exit::NOT_APPLIED, effect: Effect::None, ..report }
     }
 }
@@ -156,7 +156,7 @@ fn show_leader(globals: &Globals, name: &[u8]) -> Result<ExitCode, Report> {
             name: "NOT_FOUND".to_owned(),
             exit: exit::NOT_FOUND,
             hint: "`raftkv elect NAME VALUE` campaigns for it".to_owned(),
-            ..Report::local(format!("nobody leads `{}`", text::name(name)), Effect::None)
+            ..Report::local(format!("the election `{}` has no leader", text::name(name)), Effect::None)
         });
     };
     output::line(&match globals.output {
@@ -166,7 +166,7 @@ fn show_leader(globals: &Globals, name: &[u8]) -> Result<ExitCode, Report> {
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// Runs the command, and holds the lock until its whole process group has ended. The command's exit code is this process's.
+/// Runs the command and holds the lock until its whole process group has exited. Returns the command's exit code.
 fn run(
     signals: &Signals,
     lock: &Lock<'_>,
@@ -183,7 +183,7 @@ fn run(
     let (mut is_lost, mut kill_at) = (false, None::<Instant>);
     loop {
         let is_asked = job.tend(signals, LOOK).is_some();
-        // The loss may have come while this process was suspended, and the command was not.
+        // The lock may have been lost while this process was suspended and the command kept running.
         let has_just_lost = !is_lost && !lock.is_held();
         is_lost |= has_just_lost;
         if let Some(status) = job.status().filter(|_| job.is_over()) {
@@ -211,10 +211,10 @@ fn lost(name: &[u8]) -> Report {
     Report {
         name: "LOCK_LOST".to_owned(),
         exit: exit::UNKNOWN,
-        hint: "what was done after that counts only where RAFTKV_LOCK_TOKEN was checked; the key was removed, or its \
-               session was closed or not kept alive in time: `raftkv status` shows how the cluster is"
+        hint: "work done since then is safe only where RAFTKV_LOCK_TOKEN was checked; the key was removed, or its \
+               lease was closed or not renewed in time; `raftkv status` shows the cluster's health"
             .to_owned(),
-        ..Report::local(format!("`{}` may be somebody else's by now", text::name(name)), Effect::Unknown)
+        ..Report::local(format!("`{}` was lost and may now be held by another process", text::name(name)), Effect::Unknown)
     }
 }
 

@@ -1,4 +1,4 @@
-//! log level: what each node logs, and changes of it.
+//! `raftkv log level`: shows or changes each node's log levels.
 
 use std::process::ExitCode;
 
@@ -12,8 +12,8 @@ use crate::report::Report;
 use crate::status::{self, Row};
 use crate::{exit, output};
 
-/// Asks every node, or the one that is wanted, and shows what each says. An error names those that say nothing;
-/// `only_known` leaves out addresses that nobody answers at and no node names.
+/// Sends the request to every node, or to the selected one, and prints each node's levels. Nodes that do not answer are named in an
+/// error. `only_known` omits addresses that neither answer nor appear in a member list.
 pub(crate) fn run(
     client: &mut Client,
     globals: &Globals,
@@ -49,7 +49,7 @@ pub(crate) fn run(
     }
 }
 
-/// What the node logs now; `None`: it says nothing.
+/// Sends the request to one node and returns its log filter, or `None` if it does not answer.
 fn ask(client: &mut Client, row: &Row, wanted: LogLevel<'_>) -> Result<Option<String>, Report> {
     if row.status.is_none() {
         return Ok(None);
@@ -61,7 +61,7 @@ fn ask(client: &mut Client, row: &Row, wanted: LogLevel<'_>) -> Result<Option<St
     }
 }
 
-/// Every node, or the one that is wanted; an error if nobody answers at all, or nobody knows that one.
+/// Returns all nodes, or the selected one. Fails if no node answers or the selected node is unknown.
 fn rows(client: &mut Client, wanted: Option<u32>, only_known: bool) -> Result<Vec<Row>, Report> {
     let reports = client.status_all();
     let mut rows = status::rows(&reports, only_known);
@@ -71,7 +71,7 @@ fn rows(client: &mut Client, wanted: Option<u32>, only_known: bool) -> Result<Ve
     let Some(wanted) = wanted else { return Ok(rows) };
     rows.retain(|row| row.id == Some(wanted));
     if rows.is_empty() {
-        let hint = "`raftkv status` shows which nodes there are".to_owned();
+        let hint = "`raftkv status` lists the nodes".to_owned();
         return Err(Report { hint, ..Report::usage(format!("there is no node {wanted}")) });
     }
     Ok(rows)
@@ -87,8 +87,8 @@ fn not_all(silent: &[String]) -> Report {
         name: "UNREACHABLE".to_owned(),
         exit: exit::NOT_APPLIED,
         effect: Effect::None,
-        what: format!("{nodes} {} {verb} not answer; each other node's line stands above", silent.join(", ")),
-        hint: "`raftkv status` shows which nodes are there; say it again when they are back".to_owned(),
+        what: format!("{nodes} {} {verb} not answer; the other nodes' levels are shown above", silent.join(", ")),
+        hint: "`raftkv status` shows which nodes are up; run the command again when all are back".to_owned(),
         leader: None,
     }
 }

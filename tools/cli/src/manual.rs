@@ -1,4 +1,4 @@
-//! The manual: a page for each command, made of the descriptions that `--help` shows.
+//! Man pages: one for each command, generated from the `--help` texts.
 
 use std::fs;
 use std::io;
@@ -10,7 +10,7 @@ use protocol::reply::Effect;
 
 use crate::report::Report;
 
-/// Writes the pages of `whole` and of all commands below it into `dir`, which is created if it does not exist.
+/// Writes the pages of `whole` and all its subcommands to `dir`, creating the directory if needed.
 pub(crate) fn write(whole: Command, dir: &Path) -> Result<(), Report> {
     let refused = |path: &Path, error: &io::Error| {
         Report::local(format!("{} cannot be written: {error}", path.display()), Effect::None)
@@ -25,7 +25,7 @@ pub(crate) fn write(whole: Command, dir: &Path) -> Result<(), Report> {
     Ok(())
 }
 
-/// File names and contents. A command that help does not list has no page.
+/// Returns the file name and contents of each page. Hidden commands have no page.
 fn pages(command: &Command) -> Vec<(String, io::Result<Vec<u8>>)> {
     let below = command.get_subcommands().filter(|command| !command.is_hide_set()).flat_map(pages);
     let page = Man::new(command.clone()).source(concat!("raftkv ", env!("CARGO_PKG_VERSION"))).manual("raftkv");
@@ -37,7 +37,7 @@ fn pages(command: &Command) -> Vec<(String, io::Result<Vec<u8>>)> {
     below.chain([(page.get_filename(), rendered)]).collect()
 }
 
-/// What help begins with stands at the end of a page, line by line.
+/// Renders a command's examples as the last section of its page, keeping their line breaks.
 fn examples(command: &Command) -> String {
     let Some(examples) = command.get_before_help().map(ToString::to_string) else { return String::new() };
     let lines = examples.lines().filter(|line| *line != "Examples:");

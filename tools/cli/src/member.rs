@@ -1,4 +1,4 @@
-//! member: who is in the cluster, and who leads it.
+//! `raftkv member`: shows and changes the cluster's membership, and transfers leadership.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -17,10 +17,12 @@ use crate::report::Report;
 use crate::status::{self, Row};
 use crate::{exit, output, table, text};
 
-/// How often it is looked how far a new member is.
+/// The interval for polling a new member's progress.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// A new member that gets on no further is left to itself after so long: the leader goes on with it.
+/// The time without progress after which the command stops waiting for a new member. The leader continues to replicate to it.
 const STUCK: Duration = Duration::from_secs(60);
+/// The JSON `result` of a removal. Scripts may compare it, so it keeps its released wording.
+const REMOVED: &str = "is no member any more";
 
 pub(crate) fn run(
     client: &mut Client,
@@ -41,7 +43,7 @@ pub(crate) fn run(
         MemberVerb::Add { node, learner, dry_run } => admit(client, globals, *node, !learner, *dry_run, false)?,
         MemberVerb::Replace { node, dry_run } => admit(client, globals, *node, true, *dry_run, true)?,
         MemberVerb::Remove { node, dry_run } => {
-            change(client, globals, *node, MemberAction::Remove, *dry_run, "is no member any more")?;
+            change(client, globals, *node, MemberAction::Remove, *dry_run, REMOVED)?;
         }
         MemberVerb::Promote { node, dry_run } => {
             change(client, globals, *node, MemberAction::Promote, *dry_run, "has a vote")?;
@@ -54,10 +56,10 @@ pub(crate) fn run(
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// What all nodes together say.
+/// The combined view of all nodes.
 struct Cluster {
     rows: Vec<Row>,
-    /// As the leader knows them, or whoever answers.
+    /// The member list from the leader, or else from the first node that answers.
     members: Members,
 }
 
@@ -70,7 +72,7 @@ fn look(client: &mut Client, only_known: bool) -> Result<Cluster, Report> {
     let mut members = Members::default();
     for report in &reports {
         let Ok(status) = &report.status else { continue };
-        // Earlier versions do not know the question.
+        // Older versions do not support this request.
         let said = match client.members(&report.address) {
             Ok(said) => said,
             Err(error) if error.denial().is_some() => return Err(Report::of(&error, "member")),
@@ -94,7 +96,7 @@ impl Cluster {
         self.members.members.iter().find(|state| state.member.id.0 == id)
     }
 
-    /// How many members may fail now, and still a majority of those with a vote answers. None: no majority does.
+    /// Returns how many more voters can fail without losing the majority, or `None` if no majority is available.
     fn tolerated(&self) -> Option<usize> {
         self.voters().failures_tolerated()
     }
@@ -103,13 +105,13 @@ impl Cluster {
         Voters::of(&self.rows, &self.members)
     }
 
-    /// The node answers from a disk that has no data of the cluster.
+    /// Whether the node answers but its data directory belongs to no cluster.
     fn has_empty_disk(&self, id: u32) -> bool {
         self.rows.iter().any(|row| row.id == Some(id) && row.status.is_some() && !row.has_cluster())
     }
 }
 
-/// How much of the log a member has, in per cent.
+/// Returns the percentage of the committed log that a member has.
 fn part(state: &MemberState, commit: u64) -> Option<u64> {
     state.matched.map(|matched| (matched.0.min(commit) * 100).checked_div(commit).unwrap_or(100))
 }
@@ -191,25 +193,25 @@ fn list(client: &mut Client, globals: &Globals, only_known: bool) -> Result<(), 
     })
 }
 
-/// What lets a node in.
+/// Returns a hint on how to admit a waiting node.
 fn admission(cluster: &Cluster, node: &WaitingNode) -> String {
     let id = node.member.id;
     match cluster.state(id.0) {
         None => format!("node {id} waits to be admitted: raftkv member add {id}"),
         Some(state) if state.is_connected && !cluster.has_empty_disk(id.0) => {
-            format!("another machine also says that it is node {id}: give it a number of its own")
+            format!("another machine also claims to be node {id}: give it an unused id")
         }
         Some(_) if cluster.tolerated().is_none() => {
             format!(
-                "node {id} has a new disk, which can be admitted once a majority answers\n\
+                "node {id} has a new data directory, which can be admitted once a majority answers\n\
                  if a majority is lost for good, see `raftkv recover --help`"
             )
         }
-        Some(_) => format!("node {id} has a new disk, which waits to be admitted: raftkv member replace {id}"),
+        Some(_) => format!("node {id} has a new data directory, which waits to be admitted: raftkv member replace {id}"),
     }
 }
 
-/// `member add` and `member replace`: the node that waits becomes a member, and gets its vote when it has caught up.
+/// Runs `member add` or `member replace`. The waiting node becomes a member and, unless it is a learner, a voter once it has caught up.
 fn admit(
     client: &mut Client,
     globals: &Globals,
@@ -223,23 +225,23 @@ fn admit(
     if let Some(state) = cluster.state(id).filter(|_| !replaces) {
         let (what, hint) = match waiting {
             None if state.vote == Vote::Lacks => (
-                format!("node {id} is a member already, without a vote"),
-                format!("`raftkv member promote {id}` gives it one"),
+                format!("node {id} is already a member, without a vote"),
+                format!("`raftkv member promote {id}` makes it a voter"),
             ),
             Some(_) => (
-                format!("node {id} is a member, with another disk"),
-                format!("if that disk is lost, `raftkv member replace {id}` admits the new one"),
+                format!("node {id} is already a member, with another data directory"),
+                format!("if that data directory is lost, `raftkv member replace {id}` admits the new one"),
             ),
             None => (
-                format!("node {id} is a member already"),
-                "a new node needs a number of its own; `raftkv member list` shows those in use".to_owned(),
+                format!("node {id} is already a member"),
+                "a new node needs an unused id; `raftkv member list` shows the ids in use".to_owned(),
             ),
         };
         return Err(refused("IS_A_MEMBER", exit::CONFLICT, what, hint));
     }
     let Some(WaitingNode { member, .. }) = waiting else {
         let what = match cluster.state(id) {
-            Some(_) => format!("node {id} has no other disk that waits to be admitted"),
+            Some(_) => format!("node {id} has no new data directory that waits to be admitted"),
             None => format!("no node {id} waits to be admitted"),
         };
         let peers: Vec<&str> = cluster.members.members.iter().map(|state| state.member.peer_address.as_str()).collect();
@@ -249,7 +251,7 @@ fn admit(
             return Err(refused("NO_SUCH_NODE", exit::NOT_FOUND, what, hint));
         }
         let hint = format!(
-            "start it with an empty directory, and say it again: raftkv serve --id {id} --data DIR --join {} --listen-client \
+            "start it with an empty data directory, then try again: raftkv serve --id {id} --data DIR --join {} --listen-client \
              HOST:PORT --listen-peer HOST:PORT",
             peers.join(",")
         );
@@ -270,7 +272,7 @@ fn admit(
     said(globals, id, if vote == Vote::Has { "is a member with a vote" } else { "is a member without a vote" }, &now)
 }
 
-/// Refuses a loopback address while no other member has one: on other machines it would lead to the wrong process.
+/// Rejects a loopback address unless another member has one. On other machines, it would lead to the wrong process.
 fn check_reachable(members: &Members, id: u32, [client, peer]: [&str; 2]) -> Result<(), Report> {
     let is_loopback = |address: &str| {
         Address::parse(address).is_ok_and(|address| match address.ip() {
@@ -283,7 +285,7 @@ fn check_reachable(members: &Members, id: u32, [client, peer]: [&str; 2]) -> Res
         if !is_loopback(address) || others.is_empty() || others.iter().any(|other| is_loopback(of(other))) {
             return Ok(());
         }
-        let what = format!("node {id} would be known at {address}, which other machines cannot reach");
+        let what = format!("node {id} would advertise {address}, which other machines cannot reach");
         let hint = format!("set its `{setting}` to an address of its machine, and start it again");
         Err(refused("LOOPBACK_ADDRESS", exit::CONFLICT, what, hint))
     };
@@ -291,7 +293,7 @@ fn check_reachable(members: &Members, id: u32, [client, peer]: [&str; 2]) -> Res
     check("advertise-peer", peer, |member| &member.peer_address)
 }
 
-/// Shows how far a new member is until it has caught up.
+/// Shows a new member's progress until it has caught up.
 fn follow(client: &mut Client, member: &Member, is_to_vote: bool) -> Result<(), Report> {
     let (mut progress, mut last, mut moved) = (Progress::new(None), None, Instant::now());
     while moved.elapsed() < STUCK {
@@ -314,7 +316,7 @@ fn follow(client: &mut Client, member: &Member, is_to_vote: bool) -> Result<(), 
     Ok(())
 }
 
-/// A change of a member that is there.
+/// Removes, promotes or moves an existing member.
 fn change(
     client: &mut Client,
     globals: &Globals,
@@ -325,8 +327,8 @@ fn change(
 ) -> Result<(), Report> {
     let cluster = look(client, false)?;
     let Some(state) = cluster.state(id) else {
-        let hint = "`raftkv member list` shows who is".to_owned();
-        return Err(refused("NO_SUCH_NODE", exit::NOT_FOUND, format!("node {id} is no member"), hint));
+        let hint = "`raftkv member list` shows the members".to_owned();
+        return Err(refused("NO_SUCH_NODE", exit::NOT_FOUND, format!("node {id} is not a member"), hint));
     };
     if let MemberAction::Move { client_address, peer_address } = action {
         check_reachable(&cluster.members, id, [client_address, peer_address])?;
@@ -347,13 +349,14 @@ fn change(
 
 fn said(globals: &Globals, id: u32, what: &str, cluster: &Cluster) -> Result<(), Report> {
     let tolerated = cluster.tolerated();
+    let text = if what == REMOVED { "is no longer a member" } else { what };
     output::applied(&match globals.output {
         Output::Json => json!({ "node": id, "result": what, "failures_tolerated": tolerated }).to_string(),
-        Output::Text => format!("node {id} {what}; {}", tolerated_in_words(tolerated)),
+        Output::Text => format!("node {id} {text}; {}", tolerated_in_words(tolerated)),
     })
 }
 
-/// Voters and tolerated failures before and after a change. `votes`: whether the node does afterwards; none = as before.
+/// Prints a dry run: the voters and tolerated failures before and after. `votes` is whether the node votes afterwards; `None` means unchanged.
 fn rehearsed(globals: &Globals, id: u32, what: &str, cluster: &Cluster, votes: Option<bool>) -> Result<(), Report> {
     let (before, mut after) = (cluster.voters(), cluster.voters());
     if let Some(votes) = votes {
@@ -403,7 +406,7 @@ mod tests {
 
     use super::*;
 
-    /// Three voters on `host`; node 0 leads, and hears the first `heard`.
+    /// Builds three voters on `host`. Node 0 leads, and the first `heard` nodes are connected to it.
     fn cluster(host: &str, heard: u32) -> Cluster {
         let state = |id| {
             let (client_address, peer_address) = (format!("{host}:74{id}0"), format!("{host}:74{id}1"));

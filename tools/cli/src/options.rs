@@ -1,11 +1,11 @@
-//! The common options and the examples that each command's help shows. All options are accepted everywhere.
+//! Selects the common options and the examples shown in each command's help. Hidden options are still accepted.
 
 use clap::{Arg, Args as _, Command};
 
 use crate::args::Globals;
 use crate::examples;
 
-/// The common options that say something to a command, by its path behind `raftkv`; all of them to one that is not here.
+/// The common options that apply to each command, by its path after `raftkv`. All options apply to a command that is not listed.
 const APPLY: &[(&[&str], &[&str])] = &[
     (&["completion"], &[]),
     (&["man"], &[]),
@@ -42,10 +42,10 @@ const APPLY: &[(&[&str], &[&str])] = &[
 const ENDPOINTS: &str = "endpoints";
 const TIMEOUT: &str = "timeout";
 const OUTPUT: &str = "output";
-/// Of a command that writes no key, and so is never sent elsewhere by a follower.
+/// The options of a command that writes no keys, and is therefore never redirected by a follower.
 const ASKS: &[&str] = &[ENDPOINTS, TIMEOUT, OUTPUT];
 
-/// The command line with the options that do not apply left out of each command's help.
+/// Hides the common options that do not apply from each command's help.
 pub fn fit(whole: Command) -> Command {
     let common: Vec<Arg> = Globals::augment_args(Command::new("")).get_arguments().cloned().collect();
     whole.mut_subcommands(|command| {
@@ -66,7 +66,7 @@ fn fit_one(command: Command, path: &[&str], common: &[Arg]) -> Command {
         fit_one(inner, &path, common)
     });
     let Some((_, apply)) = APPLY.iter().find(|(start, _)| path.starts_with(start)) else { return command };
-    // A command's own argument stands in for the common one of the same id.
+    // A command's own argument overrides the common one with the same id.
     let is_alone = !apply.contains(&ENDPOINTS);
     // A node's own --tls-ca, --tls-cert and --tls-key stay as they are.
     let is_own = |option: &Arg| command.get_arguments().any(|own| own.get_id() == option.get_id());
@@ -104,6 +104,6 @@ fn abridge_one(command: Command, access: &[Arg]) -> Command {
         } else {
             command.arg(option.hide(true))
         };
-        command.after_help("`raftkv --help` has the options for TLS and login.")
+        command.after_help("`raftkv --help` lists the options for TLS and login.")
     })
 }

@@ -1,4 +1,4 @@
-//! outcome: what became of a write (C-24).
+//! `raftkv outcome`: looks up the result of a write (C-24).
 
 use std::process::ExitCode;
 
@@ -20,7 +20,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, number: Number) -> Res
     Ok(ExitCode::from(code(&fate)))
 }
 
-/// Executed is an answer whatever it was; "never" is safe to retry; the rest stays open.
+/// Returns the exit code: success if the write was executed (even if refused), safe to retry if it never was, and otherwise unknown.
 fn code(fate: &Fate) -> u8 {
     match fate {
         Fate::Executed(_) => exit::DONE,
@@ -41,9 +41,9 @@ fn words(fate: &Fate) -> String {
         }
         Fate::Executed(Answer { status, revision, .. }) => format!("refused at revision {revision} ({status})"),
         Fate::Never => "never executed, and never will be".to_owned(),
-        Fate::Forgotten => "not known any more: the session keeps only its newest results".to_owned(),
+        Fate::Forgotten => "no longer known: the session keeps only its newest results".to_owned(),
         Fate::SessionExpired => {
-            "not known any more: the session has expired; if it was not executed before, it never will be".to_owned()
+            "no longer known: the session has expired; if it was not executed before, it never will be".to_owned()
         }
     }
 }
@@ -59,7 +59,7 @@ fn object(name: &str, fate: &Fate) -> Value {
     let Fate::Executed(answer) = fate else {
         return json!({ "ok": true, "request": name, "outcome": what });
     };
-    // The text is for readers whose numbers end at 2^53, as jq's do.
+    // `sum_text` is for JSON readers, such as jq, that lose precision above 2^53.
     let (sum, sum_text) = match answer.detail {
         Detail::Number(sum) => (json!(sum), json!(sum.to_string())),
         _ => (Value::Null, Value::Null),

@@ -1,4 +1,4 @@
-//! Standard output. A reader that goes away is no error: the process ends quietly.
+//! Writes to standard output. A closed pipe is not an error: the process exits quietly.
 
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind, IsTerminal, Write};
@@ -19,12 +19,12 @@ pub(crate) fn is_coloured() -> bool {
     is_screen(&io::stdout()) && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
-/// Turns a failed write into a report; a broken pipe ends the process with success.
+/// Converts a write error into a report. On a broken pipe, exits the process with code 0.
 pub(crate) fn check<T>(written: io::Result<T>) -> Result<T, Report> {
     or_report(written, |error| Report::local(format!("standard output cannot be written: {error}"), Effect::None))
 }
 
-/// Tells something on standard error that is no failure.
+/// Prints an informational note to standard error.
 pub(crate) fn note(globals: &Globals, text: &str) {
     let line = match globals.output {
         Output::Text => format!("note: {text}"),
@@ -38,13 +38,13 @@ pub(crate) fn line(text: &str) -> Result<(), Report> {
     check(try_line(text))
 }
 
-/// Writes one line that tells what was applied. Where that cannot be written the report tells it: who reads "not applied"
-/// would say it again.
+/// Prints the result of an applied write. If printing fails, the error still states that the write was applied, so that the user
+/// does not repeat it.
 pub(crate) fn applied(text: &str) -> Result<(), Report> {
     or_report(try_line(text), |error| Report::unsaid(text, error))
 }
 
-/// Writes one line, and leaves it to the caller what it means if that fails.
+/// Writes one line and returns any I/O error to the caller.
 pub(crate) fn try_line(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(out, "{text}").and_then(|()| out.flush())

@@ -1,4 +1,4 @@
-//! Passwords from files, variables and the terminal. No message repeats any part of one.
+//! Reads passwords from files, variables and the terminal. Messages never include any part of a password.
 
 use std::io::{self, IsTerminal as _, Read as _};
 use std::path::Path;
@@ -8,31 +8,31 @@ use protocol::password::PASSWORD_BYTES_MAX;
 
 use crate::report::Report;
 
-/// The one line of the file that `flag` names.
+/// Reads a one-line password from the file given with `flag`.
 pub(crate) fn from_file(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
     from_text(&format!("{flag} {}", path.display()), &crate::access::read(flag, path)?)
 }
 
-/// The one line of standard input.
+/// Reads a one-line password from standard input.
 pub(crate) fn from_input() -> Result<Vec<u8>, Report> {
     let mut bytes = Vec::new();
-    // More than the longest password takes in UTF-16.
+    // This limit exceeds the size of the longest password in UTF-16.
     let read = io::stdin().take(4 * PASSWORD_BYTES_MAX as u64).read_to_end(&mut bytes);
     read.map_err(|error| Report::usage(format!("standard input cannot be read: {error}")))?;
     from_text("standard input", &bytes)
 }
 
-/// Asks on the terminal, without echo. `otherwise` is the hint where there is no terminal.
+/// Prompts on the terminal, without echo. `otherwise` is the hint shown if there is no terminal.
 pub(crate) fn prompt(question: &str, otherwise: &str) -> Result<Vec<u8>, Report> {
     let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
     let typed =
         if has_terminal { rpassword::prompt_password(question) } else { Err(io::Error::other("there is no terminal")) };
     let typed = typed
-        .map_err(|error| Report::usage(format!("the password cannot be asked for: {error}")).hinting(otherwise))?;
+        .map_err(|error| Report::usage(format!("cannot prompt for the password: {error}")).hinting(otherwise))?;
     from_line("the prompt", typed.as_bytes())
 }
 
-/// A password without the line ends behind it. Spaces and quotes are a part of it.
+/// Validates a password and strips trailing line endings. Spaces and quotes are part of the password.
 pub(crate) fn from_line(source: &str, mut line: &[u8]) -> Result<Vec<u8>, Report> {
     while let [before @ .., b'\n' | b'\r'] = line {
         line = before;

@@ -1,10 +1,10 @@
-//! What a terminal with control sequences shows of long work: a bar or a line; nothing elsewhere.
+//! Progress output for long operations, shown only on a terminal that supports control sequences.
 
 use std::time::{Duration, Instant};
 
-use crate::output;
+use crate::{output, text};
 
-/// The bar, and since when it is needed.
+/// A progress bar and its start time.
 pub(crate) struct Progress {
     started: Instant,
     shown: Option<Instant>,
@@ -19,7 +19,7 @@ impl Progress {
         Self { started: Instant::now(), shown: None, size, is_shown: output::is_screen(&std::io::stderr()) }
     }
 
-    /// Shows how many records are done, and how many bytes, if a moment has passed.
+    /// Shows the number of records and bytes processed, at most once per [`PROGRESS_EVERY`].
     pub(crate) fn show(&mut self, records: u64, bytes: impl FnOnce() -> u64) {
         let due = self.shown.is_none_or(|shown| shown.elapsed() >= PROGRESS_EVERY);
         if !self.is_shown || !due {
@@ -29,7 +29,7 @@ impl Progress {
         eprint!("\r{}\x1b[K", bar(records, bytes(), self.size, self.started.elapsed()));
     }
 
-    /// Shows this line in place of what was shown.
+    /// Replaces the progress output with `line`.
     pub(crate) fn say(&mut self, line: &str) {
         if self.is_shown {
             self.shown = Some(Instant::now());
@@ -37,7 +37,7 @@ impl Progress {
         }
     }
 
-    /// Since it was made.
+    /// Returns the time since the bar was created.
     pub(crate) fn elapsed(&self) -> Duration {
         self.started.elapsed()
     }
@@ -52,14 +52,15 @@ impl Progress {
 fn bar(records: u64, bytes: u64, size: Option<u64>, took: Duration) -> String {
     let seconds = took.as_secs_f64().max(1e-9);
     let rate = records as f64 / seconds;
+    let keys = text::counted(records, "key");
     let Some(size) = size.filter(|size| *size > 0) else {
-        return format!("{records} keys  {rate:.0}/s");
+        return format!("{keys}  {rate:.0}/s");
     };
     let part = (bytes as f64 / size as f64).min(1.0);
     let filled = (part * 30.0) as usize;
     let left = if part > 0.0 { seconds * (1.0 - part) / part } else { 0.0 };
     format!(
-        "[{}{}] {:3.0} %  {records} keys  {rate:.0}/s  {left:.0} s left",
+        "[{}{}] {:3.0} %  {keys}  {rate:.0}/s  {left:.0} s left",
         "#".repeat(filled),
         ".".repeat(30 - filled),
         part * 100.0

@@ -1,4 +1,4 @@
-//! Errors, in three lines for people (what happened, whether it took effect, what to do) or as one JSON object.
+//! Error output: three lines of text (what happened, whether it took effect, what to do), or one JSON object.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::args::Output;
 use crate::{access, exit, text};
 
-/// Something went wrong, ready to be shown.
+/// An error, ready to be printed.
 #[derive(Debug)]
 pub(crate) struct Report {
     /// A short name for scripts.
@@ -24,40 +24,40 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// The words on the command line make no sense.
+    /// Reports an invalid command line.
     pub(crate) fn usage(what: impl Into<String>) -> Self {
         Self {
             name: "USAGE".to_owned(),
             exit: exit::USAGE,
             effect: Effect::None,
             what: what.into(),
-            hint: "`raftkv --help` shows the commands, `raftkv COMMAND --help` the forms of keys, values and flags"
+            hint: "`raftkv --help` shows the commands, `raftkv COMMAND --help` shows a command's arguments"
                 .to_owned(),
             leader: None,
         }
     }
 
-    /// Something on this machine failed.
+    /// Reports a failure on this machine.
     pub(crate) fn local(what: impl Into<String>, effect: Effect) -> Self {
         let hint = match effect {
-            Effect::None => "this machine is at fault, not the cluster: mend what the message names, and say it again",
+            Effect::None => "the error is on this machine, not in the cluster: fix the cause and try again",
             Effect::Applied | Effect::Unknown => {
-                "this machine is at fault, not the cluster: before it is said again, look what is there (`raftkv get`, `raftkv scan`)"
+                "the error is on this machine, not in the cluster: check the keys with `raftkv get` or `raftkv scan` before retrying"
             }
         };
         let hint = hint.to_owned();
         Self { name: "LOCAL".to_owned(), exit: exit::OTHER, effect, what: what.into(), hint, leader: None }
     }
 
-    /// It was applied, and the line that tells so cannot be written.
+    /// Reports that a write was applied but its result could not be printed.
     pub(crate) fn unsaid(line: &str, error: &std::io::Error) -> Self {
         let answer = line.lines().next().unwrap_or_default();
-        let what = format!("it was applied, but standard output cannot be written: {error}; the answer was: {answer}");
-        let hint = "do not say it again, it would be applied twice".to_owned();
+        let what = format!("the request was applied, but standard output cannot be written: {error}; the answer was: {answer}");
+        let hint = "do not repeat the command, or it will be applied twice".to_owned();
         Self { hint, ..Self::local(what, Effect::Applied) }
     }
 
-    /// The same with another hint.
+    /// Replaces the hint.
     pub(crate) fn hinting(self, hint: &str) -> Self {
         Self { hint: hint.to_owned(), ..self }
     }
@@ -71,13 +71,13 @@ impl Report {
         }
     }
 
-    /// No node has told its status. A denial says more than an endpoint where nobody listens.
+    /// Reports that no node returned its status. A denial is preferred over other errors, because it is more informative.
     pub(crate) fn of_nobody(reports: &[NodeReport], subject: &str) -> Self {
         let errors = reports.iter().filter_map(|report| report.status.as_ref().err());
         Self::of(errors.min_by_key(|error| error.denial().is_none()).expect("someone was asked"), subject)
     }
 
-    /// An operation on `subject` (a key, say) ended with an error.
+    /// Reports a failed operation on `subject`, such as a key.
     pub(crate) fn of(error: &Error, subject: &str) -> Self {
         if let Some(denial) = error.denial() {
             return Self { leader: error.leader.clone(), ..Self::denied(denial, no_access(error)) };
@@ -87,8 +87,8 @@ impl Report {
             (Status::Exists, _) => format!("the key `{subject}` exists"),
             (Status::ConditionFailed, _) => condition(error, subject),
             (Status::Redirect, _) => {
-                let leader = error.leader.as_deref().unwrap_or("not known here");
-                format!("this node does not lead; the leader is {leader}")
+                let leader = error.leader.as_deref().unwrap_or("unknown");
+                format!("this node is not the leader; the leader is {leader}")
             }
             _ => error.to_string(),
         };
@@ -102,8 +102,8 @@ impl Report {
         }
     }
 
-    /// A measurement has no figures. One that loads may have written keys of its own, but nothing that anybody waits for; and nothing
-    /// at all where it lacks a program, or a file is in the way: that is found before anything is loaded.
+    /// Reports a failed measurement. A benchmark may already have written its own keys. A missing program or a conflicting file is
+    /// detected before any load starts, so those errors have no effect.
     pub(crate) fn not_measured(wanted: &str, error: &std::io::Error, effect: Effect) -> Self {
         use std::io::ErrorKind::{AlreadyExists, NotFound, PermissionDenied};
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
@@ -112,14 +112,14 @@ impl Report {
             None if error.kind() == std::io::ErrorKind::InvalidInput => return Self::usage(error.to_string()),
             None if matches!(error.kind(), NotFound | PermissionDenied | AlreadyExists) => Self {
                 name: "NOT_MEASURED".to_owned(),
-                hint: "mend what is named, and run it again".to_owned(),
+                hint: "fix the cause and run it again".to_owned(),
                 ..Self::local(error.to_string(), Effect::None)
             },
             None => {
                 let hint = match effect {
-                    Effect::None => "`raftkv status` shows how the cluster is",
+                    Effect::None => "`raftkv status` shows the cluster's health",
                     Effect::Applied | Effect::Unknown => {
-                        "`raftkv status` shows how the cluster is; a bench of servers of its own needs room on this machine"
+                        "`raftkv status` shows the cluster's health; a benchmark that starts its own servers needs free space on this machine"
                     }
                 };
                 let name = "NOT_MEASURED".to_owned();
@@ -129,27 +129,27 @@ impl Report {
         Self { what: format!("{wanted}: {}", report.what), ..report }
     }
 
-    /// Saying it again would not help.
+    /// Whether this is a usage error, which a retry cannot fix.
     pub(crate) fn is_usage(&self) -> bool {
         self.exit == exit::USAGE
     }
 
-    /// Shows it on standard error and gives the exit code.
+    /// Prints the error to standard error and returns the exit code.
     pub(crate) fn show(&self, output: Output) -> ExitCode {
         let text = match output {
             Output::Text => match rustix::termios::tcgetwinsize(std::io::stderr()).map(|size| size.ws_col) {
                 Ok(columns @ 1..) => self.wrapped(columns.into()),
-                // Scripts and logs get whole lines.
+                // Lines are not wrapped for scripts and logs.
                 _ => self.text(),
             },
             Output::Json => self.json(),
         };
-        // Nowhere is left to say that standard error cannot be written; the exit code stands.
+        // A failure to write to standard error cannot be reported; the exit code is still returned.
         let _ = writeln!(std::io::stderr(), "{text}");
         ExitCode::from(self.exit)
     }
 
-    /// Three lines for people.
+    /// Formats the error as three lines of text.
     pub(crate) fn text(&self) -> String {
         let effect = match self.effect {
             Effect::None if self.exit == exit::NOT_APPLIED => "not applied (safe to retry)",
@@ -177,7 +177,7 @@ impl Report {
     }
 }
 
-/// A denial without the library's remedy, which knows no flags.
+/// Describes a denial without the client library's remedy, which does not mention command-line flags.
 pub(crate) fn no_access(error: &Error) -> String {
     let why = if error.message.is_empty() { error.reason.to_string() } else { error.message.clone() };
     format!("no access at {}: {why}", error.endpoint.as_deref().unwrap_or("the cluster"))
@@ -205,7 +205,7 @@ fn name(error: &Error) -> String {
     upper.to_uppercase()
 }
 
-/// Which condition did not hold.
+/// Describes the condition that failed.
 fn condition(error: &Error, subject: &str) -> String {
     match (error.reason, error.more) {
         (Reason::RevisionMismatch, More::Refused(RefusedOperation { revision: Index(0), .. })) => {
@@ -220,56 +220,56 @@ fn condition(error: &Error, subject: &str) -> String {
 
 fn hint(error: &Error) -> String {
     if let (Status::Unknown, More::Number(number)) = (error.status, error.more) {
-        return format!("`raftkv outcome {}/{}` says what became of it", number.session, number.sequence);
+        return format!("`raftkv outcome {}/{}` shows whether the write was applied", number.session, number.sequence);
     }
     if let (Status::NotExecuted, Reason::NotLeader, Some(leader)) = (error.status, error.reason, &error.leader) {
         return format!(
-            "the leader is at {leader}, which cannot be reached from here: name an address that leads there in --endpoints"
+            "the leader is at {leader}, which cannot be reached from here: add a reachable address of the leader to --endpoints"
         );
     }
     let text = match (error.status, error.reason) {
         _ if error.cause == Cause::ViewLost => {
-            "start it again: another node takes it, and shows all keys as of one later moment"
+            "start it again: another node will serve all keys as of a later revision"
         }
         _ if error.cause == Cause::TooLong => "a key has at most 4 KiB, a value 1 MiB: split it",
         (Status::NotFound, _) => "`raftkv scan` lists keys",
         (Status::Exists, _) => "`raftkv update` replaces a value",
         (_, Reason::RevisionMismatch) => "read the key again: `raftkv get -o json` shows its revision",
-        (_, Reason::Overflow) => "`raftkv get` shows the number: add less, or set it anew with `raftkv update`",
+        (_, Reason::Overflow) => "`raftkv get` shows the number: add less, or reset it with `raftkv update`",
         (_, Reason::NotANumber) => {
-            "`raftkv update` sets it to a number: digits alone, without the line end that `echo` adds"
+            "`raftkv update` sets it to a number: digits only, without the newline that `echo` adds"
         }
-        (Status::Redirect, _) => "ask the leader, or leave --no-redirect away",
+        (Status::Redirect, _) => "send the request to the leader, or omit --no-redirect",
         (Status::Unknown, _) => {
-            "read the key to see whether it was applied; an update may be repeated, a put may then find itself"
+            "read the key to see whether it was applied; an update can be repeated, but a repeated put may fail because the first one created the key"
         }
         (_, Reason::Forming) => "`raftkv status` shows which nodes the cluster waits for",
         (_, Reason::NoLeader | Reason::NotLeader | Reason::LeaderChanged) => {
-            "`raftkv status` shows which nodes are there; a leader needs a majority; try again"
+            "`raftkv status` shows which nodes are up; a leader needs a majority; try again"
         }
-        (_, Reason::OwnerEnded) => "`raftkv session open` opens a new one",
-        (_, Reason::OwnsTooMany) => "a session owns at most 1,024 keys: open another one",
-        (_, Reason::CannotLead) => "`raftkv status` shows how the nodes are, and which one leads",
-        (_, Reason::UnknownKind) => "that node's version does not know the request: upgrade it, or name a newer node in --endpoints",
-        (_, Reason::Overload) => "try again later, or with less at once",
-        (_, Reason::NoSpace) => "`raftkv status` shows which node lacks room: free some on its disk, or remove keys",
-        (_, Reason::KeyTooLarge) => "a key has at most 4 KiB, or what the server's key-bytes-max says if that is less",
+        (_, Reason::OwnerEnded) => "`raftkv lease open` opens a new lease",
+        (_, Reason::OwnsTooMany) => "a lease can have at most 1,024 keys: open another lease",
+        (_, Reason::CannotLead) => "`raftkv status` shows each node's state and the current leader",
+        (_, Reason::UnknownKind) => "that node's version does not support the request: upgrade it, or name a newer node in --endpoints",
+        (_, Reason::Overload) => "try again later, or with fewer concurrent requests",
+        (_, Reason::NoSpace) => "`raftkv status` shows which node is full: free disk space there, or remove keys",
+        (_, Reason::KeyTooLarge) => "a key has at most 4 KiB, or the server's key-bytes-max if lower",
         (_, Reason::FrameTooLarge) => {
-            "a key has at most 4 KiB and a value 1 MiB, or what the server's key-bytes-max and value-bytes-max say if that is less"
+            "a key has at most 4 KiB and a value 1 MiB, or the server's key-bytes-max and value-bytes-max if lower"
         }
         (_, Reason::ValueTooLarge) => {
-            "a value has at most 1 MiB, or what the server's value-bytes-max says if that is less: split it"
+            "a value has at most 1 MiB, or the server's value-bytes-max if lower: split it"
         }
-        (_, Reason::EmptyKey) => "a key has at least one byte",
+        (_, Reason::EmptyKey) => "a key must have at least one byte",
         (Status::ViewExpired, _) => "the scan was not finished in time: start it again",
         _ if error.cause == Cause::Unreachable => {
-            "is a cluster running? `raftkv dev` starts a local one; --endpoints or RAFTKV_ENDPOINTS say where"
+            "is a cluster running? `raftkv dev` starts a local one; --endpoints or RAFTKV_ENDPOINTS selects another"
         }
-        _ if error.cause == Cause::Incompatible => "is that the port for clients? (a peer's port is another)",
+        _ if error.cause == Cause::Incompatible => "check that the address is a client port, not a peer port",
         _ if error.cause == Cause::Deadline || error.reason == Reason::Deadline => {
-            "`raftkv status` shows how the cluster is; --timeout gives it more time"
+            "`raftkv status` shows the cluster's health; --timeout allows more time"
         }
-        _ => "`raftkv status` shows how the cluster is",
+        _ => "`raftkv status` shows the cluster's health",
     };
     text.to_owned()
 }
@@ -324,7 +324,7 @@ mod tests {
         let mut unknown = error(Status::Unknown, Reason::None, Effect::Unknown, Cause::Deadline);
         unknown.more = More::Number(number);
         let text = Report::of(&unknown, "hello").text();
-        assert!(text.ends_with("\nhint: `raftkv outcome 40/7` says what became of it"), "{text}");
+        assert!(text.ends_with("\nhint: `raftkv outcome 40/7` shows whether the write was applied"), "{text}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! scan: keys in bytewise order, as of one moment.
+//! `raftkv scan`: lists keys in bytewise order, as of a single revision.
 
 use std::io::{BufWriter, Write};
 use std::process::ExitCode;
@@ -10,7 +10,7 @@ use crate::args::{Globals, Output, ScanArgs};
 use crate::report::Report;
 use crate::{exit, json, lasting, output, records, text};
 
-/// The range of keys that begin with `prefix`, cut to `from..to`; an empty `to` is no end.
+/// Returns the range of keys with `prefix`, intersected with `from..to`. An empty upper bound means unbounded.
 pub(crate) fn range(prefix: &[u8], from: Option<Vec<u8>>, to: Option<Vec<u8>>) -> (Vec<u8>, Vec<u8>) {
     let from = from.unwrap_or_default().max(prefix.to_vec());
     let mut end = prefix.to_vec();
@@ -30,11 +30,11 @@ pub(crate) fn range(prefix: &[u8], from: Option<Vec<u8>>, to: Option<Vec<u8>>) -
 /// Explains an empty result for a prefix that was typed like a pattern.
 pub(crate) fn note_pattern(globals: &Globals, typed: Option<&str>) {
     if let (Some(meant), Output::Text) = (typed.and_then(|typed| typed.strip_suffix('*')), globals.output) {
-        eprintln!("note: no key begins like this. A prefix is no pattern, and needs no star: '{meant}'");
+        eprintln!("note: no key has this prefix. A prefix is not a pattern and needs no `*`: try '{meant}'");
     }
 }
 
-/// The bounds of a scan as they were typed.
+/// Converts the command-line arguments to scan options.
 fn options(arguments: &ScanArgs) -> Result<ScanOptions, Report> {
     let part = |typed: &Option<String>| typed.as_deref().map(text::parse_key).transpose().map_err(Report::usage);
     let typed = [&arguments.prefix, &arguments.from, &arguments.to];
@@ -78,7 +78,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
         let item = match item {
             Ok(item) => item,
             Err(error) => {
-                // What came before stands; the error says that it is not all.
+                // Flush the keys received so far; the error shows that the list is incomplete.
                 output::check(out.flush())?;
                 return Err(Report::of(&error, "scan"));
             }

@@ -1,4 +1,4 @@
-//! The terminal's alternate screen: what is drawn there leaves nothing behind, however the process ends.
+//! The terminal's alternate screen. The normal screen is restored on exit, including an exit caused by a stop signal.
 
 use std::io::{self, Write as _};
 
@@ -6,13 +6,13 @@ use std::io::{self, Write as _};
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
 /// Cursor shown, alternate screen off.
 const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
-/// Cursor to the top left corner, and everything behind it cleared: less flicker than clearing first.
+/// Moves the cursor to the top left corner and clears from there, which flickers less than clearing first.
 const TOP: &str = "\x1b[H\x1b[J";
 
-/// Signals that end a process, and may come while the screen is in use.
+/// The terminating signals that must restore the normal screen.
 const ENDS: [i32; 4] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGQUIT];
 
-/// The alternate screen of the terminal at standard output, until this is dropped or a signal ends the process.
+/// Keeps standard output on the alternate screen until it is dropped or a signal terminates the process.
 pub(crate) struct Screen;
 
 impl Screen {
@@ -26,7 +26,7 @@ impl Screen {
         Ok(Self)
     }
 
-    /// Shows this and nothing else.
+    /// Replaces the screen's contents with `text`.
     pub(crate) fn draw(&self, text: &str) -> io::Result<()> {
         let mut out = io::stdout().lock();
         out.write_all(format!("{TOP}{text}\n").as_bytes()).and_then(|()| out.flush())
@@ -39,12 +39,12 @@ impl Drop for Screen {
     }
 }
 
-/// Writes to standard output with one system call: a signal may come while its lock is held.
+/// Writes to standard output with one system call and no lock, because a signal may arrive while the lock is held.
 fn say(text: &str) {
     let _ = rustix::io::write(rustix::stdio::stdout(), text.as_bytes());
 }
 
-/// Leaves the screen, and lets the signal end the process as if nobody had waited for it.
+/// Leaves the alternate screen and re-raises the signal with its default action.
 extern "C" fn end(signal: i32) {
     say(LEAVE);
     // SAFETY: raise may be called in a signal handler. SA_RESETHAND has restored the default, which ends the process as soon as
@@ -52,7 +52,7 @@ extern "C" fn end(signal: i32) {
     unsafe { libc::raise(signal) };
 }
 
-/// Ctrl-Z: the shell gets its own screen until the process goes on.
+/// Handles Ctrl-Z: restores the shell's screen until the process resumes.
 extern "C" fn pause(_: i32) {
     say(LEAVE);
     // SAFETY: raise may be called in a signal handler; SIGSTOP stops the process here.

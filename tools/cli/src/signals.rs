@@ -1,4 +1,4 @@
-//! Signals that a command in the foreground takes one by one, instead of being ended by them.
+//! Synchronous signal handling for foreground commands: signals are blocked and received one at a time.
 
 use std::mem::MaybeUninit;
 use std::process::Command;
@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use libc::{c_int, SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2, SIGWINCH};
 
-/// Signals that ask a process to end.
+/// Signals that ask a process to stop.
 const STOPS: [c_int; 4] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT];
-/// Further signals that are meant for a child.
+/// Other signals that are forwarded to a child.
 const OTHERS: [c_int; 5] = [SIGUSR1, SIGUSR2, SIGWINCH, SIGTSTP, SIGCONT];
 
 /// A signal that has arrived.
@@ -16,17 +16,17 @@ const OTHERS: [c_int; 5] = [SIGUSR1, SIGUSR2, SIGWINCH, SIGTSTP, SIGCONT];
 pub(crate) enum Event {
     /// SIGCHLD.
     Child,
-    /// One that asks this process to end.
+    /// A signal that asks this process to stop.
     Stop(c_int),
     Other(c_int),
 }
 
-/// Signals that are blocked in this thread, and in those that it starts.
+/// A set of signals blocked in this thread and in the threads that it spawns.
 pub(crate) struct Signals {
     set: libc::sigset_t,
 }
 
-/// Unblocks the command's signals, which it would inherit, and sends it SIGTERM when this process is gone.
+/// Configures `command` to start with no signals blocked, and to receive SIGTERM when this process exits.
 pub(crate) fn bound(command: &mut Command) -> &mut Command {
     use std::os::unix::process::CommandExt as _;
     let (parent, none) = (std::process::id(), set_of([]));
@@ -38,7 +38,7 @@ pub(crate) fn bound(command: &mut Command) -> &mut Command {
         };
         match error {
             0 if now.cast_unsigned() == parent => Ok(()),
-            0 => Err(std::io::Error::from_raw_os_error(libc::ESRCH)), // it is gone already
+            0 => Err(std::io::Error::from_raw_os_error(libc::ESRCH)), // the parent has already exited
             error => Err(std::io::Error::from_raw_os_error(error)),
         }
     };
@@ -47,13 +47,13 @@ pub(crate) fn bound(command: &mut Command) -> &mut Command {
 }
 
 impl Signals {
-    /// Takes SIGINT, SIGTERM, SIGHUP and SIGCHLD, even if they are ignored. Call it while this is the only thread, and start processes with
-    /// [`bound`].
+    /// Blocks SIGINT, SIGTERM, SIGHUP and SIGCHLD, so that they are received even if ignored. Call this before spawning threads, and
+    /// start processes with [`bound`].
     pub(crate) fn block() -> Self {
         Self::of([SIGINT, SIGTERM, SIGHUP, SIGCHLD])
     }
 
-    /// Takes SIGCHLD and the signals that are passed on to a child. One that is ignored, as under `nohup`, stays ignored.
+    /// Blocks SIGCHLD and the signals that are forwarded to a child. Ignored signals, as under `nohup`, stay ignored.
     pub(crate) fn block_for_child() -> Self {
         Self::of(STOPS.into_iter().chain(OTHERS).filter(|signal| !is_ignored(*signal)).chain([SIGCHLD]))
     }
@@ -64,16 +64,16 @@ impl Signals {
         Self { set }
     }
 
-    /// Lets the signals have their usual effect on this thread again.
+    /// Unblocks the signals in this thread.
     pub(crate) fn unblock(self) {
         mask(libc::SIG_UNBLOCK, &self.set);
     }
 
-    /// The next signal, if one arrives in time.
+    /// Waits up to `timeout` for the next signal.
     pub(crate) fn wait_for(&self, timeout: Duration) -> Option<Event> {
         let seconds = timeout.as_secs().try_into().unwrap_or(libc::time_t::MAX);
         let timeout = libc::timespec { tv_sec: seconds, tv_nsec: timeout.subsec_nanos().into() };
-        // SAFETY: the set is initialised, and the timeout is valid; nobody wants to know more of the signal.
+        // SAFETY: the set is initialised, the timeout is valid, and the info pointer may be null.
         match unsafe { libc::sigtimedwait(&self.set, std::ptr::null_mut(), &timeout) } {
             SIGCHLD => Some(Event::Child),
             signal if STOPS.contains(&signal) => Some(Event::Stop(signal)),
@@ -90,7 +90,7 @@ impl Signals {
         }
     }
 
-    /// Whether this process is asked to end in time. For the time without a child: other signals have their usual effect.
+    /// Waits up to `timeout` and returns whether a stop signal arrived. For use while no child runs: other signals have their usual effect.
     pub(crate) fn is_stopped_within(&self, timeout: Duration) -> bool {
         match self.wait_for(timeout) {
             Some(Event::Stop(_)) => return true,
@@ -101,7 +101,7 @@ impl Signals {
     }
 }
 
-/// Runs `clean_up` when a signal asks this process to end, and then lets the signal end it. Call it while this is the only thread.
+/// Runs `clean_up` when a stop signal arrives, then lets the signal terminate the process. Call this before spawning threads.
 pub(crate) fn before_stop(clean_up: impl FnOnce() + Send + 'static) {
     let signals = Signals::of(STOPS.into_iter().filter(|signal| !is_ignored(*signal)));
     let set = signals.set;
@@ -116,7 +116,7 @@ pub(crate) fn before_stop(clean_up: impl FnOnce() + Send + 'static) {
     }
 }
 
-/// Lets a signal have its usual effect on this process, blocked or not. After one that suspends, this returns when the process continues.
+/// Raises a signal with its usual effect, even if it is blocked. If the signal suspends the process, returns after the process resumes.
 pub(crate) fn deliver(signal: c_int) {
     let before = mask(libc::SIG_UNBLOCK, &set_of([signal]));
     // SAFETY: the call takes a number and touches no memory.

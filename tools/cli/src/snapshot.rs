@@ -1,4 +1,4 @@
-//! snapshot take: lets a node write its state to a file now. What else the command line does with snapshots is in the files below.
+//! `raftkv snapshot take`: makes a node write a snapshot now. The submodules implement `snapshot save`.
 
 mod save;
 mod target;
@@ -19,7 +19,7 @@ pub use save::{SaveArgs, SnapshotCheck};
 /// Arguments of `snapshot take`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct TakeArgs {
-    /// Number of the node that takes it [default: the leader, or the only one of --endpoints]
+    /// Id of the node to take the snapshot [default: the leader, or the endpoint if only one is given]
     #[arg(long, value_name = "N")]
     pub node: Option<u32>,
 }
@@ -47,17 +47,17 @@ pub(crate) fn take(client: &mut Client, globals: &Globals, arguments: &TakeArgs)
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// A snapshot changes no key: one that nobody has heard the end of may be taken all the same, and another does no harm.
+/// Reports a failed snapshot request. If the outcome is unknown, the snapshot may still complete; a retry is safe because it changes no keys.
 fn not_taken(error: &client::Error) -> Report {
     let report = Report::of(error, "snapshot");
     if report.effect != Effect::Unknown {
         return report;
     }
-    let hint = "it may be on its way still: a large state takes longer, --timeout gives it that; it may be taken again";
+    let hint = "the snapshot may still be in progress; a large state needs a longer --timeout; it is safe to retry";
     Report { hint: hint.to_owned(), ..report }
 }
 
-/// Where the leader is, if somebody knows.
+/// Returns the leader's address, if the leader is among the nodes that answered.
 pub(crate) fn leader(reports: &[NodeReport]) -> Option<String> {
     let leads =
         |report: &&NodeReport| report.status.as_ref().is_ok_and(|status| status.role == protocol::reply::Role::Leader);
@@ -75,6 +75,6 @@ fn address_of(client: &mut Client, node: u32) -> Result<String, Report> {
     let statuses = reports.iter().filter_map(|report| report.status.as_ref().ok());
     let member = statuses.flat_map(|status| &status.members).find(|member| member.id.0 == node);
     member.map(|member| member.client_address.clone()).ok_or_else(|| {
-        Report::usage(format!("nobody who answers knows a node {node}; `raftkv status` shows the members"))
+        Report::usage(format!("no reachable node knows of node {node}; `raftkv status` shows the members"))
     })
 }

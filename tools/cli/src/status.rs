@@ -1,4 +1,4 @@
-//! status: first whether all is well and what is not, then one table of all nodes.
+//! `raftkv status`: shows any problems, followed by a table of all nodes.
 
 mod view;
 
@@ -17,13 +17,13 @@ use crate::args::{Globals, Output};
 use crate::report::{no_access, Report};
 use crate::{exit, output};
 
-/// Which fields the JSON has, and what they mean. Fields may be added; the number rises when one leaves or changes its meaning.
+/// The version of the JSON output. Incremented when a field is removed or changes its meaning, but not when one is added.
 const SCHEMA: u32 = 1;
 
-/// What one look at a cluster shows.
+/// The formatted result of one status poll.
 pub(crate) struct Look {
     pub(crate) text: String,
-    /// Nothing is shown that should not be so.
+    /// Whether the cluster has no problems other than warnings.
     pub(crate) is_well: bool,
 }
 
@@ -33,10 +33,10 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, only_known: bool) -> R
     Ok(ExitCode::from(if look.is_well { exit::DONE } else { exit::PROBLEMS }))
 }
 
-/// What the node at the first endpoint says of itself. Whatever it says, it is alive.
+/// Shows the status of the node at the first endpoint. Succeeds if the node answers, even if it reports problems.
 pub(crate) fn run_local(client: &mut Client, globals: &Globals) -> Result<ExitCode, Report> {
     let address = crate::endpoints(globals).swap_remove(0);
-    // A container's health check has the node's environment, and no login: the node's socket needs none.
+    // A container's health check has the node's environment but no login, so it falls back to the node's Unix socket.
     let through_socket =
         |client: &mut Client| client.status_of(&format!("unix:{}", std::env::var("RAFTKV_DATA").ok()?)).ok();
     let status = match client.status_of(&address) {
@@ -52,7 +52,7 @@ pub(crate) fn run_local(client: &mut Client, globals: &Globals) -> Result<ExitCo
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// Asks all nodes. Err: nobody answers.
+/// Polls all nodes. Fails if no node answers.
 pub(crate) fn look(client: &mut Client, globals: &Globals, only_known: bool) -> Result<Look, Report> {
     let reports = client.status_all();
     if reports.iter().all(|report| report.status.is_err()) {
@@ -66,7 +66,7 @@ pub(crate) fn look(client: &mut Client, globals: &Globals, only_known: bool) -> 
     Ok(Look { text, is_well: health::judge(&rows).iter().all(|finding| finding.kind.is_warning()) })
 }
 
-/// Nodes by id; `only_known` leaves out addresses that nobody answers at and nobody names.
+/// Returns the nodes sorted by id. `only_known` omits addresses that neither answer nor appear in a member list.
 pub(crate) fn rows(reports: &[NodeReport], only_known: bool) -> Vec<Row> {
     let statuses = || reports.iter().filter_map(|report| report.status.as_ref().ok());
     let is_formed = statuses().any(|status| status.cluster.0 != 0);
@@ -84,7 +84,7 @@ pub(crate) fn rows(reports: &[NodeReport], only_known: bool) -> Vec<Row> {
         is_shown.then(|| Row { id, address: report.address.clone(), status, denied })
     };
     let mut rows: Vec<Row> = reports.iter().filter_map(row).collect();
-    // One node may be asked under two addresses.
+    // One node may have been queried at two addresses.
     rows.sort_by_key(|row| (row.id.is_none(), row.id, row.status.is_none()));
     rows.dedup_by(|later, first| later.id.is_some() && later.id == first.id);
     rows
@@ -101,7 +101,7 @@ fn role(row: &Row) -> &'static str {
     }
 }
 
-/// One node as `status -o json` shows it among all.
+/// Formats one node like its entry in `status -o json`.
 pub(crate) fn node_as_json(status: &NodeStatus) -> Value {
     let own = status.members.iter().find(|member| member.id == status.id);
     let address = own.map_or_else(String::new, |member| member.client_address.clone());
@@ -251,7 +251,7 @@ mod tests {
         ];
         let rows = rows(&reports, true);
         let expected = [
-            "`tls-client-certs` differs: node 1 against node 0; give all nodes the same value",
+            "`tls-client-certs` differs: node 1 versus node 0; give all nodes the same value",
             "node 2: a restart is needed for `io-threads`",
         ];
         assert_eq!(
@@ -288,7 +288,7 @@ mod tests {
         };
         let without_two = rows(&[survivor(0, Role::Leader), survivor(1, Role::Follower), down("h:2")], true);
         assert!(view::text(&without_two, false)
-            .starts_with("down: node 2; start what is down, or see why it stopped in its log\nid"));
+            .starts_with("down: node 2; start each node, or check its server log\nid"));
         assert_eq!(as_json(&without_two)["findings"][0]["kind"], "down");
         let cut_off = rows(&[survivor(0, Role::Leader), survivor(1, Role::Follower), node(2, Role::Follower)], true);
         assert_eq!(problems(&cut_off), ["nodes 0, 1: not connected: node 2"]);
@@ -319,7 +319,7 @@ mod tests {
         assert_eq!(problems(&rows(&reports, true)), expected);
     }
 
-    /// As behind a port mapping: the leader's own address leads nowhere from here.
+    /// With a port mapping, for example, the leader's advertised address is unreachable from this client.
     #[test]
     fn a_node_that_answers_others_and_not_this_client_is_not_called_down() {
         let mut follower = node(0, Role::Follower);
@@ -338,7 +338,7 @@ mod tests {
         let reports = [node(0, Role::Follower), down("h:1"), down("h:2"), down("h:9")];
         let known = rows(&reports, true);
         assert_eq!(known.iter().map(|row| row.id).collect::<Vec<_>>(), [Some(0), Some(1), Some(2)]);
-        assert_eq!(problems(&known), ["no leader: 1 of 3 nodes answer, a quorum is 2", "down: nodes 1, 2"]);
+        assert_eq!(problems(&known), ["no leader: 1 of 3 nodes answered, a quorum is 2", "down: nodes 1, 2"]);
         assert_eq!(rows(&reports, false).len(), 4);
         let object = as_json(&known);
         assert_eq!(object["nodes"][1]["role"], "down");

@@ -1,4 +1,4 @@
-//! Words for commands that people bring from shells and other stores, and what they are called here.
+//! Suggestions for command and flag names that users know from shells and other stores.
 
 use std::ffi::OsStr;
 
@@ -24,7 +24,7 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("lock", &["mutex"]),
     ("elect", &["election", "campaign"]),
     ("ttl", &["expire"]),
-    ("session", &["lease"]),
+    ("lease", &["leases", "sessions"]),
     ("member", &["leader", "transfer", "promote", "move-leader", "operator"]),
     ("user", &["acl", "auth", "role", "whoami", "passwd", "grant", "revoke"]),
     ("certificate", &["cert", "certs", "tls"]),
@@ -45,7 +45,7 @@ const FLAGS: &[(&str, &[&str])] = &[
     ("--timeout", &["--command-timeout", "--dial-timeout"]),
 ];
 
-/// Lets an error about an unknown command or flag name the one that was meant, if the word is one that others use for it.
+/// Adds a suggestion to an error about an unknown command or flag, if the name is a known synonym.
 pub fn suggest<'a>(error: &mut Error, whole: &Command, mut typed: impl Iterator<Item = &'a OsStr>) {
     if let (ErrorKind::UnknownArgument, Some(ContextValue::String(flag))) =
         (error.kind(), error.get(ContextKind::InvalidArg))
@@ -58,12 +58,12 @@ pub fn suggest<'a>(error: &mut Error, whole: &Command, mut typed: impl Iterator<
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return };
     let word = word.clone();
     if word == "version" {
-        let tip = ContextValue::StyledStrs(vec!["`raftkv --version` shows it".into()]);
+        let tip = ContextValue::StyledStrs(vec!["use `raftkv --version`".into()]);
         error.insert(ContextKind::Suggested, tip);
         return;
     }
     let meant = SYNONYMS.iter().find(|(_, words)| words.contains(&word.to_lowercase().as_str()));
-    // Behind a command, as in `raftkv log list`, the word means something else.
+    // After a command, as in `raftkv log list`, the word has a different meaning.
     let is_first = typed.find(|part| *part == word.as_str() || whole.find_subcommand(part).is_some());
     if let (ErrorKind::InvalidSubcommand, Some((meant, _))) = (error.kind(), meant) {
         if is_first.is_some_and(|part| part == word.as_str()) {

@@ -1,6 +1,6 @@
-//! Tables that line up.
+//! Text tables with aligned columns.
 
-/// Rows under a heading; numbers (columns named in `right`) to the right.
+/// Renders rows under a heading. The columns listed in `right` are right-aligned.
 pub(crate) fn render(heading: &[&str], right: &[usize], rows: &[Vec<String>]) -> String {
     let cells = |row: &[String], column: usize| row.get(column).map_or(0, |cell| cell.chars().count());
     let width = |column: usize| {

@@ -1,5 +1,5 @@
-//! Keys and values as they are typed: text, `-` for standard input, `@file`, `hex:`, `b64:`, `$'..'` for text with line breaks,
-//! and `text:` to escape those.
+//! The command-line notation of keys and values: plain text, `-` for standard input, `@file`, `hex:`, `b64:`, `$'..'` for text with
+//! line breaks, and `text:` to escape those prefixes.
 
 use std::io::Read;
 
@@ -7,21 +7,21 @@ use notation::{decode, intended_path};
 
 use crate::{digits, escaped};
 
-/// A key has 4 KiB at most; what is refused because it is longer need not be shown whole.
+/// The maximum number of characters of a key shown in a message. Valid keys have at most 4 KiB.
 const NAME_LETTERS_MAX: usize = 4096;
-/// So much of what was typed or read is repeated in a message that says what is wrong with it.
+/// The maximum number of characters of invalid input quoted in an error message.
 const EXCERPT_LETTERS_MAX: usize = 80;
 
-/// A key as it was typed.
+/// A key parsed from the command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Key {
-    /// What it means.
+    /// The key's bytes.
     pub(crate) bytes: Vec<u8>,
-    /// All bytes of the file or pipe, if `bytes` lacks the line end or the byte-order mark. A key of these bytes may exist.
+    /// The exact bytes of the file or pipe, if a line ending or byte-order mark was stripped. A key with these bytes may also exist.
     pub(crate) as_given: Option<Vec<u8>>,
 }
 
-/// The key that was typed. Text from a file or a pipe loses the line end and the byte-order mark that `echo` and editors add.
+/// Parses a key. For text from a file or pipe, strips the line ending and byte-order mark that `echo` and editors add.
 pub(crate) fn parse_key(typed: &str) -> Result<Key, String> {
     let given = parse(typed)?;
     let line = if typed == "-" || typed.starts_with('@') { saved_line(&given) } else { None };
@@ -31,12 +31,12 @@ pub(crate) fn parse_key(typed: &str) -> Result<Key, String> {
     })
 }
 
-/// A single line of text without its end and its byte-order mark; none without either, and for anything else, such as a binary
-/// number whose last byte is 10.
+/// Strips the line ending and byte-order mark from a single line of text. Returns `None` if there is nothing to strip or the input
+/// is not a line of text, such as a binary number whose last byte is 10.
 fn saved_line(given: &[u8]) -> Option<String> {
     let (text, may_lack_end) = match given {
         [0xef, 0xbb, 0xbf, text @ ..] => (std::str::from_utf8(text).ok()?.into(), true),
-        // A binary number may begin like this, but hardly ends with a line end, too.
+        // A binary number may start with these bytes, but is unlikely to end with a line ending as well.
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => (decode(given).ok()?, false),
         _ => (std::str::from_utf8(given).ok()?.into(), false),
     };
@@ -48,7 +48,7 @@ fn saved_line(given: &[u8]) -> Option<String> {
     (!line.is_empty() && !line.chars().any(char::is_control)).then(|| line.to_owned())
 }
 
-/// The value that was typed.
+/// Parses a value in any notation.
 pub(crate) fn parse(typed: &str) -> Result<Vec<u8>, String> {
     if typed == "-" {
         let mut bytes = Vec::new();
@@ -61,7 +61,7 @@ pub(crate) fn parse(typed: &str) -> Result<Vec<u8>, String> {
     parse_line(typed)
 }
 
-/// The file of that name, or else the one that was meant: no shell replaces the `~` in `@~/app.toml`.
+/// Reads the file with this literal name, or else expands the path: shells do not expand the `~` in `@~/app.toml`.
 fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
     std::fs::read(path).or_else(|error| match intended_path(path, std::env::var_os("HOME").as_deref(), false) {
         Ok(intended) if intended.beside.is_some() => std::fs::read(intended.path).map_err(|_| error),
@@ -69,11 +69,11 @@ fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
     })
 }
 
-/// What a key or value means that [`show`] has printed: all forms but those that read something else.
+/// Parses the notations that [`show`] prints, which are all except `-` and `@file`.
 pub(crate) fn parse_line(typed: &str) -> Result<Vec<u8>, String> {
     if let Some(digits) = typed.strip_prefix("hex:") {
         return digits::from_hex(digits)
-            .ok_or_else(|| format!("`{}` is not hexadecimal: hex: and pairs of 0-9, a-f", excerpt(typed)));
+            .ok_or_else(|| format!("`{}` is not hexadecimal: write hex: followed by pairs of 0-9, a-f", excerpt(typed)));
     }
     if let Some(encoded) = typed.strip_prefix("b64:") {
         return digits::from_base64(encoded).map_err(|error| format!("`{}` is not base64: {error}", excerpt(typed)));
@@ -84,7 +84,7 @@ pub(crate) fn parse_line(typed: &str) -> Result<Vec<u8>, String> {
     Ok(typed.strip_prefix("text:").unwrap_or(typed).as_bytes().to_vec())
 }
 
-/// A key and a value as they are typed; both cannot be standard input, which would be empty the second time.
+/// Parses a key and a value. Only one of them can come from standard input.
 pub(crate) fn parse_both(key: &str, value: &str) -> Result<(Key, Vec<u8>), String> {
     if key == "-" && value == "-" {
         return Err("key and value cannot both be standard input; `text:-` is the text `-`".to_owned());
@@ -92,9 +92,8 @@ pub(crate) fn parse_both(key: &str, value: &str) -> Result<(Key, Vec<u8>), Strin
     Ok((parse_key(key)?, parse(value)?))
 }
 
-/// For a person's eyes, on one line: text as it is, behind `text:` where it would be read as another form or begins
-/// with a blank, and as `$'..'` where
-/// it has line breaks; anything else as `hex:`. What is shown can be typed.
+/// Formats bytes on one line, in a notation that can be parsed again. Plain text is unchanged, but gets `text:` if it starts with a
+/// space or looks like another notation. Text with line breaks is shown as `$'..'`, and anything else as `hex:`.
 pub(crate) fn show(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) if escaped::is_needed(text) => escaped::encode(text),
@@ -109,7 +108,7 @@ fn hex(bytes: &[u8]) -> String {
     format!("hex:{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
 }
 
-/// [`show`] for a sentence: the beginning of what is long.
+/// Formats a key for a message, like [`show`] but truncated if it is long.
 pub(crate) fn name(bytes: &[u8]) -> String {
     let shown = show(bytes);
     match shown.char_indices().nth(NAME_LETTERS_MAX) {
@@ -118,7 +117,7 @@ pub(crate) fn name(bytes: &[u8]) -> String {
     }
 }
 
-/// The beginning of what somebody wrote, for a message that says what is wrong with it.
+/// Returns the start of invalid input, escaped for use in an error message.
 pub(crate) fn excerpt(text: &str) -> String {
     match text.char_indices().nth(EXCERPT_LETTERS_MAX) {
         Some((end, _)) => format!("{}...", printable(&text[..end])),
@@ -126,10 +125,15 @@ pub(crate) fn excerpt(text: &str) -> String {
     }
 }
 
-/// Sets in the later lines of a wrapped sentence.
+/// Formats a count with its noun: "1 key", "2 keys". The noun must form its plural with "s".
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// The indentation of continuation lines in wrapped text.
 pub(crate) const INDENT: &str = "  ";
 
-/// Breaks a line at blanks, so that it fits into so many columns. A longer word stays whole.
+/// Wraps a line at spaces to fit into `columns`. Longer words are not split.
 pub(crate) fn wrap(line: &str, columns: usize) -> String {
     let (mut text, mut column) = (String::new(), 0);
     for (position, word) in line.split(' ').enumerate() {
@@ -147,7 +151,7 @@ pub(crate) fn wrap(line: &str, columns: usize) -> String {
     text
 }
 
-/// The text with its control characters written as escapes, so that it cannot steer a terminal or forge a line.
+/// Escapes control characters, so that the text cannot control a terminal or forge a line.
 pub(crate) fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -159,14 +163,14 @@ pub(crate) fn printable(text: &str) -> String {
     printable
 }
 
-/// Whether this, typed, could mean something else than its letters.
+/// Whether the command line would interpret this text as a flag or a special notation.
 fn is_form(text: &str) -> bool {
     let is_flag = text.starts_with('-') && !is_negative_number(text);
     let begins = |form: &&str| text.starts_with(*form);
     is_flag || ["@", "hex:", "b64:", "text:", "$'"].iter().any(begins)
 }
 
-/// What the command line takes for a number, and not for a flag.
+/// Whether the command line parses this text as a negative number rather than a flag.
 fn is_negative_number(text: &str) -> bool {
     let (whole, part) = text.split_once('.').unwrap_or((text, "0"));
     let are_digits = |digits: &str| !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());

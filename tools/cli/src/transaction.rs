@@ -1,4 +1,4 @@
-//! transaction: conditions and steps from one JSON object.
+//! `raftkv transaction`: runs the conditions and steps given in one JSON object.
 
 use std::io::Read;
 use std::path::Path;
@@ -14,9 +14,9 @@ use serde_json::{json, Map, Value};
 use crate::args::{Globals, Output};
 use crate::records::{self, Input};
 use crate::report::Report;
-use crate::{exit, json, lasting, output, session, text};
+use crate::{exit, json, lasting, lease, output, text};
 
-/// A step with bytes of its own.
+/// A parsed step that owns its key and value.
 #[derive(Debug)]
 struct Typed {
     op: String,
@@ -51,7 +51,7 @@ struct Whole {
 }
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -> Result<ExitCode, Report> {
-    let hint = "`raftkv transaction --help` shows its form; mend it and send it again".to_owned();
+    let hint = "`raftkv transaction --help` shows the format; fix the input and run it again".to_owned();
     let wrong = |what: String| Report { hint: hint.clone(), ..Report::usage(format!("nothing was applied: {what}")) };
     let input = Input::open(file).and_then(|input| input.reader().map_err(|error| error.to_string()));
     let whole = input.and_then(parse).map_err(wrong)?;
@@ -60,7 +60,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
         && whole.then.iter().all(|step| builder.then(step.borrow()))
         && whole.otherwise.iter().all(|step| builder.otherwise(step.borrow()));
     if !fits {
-        return Err(wrong("it has more than 4,096 steps or conditions".to_owned()));
+        return Err(wrong("the transaction has more than 4,096 steps or conditions".to_owned()));
     }
     let decision = client.transaction(builder.transaction()).map_err(|error| {
         let steps: Vec<&Typed> = whole.then.iter().chain(&whole.otherwise).collect();
@@ -80,7 +80,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
         return Err(Report {
             name: "CONDITION_FAILED".to_owned(),
             exit: exit::CONFLICT,
-            hint: "read the keys again, or say in \"else\" what is to be done then".to_owned(),
+            hint: "read the keys again, or add \"else\" steps for this case".to_owned(),
             ..Report::local(
                 format!("nothing was applied: {}", failed_condition(client, &whole.conditions)),
                 Effect::None,
@@ -108,7 +108,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// Names the condition that has failed. The reply does not, so the keys are read again.
+/// Describes the condition that failed. The reply does not identify it, so the keys are read again.
 fn failed_condition(client: &mut Client, conditions: &[TypedCondition]) -> String {
     let failed = match conditions {
         [_] => Some(0),
@@ -122,7 +122,7 @@ fn failed_condition(client: &mut Client, conditions: &[TypedCondition]) -> Strin
                 text::name(&conditions[position].key)
             )
         }
-        None => "a condition in \"if\" does not hold; which one cannot be told any more".to_owned(),
+        None => "a condition in \"if\" does not hold; the keys have changed or cannot be read, so it cannot be identified".to_owned(),
     }
 }
 
@@ -136,7 +136,7 @@ fn words(result: &StepResult<'_>) -> String {
         StepResult::Missing => "there is no such key".to_owned(),
         StepResult::Exists => "the key exists".to_owned(),
         StepResult::Mismatch(revision) => format!("the key is at revision {revision}"),
-        StepResult::NotANumber => "the value is no number".to_owned(),
+        StepResult::NotANumber => "the value is not a number".to_owned(),
         StepResult::Overflow => "the sum does not fit 64 bits".to_owned(),
         _ => "done".to_owned(),
     }
@@ -168,15 +168,15 @@ fn object(result: &StepResult<'_>) -> Value {
 
 fn parse(input: impl Read) -> Result<Whole, String> {
     let value = records::one_value(input)?;
-    let object = value.as_object().ok_or("it is no JSON object, {\"if\":[..],\"then\":[..],\"else\":[..]}")?;
+    let object = value.as_object().ok_or("the input is not a JSON object, {\"if\":[..],\"then\":[..],\"else\":[..]}")?;
     if let Some(unknown) = object.keys().find(|name| !["if", "then", "else"].contains(&name.as_str())) {
         return Err(format!("\"{}\" is none of \"if\", \"then\" and \"else\"", text::excerpt(unknown)));
     }
     let each = |name: &str| -> Result<Vec<&Map<String, Value>>, String> {
         let Some(list) = object.get(name) else { return Ok(Vec::new()) };
-        let list = list.as_array().ok_or_else(|| format!("\"{name}\" is no list, [..]"))?;
+        let list = list.as_array().ok_or_else(|| format!("\"{name}\" is not an array, [..]"))?;
         let objects =
-            list.iter().map(|item| item.as_object().ok_or_else(|| format!("\"{name}\" has what is no object")));
+            list.iter().map(|item| item.as_object().ok_or_else(|| format!("\"{name}\" contains an element that is not an object")));
         objects.collect()
     };
     let at = |name: &'static str| move |(place, why): (usize, String)| format!("\"{name}\", {place}: {why}");
@@ -195,10 +195,10 @@ fn parse(input: impl Read) -> Result<Whole, String> {
 
 fn number(object: &Map<String, Value>, name: &str) -> Result<Option<u64>, String> {
     let Some(value) = object.get(name) else { return Ok(None) };
-    value.as_u64().map(Some).ok_or_else(|| format!("\"{name}\" is no whole number"))
+    value.as_u64().map(Some).ok_or_else(|| format!("\"{name}\" is not a non-negative integer"))
 }
 
-/// A mistyped name would be left out silently, and something else be done than was meant.
+/// Rejects unknown fields, because ignoring a mistyped name would run a different transaction than intended.
 fn only(object: &Map<String, Value>, known: &[&str]) -> Result<(), String> {
     match object.keys().find(|name| !known.contains(&name.as_str())) {
         Some(unknown) => Err(format!("there is no field \"{}\" here", text::excerpt(unknown))),
@@ -219,10 +219,10 @@ impl TypedCondition {
             Some("!=") => (Comparison::Unequal, false),
             Some(sign @ ("<" | "<=")) => (Comparison::Less, sign == "<="),
             Some(sign @ (">" | ">=")) => (Comparison::Greater, sign == ">="),
-            Some(_) => return Err("\"is\" is one of =, !=, <, <=, > and >=".to_owned()),
+            Some(_) => return Err("\"is\" must be one of =, !=, <, <=, > and >=".to_owned()),
         };
         if let Some(exists) = object.get("exists") {
-            let exists = exists.as_bool().ok_or("\"exists\" is true or false")?;
+            let exists = exists.as_bool().ok_or("\"exists\" must be true or false")?;
             let is = if exists { Comparison::Greater } else { Comparison::Equal };
             return Ok(Self { key, fact: TypedFact::Version(0), is });
         }
@@ -238,7 +238,7 @@ impl TypedCondition {
             TypedFact::Value(bytes(object, "value")?)
         } else {
             return Err(
-                "it says nothing of the key: exists, revision, create_revision, version, owner or value".to_owned()
+                "a condition needs one of exists, revision, create_revision, version, owner or value".to_owned()
             );
         };
         let condition = Self { key, fact, is };
@@ -249,12 +249,12 @@ impl TypedCondition {
         }
     }
 
-    /// Moves the bound by one step, since the protocol has only strict comparisons. No number of a key reaches `u64::MAX`.
+    /// Converts `<=` and `>=` to the protocol's strict comparisons by moving the bound. No revision, version or lease id reaches `u64::MAX`.
     fn or_equal(mut self) -> Result<Self, String> {
         use TypedFact::{CreateRevision, Owner, Revision, Value, Version};
         match (&mut self.fact, self.is) {
             (Value(value), Comparison::Less) => value.push(0),
-            (Value(_), _) => return Err("a value has no \">=\": use \"<\", and swap \"then\" and \"else\"".to_owned()),
+            (Value(_), _) => return Err("\">=\" is not supported for values: use \"<\", and swap \"then\" and \"else\"".to_owned()),
             (Revision(bound) | CreateRevision(bound) | Version(bound) | Owner(bound), is) => {
                 (self.is, *bound) = match (is, bound.checked_sub(1)) {
                     (Comparison::Less, _) => (is, bound.saturating_add(1)),
@@ -266,7 +266,7 @@ impl TypedCondition {
         Ok(self)
     }
 
-    /// None: the key cannot be read.
+    /// Evaluates the condition against the current state. Returns `None` if the key cannot be read.
     fn holds_now(&self, client: &mut Client) -> Option<bool> {
         let entry = client.get(&self.key).ok()?;
         let (found, wanted) = match (&self.fact, &entry) {
@@ -303,7 +303,7 @@ impl Typed {
             "remove" | "get" => (&[], false, false),
             _ => {
                 let op = text::excerpt(&op);
-                return Err(format!("\"{op}\" is no operation: get, put, update, remove, cas, increment or keep"));
+                return Err(format!("\"{op}\" is not an operation: use get, put, update, remove, cas, increment or keep"));
             }
         };
         let mut known = vec!["op", "key", "optional"];
@@ -312,18 +312,18 @@ impl Typed {
         known.extend(can_last.then_some(["ttl", "owner"]).into_iter().flatten());
         only(object, &known)?;
         let lasts = match (object.get("ttl"), number(object, "owner")?) {
-            (Some(_), Some(_)) => return Err("a key ends at its own time or with its owner, not both".to_owned()),
+            (Some(_), Some(_)) => return Err("a step can have \"ttl\" or \"owner\", but not both".to_owned()),
             (None, None) => Lasts::AsBefore,
-            (None, Some(0)) => return Err("\"owner\" is the number of a session, and 0 is none".to_owned()),
+            (None, Some(0)) => return Err("\"owner\" must be a lease id, and 0 is not valid".to_owned()),
             (None, Some(owner)) => Lasts::With(SessionId(owner)),
             (Some(ttl), None) => match ttl.as_str() {
                 Some("none") => Lasts::Forever,
-                Some(ttl) => Lasts::For(session::ttl(ttl)?),
-                None => return Err("\"ttl\" is a text such as \"30s\", or \"none\"".to_owned()),
+                Some(ttl) => Lasts::For(lease::ttl(ttl)?),
+                None => return Err("\"ttl\" must be a string such as \"30s\", or \"none\"".to_owned()),
             },
         };
         let by = match object.get("by") {
-            Some(by) => by.as_i64().ok_or("\"by\" is no number of 64 bits")?,
+            Some(by) => by.as_i64().ok_or("\"by\" is not a 64-bit integer")?,
             None => 1,
         };
         let number = match op.as_str() {
@@ -333,7 +333,7 @@ impl Typed {
         };
         let may_be_refused = match object.get("optional") {
             None => false,
-            Some(optional) => optional.as_bool().ok_or("\"optional\" is true or false")?,
+            Some(optional) => optional.as_bool().ok_or("\"optional\" must be true or false")?,
         };
         let value = if has_value { bytes(object, "value")? } else { Vec::new() };
         Ok(Self { key: bytes(object, "key")?, op, value, number, lasts, may_be_refused })
@@ -396,20 +396,20 @@ mod tests {
     #[test]
     fn what_is_wrong_is_named_with_its_place() {
         for (text, word) in [
-            ("", "there is nothing in it"),
-            (r#"{"then":[],"then":[]}"#, "\"then\" stands there twice"),
-            (r#"{"then":[{"op":"put","key":"a","value":"1","value":"2"}]}"#, "\"value\" stands there twice"),
-            (r#"{"then":[{"op":"keep","key":"a","owner":0}]}"#, "0 is none"),
-            ("[]", "no JSON object"),
+            ("", "the input is empty"),
+            (r#"{"then":[],"then":[]}"#, "\"then\" appears twice"),
+            (r#"{"then":[{"op":"put","key":"a","value":"1","value":"2"}]}"#, "\"value\" appears twice"),
+            (r#"{"then":[{"op":"keep","key":"a","owner":0}]}"#, "0 is not valid"),
+            ("[]", "not a JSON object"),
             ("{}", "no step"),
             (r#"{"than":[]}"#, "\"than\" is none of"),
-            (r#"{"then":[{"op":"push","key":"a"}]}"#, "\"then\", 1: \"push\" is no operation"),
+            (r#"{"then":[{"op":"push","key":"a"}]}"#, "\"then\", 1: \"push\" is not an operation"),
             (r#"{"then":[{"op":"get","key":"a"},{"op":"put","key":"a"}]}"#, "\"then\", 2: no \"value\""),
             (r#"{"then":[{"op":"get","key":"a","ttl":"1s"}]}"#, "no field \"ttl\""),
             (r#"{"then":[{"op":"put","key":"a","value":"","ttl":"1s","owner":1}]}"#, "not both"),
-            (r#"{"if":[{"key":"a"}],"then":[]}"#, "\"if\", 1: it says nothing"),
-            (r#"{"if":[{"key":"a","version":1,"is":"=>"}],"then":[]}"#, "\"is\" is one of"),
-            (r#"{"if":[{"key":"a","value":"1","is":">="}],"then":[]}"#, "a value has no"),
+            (r#"{"if":[{"key":"a"}],"then":[]}"#, "\"if\", 1: a condition needs one of"),
+            (r#"{"if":[{"key":"a","version":1,"is":"=>"}],"then":[]}"#, "\"is\" must be one of"),
+            (r#"{"if":[{"key":"a","value":"1","is":">="}],"then":[]}"#, "not supported for values"),
         ] {
             let error = parse(text.as_bytes()).map(|_| ()).expect_err(text);
             assert!(error.contains(word), "{text}: {error}");

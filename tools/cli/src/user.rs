@@ -1,4 +1,4 @@
-//! user: who may connect, and what each may do.
+//! `raftkv user`: manages users and their permissions.
 
 mod view;
 
@@ -15,7 +15,7 @@ use crate::args::{Globals, Output};
 use crate::report::Report;
 use crate::{examples, exit, output, password, text};
 
-/// Verbs of `user`.
+/// Subcommands of `user`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum UserVerb {
     /// Create a user, without permissions
@@ -24,23 +24,23 @@ pub enum UserVerb {
     /// Remove a user
     #[command(before_help = examples::USER)]
     Remove {
-        /// The user
+        /// User name
         #[arg(value_parser = parse_name)]
         name: String,
     },
     /// Replace or remove a user's password
     #[command(before_help = examples::USER_PASSWORD)]
     Password(Credentials),
-    /// Give rights on the keys that begin with a prefix
+    /// Grant rights on the keys with a prefix
     #[command(before_help = examples::USER)]
     Grant(Permission),
-    /// Take rights from a prefix and from all longer ones
+    /// Revoke rights on a prefix and on all longer prefixes that start with it
     #[command(before_help = examples::USER)]
     Revoke(Permission),
     /// Show the users and their permissions
     #[command(before_help = examples::USER)]
     List,
-    /// Show who the cluster takes this client for, and what it may do
+    /// Show this client's user and permissions
     #[command(before_help = examples::USER)]
     Whoami,
 }
@@ -48,7 +48,7 @@ pub enum UserVerb {
 /// Arguments of `user add` and `user password`.
 #[derive(Args, Clone, Debug)]
 pub struct Credentials {
-    /// The user
+    /// User name
     #[arg(value_parser = parse_name)]
     name: String,
     /// File with the user's new password; - = standard input [default: a prompt]
@@ -57,7 +57,7 @@ pub struct Credentials {
     /// No password: only a certificate identifies the user
     #[arg(long, conflicts_with = "new_password_file")]
     no_password: bool,
-    /// Takes a password that was typed behind the name, which clap's error would repeat.
+    /// Captures a password typed after the name, which clap would otherwise echo in its error.
     #[arg(hide = true)]
     stray: Option<String>,
 }
@@ -65,13 +65,13 @@ pub struct Credentials {
 /// Arguments of `user grant` and `user revoke`.
 #[derive(Args, Clone, Debug)]
 pub struct Permission {
-    /// The user
+    /// User name
     #[arg(value_parser = parse_name)]
     name: String,
     /// read, write, admin, separated by commas; admin includes the others
     #[arg(value_parser = parse_rights)]
     rights: Rights,
-    /// In any form of a key; '' = all keys
+    /// Key prefix, in any key notation; '' = all keys
     prefix: String,
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UserVerb) -> Re
         }
     };
     let revision = written.map_err(|error| refused(&error, name))?.revision;
-    // The change stands whether or not the notes can be had.
+    // The change has been applied even if the notes cannot be fetched.
     let notes = client.users().map(|list| view::notes(&list, Some(name))).unwrap_or_default();
     output::applied(&match globals.output {
         Output::Text => view::noted(&format!("{did} {what} {name} (revision {revision})"), &notes),
@@ -122,20 +122,20 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &UserVerb) -> Re
 }
 
 impl Credentials {
-    /// The new password. Blanks at its ends are a part of it, and rarely meant to be.
+    /// Reads the new password. Prints a note if it has leading or trailing whitespace, which is kept but rarely intended.
     fn password(&self, globals: &Globals) -> Result<Option<Vec<u8>>, Report> {
         let password = self.read_password()?;
         if password.as_ref().is_some_and(|password| password.trim_ascii() != &password[..]) {
-            output::note(globals, "the password begins or ends with a blank, which is a part of it");
+            output::note(globals, "the password begins or ends with whitespace, which is part of the password");
         }
         Ok(password)
     }
 
     fn read_password(&self) -> Result<Option<Vec<u8>>, Report> {
-        let hint = "give it with --new-password-file FILE (- = standard input), or say --no-password";
+        let hint = "give it with --new-password-file FILE (- = standard input), or use --no-password";
         if self.stray.is_some() {
             return Err(
-                Report::usage("a password is not taken from the command line, where others can read it").hinting(hint)
+                Report::usage("a password is not accepted on the command line, where others can read it").hinting(hint)
             );
         }
         match &self.new_password_file {
@@ -143,8 +143,8 @@ impl Credentials {
             Some(file) => password::from_file("--new-password-file", file).map(Some),
             None if self.no_password => Ok(None),
             None => {
-                let typed = password::prompt(&format!("New password of {}: ", self.name), hint)?;
-                if password::prompt("Once more: ", hint)? != typed {
+                let typed = password::prompt(&format!("New password for {}: ", self.name), hint)?;
+                if password::prompt("Repeat the password: ", hint)? != typed {
                     return Err(Report::usage("the two passwords differ").hinting("run it again"));
                 }
                 Ok(Some(typed))
@@ -160,14 +160,14 @@ fn refused(error: &Error, name: &str) -> Report {
             (format!("there is no user `{name}`"), "`raftkv user list` shows the users, `raftkv user add` creates one")
         }
         (Status::Exists, _) => {
-            (format!("the user `{name}` exists"), "`raftkv user password` gives it another password")
+            (format!("the user `{name}` exists"), "`raftkv user password` changes its password")
         }
         (Status::ConditionFailed, reason) => {
             let hint = match reason {
                 Reason::LastAdministrator => {
-                    "first `raftkv user add NAME` with a password, and `raftkv user grant NAME admin ''`"
+                    "first run `raftkv user add NAME` with a password, then `raftkv user grant NAME admin ''`"
                 }
-                Reason::BuiltIn => "`raftkv user revoke default read,write ''` takes its permissions",
+                Reason::BuiltIn => "`raftkv user revoke default read,write ''` removes its permissions",
                 _ => "`raftkv user list` shows the users and their permissions",
             };
             (format!("the user `{name}` was not changed: {reason}"), hint)
@@ -180,21 +180,21 @@ fn refused(error: &Error, name: &str) -> Report {
 pub(crate) fn parse_name(text: &str) -> Result<String, String> {
     is_name(text)
         .then(|| text.to_owned())
-        .ok_or_else(|| format!("a name has 1 to {NAME_BYTES_MAX} of A-Z a-z 0-9 . _ - @ : / +"))
+        .ok_or_else(|| format!("a name has 1 to {NAME_BYTES_MAX} characters from A-Z a-z 0-9 . _ - @ : / +"))
 }
 
 fn parse_rights(text: &str) -> Result<Rights, String> {
     let right =
         |word: &str| Rights::NAMED.iter().find(|(_, name)| name.eq_ignore_ascii_case(word)).map(|named| named.0);
     let rights = items(text).into_iter().try_fold(Rights::NONE, |all, word| Some(all.with(right(word)?)));
-    rights.filter(|rights| *rights != Rights::NONE).ok_or_else(|| "write read, write, read,write or admin".to_owned())
+    rights.filter(|rights| *rights != Rights::NONE).ok_or_else(|| "expected read, write, read,write or admin".to_owned())
 }
 
-/// A pattern as Redis and shells write it would grant next to nothing, silently.
+/// Parses a key prefix. A trailing `*`, as in Redis or shell patterns, is rejected because it would silently match almost no keys.
 fn parse_prefix(typed: &str) -> Result<Vec<u8>, Report> {
     if let Some(meant) = typed.strip_suffix('*').filter(|_| !typed.starts_with("text:")) {
-        let hint = format!("write '{meant}'; 'text:{typed}' means keys with a star there");
-        return Err(Report::usage("a prefix is no pattern, and needs no star").hinting(&hint));
+        let hint = format!("write '{meant}'; 'text:{typed}' matches keys with a literal `*`");
+        return Err(Report::usage("a prefix is not a pattern and needs no `*`").hinting(&hint));
     }
     Ok(text::parse_key(typed).map_err(Report::usage)?.bytes)
 }

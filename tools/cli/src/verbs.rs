@@ -1,4 +1,4 @@
-//! put, update, get, remove, cas, increment.
+//! The single-key commands: `put`, `update`, `get`, `remove`, `cas` and `increment`.
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use crate::report::Report;
 use crate::text::Key;
 use crate::{exit, json, lasting, output, text};
 
-/// Which write.
+/// The kind of write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Verb {
     Put,
@@ -60,7 +60,7 @@ pub(crate) fn write(
     show_written(globals, did, &key, written)
 }
 
-/// Removes a key that is as it was read.
+/// Removes a key if it is still at `revision`.
 pub(crate) fn remove_unchanged(
     client: &mut Client,
     globals: &Globals,
@@ -93,7 +93,7 @@ pub(crate) fn increment(client: &mut Client, globals: &Globals, key: &str, by: i
         Output::Text => output::applied(&sum.to_string())?,
         Output::Json => {
             let revision = written.revision.0;
-            // The text is for readers whose numbers end at 2^53, as jq's do.
+            // `sum_text` is for JSON readers, such as jq, that lose precision above 2^53.
             let object = json!({
                 "ok": true, "did": "incremented", "key": json::from_bytes(&key), "sum": sum, "sum_text": sum.to_string(),
                 "revision": revision,
@@ -139,7 +139,7 @@ pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str) -> Result<E
     match globals.output {
         Output::Text => {
             let mut out = std::io::stdout().lock();
-            // A pipe gets exactly the bytes; a person's prompt begins on a line of its own.
+            // A pipe gets the exact bytes. A terminal also gets a newline, so that the prompt starts on its own line.
             let newline: &[u8] = if out.is_terminal() { b"\n" } else { b"" };
             let written = out.write_all(&entry.value).and_then(|()| out.write_all(newline)).and_then(|()| out.flush());
             output::check(written)?;
@@ -154,7 +154,7 @@ pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str) -> Result<E
                 "version": entry.version,
             });
             let end = match client.end_of(&key) {
-                // The node's version has no keys that expire.
+                // The node's version does not support key expiry.
                 Err(error) if error.reason == Reason::UnknownKind => None,
                 end => end.map_err(|error| Report::of(&error, &text::name(&key)))?,
             };

@@ -1,4 +1,4 @@
-//! verify: whether all nodes have the same state (C-43), by the digests that they show in a status.
+//! `raftkv verify`: checks that all nodes have the same state (C-43) by comparing the digests in their statuses.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -13,35 +13,35 @@ use crate::report::Report;
 use crate::status::{self, Row};
 use crate::{exit, output, table};
 
-/// Which fields the JSON has, and what they mean. Fields may be added; the number rises when one leaves or changes its meaning.
+/// The version of the JSON output. Incremented when a field is removed or changes its meaning, but not when one is added.
 const SCHEMA: u32 = 1;
-/// Under load the nodes have few indexes in common: they are asked again after this.
+/// The pause before polling again. Under load, the nodes may not yet have a digest for a common index.
 const PAUSE: Duration = Duration::from_millis(10);
-/// How counters of a status begin whose name ends with an index, and whose number is the digest there.
+/// The prefix of the status counters that carry digests. The name ends with an index, and the value is the digest at that index.
 const DIGEST: &str = "state_digest_at_";
-/// A counter that each version shows that has digests.
+/// A counter that is present in every version that supports digests.
 const HAS_DIGESTS: &str = "state_equal_index";
 
-/// A node, and the digests that it has shown so far, by index.
+/// A node and the digests that it has reported so far, by index.
 struct Node {
     row: Row,
     digests: BTreeMap<u64, u64>,
 }
 
-/// What is known of a node's state.
+/// The result of the comparison for one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Finding {
     Equal,
     Differs,
-    /// No other node has shown a digest of the index.
+    /// No other node has reported a digest for the index.
     Alone,
     /// The node does not answer.
     Silent,
-    /// The node gives this client no access.
+    /// The node denies this client access.
     Denied,
     /// The node's version has no digests.
     Old,
-    /// The node has shown no digest of the index in time.
+    /// The node has not reported a digest for the index in time.
     Late,
 }
 
@@ -51,7 +51,7 @@ struct Comparison {
     findings: Vec<Finding>,
 }
 
-/// Asks all nodes until those that can have shown a digest of one index, or time is up.
+/// Polls all nodes until every node that supports digests has reported one for a common index, or until the timeout.
 pub(crate) fn run(client: &mut Client, globals: &Globals, only_known: bool) -> Result<ExitCode, Report> {
     let deadline = Instant::now() + globals.timeout();
     let mut nodes = Vec::new();
@@ -74,7 +74,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, only_known: bool) -> R
     }
 }
 
-/// The nodes as they answer now; one that does has the digests from before, too.
+/// Merges the latest statuses with earlier polls. A node that still answers keeps its earlier digests.
 fn seen(mut before: Vec<Node>, rows: Vec<Row>) -> Vec<Node> {
     let node = |row: Row| {
         let known = before.iter_mut().find(|node| row.status.is_some() && node.row.name() == row.name());
@@ -90,13 +90,13 @@ fn shown(status: &NodeStatus) -> impl Iterator<Item = (u64, u64)> + '_ {
     status.counters.iter().filter_map(digest)
 }
 
-/// Compares at the newest of the indexes that most nodes have a digest of.
+/// Compares the digests at the index reported by the most nodes, preferring the newest index.
 fn compare(nodes: &[Node]) -> Comparison {
     let have = |index: u64| nodes.iter().filter(|node| node.digests.contains_key(&index)).count();
     let index = nodes.iter().flat_map(|node| node.digests.keys().copied()).max_by_key(|index| (have(*index), *index));
     let digest = |node: &Node| index.and_then(|index| node.digests.get(&index).copied());
     let digests: Vec<u64> = nodes.iter().filter_map(digest).collect();
-    // Right is what a majority of the cluster has, or what nobody contradicts.
+    // A digest is correct if a majority of the cluster has it, or if no node reports a different one.
     let is_right = |wanted: u64| {
         let count = digests.iter().filter(|digest| **digest == wanted).count();
         count > nodes.len() / 2 || count == digests.len()
@@ -136,7 +136,7 @@ impl Comparison {
 }
 
 impl Finding {
-    /// In the JSON.
+    /// Returns the name used in JSON output.
     fn name(self) -> &'static str {
         match self {
             Self::Equal => "equal",
@@ -157,7 +157,7 @@ impl Finding {
             Self::Silent => "does not answer",
             Self::Denied => "denies access",
             Self::Old => "an older version, which has no digests",
-            Self::Late => "has shown no digest to compare yet",
+            Self::Late => "has not reported a matching index yet",
         }
     }
 }
@@ -186,7 +186,7 @@ fn as_json(nodes: &[Node], compared: &Comparison) -> Value {
     json!({ "schema": SCHEMA, "equal": compared.is_equal(), "index": compared.index, "nodes": list })
 }
 
-/// As a node's own messages show it.
+/// Formats a digest as the server's messages do.
 fn hexadecimal(digest: u64) -> String {
     format!("{digest:012x}")
 }
@@ -195,7 +195,7 @@ fn hexadecimal(digest: u64) -> String {
 mod tests {
     use super::*;
 
-    /// A node that shows these digests; None: it does not answer.
+    /// Builds a node that reports these digests, or that does not answer for `None`.
     fn row(id: u32, digests: Option<&[(u64, u64)]>) -> Row {
         let counters = |digests: &[(u64, u64)]| {
             let digests = digests.iter().map(|(index, digest)| (format!("{DIGEST}{index}"), *digest));
@@ -209,7 +209,7 @@ mod tests {
         (0..).zip(digests).map(|(id, digests)| row(id, *digests)).collect()
     }
 
-    /// The headline, and the last column.
+    /// Returns the headline and each node's result.
     fn said(nodes: &[Node]) -> (String, Vec<&'static str>) {
         let compared = compare(nodes);
         assert!(text(nodes, &compared).lines().all(|line| line.chars().count() <= 80));
@@ -262,7 +262,7 @@ mod tests {
         assert!(!compare(&nodes).is_equal());
     }
 
-    /// Under load each look finds the nodes at other indexes.
+    /// Under load, each poll finds the nodes at different indexes.
     #[test]
     fn c43_digests_of_several_looks_are_compared() {
         let nodes = seen(Vec::new(), rows(&[Some(&[(9, 1)]), Some(&[(8, 4)])]));

@@ -1,4 +1,4 @@
-//! status --watch: the same again and again.
+//! `raftkv status --watch`: shows the status repeatedly.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use crate::screen::Screen;
 use crate::status::{self, Look};
 use crate::{connect, output};
 
-/// Looks every `interval` until the process is interrupted or nobody reads any more. On a terminal each look is drawn over
-/// the last one, on a screen of its own; elsewhere they follow each other, an empty line between two (none with JSON: one
-/// object per line). A cluster that does not answer is shown as such, and looked at again.
+/// Polls every `interval` until the process is interrupted or its output is closed. A terminal is redrawn on the alternate screen.
+/// Other output gets one block per poll, separated by empty lines, or one JSON object per line. If the cluster does not answer,
+/// the error is shown and polling continues.
 pub(crate) fn run(globals: &Globals, interval: Duration) -> Result<ExitCode, Report> {
-    // What is typed wrong is said before the screen changes.
+    // Report usage errors before switching screens.
     let mut next = match look(globals) {
         Err(report) if report.is_usage() => return Err(report),
         look => look,
@@ -37,7 +37,7 @@ pub(crate) fn run(globals: &Globals, interval: Duration) -> Result<ExitCode, Rep
     }
 }
 
-/// With a new client each time: none of them remembers that a node was not there.
+/// Polls once with a new client, which does not remember earlier connection failures.
 fn look(globals: &Globals) -> Result<Look, Report> {
     connect(globals).and_then(|mut client| status::look(&mut client, globals, globals.endpoints.is_empty()))
 }

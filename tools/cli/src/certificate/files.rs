@@ -1,4 +1,4 @@
-//! The two files of a certificate.
+//! Reads and writes certificate and key files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -14,17 +14,17 @@ use crate::access::read_pem;
 use crate::exit;
 use crate::report::Report;
 
-/// The name of the authority's files.
+/// The base name of the CA's files.
 pub(super) const AUTHORITY: &str = "ca";
 
-/// NAME.crt and NAME.key.
+/// The paths NAME.crt and NAME.key.
 pub(crate) struct Pair {
     dir: PathBuf,
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
 }
 
-/// What to do if a file exists.
+/// The action to take if a file already exists.
 #[derive(Clone, Copy)]
 pub(crate) enum Existing {
     /// Fail with this hint, and change nothing.
@@ -43,14 +43,14 @@ impl Pair {
     }
 
     pub(crate) fn read_authority(&self) -> Result<Authority, Report> {
-        let hint = "`raftkv certificate new-authority` creates an authority; --dir says where it is";
-        let read = |path| read_pem("the authority", path).map_err(|report| report.hinting(hint));
+        let hint = "`raftkv certificate new-authority` creates a CA; --dir selects its directory";
+        let read = |path| read_pem("the CA", path).map_err(|report| report.hinting(hint));
         Authority::parse(&read(&self.certificate)?, &read(&self.key)?).map_err(|why| {
-            Report::usage(format!("the authority in {} cannot sign: {why}", self.dir.display())).hinting(hint)
+            Report::usage(format!("the CA in {} cannot sign: {why}", self.dir.display())).hinting(hint)
         })
     }
 
-    /// The DNS names and IP addresses of the certificate; none if it cannot be read.
+    /// Returns the certificate's DNS names and IP addresses; empty if it cannot be read.
     pub(super) fn hosts(&self) -> Vec<String> {
         let host = |name: &GeneralName<'_>| match *name {
             GeneralName::DNSName(name) => super::parse_host(name).ok(),
@@ -70,7 +70,7 @@ impl Pair {
         read().unwrap_or_default()
     }
 
-    /// Writes both files durably. Only the owner can read the key, from its first byte on.
+    /// Writes both files durably. The key file is readable only by its owner from the moment it is created.
     pub(crate) fn write(&self, issued: &Issued, existing: Existing) -> Result<(), Report> {
         let written = fs::create_dir_all(&self.dir).and_then(|()| match existing {
             Existing::Refuse(_) => self.create(issued),
@@ -89,13 +89,13 @@ impl Pair {
         })
     }
 
-    /// Both files or neither.
+    /// Creates both files, or neither on failure.
     fn create(&self, issued: &Issued) -> io::Result<()> {
         create(&self.key, &issued.key, 0o600)?;
         create(&self.certificate, &issued.certificate, 0o644).inspect_err(|_| discard(&self.key))
     }
 
-    /// A node that watches the files never sees half of one.
+    /// Replaces each file by a rename, so that a node watching the files never reads a partial one.
     fn replace(&self, issued: &Issued) -> io::Result<()> {
         let new = Self::of(&self.dir, &format!(".new-{}", std::process::id()));
         new.create(issued)?;
@@ -109,7 +109,7 @@ fn create(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).inspect_err(|_| discard(path))
 }
 
-/// Cleans up after an error, which is the one to report.
+/// Removes a file after an error. A failure to remove it is ignored, so that the original error is reported.
 fn discard(path: &Path) {
     let _ = fs::remove_file(path);
 }

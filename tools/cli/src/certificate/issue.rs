@@ -1,4 +1,4 @@
-//! The contents of certificates. All new keys are P-256.
+//! Generates certificates. All new keys are P-256.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,34 +12,34 @@ use crate::report::Report;
 pub(crate) struct Issued {
     pub(super) certificate: String,
     pub(super) key: String,
-    /// The day on which it ends, in UTC.
+    /// The expiry date, in UTC.
     pub(super) expires: String,
 }
 
-/// Whom a certificate is for.
+/// The kind of subject that a certificate is issued for.
 #[derive(Clone, Copy)]
 pub(crate) enum Holder<'a> {
-    /// It has no alternative names, so it cannot hold a cluster's name or a host, whatever the user is called.
+    /// A user. The certificate has no alternative names, so no user name can make it valid for a cluster or a host.
     User,
-    /// With its hosts and the cluster's name.
+    /// A node, with its host names and the cluster name.
     Node(&'a [String]),
 }
 
-/// An authority that can sign.
+/// A CA with its signing key.
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Since the Unix epoch.
+    /// The CA's expiry time, since the Unix epoch.
     ends: Duration,
 }
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// A certificate is valid from so long ago, for machines whose clocks are behind.
+/// Certificates are backdated by this much, for machines whose clocks are slow.
 const BACKDATED: Duration = Duration::from_secs(3600);
 
-/// A new authority that signs no further authorities.
+/// Creates a CA that cannot sign intermediate CAs.
 pub(crate) fn authority(days: u32) -> Result<Issued, Report> {
     let key = KeyPair::generate().map_err(failed)?;
-    // During a rotation two authorities are trusted at once, and are told apart by name.
+    // During a rotation two CAs are trusted at once, so each needs a distinct name.
     let mark: String = key.public_key_raw().iter().rev().take(4).map(|byte| format!("{byte:02x}")).collect();
     let mut params = params(&format!("raftkv authority {mark}"), &[], now() + DAY * days)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -49,10 +49,10 @@ pub(crate) fn authority(days: u32) -> Result<Issued, Report> {
 }
 
 impl Authority {
-    /// Reads PEM texts. Of several certificates, the one that belongs to the key signs.
+    /// Parses a CA from PEM. If there are several certificates, the one that matches the key is used.
     pub(super) fn parse(certificates: &[u8], key: &[u8]) -> Result<Self, &'static str> {
         let key = KeyPair::from_pem(&String::from_utf8_lossy(key))
-            .map_err(|_| "ca.key is no unencrypted PKCS #8 key in PEM; `openssl pkey` converts others")?;
+            .map_err(|_| "ca.key is not an unencrypted PKCS #8 key in PEM; convert it with `openssl pkey`")?;
         for pem in x509_parser::pem::Pem::iter_from_buffer(certificates) {
             let damaged = "ca.crt is damaged";
             let pem = pem.map_err(|_| damaged)?;
@@ -62,7 +62,7 @@ impl Authority {
             }
             let ends = Duration::from_secs(certificate.validity().not_after.timestamp().try_into().unwrap_or(0));
             if !certificate.is_ca() {
-                return Err("ca.crt is not an authority's certificate");
+                return Err("ca.crt is not a CA certificate");
             }
             if ends <= now() {
                 return Err("ca.crt has expired");
@@ -70,10 +70,10 @@ impl Authority {
             let issuer = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key).map_err(|_| damaged)?;
             return Ok(Self { issuer, ends });
         }
-        Err("ca.key belongs to no certificate in ca.crt")
+        Err("ca.key does not match any certificate in ca.crt")
     }
 
-    /// A certificate with `name` as its common name. It ends with the authority at the latest.
+    /// Issues a certificate with the common name `name`. The certificate expires no later than the CA.
     pub(crate) fn issue(&self, name: &str, holder: Holder<'_>, days: u32) -> Result<Issued, Report> {
         let (names, usages) = match holder {
             Holder::User => (&[][..], vec![ClientAuth]),
@@ -104,7 +104,7 @@ fn now() -> Duration {
 }
 
 fn failed(error: rcgen::Error) -> Report {
-    Report::local(format!("the certificate cannot be made: {error}"), Effect::None)
+    Report::local(format!("the certificate cannot be created: {error}"), Effect::None)
 }
 
 #[cfg(test)]
@@ -120,7 +120,7 @@ mod tests {
         let root = authority(30).expect("made");
         let powers = |holder| {
             let issued = signer(&root, &root).expect("it signs").issue("raftkv", holder, 365).expect("issued");
-            assert_eq!(issued.expires, root.expires, "it ends with its authority");
+            assert_eq!(issued.expires, root.expires, "it expires with its CA");
             let (_, pem) = x509_parser::pem::parse_x509_pem(issued.certificate.as_bytes()).expect("PEM");
             let parsed = pem.parse_x509().expect("a certificate");
             assert_eq!((parsed.subject().to_string().as_str(), parsed.is_ca()), ("CN=raftkv", false));
@@ -135,9 +135,9 @@ mod tests {
     fn only_a_valid_authority_with_its_own_key_signs() {
         let [root, other, expired] = [30, 30, 0].map(|days| authority(days).expect("made"));
         let user = signer(&root, &root).expect("it signs").issue("app1", Holder::User, 1).expect("issued");
-        assert_eq!(signer(&root, &other).err(), Some("ca.key belongs to no certificate in ca.crt"));
+        assert_eq!(signer(&root, &other).err(), Some("ca.key does not match any certificate in ca.crt"));
         assert_eq!(signer(&expired, &expired).err(), Some("ca.crt has expired"));
-        assert_eq!(signer(&user, &user).err(), Some("ca.crt is not an authority's certificate"));
+        assert_eq!(signer(&user, &user).err(), Some("ca.crt is not a CA certificate"));
         assert!(Authority::parse((other.certificate + &root.certificate).as_bytes(), root.key.as_bytes()).is_ok());
     }
 }

@@ -1,5 +1,5 @@
-//! A process that ends the command's group when raftkv is killed. The kernel would signal only the command's own process, and the programs
-//! that it has started would go on beside the next holder of the lock.
+//! A helper process that terminates the command's process group if raftkv is killed. The kernel signals only the command's own
+//! process, so its children would otherwise keep running alongside the next holder of the lock.
 
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::{signal_group, GRACE};
 
 const POLL: Duration = Duration::from_millis(50);
 
-/// The guardian reads the ids of process groups from a pipe, 0 for none. When the pipe closes, it ends the last one.
+/// A handle to the guardian, which reads process group ids from a pipe (0 for none) and terminates the last group when the pipe closes.
 pub(super) struct Guardian {
     pid: pid_t,
     pipe: Option<PipeWriter>,
@@ -30,10 +30,10 @@ impl Guardian {
         }
     }
 
-    /// This group is to end with this process.
+    /// Sets the process group to terminate if this process dies.
     pub(super) fn guard(&self, group: Option<pid_t>) {
         if let Some(mut pipe) = self.pipe.as_ref() {
-            let _ = pipe.write_all(&group.unwrap_or(0).to_ne_bytes()); // somebody has killed the guardian
+            let _ = pipe.write_all(&group.unwrap_or(0).to_ne_bytes()); // fails only if the guardian was killed
         }
     }
 }
@@ -47,8 +47,8 @@ impl Drop for Guardian {
 }
 
 fn stand_guard(mut pipe: PipeReader) -> ! {
-    // SAFETY: the calls take numbers and a constant string. With a group and a name of its own the guardian survives a kill of raftkv's; without the
-    // standard streams it keeps no pipeline open.
+    // SAFETY: the calls take numbers and a constant string. With its own group and name, the guardian survives a kill aimed at raftkv's
+    // group or name. Closing the standard streams keeps it from holding a pipeline open.
     unsafe {
         libc::setpgid(0, 0);
         libc::prctl(libc::PR_SET_NAME, c"lock-guardian".as_ptr());
@@ -70,6 +70,6 @@ fn stand_guard(mut pipe: PipeReader) -> ! {
             signal_group(group, libc::SIGKILL);
         }
     }
-    // SAFETY: it ends the process without running what belongs to the parent.
+    // SAFETY: `_exit` terminates the process without running the parent's exit handlers.
     unsafe { libc::_exit(0) }
 }

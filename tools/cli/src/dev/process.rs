@@ -1,4 +1,4 @@
-//! Server processes: started, recognised, signalled.
+//! Starts, identifies and signals server processes.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -12,48 +12,48 @@ use rustix::process::{getpid, getppid, kill_process, set_parent_process_death_si
 
 use super::state::State;
 
-/// Who a server process outlives.
+/// Whether a server process outlives its parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outlives {
-    /// It goes on when its parent has ended: a cluster in the background.
+    /// The process keeps running after its parent exits (background cluster).
     Parent,
-    /// It ends with its parent, however that ends: a cluster in the foreground.
+    /// The process is terminated when its parent exits for any reason (foreground cluster).
     Nobody,
 }
 
-/// A process of the cluster. The start time tells it from a later one with the same pid.
+/// A server process. The start time distinguishes it from a later process with the same pid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Process {
-    /// The node's number.
+    /// The node id.
     pub(super) id: u32,
     pub(super) pid: u32,
-    /// In the kernel's clock ticks since boot.
+    /// The start time, in kernel clock ticks since boot.
     pub(super) start_time: u64,
 }
 
 impl Process {
-    /// The process that has `pid` now.
+    /// Identifies the process that currently has `pid`.
     pub(super) fn of(id: u32, pid: u32) -> io::Result<Self> {
         let (_, start_time) = stat(pid)?;
         Ok(Self { id, pid, start_time })
     }
 
-    /// It runs: neither gone, nor waiting to be reaped, nor replaced by another process with its pid. A process whose first
-    /// thread has ended still runs while others have not: they hold its files, and with them the lock of its directory.
+    /// Whether the process is running: it exists, is not a zombie, and its pid has not been reused. A process whose main thread has
+    /// exited counts as running while other threads remain, because they keep its files open and its data directory locked.
     pub(super) fn is_alive(&self) -> bool {
         let ended = |state| matches!(state, 'Z' | 'X') && threads(self.pid) <= 1;
         stat(self.pid).is_ok_and(|(state, start_time)| start_time == self.start_time && !ended(state))
     }
 
-    /// Signals it, if it is still the same process.
+    /// Sends a signal, unless the process has exited or its pid has been reused.
     pub(super) fn signal(&self, signal: Signal) {
-        // Pids are not given out again between the look and the signal.
+        // This assumes that the pid is not reused between the check and the signal.
         if let (true, Ok(pid)) = (self.is_alive(), i32::try_from(self.pid)) {
             let _ = Pid::from_raw(pid).map(|pid| kill_process(pid, signal));
         }
     }
 
-    /// SIGKILL, and waits until it is gone.
+    /// Sends SIGKILL and waits until the process has exited.
     pub(super) fn kill_and_wait(&self) {
         self.signal(Signal::KILL);
         while self.is_alive() {
@@ -62,13 +62,13 @@ impl Process {
     }
 }
 
-/// State and start time of a process: fields 3 and 22 of `/proc/PID/stat`, counted behind the name in parentheses.
+/// Returns a process's state and start time: fields 3 and 22 of `/proc/PID/stat`, located from the end of the parenthesised name.
 fn stat(pid: u32) -> io::Result<(char, u64)> {
     parse_stat(&std::fs::read_to_string(format!("/proc/{pid}/stat"))?)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the kernel's stat line has another form"))
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "unexpected format of /proc/PID/stat"))
 }
 
-/// Threads that have not ended, the first one counted in any case.
+/// Counts the live threads. The main thread is counted even if it has exited.
 fn threads(pid: u32) -> usize {
     std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count)
 }
@@ -99,7 +99,7 @@ pub(super) fn log_tail(dir: &Path, node: u32) -> String {
     read().unwrap_or_else(|error| format!("({error})"))
 }
 
-/// Starts the server of a node: this very program, with `serve`.
+/// Starts a node by running this executable with `serve`.
 pub(super) fn spawn(dir: &Path, state: &State, node: u32, outlives: Outlives) -> io::Result<Child> {
     let log = OpenOptions::new().create(true).append(true).open(log_path(dir, node))?;
     let mut command = Command::new(std::env::current_exe()?);
@@ -109,7 +109,7 @@ pub(super) fn spawn(dir: &Path, state: &State, node: u32, outlives: Outlives) ->
     for (flag, offset) in [("--listen-redis", 3), ("--listen-redis-cluster", 4)] {
         command.args([flag, &format!("127.0.0.1:{}", state.client_port(node) + offset)]);
     }
-    // A cluster for development is described by its directory alone.
+    // A development cluster is configured by its directory only, not by inherited variables.
     for (name, _) in std::env::vars_os() {
         let settings = name
             .to_str()
@@ -124,11 +124,11 @@ pub(super) fn spawn(dir: &Path, state: &State, node: u32, outlives: Outlives) ->
     // allocated or locked.
     unsafe {
         command.pre_exec(move || {
-            // A session of its own: the terminal's Ctrl-C reaches the parent only.
+            // Start a new process session, so that the terminal's Ctrl-C reaches only the parent.
             setsid()?;
             if outlives == Outlives::Nobody {
                 set_parent_process_death_signal(Some(Signal::TERM))?;
-                // The parent may have ended before that was set.
+                // The parent may have exited before the death signal was set.
                 if getppid() != Some(parent) {
                     return Err(Errno::SRCH.into());
                 }

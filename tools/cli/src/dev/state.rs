@@ -1,4 +1,4 @@
-//! What is known of a local cluster between two commands: `cluster.json` in its directory, changed under a lock.
+//! The state of a local cluster between commands. `cluster.json` in the cluster's directory stores it, and a file lock guards changes.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -9,7 +9,7 @@ use serde_json::{json, Value};
 
 use super::process::Process;
 
-/// A cluster: how it was made, and the processes that were started.
+/// A cluster's size and ports, and the processes that were started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct State {
     pub(super) nodes: u32,
@@ -17,7 +17,7 @@ pub(super) struct State {
     processes: Vec<Process>,
 }
 
-/// The state, with the lock that keeps other commands away.
+/// The state together with the file lock that excludes other commands.
 #[derive(Debug)]
 pub(super) struct Locked {
     dir: PathBuf,
@@ -29,7 +29,7 @@ const STATE: &str = "cluster.json";
 const LOCK: &str = "cluster.lock";
 
 impl State {
-    /// The state in `dir`, without the lock. None: no cluster was made there.
+    /// Reads the state in `dir` without locking. Returns `None` if there is no cluster.
     pub(super) fn read(dir: &Path) -> io::Result<Option<Self>> {
         let text = match fs::read_to_string(dir.join(STATE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -39,7 +39,7 @@ impl State {
         parse(&text).ok_or_else(broken).map(Some)
     }
 
-    /// The state in `dir`, under its lock.
+    /// Locks and reads the state in `dir`.
     pub(super) fn open(dir: &Path) -> io::Result<Option<Locked>> {
         if Self::read(dir)?.is_none() {
             return Ok(None);
@@ -49,14 +49,14 @@ impl State {
         Ok(state.map(|state| Locked { dir: dir.to_owned(), state, _lock: lock }))
     }
 
-    /// The state in `dir`, made new if there is none.
+    /// Locks and reads the state in `dir`, creating it if there is none.
     pub(super) fn open_or_make(dir: &Path, nodes: u32, base_port: u16) -> io::Result<Locked> {
         fs::create_dir_all(dir)?;
-        // Processes get absolute paths: they may be looked for from elsewhere.
+        // Processes get absolute paths, so that they can be found from any working directory.
         let dir = dir.canonicalize()?;
         let lock = lock(&dir)?;
         let found = Self::read(&dir)?;
-        // A cluster that never started (its ports were taken, say) holds nobody to its numbers.
+        // A cluster that never started (for example, because its ports were in use) can be recreated with another size and ports.
         let has_data = |state: &Self| (0..state.nodes).any(|node| dir.join(format!("node-{node}")).exists());
         let found = found.filter(|state| !state.processes.is_empty() || has_data(state));
         let is_new = found.is_none();
@@ -80,18 +80,18 @@ impl State {
         (0..self.nodes).map(|node| self.endpoint(node)).collect()
     }
 
-    /// As `--peers` wants it.
+    /// Returns the value for `--peers`.
     pub(super) fn peers(&self) -> String {
         let peer = |node| format!("{node}={}/127.0.0.1:{}", self.endpoint(node), self.client_port(node) + 1);
         (0..self.nodes).map(peer).collect::<Vec<_>>().join(",")
     }
 
-    /// The process that was started last for this node and was not stopped by us, alive or not.
+    /// Returns the node's most recent process, alive or not, unless `dev` has stopped it.
     pub(super) fn noted(&self, node: u32) -> Option<Process> {
         self.processes.iter().copied().find(|process| process.id == node)
     }
 
-    /// Its process, if it is alive.
+    /// Returns the node's process if it is alive.
     pub(super) fn running(&self, node: u32) -> Option<Process> {
         self.noted(node).filter(Process::is_alive)
     }
@@ -106,20 +106,20 @@ impl Locked {
         &self.state
     }
 
-    /// A node has a new process.
+    /// Records a node's new process.
     pub(super) fn note(&mut self, process: Process) -> io::Result<()> {
         self.state.processes.retain(|known| known.id != process.id);
         self.state.processes.push(process);
         self.write()
     }
 
-    /// All nodes were stopped.
+    /// Records that all nodes were stopped.
     pub(super) fn forget_all(&mut self) -> io::Result<()> {
         self.state.processes.clear();
         self.write()
     }
 
-    /// The cluster is gone.
+    /// Removes the state file and the lock file.
     pub(super) fn remove(self) -> io::Result<()> {
         fs::remove_file(self.dir.join(STATE))?;
         fs::remove_file(self.dir.join(LOCK))

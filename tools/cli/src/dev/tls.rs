@@ -10,16 +10,16 @@ use crate::certificate::{AUTHORITY_DAYS, CLUSTER_NAME, LOOPBACK};
 use crate::report::Report;
 
 const DIR: &str = "tls";
-/// All nodes share one certificate. It is written last.
+/// The name of the certificate that all nodes share. This certificate is written last, so its presence marks a complete setup.
 const NODE: &str = "node";
 
-/// The authority's certificate, if the cluster in `dir` uses TLS.
+/// Returns the path of the CA certificate, if the cluster in `dir` uses TLS.
 pub(super) fn authority(dir: &Path) -> Option<PathBuf> {
     let (authority, node) = pairs(dir);
     node.certificate.exists().then(|| authority.certificate.canonicalize().unwrap_or(authority.certificate))
 }
 
-/// Creates the nodes' certificate, and an authority unless there is one.
+/// Creates the nodes' certificate, and a CA if there is none.
 pub(super) fn create(dir: &Path) -> Result<(), Report> {
     let (authority, node) = pairs(dir);
     let existing = Existing::Refuse("remove that file, or choose another --dir");
@@ -30,7 +30,7 @@ pub(super) fn create(dir: &Path) -> Result<(), Report> {
     node.write(&authority.read_authority()?.issue(NODE, Holder::Node(&names), AUTHORITY_DAYS)?, existing)
 }
 
-/// Adds the settings for TLS to a node's command. Clients need the authority alone.
+/// Adds the TLS flags to a node's command. Clients need only the CA certificate.
 pub(super) fn configure(dir: &Path, serve: &mut Command) {
     let Some(authority) = authority(dir) else { return };
     let (_, node) = pairs(dir);
@@ -38,7 +38,7 @@ pub(super) fn configure(dir: &Path, serve: &mut Command) {
     serve.arg("--tls-ca").arg(authority).arg("--tls-cert").arg(node.certificate).arg("--tls-key").arg(node.key);
 }
 
-/// Removes the files of [`create`]; certificates that were issued beside them stay.
+/// Removes the files written by [`create`]. Other certificates in the directory are kept.
 pub(super) fn remove(dir: &Path) -> io::Result<()> {
     let (authority, node) = pairs(dir);
     [node.certificate, node.key, authority.certificate, authority.key].iter().try_for_each(std::fs::remove_file)?;

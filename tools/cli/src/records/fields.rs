@@ -1,5 +1,5 @@
-//! One object's fields, none of them twice. The list in what `etcdctl get -w json` prints is handed over object by object: it is
-//! as long as the store.
+//! Parses one JSON object, rejecting duplicate fields. The list in the output of `etcdctl get -w json` is streamed object by object,
+//! because it can be as large as the whole store.
 
 use std::cell::Cell;
 use std::fmt;
@@ -16,21 +16,21 @@ use crate::{json, text};
 
 /// The field that holds etcdctl's list.
 const LIST: &str = "kvs";
-/// The field before it, which is there without a list too.
+/// The field that precedes etcdctl's list. Present even if the list is omitted.
 const HEADER: &str = "header";
-/// What stands beside it.
+/// The fields allowed next to etcdctl's list.
 const BESIDE_LIST: &[&str] = &[HEADER, "count", "more"];
 
-/// No record has nearly so many fields.
+/// The maximum number of fields in an object; far more than any valid record has.
 const FIELDS_MAX: usize = 64;
 
-/// So much of an object is looked at again to explain what is wrong with it.
+/// The number of bytes of an object that are kept for explaining a syntax error.
 const EXPLAINED_BYTES_MAX: usize = 4096;
 
-/// What an object says, in its own order.
+/// An object's fields, in input order.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Fields {
-    /// Where it begins, counted from 1.
+    /// The line on which the object starts, counted from 1.
     pub(crate) line: u64,
     list: Vec<(String, Value)>,
 }
@@ -49,12 +49,12 @@ impl Fields {
         self.list.iter().map(|(name, _)| name.as_str())
     }
 
-    /// A field that has to be there.
+    /// Returns a required field.
     pub(crate) fn part(&self, name: &str) -> Result<&Value, String> {
         self.find(name).ok_or_else(|| format!("no \"{name}\""))
     }
 
-    /// The bytes of a key or a value.
+    /// Decodes a required key or value field to bytes.
     pub(crate) fn bytes(&self, name: &str) -> Result<Vec<u8>, String> {
         json::to_bytes(self.part(name)?).map_err(|error| format!("\"{name}\": {error}"))
     }
@@ -89,8 +89,8 @@ impl<'de> Deserialize<'de> for Plain {
     }
 }
 
-/// Reads the object that begins here, if all of it is in memory and nothing is wrong with it: the usual case, several times as fast as
-/// [`read`], which knows what else there is.
+/// The fast path: reads the next object if it is valid and fully buffered. Several times faster than [`read`], which handles all
+/// other cases.
 pub(super) fn read_plain(letters: &mut Letters<impl Read>) -> Option<Fields> {
     let line = letters.line_ahead();
     let mut objects = serde_json::Deserializer::from_slice(letters.ahead()).into_iter::<Plain>();
@@ -102,7 +102,7 @@ pub(super) fn read_plain(letters: &mut Letters<impl Read>) -> Option<Fields> {
 
 type Take<'a> = &'a mut dyn FnMut(Fields) -> Result<(), String>;
 
-/// Reads the object that begins here, and hands it over, or those in its list.
+/// Reads the next object and passes it to `take`. For etcdctl's output, passes each object in its list instead.
 pub(super) fn read(letters: &mut Letters<impl Read>, take: Take<'_>) -> Result<(), Fault> {
     let place = letters.place();
     place.begin_record();
@@ -118,30 +118,30 @@ pub(super) fn read(letters: &mut Letters<impl Read>, take: Take<'_>) -> Result<(
     read.map_err(|error| refused.take().unwrap_or_else(|| fault(&error, &place, &begins)))
 }
 
-/// The parser's words, with the line of the input instead of its own.
+/// Converts a parser error into a fault, replacing the parser's position with the input's line number.
 fn fault(error: &serde_json::Error, place: &Place, begins: &[u8]) -> Fault {
     let words = error.to_string();
     let words = words.strip_suffix(&format!(" at line {} column {}", error.line(), error.column())).unwrap_or(&words);
     match error.classify() {
         Category::Io => Fault::new(place.line_ahead(), words),
         Category::Data => Fault::new(place.line(), words),
-        Category::Eof => Fault::new(place.line_of_gap(), "the object has no end: the input was cut off"),
+        Category::Eof => Fault::new(place.line_of_gap(), "the object is not closed: the input was cut off"),
         Category::Syntax => Fault::new(place.line_of_gap(), format!("not JSON: {words}{}", hint(error, begins))),
     }
 }
 
-/// What is wrong with the letter at which the parser gave up, as far as that is known.
+/// Explains the character at which parsing failed, if it is a known mistake.
 fn hint(error: &serde_json::Error, begins: &[u8]) -> String {
     let line = begins.split(|byte| *byte == b'\n').nth(error.line().saturating_sub(1));
     let rest = line.and_then(|line| line.get(error.column().checked_sub(1)?..)).unwrap_or_default();
     match String::from_utf8_lossy(rest).chars().next() {
-        Some('\'') => ", and here stands '; JSON has \" around text".to_owned(),
-        Some(letter) => look_alike(letter).map_or_else(String::new, |letter| format!(", and here stands {letter}")),
+        Some('\'') => ", but found '; JSON strings use \"".to_owned(),
+        Some(letter) => look_alike(letter).map_or_else(String::new, |letter| format!(", but found {letter}")),
         None => String::new(),
     }
 }
 
-/// An object that is read now.
+/// The visitor for one object.
 struct Object<'a> {
     place: &'a Place,
     take: Take<'a>,
@@ -168,11 +168,11 @@ impl<'de> Visitor<'de> for Object<'_> {
         let mut fields = Fields { line: self.place.line(), list: Vec::new() };
         while let Some(name) = map.next_key::<String>()? {
             if fields.find(&name).is_some() {
-                return Err(A::Error::custom(format!("the field \"{}\" stands there twice", text::excerpt(&name))));
+                return Err(A::Error::custom(format!("the field \"{}\" appears twice", text::excerpt(&name))));
             }
             if fields.list.len() == FIELDS_MAX {
                 return Err(A::Error::custom(format!(
-                    "an object with more than {FIELDS_MAX} fields is no record; `jq -c 'to_entries[]'` makes a record of each field"
+                    "an object with more than {FIELDS_MAX} fields is not a record; `jq -c 'to_entries[]'` turns each field into a record"
                 )));
             }
             let value = if self.may_hold_list && name == LIST {
@@ -183,7 +183,7 @@ impl<'de> Visitor<'de> for Object<'_> {
             };
             fields.list.push((name, value));
         }
-        // Without a key that fits, etcdctl leaves the list out.
+        // etcdctl omits the list if no key matches.
         let holds_list = self.may_hold_list && [LIST, HEADER].iter().any(|name| fields.find(name).is_some());
         if !holds_list {
             return (self.take)(fields).map_err(A::Error::custom);
@@ -194,7 +194,7 @@ impl<'de> Visitor<'de> for Object<'_> {
         let unknown = fields.names().find(|name| *name != LIST && !BESIDE_LIST.contains(name));
         match unknown {
             Some(unknown) => Err(A::Error::custom(format!(
-                "unknown field \"{}\" beside the list \"{LIST}\"",
+                "unknown field \"{}\" next to the list \"{LIST}\"",
                 text::excerpt(unknown)
             ))),
             None => Ok(()),
@@ -202,7 +202,7 @@ impl<'de> Visitor<'de> for Object<'_> {
     }
 }
 
-/// The list in an object.
+/// The visitor for etcdctl's list.
 struct List<'a> {
     place: &'a Place,
     take: Take<'a>,

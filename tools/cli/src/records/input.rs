@@ -1,4 +1,4 @@
-//! The file or pipe that records come from, and what its first bytes say of it.
+//! Opens the input file or pipe, and detects its format from the first bytes.
 
 use std::fs::File;
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
@@ -9,7 +9,7 @@ use flate2::read::MultiGzDecoder;
 
 use super::Fault;
 
-/// First bytes, what they are a sign of, and which program makes text of it.
+/// Unsupported formats: the magic bytes, a description, and the command that converts the format to text.
 const OTHERS: &[(&[u8], &str, &str)] = &[
     (&[0x28, 0xb5, 0x2f, 0xfd], "compressed with zstd", "zstd -dc"),
     (&[0xfd, b'7', b'z', b'X', b'Z', 0], "compressed with xz", "xz -dc"),
@@ -22,21 +22,21 @@ const OTHERS: &[(&[u8], &str, &str)] = &[
     (b"7z\xbc\xaf\x27\x1c", "a 7z archive", "7z x -so"),
 ];
 const GZIP: &[u8] = &[0x1f, 0x8b];
-/// A file of `raftkv snapshot`.
+/// The magic bytes of a raftkv snapshot.
 const SNAPSHOT: &[u8] = b"RKVSNAP\n";
-/// The longest of the signs above.
+/// The length of the longest magic byte sequence above.
 const SIGN_BYTES: u64 = 8;
 
 /// A file or a pipe.
 #[derive(Debug)]
 pub(crate) struct Input {
     file: File,
-    /// Of a regular file, which can be read twice: where it begins and ends.
+    /// The start and end offsets, if the input is a regular file and can therefore be read twice.
     range: Option<(u64, u64)>,
 }
 
 impl Input {
-    /// The file; `-` or none is standard input.
+    /// Opens a file, or standard input for `-` or `None`.
     pub(crate) fn open(path: Option<&Path>) -> Result<Self, String> {
         let (name, file) = match path.filter(|path| *path != Path::new("-")) {
             None => ("standard input".to_owned(), io::stdin().as_fd().try_clone_to_owned().map(File::from)),
@@ -53,23 +53,23 @@ impl Input {
         opened.map_err(|error| format!("{name} cannot be read: {error}"))
     }
 
-    /// Whether [`Input::rewind`] brings it all back.
+    /// Whether the input is a regular file, which [`Input::rewind`] can restart.
     pub(crate) fn is_regular(&self) -> bool {
         self.range.is_some()
     }
 
-    /// How many bytes there are; none of a pipe.
+    /// Returns the size in bytes, or `None` for a pipe.
     pub(crate) fn size(&self) -> Option<u64> {
         self.range.map(|(begin, end)| end.saturating_sub(begin))
     }
 
-    /// How many of them were read.
+    /// Returns the number of bytes read so far.
     pub(crate) fn position(&self) -> u64 {
         let begin = self.range.map_or(0, |(begin, _)| begin);
         (&self.file).stream_position().map_or(0, |position| position.saturating_sub(begin))
     }
 
-    /// Another handle to the same place in it.
+    /// Returns a second handle that shares the read position.
     pub(crate) fn reader(&self) -> io::Result<File> {
         self.file.try_clone()
     }
@@ -80,16 +80,16 @@ impl Input {
     }
 }
 
-/// The text in `input`. Gzip is read; what else it may be compressed with is named.
+/// Returns the text in `input`, decompressing gzip. Other known formats produce an error that names the format.
 pub(super) fn unpacked<'a>(mut input: impl Read + 'a) -> Result<Box<dyn Read + 'a>, Fault> {
     let mut head = Vec::new();
     let read = (&mut input).take(SIGN_BYTES).read_to_end(&mut head);
-    read.map_err(|error| Fault::new(1, format!("it cannot be read: {error}")))?;
+    read.map_err(|error| Fault::new(1, format!("the input cannot be read: {error}")))?;
     if let Some((_, what, program)) = OTHERS.iter().find(|(sign, ..)| head.starts_with(sign)) {
-        return Err(Fault::new(1, format!("this is {what}; `{program} FILE | raftkv ...` hands over what is in it")));
+        return Err(Fault::new(1, format!("the input is {what}; use `{program} FILE | raftkv ...`")));
     }
     if head == SNAPSHOT {
-        return Err(Fault::new(1, "this is a snapshot of raftkv; `raftkv snapshot --help` shows what is done with it"));
+        return Err(Fault::new(1, "the input is a raftkv snapshot; see `raftkv snapshot --help`"));
     }
     let is_gzip = head.starts_with(GZIP);
     let whole = Cursor::new(head).chain(input);

@@ -1,4 +1,4 @@
-//! Text as UTF-8, whichever Unicode encoding it is saved in, and on which line reading stands.
+//! Decodes UTF-8 or UTF-16 input to UTF-8 and tracks the current line number.
 
 use std::cell::Cell;
 use std::io::{self, Read};
@@ -6,11 +6,11 @@ use std::rc::Rc;
 
 use super::Fault;
 
-/// Read at once.
+/// The size of one read.
 const CHUNK_BYTES: usize = 64 * 1024;
 /// The longest record: a value of 1 MiB with every byte written as `\u00xx`, and a key.
 const RECORD_BYTES_MAX: u64 = 8 << 20;
-/// The mark that Windows puts before UTF-8.
+/// The byte-order mark that Windows programs put before UTF-8 text.
 const MARK: &[u8] = "\u{feff}".as_bytes();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,17 +19,17 @@ enum Encoding {
     Utf16 { is_big_endian: bool },
 }
 
-/// Where reading stands. Shared, since a JSON parser holds the text while its records are looked at.
+/// The read position. Shared, because the JSON parser borrows the reader while its records are processed.
 #[derive(Debug)]
 pub(super) struct Place {
-    /// Of the letter that was read last, counted from 1.
+    /// The line of the last byte read, starting at 1.
     line: Cell<u64>,
     last: Cell<u8>,
-    /// Of the last letter but one that is not blank.
+    /// The line of the second-to-last non-whitespace byte.
     line_before: Cell<u64>,
-    /// Of the last letter that is not blank.
+    /// The line of the last non-whitespace byte.
     line_inked: Cell<u64>,
-    /// What the record may still have.
+    /// The remaining size allowance of the current record.
     bytes_left: Cell<u64>,
 }
 
@@ -38,7 +38,7 @@ impl Place {
         self.line.get()
     }
 
-    /// Of the letter that comes next, which may be none.
+    /// Returns the line of the next byte, even at the end of the input.
     pub(super) fn line_ahead(&self) -> u64 {
         self.line.get() + u64::from(matches!(self.last.get(), b'\n' | b'\r'))
     }
@@ -47,7 +47,7 @@ impl Place {
         self.bytes_left.set(RECORD_BYTES_MAX);
     }
 
-    /// Where something is missing that the last letter is not: at the end of the text before it.
+    /// Returns the line to report for a syntax error. If the last byte opened a new object, this is the line where the preceding text ended.
     pub(super) fn line_of_gap(&self) -> u64 {
         if self.last.get() == b'{' {
             self.line_before.get()
@@ -69,16 +69,16 @@ impl Place {
     }
 }
 
-/// The text of `input`, letter by letter.
+/// A reader that yields the text of `input` as UTF-8, byte by byte.
 pub(super) struct Letters<R> {
     input: R,
     encoding: Option<Encoding>,
-    /// Bytes that are not decoded yet: a part of a letter.
+    /// Bytes not yet decoded: an incomplete character.
     raw: Vec<u8>,
     text: Vec<u8>,
     next: usize,
     has_ended: bool,
-    /// The byte behind `text` that is no letter.
+    /// The invalid byte that follows `text`, if decoding failed.
     wrong: Option<u8>,
     place: Rc<Place>,
 }
@@ -112,16 +112,16 @@ impl<R: Read> Letters<R> {
         self.place.line_ahead()
     }
 
-    /// What is in memory of the text from here on.
+    /// Returns the buffered text that has not been consumed.
     pub(super) fn ahead(&self) -> &[u8] {
         &self.text[self.next..]
     }
 
-    /// Goes on behind `length` bytes of [`Letters::ahead`].
+    /// Consumes `length` bytes of [`Letters::ahead`].
     pub(super) fn skip_all(&mut self, length: usize) {
         let passed = &self.text[self.next..self.next + length];
         match passed {
-            // Without a line end between them, only the outermost letters matter.
+            // Without a line break, only the first and last bytes affect the position.
             [first, .., last] if !passed.contains(&b'\n') && !passed.contains(&b'\r') => {
                 self.place.pass(*first);
                 self.place.pass(*last);
@@ -131,12 +131,12 @@ impl<R: Read> Letters<R> {
         self.next += length;
     }
 
-    /// What stands in the way of reading on.
+    /// Converts a read error into a fault at the current line.
     pub(super) fn fault(&self, error: &io::Error) -> Fault {
         Fault::new(self.line_ahead(), error.to_string())
     }
 
-    /// The next byte of the text; none at its end.
+    /// Returns the next byte without consuming it, or `None` at the end of the input.
     pub(super) fn peek(&mut self) -> io::Result<Option<u8>> {
         while self.next == self.text.len() {
             if let Some(byte) = self.wrong {
@@ -150,13 +150,13 @@ impl<R: Read> Letters<R> {
         Ok(Some(self.text[self.next]))
     }
 
-    /// Goes on behind the byte that was shown.
+    /// Consumes the byte returned by [`Letters::peek`].
     pub(super) fn skip(&mut self) {
         self.place.pass(self.text[self.next]);
         self.next += 1;
     }
 
-    /// Skips a byte-order mark: files that were put together have one in the middle.
+    /// Skips a byte-order mark. Concatenated files can have one in the middle.
     pub(super) fn skip_mark(&mut self) -> bool {
         let is_mark = self.text[self.next..].starts_with(MARK);
         if is_mark {
@@ -165,7 +165,7 @@ impl<R: Read> Letters<R> {
         is_mark
     }
 
-    /// The line from here on, without its end.
+    /// Reads the rest of the line, without the line ending.
     pub(super) fn rest_of_line(&mut self) -> io::Result<String> {
         self.place.begin_record();
         let mut line = Vec::new();
@@ -193,7 +193,7 @@ impl<R: Read> Letters<R> {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
             read => self.has_ended = read? == 0,
         }
-        // Two letters show what the encoding is.
+        // Detecting the encoding takes two UTF-16 code units.
         if self.encoding.is_none() && self.raw.len() < 4 && !self.has_ended {
             return Ok(());
         }
@@ -212,17 +212,17 @@ impl<R: Read> Letters<R> {
 
     fn not_text(&self, byte: u8) -> io::Error {
         let words = match self.encoding {
-            Some(Encoding::Utf16 { .. }) => "this is not the UTF-16 that the text before it is".to_owned(),
+            Some(Encoding::Utf16 { .. }) => "the input starts as UTF-16, but this part is not valid UTF-16".to_owned(),
             _ => format!(
-                "the byte {byte:02x} is not UTF-8; text that an older program saved is converted with \
-                 `iconv -f WINDOWS-1252 -t UTF-8`, or what its encoding is"
+                "the byte {byte:02x} is not UTF-8; convert text in a legacy encoding, for example with \
+                 `iconv -f WINDOWS-1252 -t UTF-8`"
             ),
         };
         io::Error::new(io::ErrorKind::InvalidData, words)
     }
 }
 
-/// One byte at a time, so that whatever a parser leaves is still there.
+/// Reads one byte at a time, so that a parser cannot buffer input beyond the value that it parses.
 impl<R: Read> Read for Letters<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let (Some(place), Some(letter)) = (out.first_mut(), self.peek()?) else { return Ok(0) };
@@ -233,7 +233,7 @@ impl<R: Read> Read for Letters<R> {
     }
 }
 
-/// As the byte-order mark says, or the zeros beside the first letter.
+/// Detects the encoding from the byte-order mark, or from the zero bytes of the first two characters.
 fn encoding_of(head: &[u8]) -> Encoding {
     match head {
         [0xff, 0xfe, ..] | [1..=255, 0, 1..=255, 0, ..] => Encoding::Utf16 { is_big_endian: false },
@@ -242,7 +242,7 @@ fn encoding_of(head: &[u8]) -> Encoding {
     }
 }
 
-/// Moves whole letters over; gives the byte at which they end, if it is not the beginning of one.
+/// Moves complete characters from `raw` to `text`. Returns the first invalid byte, if there is one.
 fn take_utf8(raw: &mut Vec<u8>, text: &mut Vec<u8>) -> Option<u8> {
     let Err(error) = std::str::from_utf8(raw) else {
         text.append(raw);
@@ -268,6 +268,6 @@ fn take_utf16(raw: &mut Vec<u8>, text: &mut Vec<u8>, is_big_endian: bool) -> Opt
         taken += 2 * letter.len_utf16();
     }
     raw.drain(..taken);
-    // Half a letter may be continued.
+    // An incomplete character may be completed by the next read.
     raw.get(3).map(|_| raw[0])
 }

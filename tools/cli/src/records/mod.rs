@@ -1,12 +1,12 @@
-//! Records as people and programs save them: JSON lines, a JSON list, JSON over several lines, in any Unicode encoding,
-//! compressed with gzip. One reader for `import` and `batch`, in bounded memory.
+//! The record reader for `import` and `batch`. Accepts JSON lines, a JSON array or multi-line JSON, in UTF-8 or UTF-16, optionally
+//! compressed with gzip. Memory use is bounded.
 //!
-//! * [`input`]: the file or pipe, and what its first bytes say of it.
-//! * [`letters`]: its text as UTF-8, and on which line reading stands.
-//! * [`fields`]: one object's fields, none of them twice.
-//! * [`pair`]: the key and the value that an object of `import` means.
-//! * [`rows`]: what `scan` prints, which `import` reads too.
-//! * [`strict`]: one JSON value, for `transaction`.
+//! * [`input`]: opens the file or pipe and detects its format.
+//! * [`letters`]: decodes the text and tracks the line number.
+//! * [`fields`]: parses one object, rejecting duplicate fields.
+//! * [`pair`]: extracts the key and value from an `import` record.
+//! * [`rows`]: the tab-separated output of `scan`, which `import` also accepts.
+//! * [`strict`]: parses one JSON value, for `transaction`.
 
 mod fields;
 mod input;
@@ -28,15 +28,15 @@ use strict::Strict;
 
 use crate::text;
 
-/// Stands before each object of a JSON text sequence (RFC 7464), as `jq --seq` writes it.
+/// The byte before each object of a JSON text sequence (RFC 7464), as written by `jq --seq`.
 const RECORD_SEPARATOR: u8 = 0x1e;
-/// A message of what is wrong is no longer.
+/// The maximum length of an error message, in characters.
 const WORDS_MAX: usize = 600;
 
-/// Why reading ended early.
+/// An input error: its line and cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
-    /// Where, counted from 1.
+    /// The line number, starting at 1.
     pub(crate) line: u64,
     pub(crate) what: String,
 }
@@ -46,9 +46,9 @@ impl Fault {
         Self { line, what: what.into() }
     }
 
-    /// The input cannot be read at all.
+    /// Creates the fault for an input that cannot be read at all.
     pub(crate) fn unread(error: &std::io::Error) -> Self {
-        Self::new(1, format!("it cannot be read: {error}"))
+        Self::new(1, format!("the input cannot be read: {error}"))
     }
 }
 
@@ -60,16 +60,16 @@ impl std::fmt::Display for Fault {
     }
 }
 
-/// What may stand in the input besides objects.
+/// The kinds of records that the input may contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// Nothing else.
+    /// JSON objects only.
     Objects,
-    /// Rows as `raftkv scan` prints them.
+    /// JSON objects, or rows in the format of `raftkv scan`.
     ObjectsOrRows,
 }
 
-/// Hands over one record after the other, until `take` refuses one.
+/// Calls `take` for each record, stopping at the first error.
 pub(crate) fn each(
     input: impl Read,
     form: Form,
@@ -113,12 +113,12 @@ pub(crate) fn each(
         }
     }
     match list_begun {
-        Some(line) => Err(Fault::new(line, "the list that begins here has no end: the input was cut off")),
+        Some(line) => Err(Fault::new(line, "the list that begins here is not closed: the input was cut off")),
         None => Ok(()),
     }
 }
 
-/// The one JSON value that stands in `input`, in any encoding. An object that names a field twice is refused.
+/// Parses `input` as a single JSON value, in any supported encoding. Objects with duplicate fields are rejected.
 pub(crate) fn one_value(input: impl Read) -> Result<Value, String> {
     let unpacked = input::unpacked(input).map_err(|fault| fault.to_string())?;
     let mut letters = Letters::new(unpacked);
@@ -130,14 +130,14 @@ pub(crate) fn one_value(input: impl Read) -> Result<Value, String> {
         }
     };
     if first.is_none() {
-        return Err("there is nothing in it".to_owned());
+        return Err("the input is empty".to_owned());
     }
-    let Strict(value) = serde_json::from_reader(letters).map_err(|error| format!("it is no JSON object: {error}"))?;
+    let Strict(value) = serde_json::from_reader(letters).map_err(|error| format!("the input is not a valid JSON object: {error}"))?;
     Ok(value)
 }
 
 fn no_record(line: &str) -> String {
-    format!("a record is a JSON object, {{..}}, and here stands `{}`", text::excerpt(line.trim_end()))
+    format!("expected a JSON object, {{..}}, but found `{}`", text::excerpt(line.trim_end()))
 }
 
 #[cfg(test)]

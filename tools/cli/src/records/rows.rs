@@ -1,5 +1,5 @@
-//! Rows as `raftkv scan` prints them: a key, a tab and a value, each in the form in which it can be typed. Other tables look alike,
-//! with titles and quotes that would be stored: they are refused where they can be told apart.
+//! The row format of `raftkv scan`: a key, a tab and a value, each in command-line notation. Other tab-separated tables are rejected
+//! where they can be recognised, because their headings and quotes would be stored as data.
 
 use std::io::Read;
 
@@ -7,7 +7,7 @@ use super::letters::Letters;
 use super::{Fault, Fields};
 use crate::text;
 
-/// A key and its value on one line.
+/// Formats a key and its value as one row.
 pub(crate) fn write(key: &[u8], value: &[u8]) -> String {
     let (key, value) = (text::show(key), text::show(value));
     let form = |is_ambiguous| if is_ambiguous { "text:" } else { "" };
@@ -15,25 +15,25 @@ pub(crate) fn write(key: &[u8], value: &[u8]) -> String {
     format!("{}{key}\t{}{value}", form(is_key_ambiguous), form(is_quoted(&value)))
 }
 
-/// Whether these are the names of two columns.
+/// Whether the two cells look like column headings.
 fn is_heading(key: &str, value: &str) -> bool {
     ["key", "name"].iter().any(|name| key.eq_ignore_ascii_case(name)) && value.eq_ignore_ascii_case("value")
 }
 
-/// Whether a spreadsheet may have written this cell, for `say "hi"`.
+/// Whether the cell looks quoted by a spreadsheet, such as `"say ""hi"""`.
 fn is_quoted(cell: &str) -> bool {
     let inner = cell.strip_prefix('"').and_then(|cell| cell.strip_suffix('"'));
     inner.is_some_and(|inner| inner.contains("\"\""))
 }
 
-/// The rows of one input.
+/// The row parser for one input. Checks that the keys are in ascending order.
 #[derive(Debug, Default)]
 pub(super) struct Rows {
     last_key: Vec<u8>,
 }
 
 impl Rows {
-    /// Reads the row that begins here.
+    /// Reads the next row and passes it to `take`.
     pub(super) fn read(
         &mut self,
         letters: &mut Letters<impl Read>,
@@ -48,14 +48,14 @@ impl Rows {
     fn parse(&mut self, row: &str) -> Result<(Vec<u8>, Vec<u8>), String> {
         let Some((key, value)) = row.split_once('\t') else { return Err(super::no_record(row)) };
         let other =
-            |why: &str| format!("{why}, so that this is another table than `raftkv scan` prints: save it as JSON");
+            |why: &str| format!("{why}, so this is not the output of `raftkv scan`; convert it to JSON");
         let (key, value) = (text::parse_line(key)?, text::parse_line(value)?);
         if write(&key, &value) != row {
-            return Err(other("this is a heading, has quotes around a cell, or more than one tab"));
+            return Err(other("the row is a heading, has a quoted cell, or has more than one tab"));
         }
         if !self.last_key.is_empty() && key <= self.last_key {
             let [key, last] = [&key, &self.last_key].map(|key| text::excerpt(&text::show(key)));
-            return Err(other(&format!("the key `{key}` stands behind `{last}`")));
+            return Err(other(&format!("the key `{key}` is out of order after `{last}`")));
         }
         self.last_key.clone_from(&key);
         Ok((key, value))

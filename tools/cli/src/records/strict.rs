@@ -1,4 +1,4 @@
-//! A JSON value whose objects name no field twice: of two, one would be left out without a word.
+//! A JSON parser that rejects duplicate fields, because one of the duplicates would otherwise be dropped silently.
 
 use std::fmt;
 
@@ -60,7 +60,7 @@ impl<'de> Visitor<'de> for Whole {
         let mut fields = Map::new();
         while let Some((name, Strict(value))) = map.next_entry::<String, Strict>()? {
             if fields.contains_key(&name) {
-                return Err(A::Error::custom(format!("the field \"{}\" stands there twice", text::excerpt(&name))));
+                return Err(A::Error::custom(format!("the field \"{}\" appears twice", text::excerpt(&name))));
             }
             fields.insert(name, value);
         }

@@ -1,4 +1,4 @@
-//! The same records, however they were saved.
+//! Tests that the same records are read from every supported format and encoding.
 
 use std::io::Write as _;
 
@@ -121,7 +121,7 @@ fn lists_and_objects_over_several_lines_are_json_too() {
     assert_eq!(pairs(format!("[\n  {}\n]\n", objects.join(",\n  ")).as_bytes()), two([2, 3]));
     let pretty = LINES.replace('{', "{\n  ").replace(',', ",\n  ").replace('}', "\n}");
     assert_eq!(pairs(pretty.as_bytes()), two([1, 5]));
-    assert!(wrong(format!("\n[{list}")).starts_with("line 2: the list that begins here has no end"));
+    assert!(wrong(format!("\n[{list}")).starts_with("line 2: the list that begins here is not closed"));
 }
 
 #[test]
@@ -133,10 +133,10 @@ fn a_fault_has_one_line_number_and_it_is_the_right_one() {
         ("{\"key\":\"a\",\"value\":\"1", "line 3: not JSON: control character"),
         (
             "{'key':'a','value':'1'}",
-            "line 3: not JSON: key must be a string, and here stands '; JSON has \" around text",
+            "line 3: not JSON: key must be a string, but found '; JSON strings use \"",
         ),
-        ("{“key”:“a”}", "line 3: not JSON: key must be a string, and here stands U+201C, which only looks like"),
-        ("{\"key\":\"a\",\u{a0}\"value\":\"1\"}", "line 3: not JSON: key must be a string, and here stands U+00A0"),
+        ("{“key”:“a”}", "line 3: not JSON: key must be a string, but found U+201C, which only looks like"),
+        ("{\"key\":\"a\",\u{a0}\"value\":\"1\"}", "line 3: not JSON: key must be a string, but found U+00A0"),
         ("{\"key\":\"a\"}", "line 3: no \"value\""),
         ("{\"value\":\"a\"}", "line 3: no \"key\""),
         ("{\"key\":1,\"value\":\"a\"}", "line 3: \"key\": 1 is neither"),
@@ -144,13 +144,13 @@ fn a_fault_has_one_line_number_and_it_is_the_right_one() {
         ("{\"key\":\"a\",\"value\":{\"b64\":\"?\"}}", "line 3: \"value\": `?` is not base64"),
         ("{\"key\":\"a\",\"value\":\"1\",\"ttl\":60}", "line 3: unknown field \"ttl\""),
         ("{\"key\":\"a\",\"value\":\"1\",\"version\":60}", "line 3: unknown field \"version\""),
-        ("{\"key\":\"a\",\"key\":\"b\",\"value\":\"1\"}", "line 3: the field \"key\" stands there twice"),
+        ("{\"key\":\"a\",\"key\":\"b\",\"value\":\"1\"}", "line 3: the field \"key\" appears twice"),
         ("{\"op\":\"put\",\"key\":\"a\",\"value\":\"1\"}", "`raftkv batch`"),
-        ("key,value", "line 3: a record is a JSON object, {..}, and here stands `key,value`"),
-        ("\"a\"", "line 3: a record is a JSON object"),
-        ("a\t\"say \"\"hi\"\"\"", "line 3: this is a heading, has quotes"),
-        ("\"a\"\t\"b\"", "line 3: this is a heading, has quotes"),
-        ("a\tb\t", "line 3: this is a heading, has quotes"),
+        ("key,value", "line 3: expected a JSON object, {..}, but found `key,value`"),
+        ("\"a\"", "line 3: expected a JSON object"),
+        ("a\t\"say \"\"hi\"\"\"", "line 3: the row is a heading, has a quoted cell"),
+        ("\"a\"\t\"b\"", "line 3: the row is a heading, has a quoted cell"),
+        ("a\tb\t", "line 3: the row is a heading, has a quoted cell"),
     ] {
         for end in ["\n", "\r\n", "\r"] {
             let input = [first, first, third, first, ""].join(end);
@@ -161,17 +161,17 @@ fn a_fault_has_one_line_number_and_it_is_the_right_one() {
     }
     let pretty = "{\n\"key\": \"a\",\n\"value\": nothing\n}";
     assert!(wrong(pretty).starts_with("line 3: not JSON"), "{}", wrong(pretty));
-    assert!(wrong(&first[..first.len() - 1]).starts_with("line 1: the object has no end"));
+    assert!(wrong(&first[..first.len() - 1]).starts_with("line 1: the object is not closed"));
 }
 
 #[test]
 fn a_table_with_titles_is_not_taken_for_a_scan() {
     assert_eq!(pairs(b"a\t1\nb\t2\n").map(|pairs| pairs.len()), Ok(2));
     for (table, words) in [
-        ("Key\tValue\na\t1\n", "line 1: this is a heading"),
-        ("a\t$'b\\n' \n", "line 1: this is a heading"),
-        ("report\t\na\t1\n", "line 2: the key `a` stands behind `report`"),
-        ("a\t1\na\t2\n", "line 2: the key `a` stands behind `a`"),
+        ("Key\tValue\na\t1\n", "line 1: the row is a heading"),
+        ("a\t$'b\\n' \n", "line 1: the row is a heading"),
+        ("report\t\na\t1\n", "line 2: the key `a` is out of order after `report`"),
+        ("a\t1\na\t2\n", "line 2: the key `a` is out of order after `a`"),
     ] {
         assert!(wrong(table).starts_with(words), "{}", wrong(table));
     }

@@ -1,7 +1,7 @@
-//! snapshot save: a backup of the running cluster, through one node's port for clients.
+//! `raftkv snapshot save`: backs up the running cluster through one node's client port.
 //!
-//! A linearizable read on that node tells a revision; the node has seen every write that was acknowledged before. Any snapshot of
-//! its own that ends there or behind has them all, and is fetched on a connection of its own.
+//! A linearizable read on that node returns a revision that covers every write acknowledged so far. Any of the node's snapshots at
+//! that revision or later contains those writes. The snapshot is downloaded over a separate connection.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -21,25 +21,25 @@ use crate::{exit, export, output};
 /// Arguments of `snapshot save`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct SaveArgs {
-    /// File to write, replaced once the new one is whole; - = standard output
+    /// File to write; an existing file is replaced only when the new one is complete; - = standard output
     pub file: PathBuf,
-    /// Number of the node whose snapshot it is [default: a follower, or the only one of --endpoints]
+    /// Id of the node to save from [default: a follower, or the endpoint if only one is given]
     #[arg(long, value_name = "N")]
     pub node: Option<u32>,
-    /// Save what that node has, without asking the others: for a cluster that has lost its majority
+    /// Save the node's local state without consulting the others, for a cluster that has lost its majority
     #[arg(long)]
     pub local: bool,
 }
 
-/// Checks a snapshot's file as it comes: takes the next bytes, and tells whether they were the last.
+/// Validates a snapshot file incrementally: accepts the next bytes and returns whether the file is complete.
 pub type SnapshotCheck = Box<dyn FnMut(&[u8]) -> Result<bool, String>>;
 
-/// A node that says nothing for so long is given up, or asked on another connection.
+/// The time without a reply after which a connection is considered broken.
 const SILENCE: Duration = Duration::from_secs(30);
-/// A transfer that broke off is gone on with for so long without a byte.
+/// The time without progress after which an interrupted download is no longer resumed.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(250);
-/// Times that a transfer may begin anew because its file is gone.
+/// The maximum number of download attempts when the node keeps replacing the snapshot file.
 const BEGINNINGS_MAX: u32 = 3;
 
 pub(crate) fn save(
@@ -76,7 +76,7 @@ pub(crate) fn save(
     }
 }
 
-/// Whom to ask: a follower has the least to do.
+/// Chooses the node to save from. A follower is preferred, because it has the least load.
 fn source(client: &mut Client, globals: &Globals, arguments: &SaveArgs) -> Result<String, Report> {
     match (arguments.node, globals.given_endpoints().as_slice()) {
         (Some(node), _) => return super::address_of(client, node),
@@ -90,27 +90,27 @@ fn source(client: &mut Client, globals: &Globals, arguments: &SaveArgs) -> Resul
         found.max_by_key(|report| report.status.as_ref().map_or(Index(0), |status| status.applied_index)).cloned()
     };
     let serves = || knows_most(Some(Role::Follower)).or_else(|| knows_most(Some(Role::Leader)));
-    // Else any that answers, or the first of all: it says why there is nothing to save.
+    // Otherwise use any node that answers, or else the first endpoint, whose error explains why nothing can be saved.
     let found = if arguments.local { None } else { serves() };
     let found = found.or_else(|| knows_most(None));
     let address = found.map(|report| report.address).or_else(|| reports.first().map(|report| report.address.clone()));
-    address.ok_or_else(|| Report::usage("no node is known; --endpoints says where they are"))
+    address.ok_or_else(|| Report::usage("no node is known; give their addresses with --endpoints"))
 }
 
-/// What the node knows, asked before its snapshot: that has to have all of it.
+/// Fetches the node's status before the snapshot is taken. The snapshot should contain everything that this status shows as committed.
 fn local(client: &mut Client, globals: &Globals, address: &str) -> Result<NodeStatus, Report> {
     let status =
         export::caught_up(client, address, globals.timeout()).map_err(|error| Report::of(&error, "snapshot"))?;
     match export::doubt(&status, 0) {
-        // It takes no snapshot of nothing, however long one waits.
+        // A node that has applied nothing never takes a snapshot, so waiting would not help.
         Some(why) if status.applied_index == Index(0) => {
-            Err(failed(address, &format!("nothing is applied there: {why}"), exit::NOT_APPLIED))
+            Err(failed(address, &format!("the node has not applied any entries: {why}"), exit::NOT_APPLIED))
         }
         _ => Ok(status),
     }
 }
 
-/// The backup is to have everything up to here.
+/// Performs a linearizable read and returns the revision that the backup must include.
 fn read_index(client: &mut Client, address: &str) -> Result<Index, Report> {
     let only = Some(address.to_owned());
     let options = ScanOptions { limit: 1, keys_only: true, only, ..ScanOptions::default() };
@@ -121,7 +121,7 @@ fn read_index(client: &mut Client, address: &str) -> Result<Index, Report> {
     }
 }
 
-/// Lets the node take a snapshot of `revision` or a later one, and fetches it.
+/// Downloads a snapshot at `revision` or later, making the node take one if needed.
 fn copy(
     client: &mut Client,
     address: &str,
@@ -135,14 +135,14 @@ fn copy(
         match pull(fetch, address, client.pipeline().access(), &file, target, check(), progress)? {
             Pulled::Whole => return Ok(file),
             Pulled::Gone if target.restart()? => {}
-            Pulled::Gone => return Err(failed(address, "newer snapshots have taken its place", exit::OTHER)),
+            Pulled::Gone => return Err(failed(address, "a newer snapshot replaced it during the download", exit::OTHER)),
         }
     }
-    Err(failed(address, "newer snapshots take its place again and again", exit::OTHER))
+    Err(failed(address, "newer snapshots kept replacing it during the download", exit::OTHER))
 }
 
-/// The node's newest snapshot, as soon as it has `revision`. Taking one may last longer than a request can: then the next
-/// request finds it.
+/// Returns the node's newest snapshot once it includes `revision`. Taking a snapshot may exceed the request timeout; a later request
+/// then finds it.
 fn newest_since(
     client: &mut Client,
     address: &str,
@@ -169,11 +169,11 @@ fn newest_since(
 
 enum Pulled {
     Whole,
-    /// The node has this file no more.
+    /// The node no longer has the file.
     Gone,
 }
 
-/// Fetches the file; over another connection when one has ended.
+/// Downloads the file, reconnecting and resuming if the connection breaks.
 fn pull(
     fetch: SnapshotFetch,
     address: &str,
@@ -190,7 +190,7 @@ fn pull(
             None => reopen(address, access, file).and_then(|opened| fetch.insert(opened).read(file, offset)),
         };
         match read {
-            Ok(bytes) if bytes.is_empty() => return Err(damaged(address, "it has no end")),
+            Ok(bytes) if bytes.is_empty() => return Err(damaged(address, "the file is truncated")),
             Ok(bytes) => {
                 let is_whole = check(&bytes).map_err(|why| damaged(address, &why))?;
                 target.write(&bytes)?;
@@ -202,7 +202,7 @@ fn pull(
                 }
             }
             Err(FetchError::Gone { reason: GoneReason::NotHere, .. }) => return Ok(Pulled::Gone),
-            // Also while the node has not noticed the end of former connections, and takes them for other clients.
+            // The node also reports `Busy` while it still counts this client's broken connections as other clients.
             Err(FetchError::Broken(_) | FetchError::Gone { reason: GoneReason::Busy, .. })
                 if moved.elapsed() < PATIENCE =>
             {
@@ -217,7 +217,7 @@ fn pull(
 fn reopen(address: &str, access: &Access, file: &SnapshotFile) -> Result<SnapshotFetch, FetchError> {
     let mut fetch = SnapshotFetch::open_with(address, access, SILENCE)?;
     if fetch.describe(file.index)? != *file {
-        let text = "another file has taken its place".to_owned();
+        let text = "the file was replaced".to_owned();
         return Err(FetchError::Gone { reason: GoneReason::NotHere, text });
     }
     Ok(fetch)
@@ -241,7 +241,7 @@ fn tell(globals: &Globals, arguments: &SaveArgs, address: &str, file: &SnapshotF
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// It is a good file, and not all that clients were told of need be in it.
+/// Reports that the saved file is valid but may lack acknowledged writes.
 fn uncertain(arguments: &SaveArgs, address: &str, file: &SnapshotFile, why: &str) -> Report {
     let (index, path) = (file.index, arguments.file.display());
     Report {
@@ -249,7 +249,7 @@ fn uncertain(arguments: &SaveArgs, address: &str, file: &SnapshotFile, why: &str
         exit: exit::PROBLEMS,
         effect: Effect::None,
         what: format!("saved up to revision {index} from {address} in {path}, and later writes may be missing: {why}"),
-        hint: "if the other nodes can run again, start them and save without --local; if they are lost, this file is what there is"
+        hint: "if the other nodes can run again, start them and save without --local; if they are lost, this file is all that can be saved from this node"
             .to_owned(),
         leader: None,
     }
@@ -257,12 +257,12 @@ fn uncertain(arguments: &SaveArgs, address: &str, file: &SnapshotFile, why: &str
 
 fn failed(address: &str, why: &str, exit: u8) -> Report {
     let report = Report::local(format!("the snapshot of the node at {address} was not saved: {why}"), Effect::None);
-    let hint = "try again, or another node with --node N; `raftkv status` shows them".to_owned();
+    let hint = "try again, or choose another node with --node N; `raftkv status` lists the nodes".to_owned();
     Report { name: "NOT_SAVED".to_owned(), exit, hint, ..report }
 }
 
 fn damaged(address: &str, why: &str) -> Report {
-    Report { name: "DAMAGED".to_owned(), ..failed(address, &format!("what it sent is damaged: {why}"), exit::PROBLEMS) }
+    Report { name: "DAMAGED".to_owned(), ..failed(address, &format!("the data that it sent is damaged: {why}"), exit::PROBLEMS) }
 }
 
 fn not_fetched(address: &str, error: &FetchError) -> Report {
@@ -271,8 +271,8 @@ fn not_fetched(address: &str, error: &FetchError) -> Report {
         FetchError::Denied(denial, why) => Report::denied(*denial, failed(address, why, exit::DENIED).what),
         FetchError::Unsupported => {
             let hint =
-                "upgrade that node; or let it take one with `raftkv snapshot take` and copy the file from its data \
-                        directory: `raftkv snapshot restore` reads it, too";
+                "upgrade that node; or run `raftkv snapshot take` and copy the file from its data \
+                        directory; `raftkv snapshot restore` accepts that file too";
             Report { name: "UNSUPPORTED".to_owned(), hint: hint.to_owned(), ..report(exit::OTHER) }
         }
         FetchError::Gone { reason: GoneReason::Busy, .. } => report(exit::LIMIT),
@@ -281,7 +281,7 @@ fn not_fetched(address: &str, error: &FetchError) -> Report {
     }
 }
 
-/// A bar on a terminal with control sequences; nothing elsewhere.
+/// A progress line, shown only on a terminal that supports control sequences.
 struct Progress {
     started: Instant,
     shown: Option<Instant>,
@@ -294,7 +294,7 @@ impl Progress {
     }
 
     fn taking(&mut self, address: &str) {
-        self.line(|| format!("the node at {address} writes its state to its disk ..."));
+        self.line(|| format!("the node at {address} is writing a snapshot ..."));
         self.started = Instant::now();
     }
 

@@ -1,4 +1,4 @@
-//! Where a backup is written: a file that gets its name when all of it is durable, or standard output.
+//! The destination of a backup: standard output, or a file that is renamed into place once it is complete and durable.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, IsTerminal as _, Write};
@@ -10,35 +10,35 @@ use rustix::fs::{flock, FlockOperation};
 
 use crate::report::Report;
 
-/// What is written so far.
+/// An open backup destination.
 #[derive(Debug)]
 pub(super) enum Target {
     /// Standard output.
     Pipe,
     /// A file.
     File {
-        /// The name that it gets in the end.
+        /// The final path.
         path: PathBuf,
-        /// The name that it has until then; locked.
+        /// The temporary path. The file is locked while it is written.
         partial: PathBuf,
         file: File,
     },
 }
 
 impl Target {
-    /// Standard output for `-`.
+    /// Opens the destination; `-` means standard output.
     pub(super) fn open(path: &Path) -> Result<Target, Report> {
         if path == Path::new("-") {
             if io::stdout().is_terminal() {
                 return Err(Report::usage(
-                    "a snapshot is no text for a terminal: name a file, or send it on with `|` or `>`",
+                    "a snapshot cannot be written to a terminal: name a file, or redirect the output with `|` or `>`",
                 ));
             }
             return Ok(Target::Pipe);
         }
         if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
             return Err(Report::usage(format!(
-                "`{}` is no ordinary file; - writes to standard output",
+                "`{}` is not a regular file; - writes to standard output",
                 path.display()
             )));
         }
@@ -54,10 +54,10 @@ impl Target {
         Ok(Target::File { path: path.to_owned(), partial, file })
     }
 
-    /// Writes what comes next.
+    /// Appends bytes.
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Report> {
         match self {
-            // A reader that has gone away has no backup: unlike elsewhere that is an error.
+            // Unlike in other commands, a closed pipe is an error here, because the reader has no complete backup.
             Target::Pipe => {
                 io::stdout().write_all(bytes).map_err(|error| not_written(Path::new("standard output"), &error))
             }
@@ -65,7 +65,7 @@ impl Target {
         }
     }
 
-    /// Forgets what was written. False: somebody has read it already.
+    /// Discards the bytes written so far. Returns false for standard output, where that is impossible.
     pub(super) fn restart(&mut self) -> Result<bool, Report> {
         match self {
             Target::Pipe => Ok(false),
@@ -76,7 +76,7 @@ impl Target {
         }
     }
 
-    /// All is written: makes it durable, and then gives it its name.
+    /// Syncs the complete file and renames it to its final path.
     pub(super) fn finish(&mut self) -> Result<(), Report> {
         match self {
             Target::Pipe => io::stdout().flush().map_err(|error| not_written(Path::new("standard output"), &error)),
@@ -88,7 +88,7 @@ impl Target {
         }
     }
 
-    /// Removes what was written if a signal ends the process: with dates in the names, no later save would replace it.
+    /// Arranges for the partial file to be removed on a stop signal. If backup names contain dates, no later save would replace it.
     pub(super) fn give_up_on_signals(&self) {
         if let Target::File { partial, .. } = self {
             let partial = partial.clone();
@@ -96,21 +96,21 @@ impl Target {
         }
     }
 
-    /// It came to nothing: removes what was written.
+    /// Removes the partial file after a failure.
     pub(super) fn give_up(self) {
         if let Target::File { partial, .. } = &self {
-            let _ = std::fs::remove_file(partial); // the next save replaces one that stays
+            let _ = std::fs::remove_file(partial); // if this fails, the next save overwrites the file
         }
     }
 }
 
-/// Opens the file empty, for this process alone and readable by its owner alone: it holds every value.
+/// Opens, locks and truncates the file. A new file is readable only by its owner, because it holds every value.
 fn lock(path: &Path) -> io::Result<File> {
     loop {
         let mut options = OpenOptions::new();
         let file = options.write(true).create(true).truncate(false).mode(0o600).open(path)?;
         flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-        // Its former owner may have finished and given it another name in between.
+        // The previous lock holder may have finished and renamed the file in the meantime.
         let (ours, named) = (file.metadata()?, std::fs::metadata(path));
         if named.is_ok_and(|named| (named.dev(), named.ino()) == (ours.dev(), ours.ino())) {
             empty(&file)?;
@@ -170,7 +170,7 @@ mod tests {
     fn nothing_is_left_of_what_came_to_nothing() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("backup");
-        // What a killed process left is replaced.
+        // A partial file left by a killed process is overwritten.
         std::fs::write(dir.path().join("backup.partial"), "a part").expect("a file");
         let mut target = Target::open(&path).expect("it can be written");
         target.write(b"x").expect("it can be written");

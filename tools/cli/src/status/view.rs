@@ -1,4 +1,4 @@
-//! A cluster's status for people, within 80 columns: whether all is well, what is not, and a line for each node.
+//! Formats a cluster's status as text within 80 columns: any problems, then one line per node.
 
 use protocol::reply::{Build, NodeStatus};
 
@@ -7,11 +7,11 @@ use crate::{table, text};
 
 const COLUMNS: usize = 80;
 const HEADING: [&str; 8] = ["id", "role", "term", "commit", "behind", "keys", "uptime", "address"];
-/// Columns that stand to the right.
+/// The right-aligned columns.
 const NUMBERS: [usize; 6] = [0, 2, 3, 4, 5, 6];
 const ADDRESS: usize = 7;
 
-/// Everything.
+/// Formats the status of the whole cluster.
 pub(super) fn text(rows: &[Row], colour: bool) -> String {
     let headline = match health::judge(rows).as_slice() {
         [] => paint("all is well", "32", colour),
@@ -24,13 +24,13 @@ pub(super) fn text(rows: &[Row], colour: bool) -> String {
     format!("{headline}\n{}{}", nodes(rows).trim_end(), first_expiry(rows).unwrap_or_default())
 }
 
-/// One node, with what it says is not as it should be.
+/// Formats one node and the problems that it reports.
 pub(super) fn of_one(row: &Row) -> String {
     let notes = row.status.iter().flat_map(|status| &status.notes).map(|note| wrap(note) + "\n");
     format!("{}{}", notes.collect::<String>(), nodes(std::slice::from_ref(row)).trim_end())
 }
 
-/// A last line with the day on which the first TLS certificate ends, if any node has one.
+/// Returns a final line with the earliest TLS certificate expiry date, if any node has a certificate.
 fn first_expiry(rows: &[Row]) -> Option<String> {
     let expiry = |status: &NodeStatus| {
         let (_, second) = status.counters.iter().find(|(name, second)| name == "tls_expiry" && *second > 0)?;
@@ -49,7 +49,7 @@ fn paint(text: &str, code: &str, colour: bool) -> String {
     }
 }
 
-/// The table; behind it a line for each node of which there is more to tell than its columns hold.
+/// Formats the table, followed by a line for each node that has details beyond the columns.
 fn nodes(rows: &[Row]) -> String {
     let committed = health::committed(rows);
     let cells: Vec<Vec<String>> = rows.iter().map(|row| cells(row, committed)).collect();
@@ -96,7 +96,7 @@ fn version(build: &Build) -> String {
     format!("version {} ({}; {})", build.version, build.commit, formats.join(", "))
 }
 
-/// Every digit counts: after a restore, revisions begin at 10^12.
+/// Formats a revision with all its digits, up to 10^15. After a restore, revisions start at 10^12.
 fn revision(number: u64) -> String {
     if number < 10_u64.pow(15) {
         number.to_string()
@@ -105,7 +105,7 @@ fn revision(number: u64) -> String {
     }
 }
 
-/// A number in at most seven letters: with a unit where it is longer.
+/// Formats a number in at most seven characters, using an SI suffix if needed.
 fn short(number: u64) -> String {
     if number < 10_000_000 {
         return number.to_string();
@@ -115,7 +115,7 @@ fn short(number: u64) -> String {
     format!("{:.2}{unit}", number as f64 / size)
 }
 
-/// A span of time for people.
+/// Formats a duration for display.
 pub(crate) fn uptime(ms: u64) -> String {
     match ms / 1000 {
         seconds if seconds < 60 => format!("{}.{} s", seconds, ms % 1000 / 100),
@@ -125,8 +125,8 @@ pub(crate) fn uptime(ms: u64) -> String {
     }
 }
 
-/// Breaks a sentence between words into lines that fit, the later ones set in. A word that is too long for a line loses its
-/// middle, and control characters are left out: nodes chose some of the words.
+/// Wraps a sentence at spaces and indents the continuation lines. Overlong words are shortened in the middle. Control characters are
+/// removed, because part of the text comes from the nodes.
 fn wrap(sentence: &str) -> String {
     let clean = |word: &str| {
         cut(&word.chars().filter(|letter| !letter.is_control()).collect::<String>(), COLUMNS - text::INDENT.len())

@@ -1,4 +1,4 @@
-//! Users as tables and as JSON.
+//! Formats users as tables and as JSON.
 
 use client::{Grant, Rights, User, UserId, UserList};
 use serde_json::{json, Value};
@@ -6,7 +6,7 @@ use serde_json::{json, Value};
 use crate::args::Output;
 use crate::{json, table, text};
 
-/// `user list`.
+/// Formats the output of `user list`.
 pub(super) fn list(list: &UserList, output: Output) -> String {
     let mut notes = notes(list, None);
     if !is_administrator(list) {
@@ -31,7 +31,7 @@ pub(super) fn list(list: &UserList, output: Output) -> String {
     noted(table::render(&["user", "password", "rights", "prefix"], &[], &rows).trim_end(), &notes)
 }
 
-/// `user whoami`.
+/// Formats the output of `user whoami`.
 pub(super) fn caller(list: &UserList, output: Output) -> String {
     let name = list.users.iter().find(|user| user.id == list.caller).map(|user| user.name.as_str());
     let (kind, who) = match (list.caller, name) {
@@ -53,7 +53,7 @@ pub(super) fn caller(list: &UserList, output: Output) -> String {
     }
 }
 
-/// The next steps, of the cluster and of the user that was just changed.
+/// Returns suggested next steps for the cluster and for the user that was just changed.
 pub(super) fn notes(list: &UserList, changed: Option<&str>) -> Vec<String> {
     let others = || list.users.iter().filter(|user| user.id != UserId::DEFAULT);
     let mut notes = Vec::new();
@@ -68,7 +68,7 @@ pub(super) fn notes(list: &UserList, changed: Option<&str>) -> Vec<String> {
         notes.push(format!("`default` is unrestricted: every client has {rights} on all keys"));
         notes.push(match others().any(|user| user.grants.iter().any(administers)) {
             true => "to restrict it: `raftkv user revoke default read,write ''`".to_owned(),
-            false => "to restrict it, first `raftkv user grant NAME admin ''`".to_owned(),
+            false => "to restrict it, first run `raftkv user grant NAME admin ''`".to_owned(),
         });
     }
     notes

@@ -1,4 +1,4 @@
-//! session: sessions that own keys, by hand.
+//! `raftkv lease`: opens, renews, closes and lists leases. The JSON output calls a lease "session", its released name.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use crate::report::Report;
 use crate::{exit, output, status, table};
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &SessionVerb) -> Result<ExitCode, Report> {
-    let failed = |error: Error| Report::of(&error, "session");
+    let failed = |error: Error| Report::of(&error, "lease");
     let (id, did, text) = match verb {
         SessionVerb::Open { ttl } => {
             let terms = client.open_lease(Duration::from_millis(*ttl)).map_err(failed)?;
             let text = match globals.output {
-                // For $(raftkv session open): the number alone.
+                // Only the id is printed, for `$(raftkv lease open)`.
                 Output::Text => terms.id.to_string(),
                 Output::Json => {
                     json!({ "ok": true, "did": "opened", "session": terms.id.0, "ttl_ms": terms.ttl_ms }).to_string()
@@ -32,11 +32,11 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &SessionVerb) ->
         }
         SessionVerb::Keep { session } => {
             client.keep_lease(SessionId(*session)).map_err(|error| missing(*session, &error))?;
-            (*session, "kept", format!("session {session} lasts for its time again"))
+            (*session, "kept", format!("lease {session} renewed"))
         }
         SessionVerb::Close { session } => {
             client.close_lease(SessionId(*session)).map_err(|error| missing(*session, &error))?;
-            (*session, "closed", format!("session {session} has ended, and its keys are removed"))
+            (*session, "closed", format!("lease {session} closed; its keys were removed"))
         }
     };
     output::applied(&match globals.output {
@@ -56,36 +56,36 @@ fn list(leases: &[OpenLease], output: Output) -> String {
     };
     match output {
         Output::Json => json!({ "ok": true, "sessions": leases.iter().map(object).collect::<Vec<_>>() }).to_string(),
-        Output::Text if leases.is_empty() => "no session is open".to_owned(),
+        Output::Text if leases.is_empty() => "no lease is open".to_owned(),
         Output::Text => {
             let rows: Vec<_> = leases.iter().map(row).collect();
-            table::render(&["session", "ttl", "left", "keys"], &[0, 1, 2, 3], &rows).trim_end().to_owned()
+            table::render(&["lease", "ttl", "left", "keys"], &[0, 1, 2, 3], &rows).trim_end().to_owned()
         }
     }
 }
 
-/// Trying again does not help where the session has ended.
+/// Reports a failed lease operation. An expired lease is reported as not found, because a retry cannot help.
 fn missing(session: u64, error: &Error) -> Report {
     if error.reason != Reason::SessionExpired {
-        return Report::of(error, "session");
+        return Report::of(error, "lease");
     }
     Report {
         name: "SESSION_EXPIRED".to_owned(),
         exit: exit::NOT_FOUND,
-        hint: "`raftkv session open` opens a new one".to_owned(),
-        ..Report::local(format!("session {session} has ended, or never was"), Effect::None)
+        hint: "`raftkv lease open` opens a new lease".to_owned(),
+        ..Report::local(format!("lease {session} has expired, was closed, or never existed"), Effect::None)
     }
 }
 
-/// How long a key lasts, in milliseconds.
+/// Parses a key's time to live, in milliseconds.
 pub(crate) fn ttl(text: &str) -> Result<u64, String> {
     match millis(text)? {
-        0 => Err(format!("`{text}` is no time: a key that is to go at once is removed with `raftkv remove`")),
+        0 => Err(format!("`{text}` is not a valid time to live; to remove a key now, use `raftkv remove`")),
         ms => Ok(ms),
     }
 }
 
-/// Milliseconds; a number without a unit counts seconds.
+/// Parses a duration into milliseconds. A number without a unit means seconds.
 pub(crate) fn millis(text: &str) -> Result<u64, String> {
     use notation::Notation as _;
     let typed = notation::plain(text);
@@ -93,6 +93,6 @@ pub(crate) fn millis(text: &str) -> Result<u64, String> {
     let read = if is_bare { Millis::read(&format!("{typed}s")) } else { Millis::read(&typed) };
     match read {
         Ok(Millis(ms)) => Ok(ms),
-        Err(_) => Err(format!("`{typed}` is no time; write 30s, 5m or 2h")),
+        Err(_) => Err(format!("`{typed}` is not a time; write 30s, 5m or 2h")),
     }
 }
