@@ -1,4 +1,4 @@
-//! The findings about a cluster, from the statuses of its nodes.
+//! Derives the findings about a cluster from the statuses of its nodes.
 
 use std::collections::BTreeMap;
 
@@ -7,35 +7,35 @@ use protocol::reply::{MemberStatus, NodeStatus, Role};
 use crate::finding::named;
 use crate::{peers_difference, Finding, Kind, Peer};
 
-/// A healthy node is at most this many entries behind: the nodes are not asked at the same moment.
+/// The number of entries that a healthy node may lag. Some lag is normal, because the nodes are not polled at the same moment.
 const BEHIND_MAX: u64 = 10_000;
 
 /// A node as a client sees it.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// None: no node names its address.
+    /// The node id, or `None` if no member list contains the address.
     pub id: Option<u32>,
-    /// Where it was asked.
+    /// The address at which the node was queried.
     pub address: String,
-    /// None: it does not answer.
+    /// The node's status, or `None` if it did not return one.
     pub status: Option<NodeStatus>,
-    /// Why it gives this client no access.
+    /// The reason, if the node denied this client access.
     pub denied: Option<String>,
 }
 
 impl Node {
-    /// Its number, or its address where nobody knows that.
+    /// Returns the node id, or the address if the id is unknown.
     pub fn name(&self) -> String {
         self.id.map_or_else(|| self.address.clone(), |id| id.to_string())
     }
 
-    /// Whether it answers, and belongs to a cluster.
+    /// Whether the node answers and belongs to a cluster.
     pub fn has_cluster(&self) -> bool {
         self.status.as_ref().is_some_and(is_formed)
     }
 }
 
-/// All findings, the gravest first. Without any, all is well.
+/// Returns all findings, most severe first. An empty list means that the cluster is healthy.
 pub fn judge(nodes: &[Node]) -> Vec<Finding> {
     let statuses: Vec<&NodeStatus> = nodes.iter().filter_map(|node| node.status.as_ref()).collect();
     let mut findings: Vec<Finding> = leaderless(nodes, &statuses).into_iter().chain(lost_majority(&statuses)).collect();
@@ -66,15 +66,15 @@ pub fn judge(nodes: &[Node]) -> Vec<Finding> {
     findings
 }
 
-/// The last entry that any node knows to be committed.
+/// Returns the highest commit index among the nodes.
 pub fn committed(nodes: &[Node]) -> u64 {
     nodes.iter().filter_map(|node| node.status.as_ref()).map(|status| status.commit_index.0).max().unwrap_or(0)
 }
 
-/// Whether a node's own finding is only a consequence of one about the cluster.
+/// Whether a node's own finding is only a consequence of a cluster-wide finding.
 fn is_explained(own: &Finding, status: &NodeStatus, nodes: &[Node], known: &[Finding]) -> bool {
     let has = |kind| known.iter().any(|finding| finding.kind == kind);
-    // A member without a cluster says itself why it is not connected.
+    // A member without a cluster reports its own reason for not being connected.
     let is_absent = |member: &MemberStatus| {
         nodes.iter().any(|node| node.id == Some(member.id.0) && !node.has_cluster() && node.denied.is_none())
     };
@@ -91,7 +91,7 @@ fn is_explained(own: &Finding, status: &NodeStatus, nodes: &[Node], known: &[Fin
     }
 }
 
-/// Settings that differ between nodes, and those that wait for a restart.
+/// Finds settings that differ between nodes or require a restart.
 fn settings(statuses: &[&NodeStatus]) -> Vec<Finding> {
     let mut settings: BTreeMap<String, BTreeMap<u64, Vec<u32>>> = BTreeMap::new();
     let mut restarts: BTreeMap<String, Vec<u32>> = BTreeMap::new();
@@ -109,7 +109,7 @@ fn settings(statuses: &[&NodeStatus]) -> Vec<Finding> {
         let groups: Vec<String> = values.values().map(|nodes| named(nodes)).collect();
         Finding::new(
             Kind::SettingDiffers,
-            format!("`{key}` differs: {}; give all nodes the same value", groups.join(" against ")),
+            format!("`{key}` differs: {}; give all nodes the same value", groups.join(" versus ")),
         )
     });
     let restart = |(key, nodes)| Finding {
@@ -119,7 +119,7 @@ fn settings(statuses: &[&NodeStatus]) -> Vec<Finding> {
     differences.chain(restarts.into_iter().map(restart)).collect()
 }
 
-/// Founders that cannot form a cluster. A node that joins lists only itself.
+/// Finds founding nodes that cannot form a cluster because their `peers` differ. Joining nodes list only themselves and are skipped.
 fn differing_peers(statuses: &[&NodeStatus]) -> Option<Finding> {
     fn peers(status: &NodeStatus) -> Vec<Peer<'_>> {
         status.members.iter().map(|member| (member.id, &*member.client_address, &*member.peer_address)).collect()
@@ -132,7 +132,7 @@ fn differing_peers(statuses: &[&NodeStatus]) -> Option<Finding> {
     let difference =
         founders.find_map(|other| peers_difference((first.id, &peers(first)), (other.id, &peers(other))))?;
     let text =
-        format!("no cluster forms, because `peers` differs: {difference}; give all nodes the same, and restart them");
+        format!("no cluster forms, because `peers` differs: {difference}; give all nodes the same value, and restart them");
     Some(Finding::new(Kind::PeersDiffer, text))
 }
 
@@ -156,7 +156,7 @@ fn is_formed(status: &NodeStatus) -> bool {
 }
 
 fn leaderless(nodes: &[Node], statuses: &[&NodeStatus]) -> Option<Finding> {
-    // A leader that denies this client access leads all the same.
+    // A leader that denies this client access still counts as a leader.
     let is_followed =
         |node: &Node| statuses.iter().filter_map(|status| status.leader).any(|leader| Some(leader.0) == node.id);
     let is_led = statuses.iter().any(|status| status.role == Role::Leader)
@@ -167,20 +167,20 @@ fn leaderless(nodes: &[Node], statuses: &[&NodeStatus]) -> Option<Finding> {
     let members = statuses.iter().map(|status| status.members.len()).max().unwrap_or(0).max(1);
     let (answer, quorum) = (statuses.len(), members / 2 + 1);
     let text = match statuses.iter().find_map(|status| status.leader) {
-        _ if answer < quorum => format!("no leader: {answer} of {members} nodes answer, a quorum is {quorum}"),
+        _ if answer < quorum => format!("no leader: {answer} of {members} nodes answered, a quorum is {quorum}"),
         Some(leader) => format!("no leader answers; the other nodes follow node {leader}"),
         None => "no leader".to_owned(),
     };
     Some(Finding::new(Kind::NoLeader, text))
 }
 
-/// Nodes that do not answer: down, or out of this client's reach where other nodes are connected to them.
+/// Reports the nodes without a status: denied, down, or unreachable from this client although other nodes are connected to them.
 fn silent(nodes: &[Node], statuses: &[&NodeStatus]) -> Vec<Finding> {
     let is_connected = |node: &&Node| {
         let mut members = statuses.iter().flat_map(|status| &status.members);
         members.any(|member| member.connected && Some(member.id.0) == node.id)
     };
-    // Once all members have answered, an address that none of them has is left over, from a node that was removed or has moved.
+    // If all members have answered, any other address is stale: its node was removed or has moved.
     let answers = |member: &MemberStatus| statuses.iter().any(|status| status.id == member.id);
     let are_all_here = statuses.iter().any(|status| status.role == Role::Leader && status.members.iter().all(answers));
     let is_missed =
@@ -196,8 +196,8 @@ fn silent(nodes: &[Node], statuses: &[&NodeStatus]) -> Vec<Finding> {
     }
     findings.extend(unreached.iter().map(|node| {
         let text = format!(
-            "no answer at {}, though other nodes are connected to it: it hangs, or that address does not lead there from here \
-             (--endpoints can name one that does)",
+            "no answer at {}, though other nodes are connected to it: it hangs, or that address is unreachable from here \
+             (give a reachable address with --endpoints)",
             node.address
         );
         Finding { nodes: Vec::from_iter(node.id), ..Finding::new(Kind::Unreachable, text) }

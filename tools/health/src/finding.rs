@@ -1,4 +1,4 @@
-//! One problem, and how a node's status carries it.
+//! Findings, and their encoding in a node's status.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use serde::{Serialize, Serializer};
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident = $name:literal;)*) => {
-        /// The kinds of findings, the gravest first.
+        /// The kinds of findings, most severe first.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Kind {
             $($(#[$doc])* $kind,)*
@@ -31,15 +31,15 @@ macro_rules! kinds {
 kinds! {
     /// No leader is known.
     NoLeader = "no_leader";
-    /// The members that have data can never be a majority.
+    /// The members that still have data are too few to form a majority.
     MajorityLost = "majority_lost";
-    /// A node gives this client no access.
+    /// A node denies this client access.
     Denied = "denied";
-    /// A node answers nobody.
+    /// A node answers neither this client nor the other nodes.
     Down = "down";
     /// A node answers the other nodes, but not this client.
     Unreachable = "unreachable";
-    /// The founders of a cluster have different member lists.
+    /// The founding nodes of a cluster have different member lists.
     PeersDiffer = "peers_differ";
     /// A node belongs to no cluster yet.
     NotFormed = "not_formed";
@@ -49,11 +49,11 @@ kinds! {
     Refused = "refused";
     /// A member's new data directory is about to replace its former one.
     Replacement = "replacement";
-    /// A node lags behind the leader, or waits for its vote.
+    /// A node lags behind the leader, or is waiting to become a voter.
     CatchingUp = "catching_up";
     /// A node is stopping.
     Stopping = "stopping";
-    /// Clients are paused, because too much is uncommitted.
+    /// Client requests are paused, because too many entries are uncommitted.
     Paused = "paused";
     /// The state has reached `state-bytes-max`.
     StateFull = "state_full";
@@ -67,7 +67,7 @@ kinds! {
     Certificate = "certificate";
     /// A node's settings would form a second cluster if it lost its data.
     UnsafeSettings = "unsafe_settings";
-    /// A finding of another version of raftkv.
+    /// A finding of unknown kind, reported by another version of raftkv.
     Other = "other";
     /// The settings file was changed, and could not be loaded.
     ReloadFailed = "reload_failed";
@@ -78,12 +78,12 @@ kinds! {
 }
 
 impl Kind {
-    /// A warning does not fail `raftkv status`, because a rolling change of a setting passes through it.
+    /// Whether this kind is a warning. Warnings do not fail `raftkv status`, because they occur during a rolling change of a setting.
     pub fn is_warning(self) -> bool {
         matches!(self, Kind::ReloadFailed | Kind::SettingDiffers | Kind::RestartNeeded)
     }
 
-    /// Whether a node can find it by itself. The other kinds take a client that asks all nodes.
+    /// Whether a node can detect this kind by itself. The other kinds require a client that queries all nodes.
     pub fn is_reported_by_nodes(self) -> bool {
         use Kind::*;
         !matches!(
@@ -95,7 +95,7 @@ impl Kind {
     /// The remedy, for kinds whose text does not name one.
     fn remedy(self) -> Option<&'static str> {
         Some(match self {
-            Kind::Down => "start what is down, or see why it stopped in its log",
+            Kind::Down => "start each node, or check its server log",
             Kind::NotConnected => "check the network and the peer addresses",
             Kind::Paused => "a slow disk or follower is the usual cause",
             Kind::StateFull => "remove keys, or give all nodes more memory",
@@ -103,7 +103,7 @@ impl Kind {
         })
     }
 
-    /// The counter of a status whose bits say which notes are of this kind.
+    /// Returns the name of the status counter whose bits mark the notes of this kind.
     fn counter(self) -> String {
         format!("{COUNTER_PREFIX}{}", self.name())
     }
@@ -120,33 +120,33 @@ const COUNTER_PREFIX: &str = "notes_of_";
 /// A problem or a warning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// Its kind.
+    /// The kind of finding.
     pub kind: Kind,
-    /// The nodes that have it; empty if the text says whom it concerns.
+    /// The affected nodes; empty if only the text identifies them.
     pub nodes: Vec<u32>,
-    /// The facts, in one sentence.
+    /// A one-sentence description.
     pub text: String,
-    /// The next step, unless the text names it.
+    /// The suggested action, unless the text already includes it.
     pub remedy: Option<&'static str>,
 }
 
 impl Finding {
-    /// A finding that names no nodes.
+    /// Creates a finding without affected nodes.
     pub fn new(kind: Kind, text: impl Into<String>) -> Finding {
         Finding { kind, nodes: Vec::new(), text: text.into(), remedy: kind.remedy() }
     }
 
-    /// The same finding, of one node.
+    /// Attributes the finding to one node.
     pub fn of(self, node: NodeId) -> Finding {
         Finding { nodes: vec![node.0], ..self }
     }
 
-    /// The finding with its remedy, for people.
+    /// Formats the finding together with its remedy.
     pub fn with_remedy(&self) -> String {
         self.remedy.map_or_else(|| self.to_string(), |remedy| format!("{self}; {remedy}"))
     }
 
-    /// Adds a node's own findings to its status. Released clients know only the notes, so the kinds travel as counters.
+    /// Adds a node's own findings to its status. Released clients understand only the notes, so the kinds are encoded as counters.
     pub fn report(findings: Vec<Finding>, status: &mut NodeStatus) {
         for &kind in Kind::ALL {
             let positions = findings.iter().zip(0..u64::BITS).filter(|(finding, _)| finding.kind == kind);
@@ -156,7 +156,7 @@ impl Finding {
         status.notes = findings.into_iter().map(|finding| finding.text).collect();
     }
 
-    /// The findings that a node has reported.
+    /// Decodes the findings in a node's status.
     pub fn reported(status: &NodeStatus) -> Vec<Finding> {
         let bits =
             |kind: Kind| status.counters.iter().find(|(name, _)| *name == kind.counter()).map_or(0, |(_, bits)| *bits);
@@ -168,7 +168,7 @@ impl Finding {
         status.notes.iter().zip(0..).map(finding).collect()
     }
 
-    /// Whether a counter of a status only carries kinds.
+    /// Whether a status counter only encodes the kinds of findings.
     pub fn is_carrier(counter: &str) -> bool {
         counter.starts_with(COUNTER_PREFIX)
     }
@@ -176,7 +176,7 @@ impl Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The text about nodes that are down names them, by address if their numbers are not known.
+        // The text for nodes that are down already names them, by address if their ids are unknown.
         match self.nodes.is_empty() || self.kind == Kind::Down {
             true => f.write_str(&self.text),
             false => write!(f, "{}: {}", named(&self.nodes), self.text),
@@ -184,7 +184,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// "node 4" or "nodes 4, 5".
+/// Formats a list of nodes as "node 4" or "nodes 4, 5".
 pub(crate) fn named(nodes: &[impl ToString]) -> String {
     let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, names.join(", "))

@@ -1,11 +1,11 @@
-//! The difference between the `peers` of two founders.
+//! Compares the `peers` settings of two founding nodes.
 
 use protocol::NodeId;
 
-/// An entry of `peers`: the node, and its addresses for clients and for peers.
+/// An entry of `peers`: node id, client address and peer address.
 pub type Peer<'a> = (NodeId, &'a str, &'a str);
 
-/// Names the first entry in which the lists of two nodes differ.
+/// Describes the first entry in which the lists of two nodes differ.
 pub fn peers_difference((one, ones): (NodeId, &[Peer<'_>]), (other, others): (NodeId, &[Peer<'_>])) -> Option<String> {
     let entry = |list: &[Peer<'_>], id| {
         let found = list.iter().find(|(node, ..)| *node == id);

@@ -2,15 +2,15 @@
 
 use super::{plain, Misread, Notation};
 
-/// Names of a unit, and how many of the smallest unit it is. Names are in lower case; the empty one stands for no unit.
+/// A unit's lower-case names and its size in the smallest unit. The empty name matches a number without a unit.
 pub(super) type Unit = (&'static [&'static str], u64);
 
 /// The units of one kind of value.
 pub(super) struct Units {
-    /// What a text should be, with examples: `a time; write 250ms, 2s or 5m`.
+    /// The expected format with examples, for error messages: `a time; write 250ms, 2s or 5m`.
     pub(super) what: &'static str,
     pub(super) units: &'static [Unit],
-    /// Several amounts may follow each other, as in `1m30s`.
+    /// Whether several amounts can be concatenated, as in `1m30s`.
     pub(super) adds_up: bool,
 }
 
@@ -38,7 +38,7 @@ whole_numbers! {
     u64,
 }
 
-/// The amount in the smallest unit.
+/// Parses an amount and returns it in the smallest unit.
 pub(super) fn amount(text: &str, kind: &Units) -> Result<u64, Misread> {
     let typed = plain(text);
     let wrong = |hint: &str| Misread::Shape(format!("`{}` is not {}{hint}", text.trim(), kind.what));
@@ -73,7 +73,7 @@ pub(super) fn amount(text: &str, kind: &Units) -> Result<u64, Misread> {
 }
 
 fn scale_of(name: &str, units: &[Unit]) -> Option<u64> {
-    // systemd's and strftime's `M` is a month or a minute.
+    // `M` is ambiguous: it means a month in systemd and a minute in strftime.
     let is_ambiguous = name == "M" && units.iter().any(|(names, _)| names.contains(&"min"));
     let name = name.to_ascii_lowercase();
     units.iter().find(|(names, _)| names.contains(&name.as_str()) && !is_ambiguous).map(|(_, scale)| *scale)
@@ -87,16 +87,16 @@ fn hint_for_unit(text: &str) -> &'static str {
     }
 }
 
-/// Digits as typed.
+/// A decimal number parsed from text.
 struct Number<'a> {
     digits: String,
     fraction: Option<&'a str>,
-    /// Bytes of the text that it takes.
+    /// The number of input bytes consumed.
     length: usize,
 }
 
 impl Number<'_> {
-    /// The number that the text begins with. Err: what is wrong, if that is known.
+    /// Parses the number at the start of `text`. The error is a hint, or empty if the cause is unknown.
     fn at(text: &str) -> Result<Number<'_>, &'static str> {
         const COMMA: &str = ": a comma may separate thousands or a fraction; write 1500 or 1.5";
         const POINT: &str = ": a point before three digits may separate thousands or a fraction; write 1500 or 1.5";
@@ -106,7 +106,7 @@ impl Number<'_> {
         loop {
             match text.as_bytes().get(length) {
                 Some(digit) if digit.is_ascii_digit() => digits.push(char::from(*digit)),
-                // Between digits: `1_000`, and `1 000` where exactly three follow.
+                // Digit separators: `1_000`, and `1 000` if exactly three digits follow.
                 Some(b'_') if length > 0 && is_digit(length - 1) && is_digit(length + 1) => {}
                 Some(b' ') if !digits.is_empty() && (1..4).all(|at| is_digit(length + at)) && !is_digit(length + 4) => {
                 }
@@ -134,7 +134,7 @@ impl Number<'_> {
         }
     }
 
-    /// None: more than any number here. Err: less than the smallest unit would be left.
+    /// Multiplies by `scale`. Returns `None` on overflow, and an error if the result is not a whole number.
     fn times(&self, scale: u64) -> Result<Option<u64>, &'static str> {
         const TOO_FINE: &str = ": it is not a whole number of the smallest unit";
         let whole = self.digits.parse::<u64>().ok().and_then(|number| number.checked_mul(scale));
@@ -142,7 +142,7 @@ impl Number<'_> {
         if fraction.is_empty() {
             return Ok(whole);
         }
-        // More digits than a scale has factors of ten cannot come out even.
+        // No scale is large enough to turn a fraction with more digits into a whole number.
         let (number, parts) = match (fraction.parse::<u128>(), 10u128.checked_pow(fraction.len() as u32)) {
             (Ok(number), Some(parts)) if fraction.len() <= 18 => (number * u128::from(scale), parts),
             _ => return Err(TOO_FINE),

@@ -1,12 +1,12 @@
-//! Variables that count as unset.
+//! Removes environment variables that must be treated as unset.
 
 use super::plain;
 
-/// What the names of all variables begin with.
+/// The prefix of all raftkv variables.
 const PREFIX: &str = "RAFTKV_";
 
-/// Removes every variable of raftkv that is empty, as `${HEARTBEAT:-}` leaves it in a compose file, and gives their names. An
-/// empty variable is an unset one. Call it before the command line is read and before there are threads.
+/// Unsets every empty raftkv variable, such as `${HEARTBEAT:-}` produces in a compose file, and returns their names. Call this
+/// before parsing the command line and before spawning threads.
 pub fn forget_empty_variables() -> Vec<String> {
     let is_empty = |value: &std::ffi::OsStr| value.to_str().is_some_and(|value| plain(value).is_empty());
     let empty = std::env::vars_os().filter(|(_, value)| is_empty(value));
@@ -16,7 +16,7 @@ pub fn forget_empty_variables() -> Vec<String> {
     names
 }
 
-/// Removes the variables that only clients read: a node starts whatever they say. Call it before there are threads.
+/// Unsets the variables that only clients use, so that invalid values cannot stop a node from starting. Call this before spawning threads.
 pub fn forget_variables_of_clients() {
     for name in
         ["ENDPOINTS", "TIMEOUT", "TLS_SERVER_NAME", "USER", "PASSWORD", "PASSWORD_FILE", "ALLOW_UNENCRYPTED_PASSWORD"]
@@ -26,6 +26,6 @@ pub fn forget_variables_of_clients() {
 }
 
 fn forget(name: &str) {
-    // SAFETY: the callers run while the process has one thread, so nobody reads the environment meanwhile.
+    // SAFETY: the callers run while the process has one thread, so the environment is not read concurrently.
     unsafe { std::env::remove_var(name) }
 }

@@ -1,11 +1,11 @@
-//! Text files as editors and systems save them.
+//! Decodes text files in the encodings that common editors use.
 
 use std::borrow::Cow;
 
-/// A place that is no text: its line, from 1, and the cause.
+/// A decoding error: the line number, starting at 1, and the cause.
 pub type Undecoded = (usize, String);
 
-/// The text of a file in UTF-8 or UTF-16, with or without a byte-order mark, with line ends of any system.
+/// Decodes a UTF-8 or UTF-16 file, with or without a byte-order mark, and with any style of line endings.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Undecoded> {
     let text = match bytes {
         [0x1f, 0x8b, ..] => return Err((1, "this file is gzip; decompress it first".to_owned())),
@@ -14,7 +14,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Undecoded> {
         }
         [0xff, 0xfe, rest @ ..] => Cow::Owned(utf16(rest, u16::from_le_bytes)?),
         [0xfe, 0xff, rest @ ..] => Cow::Owned(utf16(rest, u16::from_be_bytes)?),
-        // The first letter of a file of settings is in ASCII.
+        // UTF-16 without a byte-order mark is detected by assuming that the first character is ASCII.
         [first, 0, ..] if *first != 0 => Cow::Owned(utf16(bytes, u16::from_le_bytes)?),
         [0, second, ..] if *second != 0 => Cow::Owned(utf16(bytes, u16::from_be_bytes)?),
         [0xef, 0xbb, 0xbf, rest @ ..] => Cow::Borrowed(utf8(rest)?),
@@ -37,7 +37,7 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Undecoded> {
     let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
     let text: Result<String, _> = char::decode_utf16(units).collect();
     let whole = text.ok().filter(|text| bytes.len().is_multiple_of(2) && !text.contains('\0'));
-    whole.ok_or_else(|| (1, "this file seems to be UTF-16, and parts of it are not; save it as UTF-8".to_owned()))
+    whole.ok_or_else(|| (1, "this file seems to be UTF-16, but parts of it are invalid; save it as UTF-8".to_owned()))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Values of flags and of the variables that stand for them.
+//! Parses the values of flags and of their environment variables.
 
 use std::ffi::OsStr;
 
@@ -7,13 +7,13 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, Command, Error};
 
-/// Reads the value of a flag, or of its variable; an error names the one that was typed. clap alone blames the flag for both.
+/// A value parser whose errors name the actual source, flag or variable. clap on its own names the flag in both cases.
 #[derive(Clone, Debug)]
 pub struct FlagReader<F> {
     read: F,
 }
 
-/// A reader whose function is told whether the value stands in a variable.
+/// Creates a value parser. The second argument of `read` is true if the value came from an environment variable.
 pub fn variable_or_flag<T, F>(read: F) -> FlagReader<F>
 where
     F: Fn(&str, bool) -> Result<T, String> + Clone + Send + Sync + 'static,

@@ -1,8 +1,7 @@
-//! How values are written. There is one parser for each kind of value; the settings file, variables and flags all use it, of a
-//! node and of a client. A parser takes the usual notations of its kind as far as they have one meaning, and says of every
-//! other text why it is refused and what to write instead.
+//! Parsers for the values of settings. Each kind of value has one parser, shared by the settings file, environment variables and
+//! flags of both nodes and clients. A parser accepts all common unambiguous notations; its errors give the reason and a valid example.
 //!
-//! The syntax of an address is in `client::Address`, because the client library needs it, too.
+//! Addresses are parsed by `client::Address`, because the client library needs them too.
 #![allow(clippy::disallowed_methods, reason = "tests of paths create files")]
 
 mod amount;
@@ -30,18 +29,18 @@ pub use truth::truth;
 
 use std::path::PathBuf;
 
-/// A kind of value that can be typed.
+/// A kind of value that can be parsed from text and formatted back.
 pub trait Notation: Sized {
-    /// The settings file may write it as a list.
+    /// Whether the settings file may write the value as an array.
     const IS_LIST: bool = false;
 
-    /// The value of a text, or why it has none.
+    /// Parses a value.
     fn read(text: &str) -> Result<Self, Misread>;
-    /// The value as it can be typed.
+    /// Formats the value so that [`Notation::read`] accepts it.
     fn show(&self) -> String;
 }
 
-/// Any text, as it was typed.
+/// Accepts any text unchanged.
 impl Notation for String {
     fn read(text: &str) -> Result<Self, Misread> {
         Ok(text.to_owned())
@@ -52,7 +51,7 @@ impl Notation for String {
     }
 }
 
-/// Any path, as it was typed; [`intended_path`] says what it means.
+/// Accepts any path unchanged; [`intended_path`] interprets it.
 impl Notation for PathBuf {
     fn read(text: &str) -> Result<Self, Misread> {
         Ok(text.into())
@@ -63,12 +62,12 @@ impl Notation for PathBuf {
     }
 }
 
-/// Why a text has no value of its kind.
+/// A parse error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Misread {
-    /// The text is not written as this kind is: a sentence for a person, with an example.
+    /// The syntax is invalid. Contains a message for the user, with an example.
     Shape(String),
-    /// The text is a number with a right unit, but no setting can have it.
+    /// The number and unit are valid, but the value is out of range for every setting.
     Range,
 }
 
@@ -79,7 +78,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Values come from people, files and other programs: every text is read or refused, and what is read can be shown and read.
+        /// No input makes a parser panic, and every parsed value survives formatting and parsing again.
         #[test]
         fn no_text_breaks_a_parser(text in "[0-9a-zA-Z ._:;,=/~$\\[\\]{}\"'#\r\n%-]{0,24}|\\PC{0,12}") {
             if let Ok(size) = Size::read(&text) {

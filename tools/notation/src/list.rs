@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-/// The items of a list, which commas, semicolons, spaces or line breaks separate; each may be quoted, and the whole may be a
-/// list as JSON and TOML write it. For items that contain none of those.
+/// Splits a list at commas, semicolons and whitespace. Items may be quoted, and the list may be a JSON or TOML array. Use only for
+/// items that cannot contain those separators.
 pub fn items(text: &str) -> Vec<&str> {
     let text = text.trim();
     let inner = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
@@ -12,7 +12,7 @@ pub fn items(text: &str) -> Vec<&str> {
     text.split(is_separator).filter(|item| !item.is_empty()).collect()
 }
 
-/// The text without white space beside any of `signs`, so that it no longer separates items there.
+/// Removes whitespace next to any of `signs`, so that it does not split an item there.
 pub(super) fn tight<'a>(text: &'a str, signs: &[char]) -> Cow<'a, str> {
     if !text.contains(char::is_whitespace) {
         return Cow::Borrowed(text);

@@ -1,21 +1,21 @@
-//! Paths as a shell would have read them.
+//! Interprets paths as a shell would.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use super::unquoted;
 
-/// The file or directory that somebody meant.
+/// A path after trimming and expansion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Intended {
-    /// Its path.
+    /// The resulting path.
     pub path: PathBuf,
-    /// The part of the text that does not name a file (`~`, a line end); none if the path is the text.
+    /// The part of the input that was removed or expanded, such as `~` or a line ending; `None` if the input was used unchanged.
     pub beside: Option<&'static str>,
 }
 
-/// What a text from a flag, a variable or a file means as a path: without the line end and the quotes that a file of variables
-/// leaves around it, and with `home` for `~` and `$HOME`. Err: it cannot be told, and why.
+/// Interprets a path from a flag, variable or file. Strips the line ending and quotes that an environment file may leave, and
+/// replaces `~` and `$HOME` with `home`. Fails with the reason if the intended path cannot be determined.
 pub fn intended_path(text: &str, home: Option<&OsStr>, is_variable: bool) -> Result<Intended, String> {
     let is_invisible = |letter: char| letter.is_whitespace() || matches!(letter, '\u{feff}' | '\u{200b}');
     let trimmed = text.trim_matches(is_invisible);
@@ -28,10 +28,10 @@ pub fn intended_path(text: &str, home: Option<&OsStr>, is_variable: bool) -> Res
         return wrong("contains a line break or another control character");
     }
     if is_variable && path.rsplit_once(" #").is_some_and(|(_, comment)| !comment.contains('/')) {
-        return wrong("seems to end with a comment; a file of variables has comments on lines of their own only");
+        return wrong("seems to end with a comment; in an environment file, a comment must be on its own line");
     }
     if path.starts_with("file:") {
-        return wrong("is a URL; write the path alone");
+        return wrong("is a URL; write only the path");
     }
     let homes = ["~", "$HOME", "${HOME}"];
     let below_home = |sign: &&'static str| {
@@ -48,18 +48,18 @@ pub fn intended_path(text: &str, home: Option<&OsStr>, is_variable: bool) -> Res
         };
     }
     if path.starts_with('~') {
-        return wrong("begins with another user's ~, which only a shell replaces; write the whole path");
+        return wrong("begins with another user's ~, which only a shell expands; write the whole path");
     }
     if let Some(command) = enclosed(path, "$(", ')').or_else(|| enclosed(path, "`", '`')) {
-        return wrong(&format!("contains {command}, which nobody has replaced; write the whole path"));
+        return wrong(&format!("contains {command}, which was not expanded; write the whole path"));
     }
     if let Some(specifier) = specifier_before(path) {
         return wrong(&format!(
-            "begins with {specifier}, which systemd replaces in its units only; write the whole path"
+            "begins with {specifier}, which systemd expands only in unit files; write the whole path"
         ));
     }
     if let Some(variable) = variable_in(path) {
-        return wrong(&format!("contains {variable}, which only a shell replaces; write the whole path"));
+        return wrong(&format!("contains {variable}, which only a shell expands; write the whole path"));
     }
     let beside = match () {
         () if trimmed != path => Some("quotes"),
@@ -70,27 +70,27 @@ pub fn intended_path(text: &str, home: Option<&OsStr>, is_variable: bool) -> Res
     Ok(Intended { path: path.into(), beside })
 }
 
-/// The file or directory of a flag or a variable: the literal one if it exists, else the one that was meant. Err: it cannot be told.
+/// Returns the literal path if it exists, and otherwise the result of [`intended_path`].
 pub fn existing_or_intended(path: &Path, is_variable: bool) -> Result<PathBuf, String> {
     let Some(text) = path.to_str().filter(|_| !path.exists()) else { return Ok(path.to_owned()) };
     intended_path(text, std::env::var_os("HOME").as_deref(), is_variable).map(|intended| intended.path)
 }
 
-/// What a shell would run, or Kubernetes knows no variable for: `$(..)`, or a text between backticks.
+/// Finds text between `begin` and `end`: a command substitution in `$(..)` or backticks, or a variable that Kubernetes did not expand.
 fn enclosed<'a>(path: &'a str, begin: &str, end: char) -> Option<&'a str> {
     let start = path.find(begin)?;
     let length = path[start + begin.len()..].find(end)?;
     Some(&path[start..start + begin.len() + length + end.len_utf8()])
 }
 
-/// `%h` or `%S` as the path's first part.
+/// Finds a systemd specifier, such as `%h` or `%S`, as the first path component.
 fn specifier_before(path: &str) -> Option<&str> {
     let first = path.split('/').next()?;
     let is_specifier = matches!(first.as_bytes(), [b'%', letter] if letter.is_ascii_alphabetic());
     is_specifier.then_some(first)
 }
 
-/// `$NAME` or `${NAME}` within the path.
+/// Finds `$NAME` or `${NAME}` in the path.
 fn variable_in(path: &str) -> Option<&str> {
     let (start, _) = path.match_indices('$').find(|(at, _)| {
         let name = path[at + 1..].trim_start_matches('{');

@@ -1,4 +1,4 @@
-//! The first members of a cluster.
+//! The initial members of a cluster.
 
 use std::borrow::Cow;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use protocol::{Incarnation, NodeId};
 use super::list::{items, tight};
 use super::{plain, Misread, Notation};
 
-/// `ID=CLIENT/PEER,...`: the first members of a cluster, in the order given. See [`items`] for what may separate them.
+/// The initial members of a cluster, in the order given: `ID=CLIENT/PEER,...`. See [`items`] for the accepted separators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peers(pub Vec<Member>);
 
@@ -59,8 +59,7 @@ fn member(text: &str) -> Result<Member, String> {
     })
 }
 
-/// Why these cannot be the members of one cluster, if that is so: an id or an address that two of them have, or an address that
-/// leads nobody to them.
+/// Explains why these members cannot form a cluster: a duplicate id or address, or a wildcard address such as `0.0.0.0`.
 pub fn conflict(members: &[Member]) -> Option<String> {
     let mut ids: Vec<NodeId> = members.iter().map(|member| member.id).collect();
     ids.sort_unstable();
@@ -76,8 +75,8 @@ pub fn conflict(members: &[Member]) -> Option<String> {
     let is_nowhere = |address: &&String| Address::parse(address).is_ok_and(|address| address.is_unspecified());
     let nowhere = addresses.iter().find(is_nowhere)?;
     Some(format!(
-        "tells others to connect to {nowhere}, which stands for every address of the machine that uses it; name the one that \
-         leads to the node"
+        "advertises the wildcard address {nowhere}, which other machines cannot connect to; use an address that \
+         reaches the node"
     ))
 }
 

@@ -1,9 +1,9 @@
-//! What editors, shells, web pages and files of variables leave around a value.
+//! Cleans up values that were copied from editors, shells, web pages and environment files.
 
 use std::borrow::Cow;
 
-/// The text without line ends, white space and one pair of quotes around it, and with the letters, digits and signs of Asian
-/// input methods (`１００ｍｓ`) and typographic spaces and quotes as plain ones. For kinds of values that never contain those.
+/// Strips surrounding whitespace and one pair of quotes, and converts full-width characters (`１００ｍｓ`) and typographic spaces and
+/// quotes to ASCII. Use only for kinds of values that never contain such characters.
 pub fn plain(text: &str) -> Cow<'_, str> {
     if text.is_ascii() {
         return Cow::Borrowed(unquoted(text));
@@ -12,8 +12,7 @@ pub fn plain(text: &str) -> Cow<'_, str> {
     Cow::Owned(unquoted(&folded).to_owned())
 }
 
-/// The text without white space and one pair of quotes around it, as the shell and systemd would have read it. Docker's
-/// `--env-file` leaves both.
+/// Strips surrounding whitespace and one pair of quotes, as a shell or systemd would. Docker's `--env-file` keeps both.
 pub fn unquoted(text: &str) -> &str {
     let text = text.trim();
     let inner = ['"', '\''].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));
@@ -23,13 +22,13 @@ pub fn unquoted(text: &str) -> &str {
     }
 }
 
-/// The plain letter for one that only looks different; none for one that is invisible.
-/// What to say of a letter that only looks like a plain space or quote, as word processors and web pages have them.
+/// Describes a character that only looks like a plain space or quote, as produced by word processors and web pages.
 pub fn look_alike(letter: char) -> Option<String> {
     let is_odd = !letter.is_ascii() && (letter.is_whitespace() || "“”„‘’‚".contains(letter));
     is_odd.then(|| format!("U+{:04X}, which only looks like a plain space or quote", u32::from(letter)))
 }
 
+/// Maps a look-alike character to its ASCII form. Returns `None` for invisible characters.
 fn fold(letter: char) -> Option<char> {
     match letter {
         // Full-width forms are in the order of ASCII.
@@ -42,7 +41,7 @@ fn fold(letter: char) -> Option<char> {
     }
 }
 
-/// The text as a shell takes it for one word.
+/// Quotes the text, if needed, so that a shell reads it as one word.
 pub fn quoted(text: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./=:,@%+[]".contains(letter);
     match !text.is_empty() && text.chars().all(is_plain) {

@@ -1,4 +1,4 @@
-//! Numbers of bytes.
+//! Sizes in bytes.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Lengths of time.
+//! Durations.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::amount::{amount, Unit, Units};
 use super::{plain, Misread, Notation};
 
-/// A length of time in milliseconds: `250`, `250ms`, `1.5 s`, `2 min`, `1m30s`.
+/// A duration in milliseconds: `250`, `250ms`, `1.5 s`, `2 min`, `1m30s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 pub struct Millis(pub u64);
 
@@ -38,13 +38,13 @@ impl fmt::Display for Millis {
     }
 }
 
-/// The longest time that a client may be told to wait.
+/// The longest duration that a client option accepts.
 const LONGEST: Duration = Duration::from_secs(3600);
-/// A number without a unit in a variable is refused above this: the variables of a node count in milliseconds.
+/// The largest number accepted without a unit in a variable. Larger ones are ambiguous, because a node's variables default to milliseconds.
 const LONGEST_BARE: u64 = 60;
 
-/// A time of the client's command line, where a number without a unit counts seconds: `5`, `250ms`. `is_variable`: it stands in
-/// a variable.
+/// Parses the duration of a client option, such as `5` or `250ms`. A number without a unit means seconds. `is_variable` is true if
+/// the text came from an environment variable.
 pub fn duration(text: &str, is_variable: bool) -> Result<Duration, String> {
     let typed = plain(text);
     let is_bare = !typed.is_empty() && typed.bytes().all(|byte| byte.is_ascii_digit() || b"_ .".contains(&byte));
@@ -52,7 +52,7 @@ pub fn duration(text: &str, is_variable: bool) -> Result<Duration, String> {
         return Err(format!("`{typed}` has no unit; write {typed}ms or {typed}s"));
     }
     let read = if is_bare { Millis::read(&format!("{typed}s")) } else { Millis::read(&typed) };
-    let out_of_bounds = || format!("`{typed}` is out of bounds; a time here is from 1ms to 1h");
+    let out_of_bounds = || format!("`{typed}` is out of bounds; the time must be from 1ms to 1h");
     match read {
         Ok(Millis(ms)) => {
             let time = Duration::from_millis(ms);

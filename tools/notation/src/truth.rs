@@ -1,8 +1,8 @@
-//! True or false.
+//! Boolean values.
 
 use super::{plain, Misread, Notation};
 
-/// `true`, `yes`, `on` and `1`, or their opposites, in upper or lower case.
+/// Parses `true`, `yes`, `on`, `1` and their opposites, ignoring case.
 pub fn truth(text: &str) -> Result<bool, Misread> {
     match plain(text).to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
