@@ -1,11 +1,11 @@
-//! Deliberate bugs (`sabotage.rs`) that take more than an expression. No release build has this file.
+//! Planted bugs (`sabotage.rs`) that need more than one expression. Release builds do not include this file.
 
 use super::ready::Append;
 use super::{Raft, Role};
 use crate::time::Time;
 
 impl Raft {
-    /// Everything that waits for a sync leaves, as if it had completed.
+    /// Sends all messages that wait for a sync, as if the sync had completed.
     pub(super) fn answer_early(&mut self, now: Time, mut append: Append) -> Append {
         self.outbox.append(&mut append.waiting);
         self.durable_hard_state = self.hard_state;
@@ -15,14 +15,14 @@ impl Raft {
         append
     }
 
-    /// Who is told to campaign leads without a vote.
+    /// Makes the target of a leadership transfer the leader without an election.
     pub(super) fn lead_at_once(&mut self, now: Time) {
         if self.durable_hard_state == self.hard_state {
             self.lead(now);
         }
     }
 
-    /// What was verified against one leader counts for the next.
+    /// Carries the match index verified against one leader over to the next leader.
     pub(super) fn keep_matched(&mut self, before: &Role) {
         if let (Role::Follower(before), Role::Follower(follower)) = (before, &mut self.role) {
             follower.matched = before.matched;

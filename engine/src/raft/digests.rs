@@ -1,13 +1,13 @@
-//! Whether the replicas' states are equal (C-43): a leader asks the others for the digest of their state at one index, a majority
-//! decides, and a node that has another one stops.
+//! Divergence detection (C-43). The leader asks the voters for the digest of their state at one index. The digest of the majority counts as
+//! correct, and a node with a different digest stops.
 //!
-//! All of it rides on messages that are sent anyway. A digest field says which definition of the digest it means, so a node keeps
-//! silent on those that it does not know, and versions that know none leave the fields 0:
+//! The exchange is piggybacked on replication messages. A digest field includes the version of the digest definition. A node ignores
+//! versions that it does not know, and releases without digests leave the fields 0:
 //!
 //! ```text
-//!  leader    AppendEntries  index, question   to those who have not answered, until a majority agrees
-//!  follower  AppendReply    index, digest     to every second message, so that its room is told too
-//!  leader    AppendEntries  index, verdict    to all, until the next comparison
+//!  leader    AppendEntries  index, request    to voters that have not answered, until a majority agrees
+//!  follower  AppendReply    index, digest     in every second reply; the others report capacity in the same field
+//!  leader    AppendEntries  index, result     to all, until the next comparison
 //! ```
 
 use std::collections::VecDeque;
@@ -19,27 +19,27 @@ use super::{quorum, Raft, Role, Stop};
 use crate::limits;
 use crate::time::{Span, Time};
 
-/// The number of the definition by which states are digested (docs/protocol.md, section 7.3), in a field's upper bits.
+/// The version of the digest definition (docs/protocol.md, section 7.3), stored in the upper bits of a digest field.
 const DEFINITION: u64 = 1 << DIGEST_BITS;
-/// Bits of a digest; 0 is the question for one.
+/// The width of a digest. The value 0 is a request for a digest.
 const DIGEST_BITS: u32 = 48;
-/// How long a majority may take to agree before the next comparison.
+/// How long the leader waits for a majority to agree before it may start the next comparison.
 const PATIENCE: Span = Span::secs(10);
 
 /// The digest of a state machine, as nodes compare it; never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Digest(u64);
 
-/// What a node knows of its own state and of that of the majority.
+/// This node's recent digests, and the results of comparing them with the majority's.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Digests {
-    /// The own ones, oldest first, of the last indexes at which all nodes take one.
+    /// This node's digests at the most recent digest indexes, oldest first. All nodes compute digests at the same indexes.
     own: VecDeque<(Index, Digest)>,
-    /// The majority's at an index where the own state may not be yet.
+    /// The majority's digest, at an index that this node may not have applied yet.
     verdict: Option<(Index, Digest)>,
-    /// The last index at which the own state is known to be that of the majority.
+    /// The last index at which this node's state is known to equal the majority's.
     equal: Index,
-    /// Where it is known not to be.
+    /// The index at which this node's state was found to differ from the majority's.
     diverged: Option<Index>,
     /// Comparisons in which nodes differed and no majority agreed.
     undecided: u64,
@@ -52,22 +52,22 @@ pub(super) struct Comparison {
     index: Index,
     answers: Vec<(NodeId, Digest)>,
     verdict: Option<Digest>,
-    /// The next one may begin.
+    /// The earliest time at which the next comparison may start.
     ends: Time,
 }
 
 impl Digest {
-    /// Of the state machine's own number.
+    /// Reduces the state machine's 64-bit hash to a digest.
     pub fn new(state: u64) -> Self {
         Self((state >> (64 - DIGEST_BITS)).max(1))
     }
 
-    /// As a number of 48 bits.
+    /// The digest as a 48-bit number.
     pub fn number(self) -> u64 {
         self.0
     }
 
-    /// None: a question, or nothing that this version knows.
+    /// Decodes a message field. Returns `None` for a request, or for a digest definition that this version does not know.
     fn of_field(field: u64) -> Option<Self> {
         Some(Self(field ^ DEFINITION)).filter(|digest| (1..DEFINITION).contains(&digest.0))
     }
@@ -84,7 +84,7 @@ impl Digests {
 }
 
 impl Comparison {
-    /// What a majority of `voters` has.
+    /// The digest that a majority of `voters` has reported, if any.
     fn majority(&self, voters: usize) -> Option<Digest> {
         let count = |digest: Digest| self.answers.iter().filter(|(_, answer)| *answer == digest).count();
         self.answers.iter().map(|(_, digest)| *digest).find(|digest| count(*digest) >= quorum::majority(voters))
@@ -105,7 +105,7 @@ impl Comparison {
 }
 
 impl Raft {
-    /// The state machine has this digest after the entry at `index`: at each index where all nodes take one.
+    /// Records the state machine's digest after the entry at `index`. Call this at each index at which all nodes compute a digest.
     pub fn keep_digest(&mut self, index: Index, digest: Digest) {
         let own = &mut self.digests.own;
         if own.len() == limits::DIGESTS_KEPT {
@@ -115,32 +115,32 @@ impl Raft {
         self.compare_with_verdict();
     }
 
-    /// Another state has taken the state machine's place.
+    /// Discards this node's digests, because a snapshot has replaced the state.
     pub(super) fn forget_digests(&mut self) {
         self.digests.own.clear();
     }
 
-    /// The last index at which this node's state is known to be that of a majority; 0 = none since it started.
+    /// The last index at which this node's state is known to equal a majority's, or 0 if there has been none since the start.
     pub fn equal_index(&self) -> Index {
         self.digests.equal
     }
 
-    /// Where this node's state is known to differ from the majority's: it stops.
+    /// The index at which this node's state was found to differ from the majority's. The node stops in that case.
     pub fn diverged_index(&self) -> Option<Index> {
         self.digests.diverged
     }
 
-    /// Comparisons of this leader in which nodes differed and no majority agreed.
+    /// The number of comparisons led by this node in which the digests differed and no majority agreed.
     pub fn undecided_comparisons(&self) -> u64 {
         self.digests.undecided
     }
 
-    /// What an operator should know of the comparisons, each thing once.
+    /// Drains the operator warnings that comparisons have produced.
     pub fn take_warnings(&mut self) -> std::vec::Drain<'_, String> {
         self.digests.warnings.drain(..)
     }
 
-    /// Leader: begins a comparison at the newest index that it has a digest of, once the last one is over.
+    /// Leader: starts a comparison at the index of its newest digest, once the previous comparison has finished.
     pub(super) fn compare_if_due(&mut self, now: Time) {
         let Some(&(index, own)) = self.digests.own.back() else { return };
         let voters = self.configuration().voters.len();
@@ -155,7 +155,7 @@ impl Raft {
         }
         let next = Comparison { index, answers: vec![(self.settings.id, own)], verdict: None, ends: now + PATIENCE };
         if let Some(last) = leader.comparison.replace(next) {
-            // Those who were silent until now might have decided it.
+            // Not all voters answered, so `digest_answered` has not warned about this comparison.
             let is_open = last.verdict.is_none() && last.answers.len() < voters;
             if is_open && last.differs() {
                 self.warn_undecided(&last);
@@ -163,7 +163,7 @@ impl Raft {
         }
     }
 
-    /// Leader: what an AppendEntries for `peer` says of digests.
+    /// Leader: the digest fields of an AppendEntries for `peer`.
     pub(super) fn digest_for(&self, peer: NodeId) -> (Index, u64) {
         let Role::Leader(leader) = &self.role else { return (Index(0), 0) };
         let votes = self.configuration().is_voter(peer);
@@ -174,10 +174,10 @@ impl Raft {
         }
     }
 
-    /// Leader: a follower has said what its state is.
+    /// Leader: handles the digest in a follower's reply.
     pub(super) fn digest_answered(&mut self, now: Time, from: NodeId, reply: &AppendReply) {
         let (voters, heartbeat) = (self.configuration().voters.len(), self.settings.tuning.heartbeat);
-        // A learner may have its state from the node that is wrong.
+        // A learner does not count: it may have copied its state from the diverged node.
         if !self.configuration().is_voter(from) {
             return;
         }
@@ -189,7 +189,7 @@ impl Raft {
         comparison.answers.push((from, digest));
         if let (None, Some(verdict)) = (comparison.verdict, comparison.majority(voters)) {
             comparison.verdict = Some(verdict);
-            // By then, everybody who is connected has been told.
+            // Two heartbeats are enough to deliver the result to every connected peer.
             comparison.ends = now + heartbeat.times(2);
             self.digests.verdict = Some((reply.digest_index, verdict));
             self.compare_with_verdict();
@@ -199,12 +199,12 @@ impl Raft {
         }
     }
 
-    /// Follower: its leader asks for a digest, or says what a majority has.
+    /// Follower: handles the digest fields of an AppendEntries, which hold a request or the majority's digest.
     pub(super) fn hear_digest(&mut self, append: &AppendEntries) {
         let Role::Follower(follower) = &mut self.role else { return };
         let (index, verdict) = (append.digest_index, Digest::of_field(append.digest));
         follower.asked = if append.digest == DEFINITION { index } else { Index(0) };
-        // One that the own state has not reached yet stays: later ones may be as far ahead.
+        // Keep a pending result until this node reaches its index. If newer results replaced it, a lagging node would never compare.
         if let (Some(verdict), None) = (verdict, self.digests.verdict) {
             if index > self.digests.equal {
                 self.digests.verdict = Some((index, verdict));
@@ -213,7 +213,7 @@ impl Raft {
         }
     }
 
-    /// Follower: the digest that it was asked for, if it has it and did not say one in its last reply.
+    /// Follower: the requested digest, if this node has it and the previous reply carried no digest.
     pub(super) fn digest_to_tell(&mut self) -> Option<(Index, u64)> {
         let Role::Follower(follower) = &mut self.role else { return None };
         let own = self.digests.own_at(follower.asked).filter(|_| !follower.told_digest);
@@ -221,13 +221,13 @@ impl Raft {
         own.map(|own| (follower.asked, own.field()))
     }
 
-    /// Stops this node if its state is not that of the majority. A minority never decides, so a healthy cluster goes on.
+    /// Stops this node if its digest differs from the majority's. A minority cannot stop a node, so a healthy cluster keeps running.
     fn compare_with_verdict(&mut self) {
         let Some((index, verdict)) = self.digests.verdict else { return };
         let newest = self.digests.own.back().map_or(Index(0), |(newest, _)| *newest);
         match self.digests.own_at(index) {
             None if newest <= index => return,
-            // The state was taken from a snapshot behind it.
+            // The state was restored from a snapshot after that index.
             None => {}
             Some(own) if own == verdict => self.digests.equal = self.digests.equal.max(index),
             Some(own) => {
@@ -238,7 +238,7 @@ impl Raft {
                 };
                 let text = format!(
                     "the state of this node differs from that of the majority at index {index} ({:012x}, not {:012x}; {equal}): \
-                     it has applied a write wrongly, or its memory or disk is damaged. The other nodes go on without it",
+                     it has applied a write incorrectly, or its memory or disk is damaged. The other nodes continue without it",
                     own.0, verdict.0
                 );
                 self.stop.get_or_insert(Stop(text));
@@ -247,11 +247,11 @@ impl Raft {
         self.digests.verdict = None;
     }
 
-    /// Who is right is not known, so nobody is stopped.
+    /// Warns about a comparison without a majority. The correct state is unknown, so no node is stopped.
     fn warn_undecided(&mut self, comparison: &Comparison) {
         self.digests.undecided += 1;
         self.digests.warnings.push(format!(
-            "the states of the nodes differ at index {}, and no majority agrees: {}. Nobody is stopped; compare them with \
+            "the states of the nodes differ at index {}, and no majority agrees: {}. No node is stopped; compare them with \
              `raftkv verify`",
             comparison.index,
             comparison.list()

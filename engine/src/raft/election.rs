@@ -1,4 +1,4 @@
-//! Elections: PreVote, votes, timers, and what a lost connection to the leader starts (C-15). Paper section 5.2, thesis 9.6.
+//! Elections: PreVote, votes, timers, and the early election after a lost connection to the leader (C-15). Paper section 5.2, thesis 9.6.
 
 use protocol::format::HardState;
 use protocol::message::{Message, Room};
@@ -8,27 +8,27 @@ use super::progress::Progress;
 use super::{quorum, Campaign, Follower, Leader, Raft, Role};
 use crate::time::{Span, Time};
 
-/// C-15: time between two ranks' PreVotes, and what is added to spread equal ranks of different failures.
+/// C-15: the delay between the early PreVotes of consecutive ranks, and the random jitter that separates nodes of equal rank.
 const RANK_STEP: Span = Span::millis(15);
 const RANK_SPREAD: Span = Span::millis(5);
-/// C-15: a failed early attempt is repeated after a time drawn from this range, so often.
+/// C-15: a failed early PreVote is retried after a random delay in this range, at most `RETRIES` times.
 const RETRY: (Span, Span) = (Span::millis(50), Span::millis(100));
 const RETRIES: u32 = 3;
-/// C-15: granting a PreVote postpones one's own by this.
+/// C-15: a node that grants a PreVote delays its own by at least this much.
 const GRANT_POSTPONES: Span = Span::millis(50);
-/// C-15: an early PreVote waits so long beyond the own promise, since the others gave theirs at not quite the same moment.
+/// C-15: how long an early PreVote waits after this node's read lease promise expires, since the other nodes' promises may expire slightly later.
 const PROMISES_SPREAD: Span = Span::millis(2);
 
-/// Timers of everyone but the leader.
+/// The timers of a node that is not the leader.
 #[derive(Clone, Debug)]
 pub(super) struct Timers {
     /// The ordinary, randomised election timeout.
     pub(super) election: Time,
     /// An early PreVote because the leader's connection was lost, or because the cluster boots (C-15).
     pub(super) early: Option<Early>,
-    /// No leader has been heard since boot, and no early attempt was started for that.
+    /// No leader has contacted this node since it started, and the early PreVote at boot has not been scheduled yet.
     pub(super) booting: bool,
-    /// Before this the node neither votes nor campaigns, whatever its term becomes, except in a transfer (C-14).
+    /// Until this time the node neither votes nor campaigns in any term, except in a leadership transfer (C-14).
     pub(super) promised_until: Time,
 }
 
@@ -46,7 +46,7 @@ impl Timers {
 }
 
 impl Raft {
-    /// When a follower or candidate has to do something by itself.
+    /// The next timer deadline of a follower or candidate.
     pub(super) fn election_deadline(&self) -> Time {
         match &self.role {
             Role::Candidate(campaign) => self.timers.next().min(campaign.ask_again),
@@ -57,19 +57,20 @@ impl Raft {
 
     pub(super) fn draw_election_timeout(&mut self, now: Time) {
         let min = self.settings.tuning.election_timeout_min;
-        // Who lacks room lets others ask first.
+        // A node that is short of capacity lets the others campaign first.
         let behind = if self.rooms.own == Room::Enough { Span::ZERO } else { min };
         self.timers.election = now + behind + self.random.span(min, min.times(2));
     }
 
-    /// How long the leader may be silent. The draw is narrower than that of who has campaigned and did not win: the first one
-    /// to ask finds nobody who has heard the leader in the shortest timeout, and as a rule nobody else who asks.
+    /// Draws the timeout for the leader's next message. The range is narrower than the one after a lost campaign. Its lower bound ensures that
+    /// leader stickiness has expired when the first node campaigns, and its width makes a simultaneous campaign unlikely.
     fn draw_patience(&mut self, now: Time) {
         let min = self.settings.tuning.election_timeout_min;
         self.timers.election = now + self.random.span(min, min.times(3).half());
     }
 
-    /// Whether a leader was heard within the shortest election timeout (stickiness, T-29), or has a promise: then votes are refused.
+    /// Whether this node must refuse votes: it is the leader, a leader contacted it within the minimum election timeout (stickiness, T-29), or its
+    /// read lease promise has not expired.
     pub(super) fn has_leader(&self, now: Time) -> bool {
         match &self.role {
             _ if self.has_promised(now) => true,
@@ -81,7 +82,7 @@ impl Raft {
         }
     }
 
-    /// Timers of a node that does not lead.
+    /// Runs the timers of a node that is not the leader.
     pub(super) fn tick_election(&mut self, now: Time) {
         self.campaign_if_told(now);
         self.ask_again(now);
@@ -89,8 +90,8 @@ impl Raft {
             return;
         }
         if self.disk_hangs(now) || !self.is_voter() {
-            // Nothing that a campaign needs could become durable (C-13), or others vote: look again later, and name no leader
-            // meanwhile.
+            // This node cannot campaign: its disk could not store the vote (C-13), or it is not a voter. Forget the leader and check again
+            // later.
             self.timers.early = None;
             self.follow(now, self.hard_state.term, None);
             self.draw_election_timeout(now);
@@ -99,11 +100,11 @@ impl Raft {
         self.pre_campaign(now);
     }
 
-    /// Asks whether an election could be won. Changes no term: a node that cannot win disturbs nobody.
+    /// Starts a PreVote. The term does not change, so a node that cannot win does not disrupt the cluster.
     fn pre_campaign(&mut self, now: Time) {
         self.refuse_all_reads();
         self.draw_election_timeout(now);
-        // Its own timer for a campaign that gets no answer: soon after an early one, else the ordinary timeout.
+        // An unanswered early PreVote is retried soon. Any other PreVote is retried after the ordinary election timeout.
         let early = self.timers.early.take().filter(|early| now >= early.at && early.retries > 0);
         self.timers.early =
             early.map(|early| Early { at: now + self.random.span(RETRY.0, RETRY.1), retries: early.retries - 1 });
@@ -119,15 +120,15 @@ impl Raft {
         }
     }
 
-    /// Asks for votes in the next term. Term and own vote travel in the next append; so do the requests (C-7). `is_transfer`: the
-    /// leader asked for it, so that the others need not miss it.
+    /// Starts an election in the next term. The vote requests wait for the append that stores the term and this node's vote (C-7).
+    /// `is_transfer` means that the leader requested the election, so the voters ignore leader stickiness.
     pub(super) fn campaign(&mut self, now: Time, is_transfer: bool) {
         self.refuse_all_reads();
         let term = self.hard_state.term.next();
         self.hard_state = HardState { term, vote: Some(self.settings.id), ..self.hard_state };
         self.timers.early = None;
         self.draw_election_timeout(now);
-        // The own vote counts when it is durable: see `own_vote_persisted`.
+        // This node's own vote counts only once it is durable: see `own_vote_persisted`.
         let ask_again = now + self.settings.tuning.heartbeat;
         self.role = Role::Candidate(Campaign { answers: Vec::new(), ask_again, is_transfer });
         let last = self.log.last();
@@ -136,8 +137,7 @@ impl Raft {
         }
     }
 
-    /// A request for a vote, or its answer, may have been lost: whoever has not answered is asked again, as often as a
-    /// leader would speak.
+    /// Repeats the vote request once per heartbeat interval to voters that have not answered, in case a request or reply was lost.
     fn ask_again(&mut self, now: Time) {
         let heartbeat = self.settings.tuning.heartbeat;
         if !matches!(&self.role, Role::Candidate(campaign) if now >= campaign.ask_again) {
@@ -148,7 +148,7 @@ impl Raft {
         campaign.ask_again = now + heartbeat;
         let transfer = campaign.is_transfer;
         let silent: Vec<NodeId> = voters.into_iter().filter(|peer| !campaign.has_answered(*peer)).collect();
-        // Before the vote is durable, the first requests have not left (C-7).
+        // The first requests are not sent until the vote is durable (C-7).
         if self.durable_hard_state == self.hard_state {
             let last = self.log.last();
             for peer in silent {
@@ -157,7 +157,7 @@ impl Raft {
         }
     }
 
-    /// The hard state became durable: a candidate may count itself.
+    /// Counts a candidate's own vote once that vote is durable.
     pub(super) fn own_vote_persisted(&mut self, now: Time) {
         let counts = self.durable_hard_state.term == self.hard_state.term
             && self.durable_hard_state.vote == Some(self.settings.id);
@@ -175,7 +175,7 @@ impl Raft {
     pub(super) fn asked_for_pre_vote(&mut self, now: Time, from: NodeId, term: Term, last: EntryId) {
         let granted = !self.has_leader(now) && term > self.hard_state.term && self.up_to_date(last);
         if !granted {
-            // The own term, so that a node that is behind learns it (T-19).
+            // Reply with this node's term, so that a node with an older term learns it (T-19).
             self.send(from, Message::PreVoteReply { granted });
             return;
         }
@@ -186,8 +186,8 @@ impl Raft {
         }
     }
 
-    /// `term` is that of the envelope: a granted answer echoes the term that was asked about. A real vote's answer is
-    /// another kind of message, and the other way round, so neither can count for the other (T-15).
+    /// Handles a PreVote reply. `term` is the envelope's term, which in a grant echoes the requested term. PreVote replies and vote replies are
+    /// different message kinds, so neither can be counted as the other (T-15).
     pub(super) fn pre_vote_answered(&mut self, now: Time, from: NodeId, term: Term, granted: bool) {
         let asked = self.hard_state.term.next();
         sabotage!(PreVoteCountsAsVote: {
@@ -202,7 +202,7 @@ impl Raft {
         }
     }
 
-    /// A request of the node's own term: an older one was answered before, a newer one has raised the term.
+    /// Handles a vote request of the current term. The caller has already refused older terms and adopted newer ones.
     pub(super) fn asked_for_vote(&mut self, now: Time, from: NodeId, last: EntryId, is_transfer: bool) {
         let leaderless = match &self.role {
             Role::Follower(follower) => follower.leader.is_none(),
@@ -222,7 +222,7 @@ impl Raft {
     }
 
     pub(super) fn vote_answered(&mut self, now: Time, from: NodeId, granted: bool) {
-        // Nobody was asked before the own vote was durable.
+        // No request is sent before this node's own vote is durable, so an earlier reply cannot be valid.
         let asked = self.durable_hard_state == self.hard_state;
         if let (true, Role::Candidate(campaign)) = (asked, &mut self.role) {
             campaign.answer(from, granted);
@@ -230,7 +230,7 @@ impl Raft {
         }
     }
 
-    /// Voters that gave this answer.
+    /// Counts the voters whose answer equals `granted`.
     fn count(&self, campaign: &Campaign, granted: bool) -> usize {
         let configuration = self.configuration();
         let counts = |(node, answer): &&(NodeId, bool)| *answer == granted && configuration.is_voter(*node);
@@ -244,7 +244,7 @@ impl Raft {
         }
     }
 
-    /// Ends a campaign that is decided.
+    /// Finishes the campaign if a majority has granted or refused the vote.
     fn conclude(&mut self, now: Time) {
         match &self.role {
             Role::PreCandidate(_) if self.has_won() => self.campaign(now, false),
@@ -265,11 +265,11 @@ impl Raft {
         let leader = Leader::new(now, self);
         self.role = Role::Leader(leader);
         self.reconfigure(now);
-        // Entries of older terms commit only behind an entry of the own term (paper section 5.4.2).
+        // Entries of older terms are committed only together with a later entry of the current term (paper section 5.4.2).
         self.append_noop(now);
     }
 
-    /// Follows in `term` from now on: a newer term, or another role in this one.
+    /// Becomes a follower in `term`, which is the current term or a newer one.
     pub(super) fn follow(&mut self, now: Time, term: Term, leader: Option<NodeId>) {
         assert!(term >= self.hard_state.term, "terms do not fall");
         self.refuse_all_reads();
@@ -286,7 +286,7 @@ impl Raft {
         }
     }
 
-    /// A message of the current leader has arrived.
+    /// Resets the election timers after a message from the current leader.
     pub(super) fn hear_leader(&mut self, now: Time) {
         let Role::Follower(follower) = &mut self.role else { return };
         follower.heard = now;
@@ -306,7 +306,7 @@ impl Raft {
         self.boot_early(now);
     }
 
-    /// No leader was heard since boot and links to a quorum exist: ask early (C-15).
+    /// Schedules an early PreVote once a quorum is connected, if no leader has contacted this node since it started (C-15).
     pub(super) fn boot_early(&mut self, now: Time) {
         if !self.timers.booting || !matches!(&self.role, Role::Follower(_)) || !self.is_voter() {
             return;
@@ -323,7 +323,7 @@ impl Raft {
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(peer) => {
                 follower.leader = None;
-                // What was told last may be lost with the connection: tell it again to whoever leads next.
+                // The last reply may have been lost with the connection, so send it again when a leader is known.
                 (follower.told_round, follower.told_matched) = (Round(0), Index(0));
                 for token in follower.forwarded.give_up() {
                     self.refuse_read(token);
@@ -338,8 +338,8 @@ impl Raft {
         }
     }
 
-    /// Schedules an early PreVote by rank: the position by id among the other voters, so that survivors ask one after
-    /// the other and do not split the vote.
+    /// Schedules an early PreVote, delayed by this node's rank: its position by id among the remaining voters. The survivors therefore
+    /// campaign one after another and do not split the vote.
     fn start_early(&mut self, now: Time, lost: Option<NodeId>) {
         let (own, configuration) = (self.settings.id, self.configuration().clone());
         let others = configuration.voters.iter().filter(|voter| Some(voter.id) != lost);
@@ -350,7 +350,7 @@ impl Raft {
         self.timers.early = Some(Early { at: free + RANK_STEP.times(rank) + spread, retries: RETRIES });
     }
 
-    /// Leader: heartbeats, CheckQuorum, and the progress of its own log (C-13).
+    /// Leader: runs its timers. Steps down if it has lost its quorum (CheckQuorum), its disk hangs (C-13), or a majority has more capacity.
     pub(super) fn tick_leader(&mut self, now: Time) {
         self.expire_transfer(now);
         self.look_at_learners(now);
@@ -372,16 +372,16 @@ impl Raft {
         }
     }
 
-    /// The own log has made no progress for an election timeout.
+    /// Whether this node's pending appends have made no progress for an election timeout.
     pub(super) fn disk_hangs(&self, now: Time) -> bool {
         self.log.waiting_since().is_some_and(|since| now.since(since) >= self.settings.tuning.election_timeout_min)
     }
 
-    /// When [`Raft::tick_leader`] next has something to decide.
+    /// When [`Raft::tick_leader`] is next due.
     pub(super) fn leader_deadline(&self) -> Time {
         let Role::Leader(leader) = &self.role else { return Time::NEVER };
         let patience = self.settings.tuning.election_timeout_min;
-        // The quorum is lost when the majority's least recently heard member falls silent for too long.
+        // The quorum is lost an election timeout after the last time by which a majority had replied.
         let heard = leader.voters().map(|peer| peer.heard);
         let quorum_lost = quorum::committed_with(Time::NEVER, heard) + patience;
         let quorum_lost = sabotage!(NoStepDown, quorum_lost, Time::NEVER);
@@ -392,7 +392,7 @@ impl Raft {
         leader.heartbeat_at.min(notice).min(quorum_lost).min(hangs).min(transfer).min(leader.lease.look_at)
     }
 
-    /// Whether an entry of the own term is committed: before that, nothing else counts (C-18, C-29).
+    /// Whether this leader has committed an entry of its term. Reads and membership changes wait for that (C-18, C-29).
     pub(super) fn has_committed_in_own_term(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if self.commit >= leader.term_start)
     }

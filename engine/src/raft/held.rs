@@ -1,26 +1,26 @@
-//! What a node's consensus holds in memory, so that it can be compared with the bounds.
+//! Memory usage of the Raft core, for checking against the configured limits.
 
 use super::progress::State;
 use super::replication::HEADER_BYTES;
 use super::{Raft, Role};
 
-/// Bytes and messages that wait, at this moment.
+/// The bytes and messages that the Raft core currently holds in memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Held {
     /// Bytes of the newest entries of the log.
     pub tail_bytes: usize,
-    /// Bytes of what a leader has proposed and is not committed.
+    /// Bytes of a leader's uncommitted proposals.
     pub uncommitted_bytes: usize,
-    /// Bytes of entries that were sent to a follower and not acknowledged; of the follower with the most.
+    /// Bytes of entries sent and not yet acknowledged, for the follower with the most.
     pub window_bytes: usize,
-    /// As many messages.
+    /// Messages sent and not yet acknowledged, for the follower with the most.
     pub window_messages: usize,
-    /// Bytes of old entries that were read from the log for a follower; of the follower with the most.
+    /// Bytes of old entries read back from the log, for the follower with the most.
     pub fetched_bytes: usize,
 }
 
 impl Raft {
-    /// What is held; each bound is kept but for one largest entry or message.
+    /// The current memory usage. Each figure can exceed its limit by at most one entry or message of maximum size.
     pub fn held(&self) -> Held {
         let mut held = Held { tail_bytes: self.log.tail_bytes(), ..Held::default() };
         let Role::Leader(leader) = &self.role else { return held };

@@ -1,5 +1,5 @@
-//! The read lease (C-14; thesis 6.4.1): followers promise not to vote for a span, and while a majority's promises run, the leader
-//! knows without asking that no later leader exists.
+//! The read lease (C-14; thesis 6.4.1). Followers promise not to vote for a period called the span. While the promises of a majority are
+//! valid, the leader knows without a round trip that no newer leader exists.
 //!
 //! ```text
 //! leader    round begins |------- relied on: 4/5 of the span -------|
@@ -15,17 +15,18 @@ use super::{quorum, Raft, Role};
 use crate::limits;
 use crate::time::{Span, Time};
 
-/// Promises are asked for at most so often in a span. An answer to an older request than these has run out.
+/// The leader requests promises at most this many times per span. A promise that answers an older request has already expired.
 const RENEWALS_PER_SPAN: usize = 3;
 
-/// A leader's requests for promises. The promises themselves are in each follower's progress, and leave with it.
+/// A leader's requests for read lease promises. The promises are stored in each follower's [`Progress`](super::progress::Progress), so they are
+/// dropped when the follower is removed.
 #[derive(Clone, Debug)]
 pub(super) struct Lease {
-    /// The last rounds that asked, the newest first, and when each began.
+    /// The latest rounds that requested promises, newest first, each with its start time.
     asked: [Option<(Round, Time)>; RENEWALS_PER_SPAN],
-    /// Reads have arrived since the last of them.
+    /// Reads have arrived since the last request.
     is_wanted: bool,
-    /// When to look whether reads still arrive: those that the lease serves wake nobody.
+    /// When to check whether reads are still arriving. Reads served under the read lease do not wake the event loop.
     pub(super) look_at: Time,
     /// TIMEOUT_NOW was sent in this term. It may arrive at any time, and the votes that follow ignore promises (C-39).
     pub(super) is_renounced: bool,
@@ -55,7 +56,8 @@ impl Lease {
         self.asked[0].is_some_and(|(asked, _)| asked == round)
     }
 
-    /// Until when the leader may rely on the promise in a reply. It was given after the echoed round, and all before it, had begun.
+    /// The time until which the leader may rely on the promise in `reply`. The promise was made after the echoed round, and every earlier
+    /// round, had begun.
     pub(super) fn reliable_until(&self, reply: &AppendReply, span: Span) -> Option<Time> {
         let is_echoed = |round: Round| sabotage!(LeaseByUnechoedRound, round <= reply.round, true);
         let (_, begun) = self.asked.iter().flatten().find(|(round, _)| is_echoed(*round))?;
@@ -66,46 +68,46 @@ impl Lease {
 }
 
 impl Raft {
-    /// Leader: asks for promises once more, as soon as a third of the span has passed since the last time.
+    /// Leader: requests a renewal of the read lease, to be sent once a third of the span has passed since the last request.
     pub fn want_lease(&mut self) {
         if let Role::Leader(leader) = &mut self.role {
             leader.lease.is_wanted = true;
         }
     }
 
-    /// Leader: before this moment no other node commits anything, and the commit index covers all that was ever committed.
+    /// Leader: when the read lease expires. Until then no other node commits anything, and the commit index covers every committed entry.
     ///
-    /// Any input or [`Raft::ready`] can take it back: ask again, and tell the readers, before the messages of a `ready` leave.
+    /// Any input or [`Raft::ready`] can revoke the read lease. Call this again, and update the readers, before sending the messages of a `ready`.
     pub fn lease_until(&self) -> Option<Time> {
         let Role::Leader(leader) = &self.role else { return None };
         let is_current = sabotage!(LeaseBeforeOwnCommit, self.has_committed_in_own_term(), true);
         if !is_current || leader.lease.is_renounced || self.stop.is_some() {
             return None;
         }
-        // Counted anew each time: the majority that promised need not be one after a change of the members (C-28).
+        // Recomputed on every call: after a membership change, the nodes that promised may no longer be a majority (C-28).
         let voters = leader.peers.iter().filter(|peer| sabotage!(LeaseByLearners, peer.votes, true));
         quorum::committed_with(Some(Time::NEVER), voters.map(|peer| peer.promised_until))
     }
 
-    /// Puts the span into the hard state. A follower gives promises once that is durable. A campaign's hard state does not change: it must be
-    /// durable when the campaign is won.
+    /// Puts the span into the hard state. A follower makes promises only once the span is durable. Does nothing during a campaign, because
+    /// the hard state must be durable when the campaign is won.
     pub fn store_lease_span(&mut self) {
         if matches!(self.role, Role::Follower(_) | Role::Leader(_)) {
             self.hard_state.lease_span_us = self.hard_state.lease_span_us.max(self.lease_span().as_micros());
         }
     }
 
-    /// Whether this node leads, and has no lease for the rest of its term (C-39).
+    /// Whether this node is the leader and has given up the read lease for the rest of its term (C-39).
     pub fn has_renounced_lease(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.lease.is_renounced)
     }
 
-    /// The span that this node asks for, and the longest that it promises.
+    /// The span that this node requests as a leader, and the longest that it promises as a follower.
     pub(super) fn lease_span(&self) -> Span {
         Span::millis(limits::READ_LEASE_SPAN_MS).min(self.settings.tuning.election_timeout_min.half())
     }
 
-    /// Follower: promises as much of `asked_us` as a start would wait out, and returns that for the echo.
+    /// Follower: promises not to vote for `asked_us`, capped at the durable span that a restart would wait out. Returns the promised span.
     pub(super) fn promise(&mut self, now: Time, asked_us: u64) -> u64 {
         let stored = sabotage!(PromiseBeforeDurable, self.durable_hard_state, self.hard_state).lease_span_us;
         let span_us = asked_us.min(stored).min(self.lease_span().as_micros());

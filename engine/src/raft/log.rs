@@ -1,4 +1,4 @@
-//! The log as the core sees it: the terms of all entries, the newest entries themselves, and how far they are durable.
+//! The Raft core's view of the log: the terms of all entries, the newest entries themselves, and the durable index.
 
 use std::collections::VecDeque;
 
@@ -17,26 +17,26 @@ pub(super) struct Log {
     tail: VecDeque<Entry>,
     tail_bytes: usize,
     last: Position,
-    /// The log was restarted at its base, and no append has taken that along.
+    /// The log was restarted at its base, and the restart has not been included in an append yet.
     restarted: bool,
-    /// The last entry that an append has taken along.
+    /// The last index that has been included in an append.
     handed: Index,
-    /// Bytes of the entries that no append has taken along.
+    /// Bytes of the entries that have not been included in an append yet.
     unhanded_bytes: usize,
-    /// Appends under way, oldest first (C-10).
+    /// Appends in flight, oldest first (C-10).
     in_flight: VecDeque<InFlight>,
     durable: Index,
     /// When an append was last completed.
     completed: Time,
 }
 
-/// What an append under way will make durable: `first..=last`, cut by later overwrites; empty if `last < first`.
+/// The range `first..=last` that an append in flight will make durable. Later overwrites shorten the range, which is empty if `last < first`.
 #[derive(Clone, Debug)]
 struct InFlight {
     sequence: AppendSequence,
     first: Index,
     last: Index,
-    /// Of the entries that it took along, cut or not.
+    /// Bytes of all entries in the append, including those overwritten since.
     bytes: usize,
     since: Time,
 }
@@ -88,12 +88,12 @@ impl Log {
         self.base
     }
 
-    /// The first entry in memory; one past the last if there is none.
+    /// The index of the first entry in memory, or one past the last entry if none is in memory.
     pub(super) fn tail_first(&self) -> Index {
         Index(self.last.id.index.0 + 1 - self.tail.len() as u64)
     }
 
-    /// The term of the entry at `index`, or of the base. None: before the base, or after the end.
+    /// The term of the entry or base at `index`, or `None` if `index` is before the base or after the end.
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base.id.index {
             return Some(self.base.id.term);
@@ -115,7 +115,7 @@ impl Log {
         self.tail.get(usize::try_from(position).ok()?)
     }
 
-    /// The chain at `index`, if it is known without the disk.
+    /// The chain value at `index`, if it is known without reading the disk.
     pub(super) fn chain_at(&self, index: Index) -> Option<Chain> {
         if index == self.base.id.index {
             return Some(self.base.chain);
@@ -126,8 +126,8 @@ impl Log {
         self.entry(index).map(|entry| entry.header.chain)
     }
 
-    /// The last entry at or below `index` whose term is at most `term`; the base if there is none. This is what makes
-    /// the repair of a log cost a round trip per *term* (paper section 5.3, the optimisation).
+    /// The last entry at or below `index` whose term is at most `term`, or the base if there is none. With this, repairing a log takes one
+    /// round trip per *term* instead of one per entry (the optimisation in paper section 5.3).
     pub(super) fn last_at_most(&self, index: Index, term: Term) -> EntryId {
         let index = index.min(self.last.id.index);
         let after = self.runs.partition_point(|run| run.first <= index && run.term <= term);
@@ -152,7 +152,7 @@ impl Log {
         self.tail.push_back(entry);
     }
 
-    /// Removes everything behind `end`. Appends under way that would make any of it durable are cut (C-10).
+    /// Removes all entries after `end`. Appends in flight no longer count as making those entries durable (C-10).
     pub(super) fn truncate_behind(&mut self, end: Position) {
         let keep = end.id;
         assert_eq!(self.term_at(keep.index), Some(keep.term), "what is kept is in the log");
@@ -177,8 +177,8 @@ impl Log {
         }
     }
 
-    /// A snapshot that ends at `base` takes the place of everything here. Only what was committed before counts as durable
-    /// until the restart is on the disk: then everything up to `base` does.
+    /// Replaces the whole log with a snapshot that ends at `base`. Until the restart is on disk, only entries up to `committed` count as
+    /// durable. Afterwards, everything up to `base` does.
     pub(super) fn restart(&mut self, base: Position, committed: Index) {
         assert!(base.id.index > committed, "a snapshot takes nothing back");
         self.runs.clear();
@@ -211,13 +211,13 @@ impl Log {
         self.base = to;
     }
 
-    /// Where the log was restarted, for the append that asks first.
+    /// Returns the new base, once, if the log was restarted.
     pub(super) fn take_restart(&mut self) -> Option<Position> {
         std::mem::take(&mut self.restarted).then_some(self.base)
     }
 
-    /// Appends the entries that no append has taken along to `entries`, for append `sequence`, and with them a restart of
-    /// the log.
+    /// Adds all entries that are not in an append yet to `entries`, and records append `sequence` as in flight. The append also covers a
+    /// pending restart of the log.
     pub(super) fn hand_over(&mut self, sequence: AppendSequence, now: Time, entries: &mut Vec<Entry>) {
         let first = self.handed.next();
         let skip = usize::try_from(first.0.saturating_sub(self.tail_first().0)).expect("a tail fits memory");
@@ -231,8 +231,8 @@ impl Log {
         self.handed < self.last.id.index
     }
 
-    /// `sequence` and all before it are complete. The durable index is the end of the prefix whose *last writing* append
-    /// has completed: what a later append under way writes again does not count (C-10).
+    /// Records that append `sequence` and all earlier ones have completed. An index is durable only when the *last* append that writes it has
+    /// completed, so entries that an append in flight overwrites do not count (C-10).
     pub(super) fn persisted(&mut self, sequence: AppendSequence, now: Time) {
         self.completed = now;
         while self.in_flight.front().is_some_and(|append| append.sequence <= sequence) {
@@ -245,7 +245,7 @@ impl Log {
         self.durable = durable;
     }
 
-    /// Since when appends have been under way and none was completed: slow is not hung (C-13).
+    /// Since when appends have been in flight without any completing. Each completion resets this, so a slow disk does not count as hung (C-13).
     pub(super) fn waiting_since(&self) -> Option<Time> {
         self.in_flight.front().map(|append| append.since.max(self.completed))
     }
@@ -255,12 +255,12 @@ impl Log {
         self.tail_bytes
     }
 
-    /// Bytes of the entries that are not durable; none of them can leave memory.
+    /// Bytes of the entries that are not durable yet and therefore cannot be evicted from memory.
     pub(super) fn undurable_bytes(&self) -> usize {
         self.unhanded_bytes + self.in_flight.iter().map(|append| append.bytes).sum::<usize>()
     }
 
-    /// Drops the oldest entries from memory: durable ones at or below `keep_above`, while there are more than `bytes_max`.
+    /// Evicts the oldest entries from memory until at most `bytes_max` remain. Only durable entries at or below `keep_above` are evicted.
     pub(super) fn trim(&mut self, keep_above: Index, bytes_max: usize) {
         let keep_above = keep_above.min(self.durable);
         while self.tail_bytes > bytes_max && self.tail.front().is_some_and(|entry| entry.header.id.index <= keep_above)

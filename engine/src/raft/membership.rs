@@ -1,4 +1,4 @@
-//! Who votes and who is told (C-28 to C-30): the newest configuration of the log counts, committed or not.
+//! Cluster membership (C-28 to C-30). The newest configuration in the log is in force, whether committed or not.
 
 use std::sync::Arc;
 
@@ -12,15 +12,15 @@ use super::{quorum, Raft, Role};
 use crate::limits;
 use crate::time::{Span, Time};
 
-/// The configurations of the log from the newest one on that is certainly committed.
+/// The configurations in the log, starting with the newest one that is known to be committed.
 #[derive(Clone, Debug)]
 pub(super) struct Membership {
-    /// Ascending by index, never empty. The first is that of the snapshot or of the Format, or was committed later.
+    /// Sorted by index and never empty. The first comes from the snapshot, the cluster identity, or a later committed entry.
     configurations: Vec<(Index, Arc<Configuration>)>,
 }
 
 impl Membership {
-    /// `first` counts at `applied`; `later` are those of the entries behind.
+    /// `first` is the configuration in force at `applied`, and `later` holds those of the entries after it.
     pub(super) fn new(applied: Index, first: Arc<Configuration>, later: Vec<(Index, Arc<Configuration>)>) -> Self {
         let mut configurations = vec![(applied, first)];
         configurations.extend(later.into_iter().filter(|(index, _)| *index > applied));
@@ -28,17 +28,17 @@ impl Membership {
         Self { configurations }
     }
 
-    /// The one in force.
+    /// The configuration in force.
     pub(super) fn current(&self) -> &Arc<Configuration> {
         &self.configurations.last().expect("there is one").1
     }
 
-    /// Where the one in force comes from: its entry, or a snapshot that covers it.
+    /// The index of the entry that holds the configuration in force, or of the snapshot that covers that entry.
     pub(super) fn index(&self) -> Index {
         self.configurations.last().expect("there is one").0
     }
 
-    /// The newest one at or below `commit`.
+    /// The newest configuration at or below `commit`.
     fn committed(&self, commit: Index) -> &Arc<Configuration> {
         let committed = self.configurations.iter().rev().find(|(index, _)| *index <= commit);
         &committed.unwrap_or(&self.configurations[0]).1
@@ -49,7 +49,7 @@ impl Membership {
         self.configurations.push((index, configuration));
     }
 
-    /// The log ends at `index`. Whether another one is in force.
+    /// Drops the configurations after `index`. Returns true if the configuration in force has changed.
     fn truncate_behind(&mut self, index: Index) -> bool {
         let before = self.configurations.len();
         let kept = self.configurations.partition_point(|(at, _)| *at <= index);
@@ -58,29 +58,29 @@ impl Membership {
         kept < before
     }
 
-    /// A snapshot that ends at `index` has taken the place of the log up to there, or of all of it.
+    /// Records a snapshot that ends at `index`. The snapshot replaces the log up to `index` if `keeps_tail`, and the whole log otherwise.
     fn cover(&mut self, index: Index, configuration: Arc<Configuration>, keeps_tail: bool) {
         self.configurations.retain(|(at, _)| keeps_tail && *at > index);
         self.configurations.insert(0, (index, configuration));
     }
 
-    /// Older ones than that at `applied` are not asked for any more.
+    /// Drops the configurations older than the one in force at `applied`.
     fn forget_before(&mut self, applied: Index) {
         let applied = self.configurations.partition_point(|(index, _)| *index <= applied);
         self.configurations.drain(..applied.saturating_sub(1));
     }
 }
 
-/// Where the own log ended lately: who has all up to there keeps pace.
+/// Recent samples of the leader's last index. A learner that has reached the older sample counts as keeping up.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace {
     at: Time,
     last: Index,
-    /// At the look before.
+    /// The last index at the previous sample.
     before: Index,
 }
 
-/// Time between two looks.
+/// The interval between two samples of the leader's last index.
 const PACE: Span = Span::millis(500);
 
 impl Raft {
@@ -94,23 +94,23 @@ impl Raft {
         self.membership.committed(self.commit)
     }
 
-    /// The members after the last applied entry: what a snapshot of the state machine says.
+    /// The configuration at the last applied entry, which a snapshot of the state machine records.
     pub fn applied_configuration(&self) -> &Arc<Configuration> {
         self.membership.committed(self.applied)
     }
 
-    /// Leader: this member's log has stayed within about a second of the own one for an election timeout.
+    /// Leader: whether this member's log has stayed within about a second of the leader's for an election timeout.
     pub fn has_caught_up(&self, now: Time, member: NodeId) -> bool {
         let near_since = self.progress_of(member).and_then(|peer| peer.near_since);
         near_since.is_some_and(|since| now.since(since) >= self.settings.tuning.election_timeout_min)
     }
 
-    /// Leader: this member was not heard for so long.
+    /// Leader: whether this member has not replied within the given timeout.
     pub fn is_silent(&self, now: Time, member: NodeId, patience: Span) -> bool {
         self.progress_of(member).is_some_and(|peer| now.since(peer.heard) >= patience)
     }
 
-    /// Leader: of the voters of `next`, a majority is here and follows closely.
+    /// Leader: whether a majority of the voters in `next` is connected, responsive and replicating normally.
     pub fn would_have_quorum(&self, now: Time, next: &Configuration) -> bool {
         let patience = self.settings.tuning.election_timeout_min;
         let is_here = |voter: &&Member| {
@@ -121,8 +121,8 @@ impl Raft {
         next.voters.iter().filter(is_here).count() >= quorum::majority(next.voters.len())
     }
 
-    /// Leader: a connected voter has acknowledged nothing in this term yet, and is not overdue. Whether it is up to date will be
-    /// known in a moment.
+    /// Leader: whether a connected voter has acknowledged nothing in this term yet and has not timed out. The leader will soon know whether
+    /// that voter is up to date.
     pub fn is_meeting_voters(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let patience = self.settings.tuning.election_timeout_min;
@@ -131,7 +131,7 @@ impl Raft {
             .any(|peer| peer.matched == Index(0) && self.links.contains(&peer.id) && now.since(peer.heard) < patience)
     }
 
-    /// Leader: up to here this member has said that its log is durable; 0 if it has not, or on another node.
+    /// Leader: the last index that this member has acknowledged as durable. Returns 0 if there is none, or if this node is not the leader.
     pub fn acknowledged_by(&self, member: NodeId) -> Index {
         self.progress_of(member).map_or(Index(0), |peer| peer.matched)
     }
@@ -141,7 +141,7 @@ impl Raft {
         leader.peers.iter().find(|peer| peer.id == member)
     }
 
-    /// Leader: notes who is near the end of the log.
+    /// Leader: records which learners are close to the end of the log.
     pub(super) fn look_at_learners(&mut self, now: Time) {
         let (last, commit) = (self.log.last().index, self.commit);
         let Role::Leader(leader) = &mut self.role else { return };
@@ -151,7 +151,7 @@ impl Raft {
         if now.since(leader.pace.at) >= PACE {
             leader.pace = Pace { at: now, last, before: leader.pace.last };
         }
-        // At first nothing is known of a second ago.
+        // A new leader has no older sample yet, and uses the start of its term.
         let near = leader.pace.before.max(leader.term_start).min(commit);
         for peer in leader.peers.iter_mut().filter(|peer| !peer.votes) {
             peer.near_since = (peer.matched >= near && peer.follows_closely()).then(|| peer.near_since.unwrap_or(now));
@@ -163,8 +163,8 @@ impl Raft {
         self.membership.index() <= self.commit
     }
 
-    /// Leader: appends another configuration, which counts from now on (C-29). At most one voter comes or goes with it, and never
-    /// this node.
+    /// Leader: appends a new configuration, which takes effect immediately (C-29). The change may add or remove at most one voter, and must
+    /// not remove this node.
     pub fn change(&mut self, now: Time, configuration: Configuration) -> Result<EntryId, ChangeRefused> {
         if !self.is_leader() {
             return Err(ChangeRefused::NotLeader { leader: self.leader() });
@@ -195,7 +195,7 @@ impl Raft {
         Ok(id)
     }
 
-    /// Whether this node is due to vote, and its vote is not known to be committed (C-32).
+    /// Whether this node is meant to become a voter, but its promotion is not known to be committed yet (C-32).
     pub fn awaits_vote(&self) -> bool {
         let (id, incarnation) = (self.settings.id, self.settings.incarnation);
         let committed = self.committed_configuration();
@@ -203,29 +203,29 @@ impl Raft {
         !committed.names(id, incarnation) || learner.is_some_and(|learner| learner.is_to_vote || self.is_voter())
     }
 
-    /// The node has a vote, as far as it knows.
+    /// Whether this node is a voter in the configuration in force.
     pub(super) fn is_voter(&self) -> bool {
         self.configuration().is_voter(self.settings.id)
             && self.configuration().names(self.settings.id, self.settings.incarnation)
     }
 
-    /// How many votes decide.
+    /// The number of votes that make a majority.
     pub(super) fn majority(&self) -> usize {
         quorum::majority(self.configuration().voters.len())
     }
 
-    /// The voters without this node.
+    /// The voters other than this node.
     pub(super) fn other_voters(&self) -> Vec<NodeId> {
         let own = self.settings.id;
         self.configuration().voters.iter().map(|member| member.id).filter(|id| *id != own).collect()
     }
 
-    /// Whether what this disk of a node says of itself counts (C-30).
+    /// Whether replies from this node id and incarnation count, which requires that the configuration lists both (C-30).
     pub(super) fn counts(&self, from: NodeId, incarnation: Incarnation) -> bool {
         sabotage!(StrangersCount, self.configuration().names(from, incarnation), true)
     }
 
-    /// Entries were appended to a follower's log behind `end`, which may have been cut off there.
+    /// Follower: updates the configurations after `entries` were appended following index `end`, where the log may have been truncated.
     pub(super) fn take_configurations(&mut self, now: Time, end: Index, entries: &[Entry]) {
         let mut has_changed = self.membership.truncate_behind(end);
         for entry in entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration) {
@@ -238,7 +238,7 @@ impl Raft {
         }
     }
 
-    /// A snapshot has taken the place of the log, of all of it or up to `index`.
+    /// Updates the configurations after a snapshot has replaced the log, either up to `index` or entirely.
     pub(super) fn cover_configurations(
         &mut self,
         now: Time,
@@ -250,12 +250,12 @@ impl Raft {
         self.reconfigure(now);
     }
 
-    /// What is committed is never taken back, and no snapshot will be asked of before what is applied.
+    /// Drops configurations that are no longer needed: applied entries are never truncated, and no snapshot is taken before the applied index.
     pub(super) fn settle_configurations(&mut self) {
         self.membership.forget_before(self.applied);
     }
 
-    /// Another configuration is in force: a leader keeps what it knows of those who stay.
+    /// Leader: rebuilds the peer list for a new configuration, keeping the progress of the members that remain.
     pub(super) fn reconfigure(&mut self, now: Time) {
         let (configuration, last) = (self.configuration().clone(), self.log.last().index);
         let own = self.settings.id;
@@ -273,7 +273,7 @@ impl Raft {
     }
 }
 
-/// Voters that are in one of the two only, where another disk is another voter.
+/// Counts the voters that are in only one of the two configurations. A node with a different incarnation counts as a different voter.
 fn voters_changed(before: &Configuration, after: &Configuration) -> usize {
     let lacks = |configuration: &Configuration, others: &Configuration| {
         let is_there =
@@ -283,7 +283,7 @@ fn voters_changed(before: &Configuration, after: &Configuration) -> usize {
     lacks(before, after) + lacks(after, before)
 }
 
-/// Whether all configurations among the entries can be read: before the first of them is taken.
+/// Whether all configurations among `entries` are valid. Checked before any of the entries is appended.
 pub(super) fn are_sound(entries: &[Entry]) -> bool {
     let mut configurations = entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
     configurations.all(|entry| {

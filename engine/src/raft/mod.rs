@@ -1,8 +1,8 @@
-//! Consensus, pure: [`Raft`] is told what happened ([`Raft::step`]) and then asked what follows ([`Raft::ready`]).
+//! The Raft core, a pure state machine: [`Raft::step`] takes inputs, and [`Raft::ready`] returns the work that follows from them.
 //!
-//! It has no clock, thread, socket, file or random source: time is an argument, randomness a seed. Handlers change state;
-//! only `ready` derives messages, at most one AppendEntries and one reply per peer, and at most one append to the log.
-//! What needs durability travels inside that append and leaves when it is complete (C-7, C-10, C-11).
+//! The core has no clock, thread, socket, file or random source: time is an argument, and randomness comes from a seed. Handlers change
+//! state. Only `ready` produces output, with at most one AppendEntries and one reply per peer, and at most one append to the log.
+//! Messages that depend on durable state are attached to that append and sent when the append completes (C-7, C-10, C-11).
 //!
 //! The algorithm is Ongaro and Ousterhout's (2014; "paper" in comments) with PreVote, CheckQuorum and leader stickiness
 //! (Ongaro's thesis, sections 6.2, 9.6 and 4.2.3), always on.
@@ -54,12 +54,12 @@ pub use ready::{
     ProposeError, ReadLog, ReadPurpose, ReadRefused, ReadState, Ready, Recovered, Settings, Stop, TermRun, Tuning,
 };
 
-/// Bytes of entries handed out by one `ready` for applying (one entry at least).
+/// Maximum bytes of entries that one `ready` returns for applying. At least one entry is returned.
 const APPLY_BYTES_MAX: usize = 1024 * 1024;
-/// A message may raise the term by at most this much: beyond, it is refused, so that no peer can use the terms up.
+/// A message that would raise the term by more than this is dropped, so that no peer can exhaust the term numbers.
 const TERM_JUMP_MAX: u64 = 1 << 32;
 
-/// One node's consensus.
+/// The Raft state of one node.
 #[derive(Clone, Debug)]
 pub struct Raft {
     settings: Settings,
@@ -72,19 +72,19 @@ pub struct Raft {
     wall_clock: LogTime,
 
     hard_state: HardState,
-    /// What the last append that carried one took along.
+    /// The hard state most recently passed to the log writer in an append.
     handed_hard_state: HardState,
-    /// What is on disk.
+    /// The hard state on disk.
     durable_hard_state: HardState,
     hard_states_in_flight: VecDeque<(AppendSequence, HardState)>,
     sequence: AppendSequence,
     log: Log,
     commit: Index,
-    /// The state machine has applied this.
+    /// The last index that the state machine has applied.
     applied: Index,
-    /// `ready` has handed this out for applying.
+    /// The last index that `ready` has returned for applying.
     delivered: Index,
-    /// Old entries to apply, read from the log.
+    /// Entries to apply that were no longer in memory and have been read back from the log.
     fetched: VecDeque<Entry>,
     fetching: bool,
     snapshots: Snapshots,
@@ -92,76 +92,76 @@ pub struct Raft {
     digests: Digests,
     /// The last read context that was used (T-69).
     context: u64,
-    /// Microseconds that the last completed append was queued and synced.
+    /// Queue time and sync time of the last completed append, in microseconds.
     disk_us: (u32, u32),
     campaigns: u64,
 
     outbox: Vec<Envelope>,
     waiting: Vec<Envelope>,
-    /// Empty vectors that came back, for the next appends and messages.
+    /// Empty vectors, kept for reuse in later appends and messages.
     spare: Vec<Vec<Entry>>,
     reads_done: Vec<ReadState>,
     wishes: Vec<ReadLog>,
     stop: Option<Stop>,
 }
 
-/// What a node is, with what only that role has.
+/// A node's Raft role, with the state specific to that role.
 #[derive(Clone, Debug)]
 pub enum Role {
     /// Follows a leader, or waits for one.
     Follower(Follower),
-    /// Asks whether it could win an election.
+    /// Runs a PreVote to find out whether it could win an election.
     PreCandidate(Campaign),
     /// Asks for votes.
     Candidate(Campaign),
-    /// Leads its term.
+    /// Is the leader of the current term.
     Leader(Leader),
 }
 
-/// A follower's marks.
+/// The state of a follower.
 #[derive(Clone, Debug, Default)]
 pub struct Follower {
     leader: Option<NodeId>,
-    /// When the leader was last heard.
+    /// When the last message from the leader arrived.
     heard: Time,
     /// The highest index verified against *this term's* leader (C-11).
     matched: Index,
-    /// The commit index of this term's leader, as its last checked AppendEntries said; 0 = none was heard. For status.
+    /// The commit index in the last non-heartbeat AppendEntries from this term's leader, or 0 before the first. Used for status reports.
     leader_commit: Index,
-    /// The leader's log has left this node behind: it offers a snapshot, and a checked AppendEntries came last before.
+    /// The leader has compacted entries that this node lacks. Set by a snapshot offer, cleared by the next non-heartbeat AppendEntries.
     needs_snapshot: bool,
     round: Round,
-    /// The promise that the leader has asked for since the last reply; 0 = none.
+    /// The length of the read lease promise that the leader has requested since the last reply, or 0 for none.
     asked_span_us: u64,
     reject: Option<protocol::message::RejectHint>,
     told_round: Round,
     told_matched: Index,
-    /// The leader asks for the digest at this index; 0 = for none.
+    /// The index for which the leader requests a state digest, or 0 for none.
     asked: Index,
-    /// The last reply had a digest, and so did not say what this node has room for.
+    /// The last reply carried a digest, and therefore did not report this node's capacity.
     told_digest: bool,
-    /// The leader has said TIMEOUT_NOW, and nothing since.
+    /// The leader has sent TIMEOUT_NOW, and no AppendEntries since.
     is_told_to_lead: bool,
     forwarded: Forwarded,
 }
 
-/// The answers to a campaign.
+/// The votes received in a PreVote or an election.
 #[derive(Clone, Debug)]
 pub struct Campaign {
     answers: Vec<(NodeId, bool)>,
-    /// A candidate asks those that have not answered again at this time.
+    /// When a candidate repeats its request to the voters that have not answered.
     ask_again: Time,
-    /// The leader asked for it (C-39).
+    /// The campaign is part of a leadership transfer (C-39).
     is_transfer: bool,
 }
 
-/// What a leader knows.
+/// The state of a leader.
 #[derive(Clone, Debug)]
 pub struct Leader {
     peers: Vec<Progress>,
     /// The current round (C-12).
     round: Round,
-    /// The last round that a heartbeat began.
+    /// The last round that was started by the heartbeat timer.
     heartbeat_round: Round,
     /// The newest round that a majority had confirmed when the last heartbeat was sent.
     confirmed_round: Round,
@@ -171,27 +171,27 @@ pub struct Leader {
     reads: Reads,
     lease: Lease,
     clock: LogClock,
-    /// Index and bytes of what is not committed.
+    /// The index and size in bytes of each uncommitted entry.
     uncommitted: VecDeque<(Index, usize)>,
     uncommitted_bytes: usize,
-    /// The newest one, under way or over.
+    /// The latest comparison of state digests, in progress or finished.
     comparison: Option<Comparison>,
-    /// Somebody else is to lead.
+    /// The leadership transfer in progress.
     transfer: Option<Transfer>,
     pace: Pace,
-    /// The voters that elected it.
+    /// The voters that elected this leader.
     electors: Vec<NodeId>,
-    /// A follower that holds more of this term than this leader does (C-78).
+    /// A follower that holds more entries of this term than this leader does (C-78).
     outrun_by: Option<NodeId>,
 }
 
 impl Campaign {
-    /// A campaign that its candidate supports.
+    /// Starts a campaign in which the candidate's own vote is already counted.
     fn new(own: NodeId) -> Self {
         Self { answers: vec![(own, true)], ask_again: Time::NEVER, is_transfer: false }
     }
 
-    /// The first answer of each node counts.
+    /// Records a vote. Only the first answer of each node counts.
     fn answer(&mut self, from: NodeId, granted: bool) {
         if !self.has_answered(from) {
             self.answers.push((from, granted));
@@ -232,7 +232,7 @@ impl Leader {
         }
     }
 
-    /// The others that count for majorities.
+    /// The peers that count towards a majority.
     fn voters(&self) -> impl Iterator<Item = &Progress> {
         self.peers.iter().filter(|peer| peer.votes)
     }
@@ -243,9 +243,9 @@ impl Leader {
 }
 
 impl Raft {
-    /// A node as it boots: a follower without a leader.
+    /// Creates a node from its recovered state. The node starts as a follower without a leader.
     ///
-    /// Panics if `settings` are not those of a member, or if `recovered` is not a log.
+    /// Panics if the heartbeat interval is not below the election timeout, or if `recovered` is inconsistent.
     pub fn new(now: Time, settings: Settings, recovered: Recovered) -> Self {
         assert!(settings.tuning.heartbeat < settings.tuning.election_timeout_min, "heartbeats come before elections");
         let mut random = Random::new(settings.seed ^ u64::from(settings.id.0) << 32);
@@ -256,7 +256,7 @@ impl Raft {
         assert_eq!(log.term_at(applied.id.index), Some(applied.id.term), "the state machine is at a place in the log");
         let applied = applied.id.index;
         let membership = Membership::new(applied, configuration, changes);
-        // The process before this one may have promised with its last breath (C-14).
+        // The previous process may have made a read lease promise just before it stopped (C-14).
         let promised_until = now + Span::micros(1).times(sabotage!(PromiseEndsAtStart, hard_state.lease_span_us, 0));
         let mut raft = Self {
             membership,
@@ -295,7 +295,7 @@ impl Raft {
         raft
     }
 
-    /// Takes one input. Then call [`Raft::ready`], once for any number of inputs.
+    /// Processes one input. Call [`Raft::ready`] afterwards, once for any number of inputs.
     pub fn step(&mut self, now: Time, input: Input) {
         match input {
             Input::Tick => self.tick(now),
@@ -308,18 +308,18 @@ impl Raft {
         }
     }
 
-    /// Leader only: appends an entry. It is committed, or not, later: watch [`Ready::committed`].
+    /// Leader only: appends an entry. If the entry is committed, it later appears in [`Ready::committed`].
     pub fn propose(&mut self, now: Time, proposal: Proposal) -> Result<EntryId, ProposeError> {
         self.append_as_leader(now, proposal)
     }
 
-    /// The state machine has applied everything up to `index`.
+    /// Records that the state machine has applied all entries up to `index`.
     pub fn applied(&mut self, index: Index) {
         assert!(index >= self.applied && index <= self.delivered, "what was handed out is applied in order");
         self.applied = index;
     }
 
-    /// Takes back the committed entries of the last `ready` that were not applied; the next one hands them out again.
+    /// Takes back committed entries of the last `ready` that were not applied. The next `ready` returns them again.
     pub fn postpone(&mut self, unapplied: &[Entry]) {
         for entry in unapplied.iter().rev() {
             assert!(
@@ -333,20 +333,20 @@ impl Raft {
         }
     }
 
-    /// The wall clock, in milliseconds since the Unix epoch; only a cluster's first entry takes it (C-25).
+    /// Sets the wall clock, in milliseconds since the Unix epoch. Only a cluster's first entry uses it (C-25).
     pub fn set_wall_clock(&mut self, wall_clock: LogTime) {
         self.wall_clock = wall_clock;
     }
 
-    /// Derives everything that follows from the inputs so far. Clears `ready` first.
+    /// Clears `ready` and fills it with the work that follows from the inputs so far.
     ///
-    /// `now` is read after all messages so far were received: promises count from it (C-14).
+    /// `now` must be read after those inputs were received, because read lease promises are timed from it (C-14).
     pub fn ready(&mut self, now: Time, ready: &mut Ready) {
         self.derive(now, ready, Raft::deliver);
     }
 
-    /// As [`Raft::ready`], but a follower that keeps pace hands out new entries alone and keeps the committed ones for the next call, so
-    /// that its disk works while they are applied (D-47). True: it has kept some.
+    /// Like [`Raft::ready`], but an up-to-date follower returns only its new entries and holds the committed ones back for the next call, so
+    /// that the disk write overlaps with applying them (D-47). Returns true if committed entries were held back.
     #[must_use = "committed entries may wait for another call"]
     pub fn ready_append_first(&mut self, now: Time, ready: &mut Ready) -> bool {
         if self.is_leader() || !self.log.has_entries_to_hand_over() || self.commit > self.log.durable() {
@@ -357,7 +357,8 @@ impl Raft {
         self.delivered < self.commit
     }
 
-    /// As [`Raft::ready`], while the state machine takes no entries. Those that leave memory meanwhile are read from the log later.
+    /// Like [`Raft::ready`], but returns no committed entries, for use while the state machine cannot apply any. Entries that are evicted from
+    /// memory meanwhile are read back from the log later.
     pub fn ready_without_committed(&mut self, now: Time, ready: &mut Ready) {
         self.derive(now, ready, |_, _| {});
         self.log.trim(self.commit, self.settings.tuning.tail_bytes_max);
@@ -387,8 +388,8 @@ impl Raft {
         self.settle_configurations();
     }
 
-    /// Takes the vector of an [`Append`] or of a message back once its entries are written or sent: only its capacity is
-    /// kept, for the next one. Nothing depends on it.
+    /// Recycles the vector of an [`Append`] or a message after its entries have been written or sent. Calling this is optional: it only saves
+    /// an allocation.
     pub fn give_back(&mut self, mut entries: Vec<Entry>) {
         entries.clear();
         let has_use = (1..=limits::RAFT_SPARE_ENTRIES_MAX).contains(&entries.capacity());
@@ -397,7 +398,7 @@ impl Raft {
         }
     }
 
-    /// An empty vector for the entries of a message that is read, if one came back.
+    /// Returns an empty vector for entries, recycled if one is available.
     pub fn spare(&mut self) -> Vec<Entry> {
         self.spare.pop().unwrap_or_default()
     }
@@ -410,7 +411,7 @@ impl Raft {
         }
     }
 
-    /// Leader: the cluster's time now (C-25); an entry that were appended now would have it.
+    /// Leader: the current cluster time (C-25), which an entry appended now would carry.
     pub fn log_time(&self, now: Time) -> Option<LogTime> {
         match &self.role {
             Role::Leader(leader) => Some({ leader.clock }.advance(now)),
@@ -418,22 +419,22 @@ impl Raft {
         }
     }
 
-    /// Of the last entry of the log.
+    /// The log time of the last entry in the log.
     pub fn last_log_time(&self) -> LogTime {
         self.log.end().log_time
     }
 
-    /// What this node is.
+    /// This node's current role.
     pub fn role(&self) -> &Role {
         &self.role
     }
 
-    /// Whether this node leads.
+    /// Whether this node is the leader.
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// Leader: its followers, each with the last entry known to be durable there. Nobody on another node.
+    /// Leader: each follower with the last index known to be durable on it. Empty on other nodes.
     pub fn followers(&self) -> impl Iterator<Item = (NodeId, Index)> + '_ {
         let peers = match &self.role {
             Role::Leader(leader) => leader.peers.as_slice(),
@@ -442,7 +443,7 @@ impl Raft {
         peers.iter().map(|peer| (peer.id, peer.matched))
     }
 
-    /// The role as a status shows it.
+    /// The role as shown in status reports.
     pub fn status_role(&self) -> protocol::reply::Role {
         match self.role {
             Role::Follower(_) if !self.is_voter() => protocol::reply::Role::Learner,
@@ -466,22 +467,22 @@ impl Raft {
         self.hard_state.term
     }
 
-    /// Term and vote, durable or not.
+    /// The current term and vote, which may not be durable yet.
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
-    /// Everything up to here is committed, as far as this node knows.
+    /// The highest index that this node knows to be committed.
     pub fn commit_index(&self) -> Index {
         self.commit
     }
 
-    /// Everything up to here has been applied.
+    /// The last index that the state machine has applied.
     pub fn applied_index(&self) -> Index {
         self.applied
     }
 
-    /// What this term's leader has committed, as far as it was heard; a heartbeat tells less (C-12). For status.
+    /// The last known commit index of this term's leader, for status reports. Heartbeats are ignored, as they may carry a lower index (C-12).
     pub fn leader_commit(&self) -> Option<Index> {
         match &self.role {
             Role::Leader(_) => Some(self.commit),
@@ -490,7 +491,7 @@ impl Raft {
         }
     }
 
-    /// Leader: the first entry of its term. Whoever has applied it has applied all that earlier leaders committed.
+    /// Leader: the index of the first entry of its term. A node that has applied that entry has applied everything earlier leaders committed.
     pub fn leads_from(&self) -> Option<Index> {
         match &self.role {
             Role::Leader(leader) => Some(leader.term_start),
@@ -498,12 +499,12 @@ impl Raft {
         }
     }
 
-    /// The leader's log has left this node behind, which fetches a snapshot, or will. For status.
+    /// Whether this node needs a snapshot because the leader has compacted entries that it lacks. Used for status reports.
     pub fn needs_snapshot(&self) -> bool {
         matches!(&self.role, Role::Follower(follower) if follower.needs_snapshot)
     }
 
-    /// Everything up to here is durable on this node.
+    /// The last index that is durable on this node.
     pub fn durable_index(&self) -> Index {
         self.log.durable()
     }
@@ -513,12 +514,12 @@ impl Raft {
         self.log.last()
     }
 
-    /// The term of the entry at `index`; none before the log's base and after its end.
+    /// The term of the entry at `index`, or `None` if `index` is before the log's base or after its end.
     pub fn term_at(&self, index: Index) -> Option<Term> {
         self.log.term_at(index)
     }
 
-    /// Campaigns (PreVote included) that this node began.
+    /// The number of campaigns, including PreVotes, that this node has started.
     pub fn campaigns(&self) -> u64 {
         self.campaigns
     }
@@ -530,14 +531,14 @@ impl Raft {
         }
     }
 
-    /// Terms first (paper section 5.1), then one line per kind.
+    /// Applies the term rules (paper section 5.1), then dispatches the message by kind.
     fn message(&mut self, now: Time, envelope: Envelope) {
         let Envelope { incarnation, from, to, term, message, .. } = envelope;
         let own = self.hard_state.term;
         if to != self.settings.id || from == to || term.0 > own.0.saturating_add(TERM_JUMP_MAX) {
             return;
         }
-        // Anybody's entries and requests for votes are taken; answers only of members (C-30).
+        // Entries and vote requests are accepted from any node, but replies only from members (C-30).
         let is_answer = matches!(
             message,
             Message::PreVoteReply { .. } | Message::RequestVoteReply { .. } | Message::AppendReply(_)
@@ -546,10 +547,10 @@ impl Raft {
             return;
         }
         match message {
-            // The two that carry a term that nobody is in yet.
+            // These two messages carry a prospective term, so they must not raise this node's term.
             Message::PreVote { last } => return self.asked_for_pre_vote(now, from, term, last),
             Message::PreVoteReply { granted: true } => return self.pre_vote_answered(now, from, term, true),
-            // A healthy leader's voters refuse, and keep their term (T-29).
+            // A node with a healthy leader refuses the vote and keeps its term (T-29).
             Message::RequestVote { transfer: false, .. } if term > own && self.has_leader(now) => {
                 return self.send(from, Message::RequestVoteReply { granted: false });
             }
@@ -593,7 +594,7 @@ impl Raft {
         self.commit_by_quorum();
     }
 
-    /// The next append: what changed in the hard state, the new entries, and what waits for both.
+    /// Builds the next append from a changed hard state, the new entries, and the messages that wait for them to be durable.
     fn append(&mut self, now: Time, compacted: Option<Position>) -> Option<Append> {
         let changed = self.hard_state != self.handed_hard_state;
         if !changed && self.durable_hard_state == self.hard_state {
@@ -623,7 +624,7 @@ impl Raft {
         Some(sabotage!(AnswerBeforeSync, append, self.answer_early(now, append)))
     }
 
-    /// What goes to the disk of the hard state.
+    /// The hard state to write to disk.
     fn hard_state_to_store(&self) -> Option<HardState> {
         let state = self.hard_state;
         let state = sabotage!(VoteNotPersisted, state, HardState { vote: None, ..state });
@@ -631,7 +632,7 @@ impl Raft {
         stored.then_some(state)
     }
 
-    /// Hands committed entries out for applying; old ones are read from the log first.
+    /// Collects committed entries for applying. Entries that are no longer in memory are requested from the log first.
     fn deliver(&mut self, committed: &mut Vec<Entry>) {
         let mut bytes = 0;
         while self.delivered < self.commit {
@@ -659,11 +660,11 @@ impl Raft {
         }
     }
 
-    /// Entries stay in memory while a follower lacks them, within a bound, and not much longer (D-45).
+    /// Evicts entries from memory. Entries that a follower still lacks are kept up to a size limit, and few others are kept (D-45).
     fn trim_tail(&mut self) {
         let bytes_max = self.settings.tuning.tail_bytes_max;
         self.log.trim(self.delivered, bytes_max);
-        // A follower's last entry stays, for its chain.
+        // Keep the last entry that each follower has, because the next AppendEntries needs its chain value.
         let passed = self.followers().map(|(_, matched)| Index(matched.0.saturating_sub(1)));
         self.log.trim(passed.fold(self.applied, Index::min), bytes_max / limits::RAFT_TAIL_SPARE_SHARE);
     }
@@ -676,8 +677,8 @@ impl Raft {
         }
     }
 
-    /// Says something that depends on nothing that is not durable, in the current term. If the term itself is not
-    /// durable yet, it travels with the append that makes it so.
+    /// Sends a message in the current term. The message must depend on no durable state except the term. If the term is not durable yet, the
+    /// message waits for the append that stores it.
     fn send(&mut self, to: NodeId, message: Message) {
         let envelope = self.envelope(to, self.hard_state.term, message);
         if self.durable_hard_state.term == self.hard_state.term {
@@ -687,13 +688,13 @@ impl Raft {
         }
     }
 
-    /// Says something about a term that nobody is in: PreVote and its grant.
+    /// Sends a PreVote or its grant, which carry a prospective term instead of the current one.
     fn send_in_term(&mut self, to: NodeId, term: Term, message: Message) {
         let envelope = self.envelope(to, term, message);
         self.outbox.push(envelope);
     }
 
-    /// Says something that depends on the vote: it travels inside the append that makes the vote durable.
+    /// Sends a message that depends on the vote. The message waits for the append that makes the vote durable.
     fn send_when_durable(&mut self, to: NodeId, message: Message) {
         let envelope = self.envelope(to, self.hard_state.term, message);
         sabotage!(VoteLeavesEarly, &mut self.waiting, &mut self.outbox).push(envelope);
@@ -705,7 +706,7 @@ impl Raft {
         Envelope { cluster, incarnation, from: id, to, term, message }
     }
 
-    /// An impossible state: nothing leaves any more (exit 70).
+    /// Stops the node after an invariant violation. No further output is produced, and the process exits with code 70.
     fn halt(&mut self, what: String) {
         let state = format!(
             "{what}; node {} in term {} votes {:?}, last {:?}, durable {}, commit {}, applied {}, role {:?}",
@@ -722,9 +723,9 @@ impl Raft {
     }
 }
 
-/// The hard state of a node whose log ends in `last`. A log of a later term than the hard state's (the file of a snapshot was
-/// durable, the term was not) is no reason to refuse: nothing was ever said in that term. But somebody led it, so no vote is
-/// needed in it any more: the node counts its own as given to itself.
+/// Raises the hard state to `last`, the term of the last log entry, if the stored term is lower. That happens when a snapshot file became
+/// durable but its term did not. Starting is safe, because the node has sent nothing in that term. The term already had a leader, so no
+/// candidate needs a vote in it, and the node records a vote for itself.
 fn raised(hard_state: HardState, last: Term, own: NodeId) -> HardState {
     if hard_state.term >= last {
         return hard_state;

@@ -1,4 +1,4 @@
-//! What a leader knows of one follower.
+//! The leader's replication state for one follower.
 
 use std::collections::VecDeque;
 
@@ -7,15 +7,15 @@ use protocol::{Chain, Entry, EntryId, Incarnation, Index, NodeId, Round};
 
 use crate::time::{Span, Time};
 
-/// One follower. Invariant: `matched < next`.
+/// The replication progress of one follower. Invariant: `matched < next`.
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
     pub(super) id: NodeId,
-    /// The life of its disk of which all of this is known.
+    /// The incarnation of the follower's data directory that this progress refers to.
     pub(super) incarnation: Incarnation,
-    /// It counts for majorities.
+    /// The follower counts towards a majority.
     pub(super) votes: bool,
-    /// The highest entry known to be durable there and equal to the leader's.
+    /// The highest index known to be durable on the follower and to match the leader's log.
     pub(super) matched: Index,
     /// The leader's round when `matched` last rose.
     pub(super) matched_in: Round,
@@ -24,56 +24,55 @@ pub(super) struct Progress {
     /// The next entry to send.
     pub(super) next: Index,
     pub(super) state: State,
-    /// The highest round that it echoed.
+    /// The highest round that the follower has echoed.
     pub(super) echoed: Round,
-    /// Until when, by the leader's clock, its promises can be relied on (C-14).
+    /// Until when, by the leader's clock, the follower's read lease promises can be relied on (C-14).
     pub(super) promised_until: Option<Time>,
-    /// The highest round that it was sent.
+    /// The highest round sent to the follower.
     pub(super) sent_round: Round,
-    /// The highest commit index that it was sent.
+    /// The highest commit index sent to the follower.
     pub(super) sent_commit: Index,
-    /// When it is told the commit index without entries; never, if it knows it.
+    /// When to send the commit index in a message without entries. `Time::NEVER` if the follower already has it.
     pub(super) commit_notice_at: Time,
-    /// When it was last heard in this term (CheckQuorum).
+    /// When the follower last replied in this term (CheckQuorum).
     pub(super) heard: Time,
-    /// When it last got on: acknowledged something new, or took bytes of a snapshot.
+    /// When the follower last made progress, by acknowledging a new entry or fetching part of a snapshot.
     pub(super) advanced: Time,
-    /// Identity and chain of the entry that was sent last, or that is known to come before the next: its chain is needed with
-    /// that.
+    /// The id and chain value of the entry that was sent last or is known to precede `next`. The next AppendEntries needs that chain value.
     pub(super) sent: Option<(EntryId, Chain)>,
-    /// Old entries for it, read from the log.
+    /// Old entries read back from the log for this follower.
     pub(super) fetched: VecDeque<Entry>,
-    /// A read of old entries is under way.
+    /// A read of old entries is in flight.
     pub(super) fetching: bool,
-    /// Since when a learner keeps pace with the log.
+    /// Since when a learner has kept up with the log.
     pub(super) near_since: Option<Time>,
-    /// What it said that it has room for; none = nothing was heard of it in this term.
+    /// The capacity that the follower last reported, or `None` if it has reported none in this term.
     pub(super) room: Option<Room>,
 }
 
-/// How the leader sends (etcd calls these probe and replicate).
+/// How the leader replicates to a follower. The states are named as in etcd.
 #[derive(Clone, Debug)]
 pub(super) enum State {
-    /// Where the logs agree is not known: one checked AppendEntries at a time, repeated with each heartbeat (C-12).
+    /// The match point is unknown. The leader sends one checked AppendEntries at a time, and repeats it with each heartbeat (C-12).
     Probe {
-        /// The round in which the outstanding one was last sent; none = none is outstanding.
+        /// The round in which the outstanding probe was last sent, or `None` if no probe is outstanding.
         outstanding: Option<Round>,
-        /// The last entry that it brought.
+        /// The index of the last entry that the probe carried.
         sent_to: Index,
     },
-    /// The logs agree: a stream of AppendEntries within the window.
+    /// The logs match. The leader pipelines AppendEntries up to the window's limits.
     Replicate(Window),
-    /// What it lacks is not in the log any more: it is offered a snapshot with each heartbeat, until it has acknowledged
-    /// what the log begins behind.
+    /// The follower lacks entries that have been compacted. The leader offers a snapshot with each heartbeat, until the follower has
+    /// acknowledged the base of the leader's log.
     Snapshot {
-        /// The heartbeat round in which it was last offered one.
+        /// The heartbeat round in which a snapshot was last offered.
         offered: Option<Round>,
-        /// Once it has the snapshot that it was offered first, or is being served, it needs the entries behind this.
+        /// The last index of the snapshot that was offered first or is being served. The follower will need the entries after this index.
         needs: Index,
     },
 }
 
-/// What was sent and is not acknowledged: the last index and the bytes of each message.
+/// The unacknowledged messages to a follower, each with its last index and its size in bytes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Window {
     messages: VecDeque<(Index, usize)>,
@@ -91,7 +90,7 @@ impl Window {
         self.bytes += bytes;
     }
 
-    /// Everything at or below `matched` is acknowledged.
+    /// Removes the messages that an acknowledgement of `matched` covers.
     pub(super) fn free(&mut self, matched: Index) {
         while self.messages.front().is_some_and(|(last, _)| *last <= matched) {
             let (_, bytes) = self.messages.pop_front().expect("looked at");
@@ -111,12 +110,12 @@ impl Window {
 }
 
 impl Progress {
-    /// The logs agree, and what is new is sent as it comes.
+    /// Whether the logs match, so that new entries are sent as soon as they are appended.
     pub(super) fn follows_closely(&self) -> bool {
         matches!(self.state, State::Replicate(_))
     }
 
-    /// A member with a vote.
+    /// Creates the progress of a voter, starting with a probe at `last`.
     pub(super) fn new(id: NodeId, incarnation: Incarnation, last: Index, now: Time) -> Self {
         Self {
             id,
@@ -142,13 +141,13 @@ impl Progress {
         }
     }
 
-    /// It takes a stream, and was not told that everything up to `commit` is committed.
+    /// Whether the follower is in the replicate state and has not been sent `commit` yet.
     fn lacks_commit(&self, commit: Index) -> bool {
         matches!(self.state, State::Replicate(_)) && self.sent_commit < commit
     }
 
-    /// A risen commit index rides on the next AppendEntries with entries, and goes on its own only when none has gone for
-    /// `patience`: under load that halves the messages to a follower. Whether it is to go on its own now.
+    /// Whether to send the commit index in a message of its own now. A new commit index is normally piggybacked on the next entries, and is
+    /// sent separately only if there are none within the given timeout. Under load, this halves the number of messages to a follower.
     pub(super) fn commit_notice_due(&mut self, now: Time, commit: Index, patience: Span) -> bool {
         if self.lacks_commit(commit) && self.commit_notice_at == Time::NEVER {
             self.commit_notice_at = now + patience;
@@ -156,8 +155,8 @@ impl Progress {
         self.lacks_commit(commit) && self.commit_notice_at <= now
     }
 
-    /// What was to be sent was sent. Who could not be told (its previous entry is being read from the log) learns it with a
-    /// heartbeat.
+    /// Updates the commit notice timer after sending. If the notice could not be sent, because the previous entry is still being read from the
+    /// log, it is retried with the next heartbeat.
     pub(super) fn end_commit_notice(&mut self, now: Time, commit: Index, heartbeat: Span) {
         if !self.lacks_commit(commit) {
             self.commit_notice_at = Time::NEVER;
@@ -166,29 +165,29 @@ impl Progress {
         }
     }
 
-    /// Starts to look for the place where the logs agree, from `next` on.
+    /// Starts searching for the point where the logs match, beginning with `next`.
     pub(super) fn probe(&mut self, next: Index) {
         self.next = next.max(self.matched.next());
         self.state = State::Probe { outstanding: None, sent_to: self.next.previous() };
         self.fetched.clear();
     }
 
-    /// What it needs next is not in the log any more; the newest snapshot ends at `newest`.
+    /// Switches to the snapshot state because the next entry has been compacted. The newest snapshot ends at `newest`.
     pub(super) fn need_snapshot(&mut self, now: Time, newest: Index) {
         self.advanced = now;
         self.state = State::Snapshot { offered: None, needs: newest };
         self.fetched.clear();
     }
 
-    /// Old entries have come. They serve only if the next one to send is among them: `next` may have gone back since they
-    /// were asked for, and what is sent must follow its previous entry without a gap.
+    /// Stores old entries read from the log, unless they start after `next`. `next` may have moved back since the read was requested, and the
+    /// entries in a message must follow its previous entry without a gap.
     pub(super) fn fetched(&mut self, entries: Vec<Entry>) {
         self.fetching = false;
         let serves = entries.first().is_some_and(|first| first.header.id.index <= self.next);
         self.fetched = if serves { entries.into() } else { VecDeque::new() };
     }
 
-    /// What was under way on an older connection may be lost: starts again behind what is known to be there.
+    /// Restarts replication after the last acknowledged entry, because messages in flight on the old connection may have been lost.
     pub(super) fn link_changed(&mut self) {
         if let State::Snapshot { offered, .. } = &mut self.state {
             *offered = None;
@@ -198,7 +197,7 @@ impl Progress {
         self.probe(if known { self.matched.next() } else { self.next });
     }
 
-    /// The follower holds everything up to `matched`; the own log begins behind `base`. Tells whether that is news.
+    /// Records that the follower holds all entries up to `matched`. `base` is the base of the leader's log. Returns true if `matched` has risen.
     pub(super) fn acknowledge(&mut self, now: Time, matched: Index, base: Index) -> bool {
         let news = matched > self.matched;
         if news {
@@ -222,7 +221,7 @@ impl Progress {
                 }
             }
         }
-        // The entry before the next one stays: its chain is needed.
+        // Keep the entry before `next`, because its chain value is needed.
         let next = self.next;
         while self.fetched.front().is_some_and(|entry| entry.header.id.index.next() < next) {
             self.fetched.pop_front();

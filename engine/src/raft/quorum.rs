@@ -1,21 +1,21 @@
-//! Majorities: one function for the commit index, for rounds and for everything else that a quorum confirms.
+//! Majority calculations, shared by the commit index, rounds and everything else that a quorum confirms.
 
 use crate::limits::MEMBERS_MAX;
 
-/// How many of `voters` make a majority.
+/// The size of a majority among `voters`.
 pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// The highest mark that a majority of voters has reached, given one mark per voter (paper section 5.3: "a majority of
-/// matchIndex"). Sorts `marks` in place. Panics without voters: a cluster has at least one.
+/// The highest value that a majority of voters has reached, given one value per voter (paper section 5.3: "a majority of matchIndex").
+/// Sorts `marks` in place. Panics if `marks` is empty.
 pub fn committed<T: Copy + Ord>(marks: &mut [T]) -> T {
     assert!(!marks.is_empty(), "a cluster has at least one voter");
     marks.sort_unstable();
     marks[marks.len() - majority(marks.len())]
 }
 
-/// As [`committed`], of a leader's own mark and the others': no more than [`MEMBERS_MAX`] together.
+/// Like [`committed`], for the leader's own value and those of the other voters. There must be at most [`MEMBERS_MAX`] values in total.
 pub fn committed_with<T: Copy + Ord>(own: T, others: impl Iterator<Item = T>) -> T {
     let mut marks = [own; MEMBERS_MAX];
     let mut voters = 1;

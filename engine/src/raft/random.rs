@@ -1,4 +1,4 @@
-//! The generator for timeouts: seeded from outside, so that a run can be repeated.
+//! The random generator for timeouts. The caller supplies the seed, so that a run can be reproduced.
 
 use crate::random::SplitMix64;
 use crate::time::Span;
@@ -15,7 +15,7 @@ impl Random {
         self.0.draw()
     }
 
-    /// Evenly from `[low, high)`; `low` if that is empty.
+    /// A uniformly random span in `[low, high)`, or `low` if that range is empty.
     pub(super) fn span(&mut self, low: Span, high: Span) -> Span {
         let width = high.0.saturating_sub(low.0);
         Span(if width == 0 { low.0 } else { low.0 + self.next() % width })

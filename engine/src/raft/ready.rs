@@ -1,4 +1,4 @@
-//! The contract with whoever drives the core: what it is told, and what follows from it.
+//! The interface between the Raft core and its driver: settings, inputs and outputs.
 
 use std::sync::Arc;
 
@@ -14,42 +14,42 @@ use protocol::{
 use crate::limits;
 use crate::time::Span;
 
-/// Who this node is, and its tunables.
+/// This node's identity and tuning parameters.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node.
+    /// This node's id.
     pub id: NodeId,
-    /// The cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
-    /// This life of the node's disk.
+    /// The incarnation of this node's data directory.
     pub incarnation: Incarnation,
-    /// For timeouts and read contexts; another one in each process.
+    /// The random seed for timeouts and read contexts. Each process must use a different seed.
     pub seed: u64,
-    /// Its patience and its bounds.
+    /// Timeouts and limits.
     pub tuning: Tuning,
 }
 
-/// How patient a node is, and how much is under way at a time. By default as servers have it.
+/// Timeouts, and limits on data in flight. The defaults are the values that servers use.
 #[derive(Clone, Copy, Debug)]
 pub struct Tuning {
-    /// A leader is waited for as long as is drawn from `[min, 1.5 min)`, anew for each sign of life; a campaign that was not
-    /// won is repeated after `[min, 2 min)`.
+    /// The minimum election timeout. A follower waits for a random time in `[min, 1.5 min)` after each message from the leader. A campaign
+    /// that was not won is repeated after `[min, 2 min)`.
     pub election_timeout_min: Span,
     /// Time between heartbeats; well below the election timeout.
     pub heartbeat: Span,
-    /// How long a risen commit index waits for an AppendEntries that goes to the follower anyway; then it is told on its own.
+    /// How long a new commit index waits to be piggybacked on an AppendEntries before it is sent in a message of its own.
     pub commit_notice: Span,
-    /// Bytes of entries in one AppendEntries (one entry at least).
+    /// Maximum bytes of entries in one AppendEntries. A message can always carry one entry.
     pub append_bytes_max: usize,
-    /// Bytes sent to a peer and not acknowledged.
+    /// Maximum unacknowledged bytes per peer.
     pub inflight_bytes_max: usize,
-    /// AppendEntries sent to a peer and not acknowledged.
+    /// Maximum unacknowledged AppendEntries per peer.
     pub inflight_messages_max: usize,
-    /// Bytes of durable entries kept in memory.
+    /// Maximum bytes of durable entries kept in memory.
     pub tail_bytes_max: usize,
-    /// Bytes proposed and not committed, or not durable on the leader itself (C-26).
+    /// Maximum bytes of proposals that are uncommitted, or not yet durable on the leader (C-26).
     pub uncommitted_bytes_max: usize,
-    /// How long entries are kept for a follower that acknowledges nothing new and takes no bytes of a snapshot.
+    /// How long compaction waits for a follower that neither acknowledges new entries nor fetches snapshot data.
     pub snapshot_patience: Span,
 }
 
@@ -69,39 +69,39 @@ impl Default for Tuning {
     }
 }
 
-/// The entries from `first` to the next run's first have this term.
+/// A run of consecutive entries with the same term. The run extends to the start of the next run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TermRun {
-    /// Their term.
+    /// The term of the entries.
     pub term: Term,
-    /// The first of them.
+    /// The index of the first entry.
     pub first: Index,
 }
 
-/// What the disk held at boot; all of it durable.
+/// The durable state recovered from disk at startup.
 #[derive(Clone, Debug)]
 pub struct Recovered {
-    /// Term, vote and lease span.
+    /// Term, vote and read lease span.
     pub hard_state: HardState,
-    /// Where the state machine is: the end of the snapshot that it was restored from, else the log's origin. Not before
-    /// `base` and not behind `last`.
+    /// The position of the state machine: the end of the snapshot it was restored from, or else the log's origin. Lies between `base` and
+    /// `last`, inclusive.
     pub applied: Position,
     /// The position before the first entry.
     pub base: Position,
     /// The terms of the entries, ascending.
     pub runs: Vec<TermRun>,
-    /// The last entry's; the base if there is none.
+    /// The position of the last entry, or the base if the log is empty.
     pub last: Position,
     /// The newest entries, consecutive, ending at `last`; may be empty.
     pub tail: Vec<Entry>,
-    /// The members at `applied`: those of the snapshot, else of the Format.
+    /// The configuration at `applied`, taken from the snapshot or else from the cluster identity.
     pub configuration: Arc<Configuration>,
-    /// The configurations among the entries behind `applied`, ascending (C-28).
+    /// The configurations in the entries after `applied`, in log order (C-28).
     pub changes: Vec<(Index, Arc<Configuration>)>,
 }
 
 impl Recovered {
-    /// A new cluster's log.
+    /// The state of a node in a new cluster, with an empty log.
     pub fn empty(format: &Format) -> Self {
         let base = Position::origin(format.cluster);
         Self {
@@ -117,58 +117,58 @@ impl Recovered {
     }
 }
 
-/// The local number of an append (C-10). Rises by one.
+/// The node-local sequence number of an append (C-10). Each append increments it by one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AppendSequence(pub u64);
 
-/// What the core can be told.
+/// An input to the Raft core.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time has passed: timers that are due run. All other input that is there is handed in first (C-15).
+    /// Runs the timers that are due. All other available input must be passed in first (C-15).
     Tick,
-    /// A peer said something.
+    /// A message from a peer.
     Message(Envelope),
-    /// The connection with a peer is open.
+    /// The connection to a peer has opened.
     Connected(NodeId),
-    /// It is closed (C-15).
+    /// The connection to a peer has closed (C-15).
     Disconnected(NodeId),
-    /// An append, and all before it, is durable. Completions come in the order of sequences.
+    /// An append and all earlier appends are durable. Completions arrive in sequence order.
     Persisted {
-        /// Which.
+        /// The append that has completed.
         sequence: AppendSequence,
-        /// How long it waited, in microseconds.
+        /// How long the append was queued, in microseconds.
         queue_us: u32,
-        /// How long its sync took, in microseconds.
+        /// How long the sync took, in microseconds.
         sync_us: u32,
     },
     /// The answer to a [`ReadLog`].
     LogRead(LogRead),
-    /// Someone wants a read index (C-18); answered in [`Ready::reads`].
+    /// A request for a read index (C-18). The answer appears in [`Ready::reads`].
     Read {
-        /// Comes back with the answer.
+        /// Identifies the request, and is returned with the answer.
         token: u64,
     },
 }
 
-/// What a leader is asked to append.
+/// A request to the leader to append an entry.
 #[derive(Clone, Debug)]
 pub struct Proposal {
-    /// What the body is.
+    /// The kind of entry.
     pub kind: EntryKind,
-    /// Session, or 0.
+    /// The session, or 0 for none.
     pub session: SessionId,
-    /// Sequence in the session, or 0.
+    /// The sequence number within the session, or 0 for none.
     pub sequence: Sequence,
-    /// The user who asks.
+    /// The user who made the request.
     pub user: UserId,
-    /// The body.
+    /// The entry's body.
     pub body: Bytes,
-    /// Its CRC-32C.
+    /// The CRC-32C of the body.
     pub body_checksum: u32,
 }
 
 impl Proposal {
-    /// An entry of the leader's own, which belongs to no session.
+    /// A proposal made by the leader itself, outside any session.
     pub fn own(kind: EntryKind, body: Vec<u8>) -> Self {
         let body_checksum = Entry::checksum(&body);
         Self {
@@ -182,48 +182,48 @@ impl Proposal {
     }
 }
 
-/// Why a proposal was not appended. It certainly has no effect.
+/// Why a proposal was not appended. The proposal is guaranteed to have no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposeError {
-    /// This node does not lead.
+    /// This node is not the leader.
     NotLeader {
-        /// Who does, as far as it knows.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Too many bytes are proposed and not committed, or not durable here (C-26), or another member is about to lead (C-39): try
+    /// Too many proposed bytes are uncommitted or not yet durable on this node (C-26), or a leadership transfer is in progress (C-39). Try
     /// again later.
     Full,
 }
 
-/// Why no other configuration was appended. It certainly has no effect.
+/// Why a configuration change was not appended. The change is guaranteed to have no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeRefused {
-    /// This node does not lead.
+    /// This node is not the leader.
     NotLeader {
-        /// Who does, as far as it knows.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Another change is under way, or this leader has committed nothing in its term yet, or takes no entries now.
+    /// Another change is in progress, or the leader has committed nothing in its term yet, or it is not accepting entries right now.
     Busy,
 }
 
-/// What follows from the inputs so far.
+/// The output of the Raft core: the work that the driver must do for the inputs so far.
 #[derive(Debug, Default)]
 pub struct Ready {
-    /// To be written, and synced, in the order of sequences. At most one.
+    /// The next append to write and sync. Appends must be written in sequence order.
     pub append: Option<Append>,
-    /// May leave now. At most one AppendEntries and one AppendReply per peer.
+    /// Messages that may be sent immediately. At most one AppendEntries and one AppendReply per peer.
     pub messages: Vec<Envelope>,
-    /// To be applied, in order. Bounded in bytes: call `ready` again while this is not empty.
+    /// Committed entries to apply, in order. The batch is limited in bytes, so call `ready` again while it is not empty.
     pub committed: Vec<Entry>,
     /// Answers to [`Input::Read`].
     pub reads: Vec<ReadState>,
-    /// Old entries that are wanted (C-9).
+    /// Requests to read old entries from the log (C-9).
     pub read_log: Vec<ReadLog>,
     /// A snapshot that this node needs: fetch it, and then call [`Raft::install`](super::Raft::install) or
-    /// [`Raft::fetch_failed`](super::Raft::fetch_failed). At most one fetch is under way.
+    /// [`Raft::fetch_failed`](super::Raft::fetch_failed). At most one fetch is in flight.
     pub fetch_snapshot: Option<FetchSnapshot>,
-    /// An impossible state: the process must end with code 70, and nothing else of this may leave.
+    /// An invariant was violated. The process must exit with code 70, without acting on any other field.
     pub stop: Option<Stop>,
 }
 
@@ -240,28 +240,28 @@ impl Ready {
     }
 }
 
-/// One write to the log. What needs its durability travels in it (C-10, C-11).
+/// One write to the log, with the messages that must wait until it is durable (C-10, C-11).
 #[derive(Clone, Debug)]
 pub struct Append {
-    /// Comes back with the completion.
+    /// The sequence number, which is returned with the completion.
     pub sequence: AppendSequence,
-    /// Term, vote and lease span, if they changed; durable before the entries (C-7).
+    /// Term, vote and read lease span, if they changed. They must be durable before the entries are (C-7).
     pub hard_state: Option<HardState>,
-    /// The cluster's Format; set by formation only.
+    /// The cluster identity. Set only during cluster formation.
     pub format: Option<Format>,
-    /// The log restarts here, before `entries` are written: a snapshot that ends here is durable (C-5).
+    /// The position at which the log restarts before `entries` are written. A durable snapshot ends at this position (C-5).
     pub base: Option<Position>,
-    /// Consecutive entries. The first may overwrite older ones: it replaces everything from its index on (C-1).
+    /// Consecutive entries. They replace all existing entries from the first one's index onwards (C-1).
     pub entries: Vec<Entry>,
-    /// Once this append is durable, the log begins here, and files that hold nothing behind may go: a durable snapshot of
-    /// this node ends here, or behind (C-5).
+    /// The new base of the log once this append is durable. Segments that hold no later entry may then be deleted. A durable snapshot on
+    /// this node ends at or after this position (C-5).
     pub compact: Option<Position>,
-    /// Leaves when this append is durable.
+    /// Messages to send once this append is durable.
     pub waiting: Vec<Envelope>,
 }
 
 impl Append {
-    /// Nothing to write, as number `sequence`.
+    /// An append with the given sequence number and nothing to write.
     pub fn empty(sequence: AppendSequence) -> Self {
         Self {
             sequence,
@@ -275,93 +275,93 @@ impl Append {
     }
 }
 
-/// A snapshot to be fetched from its holder.
+/// A request to fetch a snapshot from a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchSnapshot {
-    /// Who has it.
+    /// The peer that offered the snapshot.
     pub from: NodeId,
-    /// What it is.
+    /// The snapshot's position and size.
     pub offer: SnapshotOffer,
 }
 
-/// What became of a snapshot that was fetched.
+/// The result of installing a fetched snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Installed {
-    /// Everything that it covers is committed here already: the state machine stays as it is.
+    /// All entries in the snapshot are already committed on this node. The state machine stays unchanged.
     Ignored,
-    /// The log holds the snapshot's last entry, and keeps what is behind it. The state machine takes the snapshot.
+    /// The log holds the snapshot's last entry and keeps the entries after it. The snapshot replaces the state machine's state.
     KeptTail,
-    /// The log conflicted or ended earlier: it restarts behind the snapshot. The state machine takes the snapshot.
+    /// The log conflicted with the snapshot or ended earlier, and restarts after it. The snapshot replaces the state machine's state.
     Restarted,
 }
 
-/// Who wants old entries.
+/// Why old entries are read from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadPurpose {
-    /// They are to be sent to a peer.
+    /// The entries will be sent to this peer.
     Peer(NodeId),
-    /// They are to be applied.
+    /// The entries will be applied.
     Apply,
 }
 
-/// A wish for old, durable entries (C-9).
+/// A request to read old, durable entries from the log (C-9).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadLog {
-    /// Who wants them; handed back.
+    /// The purpose of the read, which is returned with the result.
     pub purpose: ReadPurpose,
-    /// The node's term now; handed back.
+    /// The node's current term, which is returned with the result.
     pub term: Term,
-    /// The first entry wanted.
+    /// The index of the first entry to read.
     pub from: Index,
-    /// Bytes of entries, headers included (one entry at least).
+    /// Maximum bytes of entries, including headers. At least one entry is read.
     pub bytes_max: usize,
     /// The entry before `from`.
     pub previous: EntryId,
-    /// Its chain, if known.
+    /// The chain value of `previous`, if known.
     pub previous_chain: Option<Chain>,
 }
 
 /// The answer to a [`ReadLog`].
 #[derive(Clone, Debug)]
 pub struct LogRead {
-    /// From the wish.
+    /// The purpose given in the request.
     pub purpose: ReadPurpose,
-    /// From the wish.
+    /// The term given in the request.
     pub term: Term,
-    /// From the wish.
+    /// The first index given in the request.
     pub from: Index,
-    /// What was found.
+    /// The entries, or the reason why there are none.
     pub result: LogReadResult,
 }
 
-/// What was found.
+/// The result of reading old entries from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogReadResult {
-    /// Consecutive entries from `from` on; at least one.
+    /// One or more consecutive entries, starting at `from`.
     Entries(Vec<Entry>),
-    /// They are not in the log any more.
+    /// The entries are no longer in the log.
     Compacted,
-    /// The entry before them is another one than expected.
+    /// The preceding entry is not the expected one.
     Mismatch,
 }
 
 /// An answer to [`Input::Read`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadState {
-    /// From the input.
+    /// The token given in the request.
     pub token: u64,
-    /// The read index: whoever has applied it may answer (C-18).
+    /// The read index. The read may be served once this index has been applied (C-18).
     pub result: Result<Index, ReadRefused>,
 }
 
-/// No read index could be had. The read has no effect and may be asked again.
+/// No read index could be obtained. The read has no effect and may be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadRefused {
     /// The leader, if one is known.
     pub leader: Option<NodeId>,
 }
 
-/// An impossible state, with what was seen.
+/// A description of an invariant violation that stops the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stop(pub String);
 

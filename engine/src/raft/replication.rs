@@ -1,4 +1,4 @@
-//! Log replication: what a leader sends, what a follower does with it, and what becomes committed (paper section 5.3, 5.4).
+//! Log replication: sending entries as a leader, accepting them as a follower, and committing them (paper sections 5.3 and 5.4).
 
 use protocol::message::{AppendEntries, AppendReply, Message, RejectHint};
 use protocol::{Chain, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Round, Term};
@@ -9,11 +9,11 @@ use super::{membership, quorum, Follower, Raft, Role};
 use crate::limits;
 use crate::time::Time;
 
-/// Bytes of an entry beside its body.
+/// The size of an entry excluding its body, in bytes.
 pub(super) const HEADER_BYTES: usize = 64;
 
 impl Raft {
-    /// Appends to the log of a leader. Sets log time (C-25) and chain (C-8).
+    /// Appends an entry to the leader's log, and sets its log time (C-25) and chain value (C-8).
     pub(super) fn append_as_leader(&mut self, now: Time, proposal: Proposal) -> Result<EntryId, ProposeError> {
         let leader_known = self.leader();
         let term = self.hard_state.term;
@@ -21,7 +21,7 @@ impl Raft {
             return Err(ProposeError::NotLeader { leader: leader_known });
         };
         let bytes = HEADER_BYTES + proposal.body.len();
-        // What the others have committed may still wait for the own disk, and then for memory: the slower of both counts.
+        // Entries committed by the followers stay in memory until this node's disk has them, so the larger backlog counts.
         let waiting = leader.uncommitted_bytes.max(self.log.undurable_bytes());
         if waiting >= self.settings.tuning.uncommitted_bytes_max || leader.transfer.is_some() {
             return Err(ProposeError::Full);
@@ -55,7 +55,7 @@ impl Raft {
             .expect("a new leader has nothing uncommitted of its own");
     }
 
-    /// Leader: derives at most one AppendEntries per peer from what each one lacks.
+    /// Leader: builds at most one AppendEntries per peer, based on that peer's progress.
     pub(super) fn replicate(&mut self, now: Time) {
         if !self.is_leader() {
             return;
@@ -89,7 +89,7 @@ impl Raft {
                 let first = outstanding.is_none();
                 let repeat = outstanding.is_some_and(|sent| sent < heartbeat_round);
                 let probe = if first || repeat { self.checked(progress, first && !is_spared) } else { None };
-                // While the probe is under way, or waits for the disk, a heartbeat keeps the follower (C-12).
+                // While the probe is in flight or waits for a log read, heartbeats keep the follower from campaigning (C-12).
                 probe.or_else(|| round_due.then(|| self.heartbeat(progress)))
             }
             State::Snapshot { .. } => {
@@ -102,7 +102,7 @@ impl Raft {
                 let lacks = !full && !is_spared && progress.next <= self.log.last().index;
                 let tell = round_due || notice_due;
                 let entries = if lacks { self.checked(progress, true) } else { None };
-                // Without entries it still checks that what was sent has arrived, so a lost message is noticed.
+                // An AppendEntries without entries still checks the previous entry, so a lost message is detected.
                 entries
                     .or_else(|| if tell { self.checked(progress, false) } else { None })
                     .or_else(|| round_due.then(|| self.heartbeat(progress)))
@@ -117,7 +117,7 @@ impl Raft {
         self.send(progress.id, Message::AppendEntries(message));
     }
 
-    /// Moves the follower's marks behind what a checked AppendEntries brings.
+    /// Advances the follower's progress past the entries of a checked AppendEntries.
     fn note_sent(&self, progress: &mut Progress, message: &AppendEntries) {
         let last = message.entries.last().map(|entry| (entry.header.id, entry.header.chain));
         let sent_to = last.map_or(message.previous.index, |(id, _)| id.index);
@@ -164,15 +164,15 @@ impl Raft {
         progress.need_snapshot(now, newest);
     }
 
-    /// An AppendEntries whose previous entry is to be checked. None: what it needs has to be read from the log first;
-    /// the wish is noted.
+    /// Builds a checked AppendEntries: one whose previous entry the follower verifies, unlike a heartbeat. Returns `None` and requests a log
+    /// read if the required entries are not in memory.
     fn checked(&mut self, progress: &mut Progress, with_entries: bool) -> Option<AppendEntries> {
         let previous = self.log.id_at(progress.next.previous()).expect("next is at most one past the end");
         let sent = progress.sent.filter(|(id, _)| *id == previous).map(|(_, chain)| chain);
         let fetched = progress.fetched.front().filter(|entry| entry.header.id == previous);
         let chain = self.log.chain_at(previous.index).or(sent).or(fetched.map(|entry| entry.header.chain));
         let Some(previous_chain) = chain else {
-            // From the previous entry on: its header brings the chain.
+            // Start the read at the previous entry, whose header holds the chain value.
             self.fetch(progress, previous.index, None);
             return None;
         };
@@ -181,7 +181,7 @@ impl Raft {
             append.entries = self.entries_for(progress);
             if append.entries.is_empty() {
                 self.give_back(append.entries);
-                // What was fetched to learn the chain is replaced by what is fetched now.
+                // Remember the chain value, because the next read replaces the entry that it came from.
                 progress.sent = Some((previous, previous_chain));
                 self.fetch(progress, progress.next, Some(previous_chain));
                 return None;
@@ -190,7 +190,7 @@ impl Raft {
         Some(append)
     }
 
-    /// Entries from the follower's next on, one message's worth: out of memory, or of what was fetched for it.
+    /// The entries for one message, starting at the follower's `next`. They come from the in-memory tail or from an earlier log read.
     fn entries_for(&mut self, progress: &Progress) -> Vec<Entry> {
         let (mut entries, mut bytes) = (self.spare(), 0);
         let mut next = progress.next;
@@ -235,17 +235,17 @@ impl Raft {
         self.wishes.push(ReadLog { purpose, term, from, bytes_max, previous, previous_chain });
     }
 
-    /// Old entries have come from the log (C-9).
+    /// Handles the result of reading old entries from the log (C-9).
     pub(super) fn log_read(&mut self, read: LogRead) {
         let LogRead { purpose, term, from, result } = read;
         let current = term == self.hard_state.term;
         let entries = match result {
             LogReadResult::Entries(entries) => entries,
-            // The log may have been rewritten since a read of an older term was asked for.
+            // The log may have been rewritten since the read was requested in an older term.
             LogReadResult::Compacted | LogReadResult::Mismatch if !current => Vec::new(),
-            // The log was cut off meanwhile, or replaced by a snapshot: a follower is found to need one before the next message,
-            // and what is applied next lies behind it. What lies right behind the base is asked for again: the reader
-            // may have seen the entry before it leave, and not yet that it became the base.
+            // The log was compacted or replaced by a snapshot meanwhile. A follower that now needs a snapshot is detected before the next
+            // message, and the next entry to apply lies after the snapshot. The entry right after the base is requested again: the reader may
+            // have seen the previous entry disappear before it saw that entry become the base.
             LogReadResult::Compacted if from <= self.log.base().id.index.next() => Vec::new(),
             result => return self.halt(format!("old entries from {from} for {purpose:?} cannot be read: {result:?}")),
         };
@@ -259,7 +259,7 @@ impl Raft {
         }
     }
 
-    /// Leader: a follower's marks.
+    /// Leader: handles a follower's AppendReply.
     pub(super) fn append_answered(&mut self, now: Time, from: NodeId, reply: AppendReply) {
         let (last, log) = (self.log.last(), &self.log);
         let (base, span) = (log.base().id.index, self.lease_span());
@@ -267,7 +267,7 @@ impl Raft {
         let (round, promised_until) = (leader.round, leader.lease.reliable_until(&reply, span));
         let Some(progress) = leader.progress(from) else { return };
         if reply.round > round || reply.matched > last.index {
-            // It claims what this process has never sent.
+            // The reply acknowledges a round or an entry that this process never sent.
             if sabotage!(RollbackIgnored, reply.matched > last.index, false) {
                 leader.outrun_by = Some(from);
             }
@@ -302,7 +302,7 @@ impl Raft {
         self.digest_answered(now, from, &reply);
     }
 
-    /// Leader: the commit index is what a majority holds durably, if that is an entry of the own term (paper 5.4.2).
+    /// Leader: commits up to the highest index that is durable on a majority, if that entry is of the current term (paper section 5.4.2).
     pub(super) fn commit_by_quorum(&mut self) {
         let durable = sabotage!(LeaderCountsUnsynced, self.log.durable(), self.log.last().index);
         let Role::Leader(leader) = &mut self.role else { return };
@@ -318,14 +318,14 @@ impl Raft {
         self.commit_up_to(held);
     }
 
-    /// Leader: its own sync would commit nothing before another follower has answered.
+    /// Leader: whether syncing its own log would commit nothing until another follower replies.
     pub fn waits_for_followers(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let last = self.log.last().index;
         last > self.commit && quorum::committed_with(last, leader.voters().map(|peer| peer.matched)) <= self.commit
     }
 
-    /// Everything up to `index` is committed. A leader's room for proposals grows by it.
+    /// Sets the commit index to `index`. On a leader, this frees capacity for new proposals.
     pub(super) fn commit_up_to(&mut self, index: Index) {
         if index > self.log.durable() {
             crate::mark!("raft: committed by the others before the own sync");
@@ -338,7 +338,7 @@ impl Raft {
         }
     }
 
-    /// `from` speaks as the leader of the own term. False: it cannot be, and this node stops.
+    /// Recognises `from` as the leader of the current term. Returns false and stops this node if the term already has a different leader.
     pub(super) fn hear_from(&mut self, now: Time, from: NodeId) -> bool {
         match &self.role {
             Role::Leader(_) => {
@@ -351,7 +351,7 @@ impl Raft {
             }
             Role::Follower(Follower { leader: Some(_), .. }) => self.hear_leader(now),
             Role::Follower(Follower { leader: None, .. }) => {
-                // The same term's leader again, after its connection was lost: what was verified stays so.
+                // The leader of this term has reconnected, so the verified match index remains valid.
                 let Role::Follower(follower) = &mut self.role else { unreachable!("just matched") };
                 follower.leader = Some(from);
                 self.hear_leader(now);
@@ -361,7 +361,7 @@ impl Raft {
         true
     }
 
-    /// Follower: AppendEntries of the own term's leader.
+    /// Follower: handles an AppendEntries from the leader of the current term.
     pub(super) fn append_entries(&mut self, now: Time, from: NodeId, append: AppendEntries) {
         self.follow_append(now, from, &append);
         self.give_back(append.entries);
@@ -384,7 +384,7 @@ impl Raft {
             }
         }
         let Role::Follower(follower) = &mut self.role else { unreachable!("follows since above") };
-        follower.is_told_to_lead = false; // it leads on
+        follower.is_told_to_lead = false; // the leader is still leading
         if !append.heartbeat {
             (follower.leader_commit, follower.needs_snapshot) = (append.commit, false);
         }
@@ -411,13 +411,13 @@ impl Raft {
         follower.reject = None;
     }
 
-    /// Checks the previous entry, verifies the chain of all, and takes what the log lacks. All checks come before the
-    /// first change.
+    /// Checks the previous entry, verifies the chain of all entries, and appends those that the log lacks. All checks run before the log is
+    /// changed.
     fn accept(&mut self, now: Time, append: &AppendEntries) -> Accepted {
         let previous = append.previous;
         match self.log.term_at(previous.index) {
             Some(term) if term == previous.term => {}
-            // What is before the base is committed, and so is everything up to the commit index: a leader holds the same.
+            // Entries before the base are committed, as are all entries up to the commit index, so the leader's log matches that far.
             None if previous.index < self.log.base().id.index => return Accepted::Matched(self.commit),
             _ if previous.index <= self.commit => {
                 return Accepted::Impossible(format!("the leader's entry {previous:?} differs from a committed one"));
@@ -442,7 +442,7 @@ impl Raft {
         }
     }
 
-    /// The position of the first entry that the log lacks, or holds differently.
+    /// The position in `append.entries` of the first entry that the log lacks or that conflicts with it.
     fn first_news(&self, append: &AppendEntries) -> Result<usize, String> {
         for (position, entry) in append.entries.iter().enumerate() {
             let id = entry.header.id;
@@ -459,7 +459,7 @@ impl Raft {
         Ok(append.entries.len())
     }
 
-    /// Replaces what conflicts and appends the rest. An old message brings no news and truncates nothing (T-35).
+    /// Replaces conflicting entries and appends the rest. A stale message has no new entries and truncates nothing (T-35).
     fn take(&mut self, now: Time, append: &AppendEntries, news: usize) {
         let Some(first) = append.entries.get(news) else { return };
         let before = news.checked_sub(1).map(|position| &append.entries[position].header);
@@ -474,7 +474,7 @@ impl Raft {
         self.take_configurations(now, first.header.id.index.previous(), &append.entries[news..]);
     }
 
-    /// Follower: derives at most one reply from its marks; it needs only the term to be durable (C-12).
+    /// Follower: builds at most one reply from its current state. The reply requires only the term to be durable (C-12).
     pub(super) fn reply_to_leader(&mut self, now: Time) {
         if self.durable_hard_state.term != self.hard_state.term {
             return;
@@ -496,27 +496,27 @@ impl Raft {
         self.send(leader, Message::AppendReply(reply));
     }
 
-    /// A leader of an older term learns the newer one from an otherwise empty reply (T-06, T-21).
+    /// Sends an empty reply, from which the leader of an older term learns the current term (T-06, T-21).
     pub(super) fn tell_newer_term(&mut self, to: NodeId) {
         let reply = AppendReply { round: Round(0), ..AppendReply::default() };
         self.send(to, Message::AppendReply(reply));
     }
 }
 
-/// What a follower makes of a checked AppendEntries.
+/// The result of processing a checked AppendEntries on a follower.
 enum Accepted {
-    /// The log equals the leader's up to here.
+    /// The log matches the leader's up to this index.
     Matched(Index),
-    /// The previous entry does not fit.
+    /// The previous entry does not match.
     Rejected(RejectHint),
-    /// Not a message that an honest leader sends: dropped without a change.
+    /// No correct leader sends such a message. The message is dropped and the log is unchanged.
     Refused,
-    /// Safety is broken: stop.
+    /// A safety property is violated, and the node must stop.
     Impossible(String),
 }
 
-/// Whether the entries are consecutive behind the previous one, with terms that do not fall or pass the leader's, and
-/// whether each continues the chain (C-8).
+/// Whether the entries follow the previous entry without a gap, their terms neither fall nor exceed the leader's, and each entry continues
+/// the chain (C-8).
 fn continues(append: &AppendEntries, leader_term: Term) -> bool {
     let (mut before, mut chain) = (append.previous, append.previous_chain);
     append.entries.iter().all(|entry| {

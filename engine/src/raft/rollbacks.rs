@@ -1,4 +1,4 @@
-//! Evidence that a log has shrunk (C-78). Raft only collects it; the replica acts on it.
+//! Detection of a log that has lost entries (C-78). The Raft core only collects the evidence, and the replica acts on it.
 
 use protocol::message::AppendReply;
 use protocol::NodeId;
@@ -7,8 +7,8 @@ use super::progress::Progress;
 use super::{Raft, Role};
 
 impl Progress {
-    /// Whether the reply proves that the follower lacks an entry that it has acknowledged. The round shows that the reply was made after the
-    /// acknowledgement: a rejection from before it may arrive late.
+    /// Whether the reply proves that the follower has lost an entry that it acknowledged. The round must show that the reply was created after
+    /// the acknowledgement, because an older rejection can arrive late.
     pub(super) fn is_rollback(&self, reply: &AppendReply) -> bool {
         let lacks = reply.reject.is_some_and(|reject| reject.rejected <= self.matched);
         sabotage!(RollbackIgnored, lacks && reply.round > self.matched_in, false)
@@ -25,13 +25,13 @@ impl Raft {
         peers.iter().filter(|peer| peer.is_rolled_back).map(|peer| peer.id)
     }
 
-    /// Leader: a follower that holds entries of this term which this node lacks. This node has been rolled back.
+    /// Leader: a follower that holds entries of this term which this node lacks. Such a follower proves that this node was rolled back.
     pub fn outrun_by(&self) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
         leader.outrun_by
     }
 
-    /// Whether this node leads, and has not needed the vote of `node`.
+    /// Whether this node is the leader and was elected without the vote of `node`.
     pub fn was_elected_without(&self, node: NodeId) -> bool {
         matches!(&self.role, Role::Leader(leader) if !leader.electors.contains(&node))
     }

@@ -1,5 +1,5 @@
-//! Room for entries, as consensus sees it (C-41): followers say what they still have, a leader takes no more than a majority
-//! can, and leaves the lead to others that have more.
+//! Capacity for new entries (C-41). Followers report their capacity. A leader accepts only what a majority can store, and steps down if a
+//! majority of other nodes has more capacity than it does.
 
 use std::cmp::Reverse;
 
@@ -9,13 +9,13 @@ use super::progress::Progress;
 use super::{quorum, Raft, Role};
 use crate::time::{Span, Time};
 
-/// What this node has room for, and a leader's majority.
+/// The capacity of this node and, on a leader, of a majority.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rooms {
     pub(super) own: Room,
-    /// As of the last time that messages were derived.
+    /// The capacity of a majority, as of the last `ready`.
     pub(super) majority: Room,
-    /// Since when a majority without this node has more; none = it has not.
+    /// Since when a majority without this node has had more capacity than this node, or `None` if there is no such majority.
     others_have_more: Option<Time>,
 }
 
@@ -24,13 +24,13 @@ impl Rooms {
 }
 
 impl Raft {
-    /// What this node has room for, by its disk and its memory.
+    /// Sets this node's capacity, as determined by its free disk space and memory.
     pub fn set_room(&mut self, room: Room) {
         self.rooms.own = room;
     }
 
-    /// What may be proposed here: on a leader no more than it has room for itself, nor than a majority has. One that is about to
-    /// yield lives on its reserve until then, so that clients notice little.
+    /// The capacity for proposals on this node. A leader is limited by both its own capacity and that of a majority. A leader that is about to
+    /// step down for lack of capacity draws on its reserve until then, to keep the effect on clients small.
     pub fn room(&self) -> Room {
         let Rooms { own, majority, others_have_more, .. } = self.rooms;
         match self.is_leader() {
@@ -40,7 +40,7 @@ impl Raft {
         }
     }
 
-    /// Leader: looks what a majority has room for. Who is silent has none.
+    /// Leader: recomputes the capacity of a majority. An unresponsive follower counts as having none.
     pub(super) fn look_at_rooms(&mut self, now: Time) {
         let Role::Leader(leader) = &self.role else { return };
         let (own, patience) = (self.rooms.own, self.settings.tuning.election_timeout_min);
@@ -52,8 +52,8 @@ impl Raft {
         self.rooms = Rooms { own, majority, others_have_more };
     }
 
-    /// Leader: others could take what this node cannot, and have said so for a while: where all find room again, this node may be
-    /// the last to see it. They are a majority without this node, so that whoever leads next has one, too.
+    /// Leader: whether to step down because other voters have reported more capacity for two election timeouts. The delay is needed because,
+    /// when all nodes regain capacity, this node may notice last. The others form a majority without this node, so the next leader has a quorum.
     pub(super) fn should_yield(&self, now: Time) -> bool {
         let patience = self.settings.tuning.election_timeout_min.times(2);
         let is_due = self.rooms.others_have_more.is_some_and(|since| now.since(since) >= patience);
@@ -62,7 +62,7 @@ impl Raft {
 }
 
 impl Progress {
-    /// What it has room for; everything, if it has not been asked yet.
+    /// The follower's capacity: none if it has been silent for the given timeout, and unrestricted if it has not reported yet.
     fn room_at(&self, now: Time, patience: Span) -> Room {
         match now.since(self.heard) < patience {
             true => self.room.unwrap_or_default(),
@@ -70,13 +70,13 @@ impl Progress {
         }
     }
 
-    /// Whether it can take what the leader can, and at least removals.
+    /// Whether the follower has at least the leader's capacity, and can at least store deletions.
     pub(super) fn is_no_fuller_than(&self, leader: Room) -> bool {
         self.room.unwrap_or_default() <= leader.min(Room::Removals)
     }
 
-    /// A follower whose log has no room is not needed while a majority has some. It is sent no entries then, so that its votes
-    /// need not wait behind what its disk cannot take.
+    /// Whether to send this follower no entries, because its log is full and a majority can do without it. Its votes then do not queue
+    /// after writes that its disk cannot complete.
     pub(super) fn is_spared(&self, majority: Room) -> bool {
         self.room == Some(Room::None) && majority != Room::None
     }

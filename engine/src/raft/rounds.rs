@@ -1,4 +1,4 @@
-//! Rounds: one number serves heartbeats, ReadIndex and CheckQuorum (C-12, C-18).
+//! Rounds: a single counter, echoed by followers, serves heartbeats, ReadIndex and CheckQuorum (C-12, C-18).
 
 use std::collections::VecDeque;
 
@@ -10,51 +10,51 @@ use super::{quorum, Follower, Leader, Raft, Role};
 use crate::limits;
 use crate::time::{Span, Time};
 
-/// Who waits for a read index.
+/// The origin of a request for a read index.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Reader {
-    /// This node's own clients.
+    /// A request from this node's own clients, with its token.
     Local(u64),
-    /// A follower, which gave the context.
+    /// A request from a follower, with the follower's context.
     Peer(NodeId, u64),
 }
 
 /// A leader's reads. Each waits for the confirmation of a round that *began after it arrived* (C-18).
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reads {
-    /// Arrived since the last round began.
+    /// Reads that have arrived since the last round began.
     pub(super) arrived: Vec<Reader>,
-    /// Their round has begun: the round, and the commit index at its beginning.
+    /// Reads whose round has begun, each with that round and the commit index at its start.
     pub(super) waiting: VecDeque<(Round, Index, Reader)>,
 }
 
-/// A follower's reads: it asks the leader for the index.
+/// A follower's reads, for which it requests a read index from the leader.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Forwarded {
-    /// Arrived since the leader was last asked.
+    /// Reads that have arrived since the last request to the leader.
     pub(super) arrived: Vec<u64>,
-    /// Asked, and not answered.
+    /// Reads whose request has been sent and not yet answered.
     pub(super) asked: Vec<Asked>,
-    /// Tokens in both.
+    /// The total number of tokens in `arrived` and `asked`.
     count: usize,
 }
 
-/// Reads that arrived together. Every question was asked after they had arrived, so the answer to any of them will do:
-/// where a round trip takes longer than the patience, it is always an older question's answer that comes.
+/// A batch of reads that arrived together. Every request for the batch was sent after the reads arrived, so the reply to any of them is
+/// valid. This matters when a round trip takes longer than the retry timeout, because every reply then belongs to an older request.
 #[derive(Clone, Debug)]
 pub(super) struct Asked {
-    /// The context of each time it was asked; none is ever used again.
+    /// The context of each request sent for this batch. Contexts are never reused.
     contexts: Vec<u64>,
-    /// When it was last asked.
+    /// When the last request was sent.
     at: Time,
     tokens: Vec<u64>,
 }
 
-/// A question that was not answered before so many newer ones were asked is forgotten.
+/// The number of unanswered requests remembered per batch of reads. The oldest request is forgotten first.
 const CONTEXTS_MAX: usize = 16;
 
 impl Forwarded {
-    /// All tokens, none of which will be answered.
+    /// Removes and returns the tokens of all pending reads.
     pub(super) fn give_up(&mut self) -> Vec<u64> {
         self.count = 0;
         let asked = self.asked.drain(..).flat_map(|asked| asked.tokens);
@@ -92,7 +92,7 @@ impl Raft {
         self.reads_done.push(ReadState { token, result: Err(ReadRefused { leader }) });
     }
 
-    /// All reads that wait here end unanswered: a change of leader goes before a ready answer (T-70).
+    /// Refuses all pending reads. A change of leader takes precedence even over an answer that is about to be given (T-70).
     pub(super) fn refuse_all_reads(&mut self) {
         let tokens: Vec<u64> = match &mut self.role {
             Role::Leader(Leader { reads, .. }) => {
@@ -109,7 +109,7 @@ impl Raft {
         }
     }
 
-    /// A follower asks for a read index.
+    /// Handles a follower's request for a read index.
     pub(super) fn peer_asks_read_index(&mut self, from: NodeId, context: u64) {
         match &mut self.role {
             Role::Leader(leader) if !leader.reads.is_full() => leader.reads.arrived.push(Reader::Peer(from, context)),
@@ -117,8 +117,8 @@ impl Raft {
         }
     }
 
-    /// The leader's answer. Contexts are unique in this process and forgotten at each change of leader or term, so an
-    /// answer to an older question finds nothing (T-69).
+    /// Handles the leader's ReadIndex reply. Contexts are unique within this process and are dropped at each change of leader or term, so a
+    /// stale reply matches no read (T-69).
     pub(super) fn read_index_answered(&mut self, from: NodeId, context: u64, index: Option<Index>) {
         let Role::Follower(follower) = &mut self.role else { return };
         if follower.leader != Some(from) {
@@ -135,8 +135,8 @@ impl Raft {
         }
     }
 
-    /// Leader: begins a round where one is due. Reads start one only while no other read waits for its round: what
-    /// arrives meanwhile shares the next, so load makes rounds fuller, not more frequent.
+    /// Leader: begins a round if one is due. Reads start a round only when no other read is waiting for one. Reads that arrive meanwhile share
+    /// the next round, so load makes rounds larger instead of more frequent.
     pub(super) fn begin_round_if_due(&mut self, now: Time) {
         let committed_own = sabotage!(ReadBeforeOwnCommit, self.has_committed_in_own_term(), true);
         let (heartbeat, patience) = (self.settings.tuning.heartbeat, self.settings.tuning.election_timeout_min);
@@ -151,7 +151,7 @@ impl Raft {
         }
         leader.round = next;
         if heartbeat_due {
-            // Any new one will do: a round trip may take longer than a heartbeat.
+            // Any newly confirmed round counts, because a round trip may take longer than the heartbeat interval.
             let confirmed = quorum::committed_with(leader.round, leader.voters().map(|peer| peer.echoed));
             if confirmed > leader.confirmed_round {
                 leader.confirmed_round = confirmed;
@@ -161,7 +161,7 @@ impl Raft {
             leader.heartbeat_round = leader.round;
             leader.heartbeat_at = now + heartbeat;
         }
-        // No read before an entry of the own term is committed: the commit index may still be behind (C-18, T-31).
+        // Reads wait until an entry of this term is committed, because the commit index may be stale before that (C-18, T-31).
         if committed_own {
             let round = sabotage!(ReadByOldRound, leader.round, Round(leader.round.0 - 1));
             let reads = &mut leader.reads;
@@ -182,14 +182,14 @@ impl Raft {
         }
     }
 
-    /// Takes the oldest read out whose round is confirmed.
+    /// Removes and returns the oldest read, if its round is confirmed.
     fn next_confirmed(&mut self, confirmed: Round) -> Option<(Index, Reader)> {
         let Role::Leader(leader) = &mut self.role else { return None };
         leader.reads.waiting.front().filter(|(round, _, _)| *round <= confirmed)?;
         leader.reads.waiting.pop_front().map(|(_, index, reader)| (index, reader))
     }
 
-    /// Follower: asks the leader for what has arrived, and again for what has waited for two heartbeats.
+    /// Follower: requests a read index for new reads, and repeats requests that have been unanswered for two heartbeat intervals.
     pub(super) fn forward_reads(&mut self, now: Time) {
         let patience = self.settings.tuning.heartbeat.times(2);
         let Role::Follower(follower) = &mut self.role else { return };
@@ -215,7 +215,7 @@ impl Raft {
         self.send(leader, Message::ReadIndex { context });
     }
 
-    /// Follower: when [`Raft::forward_reads`] has something to ask again.
+    /// Follower: when [`Raft::forward_reads`] must next repeat a request.
     pub(super) fn forwarded_deadline(&self) -> Time {
         let Role::Follower(follower) = &self.role else { return Time::NEVER };
         let oldest = follower.forwarded.asked.iter().map(|asked| asked.at).min();
@@ -224,29 +224,29 @@ impl Raft {
 }
 
 /// Log time on a leader (C-25): the log time of its last entry, plus the time on the boot clock since. It never runs backwards, and never
-/// faster than real time. While no majority confirms a round, or the log makes no progress, only an election timeout counts (C-51): leases and
-/// keys must not expire because disks hang or machines sleep.
+/// faster than real time. While no majority confirms a round, or the log makes no progress, it advances by at most an election timeout (C-51),
+/// so that leases and keys do not expire because disks hang or machines sleep.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogClock {
     value_ns: u64,
     at: Time,
-    /// What passes after this does not count.
+    /// Time that passes after this moment is not counted.
     until: Time,
-    /// When the commit index was seen to rise last, or nothing waited for it; and what it was then.
+    /// The last time the commit index was seen to rise or no entry was uncommitted, and the commit index at that time.
     moved: (Time, Index),
 }
 
 const NS_PER_MS: u64 = 1_000_000;
 
 impl LogClock {
-    /// `last` is the log's last log time; an empty log takes the wall clock.
+    /// Starts the clock at `last`, the log time of the last entry, or at the wall clock if the log is empty.
     pub(super) fn new(now: Time, last: LogTime, log_is_empty: bool, wall: LogTime, patience: Span) -> Self {
         let start = sabotage!(LogTimeStartsAnew, if log_is_empty { wall } else { last }, wall);
         let (value_ns, until) = (start.0.saturating_mul(NS_PER_MS), now + patience);
         Self { value_ns, at: now, until, moved: (now, Index(0)) }
     }
 
-    /// A majority has confirmed a round. `waits`: there are entries that are not committed, above this one.
+    /// Records that a majority has confirmed a round. `waits` is the commit index if there are uncommitted entries, and `None` otherwise.
     pub(super) fn confirm(&mut self, now: Time, patience: Span, waits: Option<Index>) {
         self.advance(now);
         if waits.is_none_or(|commit| commit != self.moved.1) {
@@ -347,8 +347,8 @@ mod tests {
         assert_eq!(clock.advance(Time(5)), LogTime(77));
     }
 
-    /// Log time after so many milliseconds in which a round is confirmed every 100 ms, but for those in `silent`; entries wait for
-    /// their commit during `stuck`.
+    /// The log time after `ms` milliseconds. A round is confirmed every 100 ms except during `silent`, and entries stay uncommitted during
+    /// `stuck`.
     fn passed(ms: u64, silent: std::ops::Range<u64>, stuck: std::ops::Range<u64>) -> u64 {
         let patience = Span::secs(1);
         let mut clock = LogClock::new(Time(0), LogTime(0), false, LogTime(0), patience);
@@ -364,7 +364,7 @@ mod tests {
     #[test]
     fn c51_time_counts_only_while_a_majority_gets_on() {
         assert_eq!(passed(60_000, 0..0, 0..0), 60_000);
-        // All machines sleep, or nobody answers, for half a minute: an election timeout of it counts.
+        // All machines sleep, or no peer replies, for half a minute. Only an election timeout of that time counts.
         let slept = passed(60_000, 10_000..40_000, 0..0);
         assert!((30_000..=31_100).contains(&slept), "{slept}");
         // Rounds are confirmed, and the disks hang.

@@ -1,5 +1,5 @@
-//! Snapshots, as consensus sees them: how far the log may go (C-5), what a leader offers to a follower that its log has left
-//! behind, and what a follower makes of the offer and of the file.
+//! Snapshots in the Raft core: log compaction (C-5), offering a snapshot to a lagging follower, and handling the offer and the installed
+//! snapshot on that follower.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,29 +14,29 @@ use super::{Raft, Role};
 use crate::limits;
 use crate::time::{Span, Time};
 
-/// What this node has, and what it is fetching.
+/// This node's snapshots, and the state of its snapshot fetch.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Snapshots {
-    /// Where the node's durable snapshots end, oldest first: the newest, and those before it at or behind which the log may
-    /// still be cut off. At most [`limits::SNAPSHOTS_HELD_MAX`].
+    /// The end positions of this node's durable snapshots, oldest first: the newest snapshot, and older ones up to which the log may still be
+    /// compacted. At most [`limits::SNAPSHOTS_HELD_MAX`].
     ends: VecDeque<Position>,
-    /// The newest one, as a leader offers it; none once its file is known to be damaged.
+    /// The offer for the newest snapshot, or `None` once its file is known to be damaged.
     newest: Option<SnapshotOffer>,
     fetch: Fetch,
 }
 
-/// A fetch, and the pause behind one that failed.
+/// The state of a snapshot fetch, including the backoff after a failure.
 #[derive(Clone, Debug, Default)]
 struct Fetch {
     running: bool,
-    /// What the driver is to be told.
+    /// The request that has yet to be passed to the driver.
     wish: Option<FetchSnapshot>,
     failures: u32,
     not_before: Time,
 }
 
 impl Snapshots {
-    /// The newest, as a leader offers it.
+    /// The offer for the newest snapshot.
     pub(super) fn newest(&self) -> Option<SnapshotOffer> {
         self.newest
     }
@@ -49,10 +49,10 @@ impl Snapshots {
         }
     }
 
-    /// Where the log may be cut off. The newest snapshot does not count: should its file rot, the one before it and the log
-    /// hold the same. Of the others the newest at or below `floor` is taken; if so many were taken since that the oldest
-    /// one known is above it, nobody is waited for any longer. It may be where the log begins: a start that could not verify
-    /// what is before its snapshot begins there, and what is before is still on the disk.
+    /// The position up to which the log may be compacted. The newest snapshot is excluded, so that the previous snapshot and the log can
+    /// replace it if its file is damaged. Among the others, the newest at or below `floor` is chosen. If the list is full and all are above
+    /// `floor`, the oldest is chosen, and lagging followers are no longer waited for. The result may equal `base`: a node that could not verify
+    /// the log before its snapshot starts with its base at that snapshot, while the older segments are still on disk.
     fn cut(&self, base: Index, floor: Index) -> Option<Position> {
         let newest = sabotage!(CompactedToNewest, 1, 0);
         let older = self.ends.iter().take(self.ends.len().saturating_sub(newest));
@@ -63,8 +63,8 @@ impl Snapshots {
 }
 
 impl Raft {
-    /// A snapshot of this node's state machine is durable; `bytes` is the size of its file. It may be offered from now on,
-    /// and the log may be cut off behind the one before it. One that is not newer than those known is ignored.
+    /// Records a durable snapshot of this node's state machine, with a file size of `bytes`. The snapshot may now be offered, and the log may
+    /// be compacted up to the previous snapshot. A snapshot that is not newer than the known ones is ignored.
     pub fn snapshot_taken(&mut self, end: Position, bytes: u64) {
         assert!(end.id.index <= self.applied, "a snapshot holds what was applied");
         if matches!(&self.role, Role::Leader(leader) if leader.peers.iter().any(|peer| peer.matched < end.id.index)) {
@@ -75,8 +75,8 @@ impl Raft {
         }
     }
 
-    /// The file of the snapshot that ends at `last` is damaged. If it is the newest, none is offered until another one is
-    /// taken, and the log is cut off behind no older one before that.
+    /// Records that the snapshot ending at `last` is damaged. If that is the newest snapshot, none is offered until another is taken, and the
+    /// log is compacted no further until then.
     pub fn snapshot_damaged(&mut self, last: Index) {
         let snapshots = &mut self.snapshots;
         if snapshots.newest.take_if(|newest| newest.last.index == last).is_some() {
@@ -84,8 +84,8 @@ impl Raft {
         }
     }
 
-    /// The snapshot that was asked for by [`Ready::fetch_snapshot`](super::Ready::fetch_snapshot) has been fetched and
-    /// verified, and is durable; `bytes` is the size of its file, `configuration` what it says of the members. Unless the answer is [`Installed::Ignored`], the state
+    /// Installs the snapshot requested by [`Ready::fetch_snapshot`](super::Ready::fetch_snapshot), once it is fetched, verified and durable.
+    /// `bytes` is its file size and `configuration` is the membership that it records. Unless the result is [`Installed::Ignored`], the state
     /// machine is at `end` from now on.
     pub fn install(&mut self, now: Time, end: Position, bytes: u64, configuration: Arc<Configuration>) -> Installed {
         self.snapshots.fetch = Fetch::default();
@@ -101,13 +101,13 @@ impl Raft {
         let kept = sabotage!(ConflictSurvivesInstall, own == Some(end.id.term), own.is_some());
         if !kept {
             if self.is_leader() {
-                self.halt(format!("a leader lacks what a snapshot of {:?} says is committed", end.id));
+                self.halt(format!("the leader lacks committed entries that the snapshot at {:?} contains", end.id));
                 return Installed::Ignored;
             }
             self.log.restart(end, self.commit);
             self.snapshots.ends.clear();
         }
-        // The sender may have moved on to a later term. The leader of an earlier one would take these entries for a rollback (C-78).
+        // The sender may be in a later term by now. The leader of an earlier term would mistake these entries for a rollback (C-78).
         if end.id.term > self.term() {
             self.follow(now, end.id.term, None);
         }
@@ -117,7 +117,7 @@ impl Raft {
         self.fetched.clear();
         self.forget_digests();
         self.commit_up_to(index);
-        // What is committed is in the log of every leader of this term and later ones.
+        // Committed entries are in the log of every leader of this or a later term.
         self.note_committed_matched();
         if kept {
             Installed::KeptTail
@@ -126,8 +126,7 @@ impl Raft {
         }
     }
 
-    /// The snapshot that was asked for could not be fetched: an offer is taken up again after a pause that grows with
-    /// each failure (T-87).
+    /// Records that the requested snapshot could not be fetched. The next offer is accepted after a backoff that grows with each failure (T-87).
     pub fn fetch_failed(&mut self, now: Time) {
         let fetch = &mut self.snapshots.fetch;
         let pause = limits::SNAPSHOT_RETRY_MS_MIN << fetch.failures.min(16);
@@ -136,8 +135,8 @@ impl Raft {
         fetch.not_before = now + Span::millis(pause.min(limits::SNAPSHOT_RETRY_MS_MAX));
     }
 
-    /// Leader: `to` has just been sent bytes of the snapshot that ends at `last`. The log behind it is kept a while longer,
-    /// so that a slow follower finds the entries that come next.
+    /// Leader: records that `to` was sent part of the snapshot that ends at `last`. The entries after `last` are kept for a while longer, so
+    /// that a slow follower can continue from the log.
     pub fn snapshot_served(&mut self, now: Time, to: NodeId, last: Index) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress(to) else { return };
@@ -147,7 +146,7 @@ impl Raft {
         }
     }
 
-    /// Follower: the leader's log has left this node behind.
+    /// Follower: handles a snapshot offer, which the leader sends when it has compacted entries that this node lacks.
     pub(super) fn snapshot_offered(&mut self, now: Time, from: NodeId, offer: SnapshotOffer) {
         if !self.hear_from(now, from) {
             return;
@@ -160,7 +159,7 @@ impl Raft {
             if self.log.chain_at(last.index).is_some_and(|own| own != chain) {
                 return self.halt(format!("chains differ at {last:?}: one of the logs is damaged"));
             }
-            // The entry is here, so everything before it is, and a leader's snapshot holds only what is committed.
+            // The log has the snapshot's last entry, and so all earlier ones. They are committed, since a snapshot holds only committed entries.
             self.note_matched(last.index);
             self.commit = last.index;
             return;
@@ -174,8 +173,8 @@ impl Raft {
         }
     }
 
-    /// Not before the term is durable in which it was offered: the snapshot's file, and a log that restarts behind it, must
-    /// not be of a later term than the node knows of after a crash.
+    /// Returns the pending fetch request, but only once the term of the offer is durable. Otherwise a crash could leave a snapshot file, and a
+    /// log restarted after it, with a later term than the stored one.
     pub(super) fn take_fetch_wish(&mut self) -> Option<FetchSnapshot> {
         if self.durable_hard_state.term != self.hard_state.term {
             return None;
@@ -183,14 +182,14 @@ impl Raft {
         self.snapshots.fetch.wish.take()
     }
 
-    /// What is committed is in every leader's log, of this term and of later ones: it counts as verified against it (C-11).
+    /// Follower: counts all committed entries as matching, since they are in the log of every leader of this or a later term (C-11).
     pub(super) fn note_committed_matched(&mut self) {
         if let Role::Follower(_) = &self.role {
             self.note_matched(self.commit);
         }
     }
 
-    /// Leader: what a follower in need of a snapshot is told: the offer, once per heartbeat.
+    /// Leader: offers the newest snapshot to a follower that needs one, once per heartbeat.
     pub(super) fn offer_snapshot(&mut self, progress: &mut Progress) {
         let Role::Leader(leader) = &self.role else { return };
         let State::Snapshot { offered, .. } = &mut progress.state else { return };
@@ -203,7 +202,7 @@ impl Raft {
         }
     }
 
-    /// Cuts the log off as far as it may be. Tells where, if it moved.
+    /// Compacts the log as far as allowed. Returns the new base, if there was anything to compact.
     pub(super) fn compact(&mut self, now: Time) -> Option<Position> {
         if self.snapshots.ends.len() < 2 {
             return None;
@@ -218,7 +217,7 @@ impl Raft {
         Some(cut)
     }
 
-    /// Entries behind this are kept for followers that are getting on: whoever is not needs a snapshot anyway.
+    /// The index after which entries are kept for followers that are making progress. A stalled follower does not delay compaction.
     fn needed_by_followers(&self, now: Time) -> Index {
         let Role::Leader(leader) = &self.role else { return Index(u64::MAX) };
         let patience = self.settings.tuning.snapshot_patience;

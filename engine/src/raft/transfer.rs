@@ -1,5 +1,5 @@
-//! Handing leadership over (C-39; thesis 3.10): the leader takes no more writes, brings the chosen member up to date, and lets it
-//! campaign at once. That costs a few round trips, where a leader that just goes away costs an election timeout.
+//! Leadership transfer (C-39; thesis 3.10). The leader stops accepting writes, brings the target up to date, and makes it campaign at once.
+//! This takes a few round trips, whereas replacing a leader that disappears takes an election timeout.
 
 use protocol::message::Message;
 use protocol::{Index, NodeId, Round};
@@ -7,19 +7,19 @@ use protocol::{Index, NodeId, Round};
 use super::{Raft, Role};
 use crate::time::Time;
 
-/// A leader's wish that another member leads.
+/// A leadership transfer in progress.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transfer {
     pub(super) to: NodeId,
-    /// Given up then.
+    /// When the transfer is abandoned.
     pub(super) until: Time,
-    /// The heartbeat round in which it was told last.
+    /// The heartbeat round in which TIMEOUT_NOW was last sent.
     told: Option<Round>,
 }
 
 impl Raft {
-    /// Leader: lets `to` lead, within an election timeout. False: this node does not lead, or `to` is no connected peer, or
-    /// another transfer is under way.
+    /// Leader: starts transferring leadership to `to`, for at most an election timeout. Returns false if this node is not the leader, `to` is
+    /// not a connected peer, or another transfer is in progress.
     pub fn transfer(&mut self, now: Time, to: NodeId) -> bool {
         let until = now + self.settings.tuning.election_timeout_min;
         let is_linked = self.links.contains(&to);
@@ -32,7 +32,7 @@ impl Raft {
         }
     }
 
-    /// Whom this node lets lead, while it still leads itself.
+    /// Leader: the target of the leadership transfer in progress.
     pub fn transferring(&self) -> Option<NodeId> {
         match &self.role {
             Role::Leader(leader) => leader.transfer.map(|transfer| transfer.to),
@@ -40,8 +40,8 @@ impl Raft {
         }
     }
 
-    /// Leader: who could lead next, each with the last entry known to be durable there: connected, heard lately, no fuller, and
-    /// following the log closely.
+    /// Leader: the voters that could take over, each with its last durable index. A successor must be connected, responsive and replicating
+    /// normally, and have at least this node's capacity.
     pub fn successors(&self, now: Time) -> impl Iterator<Item = (NodeId, Index)> + '_ {
         let patience = self.settings.tuning.election_timeout_min;
         let peers = match &self.role {
@@ -58,7 +58,7 @@ impl Raft {
         peers.iter().filter(is_fit).map(|peer| (peer.id, peer.matched))
     }
 
-    /// Leader: a transfer that took too long is given up, and writes are taken again.
+    /// Leader: abandons a transfer that has timed out, so that writes are accepted again.
     pub(super) fn expire_transfer(&mut self, now: Time) {
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.transfer.take_if(|transfer| transfer.until <= now).is_some() {
@@ -66,7 +66,7 @@ impl Raft {
         }
     }
 
-    /// Leader: whoever has the whole log is told to campaign, again with each heartbeat.
+    /// Leader: sends TIMEOUT_NOW to the transfer target once it has the whole log, and repeats it with each heartbeat.
     pub(super) fn hand_over(&mut self) {
         let (last, commit) = (self.log.last().index, self.commit);
         let Role::Leader(leader) = &mut self.role else { return };
@@ -81,15 +81,16 @@ impl Raft {
         }
     }
 
-    /// The leader lets this node lead. It may have given that up since: what it has said behind this, and what has come with this,
-    /// is heard first ([`Raft::campaign_if_told`]).
+    /// Handles TIMEOUT_NOW. The leader may have abandoned the transfer since, so the rest of the input batch is processed before the campaign
+    /// starts ([`Raft::campaign_if_told`]).
     pub(super) fn told_to_lead(&mut self, from: NodeId) {
         if let Role::Follower(follower) = &mut self.role {
             follower.is_told_to_lead = follower.leader == Some(from);
         }
     }
 
-    /// All input of the batch is in. Without PreVote: this node has all that is committed, and nobody has to miss the leader.
+    /// Starts the election requested by TIMEOUT_NOW, after the whole input batch has been processed. No PreVote is needed: this node has all
+    /// committed entries, and the voters ignore leader stickiness.
     pub(super) fn campaign_if_told(&mut self, now: Time) {
         let Role::Follower(follower) = &mut self.role else { return };
         if std::mem::take(&mut follower.is_told_to_lead) && !self.disk_hangs(now) && self.is_voter() {
