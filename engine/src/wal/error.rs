@@ -1,4 +1,4 @@
-//! Why the log cannot be used.
+//! Errors of the persistent log.
 
 use std::fmt;
 use std::io;
@@ -9,50 +9,50 @@ use protocol::Index;
 use crate::disk::Failed;
 use crate::exit;
 
-/// The operation whose failure loses what was written.
+/// The name of the sync operation. A failed sync may have lost written data.
 const SYNC: &str = "sync";
 
-/// Why the log cannot be used. All but [`WalError::is_no_space`] end the process, with [`WalError::exit_code`].
+/// An error of the persistent log. Unless [`WalError::is_no_space`] is true, the process must exit with [`WalError::exit_code`].
 #[derive(Debug)]
 pub enum WalError {
-    /// Another process has the directory.
+    /// Another process has locked the data directory.
     Locked {
         /// The data directory.
         dir: PathBuf,
     },
     /// A file operation failed; it is never retried (C-6), unless there was [no space](WalError::is_no_space).
     Disk(Failed),
-    /// An earlier call failed; nothing is accepted any more (C-6).
+    /// An earlier call failed, so the log refuses all further calls (C-6).
     Poisoned,
     /// The files belong to another node, cluster or version, or some are missing.
     Refused {
-        /// What is wrong, in words for the operator.
+        /// A description for the operator.
         reason: String,
     },
     /// Files of the node are missing, or its term and vote cannot be read.
     Lost {
-        /// What is wrong, in words for the operator.
+        /// A description for the operator.
         reason: String,
     },
-    /// The log begins behind the newest snapshot.
+    /// There is a gap between the newest snapshot and the beginning of the log.
     Uncovered {
-        /// Behind which entry.
+        /// The index after which the log begins.
         begin: Index,
         /// Where the newest snapshot ends, if there is one.
         snapshot: Option<Index>,
     },
-    /// Something that was synced cannot be read as it was written.
+    /// Data that was synced cannot be read back intact.
     Damaged {
-        /// The file.
+        /// The damaged file.
         path: PathBuf,
-        /// Where in it.
+        /// The byte offset of the damage.
         offset: u64,
-        /// What is wrong there.
+        /// A description of the damage.
         reason: String,
     },
-    /// The caller broke the rules: a gap, a wrong chain, entries before the Format.
+    /// The caller violated an invariant, for example with a gap, a wrong chain value, or entries before the cluster identity.
     Impossible {
-        /// What was seen.
+        /// A description of the violation.
         reason: String,
     },
 }
@@ -69,8 +69,8 @@ impl WalError {
         }
     }
 
-    /// The disk is full, and so is what was reserved. Nothing was lost: the same call may be made again. A sync that fails for
-    /// want of space has lost what was written, like any other (C-6), and is none of these.
+    /// Whether the disk is full and the reserve is used up. Nothing was lost, and the call may be retried. Returns false for a sync that failed
+    /// for lack of space, because any failed sync may have lost data (C-6).
     pub fn is_no_space(&self) -> bool {
         matches!(self, WalError::Disk(failed) if failed.is_full() && failed.operation != SYNC)
     }
@@ -80,7 +80,7 @@ impl WalError {
         move |source| WalError::Disk(Failed::to(operation, path)(source))
     }
 
-    /// Of a sync of what is promised.
+    /// Like [`WalError::io`], for a sync of data that must be durable.
     pub(super) fn sync(path: &Path) -> impl FnOnce(io::Error) -> WalError + '_ {
         WalError::io(SYNC, path)
     }
@@ -93,7 +93,7 @@ impl WalError {
         WalError::Lost { reason: reason.into() }
     }
 
-    /// What this disk has acknowledged is lost, or partly: the node can only come back as one with another disk (C-34).
+    /// Whether acknowledged data may have been lost. The node can then only rejoin with a new incarnation (C-34).
     pub fn is_loss(&self) -> bool {
         matches!(self, WalError::Lost { .. } | WalError::Uncovered { .. } | WalError::Damaged { .. })
     }
@@ -110,17 +110,17 @@ impl fmt::Display for WalError {
                 write!(f, "{} is in use by another server: stop it, or give this one a directory of its own", dir.display())
             }
             WalError::Disk(failed) => failed.fmt(f),
-            WalError::Poisoned => write!(f, "the log failed before and takes nothing any more"),
+            WalError::Poisoned => write!(f, "the log accepts no more writes after an earlier error"),
             WalError::Refused { reason } | WalError::Lost { reason } => write!(f, "{reason}"),
             WalError::Uncovered { begin, snapshot: None } => {
-                write!(f, "the log begins behind index {begin} and there is no snapshot")
+                write!(f, "the log begins after index {begin} and there is no snapshot")
             }
             WalError::Uncovered { begin, snapshot: Some(end) } => {
-                write!(f, "the log begins behind index {begin}, but the newest snapshot ends at {end}")
+                write!(f, "the log begins after index {begin}, but the newest snapshot ends at {end}")
             }
             WalError::Damaged { path, offset, reason } => write!(
                 f,
-                "{} is damaged at offset {offset}: {reason}. This was written and synced before, so nothing is cut off, and \
+                "{} is damaged at offset {offset}: {reason}. This data had been synced, so the log is not truncated, and \
                  this node must not vote with it. Check the disk",
                 path.display()
             ),

@@ -1,4 +1,4 @@
-//! The log of a node that does not run, read without changing a byte of it.
+//! Read-only access to the log of a stopped node.
 #![forbid(unsafe_code)]
 
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::disk::{DirLock, Disk, LockError};
 /// How many bytes of entries are read at once.
 const READ_BYTES: usize = 4 * 1024 * 1024;
 
-/// A data directory whose node is stopped, and cannot be started meanwhile.
+/// The data directory of a stopped node, locked so that the node cannot start.
 #[derive(Debug)]
 pub struct Frozen {
     disk: Disk,
@@ -22,22 +22,22 @@ pub struct Frozen {
     _lock: DirLock,
 }
 
-/// Its log.
+/// The log of a stopped node.
 #[derive(Debug)]
 pub struct FrozenLog {
-    /// The last entry's; that of the snapshot if there is none behind it.
+    /// The position of the last entry, or of the snapshot if no entry follows it.
     pub last: Position,
     /// The position before the first entry.
     pub base: Position,
-    /// Those of the entries that say who the members are, ascending.
+    /// The configurations in the log, in log order.
     pub configurations: Vec<(Index, Configuration)>,
-    /// What the log ends before, if it is damaged there.
+    /// The damage at which reading stopped, if any.
     pub damage: Option<WalError>,
     reader: LogReader,
 }
 
 impl Frozen {
-    /// Locks the directory and reads whose it is. `None`: no node has its data there.
+    /// Locks the directory and reads its meta files. Returns `None` if the directory is not initialised.
     pub fn open(disk: &Disk, dir: &Path) -> Result<Option<Frozen>, WalError> {
         if MetaFiles::missing(disk, dir)? {
             return Ok(None);
@@ -50,13 +50,13 @@ impl Frozen {
         Ok(Some(Frozen { disk: disk.clone(), path: dir.to_owned(), meta, _lock: lock }))
     }
 
-    /// What the meta files hold.
+    /// The contents of the meta files.
     pub fn meta(&self) -> &Meta {
         &self.meta
     }
 
-    /// Reads and checks the log, over which the snapshot that ends at `snapshot` is laid (C-5): all of it, or what is before its
-    /// first damage. `None`: the node has none, because it belongs to no cluster yet.
+    /// Reads and checks the log up to its end or its first damage, and reconciles it with the snapshot that ends at `snapshot` (C-5). Returns
+    /// `None` if the node has no log because it belongs to no cluster yet.
     pub fn log(&self, snapshot: Option<Position>) -> Result<Option<FrozenLog>, WalError> {
         let Some(owner) = owner(&self.meta) else { return Ok(None) };
         let mut segments = recovery::open_segments(&self.disk, &self.path)?;
@@ -79,7 +79,7 @@ impl Frozen {
 }
 
 impl FrozenLog {
-    /// Some entries that follow `position`, which is part of the log; none at its end.
+    /// The next batch of entries after `position`, which must be in the log. Empty at the end of the log.
     pub fn behind(&self, position: Position) -> Result<Vec<Entry>, WalError> {
         if position.id.index >= self.last.id.index {
             return Ok(Vec::new());

@@ -1,8 +1,8 @@
-//! Where entries are in a segment (C-9): an append-only table that one thread fills and any may read, without a lock.
+//! The index of a segment's entries (C-9): an append-only, lock-free table with one writer and any number of readers.
 //!
-//! A mark stands for the run of consecutive entries that starts at it. There is one wherever an entry does not follow
-//! its predecessor in the file, and one at least every 4 KiB of a run. The newest mark at or below an index leads to
-//! its entry, and the run is the newest up to the lowest index at which a later run begins.
+//! A mark points to a run of consecutive entries. A mark is added wherever an entry does not directly follow its predecessor in the file, and
+//! about every 4 KiB within a run. To find an entry, start at the newest mark at or below its index. That mark's run is valid up to the
+//! lowest index at which a later run begins.
 #![forbid(unsafe_code)]
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -12,25 +12,25 @@ use protocol::Index;
 
 use super::record::{BASE_BYTES, RECORDS_AT};
 
-/// Marks are allocated in pieces of this many.
+/// Marks are allocated in chunks of this size.
 const CHUNK: usize = 512;
-/// Entries that follow each other get a mark when they are this many bytes behind the last one.
+/// The distance in bytes after which a run of consecutive entries gets another mark.
 const SPACING_BYTES: u64 = 4096;
 /// Set in a mark's offset when it is a Base.
 const BASE_BIT: u64 = 1 << 63;
-/// Set in a mark's offset when its entry follows the one before it in the file.
+/// Set in a mark's offset when its entry continues the previous run.
 const CONTINUES_BIT: u64 = 1 << 62;
 
-/// Where a run of entries starts, or where a Base is.
+/// The location of a run of entries, or of a Base record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mark {
-    /// Of the first entry; of a Base, its own.
+    /// The index of the run's first entry, or of the Base.
     pub(super) index: Index,
-    /// In the segment.
+    /// The byte offset in the segment.
     pub(super) offset: u64,
-    /// Nothing before this place belongs to the log any more (C-5).
+    /// The mark is a Base, so no earlier record belongs to the log any more (C-5).
     pub(super) is_base: bool,
-    /// The run before goes on here: the mark only shortens the way.
+    /// The mark continues the previous run, and exists only to shorten scans.
     pub(super) continues: bool,
 }
 
@@ -44,14 +44,14 @@ pub(super) struct Marks {
 type Slot = (AtomicU64, AtomicU64);
 
 impl Marks {
-    /// For a segment of this size.
+    /// Creates an empty index for a segment of the given size.
     pub(super) fn new(segment_bytes: u64) -> Marks {
         let most = ((segment_bytes - RECORDS_AT) / BASE_BYTES) as usize + 1; // no record that gets a mark is smaller
         let chunks = std::iter::repeat_with(OnceLock::new).take(most.div_ceil(CHUNK)).collect();
         Marks { chunks, len: AtomicUsize::new(0) }
     }
 
-    /// The writer's: notes the entry at `offset`, which follows the last noted one if its index does.
+    /// Writer only: records the entry at `offset`. `previous` is the index of the last recorded entry.
     pub(super) fn note_entry(&self, previous: Option<Index>, index: Index, offset: u64) {
         let last = self.last().filter(|mark| !mark.is_base);
         let continues = last.is_some() && previous.map(Index::next) == Some(index);
@@ -60,32 +60,32 @@ impl Marks {
         }
     }
 
-    /// The writer's: notes a Base.
+    /// Writer only: records a Base.
     pub(super) fn note_base(&self, index: Index, offset: u64) {
         self.push(Mark { index, offset, is_base: true, continues: false });
     }
 
     /// The marks, newest first.
     pub(super) fn newest_first(&self) -> impl Iterator<Item = Mark> + '_ {
-        let len = self.len.load(Ordering::Acquire); // partner: `push`
+        let len = self.len.load(Ordering::Acquire); // pairs with `push`
         (0..len).rev().map(|at| self.at(at))
     }
 
     /// The oldest mark.
     pub(super) fn first(&self) -> Option<Mark> {
-        let len = self.len.load(Ordering::Acquire); // partner: `push`
+        let len = self.len.load(Ordering::Acquire); // pairs with `push`
         (len > 0).then(|| self.at(0))
     }
 
     fn last(&self) -> Option<Mark> {
-        let len = self.len.load(Ordering::Acquire); // partner: `push`
+        let len = self.len.load(Ordering::Acquire); // pairs with `push`
         len.checked_sub(1).map(|at| self.at(at))
     }
 
     fn at(&self, at: usize) -> Mark {
         let chunk = self.chunks[at / CHUNK].get().expect("allocated before the length covers it");
         let (index, offset) = &chunk[at % CHUNK];
-        let offset = offset.load(Ordering::Relaxed); // the length orders them
+        let offset = offset.load(Ordering::Relaxed); // ordered by the load of `len`
         Mark {
             index: Index(index.load(Ordering::Relaxed)),
             offset: offset & !(BASE_BIT | CONTINUES_BIT),
@@ -102,6 +102,6 @@ impl Marks {
         index.store(mark.index.0, Ordering::Relaxed);
         let flags = u64::from(mark.is_base) * BASE_BIT + u64::from(mark.continues) * CONTINUES_BIT;
         offset.store(mark.offset + flags, Ordering::Relaxed);
-        self.len.store(len + 1, Ordering::Release); // partner: the readers' loads
+        self.len.store(len + 1, Ordering::Release); // pairs with the readers' loads
     }
 }

@@ -1,22 +1,22 @@
-//! Term, vote, Format and identity in two files, written one after the other (C-7): when one cannot be read, the other
-//! has everything that anybody was told.
+//! The meta files, which store term, vote, cluster identity and node identity (C-7). The two copies are written one after the other, so if one
+//! is unreadable, the other holds all state that was ever sent to a peer.
 //!
 //! | offset | size | field |
 //! |---|---|---|
 //! | 0 | 8 | magic `RKVMETA\n` |
 //! | 8 | 4 | version of the format: 2 with a feature level, else 1 |
 //! | 12 | 4 | bytes of the file that are used |
-//! | 16 | 4 | CRC-32C of bytes 0-15 and of all used bytes behind this field |
+//! | 16 | 4 | CRC-32C of bytes 0-15 and of all used bytes after this field |
 //! | 20 | 4 | node id |
 //! | 24 | 8 | sequence: the higher of two valid files is the newer |
 //! | 32 | 8 | incarnation |
 //! | 40 | 8 | term |
-//! | 48 | 8 | largest lease span ever promised, us |
+//! | 48 | 8 | largest read lease span ever promised, in microseconds |
 //! | 56 | 4 | 1 if there is a vote |
 //! | 60 | 4 | the vote |
-//! | 64 | 4 | bytes of the Format; 0 before formation |
-//! | 68 | 4 | feature level that a program needs to go on with the directory; 0 in version 1 |
-//! | 72 | n | Format, as on the wire |
+//! | 64 | 4 | length of the cluster identity; 0 before formation |
+//! | 68 | 4 | feature level that a program needs to use the directory; 0 in version 1 |
+//! | 72 | n | cluster identity, in its wire encoding |
 
 use std::path::{Path, PathBuf};
 
@@ -31,16 +31,16 @@ use super::{Meta, WalError};
 const NAMES: [&str; 2] = ["meta-a", "meta-b"];
 const UNFINISHED_NAME: &str = "meta-next.tmp";
 const MAGIC: &[u8; 8] = b"RKVMETA\n";
-/// Of the format, the newest.
+/// The newest version of the meta file format.
 pub const VERSION: u32 = 2;
-/// Of a directory with which every version may go on.
+/// The format version of a directory that every release can use.
 const VERSION_WITHOUT_LEVEL: u32 = 1;
 const LATER: &str = "it was written by a later version of raftkv";
 const FIXED_BYTES: usize = 72;
-/// Bytes of each file; a Format of seven members with the longest host names takes a quarter of it.
+/// The size of each file. A cluster identity with seven members and the longest host names fills a quarter of it.
 const FILE_BYTES: usize = 16 * 1024;
 
-/// Both files, open.
+/// The two open meta files.
 #[derive(Debug)]
 pub(super) struct MetaFiles {
     files: [(PathBuf, File); 2],
@@ -48,7 +48,7 @@ pub(super) struct MetaFiles {
     meta: Meta,
 }
 
-/// A file as it was found.
+/// The result of reading one meta file.
 #[derive(Debug)]
 enum Found {
     Missing,
@@ -57,13 +57,13 @@ enum Found {
 }
 
 impl MetaFiles {
-    /// True if the directory has none of the files: the disk is new.
+    /// Whether both meta files are missing, as in a new data directory.
     pub(super) fn missing(disk: &Disk, dir: &Path) -> Result<bool, WalError> {
         let names = disk.list(dir).map_err(WalError::io("list", dir))?;
         Ok(!names.iter().any(|name| NAMES.iter().any(|meta| name == Path::new(meta))))
     }
 
-    /// Creates both files for a new disk; durable when it returns.
+    /// Creates both files in a new data directory. The files are durable when this returns.
     pub(super) fn create(disk: &Disk, dir: &Path, meta: Meta) -> Result<MetaFiles, WalError> {
         let bytes = encode(&meta, 1)?;
         let a = create_file(disk, dir, NAMES[0], &bytes)?;
@@ -71,8 +71,7 @@ impl MetaFiles {
         Ok(MetaFiles { files: [a, b], sequence: 1, meta })
     }
 
-    /// Reads both files; the valid one with the higher sequence wins, and the other is made equal before anything
-    /// depends on it.
+    /// Reads both files and uses the valid one with the higher sequence number. Rewrites the other file to match before returning.
     pub(super) fn open(disk: &Disk, dir: &Path) -> Result<MetaFiles, WalError> {
         let found = [find(disk, dir, NAMES[0])?, find(disk, dir, NAMES[1])?];
         let (sequence, meta) = newer(dir, &found)?;
@@ -85,7 +84,7 @@ impl MetaFiles {
                 found => {
                     let file = disk.open(&path).map_err(WalError::io("open", &path))?;
                     if !matches!(found, Found::Valid { sequence: theirs, .. } if theirs == sequence) {
-                        log::warn!("{}: made equal to the other copy", path.display());
+                        log::warn!("{}: repaired from the other copy", path.display());
                         write(&path, &file, &whole_file(&bytes))?;
                     }
                     file
@@ -93,13 +92,13 @@ impl MetaFiles {
             };
             files.push((path, file));
         }
-        // The names were found, but they may be durable only from now on.
+        // The directory entries exist, but may not have been synced yet.
         disk.sync_dir(dir).map_err(WalError::sync(dir))?;
         let files = files.try_into().expect("one for each name");
         Ok(MetaFiles { files, sequence, meta })
     }
 
-    /// Reads both files and changes neither: the newer valid one.
+    /// Returns the contents of the newer valid file, without changing either file.
     pub(super) fn look(disk: &Disk, dir: &Path) -> Result<Meta, WalError> {
         newer(dir, &[find(disk, dir, NAMES[0])?, find(disk, dir, NAMES[1])?]).map(|(_, meta)| meta)
     }
@@ -108,7 +107,7 @@ impl MetaFiles {
         &self.meta
     }
 
-    /// Writes A, syncs, writes B, syncs (C-7). What depends on `meta` may be released when this has returned.
+    /// Writes and syncs file A, then file B (C-7). Messages that depend on `meta` may be sent once this has returned.
     pub(super) fn store(&mut self, meta: Meta) -> Result<u32, WalError> {
         let sequence = self.sequence + 1;
         let bytes = encode(&meta, sequence)?;
@@ -125,7 +124,7 @@ fn write(path: &Path, file: &File, bytes: &[u8]) -> Result<(), WalError> {
     file.sync().map_err(WalError::sync(path))
 }
 
-/// The name appears when the content is durable, so a bad file with the name is damage.
+/// Creates a meta file. The file gets its final name only once its content is durable, so an invalid file under that name is damaged.
 fn create_file(disk: &Disk, dir: &Path, name: &str, bytes: &[u8]) -> Result<(PathBuf, File), WalError> {
     let (path, unfinished) = (dir.join(name), dir.join(UNFINISHED_NAME));
     match disk.unlink(&unfinished) {
@@ -203,7 +202,7 @@ fn encode(meta: &Meta, sequence: u64) -> Result<Vec<u8>, WalError> {
     }
     let used = bytes.len();
     if used > FILE_BYTES {
-        return Err(WalError::impossible(format!("a Format of {} bytes", used - FIXED_BYTES)));
+        return Err(WalError::impossible(format!("a cluster identity of {} bytes does not fit the meta file", used - FIXED_BYTES)));
     }
     bytes[0..8].copy_from_slice(MAGIC);
     LittleEndian::write_u32(&mut bytes[8..], if meta.level > 0 { VERSION } else { VERSION_WITHOUT_LEVEL });
@@ -242,9 +241,9 @@ fn decode(file: &[u8]) -> Result<(u64, Meta), &'static str> {
     let format = match LittleEndian::read_u32(&bytes[64..]) as usize {
         0 => None,
         len if len == used - FIXED_BYTES => {
-            Some(Format::decode(&bytes[FIXED_BYTES..]).map_err(|_| "its Format cannot be read")?)
+            Some(Format::decode(&bytes[FIXED_BYTES..]).map_err(|_| "its cluster identity cannot be read")?)
         }
-        _ => return Err("the length of its Format is wrong"),
+        _ => return Err("the length of its cluster identity is wrong"),
     };
     let vote = match LittleEndian::read_u32(&bytes[56..]) {
         0 => None,

@@ -1,10 +1,10 @@
-//! The persistent log: append-only mapped segments (C-1...C-5) and the two meta files (C-7). No threads: `server` gives
-//! [`Wal`] to the wal thread, a [`Preparer`] and a [`LogReader`] to the bulk worker.
+//! The persistent log: append-only, memory-mapped segments (C-1...C-5) and the two meta files (C-7). This module starts no threads: `server`
+//! gives the [`Wal`] to the WAL thread, and a [`Preparer`] and a [`LogReader`] to the bulk worker.
 //!
 //! ```text
 //! data directory
 //!   LOCK                      held while a server runs
-//!   meta-a, meta-b            term, vote, Format, identity; written one after the other
+//!   meta-a, meta-b            term, vote, cluster and node identity; written one after the other
 //!   log-0000000000000001 ...  segments
 //! ```
 
@@ -46,93 +46,93 @@ use reader::View;
 use record::Owner;
 use writer::{Group, Start, Writer};
 
-/// How to open a log.
+/// Options for opening a log.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Size of a segment, in bytes; a multiple of 4096. An entry that does not fit gets a segment of its own size.
     pub segment_bytes: u64,
     /// How segments are written.
     pub writes: Writes,
-    /// How many bytes of the newest entries [`Recovered::tail`] holds at most (one entry at least).
+    /// Maximum bytes of entries in [`Recovered::tail`]. The newest entry is always included.
     pub tail_bytes: usize,
-    /// Whose data directory this is to be.
+    /// The node that must own the data directory.
     pub node: NodeId,
-    /// From the system's entropy, new at each start: salts and the incarnation are drawn from it.
+    /// A seed from the system's entropy source, new at each start. Segment salts and the incarnation are derived from it.
     pub random: u64,
-    /// The position of the newest durable snapshot, which is laid over the log (C-5); where the log of a restored node begins.
+    /// The position of the newest durable snapshot, with which recovery reconciles the log (C-5). A restored node's log begins here.
     pub snapshot: Option<Position>,
 }
 
-/// The way from an append to the disk (D-1). Both ways make the same files.
+/// How appends reach the disk (D-1). Both methods produce identical files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writes {
-    /// Around the page cache where the file system is fit for that, and through it elsewhere.
+    /// Direct I/O where the file system is suitable, and the page cache elsewhere.
     Direct,
-    /// Through the page cache.
+    /// Always through the page cache.
     Cached,
 }
 
-/// What the meta files hold (C-7).
+/// The contents of the meta files (C-7).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Meta {
-    /// Whose directory this is.
+    /// The node that owns this data directory.
     pub node: NodeId,
-    /// This life of its disk.
+    /// The incarnation of this data directory, chosen at random when the directory is initialised.
     pub incarnation: Incarnation,
-    /// Term, vote and lease span.
+    /// Term, vote and read lease span.
     pub hard_state: HardState,
-    /// The cluster, once formed.
+    /// The cluster identity, once the cluster is formed.
     pub format: Option<Format>,
-    /// The feature level without which nobody may go on with this directory: that of the cluster, once its members have changed
-    /// (C-36).
+    /// The minimum feature level that a program needs to use this directory. Raised to the cluster's level by a membership change (C-36), and
+    /// by the first read lease promise.
     pub level: u32,
 }
 
-/// What [`Wal::open`] found.
+/// The state that [`Wal::open`] recovered.
 #[derive(Clone, Debug)]
 pub struct Recovered {
     /// Identity and hard state.
     pub meta: Meta,
     /// The position before the first entry.
     pub base: Position,
-    /// First index of each term's entries, ascending.
+    /// The first index of each term, in ascending order.
     pub runs: Vec<(Term, Index)>,
-    /// The last entry's; the base if there is none.
+    /// The position of the last entry, or the base if the log is empty.
     pub last: Position,
     /// The newest entries, consecutive, ending at `last`; bounded by [`Options::tail_bytes`].
     pub tail: Vec<Entry>,
-    /// Those of the entries that say who the members are, ascending.
+    /// The configurations in the log, in log order.
     pub configurations: Vec<(Index, Configuration)>,
-    /// The entries that change users, ascending (C-59).
+    /// The entries that change users, in log order (C-59).
     pub user_changes: Vec<Entry>,
-    /// A torn tail was cut off (C-3).
+    /// A torn write was discarded from the end of the log (C-3).
     pub is_torn: bool,
 }
 
-/// What one [`Wal::commit`] made durable.
+/// The result of one [`Wal::commit`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Synced {
     /// The last entry that was written; `None` if the group had no entries.
     pub last: Option<EntryId>,
     /// Bytes appended to the log, headers included.
     pub bytes: u64,
-    /// Syncs that it took (log and meta).
+    /// The number of syncs, of both the log and the meta files.
     pub syncs: u32,
 }
 
-/// How much reaches the disk for what was appended.
+/// Write amplification statistics: bytes appended, and bytes that reached the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteStats {
     /// Bytes appended to the log, headers included.
     pub appended_bytes: u64,
     /// Syncs of the log.
     pub syncs: u64,
-    /// Bytes that the calling thread made the kernel write to disk since it was started, whatever for; `None` where the
-    /// kernel does not tell. The log's share is the difference of two looks.
+    /// All bytes that the calling thread has caused the kernel to write to disk, or `None` if the kernel does not report this. Subtract two
+    /// readings to get the log's share.
     pub disk_bytes: Option<u64>,
 }
 
-/// A data directory, locked, and whose it is; its log is not looked at yet.
+/// A locked data directory whose meta files have been read, but whose log has not been recovered yet.
 #[derive(Debug)]
 pub struct Directory {
     disk: Disk,
@@ -148,12 +148,12 @@ pub struct Wal {
     disk: Disk,
     dir: PathBuf,
     meta: MetaFiles,
-    /// `None` until the cluster is formed: no segment exists before.
+    /// `None` until the cluster is formed, because no segment exists before then.
     writer: Option<Writer>,
     group: Group,
-    /// What the next commit stores in the meta files before it writes entries.
+    /// The metadata that the next commit stores before it writes entries.
     next_meta: Option<Meta>,
-    /// Where the log of a restored node begins once its cluster is formed; none: at the very start.
+    /// Where the log of a restored node begins once its cluster is formed. `None` means the log's origin.
     beginning: Option<Position>,
     poisoned: bool,
     view: Arc<View>,
@@ -163,7 +163,7 @@ pub struct Wal {
 }
 
 impl Options {
-    /// For this node, with the usual sizes; `random` comes from the system's entropy.
+    /// The default options for `node`. `random` must come from the system's entropy source.
     pub fn new(node: NodeId, random: u64) -> Options {
         Options {
             segment_bytes: limits::SEGMENT_BYTES.default,
@@ -177,7 +177,7 @@ impl Options {
 }
 
 impl Directory {
-    /// Creates `dir` if it does not exist, locks it, and reads its meta files, or makes them on a new disk.
+    /// Creates `dir` if it does not exist, locks it, and reads its meta files. In a new directory, creates the meta files.
     pub fn open(disk: &Disk, dir: &Path, options: &Options) -> Result<Directory, WalError> {
         disk.create_dir(dir)?;
         let lock = disk.lock_dir(dir).map_err(|error| match error {
@@ -187,20 +187,20 @@ impl Directory {
         Directory::open_locked(disk, dir, lock, options)
     }
 
-    /// As [`Directory::open`], for who has locked the directory.
+    /// Like [`Directory::open`], for a caller that already holds the lock.
     pub fn open_locked(disk: &Disk, dir: &Path, lock: DirLock, options: &Options) -> Result<Directory, WalError> {
         let mut salts = SplitMix64::new(options.random);
         let meta = open_meta(disk, dir, options, &mut salts)?;
         Ok(Directory { disk: disk.clone(), path: dir.to_owned(), meta, salts, lock })
     }
 
-    /// What the meta files hold.
+    /// The contents of the meta files.
     pub fn meta(&self) -> &Meta {
         self.meta.meta()
     }
 
-    /// A new node is restored from a snapshot of this term. No other node without a cluster has a term, so a start knows that
-    /// the snapshot must be there (C-42). Durable when this returns.
+    /// Durably records that this new node was restored from a snapshot of `term`. Only a restored node has a term without a cluster, so later
+    /// starts know that the snapshot must exist (C-42).
     pub fn set_restored(&mut self, term: Term) -> Result<(), WalError> {
         assert!(self.meta().format.is_none(), "only a node without a cluster is restored");
         let hard_state = HardState { term, ..HardState::default() };
@@ -209,21 +209,20 @@ impl Directory {
 }
 
 impl Meta {
-    /// The node was restored from a snapshot, and its cluster is not formed yet.
+    /// Whether the node was restored from a snapshot and its cluster is not formed yet.
     pub fn is_restored(&self) -> bool {
         self.format.is_none() && self.hard_state.term > Term(0)
     }
 }
 
 impl Wal {
-    /// Opens the log in `dir`, which is created if it does not exist, and recovers what it holds: [`Directory::open`], then
-    /// [`Wal::open_in`].
+    /// Opens and recovers the log in `dir`, creating the directory if needed. Equivalent to [`Directory::open`] followed by [`Wal::open_in`].
     pub fn open(disk: &Disk, dir: &Path, options: Options) -> Result<(Wal, Recovered), WalError> {
         Wal::open_in(Directory::open(disk, dir, &options)?, options)
     }
 
-    /// Recovers the log of a directory. When this returns, everything in `Recovered` is durable and the identity may be shown
-    /// to others (C-4, C-17).
+    /// Recovers the log of a directory. When this returns, everything in `Recovered` is durable and the node's identity may be sent to peers
+    /// (C-4, C-17).
     pub fn open_in(directory: Directory, options: Options) -> Result<(Wal, Recovered), WalError> {
         assert!(
             options.segment_bytes.is_multiple_of(PAGE_BYTES) && options.segment_bytes >= 2 * PAGE_BYTES,
@@ -249,8 +248,8 @@ impl Wal {
         Ok((wal, recovered))
     }
 
-    /// Adds to the group that the next [`Wal::commit`] makes durable. Nothing is written yet. Entries at or below the
-    /// last one replace everything from there on. An error means a broken rule: exit 70.
+    /// Adds data to the group that the next [`Wal::commit`] makes durable. Nothing is written yet. An entry at or below the last index replaces
+    /// all entries from its index onwards. An error means that the caller violated an invariant, and the process must exit with code 70.
     pub fn push(
         &mut self,
         hard_state: Option<HardState>,
@@ -270,27 +269,28 @@ impl Wal {
             next.level = next.level.max(level);
         }
         let Some(writer) = &self.writer else {
-            return Err(WalError::impossible("entries before the cluster's Format is durable"));
+            return Err(WalError::impossible("entries were appended before the cluster identity was durable"));
         };
         let pushed = self.group.add_entries(writer, entries);
         self.poison_on_error(pushed)
     }
 
-    /// Adds a restart of the log behind `base` to the group: a snapshot that ends there is durable (C-5). In the group with the Format it
-    /// is where the log of a restored cluster begins (C-42).
+    /// Adds a restart of the log after `base` to the group. A snapshot that ends at `base` must be durable (C-5). In the group that stores the
+    /// cluster identity, `base` sets where the log of a restored cluster begins (C-42).
     pub fn push_base(&mut self, base: Position) -> Result<(), WalError> {
         self.refuse_if_poisoned()?;
         match (&self.writer, self.next_meta.as_ref().and_then(owner)) {
             (Some(_), _) => self.group.add_base(base),
             (None, Some(_)) => self.beginning = Some(base),
-            (None, None) => return Err(WalError::impossible("a Base before the cluster's Format")),
+            (None, None) => return Err(WalError::impossible("the log was restarted before the cluster identity was set")),
         }
         Ok(())
     }
 
-    /// Makes the group durable: meta first if it changed (C-7), then one write and one sync for all its entries.
-    /// Without space the group stays: commit it again later, more may be pushed meanwhile (C-41). After any other error the
-    /// log refuses everything: end the process with the error's exit code (C-6).
+    /// Makes the group durable: first the meta files if they changed (C-7), then all entries with one write and one sync.
+    ///
+    /// If the disk is full, the group is kept, and may be extended and committed again later (C-41). After any other error the log refuses all
+    /// calls, and the process must exit with the error's exit code (C-6).
     pub fn commit(&mut self) -> Result<Synced, WalError> {
         self.refuse_if_poisoned()?;
         let committed = self.commit_group();
@@ -300,8 +300,8 @@ impl Wal {
         self.poison_on_error(committed)
     }
 
-    /// To be called after 10 ms without a commit: writes and syncs one empty Batch (C-3), once; then does nothing
-    /// until the next commit. True if it wrote.
+    /// Writes and syncs an empty Batch, which records that the last write was synced (C-3). Call this after 10 ms without a commit. Writes at
+    /// most once per commit, and returns true if it wrote.
     pub fn idle(&mut self) -> Result<bool, WalError> {
         self.refuse_if_poisoned()?;
         match &mut self.writer {
@@ -315,25 +315,25 @@ impl Wal {
         }
     }
 
-    /// How the log is written at present; none before it has a segment.
+    /// The write method in use, or `None` before the first segment exists.
     pub fn writes(&self) -> Option<Writes> {
         self.writer.as_ref().map(Writer::writes)
     }
 
-    /// True if `idle` has something to do.
+    /// Whether [`Wal::idle`] has a Batch to write.
     pub fn wants_idle(&self) -> bool {
         self.writer.as_ref().is_some_and(Writer::unconfirmed)
     }
 
-    /// The log begins behind `base` from now on: a durable snapshot ends there, or behind. Readers find nothing at or before
-    /// it, and [`Wal::remove_oldest`] removes what it covers.
+    /// Compacts the log so that it begins after `base`. A durable snapshot must end at or after `base`. Readers no longer find the compacted
+    /// entries, and [`Wal::remove_oldest`] can delete their segments.
     pub fn compact(&mut self, base: Position) -> Result<(), WalError> {
         self.refuse_if_poisoned()?;
         let last = self.writer.as_ref().map_or(Index(0), Writer::last);
         if base.id.index > last {
             self.poisoned = true;
             return Err(WalError::impossible(format!(
-                "the log ends at {last} and is to begin behind {}",
+                "the log ends at {last} and cannot be compacted up to {}",
                 base.id.index
             )));
         }
@@ -345,20 +345,20 @@ impl Wal {
         Ok(())
     }
 
-    /// Removes the oldest segment if it holds nothing behind the log's beginning (C-5): one unlink and one sync of the
-    /// directory. Tells whether it did.
+    /// Deletes the oldest segment if all its entries are compacted (C-5), with one unlink and one directory sync. Returns true if a segment
+    /// was deleted.
     pub fn remove_oldest(&mut self) -> Result<bool, WalError> {
         self.refuse_if_poisoned()?;
         let removed = self.remove_oldest_segment();
         self.poison_on_error(removed)
     }
 
-    /// What the meta files hold.
+    /// The contents of the meta files.
     pub fn meta(&self) -> &Meta {
         self.meta.meta()
     }
 
-    /// A handle that prepares the next segment on another thread. Without one, it is prepared when it is needed.
+    /// A handle for preparing the next segment on another thread. If no thread does, the writer prepares the segment when it needs it.
     pub fn preparer(&self) -> Preparer {
         self.preparer.clone()
     }
@@ -373,7 +373,7 @@ impl Wal {
         LogReader { view: self.view.clone() }
     }
 
-    /// Bytes and syncs so far. Ask on the thread that commits: `disk_bytes` is the calling thread's.
+    /// The write statistics so far. Call this on the thread that commits, because `disk_bytes` is counted per thread.
     pub fn write_stats(&self) -> WriteStats {
         WriteStats { disk_bytes: disk::thread_bytes_written(), ..self.stats }
     }
@@ -388,14 +388,14 @@ impl Wal {
         };
         if segments.readable.is_empty() {
             return Err(WalError::lost(format!(
-                "{} belongs to a formed cluster, but its log files are missing. Bring them back",
+                "{} belongs to a formed cluster, but its log files are missing. Put them back",
                 self.dir.display()
             )));
         }
         recovery::check_owner(&segments.readable, owner)?;
         let replayed = segments.replay(&self.view, options.snapshot, options.tail_bytes)?;
         for lost in &segments.lost {
-            log::warn!("{} is damaged, or one behind it; a snapshot has all that was in it: removed", lost.display());
+            log::warn!("{} or a later log file is damaged; a snapshot has all its entries, so the file is removed", lost.display());
             self.remove_file(lost)?;
         }
         let recovered = Recovered {
@@ -408,7 +408,7 @@ impl Wal {
             configurations: replayed.configurations,
             is_torn: replayed.is_torn,
         };
-        // What was prepared and not used is prepared anew: the next one by being replaced, the others go.
+        // Prepared but unused segments are prepared again. The next one is replaced, and any later ones are deleted here.
         let next = replayed.end.segment + 1;
         for unused in segments.readable.iter().rev().filter(|segment| segment.header.sequence > next) {
             self.remove_file(&unused.path)?;
@@ -426,14 +426,14 @@ impl Wal {
         Ok(recovered)
     }
 
-    /// The first segment is made before the meta files name the cluster, and the next may be prepared by then: a crash in
-    /// between leaves them, without entries.
+    /// Deletes the empty segments left by a crash during cluster formation. The first segment, and possibly the second, is created before the
+    /// meta files record the cluster.
     fn discard_interrupted_formation(&self, segments: &[Arc<segment::Segment>]) -> Result<(), WalError> {
         for segment in segments.iter().rev() {
             if !segment.is_blank() {
                 return Err(WalError::refused(format!(
-                    "{} has entries, but the meta files say that this node belongs to no cluster yet: they are from \
-                     another time or place",
+                    "{} has entries, but the meta files say that this node belongs to no cluster yet: they do not \
+                     belong to this log",
                     segment.path.display()
                 )));
             }
@@ -454,19 +454,19 @@ impl Wal {
             }
             next.hard_state = hard_state;
             if sabotage!(PromiseAllowsDowngrade, hard_state.lease_span_us > 0, false) {
-                // An older version would not wait the span out (C-14).
+                // An older version would not wait out the read lease span after a restart (C-14).
                 next.level = next.level.max(READ_LEASE_LEVEL);
             }
         }
         match (format, &next.format) {
             (Some(new), Some(old)) if new != old => {
                 self.poisoned = true;
-                Err(WalError::impossible("a second, different Format"))
+                Err(WalError::impossible("a second, different cluster identity"))
             }
             (Some(new), _) => {
                 let is_named =
                     new.members.iter().any(|member| (member.id, member.incarnation) == (next.node, next.incarnation));
-                // Who came later needs the log to know its cluster's members.
+                // A node that joined after formation needs the log to know the members, which older versions do not support.
                 next.level = if is_named { next.level } else { next.level.max(MEMBERS_LEVEL) };
                 next.format = Some(new.clone());
                 Ok(())
@@ -497,7 +497,7 @@ impl Wal {
         Ok(synced)
     }
 
-    /// Makes the first segment of a cluster that is being formed.
+    /// Creates the first segment of a cluster that is being formed.
     fn begin_log(&mut self, owner: Owner) -> Result<(), WalError> {
         self.preparer.start(owner, 1);
         let base = self.beginning.unwrap_or_else(|| Position::origin(owner.cluster));
@@ -510,7 +510,7 @@ impl Wal {
         };
         self.view.restart(base);
         let writer = Writer::start(start, self.view.clone(), self.preparer.clone()).inspect_err(|_| {
-            self.view.remove_oldest(); // the next attempt makes the same file anew
+            self.view.remove_oldest(); // the next attempt creates the same file again
         })?;
         self.writer = Some(writer);
         Ok(())
@@ -519,12 +519,12 @@ impl Wal {
     fn remove_oldest_segment(&mut self) -> Result<bool, WalError> {
         let index = self.view.cut();
         let Some((oldest, next)) = self.view.oldest() else { return Ok(false) };
-        // A log that was never cut off needs no snapshot, and must not come to need one.
+        // A log that was never compacted must stay complete, because there may be no snapshot.
         let covered =
             index > Index(0) && next.is_some_and(|mark| mark.index <= if mark.is_base { index } else { index.next() });
         if covered {
             crate::mark!("wal: segment removed");
-            self.remove_file(&oldest.path)?; // without space for that it stays, and so do those behind it
+            self.remove_file(&oldest.path)?; // if the disk is too full for this, the segment and all later ones stay
             self.view.remove_oldest();
         }
         Ok(covered)
@@ -554,7 +554,7 @@ impl Wal {
 }
 
 impl Recovered {
-    /// Without a log, which will begin behind `base`.
+    /// The state of a node that has no log yet. Its log will begin after `base`.
     fn empty(meta: Meta, base: Position) -> Recovered {
         Recovered {
             meta,
@@ -574,7 +574,7 @@ fn owner(meta: &Meta) -> Option<Owner> {
     Some(Owner { cluster: format.cluster, node: meta.node, incarnation: meta.incarnation })
 }
 
-/// To which cluster the node in a directory belongs, and which life of its disk that is, if any file there can say it.
+/// The cluster and incarnation of a data directory, from its meta files or else from any readable segment.
 pub fn whose(disk: &Disk, dir: &Path) -> Option<(ClusterId, Incarnation)> {
     if let Ok(meta) = MetaFiles::look(disk, dir) {
         return meta.format.map(|format| (format.cluster, meta.incarnation));
@@ -585,7 +585,7 @@ pub fn whose(disk: &Disk, dir: &Path) -> Option<(ClusterId, Incarnation)> {
     Some((owner.cluster, owner.incarnation))
 }
 
-/// Reads the meta files, or creates them on a new disk, with a new incarnation (C-17).
+/// Reads the meta files, or creates them with a new incarnation if the directory is new (C-17).
 fn open_meta(disk: &Disk, dir: &Path, options: &Options, salts: &mut SplitMix64) -> Result<MetaFiles, WalError> {
     if !MetaFiles::missing(disk, dir)? {
         let meta = MetaFiles::open(disk, dir)?;

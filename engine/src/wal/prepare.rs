@@ -1,8 +1,8 @@
-//! The next segment, made before it is needed (C-2): by the bulk worker when it is asked in time, else by the writer.
+//! Preparation of the next segment ahead of time (C-2). The bulk worker normally does this, and the writer does it if the worker is too late.
 //!
-//! It grows at the pace of the log, by half as much again as the log has used of its own segment, so that no sync on the disk waits long
-//! behind its zeroes. Zeroes spare each sync an update of the file's extents. Large groups gain less by that than the zeroes cost, so
-//! ahead of those the blocks are only allocated (D-2).
+//! The next segment is filled with zeroes 1.5 times as fast as the log fills its current segment, so that no sync waits long for those writes.
+//! Writing zeroes saves each later sync an update of the file's extents. For large groups the zeroes cost more than they save, so the blocks are
+//! then only allocated (D-2).
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -28,14 +28,14 @@ struct Workshop {
     dir: PathBuf,
     segment_bytes: u64,
     writes: Writes,
-    /// What is made is made under this lock: a writer that comes for a segment in the making waits for the step.
+    /// All preparation runs under this lock, so a writer that needs the unfinished segment waits for the current step.
     next: Mutex<Next>,
-    /// Bytes of the next segment that should be filled, and those that are. Hints that are looked at without the lock.
+    /// How many bytes of the next segment should be filled, and how many are. Both are hints, read without the lock.
     wanted: AtomicU64,
     filled: AtomicU64,
-    /// A running mean of the bytes of the log's writes; a hint too. Only the log's writer stores.
+    /// A moving average of the size of the log's writes, in bytes. Also a hint, and stored only by the log's writer.
     group_bytes: AtomicU64,
-    /// There was no space; nothing more is made before the log needs it, or there may be some again.
+    /// The disk was full. Preparation pauses until the log needs the segment or space may be available again.
     given_up: AtomicBool,
 }
 
@@ -44,22 +44,22 @@ struct Next {
     /// `None` until the cluster is formed.
     owner: Option<Owner>,
     sequence: u64,
-    /// From one random start: no two segments of one life have the same.
+    /// Seeded once per process, so no two segments created by one process have the same salt.
     salts: SplitMix64,
     making: Option<Unfinished>,
     ready: Option<Active>,
-    /// The last full segment's, to be uncached.
+    /// The file of the last full segment, which is still to be dropped from the page cache.
     full: Option<File>,
 }
 
-/// What is filled at a time, at least: each step costs a wake and a request to the disk. An eighth of a small segment.
+/// The minimum bytes filled per step, since each step costs a wake-up and a disk request. Small segments use an eighth of their size instead.
 const STEP_BYTES: u64 = 128 * 1024;
-/// And at most, when the log has run ahead.
+/// The maximum bytes filled per step, when preparation has fallen behind the log.
 const STEP_BYTES_MAX: u64 = 1024 * 1024;
-/// Filled when there are no more bytes to be.
+/// The value of `filled` when there is nothing left to fill.
 const READY: u64 = u64::MAX;
 
-/// A file whose sync failed is begun anew (C-6).
+/// Keeps the unfinished segment for another attempt, unless its sync failed, in which case it must be started again (C-6).
 fn keep_if_usable(next: &mut Next, making: Unfinished, error: &WalError) {
     let is_lost = matches!(error, WalError::Disk(failed) if failed.operation == SYNC_NEW);
     next.making = Some(making).filter(|_| !is_lost);
@@ -82,20 +82,21 @@ impl Preparer {
         Preparer { workshop: Arc::new(workshop) }
     }
 
-    /// True if the next segment is behind the log's pace: call [`Preparer::step`] on a thread that may wait for the disk.
+    /// Whether preparation lags behind the log. If so, call [`Preparer::step`] on a thread that may block on the disk.
     pub fn needed(&self) -> bool {
         let Workshop { wanted, filled, given_up, .. } = &*self.workshop;
-        // Hints: the lock decides.
+        // These are only hints. `step` checks again under the lock.
         filled.load(Ordering::Relaxed) < wanted.load(Ordering::Relaxed) && !given_up.load(Ordering::Relaxed)
     }
 
-    /// Uncaches a full segment, if there is one; then one step towards the next segment. Without space it is not
-    /// needed any more before [`Preparer::try_again`], or before the log has made one itself. After any other error end the
-    /// process (C-6).
+    /// Drops the last full segment from the page cache, if there is one, and performs one step of preparation.
+    ///
+    /// If the disk is full, [`Preparer::needed`] returns false until [`Preparer::try_again`] is called or the writer has created a segment
+    /// itself. After any other error the process must exit (C-6).
     pub fn step(&self) -> Result<(), WalError> {
         let mut next = self.lock();
         if let Some(full) = next.full.take() {
-            drop(next); // the log may come for its next segment meanwhile
+            drop(next); // the writer may need the next segment meanwhile
             full.uncache();
             next = self.lock();
         }
@@ -106,7 +107,7 @@ impl Preparer {
         result
     }
 
-    /// There may be space again.
+    /// Resumes preparation after a full disk, because space may be available again.
     pub fn try_again(&self) {
         self.workshop.given_up.store(false, Ordering::Relaxed);
     }
@@ -139,7 +140,7 @@ impl Preparer {
         Ok(())
     }
 
-    /// All steps that are left.
+    /// Runs all remaining steps.
     pub fn prepare(&self) -> Result<(), WalError> {
         let is_unfinished = || {
             let next = self.lock();
@@ -151,10 +152,10 @@ impl Preparer {
         Ok(())
     }
 
-    /// The log has just written so many bytes, and has used so many of its segment.
+    /// Updates the preparation target after the log wrote `written` bytes. The current segment has `used` of its `of` bytes in use.
     pub(super) fn keep_pace(&self, written: u64, used: u64, of: u64) {
         let Workshop { segment_bytes, wanted, group_bytes, .. } = &*self.workshop;
-        // One huge group among small ones does not tip the mean.
+        // Cap the sample, so that one huge group among small ones does not dominate the average.
         let mean = (7 * group_bytes.load(Ordering::Relaxed) + written.min(2 * self.step_bytes())) / 8;
         group_bytes.store(mean, Ordering::Relaxed);
         let share = u128::from(*segment_bytes) * u128::from(used) * 3 / 2 / u128::from(of);
@@ -163,26 +164,26 @@ impl Preparer {
         wanted.store(steps.max(1), Ordering::Relaxed);
     }
 
-    /// From now on segments for this owner are made, beginning with this sequence.
+    /// Starts preparing segments for `owner`, beginning with `sequence`.
     pub(super) fn start(&self, owner: Owner, sequence: u64) {
         let mut next = self.lock();
         (next.owner, next.sequence) = (Some(owner), sequence);
         (next.making, next.ready) = (None, None);
     }
 
-    /// The next segment: the prepared one, or as much of it as there is, or a new one if that must hold an item of so many bytes
-    /// and cannot, or none was begun. What is made here is waited for (always at a start, and when a cluster is formed), so it is
-    /// small.
+    /// Returns the next segment, with capacity for an item of `item_bytes`. Uses the prepared or partly prepared segment if that is large
+    /// enough, and otherwise creates a new one. A segment created here is kept small, because the caller waits for it. That always happens at
+    /// startup and at cluster formation.
     pub(super) fn take(&self, item_bytes: u64) -> Result<Active, WalError> {
         self.take_from(&mut self.lock(), item_bytes)
     }
 
-    /// The next segment takes over from `active`, which is synced. What followers lack of that one is in the leader's memory, so
-    /// any pages in which it is cached are better used otherwise (D-5).
+    /// Replaces `active`, which must be synced, with the next segment. The old segment is later dropped from the page cache, because the
+    /// entries that followers still lack are in the leader's memory (D-5).
     pub(super) fn take_over(&self, active: &mut Active, item_bytes: u64) -> Result<(), WalError> {
         let mut next = self.lock();
         let taken = self.take_from(&mut next, item_bytes)?;
-        next.full = Some(std::mem::replace(active, taken).file); // one that nobody has come to stays cached
+        next.full = Some(std::mem::replace(active, taken).file); // an earlier file that no step has handled stays cached
         Ok(())
     }
 
@@ -194,7 +195,7 @@ impl Preparer {
         let active = match (ready, making) {
             (Some(active), _) => active,
             (None, Some(mut making)) => {
-                // The log waits for it, so it ends where it has come to.
+                // The writer is waiting, so end the segment where the filling has got to.
                 making.shorten(urgent.max((RECORDS_AT + needed).next_multiple_of(PAGE_BYTES)));
                 self.finish(next, making)?
             }
@@ -218,7 +219,7 @@ impl Preparer {
         Unfinished::begin(&self.workshop.disk, &self.workshop.dir, header, self.workshop.writes)
     }
 
-    /// Without space it goes on where it was, the next time.
+    /// Completes and opens the segment. If the disk is full, the next attempt resumes where this one stopped.
     fn finish(&self, next: &mut Next, mut making: Unfinished) -> Result<Active, WalError> {
         match making.complete(&self.workshop.disk, &self.workshop.dir) {
             Ok(()) => making.open(),

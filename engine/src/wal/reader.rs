@@ -19,35 +19,35 @@ pub struct LogReader {
     pub(super) view: Arc<View>,
 }
 
-/// What a read of old entries gave.
+/// The result of reading old entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadResult {
-    /// Consecutive entries from the one asked for; at least one.
+    /// One or more consecutive entries, starting at the requested index.
     Entries(Vec<Entry>),
-    /// The entry asked for, or the one before it, is not in the log any more.
+    /// The requested entry, or the one before it, is no longer in the log.
     Compacted,
-    /// The entry before is another one than expected, or nothing is there yet: exit 70, unless the term has changed since.
+    /// The preceding entry is not the expected one, or the requested entry does not exist yet. Fatal (exit code 70) unless the term has changed.
     Mismatch,
 }
 
-/// What the writer publishes for readers.
+/// The state that the writer publishes for readers.
 #[derive(Debug, Default)]
 pub(super) struct View {
-    /// Oldest first. Changes only when a segment begins or leaves, so the lock is never waited for in practice.
+    /// Oldest first. The list changes only when a segment is added or removed, so the lock is practically uncontended.
     segments: RwLock<VecDeque<Arc<Segment>>>,
     /// Index of the last durable entry.
     last: AtomicU64,
     base: RwLock<Position>,
-    /// Segments may leave that hold nothing behind this index: where the log was cut off last. Not where it begins for
-    /// readers if a start could not verify what is before its snapshot: the snapshot before that needs it (C-5).
+    /// The index up to which the log was last compacted. Segments without a later entry may be deleted. This is below `base` if recovery could
+    /// not verify the entries before its snapshot, because the previous snapshot still needs those entries (C-5).
     cut: AtomicU64,
 }
 
-/// Where an entry is, and how far the run it is in is the newest.
+/// The run that holds an entry, and the index up to which that run is valid.
 struct Found {
     segment: Arc<Segment>,
     mark: Mark,
-    /// The first index behind the mark that was written again later.
+    /// The first index after the mark that was overwritten later.
     bound: Index,
 }
 
@@ -56,18 +56,17 @@ impl View {
         self.segments.write().expect("no panic holds it").push_back(segment);
     }
 
-    /// Recovery begins anew.
+    /// Removes all segments, so that recovery can start over.
     pub(super) fn clear(&self) {
         self.segments.write().expect("no panic holds it").clear();
     }
 
-    /// Takes the oldest segment out.
+    /// Removes the oldest segment from the view.
     pub(super) fn remove_oldest(&self) -> Option<Arc<Segment>> {
         self.segments.write().expect("no panic holds it").pop_front()
     }
 
-    /// The oldest segment, and where the entries behind it begin: the first mark of the segments behind it, of which some
-    /// may have none.
+    /// The oldest segment, and the first mark in any later segment. Later segments without marks are skipped.
     pub(super) fn oldest(&self) -> Option<(Arc<Segment>, Option<Mark>)> {
         let segments = self.segments.read().expect("no panic holds it");
         let next = segments.iter().skip(1).find_map(|segment| segment.marks.first());
@@ -79,31 +78,31 @@ impl View {
         self.segments.read().expect("no panic holds it").back().cloned()
     }
 
-    /// After the sync; `base` only if it changed.
+    /// Publishes the last durable index after a sync. Pass `base` only if it changed.
     pub(super) fn publish(&self, last: Index, base: Option<Position>) {
         if let Some(base) = base {
             self.set_base(base);
         }
-        self.last.store(last.0, Ordering::Release); // partner: `read_once`; the marks are visible with it
+        self.last.store(last.0, Ordering::Release); // pairs with `read_once`, and makes the marks visible too
     }
 
-    /// The log restarts behind `base`. Before the mark that hides what is covered: whoever finds an entry hidden finds it
-    /// covered.
+    /// Restarts the log after `base`. Call this before adding the Base mark, so that a reader that finds an entry hidden by the mark also sees
+    /// the new base.
     pub(super) fn restart(&self, base: Position) {
         self.publish(base.id.index, Some(base));
         self.set_cut(base.id.index);
     }
 
-    /// What is at or before `index` may leave the disk.
+    /// Allows entries at or before `index` to be deleted from the disk.
     pub(super) fn set_cut(&self, index: Index) {
-        self.cut.store(index.0, Ordering::Relaxed); // of the wal thread alone
+        self.cut.store(index.0, Ordering::Relaxed); // only the WAL thread uses it
     }
 
     pub(super) fn cut(&self) -> Index {
         Index(self.cut.load(Ordering::Relaxed))
     }
 
-    /// Nothing at or before `base` is in the log.
+    /// Makes the log begin after `base`.
     pub(super) fn set_base(&self, base: Position) {
         *self.base.write().expect("no panic holds it") = base;
     }
@@ -124,7 +123,7 @@ impl View {
         Ok(header)
     }
 
-    /// The newest mark at or below `index`: all marks behind it are above, so nothing behind it wrote the entry again.
+    /// Finds the newest mark at or below `index`. All later marks have higher indexes, so none of their runs has overwritten the entry.
     fn find(&self, index: Index) -> Option<Found> {
         let segments = self.segments.read().expect("no panic holds it");
         let mut bound = Index(u64::MAX);
@@ -146,8 +145,7 @@ impl View {
 }
 
 impl Found {
-    /// Calls `visit` with the place of the entry at `from` and of those behind it, as far as this run is the newest
-    /// and `visit` returns true.
+    /// Calls `visit` with the location of each entry from index `from` onwards, until the valid part of the run ends or `visit` returns false.
     fn walk<F>(&self, from: Index, mut visit: F) -> Result<(), WalError>
     where
         F: FnMut(&Segment, u64) -> Result<bool, NotARecord>,
@@ -164,7 +162,7 @@ impl Found {
                 }
                 Err(error) => match record::read(segment.bytes(), segment.salt(), offset) {
                     Ok((Record::Batch(_), end)) => offset = end, // between the entries of a run
-                    // The log restarts here, and the mark that says so is not there yet: the run ends before it.
+                    // The log restarts here, but the Base mark is not published yet. The run ends before this record.
                     Ok((Record::Base(_), _)) => return Ok(()),
                     _ => return Err(damaged(error)),
                 },
@@ -175,8 +173,8 @@ impl Found {
 }
 
 impl LogReader {
-    /// Entries from `from` on, of at most `bytes_max` bytes with headers (but one entry at least), durable ones only.
-    /// `previous` is what the caller believes is before `from`; its chain is checked if given.
+    /// Reads durable entries starting at `from`, up to `bytes_max` bytes including headers, but at least one entry. `previous` is the entry
+    /// that the caller expects before `from`. `previous_chain` is checked too, if given.
     pub fn read(
         &self,
         from: Index,
@@ -184,8 +182,8 @@ impl LogReader {
         previous: EntryId,
         previous_chain: Option<Chain>,
     ) -> Result<ReadResult, WalError> {
-        // The log may be written again from below, or begin later, while it is read; what is found then is from two times,
-        // and the second look finds one. What is wrong twice is wrong.
+        // The log may be overwritten or compacted during the read, which then sees a mix of old and new state. A second attempt sees a
+        // consistent state, so a second failure is real.
         match self.read_once(from, bytes_max, previous, previous_chain) {
             Ok(ReadResult::Entries(entries)) => Ok(ReadResult::Entries(entries)),
             Ok(ReadResult::Compacted | ReadResult::Mismatch) | Err(_) => {
@@ -201,8 +199,9 @@ impl LogReader {
         previous: EntryId,
         previous_chain: Option<Chain>,
     ) -> Result<ReadResult, WalError> {
-        let last = Index(self.view.last.load(Ordering::Acquire)); // partner: `publish`
-                                                                  // Before the base: an entry that is not found any more is covered by the base that is read then.
+        let last = Index(self.view.last.load(Ordering::Acquire)); // pairs with `publish`
+                                                                  // Read the header before the base: if the entry is already gone, the
+                                                                  // base read afterwards covers it.
         let before = self.view.header(from.previous());
         let base = self.view.base();
         if from <= base.id.index {
@@ -234,7 +233,7 @@ impl LogReader {
                     return Err(NotARecord("no entry begins here"));
                 };
                 let size = EntryHeader::BYTES + body.len();
-                // Another chain: the log was written again meanwhile; what there is so far is whole.
+                // A different chain value means that the log was overwritten meanwhile. The entries read so far are consistent.
                 full = header.verify_chain(chain).is_err() || (!entries.is_empty() && bytes + size > bytes_max);
                 if full || header.id.index != next || next > last {
                     return Ok(false);

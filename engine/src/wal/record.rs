@@ -1,4 +1,4 @@
-//! What is in a segment file, byte by byte. Pure: works on slices.
+//! The on-disk format of a segment. This module works on byte slices and does no I/O.
 //!
 //! A segment is a page with its header, then records, each at a multiple of 8 bytes. The header is never rewritten.
 //!
@@ -8,16 +8,16 @@
 //! | 8 | 4 | version of the format, 1 |
 //! | 12 | 4 | node id |
 //! | 16 | 8 | sequence: the position among the segments; the file's name only repeats it |
-//! | 24 | 8 | salt: random, new each time a file becomes a segment |
+//! | 24 | 8 | salt: random, different for each segment |
 //! | 32 | 8 | cluster id |
 //! | 40 | 8 | incarnation |
-//! | 48 | 8 | bytes of the file |
+//! | 48 | 8 | size of the file in bytes |
 //! | 56 | 4 | CRC-32C of the above |
 //! | 60 | 4 | 0 |
 //!
-//! Every record begins with a magic of 4 bytes and its header checksum: CRC-32C of salt, offset in the segment, magic
-//! and the rest of the header (C-2). So bytes that an earlier use of the file left, or that a client's value brings, or
-//! that were written to the wrong place are not records.
+//! Every record begins with a 4-byte magic and a header checksum: the CRC-32C of the salt, the offset in the segment, the magic and the rest of
+//! the header (C-2). Stale bytes from an earlier use of the file, bytes inside a client's value, and misdirected writes are therefore never
+//! mistaken for records.
 //!
 //! | offset | size | Entry `rkvE` |
 //! |---|---|---|
@@ -40,7 +40,7 @@
 use byteorder::{ByteOrder, LittleEndian};
 use protocol::{Chain, ClusterId, Entry, EntryHeader, EntryId, Incarnation, Index, LogTime, NodeId, Position, Term};
 
-/// Where the first record of a segment is.
+/// The offset of the first record in a segment.
 pub const RECORDS_AT: u64 = 4096;
 /// Bytes of a Batch record.
 pub const BATCH_BYTES: u64 = 80;
@@ -51,9 +51,9 @@ pub const ENTRY_PREFIX_BYTES: u64 = 8 + EntryHeader::BYTES as u64;
 
 const SEGMENT_MAGIC: &[u8; 8] = b"RKVLOG\r\n";
 const SEGMENT_HEADER_BYTES: usize = 64;
-/// Of the segments' format.
+/// The version of the segment format.
 pub const VERSION: u32 = 1;
-/// Why a header is refused that is no damage.
+/// The error text for a header that is intact but has an unknown version.
 pub const OTHER_VERSION: &str = "the segment was written by another version of raftkv";
 const ENTRY_MAGIC: &[u8; 4] = b"rkvE";
 const BATCH_MAGIC: &[u8; 4] = b"rkvB";
@@ -62,45 +62,45 @@ const BASE_MAGIC: &[u8; 4] = b"rkvS";
 /// The identity of one segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// Position among the segments, from 1.
+    /// The position among the segments, starting at 1.
     pub sequence: u64,
     /// Seeds the checksum of every record.
     pub salt: u64,
-    /// Bytes of the file.
+    /// The size of the file in bytes.
     pub bytes: u64,
-    /// Whose log it is.
+    /// The node whose log this segment belongs to.
     pub owner: Owner,
 }
 
-/// Whose log a segment belongs to.
+/// The identity of the node whose log a segment belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// The cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
-    /// The node.
+    /// The node's id.
     pub node: NodeId,
-    /// The life of its disk.
+    /// The incarnation of the node's data directory.
     pub incarnation: Incarnation,
 }
 
-/// A place in the log files. Ordered as the files are written.
+/// A position in the log's files. Positions are ordered as the bytes are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FilePosition {
-    /// Sequence of the segment.
+    /// The sequence number of the segment.
     pub segment: u64,
-    /// Offset in it.
+    /// The byte offset in the segment.
     pub offset: u64,
 }
 
 /// The record that begins each write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// The segment it is in.
+    /// The sequence number of the segment that holds this record.
     pub segment: u64,
-    /// Rising by one.
+    /// The Batch's number, which is one more than that of the previous Batch.
     pub number: u64,
-    /// Everything before this was synced when the Batch was written. In a segment's first Batch: the end of the
-    /// segment before.
+    /// Everything before this position was synced when the Batch was written. In a segment's first Batch, this is the end of the previous
+    /// segment.
     pub synced_to: FilePosition,
     /// The log's last position before this Batch.
     pub before: Position,
@@ -113,16 +113,16 @@ pub enum Record<'a> {
     Entry(EntryHeader, &'a [u8]),
     /// The beginning of a write.
     Batch(Batch),
-    /// The log is empty here and continues behind this position.
+    /// Discards all earlier entries. The log continues after this position.
     Base(Position),
 }
 
-/// Why the bytes at some place are not a record.
+/// The reason why the bytes at an offset are not a valid record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotARecord(pub &'static str);
 
 impl SegmentHeader {
-    /// The header's page.
+    /// Encodes the header, which is stored at the start of the segment's first page.
     pub fn encode(&self) -> [u8; SEGMENT_HEADER_BYTES] {
         let mut bytes = [0; SEGMENT_HEADER_BYTES];
         bytes[0..8].copy_from_slice(SEGMENT_MAGIC);
@@ -163,12 +163,12 @@ impl SegmentHeader {
     }
 }
 
-/// Bytes that an entry takes in a segment.
+/// The size in bytes of an Entry record with a body of `body_len` bytes.
 pub fn entry_bytes(body_len: usize) -> u64 {
     (ENTRY_PREFIX_BYTES + body_len as u64).next_multiple_of(8)
 }
 
-/// Appends an Entry record, which will stand at `offset`.
+/// Appends an Entry record to `out`, for writing at `offset` in the segment.
 pub fn write_entry(out: &mut Vec<u8>, salt: u64, offset: u64, entry: &Entry) {
     let start = out.len();
     out.extend_from_slice(ENTRY_MAGIC);
@@ -179,7 +179,7 @@ pub fn write_entry(out: &mut Vec<u8>, salt: u64, offset: u64, entry: &Entry) {
     out.resize(start + entry_bytes(entry.body.len()) as usize, 0);
 }
 
-/// Appends a Batch record, which will stand at `offset`.
+/// Appends a Batch record to `out`, for writing at `offset` in the segment.
 pub fn write_batch(out: &mut Vec<u8>, salt: u64, offset: u64, batch: &Batch) {
     let start = out.len();
     out.extend_from_slice(BATCH_MAGIC);
@@ -191,7 +191,7 @@ pub fn write_batch(out: &mut Vec<u8>, salt: u64, offset: u64, batch: &Batch) {
     seal(&mut out[start..], salt, offset);
 }
 
-/// Appends a Base record, which will stand at `offset`.
+/// Appends a Base record to `out`, for writing at `offset` in the segment.
 pub fn write_base(out: &mut Vec<u8>, salt: u64, offset: u64, base: &Position) {
     let start = out.len();
     out.extend_from_slice(BASE_MAGIC);
@@ -200,7 +200,7 @@ pub fn write_base(out: &mut Vec<u8>, salt: u64, offset: u64, base: &Position) {
     seal(&mut out[start..], salt, offset);
 }
 
-/// The record at `offset` of the segment with these bytes, and where it ends.
+/// Decodes the record at `offset` in `segment`. Returns the record and the offset of its end.
 pub fn read(segment: &[u8], salt: u64, offset: u64) -> Result<(Record<'_>, u64), NotARecord> {
     let rest = usize::try_from(offset).ok().and_then(|at| segment.get(at..)).unwrap_or(&[]);
     match rest.first_chunk::<4>() {
@@ -215,7 +215,7 @@ pub fn read(segment: &[u8], salt: u64, offset: u64) -> Result<(Record<'_>, u64),
     }
 }
 
-/// The header of the Entry record at `offset`, and where the record ends; does not look at the body.
+/// Decodes the header of the Entry record at `offset`, without checking the body. Returns the header and the offset of the record's end.
 pub fn read_entry_header(segment: &[u8], salt: u64, offset: u64) -> Result<(EntryHeader, u64), NotARecord> {
     let rest = usize::try_from(offset).ok().and_then(|at| segment.get(at..)).unwrap_or(&[]);
     if rest.first_chunk::<4>() != Some(ENTRY_MAGIC) {
@@ -228,7 +228,7 @@ pub fn read_entry_header(segment: &[u8], salt: u64, offset: u64) -> Result<(Entr
     Ok((header, offset + entry_bytes(header.body_len as usize)))
 }
 
-/// The offset of the first valid Batch at or behind `from`, with the Batch (C-3).
+/// Finds the first valid Batch at or after offset `from`, and returns it with its offset (C-3).
 pub fn find_batch(segment: &[u8], salt: u64, from: u64) -> Option<(u64, Batch)> {
     let mut offset = from.next_multiple_of(8) as usize;
     while let Some(rest) = segment.get(offset..).filter(|rest| rest.len() >= BATCH_BYTES as usize) {

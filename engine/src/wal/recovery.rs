@@ -1,8 +1,7 @@
-//! Replaying the segments at a start: what the log says, and where it ends (C-1...C-5, C-8).
+//! Recovery: replays the segments at startup to find the log's contents and its end (C-1...C-5, C-8).
 //!
-//! D is the largest `synced_to` of any valid Batch. What cannot be read below D is damage and refused. At or behind D
-//! the log ends at the first bad record, whatever lies behind it: pages of a write that was not synced reach the disk
-//! in any order.
+//! Let D be the largest `synced_to` of any valid Batch. An unreadable record below D is damage, and recovery fails. At or after D, the log ends
+//! at the first invalid record even if valid records follow, because the pages of an unsynced write can reach the disk in any order.
 #![forbid(unsafe_code)]
 
 use std::collections::VecDeque;
@@ -22,34 +21,34 @@ use super::segment::{self, Segment};
 use super::tip::Tip;
 use super::{WalError, PAGE_BYTES};
 
-/// What the segments say.
+/// The result of replaying the segments.
 #[derive(Debug)]
 pub(super) struct Replayed {
     pub(super) tip: Tip,
-    /// The last position that the records say, before the snapshot was laid over it.
+    /// The last position according to the records, before the log was reconciled with the snapshot.
     pub(super) before: Position,
-    /// Where the log ends: the cut.
+    /// The end of the valid records, called the cut.
     pub(super) end: FilePosition,
     /// Number of the last Batch.
     pub(super) batch_number: u64,
     /// The newest entries.
     pub(super) tail: Vec<Entry>,
-    /// Of all entries, ascending.
+    /// All configurations in the log, in log order.
     pub(super) configurations: Vec<(Index, Configuration)>,
-    /// The entries that change users, ascending.
+    /// The entries that change users, in log order.
     pub(super) user_changes: Vec<Entry>,
-    /// The log conflicts with the snapshot or ends before it: it restarts at the snapshot (C-5).
+    /// The log conflicts with the snapshot or ends before it, and therefore restarts at the snapshot (C-5).
     pub(super) restart: bool,
-    /// Something had been written behind the cut.
+    /// A torn write was found after the cut.
     pub(super) is_torn: bool,
 }
 
 /// The segments of a directory.
 #[derive(Debug)]
 pub(super) struct Segments {
-    /// Ordered by the sequence in their headers, which has no hole (C-2).
+    /// Ordered by the sequence numbers in their headers, which have no gaps (C-2).
     pub(super) readable: Vec<Arc<Segment>>,
-    /// Files before these that the log has to do without, and why: it can if a snapshot covers them (C-34).
+    /// Older files that are unusable, with the first cause in `why`. Recovery succeeds without them if a snapshot covers them (C-34).
     pub(super) lost: Vec<PathBuf>,
     why: Option<WalError>,
 }
@@ -69,7 +68,7 @@ pub(super) fn open_segments(disk: &Disk, dir: &std::path::Path) -> Result<Segmen
         }
     }
     segments.readable.sort_by_key(|segment| segment.header.sequence);
-    // Where the header of a file cannot be read, its name is all that says where it belongs.
+    // A file with an unreadable header can only be ordered by its name.
     let newest = segments.readable.last().map(|segment| segment.path.clone());
     if let Some(why) = segments.why.take_if(|_| segments.lost.iter().any(|lost| Some(lost) > newest.as_ref())) {
         return Err(why);
@@ -78,7 +77,7 @@ pub(super) fn open_segments(disk: &Disk, dir: &std::path::Path) -> Result<Segmen
     if let Some(hole) = hole {
         let (before, behind) = (&segments.readable[hole], &segments.readable[hole + 1]);
         let why = WalError::lost(format!(
-            "the log has a hole: {} is segment {} and {} is segment {}. Bring the missing file back",
+            "the log has a hole: {} is segment {} and {} is segment {}. Put the missing file back",
             before.path.display(),
             before.header.sequence,
             behind.path.display(),
@@ -90,18 +89,18 @@ pub(super) fn open_segments(disk: &Disk, dir: &std::path::Path) -> Result<Segmen
 }
 
 impl Segments {
-    /// The log has to do without what lies up to this place.
+    /// Gives up the segments up to and including position `place` in `readable`.
     fn lose(&mut self, place: usize, why: WalError) {
         self.lost.extend(self.readable.drain(..=place).map(|segment| segment.path.clone()));
         self.why.get_or_insert(why);
     }
 
-    /// Nothing may be missing.
+    /// Returns the segments, or an error if any is missing or damaged.
     pub(super) fn whole(self) -> Result<Vec<Arc<Segment>>, WalError> {
         self.why.map_or(Ok(self.readable), Err)
     }
 
-    /// Replays the log up to its first damage, and says what that is.
+    /// Replays the log up to its first damage, and returns that damage with the result.
     pub(super) fn replay_readable(
         &self,
         view: &View,
@@ -113,8 +112,8 @@ impl Segments {
         Ok((replayed, damage))
     }
 
-    /// Replays the log, adding the segments that are part of it to `view`. Damaged ones are left out if the snapshot covers all
-    /// that was in them and before: nothing is missing then (C-34).
+    /// Replays the log and adds its segments to `view`. Damaged segments are skipped if the snapshot covers them and all earlier ones, since no
+    /// data is lost in that case (C-34).
     pub(super) fn replay(
         &mut self,
         view: &View,
@@ -128,20 +127,20 @@ impl Segments {
                 Ok(replayed) => return Ok(replayed),
                 Err(error) => error,
             };
-            // The next one that belongs to the log: the first Batch says so, and may be what is damaged.
+            // Find the next segment that belongs to the log. That requires a valid first Batch, which may itself be the damaged record.
             let belongs = |place: &usize| self.readable[*place].first_batch().is_some();
             let next = (reached + 1..self.readable.len()).find(belongs);
             if let (WalError::Damaged { .. }, Some(next), Some(_)) = (&error, next, snapshot) {
                 self.lose(next - 1, error);
                 continue;
             }
-            // What was lost first is the cause.
+            // Report the first loss, which is the root cause.
             return Err(self.why.take().unwrap_or(error));
         }
     }
 }
 
-/// Refuses segments of another cluster, node or disk (T-103).
+/// Refuses segments of another cluster, node or incarnation (T-103).
 pub(super) fn check_owner(segments: &[Arc<Segment>], owner: Owner) -> Result<(), WalError> {
     for segment in segments {
         let theirs = segment.header.owner;
@@ -155,14 +154,14 @@ pub(super) fn check_owner(segments: &[Arc<Segment>], owner: Owner) -> Result<(),
         };
         let path = segment.path.display();
         return Err(WalError::refused(format!(
-            "{path} belongs to {what} {theirs}, this is {what} {ours}: the file was copied from elsewhere; take it away"
+            "{path} belongs to {what} {theirs}, this is {what} {ours}: the file was copied from elsewhere; move it out of the data directory"
         )));
     }
     Ok(())
 }
 
-/// Replays `segments`, which hold at least one, adding those that are part of the log to `view`. `reached`: the one that it is at.
-/// `damage`: the log ends where it begins, which is noted there.
+/// Replays `segments`, which must not be empty, and adds those that belong to the log to `view`. `reached` is set to the position of the
+/// segment being replayed. If `damage` is given, the first damage ends the log and is stored there instead of being returned.
 fn replay(
     segments: &[Arc<Segment>],
     view: &View,
@@ -191,7 +190,7 @@ fn replay(
     for (i, segment) in segments.iter().enumerate() {
         *reached = i;
         view.add_segment(segment.clone());
-        // The successor's first Batch says where this one ends, and that it was synced up to there (C-2).
+        // The successor's first Batch records where this segment ends, and proves that it was synced that far (C-2).
         let successor = segments.get(i + 1).and_then(|next| Some((next, next.first_batch()?)));
         let end = match successor {
             Some((next, batch)) => replay.whole_segment(segment, next, &batch),
@@ -224,17 +223,17 @@ struct Replay<'a> {
     configurations: Vec<(Index, Configuration)>,
     user_changes: Vec<Entry>,
     snapshot: Option<Position>,
-    /// Older segments have left, so entries may replace some that were in them.
+    /// Older segments have been deleted, so an entry may overwrite an index below the oldest segment's base.
     may_begin_lower: bool,
     /// The newest entry at or below the snapshot's index.
     at_snapshot: Option<EntryHeader>,
-    /// The first entry, while nothing is known of the position before it.
+    /// The first entry, while the position before it is unknown.
     first: Option<EntryHeader>,
     is_torn: bool,
 }
 
 impl Replay<'_> {
-    /// A segment with a successor is good up to its end, or damaged.
+    /// Replays a segment that has a successor. Any invalid record before its recorded end is damage.
     fn whole_segment(&mut self, segment: &Arc<Segment>, next: &Segment, batch: &Batch) -> Result<u64, WalError> {
         let end = batch.synced_to;
         if end.segment != segment.header.sequence || end.offset > segment.header.bytes {
@@ -254,7 +253,7 @@ impl Replay<'_> {
         Ok(offset)
     }
 
-    /// The last segment is cut at the first bad record, unless a sync had covered it (C-3).
+    /// Replays the last segment. The log ends at the first invalid record, unless that record had been synced, which is damage (C-3).
     fn last_segment(&mut self, segment: &Arc<Segment>, behind: &[Arc<Segment>]) -> Result<u64, WalError> {
         let mut offset = RECORDS_AT;
         let reason = loop {
@@ -283,7 +282,7 @@ impl Replay<'_> {
                 format!("{reason}, below offset {} of segment {}", synced_to.offset, synced_to.segment),
             )),
             _ => {
-                // Two pages: the first may have been lost as a whole.
+                // Check two pages, because the first may have been lost entirely.
                 let behind = segment.bytes().iter().skip(offset as usize);
                 self.is_torn = behind.take(2 * PAGE_BYTES as usize).any(|byte| *byte != 0);
                 if self.is_torn {
@@ -361,7 +360,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// The entry replaces everything that is left, and entries that left with older segments.
+    /// Handles an entry that overwrites all replayed entries, as well as some in deleted segments.
     fn begin_below(&mut self, header: EntryHeader) {
         let mut base = Position::default();
         base.id.index = header.id.index.previous();
@@ -395,7 +394,7 @@ impl Replay<'_> {
         })
     }
 
-    /// Lays the snapshot over what the log says (C-5). True if the log is to be dropped.
+    /// Reconciles the replayed log with the snapshot (C-5). Returns true if the log must be dropped.
     fn lay_snapshot(&mut self) -> Result<bool, WalError> {
         let begin = self.tip.base.id.index;
         let Some(snapshot) = self.snapshot else {
@@ -423,7 +422,7 @@ impl Replay<'_> {
         Ok(!continues)
     }
 
-    /// What is before the snapshot cannot be verified; the log begins at the snapshot.
+    /// Makes the log begin at the snapshot, because the earlier entries cannot be verified.
     fn begin_at(&mut self, snapshot: Position) {
         self.tip.runs.retain(|run| run.1 > snapshot.id.index);
         let first = snapshot.id.index.next();
@@ -436,7 +435,7 @@ impl Replay<'_> {
     }
 }
 
-/// The largest `synced_to` of the valid Batches at or behind `from`.
+/// The largest `synced_to` of the valid Batches at or after offset `from`.
 fn largest_synced_to(segment: &Segment, from: u64) -> Option<FilePosition> {
     let (mut largest, mut from) = (None, from);
     while let Some((offset, batch)) = record::find_batch(segment.bytes(), segment.salt(), from) {
@@ -446,7 +445,7 @@ fn largest_synced_to(segment: &Segment, from: u64) -> Option<FilePosition> {
     largest
 }
 
-/// Where the newest entries are.
+/// The locations of the newest entries.
 struct Tail {
     bytes_max: usize,
     bytes: usize,

@@ -1,4 +1,4 @@
-//! One segment file: made in one piece, written by one thread, read through its mapping by any.
+//! A segment file. It is created at its full size, written by one thread, and read by any thread through a memory map.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,31 +11,31 @@ use super::index::Marks;
 use super::record::{self, FilePosition, SegmentHeader};
 use super::{WalError, Writes};
 
-/// The name that a segment has while it is being prepared: never part of the log.
+/// The file name of a segment that is being prepared. A file with this name is never part of the log.
 const UNFINISHED_NAME: &str = "log-next.tmp";
-/// The operation after whose failure an unfinished segment is not used any more.
+/// The name of the operation that syncs an unfinished segment. If it fails, the file is discarded.
 pub(super) const SYNC_NEW: &str = "sync the new file";
-/// How often the zeroes of a new segment are synced, in bytes: other logs' syncs must not wait long behind them.
+/// The interval in bytes at which the zeroes of a new segment are synced, so that they do not delay log syncs on the same disk for long.
 const FILL_SYNC_BYTES: u64 = 1024 * 1024;
 
-/// A segment that can be read. Shared by the writer and the readers; the file is unmapped when the last one lets go.
+/// A readable segment, shared by the writer and the readers. The file is unmapped when the last reference is dropped.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) header: SegmentHeader,
     pub(super) path: PathBuf,
     map: Map,
-    /// Bytes before this never change again (C-1): the writer moves it up after a sync, never down.
+    /// Bytes before this offset never change again (C-1). The writer raises the offset after each sync, and never lowers it.
     readable: AtomicU64,
-    /// Where entries are.
+    /// The index of the entries in this segment.
     pub(super) marks: Marks,
 }
 
-/// The segment that is written. Only its owner writes to the file.
+/// The segment being written. Only the owner of this value writes to the file.
 #[derive(Debug)]
 pub(super) struct Active {
     pub(super) segment: Arc<Segment>,
     pub(super) file: File,
-    /// Where the next record goes.
+    /// The offset of the next record.
     pub(super) end: u64,
 }
 
@@ -44,27 +44,27 @@ pub(super) fn file_name(sequence: u64) -> String {
     format!("log-{sequence:016}")
 }
 
-/// True for names of finished segments.
+/// Whether `name` is the file name of a finished segment.
 pub(super) fn is_segment(name: &Path) -> bool {
     let digits = name.to_str().and_then(|name| name.strip_prefix("log-"));
     digits.is_some_and(|digits| digits.len() == 16 && digits.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// A new segment on its way: a file that is given its blocks, all of which read as zeroes, under a name that is no segment's.
+/// A segment being prepared: a file under a temporary name that is being filled with blocks that read as zeroes.
 ///
-/// The name appears only when everything else is durable, so a file with a segment's name and a bad header is damage.
+/// The file gets its final name only once it is durable, so a file with a segment's name and an invalid header is damaged.
 #[derive(Debug)]
 pub(super) struct Unfinished {
     file: File,
     path: PathBuf,
     header: SegmentHeader,
     filled: u64,
-    /// All of its blocks were allocated.
+    /// All blocks of the file have been allocated.
     is_allocated: bool,
 }
 
 impl Unfinished {
-    /// An empty file, in place of what an interrupted one left.
+    /// Creates an empty file, replacing any file left by an interrupted preparation.
     pub(super) fn begin(
         disk: &Disk,
         dir: &Path,
@@ -80,7 +80,7 @@ impl Unfinished {
         Ok(Unfinished { file, path, header, filled: 0, is_allocated: false })
     }
 
-    /// Bytes that are filled so far.
+    /// The bytes filled so far.
     pub(super) fn filled(&self) -> u64 {
         self.filled
     }
@@ -89,12 +89,12 @@ impl Unfinished {
         self.filled == self.header.bytes
     }
 
-    /// Bytes that it will have room for.
+    /// The bytes of records that the finished segment can hold.
     pub(super) fn room(&self) -> u64 {
         self.header.bytes - record::RECORDS_AT
     }
 
-    /// At most so many bytes of zeroes more. Unless they are the last, they are on their way to the disk when this returns.
+    /// Writes up to `bytes` more zeroes. Unless the file is now full, their write-back has started when this returns.
     pub(super) fn fill(&mut self, bytes: u64) -> Result<(), WalError> {
         let end = self.header.bytes.min(self.filled + bytes);
         let is_sync_due = end / FILL_SYNC_BYTES > self.filled / FILL_SYNC_BYTES;
@@ -107,11 +107,11 @@ impl Unfinished {
         Ok(())
     }
 
-    /// As [`Unfinished::fill`], with blocks that read as zeroes and are not written. Where these are not to be had, zeroes are
-    /// written, which draws on the reserve (C-41).
+    /// Like [`Unfinished::fill`], but allocates blocks that read as zeroes without writing them. If allocation fails, writes zeroes instead,
+    /// which can draw on the reserve (C-41).
     ///
-    /// The first call allocates all the rest: a file that is allocated in steps has dozens of extents, which no longer fit its inode, and
-    /// each sync of the log then writes one block more.
+    /// The first call allocates the whole rest of the file. A file allocated in steps has dozens of extents, which do not fit in its inode, so
+    /// each sync of the log would write one more block.
     pub(super) fn allocate(&mut self, bytes: u64) -> Result<(), WalError> {
         self.is_allocated = self.is_allocated || self.file.allocate_unwritten(self.filled, self.header.bytes).is_ok();
         if !self.is_allocated {
@@ -121,18 +121,18 @@ impl Unfinished {
         Ok(())
     }
 
-    /// Makes it shorter: as long as it is filled, or as `bytes`, if that is more.
+    /// Shortens the segment to its filled length or to `bytes`, whichever is larger.
     pub(super) fn shorten(&mut self, bytes: u64) {
         self.header.bytes = self.header.bytes.min(self.filled.max(bytes));
     }
 
-    /// Fills what is left, and gives it its header and its name; all of that is durable when this returns. Without space it may
-    /// be called again.
+    /// Fills the rest of the file, writes its header and gives it its final name. All of that is durable when this returns. May be retried if
+    /// the disk is full.
     pub(super) fn complete(&mut self, disk: &Disk, dir: &Path) -> Result<(), WalError> {
         while !self.is_filled() {
             self.fill(FILL_SYNC_BYTES)?;
         }
-        // Behind the end lie allocated blocks if it was shortened, or a part of a write that found no space.
+        // The file is too long if the segment was shortened after allocation, or if a write failed partway on a full disk.
         if self.file.size().map_err(WalError::io("read", &self.path))? > self.header.bytes {
             self.file.truncate(self.header.bytes).map_err(WalError::io("shorten", &self.path))?;
         }
@@ -146,7 +146,7 @@ impl Unfinished {
         sabotage!(NoDirectorySync, disk.sync_dir(dir), Ok(())).map_err(WalError::sync(dir))
     }
 
-    /// The segment, once it is complete.
+    /// Opens the completed segment for writing.
     pub(super) fn open(self) -> Result<Active, WalError> {
         let Unfinished { file, path, header, .. } = self;
         let map = file.map().map_err(WalError::io("map", &path))?;
@@ -154,14 +154,14 @@ impl Unfinished {
         Ok(Active { segment: Arc::new(segment), file, end: record::RECORDS_AT })
     }
 
-    /// Some file systems say only here that they are full. The file is given up then (C-6): nobody needs it yet.
+    /// Syncs the file. Some file systems report a full disk only at this point. The file is then discarded (C-6), which loses no entries.
     fn sync(&self) -> Result<(), WalError> {
         self.file.sync().map_err(WalError::io(SYNC_NEW, &self.path))
     }
 }
 
-/// Reads all of a file into the page cache: where the disk cannot, that is damage, and not the end of the process that it is in a
-/// map.
+/// Reads the whole file into the page cache. An unreadable sector is reported as damage here, whereas an access through the memory map would
+/// kill the process.
 fn read_once(file: &File, path: &Path) -> Result<(), WalError> {
     let (bytes, mut offset) = (file.size().map_err(WalError::io("read", path))?, 0);
     let mut piece = vec![0; limits::SNAPSHOT_BLOCK_BYTES];
@@ -180,7 +180,7 @@ fn read_once(file: &File, path: &Path) -> Result<(), WalError> {
     Ok(())
 }
 
-/// Removes what an interrupted one left.
+/// Removes the file left by an interrupted preparation, if any.
 pub(super) fn remove_unfinished(disk: &Disk, dir: &Path) -> Result<(), WalError> {
     let unfinished = dir.join(UNFINISHED_NAME);
     match disk.unlink(&unfinished) {
@@ -195,8 +195,8 @@ impl Segment {
         Segment { header, path, map, readable: AtomicU64::new(readable), marks }
     }
 
-    /// Opens a segment of an earlier life for reading. What it holds is durable, and what is read is what the disk
-    /// holds (C-6). It is never written again (C-4).
+    /// Opens a segment written by an earlier process. The file is synced and dropped from the page cache, so that reads return what is on the
+    /// disk (C-6). The segment is never written again (C-4).
     pub(super) fn open(disk: &Disk, path: PathBuf) -> Result<Segment, WalError> {
         let file = disk.open(&path).map_err(WalError::io("open", &path))?;
         let dropped = sabotage!(RecoveredNotSynced, file.drop_cache(), Ok(Dropped::Yes))
@@ -207,40 +207,40 @@ impl Segment {
         read_once(&file, &path)?;
         let map = file.map().map_err(WalError::io("map", &path))?;
         let damaged = |reason: &str| WalError::Damaged { path: path.clone(), offset: 0, reason: reason.into() };
-        // SAFETY: nobody writes to this file any more: the directory is locked, and a start never writes to the
-        // segments it finds.
+        // SAFETY: the file is never written again: the directory is locked, and a process never writes to the segments that it finds at
+        // startup.
         let bytes = unsafe { map.slice(0..map.size()) };
         let header = SegmentHeader::decode(bytes).map_err(|error| match error.0 {
-            record::OTHER_VERSION => WalError::refused(format!("{}: {}: start that one", path.display(), error.0)),
+            record::OTHER_VERSION => WalError::refused(format!("{}: {}: start that version", path.display(), error.0)),
             reason => damaged(reason),
         })?;
-        // Older versions leave zeroes behind a segment that they have made on a full disk.
+        // Older versions leave trailing zeroes in a segment that they created on a full disk.
         if !bytes.get(header.bytes as usize..).is_some_and(|behind| behind.iter().all(|byte| *byte == 0)) {
-            return Err(damaged("the file has not the length that its header says"));
+            return Err(damaged("the file's length does not match its header"));
         }
         Ok(Segment::new(header, path, map, header.bytes))
     }
 
     /// The bytes that never change again, from the start of the file.
     pub(super) fn bytes(&self) -> &[u8] {
-        // Partner: `publish`.
+        // Pairs with `publish`.
         let readable = self.readable.load(Ordering::Acquire);
-        // SAFETY: C-1: the one writer appends only at or behind `readable`, and it only rises.
+        // SAFETY: C-1: the only writer appends at or after `readable`, and `readable` never falls while that writer exists.
         unsafe { self.map.slice(0..readable) }
     }
 
-    /// Everything before `end` is written and synced.
+    /// Makes the bytes before `end` readable. They must be written and synced.
     pub(super) fn publish(&self, end: u64) {
-        let before = self.readable.fetch_max(end, Ordering::Release); // partner: `bytes`
+        let before = self.readable.fetch_max(end, Ordering::Release); // pairs with `bytes`
         assert!(before <= end && end <= self.header.bytes, "the readable part of a segment only grows");
     }
 
-    /// Recovery's: the log ends here in this segment; the bytes behind are not part of it.
+    /// Recovery only: sets the end of the log within this segment. Later bytes are not part of the log.
     pub(super) fn publish_cut(&self, end: u64) {
-        self.readable.store(end, Ordering::Release); // partner: `bytes`
+        self.readable.store(end, Ordering::Release); // pairs with `bytes`
     }
 
-    /// True if there is nothing behind the first Batch.
+    /// Whether the segment has no record after its first Batch.
     pub(super) fn is_blank(&self) -> bool {
         let behind = record::RECORDS_AT + record::BATCH_BYTES;
         self.first_batch().is_none() || record::read(self.bytes(), self.salt(), behind).is_err()
@@ -258,7 +258,7 @@ impl Segment {
         WalError::Damaged { path: self.path.clone(), offset, reason: reason.into() }
     }
 
-    /// The first Batch, if there is a valid one: without it the segment is not part of the log.
+    /// The first Batch, if it is valid. A segment without a valid first Batch is not part of the log.
     pub(super) fn first_batch(&self) -> Option<record::Batch> {
         match record::read(self.bytes(), self.salt(), record::RECORDS_AT) {
             Ok((record::Record::Batch(batch), _)) if batch.segment == self.header.sequence => Some(batch),
@@ -268,7 +268,7 @@ impl Segment {
 }
 
 impl Active {
-    /// Bytes that still fit.
+    /// The remaining capacity in bytes.
     pub(super) fn room(&self) -> u64 {
         self.segment.header.bytes - self.end
     }

@@ -1,4 +1,4 @@
-//! What the log says after the records so far: where it begins, which terms it has, what its last entry is.
+//! The shape of the log after the records so far: its base, its terms and its last entry.
 #![forbid(unsafe_code)]
 
 use protocol::{Chain, EntryHeader, Index, Position, Term};
@@ -8,9 +8,9 @@ use protocol::{Chain, EntryHeader, Index, Position, Term};
 pub(super) struct Tip {
     /// The position before the first entry.
     pub(super) base: Position,
-    /// False while only the base's index is known: the oldest segment begins by replacing entries that are gone.
+    /// False while only the base's index is known. That happens when the oldest segment starts by overwriting entries of deleted segments.
     pub(super) base_known: bool,
-    /// First index of each term's entries, ascending.
+    /// The first index of each term, in ascending order.
     pub(super) runs: Vec<(Term, Index)>,
     /// The last entry, or the base.
     pub(super) last: Position,
@@ -21,7 +21,7 @@ impl Clone for Tip {
         Tip { runs: self.runs.clone(), ..*self }
     }
 
-    /// Keeps the memory of the runs.
+    /// Reuses the allocation of `runs`.
     fn clone_from(&mut self, source: &Tip) {
         let Tip { base, base_known, runs, last } = source;
         (self.base, self.base_known, self.last) = (*base, *base_known, *last);
@@ -30,23 +30,23 @@ impl Clone for Tip {
 }
 
 impl Tip {
-    /// An empty log behind `base`.
+    /// An empty log that begins after `base`.
     pub(super) fn at(base: Position) -> Tip {
         Tip { base, base_known: true, runs: Vec::new(), last: base }
     }
 
-    /// Whether the entry can come next, behind an entry with chain `previous` (`None`: not known).
+    /// Checks that the entry can be appended. `previous` is the chain value of the entry before it, if known.
     pub(super) fn check(&self, header: &EntryHeader, previous: Option<Chain>) -> Result<(), String> {
         let (index, last) = (header.id.index, self.last.id.index);
         if index > last.next() {
             return Err(format!("entry {index} follows entry {last}"));
         }
         if index <= self.base.id.index {
-            return Err(format!("entry {index} is not behind the log's beginning at {}", self.base.id.index));
+            return Err(format!("entry {index} is not after the log's base at {}", self.base.id.index));
         }
         let term_before = self.term_at(index.previous()).unwrap_or_default();
         if header.id.term < term_before {
-            return Err(format!("entry {index} has term {} behind term {term_before}", header.id.term));
+            return Err(format!("entry {index} has term {} after term {term_before}", header.id.term));
         }
         match previous {
             Some(previous) => header.verify_chain(previous).map_err(|error| error.to_string()),
@@ -54,7 +54,7 @@ impl Tip {
         }
     }
 
-    /// Takes a checked entry, in place of everything at and behind its index (C-1).
+    /// Appends a checked entry, replacing all entries at and after its index (C-1).
     pub(super) fn append(&mut self, header: &EntryHeader) {
         let index = header.id.index;
         while self.runs.last().is_some_and(|run| run.1 >= index) {
@@ -66,7 +66,7 @@ impl Tip {
         self.last = header.position();
     }
 
-    /// The log begins behind `base`, one of its entries, from now on: what is known of the terms before it goes.
+    /// Makes the log begin after `base`, which must be one of its entries, and forgets the earlier terms.
     pub(super) fn begin_behind(&mut self, base: Position) {
         let first = base.id.index.next();
         let ended = self.runs.partition_point(|run| run.1 <= first).saturating_sub(1);
@@ -79,7 +79,7 @@ impl Tip {
         (self.base, self.base_known) = (base, true);
     }
 
-    /// The chain before `index`, if it is known without reading: that of the last entry or of the base.
+    /// The chain value of the entry before `index`, if that is the last entry or the base. Other entries would have to be read from disk.
     pub(super) fn chain_before(&self, index: Index) -> Option<Chain> {
         match index.previous() {
             before if before == self.base.id.index => self.base_known.then_some(self.base.chain),

@@ -1,4 +1,4 @@
-//! The end of the log: encodes what was collected, writes it, syncs it, publishes it (C-1...C-3).
+//! The log writer: encodes a group of items, writes and syncs it, and publishes it to readers (C-1...C-3).
 #![forbid(unsafe_code)]
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::tip::Tip;
 use super::{WalError, Writes};
 use crate::disk::Pages;
 
-/// What a group consists of.
+/// One item of a group commit.
 #[derive(Clone, Debug)]
 pub(super) enum Item {
     Entry(Entry),
@@ -24,41 +24,41 @@ pub(super) enum Item {
 #[derive(Debug)]
 pub(super) struct Writer {
     active: Active,
-    /// What is durable.
+    /// The durable state of the log.
     tip: Tip,
     batch_number: u64,
-    /// Everything before this is synced.
+    /// Everything before this position is synced.
     synced_to: FilePosition,
-    /// The last write carried something and no Batch behind it says that it was synced (C-3).
+    /// The last write carried items, and no later Batch records yet that it was synced (C-3).
     unconfirmed: bool,
-    /// The last write.
+    /// The buffer of the last write.
     pages: Pages,
     view: Arc<View>,
     preparer: Preparer,
 }
 
-/// What a write did.
+/// The bytes and syncs of one write.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Written {
     pub(super) bytes: u64,
     pub(super) syncs: u32,
 }
 
-/// Where a recovered or new log goes on.
+/// The point at which a recovered or new log continues.
 #[derive(Debug)]
 pub(super) struct Start {
     pub(super) tip: Tip,
-    /// The last position of what was replayed, which the first Batch repeats; `tip.last` unless the log restarts.
+    /// The last replayed position, which the first Batch repeats. Equal to `tip.last` unless the log restarts.
     pub(super) before: Position,
-    /// The cut; in segment 0 for a new log.
+    /// The end of the valid records, called the cut. In segment 0 for a new log.
     pub(super) end: FilePosition,
     pub(super) batch_number: u64,
-    /// The log restarts at `tip.base`: it must say so.
+    /// The log restarts at `tip.base`, so a Base record must be written.
     pub(super) restart: bool,
 }
 
 impl Writer {
-    /// Goes on in a new segment and makes its first Batch durable, with `synced_to` = the cut (C-4).
+    /// Continues the log in a new segment, and makes its first Batch durable with `synced_to` set to the cut (C-4).
     pub(super) fn start(start: Start, view: Arc<View>, preparer: Preparer) -> Result<Writer, WalError> {
         let active = preparer.take(0)?;
         view.add_segment(active.segment.clone());
@@ -73,7 +73,7 @@ impl Writer {
             tip: Tip::at(start.before),
         };
         if start.restart {
-            writer.write(&mut vec![Item::Base(start.tip.base)])?; // empties what the log said
+            writer.write(&mut vec![Item::Base(start.tip.base)])?; // discards the replayed entries
         } else {
             writer.tip = start.tip;
             writer.write(&mut Vec::new())?;
@@ -82,7 +82,7 @@ impl Writer {
         Ok(writer)
     }
 
-    /// Where the next record goes.
+    /// The position of the next record.
     #[cfg(test)]
     pub(super) fn end(&self) -> FilePosition {
         self.synced_to
@@ -93,14 +93,14 @@ impl Writer {
         self.tip.last.id.index
     }
 
-    /// The log begins behind `base` from now on, unless it does so already.
+    /// Makes the log begin after `base`, unless it already begins there or later.
     pub(super) fn compact(&mut self, base: Position) {
         if base.id.index > self.tip.base.id.index {
             self.tip.begin_behind(base);
         }
     }
 
-    /// Terms of which something is known.
+    /// The number of terms that the writer still tracks.
     #[cfg(test)]
     pub(super) fn runs(&self) -> usize {
         self.tip.runs.len()
@@ -118,9 +118,10 @@ impl Writer {
         self.unconfirmed
     }
 
-    /// Writes one Batch with all `items` and syncs it; a Batch for each segment if they do not fit one. Durable when it
-    /// returns. Without space those are left that are not durable: they may be written again, with more behind them, over
-    /// what nobody was told of. After any other error this writer must not be used again (C-6).
+    /// Writes and syncs all `items`, with one Batch per segment that they span. The items are durable when this returns.
+    ///
+    /// If the disk is full, `items` keeps the items that are not durable. The caller may add more and retry, which overwrites only bytes that
+    /// were never acknowledged. After any other error the writer must not be used again (C-6).
     pub(super) fn write(&mut self, items: &mut Vec<Item>) -> Result<Written, WalError> {
         let mut written = Written::default();
         let has_items = !items.is_empty();
@@ -142,7 +143,7 @@ impl Writer {
         }
     }
 
-    /// The active segment is synced whole; its successor takes over (C-2).
+    /// Switches to the next segment. The active segment must be fully synced (C-2).
     fn roll(&mut self, first_bytes: u64) -> Result<(), WalError> {
         crate::mark!("wal: segment rolled");
         assert_eq!(self.synced_to, self.active.segment.position(self.active.end), "C-2");
@@ -151,7 +152,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Fills the pages with a Batch and as many items as fit the segment; tells how many.
+    /// Encodes a Batch and as many items as fit in the segment. Returns the number of items.
     fn encode(&mut self, items: &[Item]) -> usize {
         let salt = self.active.segment.salt();
         let start = self.active.end;
@@ -188,7 +189,7 @@ impl Writer {
         synced.map_err(WalError::sync(&segment.path))
     }
 
-    /// What was written is synced: it counts, and readers may see it.
+    /// Records the synced items in the tip and the index, and publishes them to readers.
     fn note(&mut self, items: &[Item]) {
         let (mut offset, bytes) = (self.active.end + BATCH_BYTES, self.pages.appended().len() as u64);
         let segment = &self.active.segment;
@@ -217,7 +218,7 @@ impl Writer {
 }
 
 impl Item {
-    /// Bytes in the segment.
+    /// The size of the item's record in bytes.
     pub(super) fn bytes(&self) -> u64 {
         match self {
             Item::Entry(entry) => record::entry_bytes(entry.body.len()),
@@ -226,18 +227,18 @@ impl Item {
     }
 }
 
-/// What was pushed and is not committed yet, checked against the log's end (C-8).
+/// The items pushed since the last commit, each checked against the end of the log (C-8).
 #[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) items: Vec<Item>,
     /// The log's end once the items are written; `None` while there are none.
     tip: Option<Tip>,
-    /// An earlier one, whose memory the next one takes.
+    /// An earlier tip, kept to reuse its allocation.
     spare: Option<Tip>,
 }
 
 impl Group {
-    /// Adds entries behind `durable` and what was added before.
+    /// Checks the entries against the durable log and the items added so far, and adds them to the group.
     pub(super) fn add_entries(&mut self, writer: &Writer, entries: &[Entry]) -> Result<(), WalError> {
         for entry in entries {
             let index = entry.header.id.index;
@@ -256,7 +257,7 @@ impl Group {
             };
             let tip = self.tip(writer);
             let checked = match previous {
-                None if index <= tip.last.id.index => Err(format!("nothing is known before entry {index}")),
+                None if index <= tip.last.id.index => Err(format!("the entry before entry {index} is unknown")),
                 _ => tip.check(&entry.header, previous),
             };
             checked.map_err(WalError::impossible)?;
@@ -266,7 +267,7 @@ impl Group {
         Ok(())
     }
 
-    /// Restarts the log behind `base` (C-5).
+    /// Restarts the log after `base` (C-5).
     pub(super) fn add_base(&mut self, base: Position) {
         self.tip = Some(Tip::at(base));
         self.items.push(Item::Base(base));

@@ -1,12 +1,12 @@
-//! A crash at every disk operation, then a power cut: what was acknowledged is there, and what is there was pushed.
+//! Crashes at every disk operation, followed by a power cut. Recovery must find all acknowledged entries, and only entries that were pushed.
 
 use super::*;
 use crate::disk::Failed;
 
-/// What a process did until the disk failed.
+/// A record of one process's writes until its disk failed.
 struct Life {
     rig: Rig,
-    /// What the last successful commit acknowledged.
+    /// The entries acknowledged by the last successful commit.
     entries: Vec<Entry>,
     hard_state: HardState,
     formed: bool,
@@ -16,7 +16,7 @@ struct Life {
 }
 
 impl Life {
-    /// Runs the whole workload on a disk that fails at its `crash_at`-th operation; true if it did not come to that.
+    /// Runs the workload on a disk that fails at operation `crash_at`. The flag is true if the workload finished before that.
     fn run(crash_at: Option<u64>) -> (Life, bool) {
         let mut life = Life {
             rig: Rig::on(VirtualDisk::new()),
@@ -42,8 +42,8 @@ impl Life {
         self.group(Some(voted(1, Some(0))), 0, 1, &[0, 300])?;
         self.group(None, 2, 1, &[900, 20, 5000, 100])?;
         self.rig.wal().idle()?;
-        self.group(None, 6, 1, &[6000, 6000, 9000])?; // goes over the end of a segment
-        self.group(Some(voted(2, None)), 5, 2, &[0, 10])?; // replaces
+        self.group(None, 6, 1, &[6000, 6000, 9000])?; // crosses the end of a segment
+        self.group(Some(voted(2, None)), 5, 2, &[0, 10])?; // overwrites entries
         self.rig.wal().preparer().step()?;
         self.rig.wal().preparer().step()?;
         self.group(Some(voted(3, Some(2))), 7, 2, &[])?; // only a vote
@@ -71,7 +71,7 @@ impl Life {
         Ok(())
     }
 
-    /// What was acknowledged, then any number of the entries in flight.
+    /// Checks that the log holds the acknowledged entries, followed by a prefix of the entries in flight.
     fn check(&self, recovered: &Recovered, entries: &[Entry]) {
         assert!(
             [self.hard_state, self.in_flight_state].contains(&recovered.meta.hard_state),
@@ -87,7 +87,7 @@ impl Life {
             possible.truncate(entry.header.id.index.0 as usize - 1);
             possible.push(entry.clone());
             if possible == entries {
-                // Meta is complete before the entries that need it (C-7).
+                // The meta files are durable before the entries that depend on them (C-7).
                 assert_eq!(recovered.meta.hard_state, self.in_flight_state);
                 return;
             }
@@ -96,8 +96,8 @@ impl Life {
     }
 }
 
-/// Starts, checks, and shows that what was found is durable: a second power cut changes nothing, and one more entry
-/// can be appended and found again.
+/// Recovers and checks the log. Then shows that the recovered state is durable: a second power cut changes nothing, and a new entry can be
+/// appended and recovered.
 fn check_start(life: &Life, disk: &VirtualDisk, seed: u64) {
     let mut rig = Rig::on(disk.clone());
     rig.options = life.rig.options.clone();
@@ -163,7 +163,7 @@ fn a_crash_during_recovery_loses_nothing_either() {
     assert!(recoveries_crashed > 100, "{recoveries_crashed} recoveries crashed");
 }
 
-/// C-6: a failed sync leaves its pages clean. The start must not believe the page cache.
+/// C-6: a failed sync marks its pages clean, so recovery must not trust the page cache.
 #[test]
 fn a_failed_sync_ends_the_log_and_the_restart_reads_the_disk() {
     for failing in 1..=3 {
@@ -208,7 +208,7 @@ fn a_cache_that_cannot_be_dropped_and_differs_is_an_error() {
     rig.reopen();
 }
 
-/// T-99: no space is an error of its own, and nothing acknowledged is lost.
+/// T-99: a full disk is reported as a distinct error, and no acknowledged entry is lost.
 #[test]
 fn t99_no_space() {
     let mut rig = Rig::new();
@@ -221,11 +221,11 @@ fn t99_no_space() {
     let error = rig.wal().commit().unwrap_err();
     assert!(error.is_no_space(), "{error}");
     assert_eq!(error.exit_code(), 74);
-    rig.entries.truncate(2); // it was not acknowledged, and this process ends
+    rig.entries.truncate(2); // the entry was not acknowledged, and the process stops here
     assert!(rig.open().is_err_and(|error| error.is_no_space()), "a start needs a new segment (C-4)");
     rig.disk.set_free_space(None);
     rig.reopen();
-    // A new disk without room for the meta files.
+    // A new data directory without enough free space for the meta files.
     let mut rig = Rig::on(VirtualDisk::new());
     rig.disk.set_free_space(Some(100));
     assert!(rig.open().is_err_and(|error| error.is_no_space()));
@@ -233,7 +233,7 @@ fn t99_no_space() {
     rig.open().unwrap();
 }
 
-/// However little there is, whatever finds no space is done once there is more, and nothing is there twice or not at all.
+/// At any amount of free space, a call that failed on a full disk succeeds when retried with more space, and no entry is lost or duplicated.
 #[test]
 fn c41_each_call_that_found_no_space_is_made_again() {
     let mut refused = [0; 3];
@@ -248,7 +248,7 @@ fn c41_each_call_that_found_no_space_is_made_again() {
             rig.push(rig.entries.len() as u64, term, &vec![7; size]);
             if rig.wal().commit().is_err() {
                 refused[1] += 1;
-                // More comes while the first waits: a vote, and an entry that overwrites.
+                // While the first entry waits, a vote and an overwriting entry are added.
                 term += 1;
                 rig.wal().push(Some(voted(term, Some(1))), None, &[]).unwrap();
                 rig.push(rig.entries.len() as u64 - 1, term, b"instead");
@@ -261,8 +261,8 @@ fn c41_each_call_that_found_no_space_is_made_again() {
     assert!(refused.iter().all(|refused| *refused > 10), "{refused:?}");
 }
 
-/// The schedule: a file system that copies what is overwritten has no space for the first segment's first record. What the next
-/// attempt makes has the same name; taken for the oldest of two, it would be removed with all that is behind a snapshot.
+/// Counterexample: a copy-on-write file system has no space for the first record of the first segment. The retry creates a file of the same
+/// name. If the log counted that as two segments, it would delete the "oldest" one, and with it all entries after a snapshot.
 #[test]
 fn c41_a_first_segment_that_is_made_again_is_the_only_one() {
     for nth in 1.. {
@@ -285,8 +285,8 @@ fn c41_a_first_segment_that_is_made_again_is_the_only_one() {
     }
 }
 
-/// A file system that says only when it is synced that it is full has lost what was written: fatal for the log (C-6), and no
-/// matter for a segment that is being made.
+/// A file system that reports a full disk only on sync has lost the written data. That is fatal for the log (C-6), but harmless for a segment
+/// being prepared.
 #[test]
 fn c41_a_sync_that_finds_no_space_is_a_failed_sync() {
     let mut rig = Rig::new();
@@ -304,8 +304,8 @@ fn c41_a_sync_that_finds_no_space_is_a_failed_sync() {
     rig.reopen();
 }
 
-/// T-104: a file system that turns read-only, as after an error of its journal: the log ends with 74 (D-3), a start on it
-/// too, and is not mistaken about what it found; with a file system that takes writes again all is there.
+/// T-104: the file system turns read-only, as it does after a journal error. The log fails with exit code 74 (D-3), and a restart reports a disk
+/// error instead of damage. Once the file system is writable again, all acknowledged entries are recovered.
 #[test]
 fn t104_a_file_system_that_turns_read_only() {
     let mut rig = Rig::new();
@@ -340,7 +340,7 @@ fn a_failed_write_ends_the_log() {
     rig.reopen();
 }
 
-/// The test-only switch that drops the sync is found by a power cut.
+/// A power cut exposes the planted bug that skips the sync.
 #[cfg(debug_assertions)]
 #[test]
 fn dropped_syncs_lose_what_was_acknowledged() {

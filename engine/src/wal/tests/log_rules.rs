@@ -1,10 +1,10 @@
-//! The schedules behind the contracts of the log, as tests.
+//! The counterexamples that motivate the log's contracts, as tests.
 
 use super::record::{write_batch, write_entry, Batch, FilePosition, BATCH_BYTES, RECORDS_AT};
 use super::*;
 
-/// C-4: of an unsynced batch with entries 10, 11, 12 only the last two reach the disk. The node takes another entry 10
-/// of the same size; the leftovers must not come back behind it.
+/// C-4: of an unsynced batch with entries 10, 11 and 12, only the last two reach the disk. The node then appends a different entry 10 of the
+/// same size. The stale entries 11 and 12 must not reappear after it.
 #[test]
 fn c4_leftovers_in_the_same_place_do_not_replay() {
     let mut rig = Rig::new();
@@ -30,7 +30,7 @@ fn c4_leftovers_in_the_same_place_do_not_replay() {
     rig.append(3, &[3; 4096 - 72]);
     let recovered = rig.reopen();
     assert_eq!(recovered.last.id, EntryId { term: Term(3), index: Index(10) });
-    // Not even when the leftovers lie right behind the new entry in its new segment (T-100).
+    // They must not reappear even if they directly follow the new entry in its new segment (T-100).
     rig.append(3, b"x");
     rig.wal().idle().unwrap();
     let end = rig.end();
@@ -39,7 +39,7 @@ fn c4_leftovers_in_the_same_place_do_not_replay() {
     rig.reopen();
 }
 
-/// C-4: a start goes on in a new segment whose first Batch carries the cut, durably, before it returns.
+/// C-4: recovery continues the log in a new segment, whose first Batch records the cut and is durable before `open` returns.
 #[test]
 fn c4_a_start_ends_in_a_new_segment() {
     let mut rig = Rig::new();
@@ -54,7 +54,7 @@ fn c4_a_start_ends_in_a_new_segment() {
     assert_eq!(rig.end(), FilePosition { segment: cut.segment + 2, offset: RECORDS_AT + BATCH_BYTES });
 }
 
-/// T-100: a segment that was prepared in an old file full of valid records, and was not used.
+/// T-100: an unused segment that was prepared in an old file full of valid records contributes no entries.
 #[test]
 fn t100_a_stale_recycled_segment_gives_nothing() {
     let mut rig = Rig::new();
@@ -72,7 +72,7 @@ fn t100_a_stale_recycled_segment_gives_nothing() {
     rig.reopen();
 }
 
-/// C-2: records inside a client's value are never records, not even for the scan that looks for Batches.
+/// C-2: forged records inside a client's value are never accepted, not even by the scan for Batches.
 #[test]
 fn c2_a_forged_record_in_a_value() {
     let mut rig = Rig::new();
@@ -80,7 +80,7 @@ fn c2_a_forged_record_in_a_value() {
     rig.reopen();
     rig.append(1, b"x");
     let at = rig.end();
-    // The forger knows everything but the salt: the place, the Batch's number, the chain.
+    // The forger knows everything except the salt: the offset, the Batch number and the chain value.
     let far = FilePosition { segment: at.segment, offset: at.offset + 9000 };
     let last = rig.entries.last().unwrap().clone();
     let before = last.header.position();
@@ -94,13 +94,13 @@ fn c2_a_forged_record_in_a_value() {
     }
     rig.append(1, &value);
     rig.reopen();
-    // And when the value's own header is lost, so that the scan goes through it.
+    // The same holds when the entry's own header is lost, so that the scan runs through the value.
     let mut rig_torn = Rig::on(rig.disk.duplicate());
     rig_torn.options = rig.options.clone();
     let path = Rig::segment_path(at.segment);
     rig_torn.disk.overwrite(&path, at.offset, &[0; 8]);
     rig_torn.starts = 70;
-    // The segment behind says that this was synced, so it is damage; without that segment it would be cut.
+    // The next segment proves that this record was synced, so this is damage. Without that segment it is a torn tail.
     assert_eq!(rig_torn.open().unwrap_err().exit_code(), 78);
     let disk = Disk::virtual_(rig_torn.disk.clone());
     disk.unlink(&Rig::segment_path(at.segment + 1)).unwrap();
@@ -108,7 +108,7 @@ fn c2_a_forged_record_in_a_value() {
     rig_torn.reopen();
 }
 
-/// C-3: after quiet one empty Batch says that the last write was synced, once; from then on its damage is seen.
+/// C-3: when the log is idle, a single empty Batch records that the last write was synced. From then on, damage to that write is detected.
 #[test]
 fn c3_one_empty_batch_after_quiet() {
     let mut rig = Rig::new();
@@ -126,7 +126,7 @@ fn c3_one_empty_batch_after_quiet() {
     assert_eq!(rig.open().unwrap_err().exit_code(), 78);
 }
 
-/// Builds the log of C-5's schedule: 1 to 600 in term 2, then 400 to 500 again in term 3.
+/// Builds the log of C-5's counterexample: entries 1 to 600 in term 2, then 400 to 500 overwritten in term 3.
 fn rig_of_c5() -> (Rig, Position) {
     let mut rig = Rig::new();
     for index in 0..600 {
@@ -144,14 +144,14 @@ fn rig_of_c5() -> (Rig, Position) {
     (rig, last.position())
 }
 
-/// C-5: stale entries behind the snapshot must not survive because what replaced them is covered by it.
+/// C-5: stale entries after the snapshot must not reappear, even though the snapshot covers the entries that overwrote them.
 #[test]
 fn c5_a_snapshot_is_laid_over_the_whole_log() {
     let (mut rig, snapshot) = rig_of_c5();
     rig.reopen();
     rig.options.snapshot = Some(snapshot);
     rig.reopen();
-    // Segments leave at the oldest end, one at a time; at each step the log says the same.
+    // Delete the oldest segments one at a time. Recovery must find the same log after each step.
     loop {
         let removed_before = rig.disk.operations();
         let Some((oldest, Some(next))) = rig.wal().view.oldest() else { break };
@@ -233,7 +233,7 @@ fn c5_a_log_that_conflicts_or_ends_earlier_is_dropped_and_one_that_begins_later_
         assert_eq!(twin.open().unwrap().last, at);
         let read = twin.wal().reader().read(at.id.index, 100, EntryId::default(), None).unwrap();
         assert_eq!(read, ReadResult::Compacted);
-        // Entries go on behind it.
+        // New entries can follow the Base.
         let before =
             Entry { header: EntryHeader { id: at.id, chain: at.chain, ..rig.entries[0].header }, body: Bytes::new() };
         let next = entry(Some(&before), 5, b"x");
@@ -242,7 +242,7 @@ fn c5_a_log_that_conflicts_or_ends_earlier_is_dropped_and_one_that_begins_later_
         assert_eq!(twin.open().unwrap().tail, std::slice::from_ref(&next));
         let read = twin.wal().reader().read(next.header.id.index, 100, at.id, Some(at.chain)).unwrap();
         assert_eq!(read, ReadResult::Entries(vec![next]));
-        // The log begins behind `at` now: an older snapshot does not reach it.
+        // The log now begins after `at`, so an older snapshot leaves a gap.
         twin.options.snapshot = Some(Position { id: EntryId { term: Term(2), index: Index(399) }, ..snapshot });
         assert_eq!(twin.open().unwrap_err().exit_code(), 78);
         twin.options.snapshot = None;
@@ -250,7 +250,7 @@ fn c5_a_log_that_conflicts_or_ends_earlier_is_dropped_and_one_that_begins_later_
     }
 }
 
-/// Starts that nothing was written after leave segments without entries; they keep nothing behind them from leaving.
+/// Restarts without writes in between leave empty segments. These must not prevent later segments from being deleted.
 #[test]
 fn c5_segments_without_entries_leave_with_those_before() {
     let mut rig = Rig::new();
@@ -269,7 +269,7 @@ fn c5_segments_without_entries_leave_with_those_before() {
     let snapshot = base_at(&rig, 200);
     rig.wal().compact(snapshot).unwrap();
     rig.options.snapshot = Some(snapshot);
-    // After each step the log says the same; after some of them its oldest segment has no entries.
+    // Recovery must find the same log after each step. After some steps the oldest segment is empty.
     let (mut removed, mut began_empty) = (0, 0);
     loop {
         let removes = rig.wal().remove_oldest().unwrap();
@@ -299,13 +299,13 @@ fn header_of(rig: &Rig, index: usize) -> EntryHeader {
     rig.entries[index - 1].header
 }
 
-/// Where a log begins of which this entry is the last that left.
+/// The base of a log that is compacted up to entry `index`.
 fn base_at(rig: &Rig, index: usize) -> Position {
     let EntryHeader { id, chain, log_time, .. } = header_of(rig, index);
     Position { id, chain, log_time }
 }
 
-/// A node that lives long sees many terms; of those that were compacted away nothing stays in memory.
+/// A long-running node sees many terms. Terms that were compacted away must not stay in memory.
 #[test]
 fn what_is_compacted_takes_no_memory() {
     let mut rig = Rig::new();
@@ -318,7 +318,7 @@ fn what_is_compacted_takes_no_memory() {
         let runs = rig.wal().writer.as_ref().unwrap().runs();
         assert!(runs <= 10, "{runs} terms are remembered after {term}");
     }
-    // What is behind the base can still be replaced, down to it.
+    // Entries after the base can still be overwritten, right down to the base.
     rig.push(292, 301, &[1; 50]);
     rig.wal().commit().unwrap();
     assert_eq!(rig.wal().writer.as_ref().unwrap().runs(), 2);
@@ -330,7 +330,7 @@ fn what_is_compacted_takes_no_memory() {
     rig.append(302, &[1; 50]);
 }
 
-/// redisraft#43: a log that begins behind the newest snapshot is refused, whatever lies in the gap; so is one without any.
+/// redisraft#43: a log that begins after the newest snapshot is refused, whatever the gap held. So is a compacted log without a snapshot.
 #[test]
 fn t88_a_log_gap_at_restart_is_refused() {
     let mut rig = Rig::new();
@@ -345,14 +345,14 @@ fn t88_a_log_gap_at_restart_is_refused() {
         rig.options.snapshot = refused;
         let error = rig.open().unwrap_err();
         assert_eq!(error.exit_code(), 78, "{error}");
-        assert!(error.to_string().contains("the log begins behind index"), "{error}");
+        assert!(error.to_string().contains("the log begins after index"), "{error}");
     }
     rig.options.snapshot = Some(later);
     let recovered = rig.open().unwrap();
     assert!(recovered.base.id.index <= later.id.index && recovered.last.id.index == Index(200));
 }
 
-/// The older of two snapshots serves as well as the newer, as long as the log was cut off behind the older (C-5).
+/// Recovery works with either of two snapshots, provided that the log was compacted only up to the older one (C-5).
 #[test]
 fn c5_the_log_reaches_back_to_the_older_of_two_snapshots() {
     let (mut rig, newer) = rig_of_c5();
@@ -369,8 +369,8 @@ fn c5_the_log_reaches_back_to_the_older_of_two_snapshots() {
     }
 }
 
-/// A start that cannot verify what is before the newest snapshot does not let it go (C-5): should that snapshot rot, the older
-/// one needs it. It leaves when the log is cut off again, even where the start left it.
+/// If recovery cannot verify the entries before the newest snapshot, it must still keep them (C-5): the older snapshot needs them if the newest
+/// is damaged. The next compaction deletes them, even if it does not move the base.
 #[test]
 fn c5_a_start_leaves_what_the_older_snapshot_needs() {
     let mut rig = Rig::new();
@@ -378,7 +378,7 @@ fn c5_a_start_leaves_what_the_older_snapshot_needs() {
         rig.push(index, 2, &[2; 100]);
     }
     rig.wal().commit().unwrap();
-    // The first entry of the segment that will be the oldest replaces others, so what was before it is not known.
+    // The segment that will be the oldest starts by overwriting entries, so the position before it is unknown.
     rig.reopen();
     for index in 200..500 {
         rig.push(index, 3, &[3; 100]);
@@ -421,7 +421,7 @@ fn c5_a_base_in_a_group_restarts_the_log() {
     );
 }
 
-/// C-2: sequences have no holes, and the header counts, not the name.
+/// C-2: segment sequence numbers must have no gaps, and are taken from the headers rather than the file names.
 #[test]
 fn c2_a_hole_in_the_sequence_is_refused_and_names_do_not_matter() {
     let (mut rig, _) = rig_of_c5();
@@ -449,7 +449,7 @@ fn missing_log_files_are_refused() {
     disk.unlink(&Rig::segment_path(1)).unwrap();
     let error = rig.open().unwrap_err();
     assert_eq!((error.exit_code(), error.to_string().contains("log files are missing")), (78, true), "{error}");
-    // The oldest one alone.
+    // Only the oldest segment is missing.
     let mut rig = Rig::on(copy);
     rig.open().unwrap();
     rig.wal = None;
@@ -472,7 +472,7 @@ fn a_shortened_segment_is_refused() {
     assert_eq!(rig.open().unwrap_err().exit_code(), 78);
 }
 
-/// T-103: a segment of another cluster, node or disk, with the right sequence and name.
+/// T-103: a segment of another cluster, node or incarnation is refused, even with the right sequence number and name.
 #[test]
 fn t103_another_nodes_segment_is_refused_by_name() {
     let mut rig = Rig::new();
@@ -497,7 +497,7 @@ fn t103_another_nodes_segment_is_refused_by_name() {
     }
 }
 
-/// C-8: entries with perfect checksums that do not continue the chain.
+/// C-8: an entry with valid checksums is refused if it does not continue the chain.
 #[test]
 fn c8_a_broken_chain_is_refused() {
     let mut rig = Rig::new();
@@ -518,7 +518,7 @@ fn c8_a_broken_chain_is_refused() {
     assert_eq!((error.exit_code(), error.to_string().contains("chain")), (78, true), "{error}");
 }
 
-/// C-9: readers on other threads, while the log is replaced from below, see each time a whole log of some moment.
+/// C-9: while entries are being overwritten, each read on another thread sees a consistent state of the log.
 #[test]
 fn c9_readers_beside_the_writer() {
     let mut rig = Rig::new();
@@ -565,7 +565,7 @@ fn c9_readers_beside_the_writer() {
     rig.reopen();
 }
 
-/// C-9: what lies right behind the log's beginning is found, also while the beginning moves up to it and segments leave.
+/// C-9: the entry right after the base stays readable while the base advances to it and segments are deleted.
 #[test]
 fn c9_a_reader_right_behind_the_base_beside_compaction() {
     let mut rig = Rig::new();
@@ -590,7 +590,7 @@ fn c9_a_reader_right_behind_the_base_beside_compaction() {
     );
 }
 
-/// C-9: an entry that a restart of the log covers is there until it is compacted: at no moment is it another one.
+/// C-9: while the log restarts, a read of a covered entry returns that entry or `Compacted`, and never `Mismatch`.
 #[test]
 fn c9_a_reader_beside_a_restart_of_the_log() {
     let mut rig = Rig::new();
@@ -619,8 +619,8 @@ fn c9_a_reader_beside_a_restart_of_the_log() {
     );
 }
 
-/// Runs `write`, which says what to aim at; meanwhile another thread reads there, and what it finds must be good as long as
-/// the aim is the same.
+/// Runs `write`, which sets target positions, while another thread reads at the current target. Each result must satisfy `is_good`, unless the
+/// target changed during the read.
 fn beside<R, G, W>(read: R, is_good: G, write: W)
 where
     R: Fn(&Position) -> ReadResult + Send + 'static,
@@ -645,7 +645,7 @@ where
     assert!(thread.join().unwrap() > 0);
 }
 
-/// Record by record: what is written is read, at its own place and with its own salt only.
+/// A record decodes only at the offset and with the salt that it was written with.
 #[test]
 fn a_record_is_one_only_where_it_was_written() {
     let one = entry(None, 1, b"some value");

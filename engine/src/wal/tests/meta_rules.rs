@@ -1,4 +1,4 @@
-//! The two meta files (C-7), and whose directory it is.
+//! The two meta files (C-7), and the ownership of a data directory.
 
 use super::*;
 
@@ -22,7 +22,7 @@ fn used_bytes(rig: &Rig, name: &str) -> u64 {
     u32::from_le_bytes(bytes[12..16].try_into().unwrap()).into()
 }
 
-/// C-7: one file rots; with alternating slots the other would say term 4, and the node would vote again in term 5.
+/// C-7: one file is damaged. If the files were written alternately, the other would hold term 4, and the node could vote twice in term 5.
 #[test]
 fn either_file_may_rot_at_any_byte() {
     let rig = rig_that_voted();
@@ -39,7 +39,7 @@ fn either_file_may_rot_at_any_byte() {
                 twin.disk.contents(&Rig::file(other)),
                 "the rotten one is rewritten"
             );
-            // So the other one may go next.
+            // After the repair, damage to the other file is survivable too.
             twin.disk.flip_bits(&Rig::file(other), at, 0x04);
             assert_eq!(twin.open().unwrap().meta, recovered.meta);
         }
@@ -59,7 +59,7 @@ fn both_files_bad_is_refused_and_never_term_0() {
     }
 }
 
-/// A write of either file that is torn at any byte: before it, both say the old state, so nothing new was released.
+/// A write of either file is torn at each byte. Recovery may find the old state only if the write of file A was torn, when nothing had been sent.
 #[test]
 fn a_torn_write_of_either_file_says_the_old_or_the_new_state() {
     let rig = rig_that_voted();
@@ -157,7 +157,7 @@ fn nothing_enters_the_log_before_the_format() {
     assert_eq!(rig.wal().push(None, None, &[entry]).unwrap_err().exit_code(), 70);
 }
 
-/// A crash between the first segment and the meta files leaves an unformatted node with a segment; it forms again.
+/// A crash between creating the first segment and writing the meta files leaves an uninitialised node with a segment. Formation starts over.
 #[test]
 fn an_interrupted_formation_is_started_over() {
     let mut rig = Rig::on(VirtualDisk::new());
@@ -175,14 +175,14 @@ fn an_interrupted_formation_is_started_over() {
     rig.wal().commit().unwrap();
     rig.append(1, b"x");
     rig.reopen();
-    // But a log with entries does not belong to an unformatted node.
+    // A log with entries on an uninitialised node is refused, however.
     for name in [A, B] {
         rig.disk.overwrite(&Rig::file(name), 0, &meta);
     }
     assert_eq!(rig.open().unwrap_err().exit_code(), 78);
 }
 
-/// The members after a change, as an entry behind `after`.
+/// Pushes a configuration entry after index `after`, and returns the configuration.
 fn change(rig: &mut Rig, after: u64, term: u64, level: u32) -> Configuration {
     let configuration = Configuration { level, ..Configuration::of(&format()) };
     let mut body = Vec::new();
@@ -210,7 +210,7 @@ fn c28_a_start_finds_the_members_that_count() {
     assert_eq!(rig.reopen().configurations, [(Index(2), first)]);
 }
 
-/// Whoever counts by the first members elects a second leader: a program that knows no others does not start here any more.
+/// A version that only knows the initial members could elect a second leader, so it must refuse the directory once a membership change is in it.
 #[test]
 fn c36_versions_that_know_no_changes_refuse_the_directory_before_there_is_one() {
     let mut rig = Rig::on(VirtualDisk::new());
@@ -222,7 +222,7 @@ fn c36_versions_that_know_no_changes_refuse_the_directory_before_there_is_one() 
     let versions = |rig: &Rig| ["meta-a", "meta-b"].map(|name| rig.disk.contents(&Rig::file(name)).unwrap()[8]);
     rig.append(1, b"one");
     assert_eq!(versions(&rig), [1, 1]);
-    // The power goes at any moment of the commit.
+    // Cut the power at each operation of the commit.
     for operations in 0..12 {
         let (disk, entries) = (rig.disk.duplicate(), rig.entries.clone());
         let mut other = Rig { disk, entries, starts: rig.starts, ..Rig::on(VirtualDisk::new()) };

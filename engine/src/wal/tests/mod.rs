@@ -1,4 +1,4 @@
-//! Storage tests: a model, torn tails at every byte, crashes at every disk operation, and the schedules of the contracts.
+//! Storage tests: a model test, torn tails at every byte, crashes at every disk operation, and the counterexamples of the contracts.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "readers beside the writer, real files")]
 
 use std::path::{Path, PathBuf};
@@ -23,19 +23,19 @@ const NODE: NodeId = NodeId(2);
 const DIR: &str = "/node";
 const SEGMENT: u64 = 5 * 4096;
 
-/// A virtual disk with one node's directory, and what the log must say.
+/// A virtual disk with one node's data directory, and the expected contents of its log.
 struct Rig {
     disk: VirtualDisk,
     options: Options,
     wal: Option<Wal>,
-    /// What was pushed.
+    /// The entries pushed so far.
     entries: Vec<Entry>,
-    /// How many of them a commit acknowledged.
+    /// The number of times the log has been opened. Seeds the salts.
     starts: u64,
 }
 
 impl Rig {
-    /// A formed cluster's node with an empty log.
+    /// A node of a formed cluster, with an empty log.
     fn new() -> Rig {
         let mut rig = Rig::on(VirtualDisk::new());
         let recovered = rig.open().unwrap();
@@ -54,7 +54,7 @@ impl Rig {
         self.wal.as_mut().expect("it is open")
     }
 
-    /// Ends the process, if there is one, and starts it again.
+    /// Simulates a restart: closes the log, if it is open, and opens it again.
     fn open(&mut self) -> Result<Recovered, WalError> {
         self.wal = None;
         self.starts += 1;
@@ -64,14 +64,14 @@ impl Rig {
         Ok(recovered)
     }
 
-    /// Starts again and compares with what the log must say.
+    /// Restarts, and compares the recovered log with the expected entries.
     fn reopen(&mut self) -> Recovered {
         let recovered = self.open().unwrap();
         self.check(&recovered);
         recovered
     }
 
-    /// Adds an entry behind index `after`, in place of what is there; not pushed.
+    /// Creates the entry after index `after` and records it as expected, replacing any later entries. Does not push it.
     fn next(&mut self, after: u64, term: u64, body: &[u8]) -> Entry {
         self.entries.truncate(after as usize);
         let entry = entry(self.entries.last(), term, body);
@@ -79,13 +79,13 @@ impl Rig {
         entry
     }
 
-    /// Pushes one entry behind index `after`.
+    /// Pushes one entry after index `after`.
     fn push(&mut self, after: u64, term: u64, body: &[u8]) {
         let entry = self.next(after, term, body);
         self.wal().push(None, None, &[entry]).unwrap();
     }
 
-    /// Commits again and again, with a little more space each time; tells how often there was too little.
+    /// Retries the commit with a little more free space each time. Returns the number of failed attempts.
     fn commit_when_there_is_space(&mut self) -> u32 {
         for refused in 0.. {
             match self.wal().commit() {
@@ -118,7 +118,7 @@ impl Rig {
         Rig::file(&segment::file_name(sequence))
     }
 
-    /// Where the next record would go: the last segment's path and offset.
+    /// The segment and offset of the next record.
     fn end(&mut self) -> record::FilePosition {
         self.wal().writer.as_ref().unwrap().end()
     }
@@ -172,7 +172,7 @@ fn voted(term: u64, vote: Option<u32>) -> HardState {
     HardState { term: Term(term), vote: vote.map(NodeId), lease_span_us: 0 }
 }
 
-/// Numbers for tests that are not property tests.
+/// A seeded random generator for tests that are not property tests.
 struct Random(u64);
 
 impl Random {

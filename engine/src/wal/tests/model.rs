@@ -1,4 +1,4 @@
-//! The log against a vector.
+//! Model test of the log against a vector of entries, and tests of group commit and segment preparation.
 
 use proptest::prelude::*;
 
@@ -6,7 +6,7 @@ use super::*;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Entries behind the last one, or replacing so many of the last ones under a new term.
+    /// Appends entries. If `replace` is not 0, they overwrite that many of the last entries in a new term.
     Push {
         replace: u64,
         sizes: Vec<usize>,
@@ -81,7 +81,7 @@ fn run(steps: &[Step]) {
     rig.reopen();
 }
 
-/// A read from the middle sees what is durable, whatever was replaced, and at most what was asked for.
+/// Checks that a read from the middle returns the durable entries, including any overwrites, and respects `bytes_max`.
 fn check_read(wal: &Wal, durable: &[Entry], from: u64, bytes_max: usize) {
     let before = (from as usize - 1).checked_sub(1).map(|at| durable.get(at).map(|entry| entry.header));
     let (previous, chain) = match before {
@@ -168,7 +168,7 @@ fn a_segment_prepared_by_another_thread_costs_the_log_one_sync_more() {
     rig.reopen();
 }
 
-/// Zeroes are written as the log is, half as much again, so that no sync waits for many of them; and all are there in time.
+/// The next segment is filled 1.5 times as fast as the log grows, so that no sync waits long for zeroes and the segment is ready in time.
 #[test]
 fn the_next_segment_is_filled_at_the_pace_of_the_log() {
     let mut rig = Rig::new();
@@ -176,7 +176,7 @@ fn the_next_segment_is_filled_at_the_pace_of_the_log() {
     rig.reopen();
     let preparer = rig.wal().preparer();
     let unfinished = Path::new(DIR).join("log-next.tmp");
-    preparer.prepare().unwrap(); // the first segment was waited for, and is small
+    preparer.prepare().unwrap(); // the first segment was created synchronously, so it is small
     rig.append(1, &[0; 2 << 20]);
     let used = |rig: &mut Rig| rig.wal().write_stats().appended_bytes;
     let (start, mut steps) = (used(&mut rig), 0);
@@ -218,13 +218,13 @@ fn each_full_segment_is_uncached_by_the_next_step() {
     while segments(&mut rig) < first + 3 {
         rig.append(1, &[1; 10_000]);
         preparer.prepare().unwrap();
-        // The next one was made beforehand, so there is one segment more than those that are full.
+        // The next segment is prepared in advance, so there is one more segment than there are full ones.
         assert_eq!(uncached(&mut rig), segments(&mut rig) - first, "of the full ones");
     }
     rig.reopen();
 }
 
-/// Nobody had time for it: the log takes what there is of it, a MiB at least.
+/// If preparation has fallen behind, the writer uses the part that is filled, extended to at least 1 MiB.
 #[test]
 fn a_log_that_overtakes_its_next_segment_finishes_it() {
     let mut rig = Rig::new();

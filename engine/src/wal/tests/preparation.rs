@@ -1,10 +1,10 @@
-//! The next segment, at sizes at which it is made in many steps.
+//! Preparation of segments that are large enough to need many steps.
 
 use super::*;
 
 const MIB: u64 = 1 << 20;
 
-/// Its first segment has 1 MiB, later ones 4.
+/// A rig whose first segment has 1 MiB, and whose later segments have 4 MiB.
 fn large() -> Rig {
     let mut rig = Rig::new();
     rig.options.segment_bytes = 4 * MIB;
@@ -16,7 +16,7 @@ fn segment(rig: &Rig, sequence: u64) -> disk::File {
     Disk::virtual_(rig.disk.clone()).open(&Path::new(DIR).join(segment::file_name(sequence))).unwrap()
 }
 
-/// The schedule: the disk fills up in the middle of a piece, and the log takes the segment as far as it has come.
+/// Counterexample: the disk fills up in the middle of a step, and the writer then uses the partly filled segment.
 #[test]
 fn c41_a_segment_that_a_full_disk_has_cut_short_opens_again() {
     for group_bytes in [100, 100_000] {

@@ -1,4 +1,4 @@
-//! The same log on the operating system's files.
+//! Tests of the log on a real file system.
 
 use std::os::unix::fs::FileExt;
 
@@ -90,8 +90,8 @@ fn no_space_is_told_from_other_errors() {
     assert!(!error(libc::EIO).is_no_space());
 }
 
-/// A small append dirties a piece of the fill, or two, and not a large folio: what the kernel counts for this thread stays
-/// near it.
+/// A small append dirties one or two of the chunks in which the zeroes were written, and not a large folio. The bytes that the kernel counts per
+/// sync stay close to that size.
 #[test]
 fn an_append_writes_about_a_piece_of_the_fill() {
     let dir = tempfile::tempdir().unwrap();
@@ -112,7 +112,7 @@ fn an_append_writes_about_a_piece_of_the_fill() {
     assert!(per_sync <= limits::DISK_BYTES_PER_SYNC + 4096, "{per_sync} bytes per sync");
 }
 
-/// Small groups with a few large ones, then only large ones, ahead of which segments are allocated and not filled.
+/// Mostly small entries with a few large ones, then only large ones, for which segments are allocated without being filled.
 fn entries_of_all_sizes(count: u64) -> Vec<Entry> {
     let (mut random, mut entries) = (SplitMix64::new(count), Vec::<Entry>::new());
     for number in 0..count {
@@ -143,7 +143,7 @@ fn c1_direct_and_cached_writes_make_the_same_files() {
     assert!(direct.len() > 10 && direct == cached, "{} and {} segments", direct.len(), cached.len());
 }
 
-/// The reader's faults bring the segment's last page, and the zeroes behind it, into the page cache while the writer goes around it.
+/// The reader's page faults load the segment's last page, and the zeroes after it, into the page cache, which the writer bypasses.
 #[test]
 fn c9_a_reader_at_the_end_of_the_log_sees_every_direct_write() {
     let (dir, entries) = (tempfile::tempdir().unwrap(), entries_of_all_sizes(1_500));

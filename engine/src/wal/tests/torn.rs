@@ -1,4 +1,4 @@
-//! T-95: whatever a power cut leaves of the last write, recovery ends at a record boundary and keeps what was synced.
+//! T-95: whichever parts of the last write survive a power cut, recovery ends at a record boundary and keeps all synced entries.
 
 use super::*;
 
@@ -8,9 +8,9 @@ const SECTOR: u64 = 512;
 struct Torn {
     rig: Rig,
     path: PathBuf,
-    /// The file when the write had not begun.
+    /// The file's contents before the write.
     before: Vec<u8>,
-    /// And when all of it had reached the disk.
+    /// The file's contents after the whole write has reached the disk.
     after: Vec<u8>,
     /// The bytes that the write changed.
     start: u64,
@@ -38,7 +38,7 @@ impl Torn {
         Torn { rig, path, before, after, start: start.offset, end: end.offset }
     }
 
-    /// Starts with these bytes in the last segment, on a disk of its own; tells how many of the three entries are left.
+    /// Recovers a copy of the disk whose last segment holds `bytes`. Returns how many of the three entries survive.
     fn start_with(&self, bytes: &[u8]) -> usize {
         let disk = self.rig.disk.duplicate();
         disk.overwrite(&self.path, 0, bytes);
@@ -88,7 +88,7 @@ fn t95_torn_tail_each_subset_of_sectors() {
     let sectors = torn.end.div_ceil(SECTOR) - first;
     assert!((9..=12).contains(&sectors), "{sectors} sectors");
     let mut seen = [0; 4];
-    // From the whole set down.
+    // Start with the full set, so that it is tested at any step size.
     for subset in (0..1u64 << sectors).rev().step_by(crate::amount(7, 1)) {
         let mut bytes = torn.before.clone();
         for sector in (0..sectors).filter(|sector| subset >> sector & 1 == 1) {
@@ -101,7 +101,7 @@ fn t95_torn_tail_each_subset_of_sectors() {
     assert_eq!(seen[3], 1, "all sectors are needed for all entries");
 }
 
-/// Below D nothing is cut: every damaged byte is refused, in the last segment and in those before.
+/// Below the largest `synced_to`, any damaged byte makes recovery fail, both in the last segment and in earlier ones.
 #[test]
 fn t95_damage_below_the_watermark_is_refused() {
     let mut rig = Rig::new();
@@ -130,7 +130,7 @@ fn t95_damage_below_the_watermark_is_refused() {
         }
     }
     assert!(refused * step > 20_000 && end.segment > 2, "{refused} places in {} segments", end.segment);
-    // The Batch that carries D is not covered itself: without it the log is whole all the same.
+    // No later Batch covers the Batch with the largest `synced_to`, and the log is complete without it.
     rig.disk.flip_bits(&Rig::segment_path(end.segment), idle_batch + 9, 1);
     rig.reopen();
 }
@@ -158,7 +158,7 @@ fn zeroes_below_the_watermark_are_damage_too() {
     assert_eq!(rig.open().unwrap_err().exit_code(), 78);
 }
 
-/// Damage costs nothing if a snapshot covers all that the segment held, and those before it; any other is refused.
+/// A damaged segment is harmless if a snapshot covers it and all earlier segments. Any other damage is refused.
 #[test]
 fn c34_a_damaged_segment_is_dropped_once_a_snapshot_covers_it() {
     let mut rig = Rig::new();
