@@ -1,4 +1,4 @@
-//! Checking a file's bytes as they come.
+//! Incremental verification of a snapshot that arrives as a stream of bytes.
 
 use std::io::{ErrorKind, Read};
 use std::path::Path;
@@ -8,18 +8,18 @@ use super::SnapshotError;
 use crate::kv::snapshot::{Damaged, Decoder, Footer, Header, Piece, Reason};
 use crate::limits;
 
-/// What is known of a file of which a part has come, from its first byte on.
+/// Verifies a snapshot file incrementally, starting at its first byte.
 #[derive(Debug, Default)]
 pub struct Arriving {
     decoder: Decoder,
-    /// Behind what the decoder has taken: less than a block.
+    /// The bytes that the decoder has not consumed yet. Always less than a block.
     pending: Vec<u8>,
     header: Option<Header>,
     footer: Option<Footer>,
 }
 
 impl Arriving {
-    /// Takes and checks the next bytes of the file.
+    /// Checks the next bytes of the file.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), Damaged> {
         self.pending.extend_from_slice(bytes);
         let mut taken = 0;
@@ -32,34 +32,34 @@ impl Arriving {
         Ok(())
     }
 
-    /// Whether every byte is there.
+    /// Whether the whole file has arrived.
     pub fn is_whole(&self) -> bool {
         self.footer.is_some()
     }
 
-    /// Takes note of a piece that was decoded elsewhere; false at the end of the file.
+    /// Records a piece that was decoded elsewhere. Returns false at the end of the file.
     pub(super) fn note(&mut self, piece: Piece<'_>) -> bool {
         note(piece, &mut self.header, &mut self.footer);
         !self.is_whole()
     }
 
-    /// Goes on behind what `decoder` has taken.
+    /// Resumes verification after the bytes that `decoder` has consumed.
     pub(super) fn go_on(&mut self, decoder: Decoder) {
         self.decoder = decoder;
     }
 
-    /// What the file begins with, once that is there.
+    /// The file's header, once it has arrived.
     pub(super) fn header(&self) -> Option<&Header> {
         self.header.as_ref()
     }
 
-    /// What the file ends with.
+    /// The file's footer, once it has arrived.
     pub(super) fn footer(&self) -> Option<&Footer> {
         self.footer.as_ref()
     }
 }
 
-/// Reads a snapshot from a stream, and stops at the first wrong byte. `keep` gets the bytes; `name` is for errors.
+/// Reads and verifies a snapshot from a stream, stopping at the first error. Passes the bytes to `keep`. `name` is used in error messages.
 pub fn read_stream<E: From<SnapshotError>>(
     mut stream: impl Read,
     name: &Path,
@@ -83,7 +83,7 @@ pub fn read_stream<E: From<SnapshotError>>(
     Ok(arriving.header.zip(arriving.footer).ok_or_else(|| damaged(arriving.decoder.truncated()))?)
 }
 
-/// Remembers what both ends of the file say.
+/// Stores the piece if it is the header or the footer.
 fn note(piece: Piece<'_>, header: &mut Option<Header>, footer: &mut Option<Footer>) {
     match piece {
         Piece::Header(read) => *header = Some(read),

@@ -1,4 +1,4 @@
-//! Why a snapshot cannot be taken, received or loaded.
+//! Errors of snapshot operations.
 
 use std::fmt;
 use std::io;
@@ -10,30 +10,30 @@ use crate::disk::Failed;
 use crate::exit;
 use crate::kv::snapshot::{Damaged, Reason};
 
-/// Why a snapshot cannot be taken, received or loaded. None of them harms the state machine or the log.
+/// An error in taking, receiving or loading a snapshot. None of these errors affects the state machine or the log.
 #[derive(Debug)]
 pub enum SnapshotError {
-    /// A file operation failed. A failed sync is not retried: the file is given up (C-6).
+    /// A file operation failed. A failed sync is not retried, and the file is discarded (C-6).
     Disk(Failed),
-    /// The bytes are not, or no longer, what was written.
+    /// The file is not a valid snapshot.
     Damaged {
-        /// The file.
+        /// The damaged file.
         path: PathBuf,
-        /// What is wrong, and where.
+        /// The kind and offset of the damage.
         damaged: Damaged,
     },
-    /// It is a snapshot of another cluster.
+    /// The snapshot belongs to another cluster.
     Foreign {
-        /// The file.
+        /// The snapshot file.
         path: PathBuf,
-        /// Whose it is.
+        /// The cluster that the snapshot belongs to.
         cluster: ClusterId,
-        /// Whose it should be.
+        /// The expected cluster.
         expected: ClusterId,
     },
-    /// What was received is not what was offered.
+    /// The received snapshot does not match the offer.
     NotAsOffered {
-        /// What differs.
+        /// The property that differs.
         what: &'static str,
     },
     /// There is no such snapshot, or it was replaced by newer ones.
@@ -41,7 +41,7 @@ pub enum SnapshotError {
 }
 
 impl SnapshotError {
-    /// The process's exit code, where this keeps a server from starting.
+    /// The exit code to use if this error prevents a server from starting.
     pub fn exit_code(&self) -> i32 {
         match self {
             SnapshotError::Disk(_) => exit::IO,
@@ -50,11 +50,11 @@ impl SnapshotError {
         }
     }
 
-    /// What a person can do who has named the file.
+    /// Advice for a user who passed the file on the command line.
     pub fn hint(&self) -> &'static str {
         let SnapshotError::Damaged { damaged, .. } = self else { return "see the system's message above" };
         match damaged.reason {
-            Reason::Version(_) => "a newer raftkv has written it: use that version, or a later one",
+            Reason::Version(_) => "a newer raftkv wrote this file: use that version, or a later one",
             Reason::Compressed("gzip") => {
                 "decompress it first: `gunzip FILE`, or `gunzip -c FILE | raftkv snapshot restore -`"
             }
@@ -62,18 +62,18 @@ impl SnapshotError {
             Reason::NotASnapshot => {
                 "`raftkv snapshot save` writes such files, and `raftkv import` reads what `export` wrote"
             }
-            Reason::Truncated => "copy it again, if it was copied; an older one, or another node's, may be good",
-            _ => "an older one, or another node's, may be good",
+            Reason::Truncated => "if the file was copied, copy it again; otherwise try an older snapshot, or one from another node",
+            _ => "try an older snapshot, or one from another node",
         }
     }
 
-    /// There was no room for it.
+    /// Whether the disk was full.
     pub fn is_no_space(&self) -> bool {
         matches!(self, SnapshotError::Disk(failed) if failed.is_full())
     }
 
-    /// The file is not what it was, or the disk cannot read it: another snapshot may do. A file in a newer version of the
-    /// format is none of this.
+    /// Whether the file is damaged or unreadable, in which case another snapshot may be usable. Returns false for a file in a newer format
+    /// version.
     pub(super) fn is_rot(&self) -> bool {
         match self {
             SnapshotError::Damaged { damaged, .. } => !matches!(damaged.reason, Reason::Version(_)),
@@ -92,7 +92,7 @@ impl SnapshotError {
     }
 }
 
-/// The operation that fails where a disk has rotten sectors.
+/// The name of the read operation, which is the one that fails on bad sectors.
 pub(super) const READ: &str = "read";
 
 impl fmt::Display for SnapshotError {
@@ -110,7 +110,7 @@ impl fmt::Display for SnapshotError {
                 expected.0
             ),
             SnapshotError::NotAsOffered { what } => {
-                write!(f, "the received snapshot has another {what} than was offered")
+                write!(f, "the {what} of the received snapshot does not match the offer")
             }
             SnapshotError::Missing => write!(f, "there is no such snapshot anymore"),
         }

@@ -1,4 +1,4 @@
-//! What a snapshot file says about itself, for people.
+//! Human-readable and JSON reports on a snapshot file.
 
 use std::fmt;
 use std::io::Read;
@@ -13,12 +13,12 @@ use crate::kv::snapshot::{Header, Piece};
 use super::reading::Reading;
 use super::{read_stream, SnapshotError, Summary};
 
-/// What a file is.
+/// A description of a snapshot file.
 #[derive(Clone, Debug)]
 pub struct Report {
     header: Header,
     summary: Summary,
-    /// All of it was read and checked.
+    /// The whole file was read and checked.
     verified: bool,
 }
 
@@ -32,7 +32,7 @@ pub fn verify(file: &Path) -> Result<Report, SnapshotError> {
     verify_on(&Disk::real(), file)
 }
 
-/// Reads and checks all of a stream; `name` is for errors.
+/// Reads and checks a whole stream. `name` is used in error messages.
 pub fn verify_stream(stream: impl Read, name: &Path) -> Result<Report, SnapshotError> {
     let (header, footer) = read_stream(stream, name, |_| Ok::<_, SnapshotError>(()))?;
     Ok(Report { summary: Summary::new(&header, &footer), header, verified: true })
@@ -56,12 +56,12 @@ pub(super) fn verify_on(disk: &Disk, file: &Path) -> Result<Report, SnapshotErro
 }
 
 impl Report {
-    /// The log time of its last entry.
+    /// The log time of the snapshot's last entry.
     pub fn log_time(&self) -> LogTime {
         self.summary.position.log_time
     }
 
-    /// As one JSON object.
+    /// The report as a JSON object.
     pub fn json(&self) -> Value {
         let Summary { cluster, position, bytes, keys, sessions, hash } = &self.summary;
         json!({
@@ -96,7 +96,7 @@ impl fmt::Display for Report {
         writeln!(f, "bytes        {bytes}")?;
         writeln!(f, "hash         {hash:016x}")?;
         match self.verified {
-            true => write!(f, "every byte was read and is as it was written"),
+            true => write!(f, "every byte was read, and the file is intact"),
             false => write!(f, "header and footer only: `raftkv snapshot verify` reads it all"),
         }
     }

@@ -1,4 +1,4 @@
-//! From a file to a list that can replace the state machine's.
+//! Loads a snapshot file into a new skip list, which can replace that of the state machine.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::kv::{Builder, Restored, Session};
 use super::reading::Reading;
 use super::{Progress, SnapshotError, Snapshots};
 
-/// A snapshot that is being loaded, everything checked on the way.
+/// A snapshot being loaded. Each block is verified as it is read.
 pub struct Loading {
     reading: Reading,
     header: Option<Header>,
@@ -20,18 +20,18 @@ pub struct Loading {
 }
 
 impl Loading {
-    /// The snapshot at `index`.
+    /// Starts loading the snapshot at `index`.
     pub fn begin(snapshots: &Snapshots, index: Index) -> Result<Self, SnapshotError> {
         Self::of(&snapshots.disk, &snapshots.find(index)?.path)
     }
 
-    /// Any file.
+    /// Starts loading the snapshot file at `path`.
     pub(super) fn of(disk: &Disk, path: &Path) -> Result<Self, SnapshotError> {
         let reading = Reading::open(disk, path.to_owned())?;
         Ok(Self { reading, header: None, builder: Builder::new(), sessions: Vec::new() })
     }
 
-    /// Loads one block. Not to be called again once it is done or has failed.
+    /// Loads one block. Must not be called again after loading has finished or failed.
     pub fn step(&mut self) -> Result<Progress<Restored>, SnapshotError> {
         match self.reading.next()? {
             Piece::Part => {}
@@ -47,7 +47,7 @@ impl Loading {
         Ok(Progress::More)
     }
 
-    /// All steps at once.
+    /// Runs all remaining steps.
     pub fn run(mut self) -> Result<Restored, SnapshotError> {
         loop {
             if let Progress::Done(restored) = self.step()? {

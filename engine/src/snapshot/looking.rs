@@ -1,4 +1,4 @@
-//! Reading the snapshots of a node that does not run, without changing any.
+//! Offline access to snapshots: finding and loading those of a stopped node without changing them, and writing a new file.
 
 use std::path::{Path, PathBuf};
 
@@ -11,23 +11,23 @@ use crate::kv::{Restored, Store};
 use super::whole::Whole;
 use super::{Backup, Loading, SnapshotError, Summary, PREFIX};
 
-/// The newest snapshot in a directory that can be read, all of it.
+/// The result of searching a directory for its newest intact snapshot.
 #[derive(Debug, Default)]
 pub struct Newest {
-    /// None: there is none.
+    /// The newest intact snapshot, if there is one.
     pub found: Option<Backup>,
-    /// What is wrong with newer ones.
+    /// The errors found in newer, damaged snapshots.
     pub damaged: Vec<SnapshotError>,
 }
 
 impl Newest {
-    /// Looks for one of `cluster`.
+    /// Finds and verifies the newest intact snapshot in `dir`, which must belong to `cluster`.
     pub fn find(disk: &Disk, dir: &Path, cluster: ClusterId) -> Result<Newest, SnapshotError> {
         let names = disk.list(dir).map_err(SnapshotError::io("list", dir))?;
         let is_whole =
             |name: &&PathBuf| name.extension().is_none() && name.to_str().is_some_and(|name| name.starts_with(PREFIX));
         let mut newest = Newest::default();
-        // Indexes have one length, so names are ordered as they are.
+        // Indexes in names have a fixed width, so the names sort in index order.
         for path in names.iter().filter(is_whole).rev().map(|name| dir.join(name)) {
             match Backup::open(disk, &path) {
                 Ok(backup) if backup.position_in(cluster).is_none() => {
@@ -46,13 +46,13 @@ impl Newest {
     }
 }
 
-/// Reads all of a file.
+/// Loads a whole snapshot file.
 pub fn load(disk: &Disk, path: &Path) -> Result<Restored, SnapshotError> {
     Loading::of(disk, path)?.run()
 }
 
-/// Writes all of `store` to a new file, sessions included; nobody writes to the store meanwhile. The file is durable when this
-/// returns, its name once the directory is synced.
+/// Writes all of `store`, including sessions, to a new file. The store must not be modified meanwhile. The contents are durable when this
+/// returns, but the caller must sync the directory.
 pub fn write(disk: &Disk, path: &Path, header: &Header, store: &Store) -> Result<Summary, SnapshotError> {
     assert_eq!(store.applied(), header.position.id.index, "the position is the state's");
     let mut whole = Whole::create(disk, path, header)?;

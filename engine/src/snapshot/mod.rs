@@ -1,16 +1,16 @@
-//! Snapshot files: taking, keeping, serving, receiving and loading them. No threads: whoever drives this calls `step` until
-//! it is done, and does other work in between; a step reads or writes one block (about 256 KiB, or one largest value).
+//! Snapshot files: taking, keeping, serving, receiving and loading them. This module starts no threads. The caller calls `step` until an
+//! operation is done, and can do other work in between. A step reads or writes one block (about 256 KiB, or one value of maximum size).
 //!
 //! ```text
 //! data directory
-//!   snapshot-0000000000000abc                    a whole one: of the state after the entry at that index
-//!   snapshot-0000000000000abc.taking             being written; removed at a start
-//!   snapshot-<index>-<bytes>-<hash>.receiving    a part of what was offered; a transfer goes on behind it
-//!   snapshot-0000000000000abc.damaged            set aside; for people to look at
+//!   snapshot-0000000000000abc                    complete; holds the state after the entry at that index
+//!   snapshot-0000000000000abc.taking             being written; removed at startup
+//!   snapshot-<index>-<bytes>-<hash>.receiving    partly received; the transfer resumes at its end
+//!   snapshot-0000000000000abc.damaged            set aside for the operator to inspect
 //! ```
 //!
-//! A file gets its name when all of it is synced, and counts once the directory is synced too. The header is the truth;
-//! the name only repeats it. Layout: [`crate::kv::snapshot`].
+//! A file gets its final name once it is fully synced, and is used once the directory is synced too. The header is authoritative, and the name
+//! only repeats its index. Layout: [`crate::kv::snapshot`].
 
 mod arriving;
 mod error;
@@ -47,35 +47,35 @@ pub use restore::{is_beginning, Backup, Beginning};
 pub use serving::{Checked, Rechecks, Serving};
 pub use taking::{Taker, Taking};
 
-/// What a step led to.
+/// The result of one step of a snapshot operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress<T> {
-    /// There is more to do.
+    /// More steps are needed.
     More,
-    /// It is done.
+    /// The operation is complete.
     Done(T),
-    /// It cannot go on, and nothing of it is left: the view is gone (C-21).
+    /// The operation was abandoned and its file removed, because the view that it was reading is gone (C-21).
     Abandoned,
 }
 
-/// One whole snapshot.
+/// The metadata of a complete snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Summary {
-    /// Whose state it is.
+    /// The cluster whose state the snapshot holds.
     pub cluster: ClusterId,
-    /// The state is the one after this entry.
+    /// The last entry that the snapshot includes.
     pub position: Position,
-    /// Bytes of the file.
+    /// The size of the file in bytes.
     pub bytes: u64,
-    /// Keys in it.
+    /// The number of keys.
     pub keys: u64,
-    /// Sessions in it.
+    /// The number of sessions.
     pub sessions: u64,
-    /// Over the whole file; equal files have equal ones.
+    /// A hash of the whole file.
     pub hash: u64,
 }
 
-/// The snapshots in a directory. One thread owns it.
+/// The snapshots in a data directory, owned by a single thread.
 #[derive(Debug)]
 pub struct Snapshots {
     disk: Disk,
@@ -88,14 +88,14 @@ pub struct Snapshots {
 struct Kept {
     summary: Summary,
     path: PathBuf,
-    /// It was found damaged, or could not be read: a start tries it all the same.
+    /// The snapshot was found damaged or unreadable. The next start still tries to load it.
     doubted: bool,
 }
 
 impl Snapshots {
-    /// Looks at what there is in `dir`, which is created if it does not exist: reads headers and footers, sets aside files
-    /// whose header or footer is damaged, removes what was being taken, and parts of older ones that were being received.
-    /// What it finds is durable when it returns.
+    /// Opens the snapshots in `dir`, creating the directory if needed. Reads all headers and footers, and sets aside files in which either is
+    /// damaged. Removes unfinished snapshots, except partly received ones that are newer than the newest complete snapshot. The snapshots
+    /// found are durable when this returns.
     pub fn open(disk: &Disk, dir: &Path) -> Result<Snapshots, SnapshotError> {
         disk.create_dir(dir)?;
         let mut snapshots = Snapshots { disk: disk.clone(), dir: dir.to_owned(), kept: Vec::new() };
@@ -119,9 +119,11 @@ impl Snapshots {
         Ok(snapshots)
     }
 
-    /// Reads the newest snapshot that can be read, all of it. Damaged ones are set aside, with a warning, and the one before
-    /// is tried. One of another cluster than `cluster` is an error; `None` takes any, and the caller compares
-    /// [`Summary::cluster`] before it uses it. The summary is the file's; [`Restored::position`] is the one in the log of `cluster`.
+    /// Loads the newest readable snapshot. A damaged snapshot is set aside with a warning, and the previous one is tried.
+    ///
+    /// A snapshot of a cluster other than `cluster` is an error. With `None`, any cluster is accepted, and the caller must check
+    /// [`Summary::cluster`] before using the state. The summary has the position stored in the file, whereas [`Restored::position`] is the
+    /// position in the log of `cluster`.
     pub fn load_newest(&mut self, cluster: Option<ClusterId>) -> Result<Option<(Summary, Restored)>, SnapshotError> {
         while let Some(Kept { summary, path, .. }) = self.kept.last() {
             let summary = *summary;
@@ -145,18 +147,18 @@ impl Snapshots {
         Ok(None)
     }
 
-    /// The newest one.
+    /// The newest snapshot.
     pub fn newest(&self) -> Option<Summary> {
         self.kept.last().map(|kept| kept.summary)
     }
 
-    /// All of them, from the oldest to the newest.
+    /// All snapshots, oldest first.
     pub fn kept(&self) -> impl DoubleEndedIterator<Item = Summary> + '_ {
         self.kept.iter().map(|kept| kept.summary)
     }
 
-    /// The snapshot at `index` was found damaged, or could not be read. It is no longer one of those that
-    /// [`Snapshots::prune`] keeps, but stays until there are enough others: it may be good, and all that there is.
+    /// Marks the snapshot at `index` as suspect, because it was found damaged or unreadable. It no longer counts towards the number that
+    /// [`Snapshots::prune`] keeps. The file stays until there are enough other snapshots, because it may be intact and the only copy.
     pub fn doubt(&mut self, index: Index) {
         let doubted = self.kept.iter_mut().rfind(|kept| kept.summary.position.id.index == index);
         if let Some(kept) = doubted {
@@ -164,8 +166,8 @@ impl Snapshots {
         }
     }
 
-    /// Removes all but the newest `keep` that nobody rechecks; once there are so many, sets those aside that somebody does.
-    /// Returns how many that were.
+    /// Removes all but the newest `keep` good snapshots. Suspect snapshots are set aside once there are `keep` good ones, and until then at
+    /// most `keep` of them stay. Returns the number of snapshots removed or set aside.
     pub fn prune(&mut self, keep: usize) -> Result<usize, SnapshotError> {
         let mut surplus = 0;
         for doubted in [false, true] {
@@ -196,7 +198,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Takes a snapshot that cannot be read out of the way, under another name; `why` is logged.
+    /// Renames the unreadable snapshot at `index` to `.damaged`, and logs `why`.
     pub fn set_aside(&mut self, index: Index, why: &SnapshotError) -> Result<(), SnapshotError> {
         let place = self.kept.iter().rposition(|kept| kept.summary.position.id.index == index);
         let kept = self.kept.remove(place.ok_or(SnapshotError::Missing)?);
@@ -217,7 +219,7 @@ impl Snapshots {
         self.remove_surplus_damaged()
     }
 
-    /// Of those that were set aside the newest stay; their names are ordered as their indexes are.
+    /// Keeps only the newest `.damaged` files. Their names sort in index order.
     fn remove_surplus_damaged(&self) -> Result<(), SnapshotError> {
         let mut damaged = self.names()?;
         damaged.retain(|name| name.rsplit_once('.').is_some_and(|(_, ending)| ending == DAMAGED));
@@ -229,7 +231,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// A finished file gets its name, and then counts. On an error it is removed.
+    /// Gives a finished file its final name and adds it to the snapshots. On an error the file is removed.
     fn adopt(&mut self, unfinished: &Path, summary: Summary) -> Result<(), SnapshotError> {
         let path = self.path_of(summary.position.id.index);
         let named = self.disk.rename(unfinished, &path).map_err(SnapshotError::io("rename", unfinished));
@@ -257,14 +259,14 @@ impl Snapshots {
         self.disk.sync_dir(&self.dir).map_err(SnapshotError::io("sync", &self.dir))
     }
 
-    /// Names of the files that are ours.
+    /// The names of all snapshot files in the directory, complete or not.
     fn names(&self) -> Result<Vec<String>, SnapshotError> {
         let names = self.disk.list(&self.dir).map_err(SnapshotError::io("list", &self.dir))?;
         let names = names.into_iter().filter_map(|name| name.into_os_string().into_string().ok());
         Ok(names.filter(|name| name.starts_with(PREFIX)).collect())
     }
 
-    /// The unfinished ones that were being received, with their index.
+    /// The partly received snapshots, each with its index.
     fn parts(&self) -> Result<Vec<(Index, PathBuf)>, SnapshotError> {
         let part = |name: &String| {
             let stem = name.strip_prefix(PREFIX)?.strip_suffix(RECEIVING)?;

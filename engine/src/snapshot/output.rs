@@ -1,4 +1,4 @@
-//! A snapshot's file while it is written.
+//! Buffered output to a snapshot file, with periodic syncs.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// A new file.
+    /// Creates the file.
     pub(super) fn create(disk: &Disk, path: &Path) -> Result<Output, SnapshotError> {
         let file = disk.create(path).map_err(SnapshotError::io("create", path))?;
         Ok(Output { path: path.to_owned(), file, next: Vec::new(), written: 0, unsynced: 0 })
@@ -29,7 +29,7 @@ impl Output {
         self.written
     }
 
-    /// Writes what is next.
+    /// Writes the bytes in `next`, and syncs if enough unsynced bytes have accumulated.
     pub(super) fn write(&mut self) -> Result<(), SnapshotError> {
         self.file.write_at(self.written, &self.next).map_err(SnapshotError::io("write", &self.path))?;
         self.written += self.next.len() as u64;
@@ -41,7 +41,7 @@ impl Output {
         Ok(())
     }
 
-    /// Often, so that the log's syncs never wait behind a large write-back.
+    /// Syncs the file. This is done often, so that the log's syncs never wait for a large write-back.
     pub(super) fn sync(&mut self) -> Result<(), SnapshotError> {
         self.unsynced = 0;
         sabotage!(SnapshotNotSynced, self.file.sync(), Ok(())).map_err(SnapshotError::io("sync", &self.path))

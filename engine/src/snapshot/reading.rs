@@ -1,4 +1,4 @@
-//! Reading a file piece by piece, with everything checked.
+//! Reads and verifies a snapshot file piece by piece.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use crate::kv::snapshot::{Damaged, Decoder, Header, Piece, Reason, FOOTER_BYTES}
 use super::error::READ;
 use super::{SnapshotError, Summary};
 
-/// An open snapshot, of which a part was read.
+/// An open snapshot file being read sequentially.
 #[derive(Debug)]
 pub(super) struct Reading {
     path: PathBuf,
@@ -24,23 +24,23 @@ impl Reading {
         Self::over(file, path)
     }
 
-    /// From the beginning of `file`.
+    /// Starts reading `file` from its beginning.
     pub(super) fn over(file: File, path: PathBuf) -> Result<Self, SnapshotError> {
         let bytes = file.size().map_err(SnapshotError::io(READ, &path))?;
         Ok(Self { path, file, bytes, decoder: Decoder::new(), buffer: Vec::new() })
     }
 
-    /// Bytes of the file.
+    /// The size of the file in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Bytes that were read.
+    /// The number of bytes read so far.
     pub(super) fn offset(&self) -> u64 {
         self.decoder.offset()
     }
 
-    /// Reads one piece. To be called until it is the end.
+    /// Reads the next piece. Call this until it returns [`Piece::End`].
     pub(super) fn next(&mut self) -> Result<Piece<'_>, SnapshotError> {
         let (offset, wants) = (self.decoder.offset(), self.decoder.wants());
         if self.bytes - offset < wants as u64 {
@@ -58,7 +58,7 @@ impl Reading {
         }
     }
 
-    /// At the beginning: reads the header.
+    /// Reads the header. Must be called at the beginning of the file.
     pub(super) fn header(&mut self) -> Result<Header, SnapshotError> {
         loop {
             if let Piece::Header(header) = self.next()? {
@@ -67,7 +67,7 @@ impl Reading {
         }
     }
 
-    /// At the beginning: what header and footer say, without what is between.
+    /// Builds the summary from the header and footer, skipping the blocks between them. Must be called at the beginning of the file.
     pub(super) fn summary(&mut self) -> Result<Summary, SnapshotError> {
         let header = self.header()?;
         let mut tail = [0; FOOTER_BYTES];
@@ -82,7 +82,7 @@ impl Reading {
         Ok(Summary::new(&header, &footer))
     }
 
-    /// Gives file and decoder back, to go on writing where reading ended.
+    /// Returns the file and the decoder, so that writing can resume where reading stopped.
     pub(super) fn into_parts(self) -> (File, Decoder) {
         (self.file, self.decoder)
     }

@@ -1,4 +1,4 @@
-//! A snapshot that comes from another node, in pieces, over any number of connections and starts.
+//! Receives a snapshot from another node in chunks. A transfer can resume after a reconnect or a restart.
 
 use std::mem;
 use std::path::{Path, PathBuf};
@@ -12,21 +12,21 @@ use super::arriving::Arriving;
 use super::reading::Reading;
 use super::{Progress, SnapshotError, Snapshots, Summary, PREFIX, RECEIVING};
 
-/// What another node has to give.
+/// The description of a snapshot that another node offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Offer {
-    /// The last entry that is in it.
+    /// The last entry that the snapshot includes.
     pub last: EntryId,
-    /// The chain there.
+    /// The chain value of that entry.
     pub chain: Chain,
-    /// Bytes of the file.
+    /// The size of the file in bytes.
     pub bytes: u64,
     /// Hash of the file, if it is known.
     pub hash: Option<u64>,
 }
 
-/// A snapshot that is being received. Everything is checked as it comes. If it is dropped, a later one for the same offer
-/// goes on where it was, even after a crash. After an error the file is gone, and nothing more is to be done.
+/// A snapshot being received. The bytes are verified as they arrive. If this value is dropped or the node crashes, a later transfer of the
+/// same offer resumes from the partial file. After an error the file is removed, and this value must not be used again.
 #[derive(Debug)]
 pub struct Receiving {
     disk: Disk,
@@ -41,17 +41,17 @@ pub struct Receiving {
 
 #[derive(Debug)]
 enum Source {
-    /// What an earlier one left is checked first.
+    /// The partial file of an earlier transfer is being verified.
     Leftover(Reading),
-    /// The other node.
+    /// Bytes from the other node are being written to this file.
     Peer(File),
-    /// It was given up.
+    /// The transfer was abandoned.
     Gone,
 }
 
 impl Receiving {
-    /// Prepares to receive what is offered, as a snapshot of `cluster`. A part that is there already is checked first:
-    /// call [`Receiving::step`] until that is done. Parts of other offers are removed.
+    /// Prepares to receive the offered snapshot of `cluster`. Call [`Receiving::step`] until it is done, to verify any partial file of an
+    /// earlier transfer. Partial files of other offers are removed.
     pub fn begin_or_resume(snapshots: &Snapshots, cluster: ClusterId, offer: Offer) -> Result<Self, SnapshotError> {
         let Offer { last, bytes, hash, .. } = offer;
         let name = format!("{PREFIX}{:016x}-{bytes:x}-{:x}{RECEIVING}", last.index.0, hash.unwrap_or(0));
@@ -70,29 +70,29 @@ impl Receiving {
         Ok(Self { disk, path, cluster, offer, source, arriving: Arriving::default(), received: 0, unsynced: 0 })
     }
 
-    /// Checks one block of what an earlier one left; done, with the offset to go on from, once all of it is checked.
+    /// Verifies one block of the partial file. Once all of it is verified, returns the offset at which the transfer resumes.
     pub fn step(&mut self) -> Result<Progress<u64>, SnapshotError> {
         let result = self.check_leftover();
         self.give_up_on_error(result)
     }
 
-    /// The offset of the next byte that is wanted, once [`Receiving::step`] is done.
+    /// The offset of the next byte to request. Valid once [`Receiving::step`] is done.
     pub fn wants(&self) -> u64 {
         self.received
     }
 
-    /// Whether every byte is there.
+    /// Whether the whole file has arrived.
     pub fn is_whole(&self) -> bool {
         self.arriving.is_whole()
     }
 
-    /// Takes the bytes at [`Receiving::wants`]; checks and writes them.
+    /// Verifies and writes the next bytes. `offset` must equal [`Receiving::wants`].
     pub fn push(&mut self, offset: u64, bytes: &[u8]) -> Result<(), SnapshotError> {
         let result = self.accept(offset, bytes);
         self.give_up_on_error(result)
     }
 
-    /// Every byte is there: the file becomes one of the snapshots.
+    /// Syncs the complete file and adds it to `snapshots`.
     pub fn finish(mut self, snapshots: &mut Snapshots) -> Result<Summary, SnapshotError> {
         let result = self.complete(snapshots);
         self.give_up_on_error(result)
@@ -106,8 +106,8 @@ impl Receiving {
                     return Ok(Progress::More);
                 }
             }
-            // The end of what reached the disk: what comes behind is received again.
-            Err(error) if error.is_rot() => log::info!("{error}; it is received from there"),
+            // The intact part of the file ends here. The rest is received again.
+            Err(error) if error.is_rot() => log::info!("{error}; the transfer resumes from there"),
             Err(error) => return Err(error),
         }
         let Source::Leftover(reading) = mem::replace(&mut self.source, Source::Gone) else { unreachable!("as above") };
@@ -137,7 +137,7 @@ impl Receiving {
         Ok(())
     }
 
-    /// What is known of the file so far must be what was offered.
+    /// Checks the header and footer, as far as they have arrived, against the offer.
     fn check_offer(&self) -> Result<(), SnapshotError> {
         let Some(header) = self.arriving.header() else { return Ok(()) };
         if header.cluster() != self.cluster {
@@ -177,8 +177,8 @@ impl Receiving {
     }
 }
 
-/// What an earlier one left, if it can be a part of what is offered. Its cache is dropped, because a sync of it may have
-/// failed (C-6).
+/// Opens the partial file of an earlier transfer, unless it is larger than the offered snapshot. Its cached pages are dropped, because an
+/// earlier sync may have failed (C-6).
 fn leftover(disk: &Disk, path: &Path, offer: &Offer) -> Option<Reading> {
     let file = disk.open(path).ok()?;
     file.drop_cache().ok()?;

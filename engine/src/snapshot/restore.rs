@@ -1,6 +1,6 @@
-//! A snapshot of one cluster as the beginning of another (C-42): verified, then written anew for the new cluster.
+//! Restores a backup into a new cluster (C-42): the snapshot is verified, then rewritten for the new cluster.
 //!
-//! The new file differs from its source in the header alone: other members, and the [`provisional`] id and position of the new cluster.
+//! The new file differs from its source only in the header, which has the new members and the new cluster's [`provisional`] id and position.
 //! Keys, their revisions, users, sessions and log time are carried over.
 
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use super::reading::Reading;
 use super::whole::Whole;
 use super::{SnapshotError, Summary, Taker, PREFIX};
 
-/// A snapshot file of any cluster. All of it was read and checked.
+/// A fully verified snapshot file of any cluster.
 #[derive(Debug)]
 pub struct Backup {
     disk: Disk,
@@ -28,19 +28,19 @@ pub struct Backup {
     summary: Summary,
 }
 
-/// Where a restored cluster begins. Nodes that are restored from the same file for the same members have the same one.
+/// The starting point of a restored cluster. It is identical on all nodes that are restored from the same file with the same members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beginning {
-    /// The new cluster. In place of each member's incarnation, which is not known yet, stands the mark of the source.
+    /// The identity of the new cluster. The members' incarnations are not known yet, so each is set to the hash of the source file.
     pub format: Format,
-    /// The log goes on behind it.
+    /// The position after which the new log begins.
     pub position: Position,
-    /// The members, if they are others than those of the Format.
+    /// The configuration, if it differs from the members in the cluster identity.
     pub configuration: Option<Arc<Configuration>>,
 }
 
 impl Backup {
-    /// Reads and checks all of a file.
+    /// Reads and verifies a whole file.
     pub fn open(disk: &Disk, path: &Path) -> Result<Backup, SnapshotError> {
         let mut reading = Reading::open(disk, path.to_owned())?;
         let header = reading.header()?;
@@ -57,27 +57,27 @@ impl Backup {
         }
     }
 
-    /// The file.
+    /// The path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// What the file says of itself.
+    /// The metadata from the file's header and footer.
     pub fn summary(&self) -> Summary {
         self.summary
     }
 
-    /// Where the state stands in the log of `cluster`; none if it is another cluster's.
+    /// The snapshot's position in the log of `cluster`, or `None` if the snapshot belongs to another cluster.
     pub fn position_in(&self, cluster: ClusterId) -> Option<Position> {
         position_in(cluster, &self.header.format, self.header.position)
     }
 
-    /// The members at its position, if they have changed since the cluster was formed.
+    /// The configuration at the snapshot's position, if the members have changed since the cluster was formed.
     pub fn configuration(&self) -> Option<Arc<Configuration>> {
         self.header.configuration.clone()
     }
 
-    /// The beginning of a new cluster of `members` with this state.
+    /// The starting point of a new cluster of `members` that has this snapshot's state.
     pub fn beginning(&self, members: &[Member]) -> Beginning {
         let mark = Incarnation(self.summary.hash.max(1));
         let mut members: Vec<Member> =
@@ -91,8 +91,8 @@ impl Backup {
         Beginning { format: Format { cluster, members }, position, configuration: None }
     }
 
-    /// Writes the snapshot with which a node of the new cluster begins into its directory. The file is durable when this
-    /// returns, its name once the directory is synced.
+    /// Writes the initial snapshot of a node of the new cluster into `dir`. The contents are durable when this returns, but the caller must
+    /// sync the directory.
     pub fn write(&self, beginning: &Beginning, taker: Taker, boot: u64, dir: &Path) -> Result<Summary, SnapshotError> {
         let Beginning { format, position, configuration } = beginning.clone();
         let path = dir.join(format!("{PREFIX}{:016x}", position.id.index.0));
@@ -123,15 +123,15 @@ impl Backup {
     }
 }
 
-/// Whether a snapshot with this Format is the beginning of a restored cluster, not one that a member has taken: the cluster's
-/// id follows from the members and from the mark that each of them bears.
+/// Whether a snapshot with this cluster identity was written by a restore, rather than taken by a member. In that case all members have the
+/// same placeholder incarnation, and the cluster id is derived from the member list.
 pub fn is_beginning(format: &Format) -> bool {
     let mark = format.members.first().map(|member| member.incarnation);
     format.members.iter().all(|member| Some(member.incarnation) == mark)
         && format.cluster == cluster_of(&format.members)
 }
 
-/// Where the state of a snapshot with this Format and position stands in the log of `cluster`; none if it is another cluster's.
+/// Maps the position of a snapshot with this cluster identity to the log of `cluster`. Returns `None` if the snapshot belongs to another cluster.
 pub(super) fn position_in(cluster: ClusterId, format: &Format, position: Position) -> Option<Position> {
     let is_own = format.cluster == cluster || is_beginning(format) && provisional::becomes(format.cluster, cluster);
     is_own.then(|| provisional::position((format.cluster, position), cluster))

@@ -1,4 +1,4 @@
-//! Reading a snapshot for another node.
+//! Serves a snapshot to other nodes, and rechecks a snapshot whose transfers keep failing.
 
 use std::path::PathBuf;
 
@@ -12,17 +12,17 @@ use super::error::READ;
 use super::reading::Reading;
 use super::{SnapshotError, Snapshots, Summary};
 
-/// What members say about a snapshot by beginning it again and again from its first byte: one that was broken off is gone on
-/// with, so they found what they got damaged, or cannot keep it (their disk is full, or fails). So the file is read through
-/// before anybody believes that it is damaged.
+/// Detects snapshots that members keep fetching from the first byte. An interrupted transfer resumes, so a restart means that the member found
+/// the data damaged or could not store it (its disk is full or failing). To tell these causes apart, the file is verified before it is
+/// treated as damaged.
 #[derive(Debug, Default)]
 pub struct Rechecks {
-    /// The last snapshot of each member, and how often it began it; members are few and were admitted.
+    /// For each member, the snapshot that it last started to fetch and how many times. Only members can fetch, so the list is short.
     begun: Vec<(NodeId, Index, u32)>,
     checking: Option<Checking>,
 }
 
-/// A file that is read through.
+/// A snapshot file being verified.
 #[derive(Debug)]
 struct Checking {
     member: NodeId,
@@ -30,32 +30,32 @@ struct Checking {
     reading: Reading,
 }
 
-/// A doubted snapshot was read through.
+/// The result of verifying a suspect snapshot.
 #[derive(Debug)]
 pub struct Checked {
-    /// Who began it once too often.
+    /// The member whose repeated fetches triggered the check.
     pub member: NodeId,
-    /// Where the snapshot ends.
+    /// The snapshot's last index.
     pub last: Index,
-    /// What is wrong with it.
+    /// The error, if the file is damaged or unreadable.
     pub result: Result<(), SnapshotError>,
 }
 
 impl Rechecks {
-    /// A member begins to fetch the snapshot at `last` from its first byte. Begins to check the file, if that was once too often
-    /// and none is being checked; then it is counted anew.
+    /// Records that a member starts fetching the snapshot at `last` from its first byte. If the member has reached the limit of attempts,
+    /// resets its count and starts verifying the file, unless a check is already running.
     pub fn begun(&mut self, snapshots: &Snapshots, member: NodeId, last: Index) {
         if !self.count(member, last) || self.checking.is_some() {
             return;
         }
-        // One that was removed meanwhile is in nobody's way.
+        // A snapshot that has been removed meanwhile needs no check.
         let Ok(kept) = snapshots.find(last) else { return };
         if let Ok(reading) = Reading::open(&snapshots.disk, kept.path.clone()) {
             self.checking = Some(Checking { member, last, reading });
         }
     }
 
-    /// One more. True if it was one too many; then it is counted anew.
+    /// Counts one attempt. Returns true, and resets the count, if the limit is reached.
     fn count(&mut self, member: NodeId, last: Index) -> bool {
         let place = self.begun.iter().position(|(node, ..)| *node == member).unwrap_or_else(|| {
             self.begun.push((member, last, 0));
@@ -71,12 +71,12 @@ impl Rechecks {
         is_doubted
     }
 
-    /// A file is to be read on.
+    /// Whether a check is in progress.
     pub fn is_checking(&self) -> bool {
         self.checking.is_some()
     }
 
-    /// Reads one piece of it. Tells how many bytes that was, and how it ended, if it did.
+    /// Verifies one more piece of the file. Returns the number of bytes read, and the result if the check has finished.
     pub fn step(&mut self) -> (u64, Option<Checked>) {
         let Some(Checking { member, last, reading }) = &mut self.checking else { return (0, None) };
         let (member, last, before) = (*member, *last, reading.offset());
@@ -90,7 +90,7 @@ impl Rechecks {
     }
 }
 
-/// A snapshot that is read by others. Stays readable when newer ones have replaced it.
+/// A snapshot being served to other nodes. It stays readable even after newer snapshots have replaced it.
 #[derive(Debug)]
 pub struct Serving {
     file: File,
@@ -99,25 +99,25 @@ pub struct Serving {
 }
 
 impl Serving {
-    /// The snapshot at `index`.
+    /// Opens the snapshot at `index`.
     pub fn open(snapshots: &Snapshots, index: Index) -> Result<Self, SnapshotError> {
         let kept = snapshots.find(index)?;
         let file = snapshots.disk.open_to_read(&kept.path).map_err(SnapshotError::io("open", &kept.path))?;
         Ok(Self { file, path: kept.path.clone(), summary: kept.summary })
     }
 
-    /// What is served.
+    /// The metadata of the snapshot.
     pub fn summary(&self) -> Summary {
         self.summary
     }
 
-    /// Bytes of the file.
+    /// The size of the file in bytes.
     pub fn total_bytes(&self) -> u64 {
         self.summary.bytes
     }
 
-    /// The bytes from `offset`, `max` of them or fewer at the end; none behind it. They are not checked here: the receiver
-    /// does.
+    /// Reads up to `max` bytes at `offset`. The result is shorter only at the end of the file. The receiver verifies the bytes, so they are not
+    /// checked here.
     pub fn read_at(&self, offset: u64, max: usize) -> Result<Vec<u8>, SnapshotError> {
         let left = self.summary.bytes.saturating_sub(offset);
         let mut bytes = vec![0; max.min(usize::try_from(left).unwrap_or(max))];

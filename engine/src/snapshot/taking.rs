@@ -1,4 +1,4 @@
-//! From a view to a file, while writes go on.
+//! Writes a snapshot from a view of the store, while writes continue.
 
 use protocol::request::ViewId;
 use protocol::{Incarnation, NodeId};
@@ -10,16 +10,16 @@ use crate::kv::{Contents, Reader};
 use super::output::Output;
 use super::{Progress, SnapshotError, Snapshots, Summary, TAKING};
 
-/// Who takes snapshots, for their headers.
+/// The identity of the node that takes a snapshot, as recorded in the header.
 #[derive(Clone, Copy, Debug)]
 pub struct Taker {
-    /// This node.
+    /// The node's id.
     pub node: NodeId,
-    /// This life of its disk.
+    /// The incarnation of the node's data directory.
     pub incarnation: Incarnation,
 }
 
-/// A snapshot that is being taken. If it is dropped before it is done, what was written stays until the next start.
+/// A snapshot being taken. If this value is dropped early, the partial file stays until the next start.
 #[derive(Debug)]
 pub struct Taking {
     disk: Disk,
@@ -31,20 +31,20 @@ pub struct Taking {
     encoder: Encoder,
 }
 
-/// What comes next in the file.
+/// The next section of the file to write.
 #[derive(Debug)]
 enum Next {
-    /// Keys from this one on.
+    /// The keys, starting at this key.
     Items(Vec<u8>),
-    /// Sessions from this one on.
+    /// The sessions, starting at this position in the list.
     Sessions(usize),
     Footer,
-    /// It is done, or was given up.
+    /// The snapshot is complete or was abandoned.
     Ended,
 }
 
 impl Taking {
-    /// Creates the file. `contents` were captured when `view` was opened (C-22).
+    /// Creates the file. `contents` must have been captured when `view` was opened (C-22).
     pub fn begin(snapshots: &Snapshots, taker: Taker, contents: Contents, view: ViewId) -> Result<Self, SnapshotError> {
         let Contents { position, format, configuration, has_ends, .. } = &contents;
         assert_eq!(view.revision, position.id.index, "contents and keys are those of one revision");
@@ -61,15 +61,15 @@ impl Taking {
             users: contents.users.clone(),
         };
         let disk = snapshots.disk.clone();
-        let _ = disk.unlink(&path); // one that was dropped
+        let _ = disk.unlink(&path); // left by a `Taking` that was dropped
         let mut output = Output::create(&disk, &path)?;
         let encoder = Encoder::begin(&header, &mut output.next);
         let stage = Next::Items(Vec::new());
         Ok(Self { disk, output, header, contents, view, stage, encoder })
     }
 
-    /// Writes one block, or finishes. After an error or [`Progress::Abandoned`] the file is gone, and nothing more is to be
-    /// done. The view may be closed as soon as the result is not [`Progress::More`].
+    /// Writes one block, or finishes the file. After an error or [`Progress::Abandoned`] the file is removed, and no more steps are needed. The
+    /// view may be closed as soon as the result is not [`Progress::More`].
     pub fn step(&mut self, snapshots: &mut Snapshots, reader: &mut Reader) -> Result<Progress<Summary>, SnapshotError> {
         let result = self.advance(snapshots, reader);
         if !matches!(result, Ok(Progress::More | Progress::Done(_))) {
@@ -78,12 +78,12 @@ impl Taking {
         result
     }
 
-    /// Gives it up: removes what was written.
+    /// Abandons the snapshot and removes the partial file.
     pub fn abandon(mut self) {
         self.give_up();
     }
 
-    /// The view that it reads at.
+    /// The view that the snapshot is read from.
     pub fn view(&self) -> ViewId {
         self.view
     }
@@ -96,7 +96,7 @@ impl Taking {
     fn advance(&mut self, snapshots: &mut Snapshots, reader: &mut Reader) -> Result<Progress<Summary>, SnapshotError> {
         match &mut self.stage {
             Next::Items(from) => {
-                // Announced anew for each block, so that what is overwritten meanwhile can go (C-21).
+                // Pin again for each block, so that versions overwritten meanwhile can be reclaimed (C-21).
                 let pinned = reader.pin();
                 let Some(at_view) = pinned.at_view(self.view) else { return Ok(Progress::Abandoned) };
                 let mut last = None;
@@ -107,7 +107,7 @@ impl Taking {
                 } else if let Some(last) = last {
                     from.clear();
                     from.extend_from_slice(last);
-                    from.push(0); // the nearest key above
+                    from.push(0); // the smallest key above `last`
                 }
             }
             Next::Sessions(from) => {

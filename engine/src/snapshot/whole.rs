@@ -1,4 +1,4 @@
-//! A snapshot file that is written in one go, by whoever does nothing else meanwhile.
+//! Writes a whole snapshot file in one pass, blocking the caller.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::kv::{Item, Session};
 use super::output::Output;
 use super::{SnapshotError, Summary};
 
-/// A file on its way.
+/// A snapshot file being written.
 pub(super) struct Whole<'a> {
     output: Output,
     header: &'a Header,
@@ -26,7 +26,7 @@ impl<'a> Whole<'a> {
         Ok(Self { output, header, encoder })
     }
 
-    /// Writes items, which are above all that were written before.
+    /// Writes items, whose keys must be greater than all keys written before.
     pub(super) fn items<'i>(&mut self, mut items: impl Iterator<Item = (Item<'i>, Ends)>) -> Result<(), SnapshotError> {
         while self.encoder.items(&mut items, &mut self.output.next) > 0 {
             self.output.write()?;
@@ -34,7 +34,7 @@ impl<'a> Whole<'a> {
         Ok(())
     }
 
-    /// Writes sessions, after all items.
+    /// Writes sessions. Must be called after all items have been written.
     pub(super) fn sessions<'s>(
         &mut self,
         mut sessions: impl Iterator<Item = &'s Session>,
@@ -45,7 +45,7 @@ impl<'a> Whole<'a> {
         Ok(())
     }
 
-    /// All is written. The file is durable when this returns, its name once the directory is synced.
+    /// Writes the footer. The contents are durable when this returns, but the caller must sync the directory.
     pub(super) fn finish(mut self) -> Result<Summary, SnapshotError> {
         let footer = self.encoder.finish(&mut self.output.next);
         self.output.write()?;

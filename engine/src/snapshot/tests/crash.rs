@@ -1,20 +1,20 @@
-//! A crash at every disk operation of taking, receiving and pruning, then a power cut: the old state or the new one.
+//! Crashes at every disk operation of taking, receiving and pruning, followed by a power cut. Recovery must find the old or the new snapshot.
 
 use super::*;
 
-/// A node with one durable snapshot, on its way to the next.
+/// A node with one durable snapshot that is about to get a second.
 struct Life {
     rig: Rig,
     old: (Summary, State),
-    /// What the state was when the next one was begun.
+    /// The state that the second snapshot must hold.
     next: State,
-    /// The next one, once it was acknowledged.
+    /// The second snapshot, once it has been reported as durable.
     acknowledged: Option<Summary>,
     pruned: bool,
 }
 
 impl Life {
-    /// Ready to take the next one.
+    /// Sets up a node that is ready to take the second snapshot.
     fn new() -> Self {
         let mut rig = Rig::new();
         let mut snapshots = rig.open().expect("an empty directory");
@@ -25,7 +25,7 @@ impl Life {
         Self { rig, old, next, acknowledged: None, pruned: false }
     }
 
-    /// Does it, on a disk that fails at its `crash_at`-th operation from now.
+    /// Calls `run` on a disk that fails `crash_at` operations from now. Returns true if `run` succeeded.
     fn run(&mut self, crash_at: Option<u64>, run: impl FnOnce(&mut Self) -> Result<(), SnapshotError>) -> bool {
         if let Some(operation) = crash_at {
             self.rig.disk.crash_at(self.rig.disk.operations() + operation);
@@ -33,7 +33,7 @@ impl Life {
         run(self).is_ok()
     }
 
-    /// What a start finds on `disk`: never a half one, never none, and what was acknowledged.
+    /// Checks that a start on `disk` finds a complete snapshot, which must be the new one if that was acknowledged.
     fn check_start(&self, disk: &VirtualDisk) -> Snapshots {
         let mut snapshots = Rig::on(disk.clone()).open().expect("the directory opens");
         let newest = snapshots.newest().expect("there was always one");
@@ -51,7 +51,7 @@ impl Life {
         snapshots
     }
 
-    /// The disks that a crash now may leave: after several power cuts, and after a kill, when the page cache stays.
+    /// The disks that a crash could leave now: several outcomes of a power cut, and that of a kill, which keeps the page cache.
     fn disks(&self, salt: u64) -> impl Iterator<Item = VirtualDisk> + '_ {
         let cut = move |seed| {
             let disk = self.rig.disk.duplicate();
@@ -82,7 +82,7 @@ fn a_crash_at_each_operation_of_taking_leaves_the_old_or_the_new() {
         for disk in life.disks(operation) {
             let mut snapshots = life.check_start(&disk);
             found[usize::from(snapshots.newest() != Some(life.old.0))] += 1;
-            // And it can go on from there.
+            // The node can take further snapshots.
             let mut rig = Rig::on(disk);
             rig.fill(1_000, 10);
             let next = rig.take(&mut snapshots).expect("the disk works");
@@ -92,7 +92,7 @@ fn a_crash_at_each_operation_of_taking_leaves_the_old_or_the_new() {
     assert!(found.iter().all(|&found| found > crate::amount(0, 3)), "old and new are both seen: {found:?}");
 }
 
-/// The transfer goes on where it was, as far as that reached the disk, whatever happens to it on the way.
+/// After a crash at any point, the transfer resumes after the bytes that reached the disk.
 #[test]
 fn a_crash_at_each_operation_of_receiving_leaves_the_old_or_the_new() {
     let source = {

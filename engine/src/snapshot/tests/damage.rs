@@ -1,9 +1,9 @@
-//! Files that are not what was written.
+//! Tests with damaged snapshot files.
 
 use super::*;
 use crate::kv::snapshot::{Damaged, Reason};
 
-/// A directory with two snapshots; also the state of each.
+/// A directory with two snapshots, and the summary and state of each.
 fn two() -> (Rig, [Summary; 2], [State; 2]) {
     let mut rig = Rig::new();
     let mut snapshots = rig.open().expect("an empty directory");
@@ -18,7 +18,7 @@ fn path(summary: &Summary) -> PathBuf {
     dir().join(format!("snapshot-{:016x}", summary.position.id.index.0))
 }
 
-/// Any flipped bit of the newest is noticed, at the opening or the loading; then the one before is used.
+/// Any flipped bit in the newest snapshot is detected when opening or loading it, and the previous snapshot is used instead.
 #[test]
 fn a_damaged_newest_is_set_aside_for_the_one_before() {
     let (rig, [first, second], [state, _]) = two();
@@ -39,7 +39,7 @@ fn a_damaged_newest_is_set_aside_for_the_one_before() {
     assert!((100..500).contains(&(noticed_at_open * step)), "{noticed_at_open} bits of header and footer");
 }
 
-/// A file of a later version of the format is whole: it is not set aside, and nothing older is used in its place.
+/// A file in a later format version is not damaged, so it is not set aside and no older snapshot is used instead.
 #[test]
 fn a_later_version_is_refused() {
     let (rig, [_, second], _) = two();
@@ -60,7 +60,7 @@ fn name(path: &Path) -> String {
     path.file_name().expect("it has one").to_string_lossy().into_owned()
 }
 
-/// Any shorter file, and a longer one.
+/// Covers every truncated length, and a file with one extra byte.
 #[test]
 fn a_file_of_another_length_is_refused() {
     let (rig, [_, second], _) = two();
@@ -82,7 +82,7 @@ fn a_file_of_another_length_is_refused() {
     assert!(matches!(error, SnapshotError::Damaged { damaged, .. } if damaged == trailing));
 }
 
-/// C-5: the log reaches back to the older of two good ones; one that was found damaged is none of them.
+/// C-5: the log reaches back to the older of two good snapshots, and a snapshot that was found damaged does not count as one of them.
 #[test]
 fn c05_a_doubted_newest_does_not_push_the_good_one_before_it_out() {
     let (mut rig, [first, second], _) = two();
@@ -97,14 +97,14 @@ fn c05_a_doubted_newest_does_not_push_the_good_one_before_it_out() {
     assert_eq!(names(&rig.disk), [name(&path(&first)), aside, name(&path(&third))]);
 }
 
-/// It may be good, and all that there is.
+/// A suspect snapshot may be intact, and may be the only one.
 #[test]
 fn a_doubted_one_stays_until_there_are_enough_others() {
     let (mut rig, [first, second], _) = two();
     let mut snapshots = rig.open().expect("good");
     snapshots.doubt(first.position.id.index);
     snapshots.doubt(second.position.id.index);
-    snapshots.doubt(Index(1_000)); // there is none
+    snapshots.doubt(Index(1_000)); // no such snapshot
     rig.fill(1, 20);
     let third = rig.take(&mut snapshots).expect("the disk works");
     assert_eq!(snapshots.prune(2).expect("the disk works"), 0);
@@ -113,7 +113,7 @@ fn a_doubted_one_stays_until_there_are_enough_others() {
     let fourth = rig.take(&mut snapshots).expect("the disk works");
     assert_eq!(snapshots.prune(2).expect("the disk works"), 2);
     assert_eq!(snapshots.kept().collect::<Vec<_>>(), [third, fourth]);
-    // However many are doubted, they do not fill the disk.
+    // Suspect snapshots do not accumulate on the disk.
     for _ in 0..5 {
         let newest = snapshots.newest().expect("there is one").position.id.index;
         snapshots.doubt(newest);
@@ -139,7 +139,7 @@ fn of_those_that_were_set_aside_the_newest_stay() {
     assert!(snapshots.load_newest(Some(CLUSTER)).expect("no error").is_none());
     let aside: Vec<String> = all[3..].iter().map(|summary| format!("{}.damaged", name(&path(summary)))).collect();
     assert_eq!(names(&rig.disk), aside);
-    // What an earlier version left goes at a start.
+    // Surplus files left by an earlier version are removed at startup.
     let disk = Disk::virtual_(rig.disk.clone());
     for index in 0..4 {
         disk.create(&dir().join(format!("snapshot-{index:016x}.damaged"))).expect("the disk works");
@@ -170,7 +170,7 @@ fn another_cluster_s_snapshot_is_an_error() {
     assert_eq!(snapshots.newest(), Some(second), "it stays where it is");
 }
 
-/// The header is the truth, not the name.
+/// The header is authoritative, not the file name.
 #[test]
 fn a_file_by_another_name_is_what_its_header_says() {
     let (rig, [first, second], [_, state]) = two();
@@ -203,7 +203,7 @@ fn reports_say_what_a_file_is() {
     assert_eq!(report.json()["verified"], false);
 }
 
-/// Who begins to fetch a snapshot again and again may have found it damaged, or have a full disk: the file itself decides.
+/// A member that keeps restarting a fetch may have found damage, or may have a full disk. Only verifying the file can distinguish the two.
 #[test]
 fn a_doubted_file_is_read_through_before_anybody_believes_that_it_is_damaged() {
     let (rig, [_, second], _) = two();

@@ -1,4 +1,4 @@
-//! Snapshots on a virtual disk: taken beside writes, received in pieces, crashed everywhere, damaged.
+//! Snapshot tests on a virtual disk: concurrent writes, chunked transfers, crashes at every operation, and damage.
 
 mod crash;
 mod damage;
@@ -21,10 +21,10 @@ use crate::kv::{Contents, Reader, Store};
 const CLUSTER: ClusterId = ClusterId(0xC1);
 const TAKER: Taker = Taker { node: NodeId(1), incarnation: Incarnation(0x11) };
 
-/// Keys and what they are: value, revision, create revision, version.
+/// Each key with its value, revision, create revision and version.
 type State = BTreeMap<Vec<u8>, (Vec<u8>, u64, u64, u64)>;
 
-/// A store, and where its snapshots go.
+/// A store, and a virtual disk for its snapshots.
 struct Rig {
     disk: VirtualDisk,
     store: Store,
@@ -78,7 +78,7 @@ impl Rig {
         self.store.publish(revision);
     }
 
-    /// So many keys of so many bytes, all at new revisions.
+    /// Writes `keys` keys with values of `value_bytes` bytes, each at a new revision.
     fn fill(&mut self, keys: u32, value_bytes: usize) {
         for key in 0..keys {
             let value = vec![self.store.applied().0 as u8; value_bytes];
@@ -112,7 +112,7 @@ impl Rig {
         Taking::begin(snapshots, TAKER, self.contents(), view)
     }
 
-    /// All steps, without writes in between.
+    /// Takes a whole snapshot, without writes between the steps.
     fn take(&mut self, snapshots: &mut Snapshots) -> Result<Summary, SnapshotError> {
         let mut taking = self.begin(snapshots)?;
         let result = loop {
@@ -128,7 +128,7 @@ impl Rig {
     }
 }
 
-/// What was loaded, as a state.
+/// The state that a loaded snapshot holds.
 fn state_of(restored: Restored) -> State {
     let mut rig = Rig::on(VirtualDisk::new());
     rig.store = Store::restore(restored);
@@ -172,7 +172,7 @@ fn what_was_taken_is_loaded() {
     assert_eq!(state_of(restored), state);
 }
 
-/// The state of an empty store is one, too.
+/// An empty store has a valid snapshot too.
 #[test]
 fn an_empty_state_is_taken_and_loaded() {
     let mut rig = Rig::new();
@@ -183,8 +183,8 @@ fn an_empty_state_is_taken_and_loaded() {
     assert_eq!(state_of(restored), State::new());
 }
 
-/// Everything is overwritten, removed and created between any two steps, and every session gets new results: keys and
-/// sessions of the file are those at the view's revision.
+/// Between any two steps, keys are overwritten, removed and created, and every session gets new results. The file must still hold the keys and
+/// sessions as of the view's revision.
 #[test]
 fn c22_a_snapshot_beside_a_writer_is_the_state_at_its_revision() {
     let mut rig = Rig::new();
@@ -238,7 +238,7 @@ fn a_view_that_is_gone_abandons_the_snapshot() {
     assert_eq!(taking.step(&mut snapshots, &mut rig.reader).expect("no error"), Progress::Abandoned);
     assert_eq!(names(&rig.disk), Vec::<String>::new(), "nothing is left");
     assert_eq!(taking.step(&mut snapshots, &mut rig.reader).expect("no error"), Progress::Abandoned);
-    // One that is dropped leaves its file, which is in nobody's way.
+    // A dropped `Taking` leaves its file, which does not block the next snapshot.
     let taking = rig.begin(&snapshots).expect("the first place may still be in use");
     let view = taking.view();
     drop(taking);
@@ -255,7 +255,7 @@ fn a_view_that_is_gone_abandons_the_snapshot() {
     assert_eq!(names(&rig.disk).len(), 1, "a start removes it");
 }
 
-/// A disk that is full, at any point: a typed error, nothing left, and the next one can be taken.
+/// If the disk fills at any point, the error says so, no file is left, and the next snapshot can be taken.
 #[test]
 fn no_space_abandons_the_snapshot_cleanly() {
     let mut rig = Rig::new();
@@ -274,8 +274,8 @@ fn no_space_abandons_the_snapshot_cleanly() {
     assert_eq!(rig.take(&mut snapshots).expect("it fits").keys, 700);
 }
 
-/// T-104: a file system that turns read-only before a snapshot, or in the middle of one: an error, the one before stays the
-/// newest, and what could not be removed is removed by a start.
+/// T-104: the file system turns read-only before or during a snapshot. The snapshot fails, the previous one stays the newest, and the next start
+/// removes the partial file.
 #[test]
 fn t104_a_read_only_file_system_takes_no_snapshot() {
     let mut rig = Rig::new();

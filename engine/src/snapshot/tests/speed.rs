@@ -1,5 +1,4 @@
-//! How fast a state is loaded from a real file. `RAFTKV_SNAPSHOT_KEYS=1000000` with a release build is the goal's measure:
-//! at most 3 s.
+//! Measures how fast a snapshot loads from a real file. The target is at most 3 s with `RAFTKV_SNAPSHOT_KEYS=1000000` in a release build.
 
 use std::time::Duration;
 
@@ -27,7 +26,7 @@ fn a_large_state_is_taken_and_loaded_on_a_real_disk() {
     assert_eq!(report.json()["keys"], keys);
 }
 
-/// Elapsed, and of that on a processor.
+/// Elapsed time and CPU time.
 type Took = (Duration, Duration);
 
 #[allow(clippy::disallowed_types, reason = "a measurement has a clock")]
@@ -38,7 +37,7 @@ fn timed<T>(took: &mut Vec<Took>, run: impl FnOnce() -> T) -> T {
     result
 }
 
-/// What this thread has had of a processor; 0 where the kernel does not tell.
+/// The CPU time of this thread, or 0 if the kernel does not report it.
 #[allow(clippy::disallowed_methods, reason = "no file of ours")]
 fn on_cpu() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();

@@ -1,4 +1,4 @@
-//! From one node to another, in pieces.
+//! Tests of chunked snapshot transfers between nodes.
 
 use super::*;
 use crate::kv::snapshot::{Damaged, Reason};
@@ -8,7 +8,7 @@ pub(super) fn offer(summary: &Summary) -> Offer {
     Offer { last: id, chain, bytes: summary.bytes, hash: Some(summary.hash) }
 }
 
-/// Receives all that is missing, in pieces of so many bytes; also tells from which offset on.
+/// Receives the rest of a snapshot in chunks of `piece` bytes. Also returns the offset at which the transfer resumed.
 pub(super) fn receive(
     source: &Serving,
     snapshots: &mut Snapshots,
@@ -32,7 +32,7 @@ fn resume(receiving: &mut Receiving) -> Result<u64, SnapshotError> {
     }
 }
 
-/// A node with a snapshot to give, and an empty one.
+/// A node that serves a snapshot, and an empty node.
 fn pair() -> (Rig, Serving, Rig, Snapshots) {
     let mut from = Rig::new();
     let mut snapshots = from.open().expect("an empty directory");
@@ -51,7 +51,7 @@ fn what_is_served_is_received_in_pieces_of_any_size() {
     for piece in [1, 7, 4_096, 300_000, 10_000_000] {
         let to = Rig::new();
         let mut snapshots = to.open().expect("an empty directory");
-        // One byte at a time would take all day: only the beginning.
+        // Tiny chunks are too slow for the whole file, so use them only for its beginning.
         if piece < 100 {
             let mut receiving =
                 Receiving::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
@@ -87,7 +87,7 @@ fn a_transfer_goes_on_where_it_was() {
     assert_eq!(names(&to.disk).len(), 1, "nothing else is left");
 }
 
-/// What a power cut left of the file, however garbled, does no harm.
+/// A partial file is harmless, however badly a power cut has garbled it.
 #[test]
 fn a_garbled_part_is_received_again_from_there() {
     let (_, serving, to, mut snapshots) = pair();
@@ -154,7 +154,7 @@ fn only_what_was_offered_is_taken() {
     let mut receiving = Receiving::begin_or_resume(&snapshots, CLUSTER, good).expect("new");
     receiving.push(0, &whole[..1_000]).expect("good so far");
     assert!(receiving.finish(&mut snapshots).is_err(), "not all is there");
-    // A part that is for another offer, even one of another cluster, is not mixed with this one.
+    // The partial file of one offer is never used to resume another offer.
     let mut receiving = Receiving::begin_or_resume(&snapshots, CLUSTER, good).expect("new");
     receiving.push(0, &whole[..1_000]).expect("good so far");
     let unknown = Offer { hash: None, ..good };
@@ -165,7 +165,7 @@ fn only_what_was_offered_is_taken() {
     assert_eq!(other.finish(&mut snapshots).expect("whole"), serving.summary());
 }
 
-/// A snapshot that is served while it is replaced and pruned.
+/// A newer snapshot replaces the partial file of an older one.
 #[test]
 fn parts_and_files_that_are_superseded_go() {
     let (mut from, serving, to, snapshots) = pair();
