@@ -1,13 +1,13 @@
-//! Memory as a server uses it: one thread allocates, another one frees. Blocks of the sizes of nodes, versions and small
-//! commands, in batches of 64, over the ring of a mailbox; first from a heap's caches, then from the process's allocator
-//! (preload another one to measure that: `LD_PRELOAD=libjemalloc.so.2`).
+//! Allocation as in a server, where one thread allocates and another frees. Blocks with the sizes of skip list nodes, versions and small commands
+//! are passed in batches of 64 over a channel. The benchmark compares a heap's caches with the process's allocator (preload another allocator
+//! to measure that: `LD_PRELOAD=libjemalloc.so.2`).
 //!
 //! ```text
 //! cargo bench -p raftkv-engine --bench pool
 //! ```
 //!
-//! Nanoseconds of processor time of both threads per block, allocated, written to and freed; medians of five alternated
-//! rounds. An empty row, which only hands the batches over, is to be taken off.
+//! Prints the CPU time of both threads to allocate, write and free one block, as the median of five interleaved rounds. The first row only passes
+//! the batches, and is the overhead to subtract from the other rows.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark has threads and a clock")]
 
 use std::alloc::{alloc, dealloc, Layout};
@@ -21,22 +21,22 @@ use rustix::time::{clock_gettime, ClockId};
 
 const BLOCKS: usize = 4_000_000;
 const BATCH: usize = 64;
-/// Batches on their way, at most.
+/// The maximum number of batches in flight.
 const TRAVELLING: usize = 64;
 const ROUNDS: usize = 5;
 const SIZES: [usize; 8] = [40, 48, 104, 296, 40, 104, 552, 1064];
 
-/// Blocks with their sizes, on their way to who frees them.
+/// Blocks with their sizes, to be passed to the thread that frees them.
 struct Batch(Vec<(NonNull<u8>, usize)>);
 
-// SAFETY: the blocks are the batch's alone.
+// SAFETY: the batch owns its blocks exclusively.
 unsafe impl Send for Batch {}
 
-/// Where blocks come from and go to, for one thread.
+/// One thread's handle to an allocator.
 trait Memory: Send + 'static {
     fn take(&mut self, bytes: usize) -> NonNull<u8>;
     /// # Safety
-    /// `block` came from the other thread's `take` for as many bytes.
+    /// `block` must come from the other thread's `take` with the same `bytes`.
     unsafe fn give(&mut self, block: NonNull<u8>, bytes: usize);
 }
 
@@ -57,7 +57,7 @@ impl Memory for System {
         touched(NonNull::new(unsafe { alloc(layout(bytes)) }).expect("there is memory"))
     }
     unsafe fn give(&mut self, block: NonNull<u8>, bytes: usize) {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe { dealloc(block.as_ptr(), layout(bytes)) }
     }
 }
@@ -67,7 +67,7 @@ impl Memory for Cache {
         touched(self.alloc(bytes).expect("there is memory"))
     }
     unsafe fn give(&mut self, block: NonNull<u8>, bytes: usize) {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe { self.free(block, bytes) }
     }
 }
@@ -77,7 +77,7 @@ fn layout(bytes: usize) -> Layout {
 }
 
 fn touched(block: NonNull<u8>) -> NonNull<u8> {
-    // SAFETY: a block of at least eight bytes, ours.
+    // SAFETY: this thread owns the block, which has at least eight bytes.
     unsafe { block.cast::<u64>().write(7) };
     block
 }
@@ -101,7 +101,7 @@ fn main() {
     }
 }
 
-/// Tenths of a nanosecond per block.
+/// Runs one round, and returns the CPU time per block in tenths of a nanosecond.
 fn round(mut takes: impl Memory, mut gives: impl Memory) -> u64 {
     let (full, filled) = mpsc::sync_channel::<Batch>(TRAVELLING);
     let (empty, emptied) = mpsc::sync_channel::<Batch>(TRAVELLING + 2);
@@ -109,7 +109,7 @@ fn round(mut takes: impl Memory, mut gives: impl Memory) -> u64 {
     let before = processor_time();
     let freeing = thread::spawn(move || {
         for mut batch in filled {
-            // SAFETY: taken by the other thread's memory for as many bytes.
+            // SAFETY: the other thread allocated each block with this size.
             batch.0.drain(..).for_each(|(block, bytes)| unsafe { gives.give(block, bytes) });
             if empty.send(batch).is_err() {
                 return;
@@ -129,7 +129,7 @@ fn round(mut takes: impl Memory, mut gives: impl Memory) -> u64 {
     (processor_time() - before).as_nanos() as u64 * 10 / BLOCKS as u64
 }
 
-/// What all threads have used.
+/// The CPU time of all threads.
 fn processor_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)

@@ -1,14 +1,14 @@
-//! The store alone, on one thread: random inserts, then gets and updates of random keys. What is measured is the skip
-//! list and the memory that it lies in.
+//! The store in isolation, on one thread: random inserts, then gets and updates of random keys. This measures the skip list and its memory.
 //!
 //! ```text
 //! cargo bench -p raftkv-engine --bench store -- [--keys N] [--value-bytes N] [--no-huge-pages] [--alike] [--one-by-one] [--crossbeam]
 //! ```
 //!
-//! One line: nanoseconds of processor time per operation, and the resident size at the end. Compare two builds by
-//! alternating them. Keys differ in their first eight bytes, with `--alike` only behind them. Sixteen are looked for beside each
-//! other, as the server does, with `--one-by-one` each for itself. `--crossbeam` does the same with the list of that crate: keys
-//! and values in boxes, without versions, so with less to do.
+//! Prints the CPU time per operation in nanoseconds, and the final resident size. To compare two builds, run them alternately.
+//!
+//! By default, keys differ in their first eight bytes, and lookups are prefetched sixteen at a time as in the server. With `--alike`, keys share
+//! their first eight bytes. `--one-by-one` disables the prefetching. `--crossbeam` measures that crate's skip list instead, which does less work
+//! because it stores boxed keys and values without versions.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark reads files of the system")]
 
 use std::fs;
@@ -22,15 +22,15 @@ use rustix::time::{clock_gettime, ClockId};
 
 use crossbeam_skiplist::SkipMap;
 
-/// Operations of each phase after the inserts.
+/// The number of operations in each phase after the inserts.
 const OPERATIONS: u64 = 1_000_000;
-/// Commands of one entry, and gets under one pin.
+/// The number of commands per entry, and of gets per pin.
 const BATCH: u64 = 16;
 
 struct Settings {
     keys: u64,
     value_bytes: usize,
-    /// Keys begin alike.
+    /// All keys share their first eight bytes.
     alike: bool,
     one_by_one: bool,
     crossbeam: bool,
@@ -118,14 +118,14 @@ fn forbid_huge_pages() {
     assert_eq!(done, 0, "huge pages cannot be forbidden");
 }
 
-/// Nanoseconds per number.
+/// Runs `work` on batches of `numbers`, and returns the CPU time per number in nanoseconds.
 fn timed(numbers: &[u64], mut work: impl FnMut(&[u64])) -> u64 {
     let begun = processor_time();
     numbers.chunks(BATCH as usize).for_each(&mut work);
     (processor_time() - begun).as_nanos() as u64 / numbers.len() as u64
 }
 
-/// What this thread has used, the kernel's work for it included.
+/// The CPU time of this thread, including time in the kernel.
 fn processor_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
@@ -133,7 +133,7 @@ fn processor_time() -> Duration {
 
 type Make = for<'a> fn(&'a [u8], &'a [u8]) -> Command<'a>;
 
-/// One entry.
+/// Applies a batch of commands as one entry.
 fn write(settings: &Settings, store: &mut Store, numbers: &[u64], value: &[u8], command: Make) {
     let revision = Index(store.applied().0 + 1);
     let keys = keys(settings, numbers);
@@ -160,7 +160,7 @@ fn keys(settings: &Settings, numbers: &[u64]) -> [[u8; 16]; BATCH as usize] {
     })
 }
 
-/// Random keys, each of which is there.
+/// Random numbers of keys that exist in the store.
 fn some(settings: &Settings) -> Vec<u64> {
     (0..OPERATIONS).map(|number| mixed(number) % settings.keys).collect()
 }

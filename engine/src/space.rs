@@ -1,12 +1,12 @@
-//! Room for a node's files (C-41): what is kept in reserve, and what a leader may still let in.
+//! Disk space management (C-41): the reserve files, and which writes the free space still allows.
 //!
 //! ```text
 //! data directory
-//!   reserve-log         blocks for the log: removals, votes, no-ops, and what is under way when the disk fills
-//!   reserve-snapshots   blocks for the next snapshot, without which the log can never be cut off
+//!   reserve-log         blocks for the log: deletions, votes, no-ops, and writes in flight when the disk fills
+//!   reserve-snapshots   blocks for the next snapshot, without which the log can never be compacted
 //! ```
 //!
-//! A full disk is made up for with them ([`Disk::drawing_on`]); what was given up is reserved again once there is space.
+//! When the disk is full, writes draw on these reserves ([`Disk::drawing_on`]). The reserves are refilled once there is free space again.
 #![forbid(unsafe_code)]
 
 use std::io;
@@ -17,7 +17,7 @@ use protocol::message::Room;
 use crate::disk::{self, Disk, FreeSpace, Reserve};
 use crate::limits;
 
-/// The reserves of a data directory. One thread looks after them.
+/// The space reserves of a data directory, managed by a single thread.
 #[derive(Debug)]
 pub struct Space {
     disk: Disk,
@@ -25,40 +25,40 @@ pub struct Space {
     log: Reserve,
     snapshots: Reserve,
     room: Room,
-    /// Why the reserves cannot be kept, although there is space.
+    /// The error that prevented the reserves from being allocated, although there is free space.
     trouble: Option<io::Error>,
 }
 
-/// What the files are about to need.
+/// The sizes from which the space needed for snapshots is estimated.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Demand {
-    /// Bytes of the state: about what a snapshot of it takes.
+    /// The size of the state in bytes, which approximates the size of a snapshot.
     pub state: u64,
-    /// Bytes of the whole snapshots that are there.
+    /// The total size of the complete snapshots on disk, in bytes.
     pub snapshots: u64,
-    /// Bytes of the one that is being written.
+    /// The bytes written so far of the snapshot being taken.
     pub unfinished: u64,
-    /// There is a snapshot, or the log has grown so much that one comes near.
+    /// A snapshot exists, or the log has grown enough that one will be taken soon.
     pub is_snapshot_near: bool,
 }
 
-/// What was found.
+/// The result of a free space check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// What the node may take.
+    /// The kinds of write that the node can still accept.
     pub room: Room,
-    /// Bytes that any process may take.
+    /// Free bytes, available to any process.
     pub free: u64,
     /// Bytes in reserve.
     pub reserved: u64,
-    /// Bytes that the log needs, free or in reserve, for all writes to be taken.
+    /// Bytes that the log needs, free or in reserve, for all writes to be accepted.
     pub log_needs: u64,
-    /// Bytes that the next snapshots need beside that.
+    /// Additional bytes that the next snapshots need.
     pub snapshots_need: u64,
 }
 
 impl Found {
-    /// Bytes, free or in reserve, with which a node that lacks room takes all writes again.
+    /// The bytes, free or in reserve, at which a node that is short of space accepts all writes again.
     pub fn enough(&self) -> u64 {
         let log = self.log_needs + self.log_needs / 8;
         (log.div_ceil(4) * 5).saturating_add(self.snapshots_need)
@@ -66,7 +66,7 @@ impl Found {
 }
 
 impl Space {
-    /// The reserves in `dir` as an earlier process left them.
+    /// Opens the reserves in `dir`, at the size that the previous process left them.
     pub fn open(disk: &Disk, dir: &Path) -> io::Result<Space> {
         let reserve = |name| Reserve::open(disk, dir.join(name));
         Ok(Space {
@@ -89,23 +89,23 @@ impl Space {
         self.disk.drawing_on(&self.snapshots)
     }
 
-    /// Bytes that a snapshot can have: free, or in reserve for it.
+    /// The bytes available to a snapshot: the free space plus the snapshot reserve.
     pub fn left_for_snapshot(&self) -> io::Result<u64> {
         Ok(self.free()?.bytes.saturating_add(self.snapshots.bytes()))
     }
 
-    /// Looks how much there is, and sets aside what is wanted and can be had. To be called a few times a second.
+    /// Checks the free space and resizes the reserves to match `demand`, as far as possible. Call this a few times per second.
     pub fn look(&mut self, demand: &Demand) -> io::Result<Found> {
         let found = self.free()?;
         let log_needs = limits::LOG_RESERVE_BYTES.min(found.total / limits::LOG_RESERVE_SHARE);
         let snapshots_need = demand.snapshots_need();
         let mut free = found.bytes;
         self.trouble = None;
-        // What the log needs comes first; the rest only as far as others find room, too.
+        // The log reserve comes first. The snapshot reserve grows only while some space stays free for other files.
         for (reserve, wanted, left) in [(&self.log, log_needs, 0), (&self.snapshots, snapshots_need, log_needs)] {
             match adjust(reserve, wanted, free, left) {
                 Ok(left) => free = left,
-                // A file system or a filter that refuses to allocate, or a limit of a file's size: what is free has to do.
+                // The file system, a system call filter or a file size limit refused the allocation. Rely on the free space alone.
                 Err(error) => self.trouble = Some(error),
             }
         }
@@ -123,7 +123,7 @@ impl Space {
         Ok(Found { room: self.room, free, reserved, log_needs, snapshots_need })
     }
 
-    /// Why the reserves could not be kept the last time, other than for want of space.
+    /// The error, other than a full disk, that prevented the last check from resizing the reserves.
     pub fn trouble(&self) -> Option<&io::Error> {
         self.trouble.as_ref()
     }
@@ -134,7 +134,8 @@ impl Space {
 }
 
 impl Demand {
-    /// Two snapshots are kept while a third is written: what is missing of three, and the next one at least.
+    /// The additional bytes that snapshots need. Two are kept while a third is written, so this is the shortfall from three snapshots, and at
+    /// least the rest of the next one.
     fn snapshots_need(&self) -> u64 {
         if !self.is_snapshot_near {
             return 0;
@@ -145,8 +146,8 @@ impl Demand {
     }
 }
 
-/// Brings a reserve to what is wanted, as far as `left` bytes stay free. Gives the bytes that are free then: none if it could
-/// not grow although there seemed to be space (a quota).
+/// Resizes a reserve towards `wanted`, while keeping `left` bytes free. Returns the remaining free bytes, or 0 if the reserve could not grow
+/// although there seemed to be space (because of a quota).
 fn adjust(reserve: &Reserve, wanted: u64, free: u64, left: u64) -> io::Result<u64> {
     let has = reserve.bytes();
     if has > wanted {
@@ -161,8 +162,8 @@ fn adjust(reserve: &Reserve, wanted: u64, free: u64, left: u64) -> io::Result<u6
     }
 }
 
-/// What `bytes` for the log allow where it needs `needs`. More is allowed again only once there is a quarter more than that
-/// takes, so that it does not change to and fro.
+/// The capacity of a log that has `bytes` available and needs `needs`. The capacity rises again only at a quarter above the threshold, so
+/// that it does not flap.
 fn room(before: Room, bytes: u64, needs: u64) -> Room {
     let at = |bytes: u64| match bytes {
         _ if bytes < needs / 4 => Room::None,
@@ -181,7 +182,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
     const DIR: &str = "/data";
 
-    /// A disk on which another process has a file, too.
+    /// A disk that also holds a file of another process.
     struct Rig {
         disk: VirtualDisk,
         space: Space,
@@ -189,7 +190,7 @@ mod tests {
     }
 
     impl Rig {
-        /// With so many bytes in all.
+        /// Creates a disk with a total size of `bytes`.
         fn new(bytes: u64) -> Rig {
             let disk = VirtualDisk::new();
             disk.set_free_space(Some(bytes));
@@ -202,7 +203,7 @@ mod tests {
             self.space.look(demand).expect("a good disk")
         }
 
-        /// The other process takes or frees what is between here and so many free bytes.
+        /// Resizes the other process's file so that `free` bytes remain free.
         fn leave(&self, free: u64) {
             let (now, has) = (self.space.free().expect("a good disk").bytes, self.other.size().expect("open"));
             match free.checked_sub(now) {

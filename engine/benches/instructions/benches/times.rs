@@ -1,11 +1,11 @@
-//! The hot path's parts in time.
+//! Wall-clock benchmarks of the operations on the hot path.
 //!
 //! ```text
-//! cargo bench --package raftkv-instructions              all; with a part of a name behind `--`: those
+//! cargo bench --package raftkv-instructions              all cases; add `-- NAME` to select by part of a name
 //! ```
 //!
-//! A sample makes a part ready, does it as often as the larger number of its case, and takes it down; only the middle counts. The throughput
-//! that is printed is that of single times.
+//! Each sample sets up a case, runs it for the larger of its two iteration counts, and tears it down. Only the run is timed. The printed
+//! throughput is in iterations per second.
 
 use divan::counter::ItemsCount;
 use raftkv_instructions::{Case, CASES};
@@ -14,7 +14,7 @@ fn main() {
     divan::main();
 }
 
-/// With a name that can be printed.
+/// A case that displays as its name.
 struct Named(Case);
 
 impl std::fmt::Display for Named {

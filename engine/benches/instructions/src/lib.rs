@@ -1,5 +1,5 @@
-//! The hot path's parts, each made ready and then done so many times: to be counted in instructions (`.ci/instructions`, which the gate
-//! checks), and to be timed (`cargo bench --package raftkv-instructions`).
+//! Benchmark cases for the operations on the hot path. The cases are used to count instructions (`.ci/instructions`, checked in CI) and to
+//! measure time (`cargo bench --package raftkv-instructions`).
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark wires threads' parts by hand")]
 
 use std::hint::black_box;
@@ -26,29 +26,29 @@ use protocol::{
 };
 use support::{resp, rig};
 
-/// Commands of one entry's batch, items of a mailbox's batch, entries of a group.
+/// The batch size: commands per entry, items per mailbox batch, and entries per group commit.
 const BATCH: u64 = 16;
 const KEYS: u64 = 10_000;
 const VALUE: [u8; 256] = [7; 256];
-/// Entries of the log that is recovered.
+/// The number of entries in the log that the recovery case replays.
 const RECOVERED: u64 = 1_000;
 const CLUSTER: ClusterId = ClusterId(1);
 
-/// Does a part so many times; once.
+/// Runs an operation for the given number of iterations. May be called only once.
 pub type Run = Box<dyn FnMut(u64)>;
 
-/// A part.
+/// A benchmark case.
 #[derive(Clone, Copy)]
 pub struct Case {
-    /// What it is called in `counts.txt`.
+    /// The name used in `counts.txt`.
     pub name: &'static str,
-    /// Makes it ready.
+    /// Sets up the case.
     pub ready: fn() -> Run,
-    /// Two numbers of times, far enough apart that their difference tells.
+    /// Two iteration counts, far enough apart that the difference in cost is meaningful.
     pub times: [u64; 2],
 }
 
-/// All parts.
+/// All benchmark cases.
 pub const CASES: [Case; 17] = [
     Case { name: "decode-request", ready: decode_request, times: [1_000, 3_000] },
     Case { name: "encode-reply", ready: encode_reply, times: [1_000, 5_000] },
@@ -71,7 +71,7 @@ pub const CASES: [Case; 17] = [
 
 // --- codec ---
 
-/// A frame of an update in a session: cut out, decoded, its command's checksum verified.
+/// Splits off and decodes the frame of an update in a session, and verifies the command's checksum.
 fn decode_request() -> Run {
     let header = RequestHeader {
         request: RequestId(7),
@@ -89,7 +89,7 @@ fn decode_request() -> Run {
     })
 }
 
-/// The answer to an update.
+/// Encodes the reply to an update.
 fn encode_reply() -> Run {
     let mut out = Vec::new();
     Box::new(move |times| {
@@ -107,7 +107,7 @@ fn encode_reply() -> Run {
     })
 }
 
-/// To the wire and back, with the chain.
+/// Encodes and decodes an entry header, and verifies its chain value.
 fn entry_header() -> Run {
     let mut chain = Chain::origin(CLUSTER);
     Box::new(move |times| {
@@ -122,7 +122,7 @@ fn entry_header() -> Run {
 
 // --- Redis ---
 
-/// A SET cut out of its packet, and its arguments.
+/// Parses a SET command and iterates over its arguments.
 fn resp_parse() -> Run {
     let (bytes, mut parser, mut scratch) = (resp::encode(&[b"SET", &key(7), &VALUE]), Parser::default(), Vec::new());
     let bounds = Bounds { argument_bytes: 1 << 20, command_bytes: 1 << 20 };
@@ -136,7 +136,7 @@ fn resp_parse() -> Run {
     })
 }
 
-/// From the packet to the reply, sixteen in a packet, with a store of one key in the replica's place.
+/// Handles a command from packet to reply, sixteen per packet. A store with one key stands in for the replica.
 fn redis(command: &[&[u8]]) -> Run {
     let (mut rig, packet) = (rig::Rig::new(), resp::encode(command).repeat(BATCH as usize));
     rig.send(0, &resp::encode(&[b"SET", &key(7), &VALUE]));
@@ -163,7 +163,7 @@ fn pool_take_give() -> Run {
     })
 }
 
-/// A batch of sixteen numbers there, and the empty vector back.
+/// Sends a batch of sixteen numbers, and returns the empty vector to the sender.
 fn mailbox() -> Run {
     let parking = || Parking::new(Arc::new(ThreadPark::default()));
     let (mut sender, mut receiver) = link::<Vec<u64>>(parking(), parking());
@@ -177,7 +177,7 @@ fn mailbox() -> Run {
     })
 }
 
-/// One value into a histogram.
+/// Records one value in a histogram.
 fn measure() -> Run {
     let metrics = Metrics::default();
     let mut recorder = metrics.recorder();
@@ -217,7 +217,7 @@ fn list_get() -> Run {
     })
 }
 
-/// A committed entry's command decoded and executed once, its result kept, published in batches.
+/// Decodes and executes a committed command in a session, stores its result, and publishes in batches.
 fn apply_session() -> Run {
     let mut store = filled(KEYS);
     let opened = store.applied().next();
@@ -240,14 +240,14 @@ fn apply_session() -> Run {
     })
 }
 
-/// A store with so many keys, inserted in a random order.
+/// A store with the given number of keys, inserted in a scrambled order.
 fn filled(keys: u64) -> Store {
     let mut store = Store::new();
     write_all(&mut store, keys, |number| number.wrapping_mul(7_919) % keys);
     store
 }
 
-/// So many updates, in entries of [`BATCH`].
+/// Applies `times` updates, [`BATCH`] per entry.
 fn write_all(store: &mut Store, times: u64, number: impl Fn(u64) -> u64) {
     let numbers: Vec<u64> = (0..times).map(number).collect();
     for batch in numbers.chunks(BATCH as usize) {
@@ -263,21 +263,21 @@ fn write_all(store: &mut Store, times: u64, number: impl Fn(u64) -> u64) {
 
 // --- log ---
 
-/// Entries made, pushed, encoded and written to a virtual disk, sixteen in a group.
+/// Creates, pushes, encodes and writes entries to a virtual disk, sixteen per group.
 fn wal_append() -> Run {
     Box::new(move |times| {
         append(&VirtualDisk::new(), times, BATCH);
     })
 }
 
-/// The same, one in a group.
+/// Like [`wal_append`], with one entry per group.
 fn wal_group_of_1() -> Run {
     Box::new(move |times| {
         append(&VirtualDisk::new(), times, 1);
     })
 }
 
-/// Read, verified and replayed at a start.
+/// Reads, verifies and replays entries, as at startup.
 fn recover_entry() -> Run {
     let disk = VirtualDisk::new();
     append(&disk, RECOVERED, BATCH);
@@ -325,7 +325,7 @@ fn entry(index: u64, previous: Chain, body: &Bytes) -> Entry {
     Entry::after(&previous, Term(1), EntryKind::Command, body.clone())
 }
 
-// --- what is written ---
+// --- test data ---
 
 fn update(key: &[u8]) -> Command<'_> {
     Command::Update { key, value: &VALUE }

@@ -1,8 +1,8 @@
-//! What the hot path's parts cost in instructions: one named case, done so many times. `.ci/instructions` runs each case under
-//! valgrind with two numbers and takes the difference, so that what is made before does not count.
+//! Runs one benchmark case for a given number of iterations. `.ci/instructions` runs each case under valgrind with two iteration counts and
+//! takes the difference in instructions, which excludes the setup.
 //!
 //! ```text
-//! target/release/instructions CASE N        a case; without arguments: their names, and two numbers for each
+//! target/release/instructions CASE N        runs a case; without arguments, lists the cases and their iteration counts
 //! ```
 
 use raftkv_instructions::CASES;
