@@ -76,7 +76,7 @@ impl Raft {
     }
 
     /// Records that the snapshot ending at `last` is damaged. If that is the newest snapshot, none is offered until another is taken, and the
-    /// log is compacted no further until then.
+    /// log is not compacted up to the previous snapshot until then.
     pub fn snapshot_damaged(&mut self, last: Index) {
         let snapshots = &mut self.snapshots;
         if snapshots.newest.take_if(|newest| newest.last.index == last).is_some() {
