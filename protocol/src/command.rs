@@ -1,5 +1,5 @@
-//! Log commands: the body of an entry of kind `Command`. Deterministic: applying one reads nothing but the state machine
-//! and the entry's own header.
+//! Log commands: the body of an entry of kind `Command`. Commands are deterministic: their result depends only on the state
+//! machine and on the entry's header.
 
 use crate::error::DecodeError;
 use crate::ids::{Index, Sequence, SessionId};
@@ -7,13 +7,13 @@ use crate::program::{Program, PROGRAM_LEVEL};
 use crate::transaction::Transaction;
 use crate::users::{UserChange, USERS_LEVEL};
 
-/// Most operations of one batch: what one entry may do to the state machine before the next has its turn.
+/// The maximum number of operations in a batch. This bounds how long one entry can delay the next.
 pub const BATCH_OPERATIONS_MAX: usize = 128;
 
-/// Most bytes of a batch's operation before its key: kind, both lengths, and a number.
+/// The maximum size in bytes of a batch operation before its key: the kind, both lengths and a number.
 pub const OPERATION_HEAD_BYTES_MAX: usize = 4 + 4 + 4 + 8;
 
-/// Numbers of the commands that change one key.
+/// The kind numbers of the commands that change one key.
 pub(crate) const PUT: u8 = 1;
 pub(crate) const UPDATE: u8 = 2;
 pub(crate) const REMOVE: u8 = 3;
@@ -24,87 +24,87 @@ pub(crate) const INCREMENT: u8 = 5;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Command<'a> {
-    /// Creates a key; refuses an existing one.
+    /// Creates a key. Fails if the key exists.
     Put {
         /// Key.
         key: &'a [u8],
         /// Value.
         value: &'a [u8],
     },
-    /// Creates or replaces.
+    /// Creates or replaces a key.
     Update {
         /// Key.
         key: &'a [u8],
         /// Value.
         value: &'a [u8],
     },
-    /// Removes a key; refuses a missing one.
+    /// Removes a key. Fails if the key does not exist.
     Remove {
         /// Key.
         key: &'a [u8],
     },
-    /// Creates or replaces a key whose revision is the expected one; refuses any other.
+    /// Creates or replaces a key. Fails unless the key has the expected revision.
     CompareAndSet {
         /// Key.
         key: &'a [u8],
-        /// The revision that the key has to have; 0 = it must not exist.
+        /// The revision that the key must have, or 0 if the key must not exist.
         expected: Index,
         /// Value.
         value: &'a [u8],
     },
-    /// Adds to a key whose value is a decimal number as text; a missing one counts as 0. Refuses what is no number, and a
-    /// sum outside 64 bits.
+    /// Adds to a value that is stored as decimal text. A missing key counts as 0. Fails if the value is not a number or the sum
+    /// does not fit in 64 bits.
     Increment {
         /// Key.
         key: &'a [u8],
-        /// What to add.
+        /// The amount to add.
         by: i64,
     },
-    /// Several operations at one revision: all of them, or none if one of them is refused. Later ones see earlier ones.
+    /// Applies several operations atomically at one revision. If one fails, none is applied. Each operation sees the effects of the earlier ones.
     Batch(Batch<'a>),
     /// Opens a session, whose id is the index of this entry.
     OpenSession,
-    /// Ends the session in the entry's header.
+    /// Closes the session named in the entry's header.
     CloseSession,
-    /// Uses the session in the entry's header, and does nothing else.
+    /// Renews the session named in the entry's header.
     KeepAlive,
-    /// Asks what became of a request, and makes sure that the answer stays true (C-24).
+    /// Queries the outcome of a write. If the write has not been executed, the session refuses it from then on, so the answer stays true.
     QueryOutcome {
-        /// Its session.
+        /// The session of the write.
         session: SessionId,
-        /// Its sequence.
+        /// The sequence number of the write.
         sequence: Sequence,
     },
-    /// Steps under conditions, at one revision.
+    /// Checks conditions and executes one of two lists of steps, atomically at one revision.
     Transaction(Transaction<'a>),
-    /// Opens a session that lasts for so long without being used, and can own keys (C-52). Its id is the index of this entry.
+    /// Opens a lease, which can own keys and expires unless it is renewed. The lease's id is the index of this entry.
     OpenLease {
-        /// Milliseconds of log time.
+        /// The time to live, in milliseconds of log time.
         ttl_ms: u64,
     },
-    /// Removes what has come to its end, as much as one entry may (C-50). Only leaders write it. The entry's sequence, unless it is 0,
-    /// is the Unix time that its log time stands for (C-72).
+    /// Removes expired keys and leases, up to the limit for one entry. Only leaders write this command. If the entry's sequence
+    /// is not 0, it is the Unix time that corresponds to the entry's log time.
     RemoveEnded,
-    /// Uses these leases, and does nothing else.
+    /// Renews the given leases.
     KeepLeases(Leases<'a>),
-    /// Ends a lease, and removes the keys that it owns.
+    /// Closes a lease and removes the keys that it owns.
     CloseLease {
-        /// Its id.
+        /// The id of the lease.
         lease: SessionId,
     },
-    /// Asks for the id of a single-write session, which costs no entry (C-53). A leader that has none to offer writes
-    /// [`Command::OpenSession`] in its place.
+    /// Requests the id of a single-write session, which needs no log entry. If the leader cannot offer such an id, it writes
+    /// [`Command::OpenSession`] instead.
     OfferSession,
-    /// Changes a user or its permissions (C-59).
+    /// Changes a user or a user's permissions.
     ChangeUsers(UserChange<'a>),
-    /// String operations at one revision (C-66). Only servers write it.
+    /// Executes Redis string operations atomically at one revision. Only servers write this command.
     Program(Program<'a>),
-    /// A program with [Unix times](crate::program::UNIX_TIME), on its way to the leader. The log only holds what [`Program::as_of`] makes of it
-    /// (C-72).
+    /// A program with [Unix times](crate::program::UNIX_TIME), as forwarded to the leader. This command never appears in the log:
+    /// the leader converts it with [`Program::as_of`] first.
     DatedProgram(Program<'a>),
 }
 
-/// What changes one key: a command, or a part of a batch. Each is the [`Command`] of the same name.
+/// A change to one key, either alone or as part of a batch. Each variant corresponds to the [`Command`] of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation<'a> {
     /// See [`Command::Put`].
@@ -130,7 +130,7 @@ pub enum Operation<'a> {
     CompareAndSet {
         /// Key.
         key: &'a [u8],
-        /// The revision that the key has to have; 0 = it must not exist.
+        /// The revision that the key must have, or 0 if the key must not exist.
         expected: Index,
         /// Value.
         value: &'a [u8],
@@ -139,12 +139,12 @@ pub enum Operation<'a> {
     Increment {
         /// Key.
         key: &'a [u8],
-        /// What to add.
+        /// The amount to add.
         by: i64,
     },
 }
 
-/// The operations of a batch: 1 to [`BATCH_OPERATIONS_MAX`], encoded and checked.
+/// A batch of 1 to [`BATCH_OPERATIONS_MAX`] operations, encoded and validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Batch<'a> {
     pub(crate) encoded: &'a [u8],
@@ -158,7 +158,7 @@ pub struct BatchBuilder {
     count: u32,
 }
 
-/// Goes over the operations of a command.
+/// An iterator over the operations of a command.
 #[derive(Clone, Copy, Debug)]
 pub struct Operations<'a> {
     pub(crate) first: Option<Operation<'a>>,
@@ -169,23 +169,23 @@ pub struct Operations<'a> {
 pub const KEEP_LEASES_LEVEL: u32 = 3;
 /// The feature level that single-write sessions need.
 pub const SINGLE_WRITE_LEVEL: u32 = 3;
-/// Most leases that one command keeps.
+/// The maximum number of leases that one command can renew.
 pub const LEASES_KEPT_MAX: usize = 1024;
 
-/// Ids of leases, encoded.
+/// An encoded list of lease ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leases<'a> {
     pub(crate) encoded: &'a [u8],
 }
 
 impl Leases<'_> {
-    /// Of one lease: its id as 8 bytes, little endian.
+    /// Creates a list with one lease, from its id as 8 little-endian bytes.
     pub fn one(id: &[u8; 8]) -> Leases<'_> {
         Leases { encoded: id }
     }
 }
 
-/// The feature level that the members need for this encoded command ([`Command::level`]).
+/// Returns the feature level that all members need for an encoded command. See [`Command::level`].
 pub fn level_of(encoded: &[u8]) -> u32 {
     match encoded.first() {
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_3 => 4,
@@ -195,7 +195,7 @@ pub fn level_of(encoded: &[u8]) -> u32 {
 }
 
 impl<'a> Command<'a> {
-    /// The feature level that all members need before it may stand in the log (C-49).
+    /// Returns the feature level that all members need before this command may be appended to the log.
     pub fn level(&self) -> u32 {
         match self {
             Self::Transaction(_) | Self::OpenLease { .. } | Self::RemoveEnded => 3,
@@ -207,7 +207,7 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// What it does to keys, in order: nothing if it is about sessions or a transaction, several operations if it is a batch.
+    /// Returns the command's operations in order: one for a single-key command, several for a batch, and none for any other command.
     pub fn operations(&self) -> Operations<'a> {
         match *self {
             Self::Batch(batch) => batch.operations(),
@@ -215,7 +215,7 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// The one operation that it consists of; none if it is a batch or about sessions.
+    /// Returns the operation of a single-key command, or `None` for any other command.
     pub fn operation(&self) -> Option<Operation<'a>> {
         Some(match *self {
             Self::Put { key, value } => Operation::Put { key, value },
@@ -241,11 +241,11 @@ impl<'a> From<Operation<'a>> for Command<'a> {
 }
 
 impl<'a> Operation<'a> {
-    /// Its parts as the wire has them.
+    /// Builds an operation from its wire fields.
     pub(crate) fn of_parts(kind: u8, key: &'a [u8], number: u64, value: &'a [u8]) -> Result<Self, DecodeError> {
         let expected = Index(number);
         match kind {
-            PUT | UPDATE | REMOVE if number != 0 => Err(DecodeError::Reserved("expected revision or summand")),
+            PUT | UPDATE | REMOVE if number != 0 => Err(DecodeError::Reserved("expected revision or increment")),
             PUT => Ok(Self::Put { key, value }),
             UPDATE => Ok(Self::Update { key, value }),
             COMPARE_AND_SET => Ok(Self::CompareAndSet { key, expected, value }),
@@ -257,7 +257,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Its kind on the wire.
+    /// Returns the operation's kind number on the wire.
     pub(crate) fn kind(&self) -> u8 {
         match self {
             Self::Put { .. } => PUT,
@@ -268,7 +268,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Expected revision or summand; 0 where there is none.
+    /// Returns the expected revision or the increment, or 0 if the operation has neither.
     pub(crate) fn number(&self) -> u64 {
         match self {
             Self::CompareAndSet { expected, .. } => expected.0,
@@ -277,7 +277,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// The key that it is about.
+    /// Returns the key that the operation changes.
     pub fn key(&self) -> &'a [u8] {
         match *self {
             Self::Put { key, .. }
@@ -288,7 +288,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// The value that it brings; empty if it brings none.
+    /// Returns the value to write. The slice is empty for a removal or an increment.
     pub fn value(&self) -> &'a [u8] {
         match *self {
             Self::Put { value, .. } | Self::Update { value, .. } | Self::CompareAndSet { value, .. } => value,
@@ -298,19 +298,19 @@ impl<'a> Operation<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Its operations, in order.
+    /// Returns the operations in order.
     pub fn operations(&self) -> Operations<'a> {
         Operations { first: None, rest: self.encoded }
     }
 
-    /// How many they are.
+    /// Returns the number of operations.
     pub fn count(&self) -> u32 {
         self.count
     }
 }
 
 impl BatchBuilder {
-    /// Appends an operation. False, and nothing is done: there are [`BATCH_OPERATIONS_MAX`] already.
+    /// Appends an operation. Returns `false` and changes nothing if the batch already has [`BATCH_OPERATIONS_MAX`] operations.
     pub fn push(&mut self, operation: Operation<'_>) -> bool {
         let has_room = (self.count as usize) < BATCH_OPERATIONS_MAX;
         if has_room {
@@ -320,7 +320,7 @@ impl BatchBuilder {
         has_room
     }
 
-    /// The batch; none if it has no operation.
+    /// Returns the batch, or `None` if it is empty.
     pub fn batch(&self) -> Option<Batch<'_>> {
         (self.count > 0).then_some(Batch { encoded: &self.encoded, count: self.count })
     }

@@ -1,76 +1,77 @@
-//! Who belongs to a cluster after a change of its members: the body of a configuration entry.
+//! Cluster membership, as stored in the body of a configuration entry.
 
 use crate::format::{Format, Member};
 use crate::ids::{Incarnation, NodeId};
 
-/// From this feature level on, nodes know that members change.
+/// The feature level that membership changes need.
 pub const MEMBERS_LEVEL: u32 = 2;
 
-/// A cluster's members from one entry of its log on (C-28).
+/// The members of a cluster. A configuration takes effect as soon as its entry is in the log, committed or not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configuration {
-    /// The feature level ([`crate::FEATURE_LEVEL`]) that all members need; 0 until the first change (C-36).
+    /// The feature level ([`crate::FEATURE_LEVEL`]) that all members need, or 0 before the first membership change.
     pub level: u32,
-    /// Who votes, by id.
+    /// The voting members, sorted by id.
     pub voters: Vec<Member>,
-    /// Who gets all entries and has no vote, by id.
+    /// The members that receive all entries but do not vote, sorted by id.
     pub learners: Vec<Learner>,
-    /// Disks that belonged to the cluster, the last removed last.
+    /// The data directories of former members, in order of removal.
     pub removed: Vec<RemovedDisk>,
 }
 
 /// A member without a vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Learner {
-    /// Who.
+    /// The learner's id and addresses.
     pub member: Member,
-    /// It is to vote as soon as it has caught up.
+    /// Whether the learner is promoted to voter as soon as it has caught up.
     pub is_to_vote: bool,
 }
 
-/// One life of one node's disk, which does not belong to the cluster any more.
+/// A data directory that no longer belongs to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemovedDisk {
-    /// Whose disk.
+    /// The node that used the data directory.
     pub node: NodeId,
-    /// Which of them.
+    /// The disk id of the data directory.
     pub incarnation: Incarnation,
-    /// It never comes back. Else it was replaced while it was away, and may, until the new one votes.
+    /// Whether the removal is permanent. If not, the directory was replaced while its node was offline, and it may rejoin until the
+    /// replacement becomes a voter.
     pub is_final: bool,
 }
 
 impl Configuration {
-    /// That of a cluster whose members have never changed.
+    /// Returns the configuration of a cluster whose members have never changed.
     pub fn of(format: &Format) -> Self {
         Self { voters: format.members.clone(), ..Self::default() }
     }
 
-    /// All members: voters, then learners.
+    /// Returns all members: first the voters, then the learners.
     pub fn members(&self) -> impl Iterator<Item = &Member> + Clone {
         self.voters.iter().chain(self.learners.iter().map(|learner| &learner.member))
     }
 
-    /// The member with this number.
+    /// Returns the member with this id.
     pub fn member(&self, id: NodeId) -> Option<&Member> {
         self.members().find(|member| member.id == id)
     }
 
-    /// Whether this life of the node's disk is a member.
+    /// Returns whether the node is a member with this disk id.
     pub fn names(&self, id: NodeId, incarnation: Incarnation) -> bool {
         self.member(id).is_some_and(|member| member.incarnation == incarnation)
     }
 
-    /// Whether the node has a vote.
+    /// Returns whether the node is a voter.
     pub fn is_voter(&self, id: NodeId) -> bool {
         self.voters.iter().any(|member| member.id == id)
     }
 
-    /// Whether this disk was removed for good: no later configuration has it.
+    /// Returns whether this data directory was removed permanently, so that no later configuration includes it.
     pub fn has_removed(&self, id: NodeId, incarnation: Incarnation) -> bool {
         self.removed.contains(&RemovedDisk { node: id, incarnation, is_final: true })
     }
 
-    /// Whether this can be a configuration at all: somebody votes, ids are sorted, nobody is there twice, each with its disk.
+    /// Returns whether the configuration is valid: it has a voter, ids are sorted and unique, and every member has a disk id.
     pub fn is_sound(&self) -> bool {
         let learners = || self.learners.iter().map(|learner| &learner.member);
         !self.voters.is_empty()

@@ -1,4 +1,4 @@
-//! Log entries: one layout on the wire and on disk.
+//! Log entries, which have the same layout on the wire and on disk.
 
 use bytes::Bytes;
 
@@ -14,22 +14,23 @@ pub struct EntryId {
     pub index: Index,
 }
 
-/// 64-bit hash over the chain of the entry before and this entry's header, which includes the body's checksum (C-8).
+/// A 64-bit hash of the previous entry's chain hash and this entry's header, which includes the body's checksum. The hash thus covers the
+/// whole log up to this entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Chain(pub u64);
 
-/// A position in the log and what must be known of it to go on behind it: where a log begins or ends, where a snapshot ends.
+/// A position in the log, with the data needed to append the next entry. Marks the start or end of a log, or the end of a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Position {
-    /// The last entry at or before it; zeroes at the very start.
+    /// The last entry at or before this position, or zeroes at the start of a new log.
     pub id: EntryId,
-    /// The chain at that entry (C-8).
+    /// The chain hash of that entry.
     pub chain: Chain,
-    /// Its log time (C-25).
+    /// The log time of that entry.
     pub log_time: LogTime,
 }
 
-/// What an entry means. 0 is never a kind, so that zeroes are never an entry.
+/// The type of a log entry. No kind has the number 0, so zeroed bytes never decode as an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum EntryKind {
@@ -37,7 +38,7 @@ pub enum EntryKind {
     Noop = 1,
     /// A command of the state machine: see [`crate::command`].
     Command = 2,
-    /// A membership configuration (reserved; not written by this version).
+    /// A membership configuration: see [`crate::configuration`].
     Configuration = 3,
 }
 
@@ -61,19 +62,19 @@ pub enum EntryKind {
 pub struct EntryHeader {
     /// Term and index.
     pub id: EntryId,
-    /// The cluster's time when the leader created the entry (C-25).
+    /// The cluster's time when the leader created the entry.
     pub log_time: LogTime,
-    /// Session of the request, or 0.
+    /// The session of the request, or 0.
     pub session: SessionId,
-    /// Sequence of the request within its session, or 0.
+    /// The request's sequence number within its session, or 0.
     pub sequence: Sequence,
-    /// The user of the request (C-59).
+    /// The user who sent the request.
     pub user: UserId,
-    /// What the body is.
+    /// The type of the body.
     pub kind: EntryKind,
-    /// None defined; must be 0.
+    /// Reserved; must be 0.
     pub flags: u8,
-    /// Bytes of the body.
+    /// The length of the body in bytes.
     pub body_len: u32,
     /// CRC-32C of the body, computed where the command was decoded.
     pub body_checksum: u32,
@@ -84,21 +85,21 @@ pub struct EntryHeader {
 /// One log entry. Cloning shares the body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The fixed part.
+    /// The fixed-size header.
     pub header: EntryHeader,
     /// The command, as [`crate::command`] encodes it; empty for a no-op.
     pub body: Bytes,
 }
 
 impl Position {
-    /// Where a new cluster's log begins.
+    /// Returns the position at which the log of a new cluster starts.
     pub fn origin(cluster: ClusterId) -> Self {
         Self { chain: Chain::origin(cluster), ..Self::default() }
     }
 }
 
 impl Entry {
-    /// The entry behind `previous` in a log, of no session: with the chain (C-8), and the body's length and checksum.
+    /// Creates the entry that follows `previous`, without a session. Computes the chain hash and the body's length and checksum.
     pub fn after(previous: &Position, term: Term, kind: EntryKind, body: impl Into<Bytes>) -> Self {
         let body = body.into();
         let mut header = EntryHeader {
@@ -119,14 +120,14 @@ impl Entry {
 }
 
 impl EntryHeader {
-    /// The log's position once this entry is its last.
+    /// Returns the position of a log that ends with this entry.
     pub fn position(&self) -> Position {
         Position { id: self.id, chain: self.chain, log_time: self.log_time }
     }
 }
 
 impl Chain {
-    /// Where a cluster's chain starts (C-8): the chain "before" index 1.
+    /// Returns the initial chain hash of a cluster, which precedes index 1.
     pub fn origin(cluster: ClusterId) -> Self {
         Self(twox_hash::XxHash3_64::oneshot_with_seed(cluster.0, b"raftkv chain"))
     }

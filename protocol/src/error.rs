@@ -1,12 +1,12 @@
-//! What can be wrong with bytes from outside. A [`FrameError`] ends the connection (where the next frame begins is no
-//! longer known); a [`DecodeError`] spoils one frame and leaves the connection usable.
+//! Errors in received bytes. After a [`FrameError`] the connection must be closed, because the start of the next frame is
+//! unknown. A [`DecodeError`] affects only one frame, and the connection remains usable.
 
 use std::fmt;
 
 use crate::ids::{Index, Term};
 use crate::reply::Reason;
 
-/// The stream cannot be cut into frames any more: answer if possible, then close.
+/// The byte stream can no longer be split into frames. Send an error reply if possible, then close the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameError {
     /// The length field is smaller than a frame header.
@@ -28,19 +28,19 @@ pub enum FrameError {
         /// The length field.
         length: u32,
     },
-    /// The checksum does not match: the bytes were damaged on the way.
+    /// The checksum does not match: the bytes were corrupted in transit.
     Checksum {
-        /// As received.
+        /// The checksum in the frame.
         received: u32,
-        /// As computed.
+        /// The checksum computed from the received bytes.
         computed: u32,
     },
-    /// A flag or reserved byte of the frame header is set that this version does not know.
+    /// The frame header has an unknown flag or a nonzero reserved byte.
     Reserved,
 }
 
 impl FrameError {
-    /// What to tell the other side before closing.
+    /// Returns the reason to send to the other side before closing the connection.
     pub fn reason(&self) -> Reason {
         match self {
             Self::TooLong { .. } => Reason::FrameTooLarge,
@@ -62,7 +62,7 @@ impl fmt::Display for FrameError {
                 write!(f, "checksum over {covered} bytes does not fit a frame of length {length}")
             }
             Self::Checksum { received, computed } => {
-                write!(f, "frame checksum is {received:#010x}, computed {computed:#010x}: damaged on the way")
+                write!(f, "frame checksum is {received:#010x}, computed {computed:#010x}: damaged in transit")
             }
             Self::Reserved => write!(f, "frame header sets flags that this version does not know"),
         }
@@ -71,80 +71,80 @@ impl fmt::Display for FrameError {
 
 impl std::error::Error for FrameError {}
 
-/// One frame, command, entry or format cannot be understood.
+/// A frame, command, entry or cluster identity cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecodeError {
     /// A frame kind that this version does not know.
     UnknownKind(u8),
-    /// A known kind where another was expected: a peer message on a client's connection, say.
+    /// A known frame kind that is not expected here, such as a peer message on a client connection.
     WrongKind {
-        /// What was received.
+        /// The kind that was received.
         received: crate::kind::Kind,
     },
     /// A command kind that this version does not know.
     UnknownCommand(u8),
     /// An entry kind that this version does not know.
     UnknownEntryKind(u8),
-    /// The protocol version of a peer message is outside the range this version speaks.
+    /// A peer message has an unsupported protocol version.
     Version(u16),
-    /// HELLO does not begin with the magic: the other side speaks another protocol.
+    /// HELLO does not begin with the magic bytes: the other side uses another protocol.
     NotRaftkv,
-    /// The bytes end inside this field.
+    /// The input ends inside the named field.
     Truncated(&'static str),
-    /// Bytes are left over behind the last field.
+    /// This number of bytes is left over after the last field.
     Trailing(usize),
     /// A field that must be zero in this version is not.
     Reserved(&'static str),
-    /// A field holds a number without a meaning.
+    /// A field has an invalid value.
     Value {
-        /// The field.
+        /// The name of the field.
         field: &'static str,
-        /// What it holds.
+        /// The value that was received.
         value: u64,
     },
     /// A text field is not UTF-8.
     Utf8(&'static str),
-    /// A count promises more elements than the bytes that follow can hold.
+    /// A count specifies more elements than the remaining bytes can hold.
     Count {
-        /// What is counted.
+        /// The name of the counted elements.
         field: &'static str,
-        /// The promise.
+        /// The count that was received.
         count: u64,
     },
-    /// The frame's checksum covers a different part than its kind prescribes.
+    /// The frame's checksum covers a different number of bytes than the frame's kind requires.
     Covered {
-        /// As received.
+        /// The number of covered bytes in the frame header.
         covered: u32,
-        /// As prescribed.
+        /// The number of covered bytes that the kind requires.
         expected: u32,
     },
-    /// A body does not match the checksum beside it.
+    /// A body does not match its checksum.
     BodyChecksum {
-        /// As received.
+        /// The checksum that was received.
         received: u32,
-        /// As computed.
+        /// The checksum computed from the body.
         computed: u32,
     },
-    /// An entry's index does not follow the one before.
+    /// An entry's index does not follow the previous entry's index.
     Index {
-        /// The index that had to come.
+        /// The expected index.
         expected: Index,
-        /// The index that came.
+        /// The index that was received.
         received: Index,
     },
     /// An entry's term is below its predecessor's or above its sender's.
     Term {
-        /// The lowest term possible here.
+        /// The lowest valid term.
         from: Term,
-        /// The highest.
+        /// The highest valid term.
         to: Term,
-        /// What came.
+        /// The term that was received.
         received: Term,
     },
 }
 
 impl DecodeError {
-    /// What to tell the other side, with [`crate::reply::Status::BadRequest`].
+    /// Returns the reason to send to the other side with [`crate::reply::Status::BadRequest`].
     pub fn reason(&self) -> Reason {
         match self {
             Self::UnknownKind(_) | Self::WrongKind { .. } | Self::UnknownCommand(_) | Self::UnknownEntryKind(_) => {
@@ -164,23 +164,23 @@ impl fmt::Display for DecodeError {
             Self::WrongKind { received } => write!(f, "a {received} frame does not belong here"),
             Self::UnknownCommand(kind) => write!(f, "command kind {kind} is not known to this version"),
             Self::UnknownEntryKind(kind) => write!(f, "entry kind {kind} is not known to this version"),
-            Self::Version(version) => write!(f, "protocol version {version} is not spoken by this version"),
+            Self::Version(version) => write!(f, "protocol version {version} is not supported by this version"),
             Self::NotRaftkv => write!(f, "the other side does not speak the raftkv protocol"),
             Self::Truncated(field) => write!(f, "the bytes end inside `{field}`"),
-            Self::Trailing(count) => write!(f, "{count} bytes are left over behind the last field"),
+            Self::Trailing(count) => write!(f, "{count} bytes are left over after the last field"),
             Self::Reserved(field) => write!(f, "`{field}` uses bits that this version does not know"),
             Self::Value { field, value } => write!(f, "{value} is not a valid `{field}`"),
             Self::Utf8(field) => write!(f, "`{field}` is not UTF-8"),
             Self::Count { field, count } => write!(f, "{count} `{field}` cannot fit into the bytes that follow"),
             Self::Covered { covered, expected } => {
-                write!(f, "the frame's checksum covers {covered} bytes, {expected} are prescribed for its kind")
+                write!(f, "the frame's checksum covers {covered} bytes, but its kind requires {expected}")
             }
             Self::BodyChecksum { received, computed } => {
-                write!(f, "body checksum is {received:#010x}, computed {computed:#010x}: damaged on the way")
+                write!(f, "body checksum is {received:#010x}, computed {computed:#010x}: damaged in transit")
             }
-            Self::Index { expected, received } => write!(f, "entry {received} came where {expected} was due"),
+            Self::Index { expected, received } => write!(f, "received entry {received}, expected entry {expected}"),
             Self::Term { from, to, received } => {
-                write!(f, "an entry of term {received} came where terms {from} to {to} are possible")
+                write!(f, "received an entry of term {received}, expected a term from {from} to {to}")
             }
         }
     }
@@ -188,7 +188,7 @@ impl fmt::Display for DecodeError {
 
 impl std::error::Error for DecodeError {}
 
-/// No protocol version that both sides speak.
+/// The two sides have no protocol version in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionError {
     /// Oldest and newest version of this side.
@@ -210,14 +210,14 @@ impl fmt::Display for VersionError {
 
 impl std::error::Error for VersionError {}
 
-/// An entry does not continue the chain (C-8): it, or what lies before it, is damaged or belongs to another log.
+/// An entry's chain hash is wrong: the entry or an earlier one is corrupt or belongs to another log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChainError {
     /// The entry.
     pub id: crate::entry::EntryId,
-    /// Its chain as received.
+    /// The chain hash in the entry's header.
     pub received: crate::entry::Chain,
-    /// Its chain as computed from the one before.
+    /// The chain hash computed from the previous entry.
     pub computed: crate::entry::Chain,
 }
 

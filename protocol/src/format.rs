@@ -1,28 +1,28 @@
-//! What a node knows of itself and of its cluster: HELLO, Format, hard state.
+//! The identity of nodes and clusters: the HELLO handshake, the cluster identity and Raft's hard state.
 
 use crate::error::VersionError;
 use crate::ids::{ClusterId, Incarnation, Index, NodeId, Term};
 use crate::reply::Reason;
 use crate::{VERSION_MAX, VERSION_MIN};
 
-/// What must be durable before anything that depends on it leaves (paper figure 2; C-7).
+/// The Raft state that must be durable before a node sends any message that depends on it (figure 2 of the Raft paper).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// Latest term seen.
     pub term: Term,
-    /// Who got this node's vote in that term.
+    /// The candidate that this node voted for in `term`.
     pub vote: Option<NodeId>,
-    /// The largest lease span ever promised, in microseconds (C-14).
+    /// The longest read lease that this node has ever granted, in microseconds.
     pub lease_span_us: u64,
 }
 
-/// One member as everybody knows it.
+/// The id and addresses of a cluster member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Member {
-    /// Its number.
+    /// The member's node id.
     pub id: NodeId,
-    /// The life of its disk that belongs to the cluster. Not known yet in an initial list: 0 there, or the mark of the snapshot
-    /// from which the sender was restored.
+    /// The disk id of the member's data directory. In an initial member list the disk id is not known yet: the field is then 0,
+    /// or identifies the snapshot from which the sender was restored.
     pub incarnation: Incarnation,
     /// `host:port` for clients.
     pub client_address: String,
@@ -30,12 +30,12 @@ pub struct Member {
     pub peer_address: String,
 }
 
-/// A cluster's birth certificate: the configuration at index 0 (C-17).
+/// The identity of a cluster: its id and its initial members, which are the configuration at index 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Format {
-    /// Random identity of the cluster.
+    /// The cluster's random id.
     pub cluster: ClusterId,
-    /// All first members, sorted by id.
+    /// The initial members, sorted by id.
     pub members: Vec<Member>,
 }
 
@@ -47,42 +47,42 @@ pub enum Purpose {
     Client = 1,
     /// Peer messages.
     Peer = 2,
-    /// A snapshot's transfer between two nodes' workers: [`crate::snapshot::Transfer`].
+    /// A snapshot transfer: see [`crate::snapshot::Transfer`].
     Snapshot = 3,
 }
 
-/// One start of a process with a disk.
+/// One start of a server process on a data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Start {
-    /// Which one, from 1.
+    /// The position of this start among all starts on the data directory, counted from 1.
     pub count: u64,
-    /// A random number of its own.
+    /// A random number that identifies this start.
     pub number: u64,
 }
 
-/// What a node's disk has lived through, as HELLO tells other nodes.
+/// The history of a node's data directory, sent to other nodes in HELLO.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Life {
-    /// The disk that the node had before; its data was damaged and is no more in use (C-34). 0: none is known.
+    /// The disk id of the node's previous data directory, which was damaged and is no longer used, or 0 if none is known.
     pub former: Incarnation,
-    /// How often a process was started with this disk; 0: not known.
+    /// The number of process starts on this data directory, or 0 if unknown.
     pub starts: u64,
-    /// The numbers of the last of them, the newest last (C-38).
+    /// The random numbers of the most recent starts, oldest first. Peers use them to detect copies of a data directory.
     pub numbers: Vec<u64>,
     /// The newest term that the node knows.
     pub term: Term,
-    /// Up to here its log is durable.
+    /// The last durable index of the node's log.
     pub durable: Index,
 }
 
 impl Life {
-    /// The process that says this.
+    /// Returns the start of the process that sent this history.
     pub fn now(&self) -> Option<Start> {
         self.numbers.last().map(|&number| Start { count: self.starts, number })
     }
 
-    /// Whether this disk has had that start, as far as can be told. If not, it is a copy, or was restored from a backup: another
-    /// one has run since.
+    /// Returns whether the history includes `start`, or is too incomplete to rule it out. If not, this data directory is a copy or
+    /// was restored from a backup, and another copy has run since.
     pub fn includes(&self, start: Start) -> bool {
         let Some(back) = self.starts.checked_sub(start.count) else { return self.starts == 0 };
         let place = usize::try_from(back).ok().and_then(|back| self.numbers.len().checked_sub(back + 1));
@@ -93,58 +93,58 @@ impl Life {
 /// The first frame on every connection, in both directions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// Oldest protocol version that the sender speaks.
+    /// The oldest protocol version that the sender supports.
     pub version_min: u16,
-    /// Newest protocol version that the sender speaks.
+    /// The newest protocol version that the sender supports.
     pub version_max: u16,
-    /// Optional features that the sender, a node, knows ([`crate::FEATURE_LEVEL`]); a client has none.
+    /// The sender's feature level ([`crate::FEATURE_LEVEL`]). Clients send 0.
     pub feature_level: u32,
     /// Why the connection was opened.
     pub purpose: Purpose,
-    /// The sender's cluster; 0 = unformatted, or a client that does not care.
+    /// The sender's cluster, or 0 for an uninitialised node or a client that accepts any cluster.
     pub cluster: ClusterId,
-    /// The sender's number; peers only.
+    /// The sender's node id. Only peers set this field.
     pub node: NodeId,
-    /// The life of the sender's disk; peers only.
+    /// The sender's disk id. Only peers set this field.
     pub incarnation: Incarnation,
-    /// Peers only. A node without a cluster sends its initial member list (C-17). A member sends itself; if it has dialled, it adds the member
-    /// that it means to reach, then all others, then the leader once more if it knows one (C-40).
+    /// A list of members, sent only by peers. An uninitialised node sends its initial member list. A member sends itself. The member that
+    /// opened the connection appends the member that it wants to reach, then all other members, and finally the leader again, if known.
     pub initial_members: Vec<Member>,
-    /// Peers only.
+    /// The history of the sender's data directory. Only peers set this field.
     pub life: Life,
 }
 
 /// The answer to a [`Hello`]; the accepting side's first frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HelloReply {
-    /// The accepting side's own HELLO. Both sides go on in the version that [`negotiate`] finds.
+    /// The accepting side's own HELLO. Both sides continue with the version that [`negotiate`] returns.
     Accepted(Hello),
-    /// Why not; the connection is closed after it.
+    /// The connection is refused and will be closed.
     Refused(Refusal),
 }
 
 /// A refused HELLO. Its layout is the same in every protocol version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Oldest protocol version that the refusing side speaks.
+    /// The oldest protocol version that the refusing side supports.
     pub version_min: u16,
-    /// Newest protocol version that the refusing side speaks.
+    /// The newest protocol version that the refusing side supports.
     pub version_max: u16,
-    /// Why, for a program.
+    /// The machine-readable reason.
     pub reason: Reason,
-    /// Why, for a person; says what to do.
+    /// A human-readable explanation that includes the remedy.
     pub text: String,
 }
 
 impl Refusal {
-    /// A refusal by this version.
+    /// Creates a refusal with this crate's range of protocol versions.
     pub fn new(reason: Reason, text: impl Into<String>) -> Self {
         Self { version_min: VERSION_MIN, version_max: VERSION_MAX, reason, text: text.into() }
     }
 }
 
 impl Hello {
-    /// What a client of this version says.
+    /// Returns the HELLO of a client.
     pub fn client() -> Self {
         Self {
             version_min: VERSION_MIN,
@@ -160,7 +160,7 @@ impl Hello {
     }
 }
 
-/// The protocol version that both sides go on in: the newest that both speak. Both find the same one.
+/// Returns the newest protocol version that both sides support. Both sides compute the same result.
 pub fn negotiate(ours: &Hello, theirs: &Hello) -> Result<u16, VersionError> {
     let newest = ours.version_max.min(theirs.version_max);
     if newest >= ours.version_min && newest >= theirs.version_min {

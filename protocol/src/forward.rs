@@ -1,4 +1,4 @@
-//! Writes that a node passes on to the leader for its Redis clients, and their ends (C-69).
+//! Writes that a node forwards to the leader on behalf of its Redis clients, and their results.
 
 use bytes::Bytes;
 
@@ -6,23 +6,23 @@ use crate::ids::{Sequence, SessionId, UserId};
 use crate::reply::Reason;
 use crate::transaction::StepResult;
 
-/// The feature level of nodes that take forwarded writes.
+/// The feature level that a node needs to accept forwarded writes.
 pub const FORWARD_LEVEL: u32 = 4;
 
-/// A write on its way to the leader.
+/// A write that is forwarded to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Write {
     /// The user of the client's connection.
     pub user: UserId,
-    /// Session, or 0.
+    /// The session of the write, or 0.
     pub session: SessionId,
-    /// Sequence within the session, or 0.
+    /// The sequence number within the session, or 0.
     pub sequence: Sequence,
     /// The encoded command.
     pub body: Bytes,
 }
 
-/// The end of a forwarded write.
+/// The result of a forwarded write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// Executed, with one result that holds no value.
@@ -31,10 +31,10 @@ pub enum Verdict {
     Many(Bytes),
     /// The program reached [`Op::Stop`](crate::program::Op::Stop).
     Stopped,
-    /// An earlier copy was executed, and its session no longer keeps the results.
+    /// An earlier attempt was executed, but the session no longer stores its results.
     ResultsGone,
-    /// Certainly not executed, and never will be.
+    /// The write was not executed and never will be.
     NotExecuted(Reason),
-    /// May have been executed, or may yet be.
+    /// The write may have been executed, or may still be executed later.
     Unknown(Reason),
 }

@@ -1,4 +1,4 @@
-//! Frames: how a byte stream is cut into pieces, before anyone looks at what they mean.
+//! Framing: splits a byte stream into checksummed frames, without interpreting their payloads.
 //!
 //! | offset | size | field |
 //! |---|---|---|
@@ -18,29 +18,30 @@ use crate::error::DecodeError;
 pub use crate::error::FrameError;
 use crate::kind::Kind;
 
-/// Bytes before the payload.
+/// The size of the frame header in bytes.
 pub const HEADER_BYTES: usize = 16;
 /// The smallest length field: a frame without payload.
 pub const LENGTH_MIN: u32 = (HEADER_BYTES - LENGTH_BYTES) as u32;
 
 /// Bytes of the length field, which `length` does not count.
 const LENGTH_BYTES: usize = 4;
-/// Where the covered bytes begin.
+/// The offset of the first byte that the checksum covers.
 const COVERED_FROM: usize = 8;
 /// Covered bytes of a frame without payload: `covered`, kind, flags, reserved.
 const COVERED_MIN: u32 = (HEADER_BYTES - COVERED_FROM) as u32;
 
-/// The largest frame that clients and servers exchange, given the largest key and value: one value with its key and a
-/// second key (a scan's range, a page's `resume`), the heads of a batch's operations, and 1 KiB for headers and addresses.
+/// Returns the size of the largest frame between a client and a server, given the key and value size limits. The size allows for
+/// one value, two keys (a scan's range, or a key and a page's `resume`), the headers of a batch's operations, and 1 KiB for
+/// other headers and addresses.
 pub const fn client_frame_bytes_max(key_bytes_max: usize, value_bytes_max: usize) -> usize {
     let heads = BATCH_OPERATIONS_MAX * OPERATION_HEAD_BYTES_MAX;
     HEADER_BYTES + 1024 + heads + 2 * key_bytes_max + value_bytes_max
 }
 
-/// A growing buffer that frames are appended to. The checksum stands before the bytes that it covers, so it is filled
-/// in last, and what was written must be reachable again.
+/// A growable buffer to which frames are appended. The encoder needs access to the bytes already written, because the checksum
+/// precedes the bytes that it covers and is filled in last.
 pub trait Out: BufMut {
-    /// Everything written so far.
+    /// Returns all bytes written so far.
     fn written(&mut self) -> &mut [u8];
 }
 
@@ -56,7 +57,7 @@ impl Out for BytesMut {
     }
 }
 
-/// One frame of a buffer, its checksum verified.
+/// A frame with a verified checksum, borrowed from a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
     number: u8,
@@ -65,22 +66,22 @@ pub struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// The kind's number, known or not.
+    /// Returns the frame's kind number, even if this version does not know the kind.
     pub fn number(&self) -> u8 {
         self.number
     }
 
-    /// What the frame is. [`DecodeError::UnknownKind`] for a newer version's kind.
+    /// Returns the frame's kind, or [`DecodeError::UnknownKind`] if this version does not know it.
     pub fn kind(&self) -> Result<Kind, DecodeError> {
         Kind::from_wire(self.number)
     }
 
-    /// What follows the frame header.
+    /// Returns the bytes after the frame header.
     pub fn payload(&self) -> &'a [u8] {
         self.payload
     }
 
-    /// The kind, after a check that the checksum covers what that kind prescribes.
+    /// Returns the frame's kind after checking that the checksum covers the bytes that this kind requires.
     pub(crate) fn checked_kind(&self) -> Result<Kind, DecodeError> {
         let kind = self.kind()?;
         self.check_covered(kind.head_bytes().unwrap_or(self.payload.len()))?;
@@ -97,8 +98,8 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// How many bytes the frame at the start of `bytes` has in all: how large a buffer a reader needs. With fewer than four
-/// bytes at hand it is [`HEADER_BYTES`], which every frame has.
+/// Returns the total size of the frame at the start of `bytes`, so that a reader can size its buffer. If `bytes` is shorter than
+/// four bytes, returns [`HEADER_BYTES`], the size of the smallest frame.
 pub fn needed(bytes: &[u8], max: usize) -> Result<usize, FrameError> {
     let Some(length) = bytes.get(..LENGTH_BYTES) else {
         return Ok(HEADER_BYTES);
@@ -113,8 +114,9 @@ pub fn needed(bytes: &[u8], max: usize) -> Result<usize, FrameError> {
     }
 }
 
-/// Cuts the first frame off `bytes`: the frame and the number of bytes it takes. `None`: more bytes are needed.
-/// `max` is the largest whole frame accepted, in bytes. Damage is reported as soon as the bytes that show it are there.
+/// Returns the first frame in `bytes` and its size, or `None` if more bytes are needed.
+///
+/// `max` is the size limit for a whole frame, in bytes. Corruption is reported as early as possible, even if the frame is incomplete.
 pub fn split(bytes: &[u8], max: usize) -> Result<Option<(Frame<'_>, usize)>, FrameError> {
     let whole = needed(bytes, max)?;
     let Some(header) = bytes.get(..HEADER_BYTES) else {
@@ -139,13 +141,13 @@ pub fn split(bytes: &[u8], max: usize) -> Result<Option<(Frame<'_>, usize)>, Fra
     Ok(bytes.get(HEADER_BYTES..whole).map(|payload| (Frame { number: header[12], covered, payload }, whole)))
 }
 
-/// Appends a frame: its header, then what `payload` writes. `payload_len` counts the whole payload; of a kind with a
-/// head, `payload` may write the head alone (the rest follows by another way), of all others it writes everything.
+/// Appends a frame header and calls `payload` to write the payload. `payload_len` is the length of the whole payload. If the kind
+/// has a head ([`Kind::head_bytes`]), `payload` may write only the head, and the caller sends the rest separately.
 pub(crate) fn write<B: Out>(kind: Kind, payload_len: usize, out: &mut B, payload: impl FnOnce(&mut B)) {
     write_numbered(kind as u8, kind.head_bytes().unwrap_or(payload_len), payload_len, out, payload);
 }
 
-/// As [`write`], for any number. The checksum covers the first `head` bytes of the payload.
+/// Like [`write`], but for any kind number. The checksum covers the first `head` bytes of the payload.
 #[inline]
 pub(crate) fn write_numbered<B: Out>(
     number: u8,

@@ -1,4 +1,4 @@
-//! Identifiers. Each is its own type, so that a term cannot be passed for an index.
+//! Identifiers. Each has its own type, so that a term cannot be passed where an index is expected.
 
 use std::fmt;
 
@@ -21,8 +21,8 @@ id! {
     Term(u64)
 }
 id! {
-    /// A position in the Raft log. The first entry has index 1; 0 is the position before it. Also the *revision* of
-    /// what the entry at that index wrote.
+    /// A position in the Raft log. The first entry has index 1, and 0 is the position before it. An index is also the *revision*
+    /// of the keys that its entry wrote.
     Index(u64)
 }
 id! {
@@ -30,15 +30,15 @@ id! {
     NodeId(u32)
 }
 id! {
-    /// The random identity of a cluster, drawn once when it is formed. 0 means "not formed yet".
+    /// The random id of a cluster, chosen once when the cluster is formed. 0 means "not formed yet".
     ClusterId(u64)
 }
 id! {
-    /// The random identity of one life of a node's disk; never 0 once drawn.
+    /// A disk id: the random id that a node's data directory gets when it is created. An assigned id is never 0.
     Incarnation(u64)
 }
 id! {
-    /// A client session. 0 means "no session".
+    /// The id of a client session or of a lease. 0 means "none".
     SessionId(u64)
 }
 id! {
@@ -46,45 +46,45 @@ id! {
     Sequence(u64)
 }
 id! {
-    /// Chosen by the client, echoed in the reply; unique among the connection's requests in flight.
+    /// The id of a request, chosen by the client and echoed in the reply. The id must be unique among the connection's requests in flight.
     RequestId(u64)
 }
 id! {
-    /// The number of an AppendEntries round: unique per term, never reused, rising.
+    /// The number of an AppendEntries round. Numbers increase within a term and are never reused.
     Round(u64)
 }
 id! {
-    /// The cluster's own time in milliseconds since the Unix epoch, carried by entries (C-25). Never runs backwards.
+    /// The cluster's own time in milliseconds since the Unix epoch, as recorded in log entries. Log time never goes backwards.
     LogTime(u64)
 }
 id! {
-    /// A user. Ids are never reused (C-59).
+    /// The id of a user. Ids are never reused.
     UserId(u32)
 }
 
 impl UserId {
-    /// A client that has not logged in. It has the permissions of `default`, unless that user has a password.
+    /// A client that has not logged in. Such a client has the permissions of the user `default`, unless that user has a password.
     pub const ANONYMOUS: Self = Self(0);
     /// The built-in user, logged in with its password.
     pub const DEFAULT: Self = Self(1);
-    /// Whoever has opened the Unix socket of a node: always an administrator (C-60).
+    /// A client that is connected through a node's Unix socket. Such a client is always an administrator.
     pub const LOCAL: Self = Self(u32::MAX);
 }
 
 impl Term {
-    /// The term after this one. Panics at the end of the 64-bit space, which no honest cluster reaches.
+    /// Returns the next term. Panics on 64-bit overflow, which a correct cluster never reaches.
     pub fn next(self) -> Self {
         Self(self.0.checked_add(1).expect("terms do not run out"))
     }
 }
 
 impl Index {
-    /// The index after this one.
+    /// Returns the next index.
     pub fn next(self) -> Self {
         Self(self.0.checked_add(1).expect("indexes do not run out"))
     }
 
-    /// The index before this one; 0 stays 0.
+    /// Returns the previous index, saturating at 0.
     pub fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
     }
@@ -94,12 +94,13 @@ impl SessionId {
     /// Marks the ids of single-write sessions; all others are log indexes.
     const SINGLE: u64 = 1 << 63;
 
-    /// The id of single-write sessions that begin once `revision` is committed (C-53). A random sequence tells them apart.
+    /// Returns the id that single-write sessions share if they start after `revision` is committed. A random sequence number distinguishes
+    /// these sessions.
     pub fn single(revision: Index) -> Self {
         Self(Self::SINGLE | revision.0)
     }
 
-    /// Whether it names single-write sessions.
+    /// Returns whether this is the id of a single-write session.
     pub fn is_single(self) -> bool {
         self.0 & Self::SINGLE != 0
     }

@@ -1,27 +1,27 @@
-//! Every kind of frame, in one table.
+//! The table of all frame kinds.
 
 use std::fmt;
 
 use crate::error::DecodeError;
 
-/// Which conversation a kind belongs to. The number ranges are fixed, so that an unknown kind still tells where it belongs.
+/// The category of a frame kind. Each group has a fixed range of numbers, so the group of an unknown kind is still known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Group {
     /// 0x01-0x0f: opens a connection.
     Hello,
-    /// 0x10-0x7f: from a client; the payload begins with a request header. 0x10 writes, 0x20 reads, 0x30 status and
-    /// administration, 0x40 sessions.
+    /// 0x10-0x7f: from a client; the payload begins with a request header. Writes start at 0x10, reads at 0x20, status and
+    /// administration at 0x30, and sessions and leases at 0x40.
     Request,
     /// 0x80-0xbf: to a client; the payload begins with the id of the request.
     Reply,
     /// 0xc0-0xdf: between nodes; the payload begins with an envelope header.
     Peer,
-    /// 0xe0-0xff: between nodes, on a connection of its own: a snapshot's transfer.
+    /// 0xe0-0xff: snapshot transfers, which use a separate connection.
     Snapshot,
 }
 
 impl Group {
-    /// Where a number belongs, known or not.
+    /// Returns the group of a kind number, even if the kind is unknown.
     pub const fn of(number: u8) -> Option<Self> {
         match number {
             0x00 => None,
@@ -36,7 +36,7 @@ impl Group {
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $text:literal;)*) => {
-        /// What a frame is.
+        /// The type of a frame.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(u8)]
         pub enum Kind {
@@ -44,7 +44,7 @@ macro_rules! kinds {
         }
 
         impl Kind {
-            /// The whole table.
+            /// All kinds.
             pub const ALL: &'static [Kind] = &[$(Kind::$name,)*];
 
             /// The kind with this number.
@@ -55,7 +55,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// Its name, as in `docs/protocol.md`.
+            /// Returns the kind's name as used in `docs/reference/protocol.md`.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$name => $text,)*
@@ -145,13 +145,13 @@ kinds! {
 }
 
 impl Kind {
-    /// Which conversation it belongs to.
+    /// Returns the group that this kind belongs to.
     pub fn group(self) -> Group {
         Group::of(self as u8).expect("the table uses no number outside the ranges")
     }
 
-    /// How many bytes of the payload the frame's checksum covers; `None` = all of it. What lies behind them carries its
-    /// own checksum (a command, entries), so that no large body is checksummed twice.
+    /// Returns how many payload bytes the frame's checksum covers, or `None` if it covers the whole payload. The remaining bytes (a
+    /// command or log entries) have their own checksums, so no large body is checksummed twice.
     pub const fn head_bytes(self) -> Option<usize> {
         match self {
             Self::Write => Some(crate::request::WRITE_HEAD_BYTES),

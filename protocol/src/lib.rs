@@ -1,26 +1,26 @@
-//! raftkv's formats: identifiers, log entries, frames, requests, replies and peer messages.
+//! The wire formats of raftkv: identifiers, log entries, frames, requests, replies and peer messages.
 //!
-//! Pure: nothing here has a clock, a thread, a socket or a file. All integers are little endian. `docs/protocol.md`
-//! has the byte tables and test vectors from which a client in another language can be written. A Rust program wants the
-//! crate `raftkv-client` instead, which has the sockets and the decisions.
+//! This crate only encodes and decodes: it uses no clock, thread, socket or file. All integers are little endian.
+//! `docs/reference/protocol.md` has the byte layouts and test vectors for writing a client in another language. Most Rust
+//! programs should use the crate `raftkv-client` instead, which handles connections, redirects and retries.
 //!
 //! ```
 //! use raftkv_protocol::request::{Request, RequestHeader};
 //! use raftkv_protocol::{split, RequestId};
 //!
-//! // A request, to be written to a connection that HELLO has opened.
+//! // Encode a request for a connection that has completed the HELLO handshake.
 //! let mut bytes = Vec::new();
 //! let header = RequestHeader { request: RequestId(1), deadline_ms: 5_000, ..RequestHeader::default() };
 //! Request::Get { key: b"hello" }.encode(&header, &mut bytes);
 //!
-//! // What has arrived is cut into frames, without a copy.
+//! // Split the received bytes into frames, without copying.
 //! let frame_bytes_max = 1 << 20;
 //! let (frame, taken) = split(&bytes, frame_bytes_max)?.expect("a whole frame");
 //! assert_eq!(taken, bytes.len());
 //! let incoming = Request::decode(&frame)?;
 //! assert_eq!((incoming.header, incoming.request), (header, Request::Get { key: b"hello" }));
 //!
-//! // More bytes are needed.
+//! // An incomplete frame needs more bytes.
 //! assert!(split(&bytes[..20], frame_bytes_max)?.is_none());
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
@@ -58,12 +58,16 @@ pub use frame::{split, Frame, Out};
 pub use ids::{ClusterId, Incarnation, Index, LogTime, NodeId, RequestId, Round, Sequence, SessionId, Term, UserId};
 pub use kind::{Group, Kind};
 
-/// Oldest protocol version that this code speaks.
+/// The oldest protocol version that this crate supports.
 pub const VERSION_MIN: u16 = 1;
-/// Newest protocol version that this code speaks.
+/// The newest protocol version that this crate supports.
 pub const VERSION_MAX: u16 = 1;
-/// Optional features that this code knows. 1: TIMEOUT_NOW lets a member campaign (C-39). 2: members change (C-28 to C-36). 3: keys
-/// end by themselves, transactions, single-write sessions (C-44 to C-53). 4: read leases, users, commands of the Redis port.
-/// 5: nodes report accepted starts (C-38), forward programs with Unix times (C-72) and draw the id of a restored cluster (C-42); the log
-/// never requires it.
+/// The highest feature level that this crate supports. Each level adds to the previous ones:
+///
+/// 1. Leadership transfer: TIMEOUT_NOW makes a member start an election.
+/// 2. Membership changes.
+/// 3. Key expiry, transactions and single-write sessions.
+/// 4. Read leases, users and the commands of the Redis port.
+/// 5. Nodes report accepted starts, forward programs with Unix times and choose a random id for a restored cluster. No log
+///    entry requires this level.
 pub const FEATURE_LEVEL: u32 = 5;

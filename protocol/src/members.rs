@@ -1,39 +1,39 @@
-//! What clients ask and hear of a cluster's members. What the log says of them: [`crate::configuration`].
+//! Membership requests and replies for clients. See [`crate::configuration`] for membership as stored in the log.
 
 use crate::format::Member;
 use crate::ids::{Incarnation, Index, NodeId};
 
-/// A change that is wanted, or only rehearsed.
+/// A request to change the cluster's members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberChange<'a> {
-    /// What is to happen.
+    /// The change to make.
     pub action: MemberAction<'a>,
-    /// Only say whether it could be done now.
+    /// Whether this is a dry run, which only reports whether the change is possible now.
     pub is_rehearsal: bool,
-    /// The node that is meant.
+    /// The node to change.
     pub node: NodeId,
-    /// That life of its disk: what is repeated after an unknown end does not meet a new one (C-29).
+    /// The node's disk id. A retry after an unknown outcome therefore cannot affect a newer data directory of the same node.
     pub incarnation: Incarnation,
 }
 
-/// What is to happen to a member.
+/// The kind of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberAction<'a> {
-    /// It becomes a member, in place of another disk of its number if there is one.
+    /// Adds the node as a learner. If a member with the same node id and another disk id exists, the node replaces that member.
     Admit {
-        /// It is to vote as soon as it has caught up.
+        /// Whether the node is promoted to voter as soon as it has caught up.
         is_to_vote: bool,
         /// `host:port` for clients.
         client_address: &'a str,
         /// `host:port` for peers.
         peer_address: &'a str,
     },
-    /// It is no member any more.
+    /// Removes the member.
     Remove,
-    /// It gets its vote.
+    /// Promotes a learner to voter.
     Promote,
-    /// It is reached elsewhere.
+    /// Changes the member's addresses.
     Move {
         /// `host:port` for clients.
         client_address: &'a str,
@@ -42,29 +42,29 @@ pub enum MemberAction<'a> {
     },
 }
 
-/// The members as one node knows them.
+/// The cluster's members, as known to one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// The last change is committed.
+    /// Whether the last membership change is committed.
     pub is_settled: bool,
-    /// The last entry that the leader has committed, as far as the node knows.
+    /// The leader's commit index, as known to the answering node.
     pub commit: Index,
-    /// All members, by id.
+    /// All members, sorted by id.
     pub members: Vec<MemberState>,
-    /// Nodes that were refused lately and can be admitted.
+    /// Nodes whose connections were recently refused and that can be admitted.
     pub waiting: Vec<WaitingNode>,
 }
 
-/// One member.
+/// The state of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberState {
-    /// Node, disk and addresses.
+    /// The member's node id, disk id and addresses.
     pub member: Member,
-    /// Whether it votes.
+    /// Whether the member votes.
     pub vote: Vote,
-    /// The answering node has a connection to it, or is it.
+    /// Whether the answering node is connected to this member, or is this member.
     pub is_connected: bool,
-    /// From the leader: the last entry that is durable there.
+    /// The last index that is durable on this member. Only the leader reports this.
     pub matched: Option<Index>,
 }
 
@@ -72,20 +72,20 @@ pub struct MemberState {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Vote {
-    /// It does.
+    /// The member is a voter.
     #[default]
     Has = 0,
-    /// It will, when it has caught up.
+    /// The member is a learner and will be promoted when it has caught up.
     Gets = 1,
-    /// It does not.
+    /// The member is a learner.
     Lacks = 2,
 }
 
-/// A node that is no member.
+/// A node that is waiting to be admitted as a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WaitingNode {
-    /// Node, disk and addresses, as it says.
+    /// The node id, disk id and addresses that the node reported.
     pub member: Member,
-    /// It has been a member: it holds a part of the log.
+    /// Whether the node holds part of the log because it was a member before.
     pub has_data: bool,
 }

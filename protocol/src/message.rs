@@ -1,4 +1,4 @@
-//! Peer messages: what one node's Raft says to another's.
+//! Peer messages: the Raft messages and other messages between nodes.
 
 use crate::entry::{Chain, Entry, EntryId};
 use crate::format::Format;
@@ -6,22 +6,22 @@ use crate::forward::{Verdict, Write};
 use crate::ids::{ClusterId, Incarnation, Index, NodeId, Round, Term};
 use crate::kind::Kind;
 
-/// Bytes of the envelope header, with which the payload of every peer message begins.
+/// The size in bytes of the envelope header, which starts the payload of every peer message.
 pub const ENVELOPE_HEADER_BYTES: usize = 40;
-/// Bytes before the entries in the payload of an AppendEntries.
+/// The number of bytes before the entries in the payload of an AppendEntries message.
 pub const APPEND_ENTRIES_HEAD_BYTES: usize = ENVELOPE_HEADER_BYTES + 72;
 
-/// The feature level of nodes that know [`Message::Watched`].
+/// The feature level that a node needs to receive [`Message::Watched`].
 pub const WATCHED_LEVEL: u32 = 3;
-/// The feature level of nodes that keep the promise of a lease span (C-14). Older ones echo the span all the same.
+/// The feature level from which nodes honour read leases. Older nodes echo the lease duration but do not withhold their votes.
 pub const READ_LEASE_LEVEL: u32 = 4;
 
-/// One message between two nodes, with what every peer message carries.
+/// A peer message together with the fields that all peer messages share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// The sender's cluster; 0 while it has no Format.
+    /// The sender's cluster, or 0 if the sender is not initialised yet.
     pub cluster: ClusterId,
-    /// The life of the sender's disk.
+    /// The sender's disk id.
     pub incarnation: Incarnation,
     /// Sender.
     pub from: NodeId,
@@ -30,14 +30,14 @@ pub struct Envelope {
     /// The sender's term when the message was made. A PreVote carries the term that its sender *would* campaign in, and
     /// a granting PreVoteReply echoes that term; neither raises anyone's term.
     pub term: Term,
-    /// What is said.
+    /// The message itself.
     pub message: Message,
 }
 
 /// The kinds of peer messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// "Would you vote for me?" Changes nothing at the receiver.
+    /// Asks whether the receiver would vote for the sender. The receiver's state does not change.
     PreVote {
         /// The candidate's last entry.
         last: EntryId,
@@ -47,11 +47,12 @@ pub enum Message {
         /// Whether the vote would be given.
         granted: bool,
     },
-    /// "Vote for me."
+    /// Asks for the receiver's vote.
     RequestVote {
         /// The candidate's last entry.
         last: EntryId,
-        /// Set when the leader itself asked for this campaign: stickiness does not apply (C-39).
+        /// Set if the leader requested this election to transfer leadership. Voters then vote even if they have recently received a
+        /// message from the leader.
         transfer: bool,
     },
     /// Answer to [`Message::RequestVote`].
@@ -61,30 +62,31 @@ pub enum Message {
     },
     /// Entries to append, or a heartbeat.
     AppendEntries(AppendEntries),
-    /// What a follower has to say to the leader; also the answer to every AppendEntries.
+    /// A follower's progress report to the leader, and the answer to every AppendEntries.
     AppendReply(AppendReply),
-    /// A follower asks the leader for a read index (C-18).
+    /// A follower asks the leader for a read index, in order to serve a linearizable read.
     ReadIndex {
         /// Chosen by the follower; unique for its process and never reused.
         context: u64,
     },
     /// Answer to [`Message::ReadIndex`].
     ReadIndexReply {
-        /// The asker's context.
+        /// The context of the request.
         context: u64,
-        /// The read index, or none where the receiver could not confirm one (ask again).
+        /// The read index, or `None` if the leader could not confirm one and the follower should ask again.
         index: Option<Index>,
     },
-    /// A leader whose log no longer holds what the follower lacks offers its newest snapshot, with each heartbeat until the
-    /// follower holds what it covers. The follower fetches the file itself ([`crate::format::Purpose::Snapshot`]).
+    /// Offers the leader's newest snapshot to a follower that needs entries which are no longer in the leader's log. The leader repeats the
+    /// offer with each heartbeat until the follower has reached the snapshot's index. The follower fetches the file over a separate
+    /// connection ([`crate::format::Purpose::Snapshot`]).
     InstallSnapshot(SnapshotOffer),
-    /// "Campaign now": the leader lets the receiver lead, which has all of its log (C-39). Feature level 0 ignores it.
+    /// Transfers leadership: the receiver has the leader's whole log and should start an election now. Nodes at feature level 0 ignore this message.
     TimeoutNow,
-    /// The Format, given to an unformatted node that it names (C-17). Not part of Raft.
+    /// Sends the cluster identity to an uninitialised node that is one of the initial members. Not part of Raft.
     Format(Format),
-    /// Clients watch at the sender, and may go on at the receiver: it is to record changes (C-45). Not part of Raft.
+    /// Asks the receiver to record changes, so that the sender's watches can resume there. Not part of Raft.
     Watched,
-    /// A client's write, for the leader of the envelope's term (C-69). Not part of Raft.
+    /// Forwards a client's write to the leader of the envelope's term. Not part of Raft.
     Forward {
         /// Chosen by the sender; unique among its writes.
         number: u64,
@@ -95,84 +97,84 @@ pub enum Message {
     ForwardReply {
         /// The write's number.
         number: u64,
-        /// Its end.
+        /// The result of the write.
         verdict: Verdict,
     },
 }
 
-/// A durable snapshot that its holder can serve.
+/// A durable snapshot that the sender can serve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotOffer {
-    /// The last entry that it covers.
+    /// The last entry that the snapshot covers.
     pub last: EntryId,
-    /// Its chain.
+    /// The chain hash of that entry.
     pub chain: Chain,
-    /// Bytes of the file.
+    /// The size of the snapshot file in bytes.
     pub bytes: u64,
 }
 
-/// AppendEntries: paper section 5.3, with rounds (C-12), chain (C-8) and the room for leases (C-14) and digests.
+/// The AppendEntries message of section 5.3 of the Raft paper, extended with rounds, chain hashes, read leases and state digests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendEntries {
     /// The leader's round in which this was sent.
     pub round: Round,
-    /// The promise that the round asks for, in microseconds; 0 = none.
+    /// The requested duration of the read lease in microseconds, or 0 for none. The receiver must not vote during this time.
     pub lease_span_us: u64,
-    /// No entries, and `previous` is not to be checked (C-12).
+    /// Whether this is a heartbeat, which has no entries and for which `previous` is not checked.
     pub heartbeat: bool,
     /// The entry before the first of `entries`.
     pub previous: EntryId,
-    /// Its chain.
+    /// The chain hash of `previous`.
     pub previous_chain: Chain,
     /// The leader's commit index.
     pub commit: Index,
-    /// Index at which `digest` was taken; 0 = none.
+    /// The index that `digest` refers to, or 0 if there is no digest.
     pub digest_index: Index,
-    /// The majority's digest of the state at `digest_index`, or the question for the receiver's (C-43).
+    /// The majority's digest of the state at `digest_index`, or a request for the receiver's digest.
     pub digest: u64,
     /// Consecutive entries that follow `previous`.
     pub entries: Vec<Entry>,
 }
 
-/// The independent marks of a follower (C-12); sent when any of them rises.
+/// A follower's progress. The round and the matched index advance independently, and the follower replies when either increases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppendReply {
-    /// The highest round of the envelope's term that was received.
+    /// The highest round that the follower has received in the envelope's term.
     pub round: Round,
-    /// The span that is promised with this reply, in microseconds; 0 = none (C-14).
+    /// The duration of the read lease that this reply grants, in microseconds, or 0 for none.
     pub lease_span_us: u64,
-    /// min(durable index, matched) (C-11).
+    /// The last index that is both durable on the follower and known to match the leader's log.
     pub matched: Index,
-    /// Where to look next, if the previous entry did not fit.
+    /// A hint for the leader's next attempt, if the previous entry did not match.
     pub reject: Option<RejectHint>,
-    /// Index at which `digest` was taken; 0 = none.
+    /// The index that `digest` refers to, or 0 if there is no digest.
     pub digest_index: Index,
-    /// The follower's digest of its state at `digest_index` (C-43); without an index, its [`Room`].
+    /// The follower's digest of its state at `digest_index`. If that index is 0, this field holds the follower's [`Room`] instead.
     pub digest: u64,
-    /// How long the last synced append waited in the wal's queue, in microseconds.
+    /// How long the last synced append waited in the write-ahead log's queue, in microseconds.
     pub queue_us: u32,
-    /// How long its sync took, in microseconds.
+    /// How long the sync of that append took, in microseconds.
     pub sync_us: u32,
 }
 
-/// What a node may still take, the most first. A follower's travels in the `digest` of a reply whose `digest_index` is 0, which
-/// earlier versions leave alone.
+/// The writes that a node still has space for, from the least to the most restrictive level. A follower reports its level in
+/// [`AppendReply::digest`] when `digest_index` is 0, where older versions ignore it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Room {
-    /// Everything.
+    /// All writes.
     #[default]
     Enough = 0,
-    /// Writes that do not enlarge the state.
+    /// Only writes that do not enlarge the state.
     NoGrowth = 1,
-    /// Removals, and what sessions need.
+    /// Only removals and the entries that sessions need.
     Removals = 2,
-    /// What elections need.
+    /// Only the entries that elections need.
     None = 3,
 }
 
 impl AppendReply {
-    /// What the follower may still take; more than this version knows of counts as nothing.
+    /// Returns the follower's capacity. An unknown level counts as [`Room::None`].
     pub fn room(&self) -> Room {
         match (self.digest_index, self.digest) {
             (Index(0), 1) => Room::NoGrowth,
@@ -183,10 +185,10 @@ impl AppendReply {
     }
 }
 
-/// A refused previous entry: what the follower holds instead.
+/// A follower's rejection of an AppendEntries whose previous entry is not in the follower's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RejectHint {
-    /// The refused `previous.index`; tells a stale refusal from a current one.
+    /// The rejected `previous.index`, which lets the leader recognise stale rejections.
     pub rejected: Index,
     /// The follower's best candidate for a common entry: the last entry at or below `rejected` whose term is at most
     /// the refused `previous.term`.
@@ -194,7 +196,7 @@ pub struct RejectHint {
 }
 
 impl Message {
-    /// The kind of frame that carries it.
+    /// Returns the kind of frame that carries this message.
     pub fn kind(&self) -> Kind {
         match self {
             Self::PreVote { .. } => Kind::PreVote,

@@ -1,4 +1,4 @@
-//! Password hashes: Argon2id, version 0x13, one lane (C-62).
+//! Password hashes: Argon2id, version 0x13, one lane.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -7,18 +7,18 @@ use argon2::{Algorithm, Argon2, Params, Version};
 use byteorder::{ByteOrder, LittleEndian};
 use subtle::ConstantTimeEq;
 
-/// Bytes of a hash: memory in KiB (4), passes (4), salt (16), tag (32).
+/// The size of an encoded hash in bytes: memory in KiB (4), passes (4), salt (16), tag (32).
 pub const PASSWORD_HASH_BYTES: usize = 56;
-/// Bytes of the longest password.
+/// The maximum length of a password in bytes.
 pub const PASSWORD_BYTES_MAX: usize = 1024;
 
 const SALT_AT: usize = 8;
 const TAG_AT: usize = 24;
-/// New hashes have the lowest cost; the highest bounds what one login costs a server.
+/// New hashes use the lowest cost. The upper bound limits the work that one login causes on a server.
 const MEMORY_KIB: RangeInclusive<u32> = 19 * 1024..=64 * 1024;
 const PASSES: RangeInclusive<u32> = 2..=4;
 
-/// A password as it was typed. `Debug` does not show it.
+/// A plaintext password. The `Debug` output hides it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Password<'a>(pub &'a [u8]);
 
@@ -28,7 +28,7 @@ impl fmt::Debug for Password<'_> {
     }
 }
 
-/// A salted hash with its cost.
+/// A salted password hash with its cost parameters.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PasswordHash([u8; PASSWORD_HASH_BYTES]);
 
@@ -42,25 +42,25 @@ impl PasswordHash {
         hash
     }
 
-    /// A hash of no known password. Verifying against it makes an unknown name take as long as a wrong password.
+    /// Returns a hash that matches no known password. Verifying against it makes a login with an unknown name as slow as one with a wrong password.
     pub fn decoy() -> Self {
         let mut bytes = [0; PASSWORD_HASH_BYTES];
         LittleEndian::write_u32_into(&[*MEMORY_KIB.start(), *PASSES.start()], &mut bytes[..SALT_AT]);
         Self(bytes)
     }
 
-    /// None if the cost is out of bounds.
+    /// Decodes a hash. Returns `None` if its cost parameters are out of range.
     pub fn from_bytes(bytes: &[u8; PASSWORD_HASH_BYTES]) -> Option<Self> {
         let (memory_kib, passes) = Self(*bytes).cost();
         (MEMORY_KIB.contains(&memory_kib) && PASSES.contains(&passes)).then_some(Self(*bytes))
     }
 
-    /// The hash as it travels and is stored.
+    /// Returns the hash in the form in which it is sent and stored.
     pub fn as_bytes(&self) -> &[u8; PASSWORD_HASH_BYTES] {
         &self.0
     }
 
-    /// Whether this is the password. Takes as long as hashing; the comparison takes constant time.
+    /// Returns whether `password` matches. This takes as long as hashing, and the comparison runs in constant time.
     pub fn verify(&self, password: &[u8]) -> bool {
         self.tag_of(password).ct_eq(&self.0[TAG_AT..]).into()
     }

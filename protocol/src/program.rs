@@ -1,27 +1,28 @@
-//! Programs: string operations that are evaluated when their entry is applied, all at one revision (C-66). Servers write them for the
-//! commands of Redis clients.
+//! Programs: string operations that are evaluated atomically, at one revision, when their entry is applied. Servers translate the
+//! commands of Redis clients into programs.
 //!
-//! A program runs once from top to bottom and has one flag. A [`Test`] sets the flag, and any instruction can be made to depend on it:
-//! a test that runs only [`When::Held`] is an "and", one that runs only [`When::Failed`] an "or". A refusal is a result.
+//! A program runs once from top to bottom and has one flag. A [`Test`] sets the flag, and any instruction can be conditional on it.
+//! A test with [`When::Held`] thus acts as an "and", and a test with [`When::Failed`] as an "or". A refused instruction does not
+//! abort the program: the refusal is that instruction's result.
 
 /// The feature level that programs need.
 pub const PROGRAM_LEVEL: u32 = 4;
-/// Most instructions of one program.
+/// The maximum number of instructions in a program.
 pub const INSTRUCTIONS_MAX: usize = 16 * 1024;
 
-/// The feature level of leaders that take a forwarded [`Command::DatedProgram`](crate::command::Command::DatedProgram).
+/// The feature level that a leader needs to accept a forwarded [`Command::DatedProgram`](crate::command::Command::DatedProgram).
 pub const DATED_LEVEL: u32 = 5;
-/// Marks a time of a dated program as milliseconds since 1970.
+/// The bit that marks a time as absolute, in milliseconds since the Unix epoch. A program with such a time is called *dated*.
 pub const UNIX_TIME: u64 = 1 << 63;
 
-/// 1 to [`INSTRUCTIONS_MAX`] instructions, encoded and checked.
+/// A program of 1 to [`INSTRUCTIONS_MAX`] instructions, encoded and validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Program<'a> {
     pub(crate) encoded: &'a [u8],
     pub(crate) count: u32,
 }
 
-/// Collects a [`Program`], and keeps its memory for the next one.
+/// Builds a [`Program`]. The builder can be cleared and reused without reallocating.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProgramBuilder {
     encoded: Vec<u8>,
@@ -29,7 +30,7 @@ pub struct ProgramBuilder {
     is_dated: bool,
 }
 
-/// Iterator over a program.
+/// An iterator over the instructions of a program.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Instructions<'a> {
     pub(crate) rest: &'a [u8],
@@ -39,13 +40,13 @@ pub struct Instructions<'a> {
 /// One operation on one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Instruction<'a> {
-    /// The key. In [`ProgramBuilder::push`], an empty one stands for the key of the instruction before.
+    /// The key. In [`ProgramBuilder::push`], an empty key means the key of the previous instruction.
     pub key: &'a [u8],
     /// The operation.
     pub op: Op<'a>,
-    /// Its condition. The result of a skipped instruction, and of a failed test, is `Mismatch`.
+    /// The condition under which the instruction runs. The result of a skipped instruction or a failed test is `Mismatch`.
     pub when: When,
-    /// Whether its [result](crate::transaction::StepResult) is among those of the program.
+    /// Whether the instruction's [result](crate::transaction::StepResult) is included in the program's results.
     pub reports: bool,
 }
 
@@ -53,80 +54,81 @@ pub struct Instruction<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum When {
-    /// None.
+    /// The instruction always runs.
     Always = 0,
-    /// The last test that ran held, or none has run.
+    /// The instruction runs if the last executed test succeeded, or if no test has run.
     Held = 1,
-    /// The last test that ran failed.
+    /// The instruction runs if the last executed test failed.
     Failed = 2,
 }
 
-/// A question about a key. For a missing key only `RevisionIs(0)` holds.
+/// A test on a key. For a missing key, only `RevisionIs(0)` succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Test<'a> {
     /// The key exists.
     Exists,
-    /// It has this value.
+    /// The key has this value.
     ValueIs(&'a [u8]),
-    /// It was last written at this revision.
+    /// The key was last written at this revision.
     RevisionIs(u64),
-    /// It has a deadline.
+    /// The key has an expiry time.
     Expires,
-    /// It has a deadline, less than so many milliseconds ahead.
+    /// The key expires in less than this number of milliseconds.
     EndsBefore(i64),
-    /// It has no deadline, or one more than so many milliseconds ahead.
+    /// The key has no expiry time, or expires in more than this number of milliseconds.
     EndsAfter(i64),
 }
 
 /// A property of a key that a program can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Property {
-    /// `Found` or `Missing`.
+    /// The value, as `Found` or `Missing`.
     Value,
-    /// Bytes of the value, or `Missing`.
+    /// The length of the value in bytes, or `Missing`.
     Length,
-    /// Milliseconds until the deadline; -1 without one, -2 for a missing key.
+    /// The remaining TTL in milliseconds, -1 if the key has no expiry time, or -2 if the key is missing.
     TimeLeft,
     /// The revision of the last write; 0 for a missing key.
     Revision,
 }
 
-/// An operation. Times are in milliseconds from the entry's log time; 0 is "no deadline".
+/// An operation of a program. TTLs are in milliseconds from the entry's log time, and 0 means "no expiry".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op<'a> {
-    /// Sets the flag.
+    /// Sets the flag to the result of the test.
     Test(Test<'a>),
-    /// Ends the program without results.
+    /// Stops the program without returning results.
     Stop,
-    /// Reads.
+    /// Reads a property of the key.
     Get(Property),
-    /// Writes a value and its time.
+    /// Writes a value and sets the key's TTL.
     Set(&'a [u8], u64),
-    /// Writes a value; the key ends as before.
+    /// Writes a value and keeps the key's expiry.
     Replace(&'a [u8]),
     /// Removes the key.
     Remove,
-    /// Adds to an integer in its shortest notation; a missing key counts as 0. Sets the flag as a test does: it holds unless this is refused.
+    /// Adds to an integer stored in its shortest decimal form. A missing key counts as 0. Sets the flag to whether the addition succeeded.
     Add(i64),
-    /// Adds this decimal fraction, exactly, to 17 places; brings the new value.
+    /// Adds a decimal fraction, exact to 17 places, and returns the new value.
     AddFraction(&'a [u8]),
-    /// Appends, unless the value would exceed so many bytes (`Overflow`); brings the new length.
+    /// Appends to the value and returns the new length. Fails with `Overflow` if the value would exceed the given number of bytes.
     Append(&'a [u8], u64),
-    /// Sets the time of an existing key.
+    /// Sets the TTL of an existing key.
     Expire(u64),
-    /// Postpones an existing deadline.
+    /// Postpones the key's expiry time, if it has one.
     Extend(u64),
-    /// Moves value and deadline to this key.
+    /// Moves the value and the expiry time to the given key.
     Rename(&'a [u8]),
 }
 
 impl<'a> Program<'a> {
-    /// The instructions in order, each with its key.
+    /// Returns the instructions in order, each with its key.
     pub fn instructions(&self) -> Instructions<'a> {
         Instructions { rest: self.encoded, key: &[] }
     }
 
-    /// A dated program as it is executed at `unix_ms`: its times count from then, and a key whose time has passed is removed.
+    /// Converts a dated program for execution at `unix_ms`. Absolute times become relative, and a write whose expiry time has passed
+    /// becomes a removal.
     pub fn as_of(&self, unix_ms: u64) -> ProgramBuilder {
         let (mut relative, mut last_key) = (ProgramBuilder::default(), &[][..]);
         for instruction in self.instructions() {
@@ -144,7 +146,7 @@ impl<'a> Program<'a> {
         relative
     }
 
-    /// All keys that it names, each with the operation on it.
+    /// Returns all keys that the program uses, each with the operation on that key.
     pub fn keys(&self) -> impl Iterator<Item = (&'a [u8], Op<'a>)> {
         self.instructions().flat_map(|Instruction { key, op, .. }| {
             let target = if let Op::Rename(to) = op { Some((to, Op::Replace(&[]))) } else { None };
@@ -154,7 +156,7 @@ impl<'a> Program<'a> {
 }
 
 impl Op<'_> {
-    /// The operation's time without its mark, if it has the mark [`UNIX_TIME`].
+    /// Returns the operation's Unix time in milliseconds, if its time has the [`UNIX_TIME`] bit.
     #[inline]
     pub fn unix_time(&self) -> Option<u64> {
         match *self {
@@ -164,12 +166,12 @@ impl Op<'_> {
         }
     }
 
-    /// Whether it can change its key.
+    /// Returns whether the operation can change its key.
     pub fn writes(&self) -> bool {
         !matches!(self, Self::Test(_) | Self::Stop | Self::Get(_))
     }
 
-    /// Whether it can reveal more of its key than any write does, which is whether the key exists.
+    /// Returns whether the operation can reveal more than the existence of its key, which every write reveals.
     pub fn reads(&self) -> bool {
         !matches!(
             self,
@@ -179,7 +181,7 @@ impl Op<'_> {
 }
 
 impl ProgramBuilder {
-    /// Appends an instruction. Panics if the first one has no key, or a key has 64 KiB or more.
+    /// Appends an instruction. Panics if the first instruction has no key, or if a key is 64 KiB or longer.
     #[inline]
     pub fn push(&mut self, instruction: Instruction<'_>) {
         assert!(self.count > 0 || !instruction.key.is_empty(), "the first instruction names its key");
@@ -195,33 +197,33 @@ impl ProgramBuilder {
         self.is_dated |= other.is_dated;
     }
 
-    /// Forgets all instructions.
+    /// Removes all instructions.
     pub fn clear(&mut self) {
         self.encoded.clear();
         (self.count, self.is_dated) = (0, false);
     }
 
-    /// Whether a time has the mark [`UNIX_TIME`].
+    /// Returns whether any instruction has a time with the [`UNIX_TIME`] bit.
     pub fn is_dated(&self) -> bool {
         self.is_dated
     }
 
-    /// Instructions so far.
+    /// Returns the number of instructions.
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// Bytes of the instructions so far.
+    /// Returns the encoded size of the instructions in bytes.
     pub fn bytes(&self) -> usize {
         self.encoded.len()
     }
 
-    /// The instructions so far.
+    /// Returns the instructions added so far.
     pub fn instructions(&self) -> Instructions<'_> {
         Instructions { rest: &self.encoded, key: &[] }
     }
 
-    /// The program; none if it is empty or has too many instructions.
+    /// Returns the program, or `None` if it is empty or has too many instructions.
     pub fn program(&self) -> Option<Program<'_>> {
         let program = Program { encoded: &self.encoded, count: self.count as u32 };
         (1..=INSTRUCTIONS_MAX).contains(&self.count).then_some(program)

@@ -1,4 +1,4 @@
-//! Receipts: where the time of an explained request went.
+//! Receipts: timing breakdowns of requests that have the explain flag.
 
 use crate::ids::NodeId;
 
@@ -7,23 +7,23 @@ use crate::ids::NodeId;
 pub struct Receipt {
     /// The node that answered.
     pub node: NodeId,
-    /// What came after what, and how long each took; together the time from the wake that brought the request to its answer.
+    /// The stages in order, each with its duration. Together they span the time from the wake-up that delivered the request to the reply.
     pub stages: Vec<(Stage, u32)>,
-    /// Of a write: the members' ways to having it on disk, in the order in which their word came; those without one last.
+    /// For a write: each member's timings, in the order in which the acknowledgements arrived. Members that did not acknowledge come last.
     pub members: Vec<MemberTimes>,
-    /// Of a write: the member whose word made the majority.
+    /// For a write: the member whose acknowledgement completed the majority.
     pub closed_by: Option<NodeId>,
 }
 
-/// One member's part in a write.
+/// One member's timings for a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemberTimes {
     /// The member.
     pub node: NodeId,
-    /// From the leader's hand-over of the entry to its log, and to the followers, until it had the member's word that the
-    /// entry is on the member's disk; none: no word in time.
+    /// The time from when the leader passed the entry to its log and its followers until this member acknowledged the entry as
+    /// durable, or `None` if no acknowledgement arrived in time.
     pub durable_us: Option<u32>,
-    /// How long the entry's append waited in the member's own queue for its log.
+    /// How long the append waited in the queue of the member's log.
     pub queue_us: u32,
     /// How long the sync took.
     pub sync_us: u32,
@@ -32,28 +32,28 @@ pub struct MemberTimes {
 /// A stage of a request on the node that answers it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// From the wake that brought the request to its being decoded.
+    /// From the wake-up that delivered the request until the request was decoded.
     Decode,
-    /// Until the raft thread took it.
+    /// Waiting for the Raft thread to pick up the request.
     Queue,
-    /// Until it was handed to the log and to the followers.
+    /// Until the entry was passed to the log and to the followers.
     Propose,
-    /// Until the word of a majority was there.
+    /// Waiting for acknowledgements from a majority.
     Quorum,
-    /// Until it was executed.
+    /// Until the entry was applied.
     Apply,
-    /// Until the members' times were there, or no longer waited for. Only explained requests wait for them.
+    /// Waiting for the members' timings, up to a time limit. Only requests with the explain flag have this delay.
     Held,
-    /// Of a read: from the raft thread's taking it until what is shown was known to be new enough.
+    /// For a read: waiting for the read permit, from when the Raft thread picked up the request until the state was known to be current.
     Permission,
-    /// Until the answer was encoded; the look-up of a read included.
+    /// Until the reply was encoded. For a read this includes the lookup.
     Reply,
-    /// One that this version has no name for.
+    /// A stage that this version does not know.
     Other(u16),
 }
 
 impl Stage {
-    /// All that have a name.
+    /// All stages except [`Stage::Other`].
     pub const ALL: [Self; 8] = [
         Self::Decode,
         Self::Queue,
@@ -65,7 +65,7 @@ impl Stage {
         Self::Reply,
     ];
 
-    /// Its name, for people and scripts.
+    /// Returns the stage's name, for display and for scripts.
     pub fn name(self) -> &'static str {
         match self {
             Self::Decode => "decode",

@@ -1,7 +1,7 @@
-//! One frame for many requests: the events that all watches of a range are sent differ only in the request id.
+//! Encodes an EVENTS frame once for many watches. The frames for all watches of a range differ only in the request id.
 //!
-//! A CRC is linear. The checksum of a copy is that of the frame with id 0, plus the id's own remainder multiplied by x^n for the n bits
-//! behind it. So a copy costs one multiplication, however long the frame is.
+//! A CRC is linear: the checksum of a copy is the checksum of the frame with id 0, plus the remainder of the id multiplied by x^n, where
+//! n is the number of bits after the id. A copy's checksum therefore costs one multiplication, regardless of the frame's length.
 
 use byteorder::{ByteOrder, LittleEndian};
 
@@ -19,32 +19,32 @@ const BEHIND_ID: usize = HEADER_BYTES + 8;
 /// An encoded frame of events that is sent to any number of watches.
 #[derive(Debug, Default)]
 pub struct RepeatedEvents {
-    /// With request id 0; empty if there is none.
+    /// The frame with request id 0, or empty if no frame is set.
     frame: Vec<u8>,
     /// x^n modulo the polynomial.
     shift: u32,
 }
 
 impl RepeatedEvents {
-    /// Whether it holds no frame.
+    /// Returns whether no frame is set.
     pub fn is_empty(&self) -> bool {
         self.frame.is_empty()
     }
 
-    /// Forgets the frame, and keeps at most so many bytes of its memory.
+    /// Discards the frame and keeps at most `capacity` bytes of the buffer.
     pub fn clear(&mut self, capacity: usize) {
         self.frame.clear();
         self.frame.shrink_to(capacity);
     }
 
-    /// Takes a frame in place of the last one. The arguments are those of [`Events::encode_changes`].
+    /// Replaces the frame. The arguments are the same as for [`Events::encode_changes`].
     pub fn set(&mut self, revision: Index, part: Part, count: usize, encoded: &[u8]) {
         self.frame.clear();
         Events::encode_changes(RequestId(0), revision, part, count, encoded, &mut self.frame);
         self.shift = power_of_x(8 * (self.frame.len() - BEHIND_ID));
     }
 
-    /// Appends the frame for this request. Panics if it holds none.
+    /// Appends a copy of the frame with the given request id. Panics if no frame is set.
     pub fn encode(&self, request: RequestId, out: &mut Vec<u8>) {
         let (start, id) = (out.len(), request.0.to_le_bytes());
         let remainder = !crc32c::crc32c_append(!0, &id);

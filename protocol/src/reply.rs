@@ -1,4 +1,4 @@
-//! Replies. Every one says whether the operation can have taken effect (C-23).
+//! Replies to client requests. Every reply states whether the operation can have taken effect.
 
 use crate::entry::EntryId;
 use crate::ids::{ClusterId, Index, NodeId, RequestId, SessionId, Term};
@@ -7,18 +7,18 @@ use crate::request::ViewId;
 use crate::transaction::{Decided, Ends};
 use crate::users::UserList;
 
-/// What became of a request, in HTTP's numbers.
+/// The status of a request. The numbers follow HTTP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u16)]
 #[non_exhaustive]
 pub enum Status {
-    /// Done.
+    /// The request succeeded.
     Ok = 200,
-    /// Done, and the key is new.
+    /// The request succeeded and created a key, session, lease or user.
     Created = 201,
-    /// Ask the leader.
+    /// The request must be sent to the leader.
     Redirect = 302,
-    /// The request makes no sense.
+    /// The request is invalid or not permitted.
     BadRequest = 400,
     /// No such key.
     NotFound = 404,
@@ -26,24 +26,24 @@ pub enum Status {
     Exists = 409,
     /// The view has expired; start the scan again.
     ViewExpired = 410,
-    /// A condition did not hold: the reason says which.
+    /// A condition was not met. The [`Reason`] specifies which.
     ConditionFailed = 412,
-    /// Key, value or frame over the limit.
+    /// A key, value or frame exceeds its size limit.
     TooLarge = 413,
-    /// The server's fault.
+    /// An internal error occurred on the server.
     Internal = 500,
-    /// Certainly not executed, and never will be.
+    /// The request was not executed and never will be.
     NotExecuted = 503,
-    /// May have been executed, or may yet be.
+    /// The request may have been executed, or may still be executed later.
     Unknown = 504,
 }
 
-/// Why, more closely than the status.
+/// The detailed reason for a [`Status`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u16)]
 #[non_exhaustive]
 pub enum Reason {
-    /// Nothing to add.
+    /// No further detail.
     #[default]
     None = 0,
     /// This node is not the leader.
@@ -52,15 +52,15 @@ pub enum Reason {
     NoLeader = 2,
     /// The cluster is not formed yet.
     Forming = 3,
-    /// An entry of another term was committed in its place.
+    /// An entry of another term was committed at the index of the request's entry.
     Replaced = 4,
-    /// The leader stepped down while the request was under way.
+    /// The leader stepped down while the request was in flight.
     LeaderChanged = 5,
     /// The deadline passed.
     Deadline = 6,
-    /// Too much at once.
+    /// The server is overloaded.
     Overload = 7,
-    /// There is no room for more data: disks are nearly full, or the state has reached its bound. Removals are still taken.
+    /// There is no space for more data: disks are nearly full, or the state has reached its size limit. Removals are still accepted.
     NoSpace = 8,
     /// The key is over the limit.
     KeyTooLarge = 9,
@@ -70,7 +70,7 @@ pub enum Reason {
     FrameTooLarge = 11,
     /// The frame cannot be decoded.
     Malformed = 12,
-    /// A kind this version does not know.
+    /// The server does not know this kind of frame or command.
     UnknownKind = 13,
     /// No common protocol version.
     Version = 14,
@@ -78,15 +78,15 @@ pub enum Reason {
     WrongCluster = 15,
     /// The server is stopping.
     Stopping = 16,
-    /// An empty key.
+    /// The key is empty.
     EmptyKey = 17,
-    /// Not supported by this version.
+    /// The server does not support this request.
     Unsupported = 18,
-    /// The session has expired or was closed: this attempt was not applied (C-24).
+    /// The session or lease has expired or was closed. This attempt was not applied, but an earlier attempt may have been.
     SessionExpired = 19,
-    /// The sequence is so far behind the session's newest that its result is not kept: this attempt was not applied.
+    /// The sequence number is so old that the session no longer stores its result. This attempt was not applied.
     Forgotten = 20,
-    /// Somebody asked for the request's outcome before it was executed: it never was and never will be (C-24).
+    /// The request's outcome was queried before the request arrived, so the request was not executed and never will be.
     Never = 21,
     /// The key's revision is not the expected one.
     RevisionMismatch = 22,
@@ -94,37 +94,37 @@ pub enum Reason {
     NotANumber = 23,
     /// The sum does not fit 64 bits.
     Overflow = 24,
-    /// The member cannot take over the lead now.
+    /// The member cannot become leader now.
     CannotLead = 25,
-    /// The node's disk was removed from the cluster.
+    /// The node's data directory was removed from the cluster.
     Removed = 26,
-    /// The members cannot change like this now.
+    /// This membership change is not possible now.
     CannotChange = 27,
-    /// The node's disk has forgotten what it acknowledged: it is a copy, or was restored from a backup.
+    /// The node's data directory lacks data that the node has acknowledged: it is a copy or was restored from a backup.
     Outrun = 28,
-    /// The session that is to own the key has ended.
+    /// The lease that should own the key has expired, was closed or does not exist.
     OwnerEnded = 29,
-    /// The session owns as many keys as it may.
+    /// The lease already owns the maximum number of keys.
     OwnsTooMany = 30,
-    /// The results of the transaction would be larger than a reply may be.
+    /// The results of the transaction would exceed the size limit of a reply.
     ResultsTooLarge = 31,
-    /// The node's log ends before what it has acknowledged, and no other process with its disk is connected.
+    /// The node's log lacks entries that the node has acknowledged, and no other process with the same disk id is connected.
     ShortLog = 32,
     /// The user lacks the permission.
     Denied = 33,
     /// The user name or the password is wrong.
     LoginFailed = 34,
-    /// No administrator would be left who can log in.
+    /// The change would leave no administrator who can log in.
     LastAdministrator = 35,
-    /// There are as many users or permissions as there may be.
+    /// The maximum number of users or permissions has been reached.
     TooManyUsers = 36,
-    /// The user has no such permission on this prefix, or has it on a shorter one.
+    /// The permission cannot be revoked: the user does not have it on this prefix, or has it on a shorter prefix.
     NotGranted = 37,
     /// The user `default` cannot be removed.
     BuiltIn = 38,
-    /// The port takes only TLS connections.
+    /// The port accepts only TLS connections.
     TlsRequired = 39,
-    /// A reason that this version has no name for: what every number above becomes when a newer server sent it.
+    /// A reason that this version does not know, sent by a newer server.
     Other = 0xffff,
 }
 
@@ -132,21 +132,21 @@ pub enum Reason {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Effect {
-    /// It did not and will not.
+    /// The operation changed nothing and never will.
     #[default]
     None = 0,
-    /// It did.
+    /// The operation was applied.
     Applied = 1,
-    /// It may have, or may yet.
+    /// The operation may have been applied, or may still be applied later.
     Unknown = 2,
 }
 
 /// The leader, as the answering node knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderHint<'a> {
-    /// Its number.
+    /// The leader's node id.
     pub node: NodeId,
-    /// Its `host:port` for clients.
+    /// The leader's `host:port` for clients.
     pub address: &'a str,
 }
 
@@ -155,36 +155,36 @@ pub struct LeaderHint<'a> {
 pub struct ReplyHeader {
     /// The request's id; 0 for an error that belongs to no request.
     pub request: RequestId,
-    /// What became of it.
+    /// The status of the request.
     pub status: Status,
-    /// Why.
+    /// The detailed reason for the status.
     pub reason: Reason,
-    /// Whether it changed anything.
+    /// Whether the request changed anything.
     pub effect: Effect,
-    /// For a write: the log index that executed it. For a read: the applied index it saw. Otherwise 0.
+    /// The log index of a write, the applied index that a read saw, or 0 for other requests.
     pub revision: Index,
 }
 
-/// A whole reply.
+/// A reply to a client request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply<'a> {
-    /// The fixed part.
+    /// The fixed-size header.
     pub header: ReplyHeader,
-    /// With 302, and where known with 503.
+    /// The current leader. Set with status 302, and with status 503 if the leader is known.
     pub leader: Option<LeaderHint<'a>>,
-    /// What was asked for.
+    /// The data returned by the request.
     pub body: ReplyBody<'a>,
-    /// Receipt of an explained request ([`crate::receipt`]); usually empty.
+    /// The encoded [receipt](crate::receipt) of an explained request, or the expiries of a page ([`KeyEnd::of_page`]). Usually empty.
     pub trailer: &'a [u8],
 }
 
-/// What a reply brings.
+/// The data in a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReplyBody<'a> {
-    /// Nothing.
+    /// No data.
     Empty,
-    /// A sentence for a person: what was wrong.
+    /// A human-readable message, usually describing an error.
     Message(&'a str),
     /// A key's value.
     Value(Versioned<'a>),
@@ -194,93 +194,93 @@ pub enum ReplyBody<'a> {
     Status(Box<NodeStatus>),
     /// The sum after an increment.
     Number(i64),
-    /// The session that was opened.
+    /// The session or lease that was opened.
     Session(SessionTerms),
-    /// Which operation was refused, of a batch or alone.
+    /// The operation that was refused, in a batch or on its own.
     Refused(RefusedOperation),
-    /// What became of a request.
+    /// The outcome of an earlier write, in answer to a query.
     Fate(Fate),
     /// A snapshot that was taken.
     Snapshot(TakenSnapshot),
     /// The cluster's members.
     Members(Box<Members>),
-    /// What a transaction did.
+    /// The result of a transaction.
     Decided(Decided<'a>),
-    /// When a key ends by itself.
+    /// The expiry of a key.
     KeyEnd(KeyEnd),
-    /// A page of the sessions that may own keys.
+    /// A page of the list of leases.
     Leases(Vec<OpenLease>),
     /// Users and their permissions.
     Users(UserList),
 }
 
-/// A session that may own keys.
+/// An open lease. A lease owns keys, which are removed when it expires or is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpenLease {
-    /// Its id.
+    /// The id of the lease.
     pub id: SessionId,
-    /// How long it lasts without being used, in milliseconds.
+    /// The time to live after each renewal, in milliseconds.
     pub ttl_ms: u64,
-    /// About so many milliseconds of that are left; 0 = it is about to end.
+    /// The approximate remaining time in milliseconds. 0 means that the lease is about to expire.
     pub left_ms: u64,
-    /// Keys that it owns.
+    /// The number of keys that the lease owns.
     pub keys: u64,
 }
 
-/// When a key ends, and how long that is from now.
+/// The expiry of a key and its remaining time to live.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyEnd {
-    /// When.
+    /// When the key expires.
     pub ends: Ends,
-    /// Of a key with a deadline: about so many milliseconds are left; 0 = it is about to be removed. Otherwise 0.
+    /// The approximate remaining time in milliseconds. The value is 0 if the key is about to be removed or has no expiry time.
     pub left_ms: u64,
 }
 
-/// A session, and how to use it.
+/// The id and parameters of a newly opened session or lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionTerms {
-    /// Its id.
+    /// The id of the session or lease.
     pub id: SessionId,
-    /// It expires when it is not used for so long, in milliseconds of log time.
+    /// The idle time after which the session or lease expires, in milliseconds of log time.
     pub ttl_ms: u64,
-    /// How many requests may be in flight: before sequence `s` is sent, `s - window` must have its final answer.
+    /// The maximum number of requests in flight: sequence `s` may be sent only after `s - window` has its final answer.
     pub window: u32,
 }
 
-/// The operation that was refused; with a batch nothing of it was applied.
+/// Identifies a refused operation. If the operation was part of a batch, nothing in the batch was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefusedOperation {
-    /// Its position in the batch, from 0; 0 where there is no batch.
+    /// The operation's zero-based position in the batch, or 0 if there is no batch.
     pub position: u32,
-    /// With a revision that is not the expected one: the key's revision, 0 = it does not exist. Otherwise 0.
+    /// After a revision mismatch, the key's actual revision, or 0 if the key does not exist. After any other refusal, 0.
     pub revision: Index,
 }
 
-/// What became of a request of a session (C-24).
+/// The outcome of a write that was sent in a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It was executed, with this answer.
+    /// The write was executed with this result.
     Executed(Answer),
-    /// It was not executed and never will be: a copy that still comes is refused.
+    /// The write was not executed and never will be: an attempt that arrives later is refused.
     Never,
-    /// The session no longer keeps its result, or it is too far ahead to be marked: nothing can be said.
+    /// The outcome is unknown: the session no longer stores the result, or the sequence number is too far ahead to be marked as not executed.
     Forgotten,
-    /// The session has expired, was closed, or never was: nothing can be said of what it did, but it will do nothing more.
+    /// The outcome is unknown, because the session has expired, was closed or never existed. The session will execute no further writes.
     SessionExpired,
 }
 
-/// The answer that a request got, or would have got.
+/// The stored result of a write, whether or not its reply reached the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// What became of it.
+    /// The status of the write.
     pub status: Status,
-    /// Why.
+    /// The detailed reason for the status.
     pub reason: Reason,
-    /// Whether it changed anything.
+    /// Whether the write changed anything.
     pub effect: Effect,
-    /// The log index that executed it.
+    /// The log index of the write.
     pub revision: Index,
-    /// What it brought.
+    /// The data returned by the write.
     pub detail: Detail,
 }
 
@@ -288,26 +288,26 @@ pub struct Answer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Detail {
-    /// Nothing.
+    /// No data.
     Nothing,
     /// See [`ReplyBody::Number`].
     Number(i64),
     /// See [`ReplyBody::Refused`].
     Refused(RefusedOperation),
-    /// Of a transaction: whether all conditions held.
+    /// For a transaction: whether all conditions were met.
     Held(bool),
 }
 
-/// A value with its history in three numbers.
+/// A value with its revisions and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versioned<'a> {
     /// The value.
     pub value: &'a [u8],
-    /// Log index that wrote it.
+    /// The log index of the last write to the key.
     pub revision: Index,
-    /// Log index that created the key.
+    /// The log index at which the key was created.
     pub create_revision: Index,
-    /// How often the key was written since it was created; 1 = just created.
+    /// The number of writes to the key since its creation. A new key has version 1.
     pub version: u64,
 }
 
@@ -316,104 +316,104 @@ pub struct Versioned<'a> {
 pub struct Item<'a> {
     /// Key.
     pub key: &'a [u8],
-    /// Its value; empty in a page of keys only.
+    /// The key's value and revisions. The value is empty in a keys-only scan.
     pub versioned: Versioned<'a>,
 }
 
 /// A page of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<'a> {
-    /// Where the next page is to be asked for; none with the last page.
+    /// The view to pass when requesting the next page, or `None` on the last page.
     pub view: Option<ViewId>,
-    /// How many keys this page covers (also when it carries none of them: `count_only`).
+    /// The number of keys that this page covers. This is also set for a `count_only` scan, which returns no items.
     pub count: u64,
     /// The keys, sorted bytewise. The next page starts after the last of them (or, for `count_only`, at `resume`).
     pub items: Vec<Item<'a>>,
-    /// With another page to come: the first key that this one did not look at.
+    /// If another page follows, the first key that this page did not examine.
     pub resume: &'a [u8],
 }
 
-/// A snapshot that the asked node has taken of its own state; durable.
+/// A durable snapshot that a node has taken on request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TakenSnapshot {
     /// The node.
     pub node: NodeId,
-    /// The last entry that it covers.
+    /// The last entry that the snapshot covers.
     pub last: EntryId,
-    /// Bytes of its file.
+    /// The size of the snapshot file in bytes.
     pub bytes: u64,
 }
 
-/// Role as status shows it.
+/// A node's Raft role, as shown in its status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Role {
-    /// Not formed, or follows a leader, or waits for one.
+    /// The node follows a leader, waits for one, or is not part of a cluster yet.
     #[default]
     Follower = 0,
-    /// Campaigns (PreVote included).
+    /// The node is running an election or a pre-vote.
     Candidate = 1,
-    /// Leads.
+    /// The node is the leader.
     Leader = 2,
-    /// Replicates without a vote (reserved).
+    /// The node replicates the log but does not vote.
     Learner = 3,
 }
 
-/// One member in a status.
+/// One member in a [`NodeStatus`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its number.
+    /// The member's node id.
     pub id: NodeId,
-    /// Its `host:port` for clients.
+    /// The member's `host:port` for clients.
     pub client_address: String,
-    /// Its `host:port` for peers.
+    /// The member's `host:port` for peers.
     pub peer_address: String,
-    /// Whether the answering node has an open connection to it (itself: yes).
+    /// Whether the answering node is connected to this member, or is this member.
     pub connected: bool,
 }
 
-/// What a node says of itself.
+/// The status that a node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// Its number.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name, if one was given.
+    /// The node's name, if it has one.
     pub name: String,
-    /// 0 = not formed yet.
+    /// The cluster's id, or 0 if the cluster is not formed yet.
     pub cluster: ClusterId,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
-    /// Its term.
+    /// The node's current term.
     pub term: Term,
-    /// The leader it knows.
+    /// The current leader, if known.
     pub leader: Option<NodeId>,
-    /// Its commit index.
+    /// The node's commit index.
     pub commit_index: Index,
-    /// Its applied index.
+    /// The last index that the node has applied.
     pub applied_index: Index,
-    /// Its durable index.
+    /// The last index that is durable in the node's log.
     pub durable_index: Index,
-    /// Since it started, in milliseconds.
+    /// The time since the node started, in milliseconds.
     pub uptime_ms: u64,
-    /// Keys that exist.
+    /// The number of keys.
     pub keys: u64,
-    /// All members, by id, itself included.
+    /// All members including this node, sorted by id.
     pub members: Vec<MemberStatus>,
-    /// For a person: what is not as it should be ("waiting for 3 of 7: nodes 4, 5, 6"); empty if all is well.
+    /// Human-readable descriptions of problems, such as "waiting for 3 of 7: nodes 4, 5, 6". Empty if the node is healthy.
     pub notes: Vec<String>,
-    /// Counters by name, for people and scripts; additive.
+    /// Named counters, for display and for scripts. Newer versions may add counters.
     pub counters: Vec<(String, u64)>,
-    /// The program that it runs; all empty from a node that does not say.
+    /// The node's build information. All fields are empty if the node is too old to report it.
     pub build: Build,
 }
 
-/// A node's program, and the formats that it writes.
+/// The version of a node's binary and of the formats that it writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Build {
-    /// Its version, such as "0.1.0".
+    /// The raftkv version, such as "0.1.0".
     pub version: String,
-    /// The commit that it was built from, abbreviated; "unknown" where the sources did not say.
+    /// The abbreviated commit hash of the build, or "unknown".
     pub commit: String,
-    /// The newest version of each format that it writes, by name: "protocol", "log", "meta", "snapshot".
+    /// The newest version that the node writes of each format: "protocol", "log", "meta" and "snapshot".
     pub formats: Vec<(String, u32)>,
 }

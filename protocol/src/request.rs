@@ -6,145 +6,145 @@ use crate::members::MemberChange;
 use crate::password::Password;
 use crate::watch::Watch;
 
-/// Bytes of the request header, with which the payload of every request begins.
+/// The size in bytes of the request header, which starts the payload of every request.
 pub const REQUEST_HEADER_BYTES: usize = 32;
-/// Bytes before the command in the payload of a WRITE: request header and the command's checksum.
+/// The number of bytes before the command in the payload of a WRITE: the request header and the command's checksum.
 pub const WRITE_HEAD_BYTES: usize = REQUEST_HEADER_BYTES + 4;
 
-/// How a read may be answered.
+/// The consistency level of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ReadMode {
-    /// Linearizable, on any node (C-18).
+    /// The read sees every write that was acknowledged before it was sent. Any node can serve it.
     #[default]
     Linearizable = 0,
-    /// The asked node's own state, however old, with its applied index.
+    /// The read returns the node's local state, which may be arbitrarily stale, together with the node's applied index.
     Local = 1,
 }
 
 /// The fixed part of every request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// Echoed in the reply.
+    /// The request id, which the reply echoes.
     pub request: RequestId,
-    /// Session, or 0. Only writes have one.
+    /// The session, or 0. Only writes have a session.
     pub session: SessionId,
-    /// Sequence within the session, from 1; 0 without a session, and with keep-alive and close.
+    /// The sequence number within the session, starting at 1. The number is 0 without a session and for keep-alive and close commands.
     pub sequence: Sequence,
-    /// How long the client will wait, in milliseconds; 0 = the server's maximum.
+    /// How long the client will wait, in milliseconds. 0 selects the server's maximum.
     pub deadline_ms: u32,
-    /// The reply should carry a receipt in its trailer ([`crate::receipt`]); it may come without one.
+    /// Requests a [receipt](crate::receipt) in the reply's trailer. The server may omit the receipt.
     pub explain: bool,
-    /// For reads.
+    /// The consistency level, if the request is a read.
     pub read_mode: ReadMode,
 }
 
-/// A view of one revision, pinned by the server for a scan in pages (C-21).
+/// Identifies a view: a revision that the server has pinned so that all pages of a scan see the same state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ViewId {
-    /// The server process that pinned it; random.
+    /// The random id of the server process that pinned the view.
     pub boot: u64,
-    /// The revision that it shows.
+    /// The pinned revision.
     pub revision: Index,
-    /// Which of the server's views it is.
+    /// The serial number of the view within that process.
     pub serial: u64,
 }
 
-/// What a client may ask.
+/// A client request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Request<'a> {
-    /// A write: goes through the log.
+    /// Appends a command to the log and executes it.
     Write(Command<'a>),
-    /// One key.
+    /// Reads one key.
     Get {
         /// Key.
         key: &'a [u8],
     },
-    /// When a key ends by itself: [`crate::reply::KeyEnd`].
+    /// Reads the expiry of a key. The reply contains a [`crate::reply::KeyEnd`].
     GetEnd {
         /// Key.
         key: &'a [u8],
     },
-    /// One page of keys, bytewise sorted.
+    /// Reads one page of keys in bytewise order.
     Scan(Scan<'a>),
-    /// The same, and the reply's trailer says which keys of the page expire or have an owner ([`crate::reply::KeyEnd::of_page`]). Servers
-    /// below feature level 5 refuse it as malformed.
+    /// Like [`Request::Scan`], but the reply's trailer also lists the keys that expire or belong to a lease
+    /// ([`crate::reply::KeyEnd::of_page`]). Older servers, below feature level 5, refuse this request as unsupported.
     ScanWithExpiry(Scan<'a>),
-    /// The changes of a range of keys: answered with [`crate::watch::Events`], for as long as the connection is open. An ordinary
-    /// reply ends it.
+    /// Watches a range of keys. The server sends [`crate::watch::Events`] until the connection closes or an ordinary reply
+    /// terminates the watch.
     Watch(Watch<'a>),
-    /// Ends the watch that this request began. It is answered once; what the watch has brought comes before.
+    /// Cancels the watch with this request id. The single reply follows any events that the watch has already produced.
     Unwatch(RequestId),
-    /// Gives a view back before its last page.
+    /// Releases a view before the scan's last page.
     CloseView(ViewId),
-    /// The asked node's [`crate::reply::NodeStatus`].
+    /// Reads the node's [`crate::reply::NodeStatus`].
     Status,
-    /// The asked node is to take a snapshot of its own state now; answered when that is durable.
+    /// Makes the node take a snapshot now. The node replies when the snapshot is durable.
     TakeSnapshot,
-    /// What the asked node logs, and changes of it. The answer is a message: the filter in force.
+    /// Reads or changes the filter of the node's server log. The reply is a message with the active filter.
     LogLevel(LogLevel<'a>),
-    /// The leader is to let this member lead, or whichever suits best. Answered when it does, with its address; the answer's
-    /// `leader` says who it is.
+    /// Transfers leadership to the given member, or to the most suitable member if `None`. The reply is sent once that member
+    /// leads, and its `leader` field has the new leader's id and address.
     Lead(Option<NodeId>),
-    /// The members as the asked node knows them: [`crate::members::Members`].
+    /// Reads the cluster's [`crate::members::Members`], as known to this node.
     Members,
-    /// The leader is to change the members. Answered when the change is committed.
+    /// Asks the leader for a membership change. The leader replies when the change is committed.
     ChangeMembers(MemberChange<'a>),
-    /// A read of the sessions that may own keys, by id, a page at a time: [`crate::reply::OpenLease`]. An empty page is the last.
+    /// Reads one page of the list of leases ([`crate::reply::OpenLease`]), sorted by id. An empty page marks the end.
     Leases {
-        /// Only ids above this one.
+        /// Only leases with a higher id are returned.
         after: SessionId,
     },
-    /// The connection's later requests are this user's. They wait for the answer; unless that is 200, the server closes the
-    /// connection and executes none of them.
+    /// Authenticates the connection. Later requests wait for the login and then run as this user. If the status is not 200, the
+    /// server closes the connection without executing them.
     Login {
         /// The user's name.
         user: &'a str,
-        /// At most [`crate::password::PASSWORD_BYTES_MAX`].
+        /// The password, at most [`crate::password::PASSWORD_BYTES_MAX`] bytes long.
         password: Password<'a>,
     },
-    /// A read of the users: [`crate::users::UserList`].
+    /// Reads the list of users ([`crate::users::UserList`]).
     Users,
 }
 
 /// A decoded request frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Incoming<'a> {
-    /// The fixed part.
+    /// The fixed-size header.
     pub header: RequestHeader,
-    /// What is asked.
+    /// The decoded request.
     pub request: Request<'a>,
-    /// Of a write: the encoded command as it stands in the frame, which is the body of the log entry to be. Otherwise empty.
+    /// For a write, the encoded command, which becomes the body of the log entry. Otherwise empty.
     pub command: &'a [u8],
-    /// Of a write: the verified CRC-32C of `command`, which is the entry's body checksum. Otherwise 0.
+    /// For a write, the verified CRC-32C of `command`, which becomes the entry's body checksum. Otherwise 0.
     pub command_checksum: u32,
 }
 
-/// A page of a scan.
+/// A request for one page of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scan<'a> {
-    /// None on the first page: the server pins a view and names it in the reply. The view ends with its last page.
+    /// The view from the previous page's reply, or `None` for the first page. The server releases the view after the last page.
     pub view: Option<ViewId>,
-    /// First key, included.
+    /// The start of the range, inclusive.
     pub from: &'a [u8],
-    /// First key that is not included; empty = to the end.
+    /// The end of the range, exclusive. Empty means unbounded.
     pub to: &'a [u8],
-    /// At most so many keys in this page; 0 = as many as the server sends in one page.
+    /// The maximum number of keys in this page. 0 leaves the page size to the server.
     pub limit: u32,
-    /// Leave the values out.
+    /// Whether to omit the values.
     pub keys_only: bool,
-    /// Only count: the reply has no keys, and covers the whole range in one page where it can.
+    /// Whether to only count the keys. The reply then has no items and covers the whole range in one page if possible.
     pub count_only: bool,
 }
 
-/// What is to become of the filter of a node's text log.
+/// An action on the filter of a node's server log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogLevel<'a> {
-    /// Nothing; only show it.
+    /// Returns the filter without changing it.
     Show,
-    /// These directives (`info,raft=debug`) replace those for the same names; the others stay.
+    /// Applies directives such as `info,raft=debug`. Existing directives for other names are kept.
     Change(&'a str),
-    /// Back to what the node was started with.
+    /// Restores the filter that the node was started with.
     Reset,
 }

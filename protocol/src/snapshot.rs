@@ -1,73 +1,72 @@
-//! How a snapshot's file travels from one node's bulk worker to another's, on a connection of its own
-//! ([`crate::format::Purpose::Snapshot`]). The receiver pulls: each [`Fetch`] is answered by one [`Chunk`] or by [`Gone`],
-//! in order.
+//! Snapshot transfers, which use a separate connection ([`crate::format::Purpose::Snapshot`]). The receiver pulls the file: the
+//! sender answers each [`Fetch`], in order, with one [`Chunk`] or with [`Gone`].
 
 use crate::entry::{Chain, EntryId};
 use crate::ids::Index;
 
-/// Bytes of a CHUNK's payload before the file's bytes.
+/// The number of bytes before the file data in the payload of a SNAPSHOT_CHUNK.
 pub const CHUNK_HEAD_BYTES: usize = 40;
 
-/// What is said on a connection of purpose `Snapshot` after HELLO.
+/// A message on a snapshot connection, after the HELLO handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transfer<'a> {
-    /// From the receiver: send bytes.
+    /// The receiver requests part of the file.
     Fetch(Fetch),
-    /// From the sender: bytes.
+    /// The sender returns part of the file.
     Chunk(Chunk<'a>),
-    /// From the sender: there are none.
+    /// The sender cannot serve the request.
     Gone(Gone<'a>),
 }
 
-/// Asks for bytes of the snapshot that ends at this very entry.
+/// A request for part of the snapshot whose last entry is exactly `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetch {
     /// The last entry that the snapshot covers.
     pub last: EntryId,
-    /// Its chain.
+    /// The chain hash of that entry.
     pub chain: Chain,
-    /// Where to begin, in bytes of the file.
+    /// The byte offset in the file.
     pub offset: u64,
-    /// At most so many bytes; 0 = none, which asks only for what the answer says of the file.
+    /// The maximum number of bytes to return. 0 requests only the file's metadata.
     pub bytes_max: u32,
 }
 
-/// Bytes of a snapshot's file, and what file that is.
+/// Part of a snapshot file, with the metadata that identifies the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chunk<'a> {
     /// The last index that the snapshot covers.
     pub index: Index,
-    /// Where these bytes begin in the file.
+    /// The offset of `bytes` in the file.
     pub offset: u64,
-    /// Bytes of the whole file.
+    /// The size of the whole file in bytes.
     pub total: u64,
-    /// The hash that the file ends with: which file this is. Two nodes' snapshots of the same state are different files.
+    /// The hash at the end of the file, which identifies the file. Two nodes' snapshots of the same state are different files.
     pub hash: u64,
-    /// The bytes; fewer than were asked for only at the file's end, none at it or where none were asked for.
+    /// The file data. The slice is shorter than requested, and possibly empty, only at the end of the file.
     pub bytes: &'a [u8],
 }
 
-/// The sender cannot serve what was asked for; it closes the connection after this.
+/// The sender cannot serve a [`Fetch`] and closes the connection after this message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gone<'a> {
-    /// Why, for a program.
+    /// The machine-readable reason.
     pub reason: GoneReason,
-    /// Why, for a person.
+    /// A human-readable explanation.
     pub text: &'a str,
 }
 
-/// Why there are no bytes.
+/// The reason why a sender cannot serve a [`Fetch`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u16)]
 pub enum GoneReason {
-    /// The sender has no snapshot that ends at this entry (any more).
+    /// The sender has no snapshot with this last entry, or no longer has it.
     NotHere = 1,
-    /// The offset lies behind the end of the file.
+    /// The offset is past the end of the file.
     BeyondEnd = 2,
-    /// Too many are being served; ask again later.
+    /// The sender is serving too many transfers. Try again later.
     Busy = 3,
     /// The sender cannot read the file.
     Unreadable = 4,
-    /// A reason that this version has no name for.
+    /// A reason that this version does not know.
     Other = 0xffff,
 }

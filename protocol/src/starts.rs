@@ -1,6 +1,7 @@
-//! Reports about the starts of data directories, by which nodes recognise copies (C-38).
+//! Reports of process starts, which nodes use to detect copies of a data directory.
 //!
-//! The frame has no [`Kind`](crate::Kind): programs match that enum and [`Message`](crate::message::Message) exhaustively, so neither can grow.
+//! The frame has no [`Kind`](crate::Kind), because adding a variant to that enum or to [`Message`](crate::message::Message) would break
+//! programs that match them exhaustively.
 
 use crate::error::DecodeError;
 use crate::format::Start;
@@ -8,21 +9,21 @@ use crate::frame::{self, Frame, Out};
 use crate::ids::{ClusterId, Incarnation, NodeId};
 use crate::wire::Fields;
 
-/// The feature level of nodes that know [`StartReport`].
+/// The feature level that a node needs to receive a [`StartReport`].
 pub const START_REPORT_LEVEL: u32 = 5;
 const PAYLOAD_BYTES: usize = 40;
 
-/// A start of a member's disk that a leader has accepted. A node reports its own start to each peer. It reports another member's to the
-/// leader when a process with that disk lacks the start.
+/// A process start on a member's data directory that a leader has accepted. Each node reports its own start to every peer. A node
+/// reports another member's start to the leader if a process with that member's disk id does not have the start in its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StartReport {
     /// The sender's cluster.
     pub cluster: ClusterId,
     /// The member.
     pub node: NodeId,
-    /// The member's disk.
+    /// The member's disk id.
     pub incarnation: Incarnation,
-    /// The start.
+    /// The accepted start.
     pub start: Start,
 }
 
@@ -42,7 +43,7 @@ impl StartReport {
         });
     }
 
-    /// Reads a frame that has [`StartReport::NUMBER`].
+    /// Decodes a frame whose kind number is [`StartReport::NUMBER`].
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
         if frame.number() != Self::NUMBER {
             return Err(DecodeError::WrongKind { received: frame.kind()? });

@@ -1,4 +1,4 @@
-//! What people read: names of statuses, reasons, effects, purposes and roles.
+//! Human-readable names of statuses, reasons, effects, purposes and roles.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use crate::format::Purpose;
 use crate::reply::{Effect, Reason, Role, Status};
 
 impl Status {
-    /// Its number on the wire.
+    /// Returns the numeric status code.
     pub fn code(self) -> u16 {
         self as u16
     }
@@ -40,10 +40,10 @@ impl fmt::Display for Reason {
             Self::NoLeader => "no leader is known",
             Self::Forming => "the cluster is not formed yet",
             Self::Replaced => "another leader's entry was committed in its place",
-            Self::LeaderChanged => "the leader changed while the request was under way",
+            Self::LeaderChanged => "the leader changed while the request was in flight",
             Self::Deadline => "the deadline passed",
             Self::Overload => "the server is overloaded",
-            Self::NoSpace => "there is no room for more data",
+            Self::NoSpace => "there is no space for more data",
             Self::KeyTooLarge => "the key is too long",
             Self::ValueTooLarge => "the value is too long",
             Self::FrameTooLarge => "the frame is too long",
@@ -56,22 +56,22 @@ impl fmt::Display for Reason {
             Self::Unsupported => "the server does not support this",
             Self::SessionExpired => "the session has expired",
             Self::Forgotten => "the session no longer keeps this request's result",
-            Self::Never => "the request was declared never executed when its outcome was asked for",
+            Self::Never => "the request was cancelled by an earlier query of its outcome and will never be executed",
             Self::RevisionMismatch => "the key's revision is not the expected one",
             Self::NotANumber => "the value is not a decimal number of 64 bits",
             Self::Overflow => "the sum does not fit 64 bits",
-            Self::CannotLead => "the member cannot take over the lead",
+            Self::CannotLead => "the member cannot become leader now",
             Self::Removed => "the node was removed from the cluster",
-            Self::CannotChange => "the members cannot change like this now",
-            Self::Outrun => "the node's disk is a copy, or was restored from a backup",
-            Self::OwnerEnded => "the session that is to own the key has ended",
-            Self::OwnsTooMany => "the session owns as many keys as it may",
-            Self::ShortLog => "the node's log ends before what it has acknowledged",
-            Self::ResultsTooLarge => "its results, or the values whose time it changes, are larger than a reply may be",
+            Self::CannotChange => "this membership change is not possible now",
+            Self::Outrun => "the node's data directory is a copy, or was restored from a backup",
+            Self::OwnerEnded => "the key's lease has expired or does not exist",
+            Self::OwnsTooMany => "the lease already owns the maximum number of keys",
+            Self::ShortLog => "the node's log lacks entries that the node has acknowledged",
+            Self::ResultsTooLarge => "the transaction's results, or the values whose TTL it changes, exceed the size limit of a reply",
             Self::Denied => "the user lacks the permission",
             Self::LoginFailed => "the user name or the password is wrong",
             Self::LastAdministrator => "no administrator would be left who can log in",
-            Self::TooManyUsers => "there are as many users or permissions as there may be",
+            Self::TooManyUsers => "the maximum number of users or permissions has been reached",
             Self::NotGranted => "the user has no such permission on this prefix, or has it on a shorter one",
             Self::BuiltIn => "the user `default` cannot be removed",
             Self::TlsRequired => "the node requires TLS",

@@ -1,120 +1,120 @@
-//! Transactions: conditions, then one of two lists of steps, all at one revision. They are the commands with which keys get an end
-//! of their own (C-48, C-50, C-52).
+//! Transactions: conditions that select one of two lists of steps, executed atomically at one revision. Transactions are also
+//! the way to give a key a TTL or attach it to a lease.
 
 use crate::command::Operation;
 use crate::ids::{Index, LogTime, SessionId};
 use crate::reply::Versioned;
 
-/// Most steps of one transaction, both lists together; most conditions.
+/// The maximum number of steps in a transaction, over both lists. The same limit applies separately to the conditions.
 pub const STEPS_MAX: usize = 4096;
-/// Most bytes of the results of one transaction; one that would bring more is refused before anything is written.
+/// The maximum size of a transaction's results in bytes. A transaction that would exceed it is refused before anything is written.
 pub const RESULTS_BYTES_MAX: usize = 1024 * 1024 + 64 * 1024;
 
-/// When a key ends by itself.
+/// The expiry of a stored key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Ends {
-    /// It stays until it is removed.
+    /// The key does not expire.
     #[default]
     Never,
-    /// Once the cluster's time has come to this.
+    /// The key expires when the cluster's time reaches this value.
     At(LogTime),
-    /// With this session, its owner.
+    /// The key belongs to this lease and is removed when the lease expires or is closed.
     With(SessionId),
 }
 
-/// What a write says of its key's end.
+/// The time to live that a write gives its key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Lasts {
-    /// Nothing: an existing key ends as it did, a new one never.
+    /// An existing key keeps its expiry, and a new key does not expire.
     #[default]
     AsBefore,
-    /// It stays until it is removed.
+    /// The key does not expire.
     Forever,
-    /// For so many milliseconds from this write on.
+    /// The key expires this number of milliseconds after the write.
     For(u64),
-    /// As long as this session, which owns it. A key that had another owner, or none, is created anew.
+    /// The key belongs to this lease. If the key belonged to another lease or to none, it gets a new create revision.
     With(SessionId),
 }
 
-/// Something that must hold, before anything is done.
+/// A condition of a transaction, evaluated before any step runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Condition<'a> {
-    /// Of which key.
+    /// The key to test.
     pub key: &'a [u8],
-    /// What is compared, and with what.
+    /// The property to compare and the value to compare it with.
     pub fact: Fact<'a>,
-    /// How the key's own must compare with it.
+    /// The comparison, with the key's actual property on the left-hand side.
     pub is: Comparison,
 }
 
-/// What is known of a key. All numbers of a missing key are 0; it has no value, which is unequal to any.
+/// A property of a key and the value to compare it with. For a missing key, all numbers are 0 and the value is unequal to every value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fact<'a> {
-    /// The revision that wrote it last.
+    /// The revision of the last write to the key.
     Revision(Index),
-    /// The revision that created it.
+    /// The revision at which the key was created.
     CreateRevision(Index),
-    /// How often it was written since.
+    /// The number of writes to the key since its creation.
     Version(u64),
-    /// Its value; order is bytewise.
+    /// The key's value, compared bytewise.
     Value(&'a [u8]),
-    /// The session that owns it; 0 = none.
+    /// The id of the lease that owns the key, or 0 for none.
     Owner(SessionId),
 }
 
-/// How two facts compare.
+/// The comparison operator of a [`Condition`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Comparison {
-    /// They are the same.
+    /// The key's property equals the given value.
     Equal = 1,
-    /// They are not.
+    /// The key's property differs from the given value.
     Unequal = 2,
-    /// The key's is lower.
+    /// The key's property is less than the given value.
     Less = 3,
-    /// The key's is higher.
+    /// The key's property is greater than the given value.
     Greater = 4,
 }
 
 /// One step of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step<'a> {
-    /// What is done.
+    /// The action to perform.
     pub action: Action<'a>,
-    /// Of a step that leaves a value: how long the key lasts.
+    /// The key's time to live, if the step writes a value.
     pub lasts: Lasts,
-    /// If it is refused (a removal of a missing key, a put of an existing one), that is its result, and the others are done. Otherwise
-    /// nothing is done.
+    /// Whether the transaction continues if this step is refused, as when removing a missing key or creating an existing one. If
+    /// `true`, the refusal becomes the step's result. If `false`, the whole transaction fails and changes nothing.
     pub may_be_refused: bool,
 }
 
-/// What a step does.
+/// The action of a transaction step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action<'a> {
     /// Changes a key, as the command of the same name does.
     Change(Operation<'a>),
-    /// Reads a key, as the steps before left it.
+    /// Reads a key, including the changes made by earlier steps.
     Get {
         /// Key.
         key: &'a [u8],
     },
-    /// Writes a key's value once more, so that only its end changes; refuses a missing key.
+    /// Rewrites a key with its current value in order to change its expiry. Fails if the key does not exist.
     Keep {
         /// Key.
         key: &'a [u8],
     },
 }
 
-/// A transaction, encoded and checked.
+/// A transaction, encoded and validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transaction<'a> {
     /// Conditions, then both lists of steps.
     pub(crate) encoded: &'a [u8],
-    /// Where the steps begin, and where the second list does.
+    /// The offset of the first list of steps in `encoded`. `otherwise_at` is the offset of the second list.
     pub(crate) steps_at: u32,
     pub(crate) otherwise_at: u32,
     pub(crate) counts: Counts,
@@ -127,7 +127,7 @@ pub(crate) struct Counts {
     pub(crate) otherwise: u16,
 }
 
-/// Collects a [`Transaction`].
+/// Builds a [`Transaction`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionBuilder {
     conditions: Vec<u8>,
@@ -137,64 +137,64 @@ pub struct TransactionBuilder {
     encoded: Vec<u8>,
 }
 
-/// Goes over conditions.
+/// An iterator over the conditions of a transaction.
 #[derive(Clone, Copy, Debug)]
 pub struct Conditions<'a> {
     pub(crate) rest: &'a [u8],
 }
 
-/// Goes over steps.
+/// An iterator over the steps of a transaction.
 #[derive(Clone, Copy, Debug)]
 pub struct Steps<'a> {
     pub(crate) rest: &'a [u8],
 }
 
-/// What a transaction did.
+/// The result of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decided<'a> {
-    /// All conditions held, and the first list was done; else the second.
+    /// Whether all conditions were met. If so, the first list of steps was executed, otherwise the second.
     pub held: bool,
-    /// What each step brought. None: this is the answer to a copy, and the session keeps the results no more.
+    /// The result of each step, or `None` if this reply answers a retry and the session no longer stores the results.
     pub results: Option<Results<'a>>,
 }
 
-/// What the steps of a transaction brought, in order.
+/// An iterator over the results of a transaction's steps, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Results<'a> {
     pub(crate) encoded: &'a [u8],
 }
 
-/// What one step brought.
+/// The result of one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StepResult<'a> {
-    /// The key is new.
+    /// The key was created.
     Created,
-    /// The key was written.
+    /// An existing key was updated.
     Updated,
-    /// The key is gone.
+    /// The key was removed.
     Removed,
-    /// The key holds the sum.
+    /// The key was incremented.
     Number {
-        /// What it is now.
+        /// The new value.
         sum: i64,
-        /// The key is new.
+        /// Whether the key was created.
         created: bool,
     },
-    /// The key that was read.
+    /// The key was read.
     Found {
-        /// Its value and history.
+        /// The key's value and revisions.
         versioned: Versioned<'a>,
-        /// When it ends.
+        /// When the key expires.
         ends: Ends,
     },
-    /// There is no such key: for a read, or a refused removal.
+    /// The key does not exist. This is the result of a read or of a refused removal.
     Missing,
     /// Refused: the key exists.
     Exists,
-    /// Refused: the key is at this revision and not at the expected one.
+    /// Refused: the key has this revision instead of the expected one.
     Mismatch(Index),
-    /// Refused: the value is no number.
+    /// Refused: the value is not a number.
     NotANumber,
     /// Refused: the sum does not fit 64 bits.
     Overflow,
@@ -211,14 +211,14 @@ impl<'a> Condition<'a> {
         Self { key, fact: Fact::Version(0), is: Comparison::Equal }
     }
 
-    /// The key must be as it was read.
+    /// The key must still have the revision at which it was read.
     pub fn unchanged(key: &'a [u8], revision: Index) -> Self {
         Self { key, fact: Fact::Revision(revision), is: Comparison::Equal }
     }
 }
 
 impl Comparison {
-    /// Whether `own` compares like this with `other`.
+    /// Applies the comparison, with `own` on the left and `other` on the right.
     pub fn holds<T: Ord + ?Sized>(self, own: &T, other: &T) -> bool {
         match self {
             Self::Equal => own == other,
@@ -230,27 +230,27 @@ impl Comparison {
 }
 
 impl<'a> Step<'a> {
-    /// A change that leaves the key's end as it is, and must not be refused.
+    /// Creates a step that changes a key and keeps its expiry. If the step is refused, the transaction fails.
     pub fn change(operation: Operation<'a>) -> Self {
         Self { action: Action::Change(operation), lasts: Lasts::AsBefore, may_be_refused: false }
     }
 
-    /// A read.
+    /// Creates a step that reads a key.
     pub fn get(key: &'a [u8]) -> Self {
         Self { action: Action::Get { key }, lasts: Lasts::AsBefore, may_be_refused: false }
     }
 
-    /// The same, for a key that ends like this.
+    /// Sets the time to live of the key that this step writes.
     pub fn lasting(self, lasts: Lasts) -> Self {
         Self { lasts, ..self }
     }
 
-    /// The same, whose refusal is a result.
+    /// Makes the step optional: a refusal becomes the step's result and does not fail the transaction.
     pub fn or_not(self) -> Self {
         Self { may_be_refused: true, ..self }
     }
 
-    /// False for a key that lasts for no time, or with session 0, and for a read or a removal that says how long the key lasts.
+    /// Returns whether the step is valid. A TTL of 0, a lease id of 0, and a TTL on a read or a removal are invalid.
     pub fn is_sound(&self) -> bool {
         let leaves_a_key = !matches!(self.action, Action::Get { .. } | Action::Change(Operation::Remove { .. }));
         match self.lasts {
@@ -261,7 +261,7 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// The key that it is about.
+    /// Returns the key that the step reads or changes.
     pub fn key(&self) -> &'a [u8] {
         match self.action {
             Action::Change(operation) => operation.key(),
@@ -271,39 +271,39 @@ impl<'a> Step<'a> {
 }
 
 impl<'a> Transaction<'a> {
-    /// What must hold for the first list.
+    /// Returns the conditions.
     pub fn conditions(&self) -> Conditions<'a> {
         Conditions { rest: &self.encoded[..self.steps_at as usize] }
     }
 
-    /// What is done if all conditions hold.
+    /// Returns the steps that run if all conditions are met.
     pub fn then(&self) -> Steps<'a> {
         Steps { rest: &self.encoded[self.steps_at as usize..self.otherwise_at as usize] }
     }
 
-    /// What is done if one does not.
+    /// Returns the steps that run if any condition is not met.
     pub fn otherwise(&self) -> Steps<'a> {
         Steps { rest: &self.encoded[self.otherwise_at as usize..] }
     }
 
-    /// Steps of the first list.
+    /// Returns the number of steps in [`Transaction::then`].
     pub fn then_count(&self) -> u16 {
         self.counts.then
     }
 
-    /// All keys that it names.
+    /// Returns the keys of all conditions and steps.
     pub fn keys(&self) -> impl Iterator<Item = &'a [u8]> {
         self.conditions().map(|condition| condition.key).chain(self.steps().map(|step| step.key()))
     }
 
-    /// The steps of both lists.
+    /// Returns the steps of both lists.
     pub fn steps(&self) -> impl Iterator<Item = Step<'a>> {
         self.then().chain(self.otherwise())
     }
 }
 
 impl TransactionBuilder {
-    /// Adds a condition. False, and nothing is done: there are as many as there may be.
+    /// Adds a condition. Returns `false` and changes nothing if there are already [`STEPS_MAX`] conditions.
     pub fn condition(&mut self, condition: Condition<'_>) -> bool {
         let has_room = usize::from(self.counts.conditions) < STEPS_MAX;
         if has_room {
@@ -313,8 +313,8 @@ impl TransactionBuilder {
         has_room
     }
 
-    /// Adds a step for the case that all conditions hold. False, and nothing is done: there are as many as there may be, or this one
-    /// contradicts itself ([`Step::is_sound`]).
+    /// Adds a step that runs if all conditions are met. Returns `false` and changes nothing if there are already [`STEPS_MAX`]
+    /// steps or the step is invalid ([`Step::is_sound`]).
     pub fn then(&mut self, step: Step<'_>) -> bool {
         let fits = self.has_room() && step.is_sound();
         if fits {
@@ -324,7 +324,7 @@ impl TransactionBuilder {
         fits
     }
 
-    /// Adds a step for the case that a condition does not hold. False: see [`TransactionBuilder::then`].
+    /// Adds a step that runs if any condition is not met. Returns `false` in the same cases as [`TransactionBuilder::then`].
     pub fn otherwise(&mut self, step: Step<'_>) -> bool {
         let fits = self.has_room() && step.is_sound();
         if fits {
@@ -334,7 +334,7 @@ impl TransactionBuilder {
         fits
     }
 
-    /// The transaction.
+    /// Returns the transaction built so far.
     pub fn transaction(&mut self) -> Transaction<'_> {
         self.encoded.clear();
         let parts = [&self.conditions, &self.then, &self.otherwise];

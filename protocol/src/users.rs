@@ -1,4 +1,4 @@
-//! Users and their permissions (C-59 to C-62).
+//! Users and their permissions.
 
 use std::fmt;
 
@@ -9,34 +9,34 @@ use crate::password::{PasswordHash, PASSWORD_HASH_BYTES};
 pub const USERS_LEVEL: u32 = 4;
 /// The name of the built-in user.
 pub const DEFAULT_NAME: &str = "default";
-/// Bytes of the longest user name.
+/// The maximum length of a user name in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
-/// Bytes of the longest prefix of a permission.
+/// The maximum length of a permission's key prefix in bytes.
 pub const PREFIX_BYTES_MAX: usize = 1024;
 
-/// A set of read, write and admin.
+/// A set of the rights read, write and admin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Rights(pub(crate) u8);
 
 /// Rights on all keys that begin with a prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
-    /// Empty: all keys.
+    /// The key prefix. An empty prefix matches all keys.
     pub prefix: Vec<u8>,
-    /// Never empty. Admin comes with read and write.
+    /// The granted rights, never empty. Admin implies read and write.
     pub rights: Rights,
 }
 
-/// A user, as clients are shown it.
+/// A user, as shown to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// Never reused.
+    /// The user's id. Ids are never reused.
     pub id: UserId,
-    /// See [`is_name`].
+    /// The user's name. See [`is_name`] for the rules.
     pub name: String,
-    /// Without one, only a certificate identifies the user.
+    /// Whether the user has a password. A user without a password can authenticate only with a certificate.
     pub has_password: bool,
-    /// By prefix.
+    /// The user's permissions, sorted by prefix.
     pub grants: Vec<Grant>,
 }
 
@@ -45,40 +45,40 @@ pub struct User {
 pub struct UserList {
     /// The connection's user.
     pub caller: UserId,
-    /// By id: all for an administrator, otherwise those whose permissions the caller has.
+    /// The users, sorted by id. An administrator sees all users. Other callers see only the users whose permissions they have.
     pub users: Vec<User>,
 }
 
-/// All users, as snapshots hold them.
+/// All users, as stored in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserTable {
-    /// The entry that changed the table last; 0 if none has.
+    /// The index of the entry that last changed the table, or 0 if the table has never changed.
     pub revision: Index,
     /// The id of the next user.
     pub next: UserId,
-    /// By id; `default` is the first.
+    /// The accounts, sorted by id. The first is `default`.
     pub accounts: Vec<Account>,
 }
 
-/// A user with its password.
+/// A user with the password hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
-    /// The part that clients are shown.
+    /// The fields that are shown to clients.
     pub user: User,
-    /// There if `user.has_password`.
+    /// The password hash, present if `user.has_password` is set.
     pub password: Option<PasswordHash>,
 }
 
-/// A change of one user.
+/// A change to one user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UserChange<'a> {
-    /// See [`is_name`].
+    /// The user's name. See [`is_name`] for the rules.
     pub name: &'a str,
-    /// What changes.
+    /// The change to make.
     pub action: UserAction<'a>,
 }
 
-/// What a [`UserChange`] does. Passwords travel as [`PasswordHash::as_bytes`], so no log holds one.
+/// The action of a [`UserChange`]. Passwords are sent as hashes ([`PasswordHash::as_bytes`]), so the log never contains a plaintext password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum UserAction<'a> {
@@ -88,13 +88,14 @@ pub enum UserAction<'a> {
     Remove,
     /// Replaces or removes the password.
     SetPassword(Option<&'a [u8; PASSWORD_HASH_BYTES]>),
-    /// Adds rights on a prefix. Admin brings read and write.
+    /// Grants rights on a prefix. Granting admin also grants read and write.
     Grant(Rights, &'a [u8]),
-    /// Takes rights from a prefix and all longer ones. Admin goes with read or write.
+    /// Revokes rights on a prefix and on all longer prefixes that start with it. Revoking read or write also revokes admin.
     Revoke(Rights, &'a [u8]),
 }
 
-/// Whether a user can have this name: letters, digits and `. _ - @ : / +` of ASCII, so that names in certificates fit.
+/// Returns whether `name` is a valid user name: 1 to [`NAME_BYTES_MAX`] ASCII letters, digits and `. _ - @ : / +`, which allows for
+/// the names in certificates.
 pub fn is_name(name: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._-@:/+".contains(&byte);
     (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(fits)
@@ -103,41 +104,41 @@ pub fn is_name(name: &str) -> bool {
 impl Rights {
     /// The empty set.
     pub const NONE: Rights = Rights(0);
-    /// Gets, scans, watches, conditions.
+    /// Allows gets, scans, watches and transaction conditions.
     pub const READ: Rights = Rights(1);
-    /// Creates, changes, removes.
+    /// Allows creating, changing and removing keys.
     pub const WRITE: Rights = Rights(2);
-    /// On all keys: administration.
+    /// Allows administration, if granted on all keys.
     pub const ADMIN: Rights = Rights(4);
-    /// All three.
+    /// Read, write and admin.
     pub const ALL: Rights = Rights(7);
     /// Each right with its name.
     pub const NAMED: [(Rights, &'static str); 3] =
         [(Self::READ, "read"), (Self::WRITE, "write"), (Self::ADMIN, "admin")];
 
-    /// The union.
+    /// Returns the union of both sets.
     pub const fn with(self, other: Rights) -> Rights {
         Rights(self.0 | other.0)
     }
 
-    /// The difference.
+    /// Returns the rights in this set that are not in `other`.
     pub const fn without(self, other: Rights) -> Rights {
         Rights(self.0 & !other.0)
     }
 
-    /// Whether all of `other` are in the set.
+    /// Returns whether this set includes every right in `other`.
     pub const fn contains(self, other: Rights) -> bool {
         self.0 & other.0 == other.0
     }
 
-    /// Whether one of `other` is in the set.
+    /// Returns whether this set includes any right in `other`.
     pub const fn intersects(self, other: Rights) -> bool {
         self.0 & other.0 != 0
     }
 }
 
 impl fmt::Display for Rights {
-    /// `read,write`.
+    /// Formats the rights as a comma-separated list, such as `read,write`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<&str> =
             Self::NAMED.iter().filter(|(right, _)| self.contains(*right)).map(|(_, name)| *name).collect();
@@ -146,7 +147,7 @@ impl fmt::Display for Rights {
 }
 
 impl fmt::Display for UserChange<'_> {
-    /// As the command line names it, without any password.
+    /// Formats the change like the corresponding command line, without any password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.name;
         match self.action {

@@ -1,85 +1,85 @@
-//! Watches: a client is told of every change of a range of keys, in order (C-45, C-46).
+//! Watches, which deliver every change to a range of keys, in order.
 
 use crate::ids::{ClusterId, Index, RequestId};
 use crate::reply::Versioned;
 
-/// What is watched, and from when on.
+/// The key range and starting point of a watch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Watch<'a> {
-    /// First key, included.
+    /// The start of the range, inclusive.
     pub from: &'a [u8],
-    /// First key that is not included; empty = to the end.
+    /// The end of the range, exclusive. Empty means unbounded.
     pub to: &'a [u8],
-    /// Where to begin.
+    /// The starting point.
     pub start: Start,
-    /// The cluster whose revision `start` names; 0 = whichever answers.
+    /// The cluster that the revision in `start` belongs to, or 0 to accept any cluster.
     pub cluster: ClusterId,
-    /// Leave the values out.
+    /// Whether to omit the values.
     pub keys_only: bool,
 }
 
-/// Where a watch begins.
+/// The starting point of a watch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
-    /// With the changes from now on.
+    /// Sends only future changes.
     #[default]
     Now,
-    /// With all keys of the range, then their changes.
+    /// Sends all current keys in the range, then their changes.
     State,
-    /// With the changes after this revision; if the node does not know them any more, as [`Start::State`].
+    /// Sends the changes after this revision. If the node no longer has those changes, this behaves like [`Start::State`].
     After(Index),
 }
 
-/// What a watch brings. Each goes on where the one before has ended.
+/// One frame of a watch's events. Each frame continues where the previous one stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Events<'a> {
-    /// The request that began the watch.
+    /// The id of the request that started the watch.
     pub request: RequestId,
-    /// Of changes: all up to this revision have been told. Of a part of the range: it is as of this revision.
+    /// With [`Part::Changes`], all changes up to this revision have been sent. Otherwise, the revision at which the keys were read.
     pub revision: Index,
-    /// What the changes are.
+    /// Whether the frame contains changes or current keys.
     pub part: Part,
-    /// Changes, in the order of their revisions; or keys as they are.
+    /// The changes in revision order, or the current keys.
     pub changes: Vec<Change<'a>>,
 }
 
-/// What a frame of events holds.
+/// The contents of an [`Events`] frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Part {
-    /// Changes; none: the watch is complete up to the revision.
+    /// Changes. A frame without changes only reports that the watch is complete up to its revision.
     Changes = 1,
-    /// The first keys of the range: what the client knew of it is void.
+    /// The first current keys of the range. The client must discard its previous copy of the range.
     First = 2,
-    /// Further keys, above all that were sent. Changes of those that were sent come in between.
+    /// More current keys, all greater than those already sent. Changes to keys already sent may arrive between these frames.
     More = 3,
 }
 
-/// One key that has changed, or that is there.
+/// A changed key, or a current key when a watch sends the whole range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Change<'a> {
-    /// Which.
+    /// The key.
     pub key: &'a [u8],
-    /// What has happened to it.
+    /// The kind of change.
     pub what: Happened<'a>,
 }
 
-/// What has happened to a key.
+/// The kind of change to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Happened<'a> {
-    /// It was written, at the revision that the value names.
+    /// The key was written, at the revision given with the value.
     Written(Versioned<'a>),
-    /// It was removed at this revision.
+    /// The key was removed at this revision.
     Removed(Index),
-    /// Its time had passed.
+    /// The key expired at this revision.
     Expired(Index),
-    /// The session that owned it has ended.
+    /// The key was removed at this revision because its lease expired or was closed.
     OwnerEnded(Index),
 }
 
 impl Happened<'_> {
-    /// The revision at which it has happened.
+    /// Returns the revision of the change.
     pub fn revision(&self) -> Index {
         match *self {
             Self::Written(versioned) => versioned.revision,

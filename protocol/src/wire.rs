@@ -1,15 +1,15 @@
-//! The few building blocks that all payloads consist of: little-endian integers, `bytes` (u32 length, then the bytes) and
-//! `text` (`bytes` that are UTF-8).
+//! The primitive types of all payloads: little-endian integers, `bytes` (a u32 length, then the bytes) and `text` (`bytes`
+//! in UTF-8).
 
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
 
 use crate::error::DecodeError;
 
-/// Bytes of the length before `bytes` and `text`.
+/// The size of the length prefix of `bytes` and `text`.
 pub(crate) const LENGTH_BYTES: usize = 4;
 
-/// Reads fields in order; every failure names its field.
+/// Reads fields in order. Every error names the field that failed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fields<'a> {
     rest: &'a [u8],
@@ -47,7 +47,7 @@ impl<'a> Fields<'a> {
         self.take(8, field).map(LittleEndian::read_u64)
     }
 
-    /// A byte of which only the bits in `known` may be set.
+    /// Reads a byte in which only the bits in `known` may be set.
     pub(crate) fn flags(&mut self, known: u8, field: &'static str) -> Result<u8, DecodeError> {
         let flags = self.u8(field)?;
         if flags & !known == 0 {
@@ -57,7 +57,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A byte that is 0 or 1.
+    /// Reads a byte that must be 0 or 1.
     pub(crate) fn boolean(&mut self, field: &'static str) -> Result<bool, DecodeError> {
         match self.u8(field)? {
             0 => Ok(false),
@@ -66,7 +66,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Bytes that must be zero.
+    /// Reads `count` bytes that must be zero.
     pub(crate) fn zeroes(&mut self, count: usize, field: &'static str) -> Result<(), DecodeError> {
         let bytes = self.take(count, field)?;
         if bytes.iter().all(|&byte| byte == 0) {
@@ -85,7 +85,8 @@ impl<'a> Fields<'a> {
         std::str::from_utf8(self.bytes(field)?).map_err(|_| DecodeError::Utf8(field))
     }
 
-    /// A count of elements of at least `element_bytes_min` each: safe to allocate for, because the bytes must be there.
+    /// Reads an element count and checks that the remaining input has `element_bytes_min` bytes per element, which makes the count safe to
+    /// allocate for.
     pub(crate) fn count(&mut self, element_bytes_min: usize, field: &'static str) -> Result<usize, DecodeError> {
         let count = self.u32(field)?;
         match usize::try_from(count) {
@@ -94,7 +95,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Nothing may be left.
+    /// Fails if any input is left.
     pub(crate) fn end(&self) -> Result<(), DecodeError> {
         if self.rest.is_empty() {
             Ok(())
@@ -115,7 +116,7 @@ pub(crate) fn put_count(out: &mut impl BufMut, count: usize) {
     out.put_u32_le(u32::try_from(count).expect("frames are shorter than 4 GiB"));
 }
 
-/// Bytes that [`put_bytes`] takes.
+/// Returns the number of bytes that [`put_bytes`] appends.
 pub(crate) fn bytes_len(bytes: impl AsRef<[u8]>) -> usize {
     LENGTH_BYTES + bytes.as_ref().len()
 }

@@ -1,4 +1,4 @@
-//! Commands: the body of an entry, and the end of a WRITE frame.
+//! Encoding of commands, which form the body of an entry and the last part of a WRITE frame.
 //!
 //! | offset | size | field |
 //! |---|---|---|
@@ -7,7 +7,7 @@
 //! | 2 | 2 | reserved (0) |
 //! | 4 | 4 | key length; batch and transaction: number of operations; session commands: 0 |
 //! | 8 | 4 | value length (0 where there is no value) |
-//! | 12 | 8 | compare-and-set: expected revision; increment: what to add, in two's complement; else left out |
+//! | 12 | 8 | compare-and-set: expected revision; increment: the amount, in two's complement; otherwise omitted |
 //! | - | - | key, then value; batch: its operations, each as such a command; query: session, sequence; lease: milliseconds; transaction:
 //! see `transaction.rs` |
 
@@ -25,14 +25,14 @@ use crate::transaction::Transaction;
 use crate::users::UserChange;
 use crate::wire::{put_count, Fields};
 
-/// Bytes that all commands begin with.
+/// The size of the header that starts every command.
 const COMMAND_HEADER_BYTES: usize = 12;
-/// Bytes of an expected revision or a summand.
+/// The size of an expected revision or an increment.
 const NUMBER_BYTES: usize = 8;
-/// Bytes of a query behind its header.
+/// The size of an outcome query after the command header.
 const QUERY_BYTES: usize = 16;
 
-/// Bytes of a lease's time, or of its id.
+/// The size of a lease's TTL or id.
 const LEASE_BYTES: usize = 8;
 
 const BATCH: u8 = 6;
@@ -51,7 +51,7 @@ const PROGRAM: u8 = 20;
 const DATED_PROGRAM: u8 = 21;
 
 impl<'a> Command<'a> {
-    /// Bytes that [`Command::encode`] appends.
+    /// Returns the number of bytes that [`Command::encode`] appends.
     pub fn encoded_len(&self) -> usize {
         match self {
             Self::Batch(batch) => COMMAND_HEADER_BYTES + batch.encoded.len(),
@@ -126,7 +126,7 @@ impl<'a> Command<'a> {
         encoded.first() == Some(&KEEP_LEASES)
     }
 
-    /// Whether this encoded command is a program with stored values among its results.
+    /// Whether this encoded command is a program whose results include stored values.
     pub fn returns_values(encoded: &[u8]) -> bool {
         let Ok(Command::Program(program) | Command::DatedProgram(program)) = Command::decode(encoded) else {
             return false;
@@ -149,13 +149,13 @@ impl<'a> Command<'a> {
         encoded.first() == Some(&CHANGE_USERS)
     }
 
-    /// Appends [`Command::KeepLeases`] of these.
+    /// Appends a [`Command::KeepLeases`] that renews `leases`.
     pub fn encode_keep_leases(leases: &[SessionId], out: &mut impl BufMut) {
         put_head(out, KEEP_LEASES, leases.len(), 0);
         leases.iter().for_each(|lease| out.put_u64_le(lease.0));
     }
 
-    /// Reads a whole command; nothing may be left over.
+    /// Decodes a command. Trailing bytes are an error.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
         let kind = fields.u8("command kind")?;
@@ -200,7 +200,7 @@ impl<'a> Command<'a> {
             REMOVE_ENDED => Self::RemoveEnded,
             CHANGE_USERS => Self::ChangeUsers(UserChange::decode(&mut fields)?),
             CLOSE_LEASE => Self::CloseLease { lease: SessionId(fields.u64("lease")?) },
-            OPEN_LEASE => Self::OpenLease { ttl_ms: fields.u64("time of a lease")? },
+            OPEN_LEASE => Self::OpenLease { ttl_ms: fields.u64("lease TTL")? },
             _ => Self::QueryOutcome {
                 session: SessionId(fields.u64("queried session")?),
                 sequence: Sequence(fields.u64("queried sequence")?),
@@ -212,7 +212,7 @@ impl<'a> Command<'a> {
 }
 
 impl<'a> Operation<'a> {
-    /// Bytes that it takes as a command, and in a batch.
+    /// Returns the encoded size of the operation, which is the same on its own and in a batch.
     pub fn encoded_len(&self) -> usize {
         let number = match self {
             Self::CompareAndSet { .. } | Self::Increment { .. } => NUMBER_BYTES,
@@ -230,12 +230,12 @@ impl<'a> Operation<'a> {
         out.put_slice(self.value());
     }
 
-    /// Reads what follows the kind.
+    /// Decodes the fields after the kind byte.
     fn decode_after(kind: u8, fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
         fields.zeroes(3, "command flags")?;
         let key_len = fields.u32("key length")? as usize;
         let value_len = fields.u32("value length")? as usize;
-        let number = if kind >= COMPARE_AND_SET { fields.u64("expected revision or summand")? } else { 0 };
+        let number = if kind >= COMPARE_AND_SET { fields.u64("expected revision or increment")? } else { 0 };
         let key = fields.take(key_len, "key")?;
         let value = fields.take(value_len, "value")?;
         Self::of_parts(kind, key, number, value)

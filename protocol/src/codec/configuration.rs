@@ -1,4 +1,4 @@
-//! Configurations, in log entries and in snapshots.
+//! Encoding of configurations, for log entries and snapshots.
 
 use bytes::BufMut;
 
@@ -8,21 +8,21 @@ use crate::error::DecodeError;
 use crate::ids::{Incarnation, NodeId};
 use crate::wire::{put_count, Fields};
 
-/// Bytes of a learner beside its member.
+/// The size of a learner's fields in addition to its `Member`.
 const LEARNER_BYTES: usize = 4;
 const REMOVED_BYTES: usize = 16;
 const IS_TO_VOTE: u8 = 1;
 const IS_FINAL: u8 = 1;
 
 impl Configuration {
-    /// Bytes that [`Configuration::encode`] appends.
+    /// Returns the number of bytes that [`Configuration::encode`] appends.
     pub fn encoded_len(&self) -> usize {
         let learner = |learner: &Learner| LEARNER_BYTES + members_len(std::slice::from_ref(&learner.member)) - 4;
         let learners = 4 + self.learners.iter().map(learner).sum::<usize>();
         4 + members_len(&self.voters) + learners + 4 + self.removed.len() * REMOVED_BYTES
     }
 
-    /// Appends the configuration. Not a frame.
+    /// Appends the configuration, without a frame header.
     pub fn encode(&self, out: &mut impl BufMut) {
         out.put_u32_le(self.level);
         put_members(out, &self.voters);
@@ -41,7 +41,7 @@ impl Configuration {
         }
     }
 
-    /// Reads a whole configuration; nothing may be left over.
+    /// Decodes a configuration. Trailing bytes are an error.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
         let level = fields.u32("feature level")?;

@@ -1,4 +1,4 @@
-//! Entry headers: the same 64 bytes on the wire and on disk. The table stands at [`EntryHeader`].
+//! Encoding of entry headers: the same 64 bytes on the wire and on disk. See [`EntryHeader`] for the layout.
 
 use byteorder::{ByteOrder, LittleEndian};
 use twox_hash::XxHash3_64;
@@ -7,7 +7,7 @@ use crate::entry::{Chain, Entry, EntryHeader, EntryId, EntryKind};
 use crate::error::{ChainError, DecodeError};
 use crate::ids::{Index, LogTime, Sequence, SessionId, Term, UserId};
 
-/// Where the chain stands; it covers everything before it.
+/// The offset of the chain hash, which covers all header bytes before it.
 const CHAIN_AT: usize = 56;
 
 impl EntryKind {
@@ -24,10 +24,10 @@ impl EntryKind {
 }
 
 impl EntryHeader {
-    /// Bytes of an encoded header.
+    /// The size of an encoded header in bytes.
     pub const BYTES: usize = 64;
 
-    /// The header as it stands before the body.
+    /// Encodes the header.
     #[inline]
     pub fn encode(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
@@ -45,7 +45,7 @@ impl EntryHeader {
         bytes
     }
 
-    /// Reads a header: known kind, no flags, reserved bytes zero. Says nothing about body and chain.
+    /// Decodes a header and checks that the kind is known and that flags and reserved bytes are zero. Does not verify the body or the chain hash.
     #[inline]
     pub fn decode(bytes: &[u8; Self::BYTES]) -> Result<Self, DecodeError> {
         let kind = EntryKind::from_wire(bytes[40])?;
@@ -72,8 +72,8 @@ impl EntryHeader {
         })
     }
 
-    /// The chain of this entry behind an entry with chain `previous` (C-8): what `self.chain` has to be. Every field of
-    /// the header but the chain itself goes into it, the body by its checksum.
+    /// Computes the value that `self.chain` must have if the previous entry's chain hash is `previous`. The hash covers all other
+    /// header fields, and covers the body through its checksum.
     pub fn chain_after(&self, previous: Chain) -> Chain {
         Chain(XxHash3_64::oneshot_with_seed(previous.0, &self.encode()[..CHAIN_AT]))
     }
@@ -89,12 +89,12 @@ impl EntryHeader {
 }
 
 impl Entry {
-    /// The checksum of a body: CRC-32C.
+    /// Returns the CRC-32C of an entry body.
     pub fn checksum(body: &[u8]) -> u32 {
         crc32c::crc32c(body)
     }
 
-    /// Bytes of the entry on the wire: header and body.
+    /// Returns the encoded size of the header and the body.
     #[inline]
     pub fn encoded_len(&self) -> usize {
         EntryHeader::BYTES + self.body.len()

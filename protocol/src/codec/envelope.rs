@@ -1,4 +1,4 @@
-//! Peer messages.
+//! Encoding of peer messages.
 
 use bytes::{BufMut, Bytes};
 
@@ -20,13 +20,13 @@ use crate::{VERSION_MAX, VERSION_MIN};
 const HEARTBEAT: u8 = 1;
 
 impl Envelope {
-    /// Bytes of the whole frame, entries and their bodies included.
+    /// Returns the size of the whole frame, including the entries and their bodies.
     pub fn encoded_len(&self) -> usize {
         let entries: usize = self.entries().iter().map(Entry::encoded_len).sum();
         self.encoded_head_len() + entries
     }
 
-    /// Bytes that [`Envelope::encode_head`] appends.
+    /// Returns the number of bytes that [`Envelope::encode_head`] appends.
     pub fn encoded_head_len(&self) -> usize {
         HEADER_BYTES + ENVELOPE_HEADER_BYTES + self.message.head_len()
     }
@@ -48,9 +48,10 @@ impl Envelope {
         }
     }
 
-    /// Appends the frame up to the entries. The caller sends, after it and in order, for each of
-    /// [`Envelope::entries`]: `entry.header.encode()`, then `entry.body`. So bodies go out by a vectored write, uncopied.
-    /// Of all messages but AppendEntries this is the whole frame.
+    /// Appends the part of the frame before the entries, which is the whole frame for all messages except AppendEntries.
+    ///
+    /// The caller must then send `entry.header.encode()` and `entry.body` for each of [`Envelope::entries`], in order. This allows
+    /// the bodies to be sent with a vectored write, without copying.
     pub fn encode_head(&self, out: &mut impl Out) {
         frame::write(self.message.kind(), self.encoded_len() - HEADER_BYTES, out, |out| {
             out.put_u64_le(self.cluster.0);
@@ -64,17 +65,17 @@ impl Envelope {
         });
     }
 
-    /// Reads a peer message. `keep` turns an entry's body, a part of the frame, into what the entry holds: a slice of the
-    /// shared read buffer (`|body| buffer.slice_ref(body)`) or a copy (`Bytes::copy_from_slice`).
+    /// Decodes a peer message. `keep` converts each entry body in the frame to `Bytes`, either as a slice of the shared read
+    /// buffer (`|body| buffer.slice_ref(body)`) or as a copy (`Bytes::copy_from_slice`).
     ///
-    /// Of AppendEntries it verifies the structure, each body's checksum, that indexes follow `previous` one by one, that
-    /// terms never fall and stay within the sender's. The chain, which vouches for the entries' headers, is Raft's to
-    /// verify: [`AppendEntries::verify_chain`].
+    /// For AppendEntries, this verifies the structure and each body's checksum. Indexes must follow `previous` consecutively, and
+    /// terms must neither decrease nor exceed the sender's term. The caller must verify the chain hashes, which protect the entry
+    /// headers, with [`AppendEntries::verify_chain`].
     pub fn decode(frame: &Frame<'_>, keep: impl FnMut(&[u8]) -> Bytes) -> Result<Self, DecodeError> {
         Self::decode_with(frame, &mut Vec::new(), keep)
     }
 
-    /// The same. A message with entries takes `spare`, which is empty, for them: its memory serves again.
+    /// Like [`Envelope::decode`], but a message with entries reuses the allocation of `spare`, which must be empty.
     pub fn decode_with(
         frame: &Frame<'_>,
         spare: &mut Vec<Entry>,
@@ -102,7 +103,7 @@ impl Envelope {
 }
 
 impl Message {
-    /// Bytes between envelope header and entries.
+    /// Returns the number of bytes between the envelope header and the entries.
     fn head_len(&self) -> usize {
         match self {
             Self::PreVote { .. } => 16,
@@ -190,7 +191,7 @@ impl Message {
 }
 
 impl SnapshotOffer {
-    /// A leader's snapshot covers something, and nothing from a term behind the leader's own.
+    /// Decodes an offer. The snapshot must cover at least one entry, and its last term must not exceed the leader's `term`.
     fn decode(term: Term, fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
         let last = entry_id(fields)?;
         if last.index == Index(0) {
@@ -204,8 +205,7 @@ impl SnapshotOffer {
 }
 
 impl AppendEntries {
-    /// Verifies that the entries continue the chain from `previous_chain` on (C-8). With it every bit of the entries'
-    /// headers is vouched for.
+    /// Verifies that the entries continue the hash chain from `previous_chain`. This protects every bit of the entry headers.
     pub fn verify_chain(&self) -> Result<(), ChainError> {
         let mut previous = self.previous_chain;
         for entry in &self.entries {
@@ -257,7 +257,7 @@ impl AppendEntries {
         Ok(append)
     }
 
-    /// Reads consecutive entries behind `previous`, of terms up to `term`.
+    /// Decodes consecutive entries after `previous`, with terms up to `term`.
     fn take_entries(
         &mut self,
         count: usize,
@@ -335,7 +335,7 @@ fn entry_id(fields: &mut Fields<'_>) -> Result<EntryId, DecodeError> {
     Ok(EntryId { term: Term(fields.u64("term")?), index: Index(fields.u64("index")?) })
 }
 
-/// A yes or no, and seven reserved bytes.
+/// Appends a boolean and seven reserved bytes.
 fn put_flag(out: &mut impl BufMut, flag: bool) {
     out.put_u8(u8::from(flag));
     out.put_bytes(0, 7);
@@ -347,7 +347,7 @@ fn flag(fields: &mut Fields<'_>, field: &'static str) -> Result<bool, DecodeErro
     Ok(flag)
 }
 
-/// Reads the flag that says whether `value`, read before it, is there; an absent one must be all zeroes.
+/// Reads the presence flag of `value`, which precedes the flag on the wire. An absent value must be all zeroes.
 fn present<T: Default + PartialEq>(
     fields: &mut Fields<'_>,
     value: T,

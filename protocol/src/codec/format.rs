@@ -1,4 +1,4 @@
-//! HELLO, its answers, members and Format.
+//! Encoding of HELLO, its answers, members and the cluster identity.
 
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
@@ -11,11 +11,11 @@ use crate::kind::{Group, Kind};
 use crate::reply::Reason;
 use crate::wire::{bytes_len, put_bytes, put_count, Fields};
 
-/// With what the payload of every HELLO, HELLO_REPLY and REFUSAL begins. The line end shows a transfer that rewrites text.
+/// The first bytes of every HELLO, HELLO_REPLY and REFUSAL payload. The CRLF detects transports that convert line endings.
 const MAGIC: &[u8; 8] = b"RAFTKV\r\n";
 /// Bytes of a HELLO before its member list.
 const HELLO_FIXED_BYTES: usize = 40;
-/// Bytes of what a HELLO may end with, before its numbers.
+/// The size of the optional `Life` at the end of a HELLO, without its start numbers.
 const LIFE_FIXED_BYTES: usize = 36;
 /// Bytes of a REFUSAL before its text.
 const REFUSAL_FIXED_BYTES: usize = 16;
@@ -35,11 +35,11 @@ impl Purpose {
 }
 
 impl Hello {
-    /// The largest frame accepted before both sides know each other, in bytes.
+    /// The frame size limit in bytes until the handshake is complete.
     pub const FRAME_BYTES_MAX: usize = 64 * 1024;
 
-    /// Looks at the first bytes of a connection, as many as there are: [`DecodeError::NotRaftkv`] as soon as they cannot
-    /// be the beginning of a HELLO or of an answer to one. Any protocol that begins with text shows itself by its length.
+    /// Checks the bytes received so far on a new connection. Returns [`DecodeError::NotRaftkv`] as soon as they cannot be the start of
+    /// a HELLO or of its answer. Text protocols are detected because their first bytes form an excessive frame length.
     pub fn recognise(bytes: &[u8]) -> Result<(), DecodeError> {
         let length = bytes.get(..4).map(LittleEndian::read_u32);
         let length_fits = length.is_none_or(|length| (length as usize) <= Self::FRAME_BYTES_MAX - 4);
@@ -53,7 +53,7 @@ impl Hello {
         }
     }
 
-    /// Bytes of the whole frame.
+    /// Returns the size of the whole frame in bytes.
     pub fn encoded_len(&self) -> usize {
         HEADER_BYTES + self.payload_len()
     }
@@ -63,7 +63,7 @@ impl Hello {
         self.encode_as(Kind::Hello, out);
     }
 
-    /// Reads a HELLO frame. Bytes behind the known fields belong to a newer version and are left alone.
+    /// Decodes a HELLO frame. Bytes after the known fields come from a newer version and are ignored.
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
         match frame.checked_kind()? {
             Kind::Hello => Self::decode_payload(frame.payload()),
@@ -125,7 +125,7 @@ impl Hello {
 }
 
 impl HelloReply {
-    /// Bytes of the whole frame.
+    /// Returns the size of the whole frame in bytes.
     pub fn encoded_len(&self) -> usize {
         match self {
             Self::Accepted(hello) => hello.encoded_len(),
@@ -152,7 +152,7 @@ impl HelloReply {
 }
 
 impl Refusal {
-    /// Bytes of the whole frame.
+    /// Returns the size of the whole frame in bytes.
     pub fn encoded_len(&self) -> usize {
         HEADER_BYTES + self.payload_len()
     }
@@ -186,18 +186,18 @@ impl Refusal {
 }
 
 impl Format {
-    /// Bytes that [`Format::encode`] appends.
+    /// Returns the number of bytes that [`Format::encode`] appends.
     pub fn encoded_len(&self) -> usize {
         8 + members_len(&self.members)
     }
 
-    /// Appends the Format: cluster id, number of members, members. Not a frame: it rides in FORMAT and in the meta files.
+    /// Appends the cluster id, the number of members and the members, without a frame header. FORMAT messages and meta files use this encoding.
     pub fn encode(&self, out: &mut impl BufMut) {
         out.put_u64_le(self.cluster.0);
         put_members(out, &self.members);
     }
 
-    /// Reads a whole Format; nothing may be left over.
+    /// Decodes a cluster identity. Trailing bytes are an error.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
         let cluster = ClusterId(fields.u64("cluster")?);

@@ -1,4 +1,4 @@
-//! The payloads of FORWARD and FORWARD_REPLY behind the write's number.
+//! Encoding of the FORWARD and FORWARD_REPLY payloads after the write's number.
 
 use bytes::{BufMut, Bytes};
 

@@ -1,4 +1,4 @@
-//! Changes of members, and the list of them.
+//! Encoding of membership changes and member lists.
 
 use bytes::BufMut;
 
@@ -18,11 +18,11 @@ const MOVE: u8 = 4;
 const IS_REHEARSAL: u8 = 1;
 const IS_TO_VOTE: u8 = 2;
 
-/// Bytes of a member's state beside the member.
+/// The size of a `MemberState` in addition to its `Member`.
 const STATE_BYTES: usize = 12;
 const IS_CONNECTED: u8 = 1;
 const HAS_MATCHED: u8 = 2;
-/// Bytes of a waiting node beside the member.
+/// The size of a `WaitingNode` in addition to its `Member`.
 const WAITING_BYTES: usize = 4;
 
 impl<'a> MemberChange<'a> {

@@ -1,4 +1,4 @@
-//! How the types look as bytes. Tables in `docs/protocol.md`.
+//! Encoders and decoders for all types. `docs/reference/protocol.md` has the byte layouts.
 
 mod command;
 mod configuration;

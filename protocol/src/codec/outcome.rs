@@ -1,4 +1,4 @@
-//! The parts of replies that tell of sessions and of what became of commands.
+//! Encoding of the reply bodies that describe sessions and the outcomes of commands.
 
 use bytes::BufMut;
 
@@ -10,15 +10,15 @@ use crate::wire::Fields;
 
 /// Bytes of the sum after an increment.
 pub(super) const NUMBER_BYTES: usize = 8;
-/// Bytes of a session's terms.
+/// The size of an encoded `SessionTerms`.
 pub(super) const SESSION_BYTES: usize = 20;
 /// Bytes of a refused operation.
 pub(super) const REFUSED_BYTES: usize = 12;
-/// Bytes of what a transaction's conditions were.
+/// The size of an encoded `Detail::Held`.
 const HELD_BYTES: usize = 8;
-/// Bytes of a fate before its answer.
+/// The size of a `Fate` before its `Answer`.
 const FATE_BYTES: usize = 4;
-/// Bytes of an answer before its detail.
+/// The size of an `Answer` before its `Detail`.
 const ANSWER_BYTES: usize = 16;
 
 const EXECUTED: u8 = 1;

@@ -1,4 +1,4 @@
-//! Receipts.
+//! Encoding of receipts.
 
 use bytes::BufMut;
 
@@ -11,7 +11,7 @@ const STAGE_BYTES: usize = 8;
 const MEMBER_BYTES: usize = 20;
 
 impl Stage {
-    /// Its number.
+    /// Returns the stage's number on the wire.
     pub fn to_wire(self) -> u16 {
         match self {
             Self::Decode => 1,
@@ -33,7 +33,7 @@ impl Stage {
 }
 
 impl Receipt {
-    /// Appends it, as it stands in a reply's trailer.
+    /// Appends the receipt in the format of a reply's trailer.
     pub fn encode(&self, out: &mut impl BufMut) {
         out.put_u32_le(self.node.0);
         out.put_u32_le(self.closed_by.unwrap_or_default().0);
@@ -50,7 +50,7 @@ impl Receipt {
         }
     }
 
-    /// Reads a trailer. What stands behind belongs to newer servers.
+    /// Decodes a reply's trailer. Bytes after the known fields come from a newer server and are ignored.
     pub fn decode(trailer: &[u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(trailer);
         let node = NodeId(fields.u32("receipt node")?);
@@ -89,13 +89,13 @@ impl MemberTimes {
     }
 }
 
-/// A flag and three reserved bytes.
+/// Appends a presence flag and three reserved bytes.
 fn put_presence(out: &mut impl BufMut, is_there: bool) {
     out.put_u8(u8::from(is_there));
     out.put_slice(&[0, 0, 0]);
 }
 
-/// Reads the flag that says whether `value`, read before it, is there; an absent one is 0.
+/// Reads the presence flag of `value`, which precedes the flag on the wire. An absent value must be 0.
 fn presence<T: Default + PartialEq>(
     fields: &mut Fields<'_>,
     value: T,

@@ -1,4 +1,4 @@
-//! Replies.
+//! Encoding of replies.
 
 use bytes::BufMut;
 
@@ -23,11 +23,11 @@ use crate::wire::{bytes_len, put_bytes, put_count, Fields};
 const REPLY_HEADER_BYTES: usize = 24;
 /// Bytes of a page before its items: flags, reserved, view, count, number of items.
 const PAGE_FIXED_BYTES: usize = 4 + VIEW_BYTES + 8 + 4;
-/// Bytes of the three numbers of a value.
+/// The size of a value's revision, create revision and version.
 const HISTORY_BYTES: usize = 24;
 /// Bytes of an item with empty key and value.
 const ITEM_BYTES_MIN: usize = 4 + HISTORY_BYTES + 4;
-/// Bytes of a taken snapshot.
+/// The size of an encoded `TakenSnapshot`.
 const SNAPSHOT_BYTES: usize = 32;
 
 const HAS_LEADER: u8 = 1;
@@ -51,7 +51,7 @@ const LEASES: u8 = 13;
 const USERS: u8 = 14;
 /// Bytes of an open lease.
 const LEASE_BYTES: usize = 32;
-/// Bytes of a key's end.
+/// The size of an encoded `KeyEnd`.
 const KEY_END_BYTES: usize = 24;
 
 impl Status {
@@ -71,7 +71,7 @@ impl Status {
         Self::Unknown,
     ];
 
-    /// The status with this number. An unknown one is an error: a client that guessed could take a failure for success.
+    /// Returns the status with this number. An unknown number is an error, because a client that guessed could mistake a failure for success.
     pub fn from_wire(number: u16) -> Result<Self, DecodeError> {
         let known = Self::ALL.into_iter().find(|status| *status as u16 == number);
         known.ok_or(DecodeError::Value { field: "status", value: number.into() })
@@ -79,7 +79,7 @@ impl Status {
 }
 
 impl Reason {
-    /// All reasons that have a name.
+    /// All reasons except [`Reason::Other`].
     pub const ALL: [Self; 40] = [
         Self::None,
         Self::NotLeader,
@@ -123,14 +123,14 @@ impl Reason {
         Self::TlsRequired,
     ];
 
-    /// The reason with this number; [`Reason::Other`] for a newer server's. Status and effect say what to do.
+    /// Returns the reason with this number, or [`Reason::Other`] if the number is unknown. The status and effect are enough to handle such a reply.
     pub fn from_wire(number: u16) -> Self {
         Self::ALL.get(usize::from(number)).copied().unwrap_or(Self::Other)
     }
 }
 
 impl Effect {
-    /// The effect with this number; an unknown one is [`Effect::Unknown`], which promises nothing.
+    /// Returns the effect with this number. An unknown number becomes [`Effect::Unknown`], which is always safe to assume.
     pub fn from_wire(number: u8) -> Self {
         match number {
             0 => Self::None,
@@ -141,7 +141,7 @@ impl Effect {
 }
 
 impl<'a> Reply<'a> {
-    /// Bytes of the whole frame.
+    /// Returns the size of the whole frame in bytes.
     pub fn encoded_len(&self) -> usize {
         HEADER_BYTES + self.payload_len()
     }
@@ -294,13 +294,13 @@ impl<'a> ReplyBody<'a> {
 }
 
 impl KeyEnd {
-    /// Appends the end of the page's key at `position` to the trailer of a reply.
+    /// Appends this expiry to a reply's trailer, for the key at `position` in the page.
     pub fn add_to_page(&self, position: u32, trailer: &mut Vec<u8>) {
         trailer.put_u32_le(position);
         self.encode(trailer);
     }
 
-    /// The ends of a page of so many keys, from the trailer of its reply.
+    /// Decodes a reply's trailer into one expiry per key, for a page with `keys` keys.
     pub fn of_page(keys: usize, trailer: &[u8]) -> Result<Vec<Self>, DecodeError> {
         let (mut ends, mut fields) = (vec![Self { ends: Ends::Never, left_ms: 0 }; keys], Fields::new(trailer));
         while !fields.rest().is_empty() {
@@ -321,9 +321,9 @@ impl KeyEnd {
     }
 
     fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
-        let kind = fields.u8("kind of a key's end")?;
-        fields.zeroes(7, "key end reserved")?;
-        Ok(Self { ends: Ends::from_wire(kind, fields.u64("end of a key")?)?, left_ms: fields.u64("time left")? })
+        let kind = fields.u8("expiry kind")?;
+        fields.zeroes(7, "expiry reserved")?;
+        Ok(Self { ends: Ends::from_wire(kind, fields.u64("expiry")?)?, left_ms: fields.u64("time left")? })
     }
 }
 
@@ -335,7 +335,7 @@ impl OpenLease {
     fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             id: SessionId(fields.u64("lease")?),
-            ttl_ms: fields.u64("time of a lease")?,
+            ttl_ms: fields.u64("lease TTL")?,
             left_ms: fields.u64("time left")?,
             keys: fields.u64("owned keys")?,
         })
@@ -382,7 +382,7 @@ impl<'a> Versioned<'a> {
 }
 
 impl Item<'_> {
-    /// Bytes that it takes in a page.
+    /// Returns the encoded size of the item in a page.
     pub fn encoded_len(&self) -> usize {
         bytes_len(self.key) + self.versioned.encoded_len()
     }

@@ -1,4 +1,4 @@
-//! Requests.
+//! Encoding of requests.
 
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
@@ -24,7 +24,7 @@ const LOG_LEVEL_FIXED_BYTES: usize = 4;
 /// Bytes of a scan before its keys.
 const SCAN_FIXED_BYTES: usize = 8 + VIEW_BYTES;
 
-/// In place of a member's number.
+/// The node id in a LEAD request that lets the leader choose its successor.
 const ANYBODY: u32 = u32::MAX;
 
 const EXPLAIN: u8 = 1;
@@ -70,7 +70,7 @@ impl RequestHeader {
 }
 
 impl<'a> Request<'a> {
-    /// The kind of frame that carries it.
+    /// Returns the kind of frame that carries this request.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Write(_) => Kind::Write,
@@ -92,7 +92,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Bytes of the whole frame.
+    /// Returns the size of the whole frame in bytes.
     pub fn encoded_len(&self) -> usize {
         HEADER_BYTES + self.payload_len()
     }
@@ -122,8 +122,8 @@ impl<'a> Request<'a> {
         });
     }
 
-    /// Reads a request frame. The command of a write is verified against its checksum. If this fails, the frame's
-    /// [`Request::id`] says which request to refuse.
+    /// Decodes a request frame and verifies the command checksum of a write. If decoding fails, [`Request::id`] returns the id
+    /// for the error reply.
     pub fn decode(frame: &Frame<'a>) -> Result<Incoming<'a>, DecodeError> {
         let kind = frame.checked_kind()?;
         if kind.group() != Group::Request {
@@ -158,7 +158,7 @@ impl<'a> Request<'a> {
         Ok(Incoming { header, request, command: &[], command_checksum: 0 })
     }
 
-    /// The request id of any frame of the request range, also of one that cannot be decoded.
+    /// Returns the request id of any frame in the request group, even if the frame cannot be decoded.
     pub fn id(frame: &Frame<'_>) -> Option<RequestId> {
         if Group::of(frame.number()) != Some(Group::Request) {
             return None;
@@ -166,8 +166,8 @@ impl<'a> Request<'a> {
         frame.payload().get(..8).map(|id| RequestId(LittleEndian::read_u64(id)))
     }
 
-    /// The request id in the first bytes of a frame that is too long to be read whole: whom to tell before closing.
-    /// Nothing vouches for these bytes; a wrong id does no harm, since the connection ends.
+    /// Returns the request id from the first bytes of an oversized frame, for the error reply that precedes closing the connection.
+    /// These bytes are not verified. A wrong id is harmless, because the connection is closed anyway.
     pub fn id_of_prefix(bytes: &[u8]) -> Option<RequestId> {
         let id = bytes.get(HEADER_BYTES..HEADER_BYTES + 8)?;
         (Group::of(bytes[12]) == Some(Group::Request)).then(|| RequestId(LittleEndian::read_u64(id)))
@@ -194,7 +194,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Appends the command behind its checksum.
+/// Appends the command's checksum and then the command.
 fn put_command(out: &mut impl Out, command: &Command<'_>) {
     let start = out.written().len();
     out.put_u32_le(0);
@@ -215,7 +215,7 @@ fn decode_write<'a>(header: RequestHeader, mut fields: Fields<'a>) -> Result<Inc
 }
 
 impl<'a> LogLevel<'a> {
-    /// The action's number and the filter, empty where there is none.
+    /// Returns the action's number and the filter, which is empty if the action has none.
     fn parts(&self) -> (u8, &'a str) {
         match *self {
             Self::Show => (0, ""),
@@ -260,7 +260,7 @@ impl ViewId {
         })
     }
 
-    /// A view, or zeroes.
+    /// Appends the view, or zeroes for `None`.
     pub(crate) fn encode_option(view: Option<&Self>, out: &mut impl BufMut) {
         match view {
             Some(view) => view.encode(out),
@@ -268,7 +268,7 @@ impl ViewId {
         }
     }
 
-    /// What [`ViewId::encode_option`] wrote, given whether there is one.
+    /// Decodes the output of [`ViewId::encode_option`]. `present` is the presence flag, which is stored separately.
     pub(crate) fn decode_option(present: bool, fields: &mut Fields<'_>) -> Result<Option<Self>, DecodeError> {
         if present {
             return Self::decode(fields).map(Some);

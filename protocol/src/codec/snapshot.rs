@@ -1,4 +1,4 @@
-//! The transfer of snapshots.
+//! Encoding of snapshot transfers.
 
 use bytes::BufMut;
 
@@ -16,17 +16,17 @@ const FETCH_BYTES: usize = 40;
 const GONE_FIXED_BYTES: usize = 4;
 
 impl GoneReason {
-    /// All reasons that have a name.
+    /// All reasons except [`GoneReason::Other`].
     pub const ALL: [Self; 4] = [Self::NotHere, Self::BeyondEnd, Self::Busy, Self::Unreadable];
 
-    /// The reason with this number; [`GoneReason::Other`] for a newer version's.
+    /// Returns the reason with this number, or [`GoneReason::Other`] if the number is unknown.
     pub fn from_wire(number: u16) -> Self {
         Self::ALL.into_iter().find(|reason| *reason as u16 == number).unwrap_or(Self::Other)
     }
 }
 
 impl<'a> Transfer<'a> {
-    /// The kind of frame that carries it.
+    /// Returns the kind of frame that carries this message.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Fetch(_) => Kind::SnapshotFetch,
@@ -35,7 +35,7 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Bytes of the whole frame.
+    /// Returns the size of the whole frame in bytes.
     pub fn encoded_len(&self) -> usize {
         HEADER_BYTES + self.payload_len()
     }
@@ -53,7 +53,7 @@ impl<'a> Transfer<'a> {
         });
     }
 
-    /// Reads a frame of a snapshot's transfer.
+    /// Decodes a frame of a snapshot transfer.
     pub fn decode(frame: &Frame<'a>) -> Result<Self, DecodeError> {
         let kind = frame.checked_kind()?;
         let mut fields = Fields::new(frame.payload());

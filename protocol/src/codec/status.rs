@@ -1,4 +1,4 @@
-//! A node's status, as a reply's body. Bytes behind the known fields belong to a newer version and are left alone.
+//! Encoding of a node's status as a reply body. Bytes after the known fields come from a newer version and are ignored.
 
 use bytes::BufMut;
 
@@ -110,7 +110,7 @@ impl NodeStatus {
     }
 }
 
-/// Nothing at all where nothing is known, as in the status of a node that is older than these fields.
+/// An empty `Build` is encoded as zero bytes, which matches the status of nodes that predate these fields.
 impl Build {
     fn is_known(&self) -> bool {
         *self != Self::default()

@@ -1,4 +1,4 @@
-//! Transactions, behind the head of their command, and their results. All lengths stand in fixed places.
+//! Encoding of transactions (after the command header) and their results. All length fields are at fixed offsets.
 //!
 //! | size | transaction |
 //! |---|---|
@@ -7,30 +7,30 @@
 //!
 //! | offset | size | condition |
 //! |---|---|---|
-//! | 0 | 1 | fact: 1 revision, 2 create revision, 3 version, 4 value, 5 owner |
+//! | 0 | 1 | compare target: 1 revision, 2 create revision, 3 version, 4 value, 5 lease |
 //! | 1 | 1 | comparison: 1 equal, 2 unequal, 3 less, 4 greater |
 //! | 2 | 2 | 0 |
-//! | 4 | 4, 4 | key length; value length, 0 unless the fact is a value |
-//! | 12 | 8 | number; 0 if the fact is a value |
+//! | 4 | 4, 4 | key length; value length, 0 unless the target is the value |
+//! | 12 | 8 | number; 0 if the target is the value |
 //! | 20 | - | key, then value |
 //!
 //! | offset | size | step |
 //! |---|---|---|
 //! | 0 | 1 | kind: of a command that changes one key, or 64 get, 65 keep |
-//! | 1 | 1 | how long the key lasts: 0 as before, 1 for ever, 2 milliseconds, 3 session |
-//! | 2 | 1 | 1: a refusal is a result |
+//! | 1 | 1 | TTL kind: 0 unchanged, 1 no expiry, 2 milliseconds, 3 lease |
+//! | 2 | 1 | 1 if the step may be refused without failing the transaction |
 //! | 3 | 1 | 0 |
 //! | 4 | 4, 4 | key length, value length |
-//! | 12 | 8 | expected revision or summand; else 0 |
-//! | 20 | 8 | milliseconds or session; else 0 |
+//! | 12 | 8 | expected revision or increment; else 0 |
+//! | 20 | 8 | milliseconds or lease id; else 0 |
 //! | 28 | - | key, then value |
 //!
 //! | offset | size | result of a step |
 //! |---|---|---|
 //! | 0 | 1 | 1 created, 2 updated, 3 removed, 4 number, 5 found, 6 missing, 7 exists, 8 mismatch, 9 not a number, 10 overflow |
-//! | 1 | 1 | number: 1 if the key is new; found: when it ends, 0 never, 1 at a log time, 2 with a session |
+//! | 1 | 1 | number: 1 if the key is new; found: expiry kind, 0 never, 1 at a log time, 2 with a lease |
 //! | 2 | 2 | 0 |
-//! | 4 | 8 | number: the sum; mismatch: the key's revision; found: log time or session; else left out |
+//! | 4 | 8 | number: the sum; mismatch: the key's revision; found: log time or lease id; otherwise omitted |
 //! | 12 | - | found: revision, create revision, version (8 each), value |
 
 use bytes::BufMut;
@@ -69,7 +69,7 @@ impl Comparison {
 }
 
 impl Ends {
-    /// Its kind, and the number that goes with it.
+    /// Returns the expiry's kind number and its log time or lease id.
     pub fn to_wire(self) -> (u8, u64) {
         match self {
             Self::Never => (0, 0),
@@ -78,14 +78,14 @@ impl Ends {
         }
     }
 
-    /// What [`Ends::to_wire`] gave.
+    /// Decodes the output of [`Ends::to_wire`].
     pub fn from_wire(kind: u8, number: u64) -> Result<Self, DecodeError> {
         match (kind, number) {
             (0, 0) => Ok(Self::Never),
             (1, time) => Ok(Self::At(LogTime(time))),
             (2, session @ 1..) => Ok(Self::With(SessionId(session))),
-            (0 | 2, _) => Err(DecodeError::Reserved("end of a key")),
-            (other, _) => Err(DecodeError::Value { field: "end of a key", value: other.into() }),
+            (0 | 2, _) => Err(DecodeError::Reserved("expiry")),
+            (other, _) => Err(DecodeError::Value { field: "expiry", value: other.into() }),
         }
     }
 }
@@ -106,8 +106,8 @@ impl Lasts {
             (1, 0) => Ok(Self::Forever),
             (2, ms @ 1..) => Ok(Self::For(ms)),
             (3, session @ 1..) => Ok(Self::With(SessionId(session))),
-            (0..=3, value) => Err(DecodeError::Value { field: "time that a key lasts", value }),
-            (other, _) => Err(DecodeError::Value { field: "how long a key lasts", value: other.into() }),
+            (0..=3, value) => Err(DecodeError::Value { field: "TTL", value }),
+            (other, _) => Err(DecodeError::Value { field: "TTL kind", value: other.into() }),
         }
     }
 }
@@ -132,7 +132,7 @@ impl<'a> Condition<'a> {
     }
 
     fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
-        let fact = fields.u8("fact")?;
+        let fact = fields.u8("compare target")?;
         let is = Comparison::from_wire(fields.u8("comparison")?)?;
         fields.zeroes(2, "condition reserved")?;
         let key_len = fields.u32("key length")? as usize;
@@ -149,7 +149,7 @@ impl<'a> Condition<'a> {
             VERSION => Fact::Version(number),
             VALUE => Fact::Value(value),
             OWNER => Fact::Owner(SessionId(number)),
-            other => return Err(DecodeError::Value { field: "fact", value: other.into() }),
+            other => return Err(DecodeError::Value { field: "compare target", value: other.into() }),
         };
         Ok(Self { key, fact, is })
     }
@@ -175,13 +175,13 @@ impl<'a> Step<'a> {
 
     fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
         let kind = fields.u8("step kind")?;
-        let lasts = fields.u8("how long a key lasts")?;
-        let may_be_refused = fields.boolean("a refusal is a result")?;
+        let lasts = fields.u8("TTL kind")?;
+        let may_be_refused = fields.boolean("may be refused")?;
         fields.zeroes(1, "step reserved")?;
         let key_len = fields.u32("key length")? as usize;
         let value_len = fields.u32("value length")? as usize;
-        let number = fields.u64("expected revision or summand")?;
-        let lasts = Lasts::from_wire(lasts, fields.u64("time that a key lasts")?)?;
+        let number = fields.u64("expected revision or increment")?;
+        let lasts = Lasts::from_wire(lasts, fields.u64("TTL")?)?;
         let key = fields.take(key_len, "key")?;
         let value = fields.take(value_len, "value")?;
         let action = match kind {
@@ -192,7 +192,7 @@ impl<'a> Step<'a> {
         };
         let leaves_a_value = !matches!(action, Action::Get { .. } | Action::Change(Operation::Remove { .. }));
         if !leaves_a_value && lasts != Lasts::AsBefore {
-            return Err(DecodeError::Reserved("how long a key lasts"));
+            return Err(DecodeError::Reserved("TTL kind"));
         }
         Ok(Self { action, lasts, may_be_refused })
     }
@@ -203,7 +203,7 @@ impl<'a> Transaction<'a> {
         HEAD_BYTES + self.encoded.len()
     }
 
-    /// Steps of both lists.
+    /// Returns the number of steps in both lists.
     pub(crate) fn count(&self) -> usize {
         usize::from(self.counts.then) + usize::from(self.counts.otherwise)
     }
@@ -216,7 +216,7 @@ impl<'a> Transaction<'a> {
         out.put_slice(self.encoded);
     }
 
-    /// Reads what stands behind the command's head, and checks all of it, so that going over its parts cannot fail.
+    /// Decodes and validates the bytes after the command header, so that iterating over the conditions and steps cannot fail.
     pub(crate) fn decode(steps: u32, mut fields: Fields<'a>) -> Result<Self, DecodeError> {
         let counts = Counts {
             conditions: fields.u16("conditions")?,
@@ -278,7 +278,7 @@ impl<'a> Iterator for Steps<'a> {
 }
 
 impl<'a> StepResult<'a> {
-    /// Appends the result, as it stands in a reply.
+    /// Appends the result in the format used in replies.
     pub fn encode(&self, out: &mut impl BufMut) {
         let (kind, flag, number) = match *self {
             Self::Created => (1, 0, None),
@@ -316,7 +316,7 @@ impl<'a> StepResult<'a> {
             3 => Self::Removed,
             4 => Self::Number { sum: fields.u64("sum")?.cast_signed(), created: flag != 0 },
             5 => {
-                let ends = Ends::from_wire(flag, fields.u64("end of a key")?)?;
+                let ends = Ends::from_wire(flag, fields.u64("expiry")?)?;
                 Self::Found { versioned: crate::reply::Versioned::decode(fields)?, ends }
             }
             6 => Self::Missing,
@@ -330,7 +330,7 @@ impl<'a> StepResult<'a> {
 }
 
 impl<'a> Results<'a> {
-    /// What [`StepResult::encode`] wrote, one behind the other.
+    /// Decodes a sequence of results written by [`StepResult::encode`].
     pub fn decode(encoded: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(encoded);
         while !fields.rest().is_empty() {

@@ -1,4 +1,4 @@
-//! Changes, lists and tables of users.
+//! Encoding of user changes, user lists and user tables.
 
 use bytes::BufMut;
 

@@ -1,4 +1,4 @@
-//! Watches and their events.
+//! Encoding of watches and their events.
 //!
 //! | size | event frame |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | 1 | part: 1 changes, 2 first keys, 3 more keys |
 //! | 3 | 0 |
 //! | 4 | number of changes |
-//! | - | changes: what (1: 1 written, 2 removed, 3 expired, 4 owner ended), 0 (3), key, then value as in a reply, or revision (8) |
+//! | - | changes: kind (1: 1 written, 2 removed, 3 expired, 4 lease gone), 0 (3), key, then value as in a reply, or revision (8) |
 
 use bytes::BufMut;
 
@@ -72,7 +72,7 @@ impl Part {
 }
 
 impl<'a> Change<'a> {
-    /// Bytes that [`Change::encode`] appends.
+    /// Returns the number of bytes that [`Change::encode`] appends.
     pub fn encoded_len(&self) -> usize {
         let what = match &self.what {
             Happened::Written(versioned) => versioned.encoded_len(),
@@ -81,7 +81,7 @@ impl<'a> Change<'a> {
         CHANGE_FIXED_BYTES + bytes_len(self.key) + what
     }
 
-    /// Appends the change, as it stands in a frame of events.
+    /// Appends the change in the format used in an EVENTS frame.
     pub fn encode(&self, out: &mut impl BufMut) {
         let what = match &self.what {
             Happened::Written(_) => 1,
@@ -98,7 +98,7 @@ impl<'a> Change<'a> {
     }
 
     fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
-        let what = fields.u8("what has happened")?;
+        let what = fields.u8("change kind")?;
         fields.zeroes(3, "change reserved")?;
         let key = fields.bytes("key")?;
         let what = match what {
@@ -106,14 +106,14 @@ impl<'a> Change<'a> {
             2 => Happened::Removed(Index(fields.u64("revision")?)),
             3 => Happened::Expired(Index(fields.u64("revision")?)),
             4 => Happened::OwnerEnded(Index(fields.u64("revision")?)),
-            other => return Err(DecodeError::Value { field: "what has happened", value: other.into() }),
+            other => return Err(DecodeError::Value { field: "change kind", value: other.into() }),
         };
         Ok(Self { key, what })
     }
 }
 
 impl<'a> Events<'a> {
-    /// Bytes of the whole frame.
+    /// Returns the size of the whole frame in bytes.
     pub fn encoded_len(&self) -> usize {
         HEADER_BYTES + EVENTS_FIXED_BYTES + self.changes.iter().map(Change::encoded_len).sum::<usize>()
     }
@@ -126,7 +126,7 @@ impl<'a> Events<'a> {
         Self::encode_changes(self.request, self.revision, self.part, self.changes.len(), &encoded, out);
     }
 
-    /// Appends a frame of `count` changes that are encoded already.
+    /// Appends a frame with `count` changes that are already encoded.
     pub fn encode_changes(
         request: RequestId,
         revision: Index,

@@ -1,4 +1,4 @@
-//! Decoding allocates in proportion to the bytes that are there, whatever lengths and counts they claim.
+//! Decoding allocates in proportion to the input's real size, regardless of the lengths and counts that the input claims.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -10,18 +10,18 @@ use raftkv_protocol::kind::Kind;
 use crate::common::writer::raw_frame;
 use crate::common::Sample;
 
-/// The system's allocator, adding up what each thread asks of it.
+/// Wraps the system allocator and counts the bytes that each thread allocates.
 struct Counting;
 
 thread_local! {
     static ASKED: Cell<usize> = const { Cell::new(0) };
 }
 
-// SAFETY: every call is handed on to the system's allocator unchanged.
+// SAFETY: every call is forwarded to the system allocator unchanged.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ASKED.set(ASKED.get() + layout.size());
-        // SAFETY: the caller's promises are the system allocator's conditions.
+        // SAFETY: the caller upholds the system allocator's requirements.
         unsafe { System.alloc(layout) }
     }
 
@@ -34,8 +34,8 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Bytes that decoding this frame asks for, and whether it succeeded. The test's own sample types copy what decoding
-/// borrows, which is in proportion too.
+/// Returns the bytes allocated while decoding this frame. This includes the copies that the test's sample types make of
+/// borrowed data, which are also proportional to the input.
 fn asked(frame: &[u8]) -> usize {
     let before = ASKED.get();
     let received = Sample::receive(frame);

@@ -1,4 +1,4 @@
-//! Properties that hold for every kind in the table.
+//! Properties that hold for every frame kind.
 
 use bytes::{BufMut, Bytes};
 use proptest::prelude::*;
@@ -87,7 +87,7 @@ fn a_truncated_frame_needs_more() {
     });
 }
 
-/// What a sender says that is older than the last fields: a status without its build, a HELLO without the life of its disk.
+/// Returns the sample as an older sender would encode it: a status without `build`, or a HELLO without `life`.
 fn older(sample: &Sample) -> Option<(usize, Sample)> {
     let whole = sample.encode().len();
     let mut sample = sample.clone();

@@ -1,4 +1,4 @@
-//! HELLO: recognised or refused from the first bytes; versions agreed on; and what unknown numbers become.
+//! Tests of HELLO recognition, version negotiation and the decoding of unknown numbers.
 
 use raftkv_protocol::error::{DecodeError, FrameError, VersionError};
 use raftkv_protocol::format::{negotiate, Hello, HelloReply, Refusal};

@@ -1,4 +1,4 @@
-//! Tests of the formats, through the public items of the crate.
+//! Tests of the wire formats, through the crate's public API.
 
 mod allocation;
 mod codec;

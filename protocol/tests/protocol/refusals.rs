@@ -1,4 +1,4 @@
-//! Frames that arrive undamaged and still must not be believed: each with the error that names its fault.
+//! Frames with valid checksums but invalid contents. Each must be refused with the specific error.
 
 use bytes::Bytes;
 use raftkv_protocol::command::{BatchBuilder, Command, Operation, BATCH_OPERATIONS_MAX};
@@ -46,7 +46,7 @@ fn receive(term: u64, append: AppendEntries) -> Result<Sample, Refused> {
     Sample::receive(&Sample::Envelope(envelope(term, Message::AppendEntries(append))).encode())
 }
 
-/// Frames the payload of `good` anew after `damage`.
+/// Applies `damage` to the payload of `good`, frames the result with a valid checksum, and decodes it.
 fn damaged(good: &[u8], damage: impl FnOnce(&mut Vec<u8>)) -> Result<Sample, Refused> {
     let mut payload = good[16..].to_vec();
     damage(&mut payload);
@@ -251,7 +251,7 @@ fn increments_bring_no_value_and_session_commands_nothing() {
     assert_eq!(refused(query, &|body| body.truncate(27)), DecodeError::Truncated("queried sequence"));
 }
 
-/// Whatever the bounds of keys and values: a batch of the most operations that are within them fits a frame.
+/// For any key and value size limits, the largest allowed batch fits in a frame.
 #[test]
 fn the_largest_batch_fits_the_largest_frame() {
     for (key_bytes_max, value_bytes_max) in [(1, 128), (64, 64), (1024, 1 << 20)] {

@@ -1,5 +1,5 @@
 //! The committed test vectors: the encoder reproduces each byte for byte, the decoder accepts each. After a deliberate
-//! change of a format, `RAFTKV_WRITE_VECTORS=1 cargo test -p raftkv-protocol --test protocol vectors::` writes them anew.
+//! format change, `RAFTKV_WRITE_VECTORS=1 cargo test -p raftkv-protocol --test protocol vectors::` regenerates them.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "the vectors are files")]
 
 use std::fmt::Write as _;
@@ -29,7 +29,7 @@ use raftkv_protocol::*;
 use crate::common::writer::chained;
 use crate::common::{OwnedBody, OwnedEvents, OwnedReply, OwnedRequest, OwnedTransfer, OwnedVersioned, Sample};
 
-/// A name, what it stands for, and its bytes.
+/// A test vector: its name, description and bytes.
 struct Vector {
     name: &'static str,
     note: &'static str,
@@ -52,7 +52,7 @@ fn unhex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap()).collect()
 }
 
-/// The file as `vectors` give it.
+/// Renders the contents of a vector file.
 fn text(title: &str, vectors: &[Vector]) -> String {
     let mut text = format!(
         "# {title}\n# One vector per line: name = bytes in hex. The comment before it says what it stands for.\n"
@@ -63,14 +63,14 @@ fn text(title: &str, vectors: &[Vector]) -> String {
     text
 }
 
-/// The file's vectors, read as anyone would.
+/// Parses a vector file as a third party would.
 fn read(file: &str) -> Vec<(String, Vec<u8>)> {
     let text = std::fs::read_to_string(path(file)).expect("the vectors are committed");
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.map(|line| line.split_once(" = ").map(|(name, bytes)| (name.to_owned(), unhex(bytes))).unwrap()).collect()
 }
 
-/// Compares the file with what the encoder gives (or writes it, if asked to).
+/// Compares a vector file with the encoder's output, or rewrites the file if `RAFTKV_WRITE_VECTORS` is set.
 fn check(file: &str, title: &str, vectors: &[Vector]) {
     if std::env::var_os("RAFTKV_WRITE_VECTORS").is_some() {
         std::fs::write(path(file), text(title, vectors)).unwrap();
@@ -661,7 +661,7 @@ fn transfers() -> Vec<(&'static str, &'static str, Sample)> {
     ]
 }
 
-/// A no-op and a put behind (3, 10).
+/// A no-op and a put that follow the entry with term 3 and index 10.
 fn entries() -> Vec<Entry> {
     let mut put = Vec::new();
     Command::Put { key: b"hello", value: b"raftkv" }.encode(&mut put);
@@ -829,7 +829,7 @@ fn entries_are_encoded_as_committed() {
     }
 }
 
-/// The conditions take turns, and every second instruction reports.
+/// Builds a program with every operation. The conditions alternate, and every second instruction reports its result.
 fn every_operation() -> ProgramBuilder {
     let tests = [
         Test::Exists,

@@ -1,8 +1,8 @@
-//! Samples of what belongs to watches and transactions.
+//! Sample generators for watches and transactions.
 
 use super::*;
 
-/// Request, revision, part, and of each change: key, what (1 to 4), and the value or only its revision.
+/// An owned `Events`: request, revision, part and changes. Each change has a key, a kind (1 to 4), and a value or only a revision.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OwnedEvents(pub u64, pub u64, pub Part, pub Vec<(Vec<u8>, u8, OwnedVersioned)>);
 

@@ -38,7 +38,7 @@ use writer::chained;
 
 pub const MAX: usize = 16 * 1024 * 1024;
 
-/// One value of any kind, owning what the protocol's types borrow.
+/// An owned sample of any frame kind.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Sample {
     Hello(Hello),
@@ -71,7 +71,7 @@ pub enum OwnedRequest {
     QueryOutcome(u64, u64),
     Get(Vec<u8>),
     GetEnd(Vec<u8>),
-    /// Another command, as it is encoded.
+    /// Any other command, in encoded form.
     Command(Vec<u8>),
     /// From, to, start, cluster, keys only.
     Watch(Vec<u8>, Vec<u8>, Start, u64, bool),
@@ -95,7 +95,7 @@ pub enum OwnedRequest {
     ResetLogLevel,
     Lead(Option<u32>),
     Members,
-    /// Action, rehearsal, vote, node, disk, both addresses.
+    /// Action, dry run, vote, node, disk id, both addresses.
     ChangeMembers(u8, bool, bool, u32, u64, [String; 2]),
 }
 
@@ -125,7 +125,7 @@ pub enum OwnedBody {
     Fate(Fate),
     Snapshot(TakenSnapshot),
     Members(Box<Members>),
-    /// Whether the conditions held, and the results as they are encoded.
+    /// Whether the conditions were met, and the encoded results.
     Decided(bool, Option<Vec<u8>>),
     KeyEnd(KeyEnd),
     Leases(Vec<OpenLease>),
@@ -140,7 +140,7 @@ pub struct OwnedVersioned {
     pub version: u64,
 }
 
-/// All that can be wrong with received bytes.
+/// Any error in received bytes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Refused {
     NeedMore,
@@ -180,7 +180,7 @@ impl Sample {
         }
     }
 
-    /// Decodes by the frame's kind, as the two ends of a connection would between them.
+    /// Decodes a frame with the decoder for its kind.
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
         match Group::of(frame.number()) {
             Some(Group::Hello) if frame.number() == Kind::Hello as u8 => Hello::decode(frame).map(Self::Hello),
@@ -200,7 +200,7 @@ impl Sample {
         }
     }
 
-    /// Everything a receiver does with bytes that should be one frame, the chain included.
+    /// Splits, decodes and verifies one frame as a receiver would, including the chain hashes.
     pub fn receive(bytes: &[u8]) -> Result<Self, Refused> {
         let (frame, _) = split(bytes, MAX).map_err(Refused::Frame)?.ok_or(Refused::NeedMore)?;
         let sample = Self::decode(&frame).map_err(Refused::Decode)?;
@@ -210,7 +210,7 @@ impl Sample {
         Ok(sample)
     }
 
-    /// Any value of one kind. Exhaustive: a new kind does not compile before it has samples.
+    /// Generates samples of one kind. The match is exhaustive, so a new kind does not compile until it has samples.
     pub fn any(kind: Kind) -> BoxedStrategy<Self> {
         match kind {
             Kind::Hello => hello().prop_map(Self::Hello).boxed(),

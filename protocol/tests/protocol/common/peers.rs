@@ -1,4 +1,4 @@
-//! Samples of what nodes tell each other.
+//! Sample generators for peer messages.
 
 use super::*;
 use raftkv_protocol::forward::{Verdict, Write};
@@ -123,7 +123,7 @@ pub(super) fn transfer(kind: Kind) -> BoxedStrategy<OwnedTransfer> {
 
 pub(super) fn envelope(kind: Kind) -> impl Strategy<Value = Envelope> {
     (any::<(u64, u64, u32, u32, u64)>(), message(kind)).prop_map(|(ids, message)| {
-        // The entries of an AppendEntries have terms up to its sender's.
+        // The terms of the entries in an AppendEntries must not exceed the sender's term.
         let term = match &message {
             Message::AppendEntries(append) => {
                 append.entries.last().map_or(ids.4, |last| last.header.id.term.0 + ids.4 % 3)

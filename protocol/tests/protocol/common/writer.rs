@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Writes a frame as `docs/protocol.md` describes it, without the code under test: any kind, any payload.
+/// Writes a frame with any kind and payload as `docs/reference/protocol.md` describes it, without using the code under test.
 pub fn raw_frame(kind: u8, head: Option<usize>, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(12 + payload.len()).unwrap();
     let covered = 8 + head.unwrap_or(payload.len()).min(payload.len());
@@ -29,7 +29,7 @@ pub fn crc32c_slow(crc: u32, bytes: &[u8]) -> u32 {
     !state
 }
 
-/// Entries behind `previous`, with bodies, checksums and chain as a leader makes them.
+/// Builds the entries that follow `previous`, with checksums and chain hashes as a leader computes them.
 pub fn chained(previous: EntryId, previous_chain: Chain, parts: Vec<(u64, Vec<u8>)>) -> Vec<Entry> {
     let (mut id, mut chain) = (previous, previous_chain);
     let mut entries = Vec::new();
