@@ -1,4 +1,4 @@
-//! Reserves one of three seats: reads a number, lowers it if nobody else has changed it, and says what became of that.
+//! Reserves one of three seats: reads a counter, decrements it with compare-and-set, and resolves an unknown outcome.
 //!
 //! ```text
 //! raftkv dev start
@@ -9,7 +9,7 @@ use raftkv_client::{Client, Effect, Error, Fate, Index, More, Settings, Status};
 
 const SEATS: &[u8] = b"seats";
 
-/// Takes a seat and gives the number of those that are left; none = there was none.
+/// Reserves a seat and returns the number of remaining seats, or `None` if no seat was free.
 pub fn reserve(client: &mut Client) -> Result<Option<u64>, Error> {
     loop {
         // Revision 0: the key must not exist yet.
@@ -20,18 +20,18 @@ pub fn reserve(client: &mut Client) -> Result<Option<u64>, Error> {
         let Some(left) = free.checked_sub(1) else { return Ok(None) };
         match client.compare_and_set(SEATS, revision, left.to_string().as_bytes()) {
             Ok(_) => return Ok(Some(left)),
-            // Somebody else was faster: look again.
+            // Another client changed the counter first: read it again.
             Err(error) if error.status == Status::ConditionFailed => {}
             Err(error) if error.effect == Effect::Unknown => {
                 let More::Number(number) = error.more else { return Err(error) };
                 match client.outcome(number)? {
                     Fate::Executed(answer) if answer.effect == Effect::Applied => return Ok(Some(left)),
-                    // Asking has settled it: it changed nothing and never will, and can begin anew.
+                    // The query has settled the outcome: the write changed nothing and never will, so it is safe to start over.
                     Fate::Executed(_) | Fate::Never => {}
                     _ => return Err(error),
                 }
             }
-            // Certain: not applied.
+            // The write was definitely not applied.
             Err(error) => return Err(error),
         }
     }

@@ -14,9 +14,9 @@ use protocol::RequestId;
 use crate::denial::{Denial, Denied};
 use crate::tls::Tls;
 
-/// How a client connects, and as whom. The default is unencrypted, as the user `default`. Clones are cheap.
+/// The TLS settings and credentials of a client. The default is no encryption and the user `default`. Cloning is cheap.
 ///
-/// It does not apply to `unix:` endpoints: whoever can open a node's socket is an administrator there.
+/// These settings do not apply to `unix:` endpoints: any process that can open a node's socket is an administrator on that node.
 ///
 /// ```no_run
 /// use raftkv_client::{Access, Client, Settings, Tls};
@@ -45,14 +45,14 @@ struct Login {
     password: Vec<u8>,
 }
 
-/// Added to the time that a connection may take once its node has answered HELLO: a node verifies few passwords at a time, and
+/// Extra time added to the connect timeout once the node has answered HELLO. A node verifies only a few passwords at a time, and
 /// after a failover all clients log in at once.
 pub(crate) const LOGIN_PATIENCE: Duration = Duration::from_secs(3);
-/// No other request of a connection gets this id.
+/// The request id that is reserved for LOGIN.
 const LOGIN: RequestId = RequestId(u64::MAX);
 
 impl Access {
-    /// Encrypts every connection and verifies its node. There is no fallback to plain text.
+    /// Encrypts every connection and verifies the node's certificate. There is no fallback to plaintext.
     #[must_use]
     pub fn with_tls(self, tls: Tls) -> Self {
         Self { tls: Some(tls), ..self }
@@ -64,20 +64,20 @@ impl Access {
         Self { login: Some(Arc::new(Login { user: user.to_owned(), password: password.to_vec() })), ..self }
     }
 
-    /// Sends the password without TLS to any address: for networks that encrypt by themselves.
+    /// Allows sending the password without TLS to any address. Use this only on networks that provide their own encryption.
     #[must_use]
     pub fn allow_unencrypted_password(self) -> Self {
         Self { allows_unencrypted_password: true, ..self }
     }
 
-    /// Asks `renew` for the credentials of each new connection, so that a long-running client uses renewed certificates and passwords. It is
-    /// called on the thread that connects. A [`crate::Transport`] of the caller's own does not ask it.
+    /// Calls `renew` to get the credentials for each new connection, so that a long-running client picks up renewed certificates and
+    /// passwords. `renew` runs on the connecting thread. A [`crate::Transport`] that you create yourself does not call it.
     #[must_use]
     pub fn renewed_by(self, renew: impl Fn() -> Access + Send + Sync + RefUnwindSafe + 'static) -> Self {
         Self { renewal: Some(Renewal(Arc::new(renew))), ..self }
     }
 
-    /// The credentials for a connection that is opened now.
+    /// Returns the credentials for a new connection.
     pub(crate) fn current(&self) -> Access {
         self.renewal.as_ref().map_or_else(|| self.clone(), |Renewal(renew)| renew())
     }
@@ -87,7 +87,7 @@ impl Access {
         self.tls.as_ref()
     }
 
-    /// The user who logs in with a password.
+    /// The user name for password login, if one is set.
     pub fn user(&self) -> Option<&str> {
         self.login.as_ref().map(|login| login.user.as_str())
     }
@@ -102,7 +102,7 @@ impl Access {
         }
     }
 
-    /// Refuses an address on the way to which the password could be read.
+    /// Fails if connecting to `to` would send the password unencrypted over the network without the caller's consent.
     pub(crate) fn check_route(&self, to: IpAddr) -> Result<(), Denied> {
         let is_exposed = self.login.is_some() && self.tls.is_none() && !to.to_canonical().is_loopback();
         if is_exposed && !self.allows_unencrypted_password {

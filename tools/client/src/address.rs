@@ -1,9 +1,9 @@
-//! What an address of a node looks like.
+//! Parsing and validation of node addresses.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
-/// `host:port`, as typed.
+/// A parsed `host:port` address. The host is not resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Address<'a> {
     /// A name or an IP address; IPv6 without its brackets.
@@ -13,11 +13,11 @@ pub struct Address<'a> {
 }
 
 impl<'a> Address<'a> {
-    /// Reads `host:port`. Err: why it is none, as a sentence with the text in it.
+    /// Parses `host:port`. The error is a human-readable message that quotes the input.
     pub fn parse(address: &'a str) -> Result<Self, String> {
         let wrong = |why: &str| Err(format!("`{address}` is not host:port{why}"));
         if let Some((scheme, _)) = address.split_once("://") {
-            return wrong(&format!(": leave `{scheme}://` away"));
+            return wrong(&format!(": omit `{scheme}://`"));
         }
         if address.ends_with(']') {
             return wrong(": the port is missing");
@@ -26,7 +26,7 @@ impl<'a> Address<'a> {
         let number: Option<u16> = port.parse().ok().filter(|_| !port.starts_with('+'));
         let is_ipv6 = |host: &str| host.split('%').next().is_some_and(|ip| ip.parse::<Ipv6Addr>().is_ok());
         if is_ipv6(address) || is_ipv6(host) {
-            return wrong("; an IPv6 address stands in brackets, as in [::1]:7400");
+            return wrong("; an IPv6 address must be in brackets, as in [::1]:7400");
         }
         let Some(port) = number else {
             return wrong(&format!(": `{port}` is not a port, which is a number from 1 to 65535"));
@@ -35,9 +35,9 @@ impl<'a> Address<'a> {
         match host.strip_prefix('[').map(|rest| rest.strip_suffix(']')) {
             _ if host.is_empty() => wrong(": the host is missing"),
             _ if host == "*" => wrong(&format!("; 0.0.0.0:{port} and [::]:{port} stand for every address")),
-            // A zone may follow, which the system reads.
+            // An IPv6 address may have a zone suffix, which the system's resolver parses.
             Some(Some(inner)) if is_ipv6(inner) => Ok(Address { host: inner, port }),
-            // The system would look for a name like this one, or read a part that begins with 0 as octal.
+            // The resolver would treat this as a host name, or read a part with a leading 0 as octal.
             None if is_number(host) && host.matches('.').count() >= 3 && host.parse::<Ipv4Addr>().is_err() => {
                 wrong(&format!(": `{host}` is not an IP address"))
             }
@@ -51,7 +51,7 @@ impl<'a> Address<'a> {
     /// The host, if it is an IP address and not a name.
     pub fn ip(&self) -> Option<IpAddr> {
         let ip = self.host.split('%').next()?;
-        // The system takes a lone 0 for 0.0.0.0.
+        // The resolver reads a single 0 as 0.0.0.0.
         if ip == "0" {
             Some(Ipv4Addr::UNSPECIFIED.into())
         } else {
@@ -59,13 +59,13 @@ impl<'a> Address<'a> {
         }
     }
 
-    /// Whether the host is 0.0.0.0 or `[::]`: every address of a machine that listens, and no address to connect to.
+    /// Returns whether the host is 0.0.0.0 or `[::]`. A server can listen on these wildcard addresses, but they do not identify a node.
     pub fn is_unspecified(&self) -> bool {
         self.ip().is_some_and(|ip| ip.to_canonical().is_unspecified())
     }
 }
 
-/// Says what is wrong with what should be `host:port`, before anything is asked for there.
+/// Checks that `address` is a valid `host:port` with a nonzero port, without resolving it or connecting.
 pub fn check_address(address: &str) -> Result<(), String> {
     match Address::parse(address)?.port {
         0 => Err(format!("`{address}` is not host:port: `0` is not a port, which is a number from 1 to 65535")),
@@ -73,7 +73,7 @@ pub fn check_address(address: &str) -> Result<(), String> {
     }
 }
 
-/// The same for an endpoint of a client, which may also be `unix:PATH`.
+/// Like [`check_address`], but also accepts `unix:PATH`.
 pub fn check_endpoint(endpoint: &str) -> Result<(), String> {
     match socket_path(endpoint) {
         Some(path) if path.as_os_str().is_empty() => {
@@ -84,7 +84,7 @@ pub fn check_endpoint(endpoint: &str) -> Result<(), String> {
     }
 }
 
-/// The path of an endpoint `unix:PATH`. `unix:7400` is a host and a port.
+/// Returns the path of a `unix:PATH` endpoint, or `None` for other endpoints. `unix:7400` counts as a host and a port.
 pub fn socket_path(endpoint: &str) -> Option<&Path> {
     endpoint.strip_prefix("unix:").filter(|path| path.parse::<u16>().is_err()).map(Path::new)
 }
@@ -108,7 +108,7 @@ mod tests {
         for (address, words) in [
             ("nonsense", "`nonsense` is not host:port"),
             ("", "`` is not host:port"),
-            ("http://x:80", "leave `http://` away"),
+            ("http://x:80", "omit `http://`"),
             (":21000", "the host is missing"),
             ("[::1]", "the port is missing"),
             ("127.0.0.1:99999", "`99999` is not a port"),

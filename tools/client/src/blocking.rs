@@ -1,4 +1,4 @@
-//! A connection that blocks, for watches and snapshots: HELLO, login, frames.
+//! A blocking connection for watches and snapshot transfers. Handles the HELLO handshake, login and framing.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where sockets and clocks are")]
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -18,12 +18,12 @@ use crate::transport::Transport;
 
 type Stream = Transport<Socket<TcpStream, UnixStream>>;
 
-/// An open connection. Bytes that break the protocol are errors of the kind `InvalidData`.
+/// An open connection. Protocol violations are reported as `InvalidData` errors.
 #[derive(Debug)]
 pub(crate) struct Connection {
     stream: Stream,
     input: Vec<u8>,
-    /// The length of the frame that was handed out last; it still stands at the start of `input`.
+    /// The length of the last returned frame, which is still at the start of `input`.
     taken: usize,
     heard: Instant,
 }
@@ -32,7 +32,7 @@ const READ_BYTES: usize = 64 * 1024;
 const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 impl Connection {
-    /// Connects and greets; logs in if the node accepts `hello`. `patience` bounds each step, and every later write.
+    /// Connects, sends `hello`, and logs in if the node accepts it. `patience` applies to each step and to every later write.
     pub(crate) fn open(
         endpoint: &str,
         access: &Access,
@@ -74,7 +74,7 @@ impl Connection {
         self.stream.flush()
     }
 
-    /// The next frame. `TimedOut`: it is not whole after `patience`, and a later call goes on with it.
+    /// Returns the next frame. Fails with `TimedOut` if the frame is incomplete after `patience`; a later call resumes reading it.
     pub(crate) fn receive(&mut self, patience: Duration) -> io::Result<Frame<'_>> {
         self.wait(patience)?;
         let split = frame::split(&self.input, FRAME_BYTES_MAX).map_err(invalid)?;
@@ -83,7 +83,7 @@ impl Connection {
         Ok(frame)
     }
 
-    /// The same, however long the frame takes, unless the node is silent for `patience`.
+    /// Like `receive`, but times out only if the node sends no bytes at all for the length of `patience`.
     pub(crate) fn receive_unless_silent(&mut self, patience: Duration) -> io::Result<Frame<'_>> {
         let mut left = patience;
         while let Err(error) = self.wait(left) {
@@ -100,7 +100,7 @@ impl Connection {
         self.heard.elapsed()
     }
 
-    /// Reads until `input` begins with a whole frame that was not handed out.
+    /// Reads until `input` starts with a complete frame that has not been returned yet.
     fn wait(&mut self, patience: Duration) -> io::Result<()> {
         self.input.drain(..std::mem::take(&mut self.taken));
         let until = crate::driver::deadline(patience);
@@ -129,7 +129,7 @@ impl Connection {
     }
 }
 
-/// Connects to the first address of `endpoint` that takes it.
+/// Tries the resolved addresses of `endpoint` in order until one connects.
 fn dial(endpoint: &str, access: &Access, patience: Duration) -> io::Result<Stream> {
     let mut connected = Err(io::Error::new(ErrorKind::NotFound, "the name has no address"));
     for address in endpoint.to_socket_addrs()? {

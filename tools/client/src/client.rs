@@ -1,4 +1,4 @@
-//! The simple face: one call, one answer.
+//! The simple, blocking interface: one request at a time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,36 +22,36 @@ pub struct Client {
     last_token: u64,
 }
 
-/// A write that took effect.
+/// The result of a successful write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// The key is new.
+    /// Whether the write created the key.
     pub created: bool,
-    /// The log index that executed it.
+    /// The log index of the write.
     pub revision: Index,
 }
 
-/// A request that was done, and where its time went.
+/// The result of a successful request, with its timing breakdown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explained {
-    /// Of a write: the key is new.
+    /// For a write: whether the write created the key.
     pub created: bool,
-    /// Of a write: the log index that executed it; of a read: the applied index that it saw.
+    /// The log index of a write, or the applied index that a read saw.
     pub revision: Index,
-    /// None: the node followed another request at the time.
+    /// The timing breakdown, or `None` if the node was already tracing another request.
     pub receipt: Option<Receipt>,
 }
 
-/// A key's value with its history in three numbers.
+/// A key's value with its revisions and version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The value.
     pub value: Vec<u8>,
-    /// Log index that wrote it.
+    /// The log index of the last write to the key.
     pub revision: Index,
-    /// Log index that created the key.
+    /// The log index at which the key was created.
     pub create_revision: Index,
-    /// How often the key was written since it was created; 1 = just created.
+    /// The number of writes to the key since its creation. A new key has version 1.
     pub version: u64,
 }
 
@@ -60,39 +60,39 @@ pub struct Entry {
 pub struct ScanItem {
     /// Key.
     pub key: Vec<u8>,
-    /// Its value; empty where only keys were asked for.
+    /// The key's value and revisions. The value is empty in a keys-only scan.
     pub entry: Entry,
 }
 
-/// What a scan covers.
+/// The range and options of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScanOptions {
-    /// First key, included.
+    /// The start of the range, inclusive.
     pub from: Vec<u8>,
-    /// First key that is not included; empty = to the end.
+    /// The end of the range, exclusive. Empty means unbounded.
     pub to: Vec<u8>,
-    /// At most so many keys; 0 = all.
+    /// The maximum number of keys, or 0 for no limit.
     pub limit: u64,
-    /// Leave the values out.
+    /// Whether to omit the values.
     pub keys_only: bool,
-    /// Linearizable, or the asked node's own state.
+    /// Whether the scan is linearizable or reads the node's local state.
     pub read_mode: ReadMode,
-    /// Ask only this address.
+    /// If set, the scan uses only the node at this address.
     pub only: Option<String>,
 }
 
-/// A scan over a pinned view, fetched in pages. Iterates over keys in bytewise order; ends after the first error.
+/// An iterator over a range of keys in bytewise order. All pages are read at the same revision. Iteration stops after the first error.
 #[derive(Debug)]
 pub struct Scan<'a> {
     client: &'a mut Client,
     options: ScanOptions,
-    /// Where the next page begins.
+    /// The first key of the next page.
     from: Vec<u8>,
     view: Option<ViewId>,
-    /// The node that holds the view: the others do not know it.
+    /// The node that holds the view. No other node can serve the remaining pages.
     holder: Option<EndpointId>,
     page: VecDeque<ScanItem>,
-    /// The ends of the keys in `page`, if they are asked for.
+    /// The expiries of the keys in `page`, if requested.
     ends: Option<VecDeque<KeyEnd>>,
     last_expiry: Option<KeyEnd>,
     handed: u64,
@@ -108,18 +108,19 @@ enum ScanState {
 }
 
 impl Scan<'_> {
-    /// The revision that the scan shows, once its first page is here.
+    /// Returns the revision that the scan reads, or `None` before the first page has arrived.
     pub fn revision(&self) -> Option<Index> {
         self.revision
     }
 
-    /// Also asks for each key's time to live and owner: see [`Scan::last_expiry`]. Call it before the first key is taken.
+    /// Also requests each key's TTL or lease: see [`Scan::last_expiry`]. Call this before reading the first key.
     pub fn with_expiry(mut self) -> Self {
         self.ends = (self.state == ScanState::First).then(VecDeque::new);
         self
     }
 
-    /// When the key that was returned last ends by itself. None without [`Scan::with_expiry`], and with a server that cannot tell.
+    /// Returns the expiry of the most recently returned key. Returns `None` without [`Scan::with_expiry`], or if the server is too old to
+    /// report expiries.
     pub fn last_expiry(&self) -> Option<KeyEnd> {
         self.last_expiry
     }
@@ -182,7 +183,7 @@ impl Iterator for Scan<'_> {
 
 impl Drop for Scan<'_> {
     fn drop(&mut self) {
-        // Best effort: the server forgets an idle view by itself.
+        // Best effort: the server releases an idle view after a timeout.
         if let Some(view) = self.view.take() {
             let call = Call { only: self.holder, timeout: Some(Duration::from_millis(200)), ..Call::default() };
             let _ = self.client.call(Request::CloseView(view), call, |_| ());
@@ -193,13 +194,13 @@ impl Drop for Scan<'_> {
 /// One node in a cluster's status.
 #[derive(Clone, Debug)]
 pub struct NodeReport {
-    /// Its `host:port` for clients.
+    /// The node's `host:port` for clients.
     pub address: String,
-    /// What it says of itself, or why it cannot be asked.
+    /// The node's status, or the error that prevented reading it.
     pub status: Result<NodeStatus, Error>,
 }
 
-/// How one call differs from the settings.
+/// Per-call overrides of the client's settings.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Call {
     read_mode: ReadMode,
@@ -210,7 +211,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// What may be executed twice.
+    /// Returns the options for a request that is safe to execute twice.
     pub(crate) fn repeatable() -> Self {
         Self { repeatable: true, ..Self::default() }
     }
@@ -223,30 +224,30 @@ struct OwnedPage {
     view: Option<ViewId>,
     count: u64,
     items: Vec<ScanItem>,
-    /// One for each item, if they were asked for.
+    /// One expiry per item, if requested.
     ends: Option<Vec<KeyEnd>>,
     resume: Vec<u8>,
 }
 
 impl Client {
-    /// A client without connections; they open when the first operation wants one.
+    /// Creates a client. Connections are opened when an operation first needs them.
     ///
-    /// Panics without an endpoint.
+    /// Panics if `settings` has no endpoint.
     pub fn new(settings: Settings) -> std::io::Result<Self> {
         Self::with_access(settings, Access::default())
     }
 
-    /// The same with TLS or a login.
+    /// Like [`Client::new`], but with TLS or a login.
     pub fn with_access(settings: Settings, access: Access) -> std::io::Result<Self> {
         Ok(Self { pipeline: Pipeline::with_access(settings, access)?, last_token: 0 })
     }
 
-    /// The pipeline underneath.
+    /// Returns the underlying pipeline.
     pub fn pipeline(&mut self) -> &mut Pipeline {
         &mut self.pipeline
     }
 
-    /// Creates a key; [`Status::Exists`] if it is there.
+    /// Creates a key. Fails with [`Status::Exists`] if the key exists.
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<Written, Error> {
         self.write(Command::Put { key, value })
     }
@@ -256,18 +257,18 @@ impl Client {
         self.write(Command::Update { key, value })
     }
 
-    /// Removes a key; [`Status::NotFound`] if it is not there.
+    /// Removes a key. Fails with [`Status::NotFound`] if the key does not exist.
     pub fn remove(&mut self, key: &[u8]) -> Result<Written, Error> {
         self.write(Command::Remove { key })
     }
 
-    /// Creates or replaces a key whose revision is `expected` (0 = it must not exist); [`Status::ConditionFailed`] if it is
-    /// another.
+    /// Creates or replaces a key if its revision is `expected`, where 0 means that the key must not exist. Otherwise fails with
+    /// [`Status::ConditionFailed`].
     pub fn compare_and_set(&mut self, key: &[u8], expected: Index, value: &[u8]) -> Result<Written, Error> {
         self.write(Command::CompareAndSet { key, expected, value })
     }
 
-    /// Adds to a number that is kept as decimal text, and gives the sum; a missing key counts as 0.
+    /// Adds `by` to a value that is stored as decimal text and returns the sum. A missing key counts as 0.
     pub fn increment(&mut self, key: &[u8], by: i64) -> Result<(i64, Written), Error> {
         let request = Request::Write(Command::Increment { key, by });
         let answer = self.call(request, Call::default(), |reply| match reply.body {
@@ -277,12 +278,12 @@ impl Client {
         answer.ok_or_else(|| Error::senseless("an increment was answered without its sum"))
     }
 
-    /// All operations at one revision, or none.
+    /// Applies all operations of a batch atomically at one revision. If one fails, none is applied.
     pub fn batch(&mut self, batch: Batch<'_>) -> Result<Written, Error> {
         self.write(Command::Batch(batch))
     }
 
-    /// What became of a write (C-24). If it was not executed, it never will be from now on.
+    /// Queries the outcome of an earlier write. After the answer [`Fate::Never`], the write can no longer be executed.
     pub fn outcome(&mut self, number: Number) -> Result<Fate, Error> {
         let Number { session, sequence } = number;
         let request = Request::Write(Command::QueryOutcome { session, sequence });
@@ -290,14 +291,14 @@ impl Client {
             ReplyBody::Fate(fate) => Some(fate),
             _ => None,
         })?;
-        answer.ok_or_else(|| Error::senseless("the question was answered with something else"))
+        answer.ok_or_else(|| Error::senseless("the outcome query got an unexpected reply"))
     }
 
     pub(crate) fn write(&mut self, command: Command<'_>) -> Result<Written, Error> {
         self.call(Request::Write(command), Call::default(), written)
     }
 
-    /// A key's value; none if it is not there.
+    /// Reads a key. Returns `None` if the key does not exist.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Entry>, Error> {
         let got = self.call(Request::Get { key }, Call::default(), |reply| match &reply.body {
             ReplyBody::Value(versioned) => Some(owned(versioned)),
@@ -309,7 +310,7 @@ impl Client {
         }
     }
 
-    /// Keys in bytewise order, as of one moment.
+    /// Scans a range of keys in bytewise order, at a single revision.
     pub fn scan(&mut self, options: ScanOptions) -> Result<Scan<'_>, Error> {
         let holder = options.only.as_deref().and_then(|address| self.pipeline.endpoint(address));
         let from = options.from.clone();
@@ -328,7 +329,7 @@ impl Client {
         })
     }
 
-    /// How many keys the range of `options` has, and the revision at which they were counted.
+    /// Returns the number of keys in the range of `options` and the revision at which they were counted.
     pub fn count(&mut self, options: &ScanOptions) -> Result<(u64, Index), Error> {
         let only = options.only.as_deref().and_then(|address| self.pipeline.endpoint(address));
         let mut call = Call { read_mode: options.read_mode, only, ..Call::default() };
@@ -352,7 +353,7 @@ impl Client {
         }
     }
 
-    /// What one node says of itself.
+    /// Returns the status of the node at `address`.
     pub fn status_of(&mut self, address: &str) -> Result<NodeStatus, Error> {
         let only = self.pipeline.endpoint(address);
         let call = Call { only, timeout: Some(self.pipeline.settings().timeout), ..Call::default() };
@@ -362,8 +363,8 @@ impl Client {
         })
     }
 
-    /// Lets one node take a snapshot of its own state, and waits until that is durable: the node at `address`, or the
-    /// leader as far as this client knows it.
+    /// Makes a node take a snapshot and waits until the snapshot is durable. Without an `address`, the request goes to the node that
+    /// this client believes to be the leader.
     pub fn take_snapshot(&mut self, address: Option<&str>) -> Result<TakenSnapshot, Error> {
         let only = address.and_then(|address| self.pipeline.endpoint(address));
         let call = Call { only, repeatable: true, ..Call::default() };
@@ -373,15 +374,15 @@ impl Client {
         })
     }
 
-    /// Lets this member lead, or whichever suits best, and says which one does. The cluster's other members go on meanwhile; writes
-    /// wait for a few round trips.
+    /// Transfers leadership to `member`, or to the most suitable member if `None`, and returns the new leader. The cluster stays
+    /// available, but writes are delayed by a few round trips.
     pub fn lead(&mut self, member: Option<NodeId>) -> Result<NodeId, Error> {
         let call = Call { repeatable: true, ..Call::default() };
         let leader = self.call(Request::Lead(member), call, |reply| reply.leader.map(|leader| leader.node))?;
-        leader.ok_or_else(|| Error::senseless("the answer does not say who leads"))
+        leader.ok_or_else(|| Error::senseless("the reply does not name the leader"))
     }
 
-    /// The cluster's members as the node at `address` knows them.
+    /// Returns the cluster's members, as known to the node at `address`.
     pub fn members(&mut self, address: &str) -> Result<Members, Error> {
         let only = self.pipeline.endpoint(address);
         let call = Call { only, repeatable: true, ..Call::default() };
@@ -392,13 +393,13 @@ impl Client {
         members.ok_or_else(|| Error::senseless("the answer does not name the members"))
     }
 
-    /// Changes the members. The change names the disk that it means, so it can be repeated.
+    /// Changes the cluster's members. The change includes the node's disk id, so it is safe to retry.
     pub fn change_members(&mut self, change: MemberChange<'_>) -> Result<(), Error> {
         let call = Call { repeatable: true, ..Call::default() };
         self.call(Request::ChangeMembers(change), call, |_| ())
     }
 
-    /// One write, or one read of a key, with its receipt. Asks the node at `address`, if one is given, and no other.
+    /// Executes a write or a single-key read and returns its timing breakdown. If `address` is given, only that node is used.
     pub fn explain(&mut self, request: Request<'_>, address: Option<&str>) -> Result<Explained, Error> {
         let only = address.and_then(|address| self.pipeline.endpoint(address));
         let call = Call { only, explain: true, ..Call::default() };
@@ -410,7 +411,7 @@ impl Client {
         Ok(Explained { created: done.created, revision: done.revision, receipt })
     }
 
-    /// Shows or changes what one node logs; the filter that is in force then.
+    /// Reads or changes the server log filter of the node at `address`, and returns the active filter.
     pub fn log_level(&mut self, address: &str, wanted: LogLevel<'_>) -> Result<String, Error> {
         let only = self.pipeline.endpoint(address);
         let call = Call { only, repeatable: true, ..Call::default() };
@@ -420,8 +421,8 @@ impl Client {
         })
     }
 
-    /// What every node says of itself: those of the settings, and those that these name and that have not answered yet. All are
-    /// asked at once.
+    /// Returns the status of every node: first the configured endpoints, then any other members that those nodes report. The nodes
+    /// of each round are queried in parallel.
     pub fn status_all(&mut self) -> Vec<NodeReport> {
         let mut reports = self.ask_status(&self.pipeline.settings().endpoints.clone(), Pipeline::endpoint);
         loop {
@@ -433,7 +434,7 @@ impl Client {
             let answers = self.ask_status(&addresses, Pipeline::named_endpoint);
             reports.extend(answers.into_iter().zip(named).map(|(report, (cluster, member))| {
                 match report.status {
-                    // The address leads to another node from here than from inside the cluster.
+                    // From this client's network, the address reaches a different node than it does inside the cluster.
                     Ok(status) if !is_of(&status, cluster, &member) => {
                         NodeReport { status: Err(Error::stranger(&report.address)), ..report }
                     }
@@ -504,7 +505,7 @@ impl Client {
         result.map(|page| OwnedPage { endpoint, ..page })
     }
 
-    /// Submits one operation and waits for its end; the deadline is the machine's.
+    /// Submits one operation and waits until it completes. The state machine enforces the deadline.
     pub(crate) fn call<T>(
         &mut self,
         request: Request<'_>,
@@ -530,7 +531,7 @@ impl Client {
     }
 }
 
-/// Members that reports name, that have not answered, and whose own address was not asked; each with the cluster that it is of.
+/// Returns the members listed in `reports` that have not answered and whose address has not been tried, each with its cluster id.
 fn not_asked(reports: &[NodeReport]) -> Vec<(ClusterId, MemberStatus)> {
     let answers = || reports.iter().filter_map(|report| report.status.as_ref().ok());
     let mut missing: Vec<(ClusterId, MemberStatus)> = Vec::new();
@@ -546,13 +547,13 @@ fn not_asked(reports: &[NodeReport]) -> Vec<(ClusterId, MemberStatus)> {
     missing
 }
 
-/// Whether a status is that member's. A node that belongs to no cluster yet may become one of any.
+/// Returns whether `status` comes from `member`. The cluster id 0 (not formed yet) matches any cluster.
 fn is_of(status: &NodeStatus, cluster: ClusterId, member: &MemberStatus) -> bool {
     let unformed = ClusterId(0);
     status.id == member.id && (status.cluster == cluster || [status.cluster, cluster].contains(&unformed))
 }
 
-/// One wait for sockets; the loop around it ends with the operation.
+/// The timeout of a single poll. The caller keeps polling until its operation completes.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 fn written(reply: &Reply<'_>) -> Written {

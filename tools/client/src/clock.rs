@@ -1,4 +1,4 @@
-//! A clock that counts suspend: a lease expires while its holder's machine sleeps.
+//! A clock that keeps running during system suspend, because a lease also expires while its holder's machine sleeps.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use rustix::time::{clock_gettime, ClockId};
 
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const CLOCK: ClockId = ClockId::Boottime;
-/// On Apple's systems this clock counts suspend.
+/// On Apple systems, this clock includes time spent in suspend.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const CLOCK: ClockId = ClockId::Monotonic;
 
-/// The time since the machine was started.
+/// Returns the time since boot.
 pub(crate) fn uptime() -> Duration {
     Duration::try_from(clock_gettime(CLOCK)).unwrap_or_default()
 }

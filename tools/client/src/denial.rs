@@ -1,4 +1,4 @@
-//! Failures of access: those that another attempt does not mend.
+//! Access failures, which a retry cannot fix.
 
 use std::{fmt, io};
 
@@ -6,7 +6,7 @@ use protocol::format::Refusal;
 use protocol::reply::{Reason, Reply, ReplyBody, Status};
 use rustls::{AlertDescription as Alert, CertificateError};
 
-/// Why a client has no access; see [`crate::Error::denial`].
+/// The reason why a client was denied access. See [`crate::Error::denial`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Denial {
@@ -14,17 +14,17 @@ pub enum Denial {
     TlsRequired,
     /// The client uses TLS, and the node does not.
     TlsUnavailable,
-    /// The node's certificate is from no authority that the client trusts.
+    /// The node's certificate was not issued by a CA that the client trusts.
     NodeAuthority,
     /// The node's certificate does not name the host that was dialled.
     NodeName,
-    /// The node's certificate has expired, or is unfit otherwise.
+    /// The node's certificate has expired or is otherwise invalid.
     NodeCertificate,
-    /// The node refuses the client's certificate, or the lack of one.
+    /// The node rejected the client's certificate, or requires a certificate and got none.
     ClientCertificate,
-    /// The handshake has failed for another reason.
+    /// The TLS handshake failed for another reason.
     Handshake,
-    /// The password was not sent, because others could have read it.
+    /// The password was not sent, because it would have crossed the network unencrypted.
     UnencryptedPassword,
     /// The node refuses the user name and password.
     Login,
@@ -32,21 +32,21 @@ pub enum Denial {
     Permission,
     /// This process may not open the node's Unix socket.
     Socket,
-    /// The request had to go from a Unix socket to another node, the leader as a rule, which denies it over TCP.
+    /// The client uses a Unix socket, but the request had to go over TCP to another node, usually the leader, which denied it.
     BeyondSocket,
 }
 
 impl Denial {
-    /// What to do about it, for a person.
+    /// Returns a human-readable suggestion for fixing the problem.
     pub fn remedy(self) -> &'static str {
         match self {
-            Self::TlsRequired => "give the client the certificate of the cluster's authority",
+            Self::TlsRequired => "give the client the cluster's CA certificate",
             Self::TlsUnavailable => "enable TLS on the node, or connect without it",
-            Self::NodeAuthority => "give the client the authority that has issued the node's certificate",
+            Self::NodeAuthority => "give the client the certificate of the CA that issued the node's certificate",
             Self::NodeName => "dial a host that the certificate names, or set the server name to one",
             Self::NodeCertificate => "check this machine's clock, or give the node a new certificate",
-            Self::ClientCertificate => "present a valid certificate from the node's authority",
-            Self::Handshake => "check that this is a node's port for clients; the node's log says more",
+            Self::ClientCertificate => "present a valid certificate from a CA that the node trusts",
+            Self::Handshake => "check that this is a node's port for clients; the server log has details",
             Self::UnencryptedPassword => "use TLS, or allow unencrypted passwords",
             Self::Login => "check the user name and the password",
             Self::Permission => "connect as a user who has the permission, or have it granted",
@@ -55,7 +55,7 @@ impl Denial {
         }
     }
 
-    /// The denial that a node means by a reason.
+    /// Returns the denial that corresponds to a node's reason, if any.
     pub(crate) fn of(reason: Reason) -> Option<Self> {
         match reason {
             Reason::TlsRequired => Some(Self::TlsRequired),
@@ -66,14 +66,14 @@ impl Denial {
     }
 }
 
-/// A connection that did not open for lack of access. Travels inside an [`io::Error`].
+/// A connection failure caused by denied access. This error is wrapped in an [`io::Error`].
 #[derive(Clone, Debug)]
 pub(crate) struct Denied {
     pub(crate) denial: Denial,
     /// The node's reason, if it gave one.
     pub(crate) reason: Reason,
     pub(crate) text: String,
-    /// A passing failure looks the same. A client that has had a connection before ignores such a denial.
+    /// Whether a transient failure would look the same. A client that has connected before ignores such a denial.
     pub(crate) is_guess: bool,
 }
 
@@ -86,10 +86,10 @@ impl Denied {
         error.get_ref()?.downcast_ref()
     }
 
-    /// The node closed the connection without a byte of the handshake.
+    /// Creates the denial for a node that closed the connection without answering the TLS handshake.
     pub(crate) fn unanswered() -> Self {
         let why =
-            "the node closed the connection instead of a TLS handshake: it has no TLS, or takes no connections now";
+            "the node closed the connection instead of a TLS handshake: it has no TLS, or is not accepting connections now";
         Self { is_guess: true, ..Self::new(Denial::TlsUnavailable, why) }
     }
 
@@ -97,7 +97,7 @@ impl Denied {
         Some(Self { reason: refusal.reason, ..Self::new(Denial::of(refusal.reason)?, &refusal.text) })
     }
 
-    /// `error` ended a TLS connection before the node had sent any data.
+    /// Classifies a TLS error that occurred before the node had sent any application data.
     pub(crate) fn of_handshake(error: &rustls::Error) -> Self {
         match error {
             rustls::Error::InvalidCertificate(error) => Self::of_node_certificate(error),
@@ -112,8 +112,8 @@ impl Denied {
             BadSignature, ExpiredContext, NotValidForNameContext, NotValidYetContext, UnknownIssuer,
         };
         let (denial, why) = match error {
-            // A bad signature is what another authority of the same name looks like.
-            UnknownIssuer | BadSignature => (Denial::NodeAuthority, "is from an unknown authority".to_owned()),
+            // A different CA with the same name shows up as a bad signature.
+            UnknownIssuer | BadSignature => (Denial::NodeAuthority, "is from an unknown CA".to_owned()),
             NotValidForNameContext { expected, presented } => {
                 let names: Vec<&str> = presented.iter().map(|name| bare(name)).collect();
                 let names = if names.is_empty() { "no host".to_owned() } else { names.join(", ") };
@@ -134,25 +134,25 @@ impl Denied {
         let why = match alert {
             Alert::CertificateRequired => "the node requires a client certificate",
             Alert::UnknownCA | Alert::DecryptError => {
-                "the node does not trust the authority of the client's certificate"
+                "the node does not trust the CA of the client's certificate"
             }
             Alert::CertificateExpired => "the client's certificate has expired, or is not valid yet",
             Alert::CertificateRevoked => "the client's certificate is revoked",
             Alert::BadCertificate | Alert::UnsupportedCertificate | Alert::CertificateUnknown | Alert::AccessDenied => {
                 "the node refuses the client's certificate"
             }
-            other => return Self::new(Denial::Handshake, format!("the node ends the TLS handshake: {other:?}")),
+            other => return Self::new(Denial::Handshake, format!("the node aborted the TLS handshake: {other:?}")),
         };
         Self::new(Denial::ClientCertificate, why)
     }
 }
 
-/// `db1` of rustls' `DnsName("db1")`.
+/// Extracts `db1` from rustls' `DnsName("db1")`.
 fn bare(name: &str) -> &str {
     name.split_once('(').map_or(name, |(_, inner)| inner.trim_matches(['"', ')']))
 }
 
-/// Reads the answer to LOGIN. An error without a [`Denied`] means that the node cannot decide now.
+/// Checks the reply to LOGIN. An error that contains no [`Denied`] means that the node cannot verify logins right now.
 pub(crate) fn check_login(reply: &Reply<'_>) -> io::Result<()> {
     let reason = reply.header.reason;
     let text = || match reply.body {
@@ -162,7 +162,7 @@ pub(crate) fn check_login(reply: &Reply<'_>) -> io::Result<()> {
     };
     match (reply.header.status, Denial::of(reason)) {
         (Status::Ok, _) => Ok(()),
-        (Status::NotExecuted, None) => Err(io::Error::other(format!("it takes no login now: {}", text()))),
+        (Status::NotExecuted, None) => Err(io::Error::other(format!("the node cannot verify logins now: {}", text()))),
         (_, denial) => Err(Denied { reason, ..Denied::new(denial.unwrap_or(Denial::Login), text()) }.into()),
     }
 }

@@ -1,4 +1,4 @@
-//! Sockets for the machine: many requests in flight on each connection, one write for many requests.
+//! The I/O driver for the client's state machine. Each connection has many requests in flight, and queued requests share one socket write.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -28,29 +28,29 @@ use crate::machine::{
 };
 use crate::names::{Known, Names};
 
-/// Tunables of a client.
+/// The settings of a client.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// `host:port` or `unix:PATH` of nodes, tried in this order; more are learned from redirects.
+    /// The `host:port` or `unix:PATH` addresses of nodes, tried in this order. The client learns more addresses from redirects.
     pub endpoints: Vec<String>,
-    /// Deadline of each operation.
+    /// The timeout of each operation, including retries.
     pub timeout: Duration,
-    /// Follow 302 to the leader; otherwise it is an error that names the leader.
+    /// Whether to follow redirects to the leader. If `false`, a redirect is returned as an error that names the leader.
     pub follow_redirects: bool,
-    /// Number writes in a session, so that each is executed once; without, a write whose reply is lost ends as
-    /// "outcome unknown". Without `follow_redirects` there is no session either.
+    /// Whether to number writes in a session, so that they can be retried and still execute only once. Without a session, a write
+    /// whose reply is lost fails with "outcome unknown". Sessions require `follow_redirects`.
     pub sessions: bool,
     /// How long to wait for one connection.
     pub connect_timeout: Duration,
-    /// End early, as not applied, when every known endpoint has been unreachable for so long; none = wait for the
-    /// deadline.
+    /// The timeout for an unreachable cluster: operations fail early once every known endpoint has been unreachable for this long.
+    /// With `None`, they wait until their deadline.
     pub unreachable_patience: Option<Duration>,
-    /// Spreads back-off between clients; any number.
+    /// The seed for the random jitter of retry delays. Any value is valid.
     pub seed: u64,
 }
 
 impl Settings {
-    /// The defaults: five seconds, redirects followed.
+    /// Returns the default settings: a timeout of five seconds, with redirects and sessions enabled.
     pub fn new(endpoints: Vec<String>) -> Self {
         Self {
             endpoints,
@@ -67,24 +67,24 @@ impl Settings {
 /// One operation for [`Pipeline::submit`].
 #[derive(Clone, Copy, Debug)]
 pub struct Submission<'a> {
-    /// Comes back with the completion.
+    /// The caller's id for the operation, returned in its [`Completion`].
     pub token: Token,
-    /// What is asked; copied.
+    /// The request, which the pipeline copies.
     pub request: Request<'a>,
-    /// For reads.
+    /// The consistency level, if the request is a read.
     pub read_mode: ReadMode,
-    /// A write that may be executed twice and needs no session: unknown outcomes are repeated until the deadline.
+    /// Marks a write as safe to execute twice. Such a write needs no session and is retried after an unknown outcome until its deadline.
     pub repeatable: bool,
-    /// Ask only this endpoint.
+    /// If set, the request is sent only to this endpoint.
     pub only: Option<EndpointId>,
-    /// Instead of the settings' timeout.
+    /// Overrides [`Settings::timeout`].
     pub timeout: Option<Duration>,
-    /// The reply should carry a receipt ([`protocol::receipt`]).
+    /// Requests a timing breakdown in the reply ([`protocol::receipt`]).
     pub explain: bool,
 }
 
 impl<'a> Submission<'a> {
-    /// An operation with the defaults.
+    /// Creates a submission with default options.
     pub fn new(token: Token, request: Request<'a>) -> Self {
         Self {
             token,
@@ -98,53 +98,53 @@ impl<'a> Submission<'a> {
     }
 }
 
-/// The end of one operation, borrowed from the connection's buffer.
+/// The result of one operation, borrowed from the connection's buffer.
 #[derive(Debug)]
 pub struct Completion<'a> {
-    /// Of the submission.
+    /// The token of the [`Submission`].
     pub token: Token,
-    /// The node's answer with a status of 2xx, or what became of it instead.
+    /// The node's reply if its status is 2xx, and otherwise an error.
     pub result: Result<Reply<'a>, Error>,
 }
 
-/// Many operations in flight. Nothing happens outside of its calls, except that names of hosts are looked up in other threads.
+/// A client that keeps many operations in flight. All work happens inside its method calls, except DNS lookups, which run in background threads.
 #[derive(Debug)]
 pub struct Pipeline {
     settings: Settings,
     access: Access,
-    /// The last denial of each endpoint that has had one.
+    /// The most recent denial from each endpoint.
     denials: BTreeMap<EndpointId, Denied>,
-    /// Why the last attempt to log in at an endpoint got no decision.
+    /// For each endpoint that could neither accept nor reject the last login, the reason that it gave.
     undecided: BTreeMap<EndpointId, Reason>,
     machine: Machine,
     poll: Poll,
     events: Events,
     started: Instant,
-    /// By endpoint.
+    /// The connection to each endpoint.
     links: BTreeMap<EndpointId, Link>,
     names: Names,
-    /// The cluster that the given endpoints belong to, as far as they have said. An address that a redirect names may lead to
-    /// another one from here, as 127.0.0.1 does behind a tunnel: what is written there would be lost.
+    /// The cluster id that the configured endpoints have reported, or 0. A redirect address may lead to another cluster from this
+    /// client's network, as 127.0.0.1 does through a tunnel. Writes sent there would be lost.
     cluster: ClusterId,
-    /// The given endpoints too must belong to the cluster that answered first.
+    /// Whether the configured endpoints must also belong to the cluster that answered first.
     stays_in_cluster: bool,
     operations: BTreeMap<Token, Operation>,
-    /// Buffers of ended operations, to be used again.
+    /// Buffers of completed operations, kept for reuse.
     spare: Vec<Vec<u8>>,
-    /// Operations that ended without an answer of a node, not handed out yet.
+    /// Operations that failed without a final reply and have not been returned to the caller yet.
     failed: Vec<(Token, Failure)>,
-    /// Operations that were not begun, because no node would take them; not handed out yet.
+    /// Operations that were too large to send and have not been returned to the caller yet.
     unsent: Vec<(Token, Error)>,
-    /// Who gave the last refusal, and why: also of what this client asks on its own behalf.
+    /// The endpoint and reason of the last refusal, including refusals of the client's internal requests.
     last_refusal: Option<(EndpointId, Reason)>,
-    /// The node's own words for it.
+    /// The node's message for `last_refusal`.
     last_words: String,
-    /// The address that a node last named as the leader's.
+    /// The leader address that a node reported most recently.
     named_leader: String,
     last_answered: EndpointId,
 }
 
-/// A submitted operation, encoded; it may have to be sent more than once.
+/// A submitted operation, kept in encoded form for retries.
 #[derive(Debug)]
 struct Operation {
     frame: Vec<u8>,
@@ -152,31 +152,31 @@ struct Operation {
     explain: bool,
 }
 
-/// Largest frame that a server sends: a page or a value; a page carries one item at least. Longer requests are not sent:
-/// whatever a server's settings are, it takes no more than a value with its key.
+/// An upper bound on the frames that a server sends: a value, or a page with at least one item. Longer requests are not sent,
+/// because no server accepts more than one value with its key, regardless of its settings.
 const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// How long one attempt of a read waits for a node that has taken the request and says nothing.
+/// The timeout of one read attempt when the node has received the request but does not reply.
 const READ_ATTEMPT: Span = Span(1_000_000_000);
-/// How long before its deadline a read is to be answered, whatever the answer is; an eighth of what is left, if that is less.
+/// The node is asked to answer a read this long before the client's deadline, but at most an eighth of the remaining time earlier.
 const READ_ANSWER_MS: u32 = 50;
 const SPARE_MAX: usize = 1024;
-/// Of the event that a name was looked up; endpoints have the small ones.
+/// The poll token for completed DNS lookups. Endpoints use the low token values.
 const NAMES: mio::Token = mio::Token(usize::MAX >> 1);
 const EVENTS: usize = 64;
 
-// TLS connections hide their state behind trait objects, which would take these auto traits from programs that rely on them.
+// TLS connections contain trait objects, which would otherwise remove these auto traits from the public API.
 impl std::panic::UnwindSafe for Pipeline {}
 impl std::panic::RefUnwindSafe for Pipeline {}
 
 impl Pipeline {
-    /// A pipeline without connections; they open when the first operation wants one.
+    /// Creates a pipeline. Connections are opened when an operation first needs them.
     ///
-    /// Panics without an endpoint.
+    /// Panics if `settings` has no endpoint.
     pub fn new(settings: Settings) -> io::Result<Self> {
         Self::with_access(settings, Access::default())
     }
 
-    /// The same with TLS or a login.
+    /// Like [`Pipeline::new`], but with TLS or a login.
     pub fn with_access(settings: Settings, access: Access) -> io::Result<Self> {
         let machine = Machine::new(machine::Settings {
             endpoints: settings.endpoints.clone(),
@@ -211,10 +211,10 @@ impl Pipeline {
         })
     }
 
-    /// Accepts an operation. It is only encoded; [`Self::poll`] sends everything accepted in one write. One that is longer
-    /// than any node takes is not sent; `poll` hands out its end like any other.
+    /// Encodes and queues an operation. [`Self::poll`] sends all queued operations in one write. A request that is too large for any
+    /// node is not sent, and `poll` returns its error like any other completion.
     ///
-    /// Panics if an operation with this token is under way.
+    /// Panics if an operation with the same token is in flight.
     pub fn submit(&mut self, submission: Submission<'_>) {
         let Submission { token, request, read_mode, repeatable, only, timeout, explain } = submission;
         let bytes = request.encoded_len();
@@ -253,10 +253,10 @@ impl Pipeline {
         self.act();
     }
 
-    /// Sends what is due, waits for at least one completion (at most `wait`; `Duration::ZERO` = do not wait), hands
-    /// out all that are there, and returns their number. `done` may be called in any order of tokens.
+    /// Sends queued requests and waits up to `wait` for at least one completion. Calls `done` for every available completion, in
+    /// any order, and returns their number. With `Duration::ZERO`, this does not block.
     ///
-    /// Fails only if the system cannot wait for sockets.
+    /// Fails only if polling the sockets fails.
     pub fn poll(&mut self, wait: Duration, done: &mut dyn FnMut(Completion<'_>)) -> io::Result<usize> {
         let until = deadline(wait);
         let mut count = 0;
@@ -283,29 +283,29 @@ impl Pipeline {
         }
     }
 
-    /// The next write is likely to be the only one. It then costs the cluster one commit instead of three, and is still executed
-    /// once. Further writes open a session as usual.
+    /// Hints that the next write is probably the only one. That write then costs the cluster one commit instead of three and is still
+    /// executed only once. Further writes open a session as usual.
     pub fn expect_single_write(&mut self) {
         self.machine.expect_single_write(random());
     }
 
-    /// Once a node has answered, endpoints of other clusters count as unreachable. For endpoints that are guessed; without it, the
-    /// client goes on with a cluster that was restored at the same addresses.
+    /// Treats endpoints of other clusters as unreachable once a node has answered. Use this when the endpoints are guessed. By
+    /// default, the client continues with a new cluster at the same addresses, such as one restored from a backup.
     pub fn stay_in_one_cluster(&mut self) {
         self.stays_in_cluster = true;
     }
 
-    /// Operations submitted and not completed.
+    /// Returns the number of operations that have been submitted but not completed.
     pub fn pending(&self) -> usize {
         self.operations.len() + self.unsent.len()
     }
 
-    /// The endpoint of an address, for [`Submission::only`]. None: the table of endpoints is full.
+    /// Returns the endpoint id of an address, for [`Submission::only`]. Returns `None` if the endpoint table is full.
     pub fn endpoint(&mut self, address: &str) -> Option<EndpointId> {
         self.machine.endpoint(address)
     }
 
-    /// The same for an address that a node has named: one that leads to another cluster from here is not used.
+    /// Like `endpoint`, for an address reported by a node. Such an endpoint is not used if it leads to another cluster.
     pub(crate) fn named_endpoint(&mut self, address: &str) -> Option<EndpointId> {
         self.machine.named_endpoint(address)
     }
@@ -315,34 +315,34 @@ impl Pipeline {
         self.machine.address(endpoint)
     }
 
-    /// Who gave the last answer that was handed out.
+    /// Returns the endpoint whose reply was most recently returned to the caller.
     pub fn last_answered(&self) -> EndpointId {
         self.last_answered
     }
 
-    /// Its settings.
+    /// Returns the pipeline's settings.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// How it connects, and as whom.
+    /// Returns the pipeline's TLS settings and credentials.
     pub fn access(&self) -> &Access {
         &self.access
     }
 
     fn now(&self) -> Time {
-        // From 1 on, so that no deadline is in the past of a clock that has just started.
+        // Time starts at 1, so that no deadline is already in the past when the clock has just started.
         Time(1 + span(self.started.elapsed()).0)
     }
 
-    /// How long nothing has to be done if no socket has news. Rounded up to a millisecond: the system waits in those.
+    /// Returns the time until the state machine's next deadline, rounded up to whole milliseconds, the resolution of `poll`.
     fn machine_patience(&self) -> Duration {
         let now = self.now();
         let left = self.machine.next_deadline().map_or(u64::MAX, |due| due.0.saturating_sub(now.0));
         Duration::from_nanos(left.saturating_add(999_999) / 1_000_000 * 1_000_000)
     }
 
-    /// Carries out what the machine has decided. An `Answered` end is taken by the caller that brought the reply.
+    /// Performs the state machine's actions. Returns an `Answered` completion, if any, for the caller that holds the reply.
     fn act(&mut self) -> Option<(Token, EndpointId, u32)> {
         let mut answered = None;
         while let Some(action) = self.machine.next_action() {
@@ -371,7 +371,7 @@ impl Pipeline {
 
     fn connect(&mut self, connection: ConnectionId) {
         let address = self.machine.address(connection.endpoint);
-        // Only the caller may name a socket: a node must not send this client to one.
+        // Only the caller may specify a Unix socket: a node must not be able to redirect the client to one.
         if let Some(path) = socket_path(address).filter(|_| !self.machine.is_named_only(connection.endpoint)) {
             let link = Link::open_unix(connection, path, self.cluster_at(connection.endpoint), self.poll.registry());
             return self.keep(connection, link);
@@ -383,7 +383,7 @@ impl Pipeline {
         }
     }
 
-    /// Goes on with a connection whose addresses are known, or are not to be had.
+    /// Continues opening a connection after its DNS lookup has succeeded or failed.
     fn open(&mut self, connection: ConnectionId, addresses: io::Result<Vec<SocketAddr>>) {
         let host = host_of(self.machine.address(connection.endpoint)).to_owned();
         let link = addresses.and_then(|addresses| {
@@ -393,7 +393,7 @@ impl Pipeline {
         self.keep(connection, link);
     }
 
-    /// The cluster that must answer at an endpoint; 0 = any.
+    /// Returns the cluster id that an endpoint must report, or 0 for any.
     fn cluster_at(&self, endpoint: EndpointId) -> ClusterId {
         if self.stays_in_cluster || self.machine.is_named_only(endpoint) {
             self.cluster
@@ -457,7 +457,7 @@ impl Pipeline {
         let incoming = Request::decode(&frame).expect("encoded here");
         let Operation { read_mode, explain, .. } = *operation;
         let deadline_ms = match incoming.request {
-            // A node without a leader holds a read until its deadline, and then says that; it must not come too late.
+            // A node without a leader holds a read until the deadline and then reports the reason. That reply must arrive in time.
             Request::Get { .. }
             | Request::GetEnd { .. }
             | Request::Scan(_)
@@ -471,7 +471,7 @@ impl Pipeline {
         link.push(request, |out| incoming.request.encode(&header, out));
     }
 
-    /// Writes what is queued, one write per connection.
+    /// Sends the queued requests, with one write per connection.
     fn flush(&mut self) {
         let failed: Vec<ConnectionId> =
             self.links.values_mut().filter_map(|link| link.flush().is_err().then(|| link.id())).collect();
@@ -510,10 +510,10 @@ impl Pipeline {
         ready.into_iter().map(|endpoint| self.take_arrived(endpoint, done)).sum()
     }
 
-    /// Reads one connection until it has nothing more.
+    /// Reads all available frames from one connection and returns the number of completions.
     fn take_arrived(&mut self, endpoint: EndpointId, done: &mut dyn FnMut(Completion<'_>)) -> usize {
         let mut count = 0;
-        // Taken out while its buffer is lent to replies.
+        // The link is removed from the map while replies borrow its buffer.
         let Some(mut link) = self.links.remove(&endpoint) else { return 0 };
         let (connection, now) = (link.id(), self.now());
         let ended = loop {
@@ -534,7 +534,7 @@ impl Pipeline {
             }
         };
         self.links.insert(endpoint, link);
-        // Redirects and retries that replies gave rise to; their connection may be this one.
+        // Perform the redirects and retries that the replies caused, now that this connection is back in the map.
         self.act();
         if let Some(ended) = ended {
             self.close(connection, ended);
@@ -586,8 +586,8 @@ impl Pipeline {
         1
     }
 
-    /// The end that the last reply brought, if it brought one; other actions stay queued, because they may concern the
-    /// connection that is being read.
+    /// Takes the completion caused by the last reply, if any. Other actions stay queued, because they may use the connection that
+    /// is being read.
     fn take_answered(&mut self) -> Option<(Token, EndpointId, u32)> {
         self.machine.take_answered()
     }
@@ -620,7 +620,7 @@ impl Pipeline {
         }
     }
 
-    /// Explains a denial by a node to which a client of a Unix socket had to go over TCP.
+    /// Adds an explanation if a client with a Unix socket endpoint had to use TCP to reach another node and was denied there.
     fn beyond_socket(&self, mut error: Error) -> Error {
         let Some(at) = error.endpoint.as_ref().filter(|_| error.denial().is_some()) else { return error };
         let given = &self.settings.endpoints;
@@ -636,8 +636,8 @@ impl Pipeline {
         error
     }
 
-    /// An operation whose last attempt found nobody, although a node has answered before: the node's reason is why it was not
-    /// done, and "nobody could be reached" would be false.
+    /// Replaces the cause `Unreachable` if a node did answer an earlier attempt. That node's reason explains the failure, and "no node
+    /// could be reached" would be false.
     fn with_who_answered(&self, failure: Failure) -> Failure {
         let undecided = failure.endpoint.and_then(|endpoint| self.undecided.get(&endpoint));
         if let (Cause::Unreachable, Some(&reason)) = (failure.cause, undecided) {
@@ -651,7 +651,7 @@ impl Pipeline {
         }
     }
 
-    /// What the node said whose reason the failure has; empty if somebody else refused something since.
+    /// Returns the message of the refusal that caused `failure`, or an empty string if a different refusal has arrived since.
     fn words_for(&self, failure: &Failure) -> String {
         let said = failure.endpoint.map(|endpoint| (endpoint, failure.reason));
         let is_its = failure.cause == Cause::Answered && said.is_some() && said == self.last_refusal;
@@ -694,8 +694,8 @@ impl Pipeline {
     }
 }
 
-/// Gives the session back, if nobody may still want to ask about it. Nothing is waited for: one that is not given back
-/// expires.
+/// Closes the session, unless a write is in flight or has an unknown outcome that may still be queried. Does not wait for the
+/// reply, because a session that stays open expires anyway.
 impl Drop for Pipeline {
     fn drop(&mut self) {
         let Some((connection, request, session)) = self.machine.close_session() else { return };
@@ -711,12 +711,12 @@ fn span(duration: Duration) -> Span {
     Span(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// 64 bits that no other process draws, a forked one included: the hasher's keys come from the system's random source.
+/// Returns 64 random bits that differ between processes, even after a fork. The hasher's keys come from the system's random source.
 pub(crate) fn random() -> u64 {
     RandomState::new().hash_one((std::process::id(), Instant::now()))
 }
 
-/// The end of a wait that begins now; `Duration::MAX` waits for centuries instead of overflowing.
+/// Returns the deadline for a wait that starts now. `Duration::MAX` is capped at several centuries instead of overflowing.
 pub(crate) fn deadline(patience: Duration) -> Instant {
     Instant::now() + Duration::from_nanos(span(patience).0)
 }

@@ -1,4 +1,4 @@
-//! What a caller learns when an operation did not succeed.
+//! The error type of client operations.
 
 use std::fmt;
 
@@ -7,69 +7,70 @@ use protocol::reply::{Effect, Reason, RefusedOperation, Status};
 use crate::denial::{Denial, Denied};
 use crate::machine::Number;
 
-/// Why an operation ended without success.
+/// The kind of failure that caused an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cause {
-    /// A node said so; status and reason are its own.
+    /// A node returned an error. The status and reason come from that node.
     Answered,
     /// No node could be reached; nothing was sent.
     Unreachable,
     /// The deadline passed.
     Deadline,
-    /// The connection ended after the request was sent and before its reply came.
+    /// The connection closed after the request was sent and before the reply arrived.
     ConnectionLost,
-    /// The node speaks no version that this client speaks, or not raftkv at all.
+    /// The other side is not a raftkv node, or has no protocol version in common with this client.
     Incompatible,
-    /// This client did not send it: no node takes a request that long.
+    /// The request was not sent, because it exceeds the size that any node accepts.
     TooLong,
-    /// The node that held the scan's view has gone away, and the others do not know that view.
+    /// The node that held the scan's view is no longer reachable, and no other node can continue the scan.
     ViewLost,
-    /// No connection opened, because of TLS or the login: see [`Error::denial`].
+    /// No connection could be opened because TLS or the login failed: see [`Error::denial`].
     Denied,
 }
 
-/// An operation that did not succeed, and whether it can have taken effect.
+/// A failed operation, including whether it can have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
-    /// In the server's numbers, also where no server answered: 503 = certainly not executed, 504 = outcome unknown.
+    /// The status code, which is set even if no server answered. 503 means definitely not executed, and 504 means that the outcome is unknown.
     pub status: Status,
-    /// Why, more closely; the last reason that a node gave.
+    /// The last detailed reason that a node returned.
     pub reason: Reason,
     /// Whether the operation can have changed anything.
     pub effect: Effect,
-    /// Who says so.
+    /// The kind of failure.
     pub cause: Cause,
-    /// Client address of the leader, where a node named it.
+    /// The leader's client address, if a node reported it.
     pub leader: Option<String>,
-    /// The endpoint that was involved last.
+    /// The last endpoint that was tried.
     pub endpoint: Option<String>,
-    /// A node's own words, or empty.
+    /// The error message, usually from a node. May be empty.
     pub message: String,
-    /// How many attempts were sent.
+    /// The number of attempts that were sent.
     pub attempts: u32,
-    /// What else there is to know.
+    /// Further details, depending on the kind of failure.
     pub more: More,
 }
 
-/// What else is known of an operation that did not succeed.
+/// Further details of an [`Error`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum More {
-    /// Nothing.
+    /// No further details.
     #[default]
     Nothing,
-    /// Of a condition that did not hold, or a batch: which operation, and what it found.
+    /// The operation that was refused, after a failed condition or in a batch.
     Refused(RefusedOperation),
-    /// Its outcome is unknown: this is what to ask about.
+    /// The number of a write whose outcome is unknown. Pass it to [`Client::outcome`](crate::Client::outcome).
     Number(Number),
-    /// Why no connection opened.
+    /// The reason why access was denied.
     Denied(Denial),
 }
 
 impl Error {
-    /// Why access was denied, if it was: to a connection or to this request. Asking again does not help.
-    /// None if the outcome of a write is unknown, whatever its last attempt met.
+    /// Returns the reason if access was denied, either to the connection or to this request. Retrying does not help in that case.
+    ///
+    /// Returns `None` if the outcome of a write is unknown, even if its last attempt was denied.
     pub fn denial(&self) -> Option<Denial> {
         match self.more {
             _ if self.effect == Effect::Unknown => None,
@@ -78,13 +79,13 @@ impl Error {
         }
     }
 
-    /// This error with a connection's denial as its cause. An unknown outcome keeps its number.
+    /// Replaces the error's cause with a connection's denial. A write with an unknown outcome keeps its number in `more`.
     pub(crate) fn denied(self, denied: &Denied) -> Self {
         let more = if self.effect == Effect::None { More::Denied(denied.denial) } else { self.more };
         Self { cause: Cause::Denied, reason: denied.reason, message: denied.text.clone(), more, ..self }
     }
 
-    /// A node's answer does not fit the question.
+    /// Creates the error for a reply that does not match its request.
     pub(crate) fn senseless(what: &str) -> Self {
         let message = what.to_owned();
         Self {
@@ -95,7 +96,7 @@ impl Error {
         }
     }
 
-    /// At an address that the cluster names for one of its nodes, another node answers.
+    /// Creates the error for a member address at which a different node answers.
     pub(crate) fn stranger(address: &str) -> Self {
         Self {
             status: Status::NotExecuted,
@@ -107,18 +108,18 @@ impl Error {
         }
     }
 
-    /// A request of so many bytes is not sent.
+    /// Creates the error for a request that is too large to send.
     pub(crate) fn too_long(bytes: usize, most: usize) -> Self {
         Self {
             status: Status::TooLarge,
             effect: Effect::None,
             cause: Cause::TooLong,
-            message: format!("the request has {bytes} bytes, and no node takes more than {most}"),
+            message: format!("the request has {bytes} bytes, and no node accepts more than {most}"),
             ..Self::cannot_wait(&std::io::Error::other(""))
         }
     }
 
-    /// The next page of a scan did not come. If that is because its node has gone away, the scan cannot go on anywhere.
+    /// Adjusts the error for a later page of a scan. If the node is gone, the cause becomes `ViewLost`, because no other node can continue.
     pub(crate) fn of_next_page(self) -> Self {
         match self.cause {
             Cause::Unreachable | Cause::ConnectionLost | Cause::Incompatible => Self { cause: Cause::ViewLost, ..self },
@@ -126,7 +127,7 @@ impl Error {
         }
     }
 
-    /// The system cannot wait for sockets; the operation may be under way.
+    /// Creates the error for a failure to poll the sockets. The operation may still be in flight.
     pub(crate) fn cannot_wait(error: &std::io::Error) -> Self {
         Self {
             status: Status::Unknown,
@@ -155,14 +156,14 @@ impl fmt::Display for Error {
                 write!(f, "the deadline passed; the last answer{at}: {}", self.reason)
             }
             Cause::Deadline => write!(f, "the deadline passed{at}"),
-            Cause::ConnectionLost => write!(f, "the connection{at} ended before the reply came"),
+            Cause::ConnectionLost => write!(f, "the connection{at} closed before the reply arrived"),
             Cause::Incompatible => write!(f, "the node{at} does not speak this client's protocol"),
             Cause::Denied => {
                 write!(f, "no access{at}: {}", self.message)?;
                 self.denial().map_or(Ok(()), |denial| write!(f, "; {}", denial.remedy()))
             }
             Cause::TooLong => write!(f, "{}; it was not sent", self.message),
-            Cause::ViewLost => write!(f, "the node{at} has gone away, and with it the view that the scan went through"),
+            Cause::ViewLost => write!(f, "the node{at} has gone away, and no other node can continue the scan; start it again"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Fetching the file of a node's snapshot, on a connection of its own.
+//! Downloads a node's snapshot file over a dedicated connection.
 
 use std::time::Duration;
 use std::{fmt, io};
@@ -14,61 +14,61 @@ use crate::access::Access;
 use crate::blocking::Connection;
 use crate::denial::{Denial, Denied};
 
-/// Bytes that are asked for at a time: as many as a node sends.
+/// The number of bytes per request, which is the largest chunk that a node sends.
 const CHUNK_BYTES: u32 = 256 * 1024;
-/// Bytes that are asked for and not here.
+/// The maximum number of bytes that are requested but not yet received.
 const WINDOW_BYTES: u64 = 4 * CHUNK_BYTES as u64;
 
-/// The file of a node's snapshot.
+/// The metadata of a node's snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotFile {
-    /// It has the state after this entry of the log.
+    /// The last log index that the snapshot covers.
     pub index: Index,
-    /// Its length.
+    /// The size of the file in bytes.
     pub bytes: u64,
-    /// What it ends with; two nodes' snapshots of one state are different files.
+    /// The hash at the end of the file, which identifies the file. Two nodes' snapshots of the same state are different files.
     pub hash: u64,
 }
 
-/// A connection over which one node sends snapshots. Blocks.
+/// A blocking connection for downloading snapshots from one node.
 #[derive(Debug)]
 pub struct SnapshotFetch {
     connection: Connection,
     patience: Duration,
-    /// All bytes of the file up to here are asked for.
+    /// The offset up to which the file has been requested.
     asked: Option<u64>,
 }
 
-/// Why there is no file, or no more of it. After any of these the connection is of no use.
+/// An error while downloading a snapshot. The connection is unusable after any of these errors.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum FetchError {
-    /// There is no connection, or it has ended: on another one the file can be gone on with.
+    /// The connection could not be opened or was lost. The download can resume on a new connection.
     Broken(io::Error),
-    /// The node is of a version that gives its snapshots to other nodes only.
+    /// The node runs an older version that sends snapshots only to other nodes.
     Unsupported,
-    /// The node refuses the connection, in its own words.
+    /// The node refused the connection with this message.
     Refused(String),
-    /// The client has no access: the kind of denial, and its cause in words.
+    /// Access was denied. Contains the kind of denial and a description.
     Denied(Denial, String),
-    /// The node does not send this file.
+    /// The node cannot serve this file.
     Gone {
-        /// Why, for a program.
+        /// The machine-readable reason.
         reason: GoneReason,
-        /// Why, in the node's words.
+        /// The node's message.
         text: String,
     },
-    /// What was received makes no sense.
+    /// The node sent an invalid or unexpected reply.
     Senseless(String),
 }
 
 impl SnapshotFetch {
-    /// Connects with the node whose address for clients this is. `patience`: how long it may be silent, now and later.
+    /// Connects to the node with this client address. `patience` limits how long the node may be silent, here and in all later calls.
     pub fn open(address: &str, patience: Duration) -> Result<Self, FetchError> {
         Self::open_with(address, &Access::default(), patience)
     }
 
-    /// The same with TLS or a login.
+    /// Like [`SnapshotFetch::open`], but with TLS or a login.
     pub fn open_with(address: &str, access: &Access, patience: Duration) -> Result<Self, FetchError> {
         let hello = Hello { purpose: Purpose::Snapshot, ..Hello::client() };
         match Connection::open(address, access, &hello, patience)? {
@@ -78,7 +78,7 @@ impl SnapshotFetch {
         }
     }
 
-    /// Which file the node has: that of the snapshot at `index`, or of its newest one if that is 0.
+    /// Returns the metadata of the node's snapshot at `index`, or of its newest snapshot if `index` is 0.
     pub fn describe(&mut self, index: Index) -> Result<SnapshotFile, FetchError> {
         self.ask(index, 0, 0)?;
         self.asked = None;
@@ -86,7 +86,8 @@ impl SnapshotFetch {
         Ok(SnapshotFile { index: chunk.index, bytes: chunk.total, hash: chunk.hash })
     }
 
-    /// The file's bytes from `offset` on, some of them; none at its end. Call it with rising offsets.
+    /// Returns the chunk of the file that starts at `offset`, or no bytes at the end of the file. Each call must continue where the
+    /// previous chunk ended.
     pub fn read(&mut self, file: &SnapshotFile, offset: u64) -> Result<Vec<u8>, FetchError> {
         let mut asked = self.asked.unwrap_or(offset);
         while asked < file.bytes && asked < offset + WINDOW_BYTES {
@@ -100,7 +101,7 @@ impl SnapshotFetch {
         let chunk = chunk(&self.connection.receive_unless_silent(self.patience)?)?;
         let expected = (file.bytes - offset).min(CHUNK_BYTES.into());
         if (chunk.total, chunk.hash) != (file.bytes, file.hash) {
-            let text = "another file has taken its place".to_owned();
+            let text = "the file was replaced by another snapshot".to_owned();
             return Err(FetchError::Gone { reason: GoneReason::NotHere, text });
         }
         if chunk.offset != offset || chunk.bytes.len() as u64 != expected {
@@ -110,7 +111,7 @@ impl SnapshotFetch {
         Ok(chunk.bytes.to_vec())
     }
 
-    /// Term and chain are 0: any.
+    /// Sends a fetch request. The term and chain hash are 0, which matches any snapshot at `index`.
     fn ask(&mut self, index: Index, offset: u64, bytes_max: u32) -> Result<(), FetchError> {
         let last = EntryId { term: Term(0), index };
         let mut out = Vec::new();
@@ -130,7 +131,7 @@ fn chunk<'a>(frame: &Frame<'a>) -> Result<protocol::snapshot::Chunk<'a>, FetchEr
     }
 }
 
-/// A reply in place of a chunk: the node does not begin the transfer.
+/// Converts a reply that arrived instead of a chunk, which means that the node refused the transfer.
 fn refusal(reply: &Reply<'_>) -> FetchError {
     let reason = reply.header.reason;
     let text = if let ReplyBody::Message(text) = reply.body { text.to_owned() } else { reason.to_string() };
@@ -166,7 +167,7 @@ impl fmt::Display for FetchError {
             FetchError::Refused(text) => write!(f, "it refuses: {text}"),
             FetchError::Denied(denial, text) => write!(f, "no access: {text}; {}", denial.remedy()),
             FetchError::Gone { text, .. } => write!(f, "it does not send the snapshot: {text}"),
-            FetchError::Senseless(what) => write!(f, "it sent what makes no sense: {what}"),
+            FetchError::Senseless(what) => write!(f, "it sent an invalid reply: {what}"),
         }
     }
 }

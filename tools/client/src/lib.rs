@@ -1,4 +1,4 @@
-//! The client of raftkv, a strongly consistent key-value store on Raft.
+//! The client library for raftkv, a strongly consistent key-value store on Raft.
 //!
 //! ```
 //! use raftkv_client::{Client, Settings, Status};
@@ -6,7 +6,7 @@
 //! # mod node { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/store.rs")); }
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let node = node::start();
-//! // Any nodes of the cluster; one that answers is enough.
+//! // Any nodes of the cluster. One reachable node is enough.
 //! let endpoints = vec!["127.0.0.1:7400".to_owned(), "127.0.0.1:7410".to_owned()];
 //! # let endpoints = vec![node];
 //! let mut client = Client::new(Settings::new(endpoints))?;
@@ -15,7 +15,7 @@
 //! let entry = client.get(b"config")?.expect("just created");
 //! assert_eq!(entry.value, b"a = 1");
 //!
-//! // Replaces what was read, unless somebody else has changed it meanwhile.
+//! // Replace the value, unless another client has changed it since it was read.
 //! client.compare_and_set(b"config", entry.revision, b"a = 2")?;
 //! let late = client.compare_and_set(b"config", entry.revision, b"a = 3").expect_err("it has changed");
 //! assert_eq!(late.status, Status::ConditionFailed);
@@ -23,22 +23,24 @@
 //! # }
 //! ```
 //!
-//! * [`Client`] is the simple face: one call, one answer, one thread.
-//! * [`Session`] owns keys that go when it ends; [`Lock`], [`Election`] and [`Queue`] are built on it, and on [`Watch`],
-//!   which tells of every change of a range.
-//! * [`Pipeline`] has many requests in flight, takes replies in any order, and writes many requests at once. Load generators and
-//!   bulk work use it directly.
-//! * [`Access`] gives any of them TLS, a certificate or a login.
-//! * [`machine`] decides: it follows redirects, tries other endpoints, keeps deadlines, and tells "not applied" from "outcome
-//!   unknown". It has no socket, clock or random source of its own, so a simulator can drive the same code.
+//! * [`Client`] is the simple, blocking interface: one request at a time, on one thread.
+//! * [`Watch`] reports every change to a range of keys.
+//! * [`Session`] is a lease that is renewed in the background. Its keys are removed when it expires or is dropped. [`Lock`],
+//!   [`Election`] and [`Queue`] are built on leases and watches.
+//! * [`Pipeline`] keeps many requests in flight, sends them in batches and accepts replies in any order. Use it for bulk work
+//!   and load generators.
+//! * [`Access`] adds TLS, a client certificate or a login to any of these.
+//! * [`machine`] is the state machine that follows redirects, tries other endpoints, enforces deadlines, and distinguishes "not
+//!   applied" from "outcome unknown". The state machine has no sockets, clock or random source, so a simulator can drive it too.
 //!
-//! Writes are numbered in a session, and repeated until their end is known: each is executed once. Every error says whether the
-//! operation can have taken effect ([`Error::effect`]), and what to ask about where that is unknown ([`Error::more`]).
+//! Writes are numbered within a session and retried until their outcome is known or their deadline passes. A retry never executes
+//! a write twice. Every error states whether the operation can have taken effect ([`Error::effect`]). If the outcome is unknown,
+//! [`Error::more`] has the write's number for [`Client::outcome`].
 //!
-//! What errors, arguments and answers consist of is re-exported here; [`protocol`] has the rest.
+//! The types used in arguments, results and errors are re-exported here. All other wire types are in [`protocol`].
 #![forbid(unsafe_code)]
 
-/// The examples of the manual compile.
+/// Compiles the manual's examples as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/recipes.md")]
 struct Recipes;

@@ -1,4 +1,4 @@
-//! One connection: HELLO and login, frames out and in. Sockets are non-blocking; waiting is the pipeline's.
+//! One non-blocking connection: the HELLO handshake, login and framing. The pipeline polls the socket.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where sockets are")]
 
 use std::collections::VecDeque;
@@ -23,86 +23,86 @@ use crate::transport::{is_not_yet, Transport};
 
 type Stream = Transport<Socket<TcpStream, UnixStream>>;
 
-/// A connection, open or opening. Its HELLO is the first thing in the output.
+/// A connection that is open or being opened. Its output starts with HELLO.
 #[derive(Debug)]
 pub(crate) struct Link {
     id: ConnectionId,
     stream: Stream,
-    /// For when this address does not answer.
+    /// The remaining addresses to try if this one fails.
     others: Route,
-    /// The cluster that must answer, unless the node belongs to none yet; 0 = any.
+    /// The cluster id that the node must report, or 0 for any. A node without a cluster is always accepted.
     cluster: ClusterId,
     stage: Stage,
     out: Outbox,
     input: Vec<u8>,
     filled: usize,
     parsed: usize,
-    /// The socket said that it has nothing more.
+    /// Whether the last read emptied the socket.
     drained: bool,
-    /// The other side has closed: read on until the end shows, no further event will tell.
+    /// Whether the other side has closed the connection. No further event will arrive, so reading must continue until EOF.
     closing: bool,
 }
 
-/// The ways to one endpoint over TCP.
+/// The addresses and credentials for reaching one endpoint over TCP.
 #[derive(Debug, Default)]
 pub(crate) struct Route {
     /// The name that the node's certificate must have.
     pub(crate) host: String,
-    /// Addresses of that name that have not been tried.
+    /// The resolved addresses of `host` that have not been tried yet.
     pub(crate) addresses: VecDeque<SocketAddr>,
     pub(crate) access: Access,
 }
 
-/// The answer that a connection waits for. No request is sent before it is open, so a refused login leaves no outcome unknown.
+/// The handshake stage of a connection. Requests are sent only in `Open`, so a refused login never causes an unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Hello,
-    /// The node belongs to this cluster.
+    /// Waiting for the reply to LOGIN from a node of this cluster.
     Login(ClusterId),
     Open,
 }
 
-/// Requests on their way out.
+/// Encoded requests waiting to be written to the socket.
 #[derive(Default)]
 struct Outbox {
     bytes: Vec<u8>,
     written: usize,
-    /// Where each queued request ends in `bytes`.
+    /// The end offset in `bytes` of each queued request.
     ends: VecDeque<(usize, RequestId)>,
-    /// The last request whose whole frame the system, or TLS, has taken.
+    /// The last request whose whole frame was passed to the kernel or to TLS.
     sent: RequestId,
 }
 
-/// What a connection brought.
+/// The result of reading from a connection.
 #[derive(Debug)]
 pub(crate) enum Arrived<'a> {
     /// Nothing more for now.
     Nothing,
-    /// The server accepted the HELLO, and verifies the password.
+    /// The server accepted the HELLO and is verifying the password.
     LoggingIn,
-    /// The server takes requests, and belongs to this cluster; 0 = none yet.
+    /// The server is ready for requests. Contains its cluster id, or 0 if it has no cluster yet.
     Welcome(ClusterId),
     /// A reply.
     Reply(Reply<'a>),
 }
 
-/// Why a connection has ended.
+/// The reason why a connection closed.
 #[derive(Debug)]
 pub(crate) enum Ended {
     /// Another attempt may succeed.
     Lost,
-    /// The other side does not speak raftkv, or no version that this one speaks.
+    /// The other side is not a raftkv node, or has no protocol version in common with this client.
     Incompatible,
     Denied(Denied),
-    /// The node cannot decide a login now.
+    /// The node cannot verify logins right now.
     Undecided(Reason),
 }
 
 const READ_BYTES: usize = 64 * 1024;
 
 impl Link {
-    /// Starts to connect to the first address that takes it; each life begins with the next one, because one that swallows
-    /// packets would take all the time that a life has.
+    /// Starts connecting to the first usable address. Each attempt starts one address further along the list, because an address
+    /// that drops packets would otherwise use up every attempt's whole timeout.
     pub(crate) fn open(
         id: ConnectionId,
         mut route: Route,
@@ -124,7 +124,7 @@ impl Link {
         Self::new(id, Transport::plain(Socket::Unix(connect_unix(path)?)), Route::default(), cluster, registry)
     }
 
-    /// Goes on with another address of the name, if this one did not open and there is one.
+    /// Tries the host's next address, if there is one and this connection never opened.
     pub(crate) fn open_next(self, registry: &Registry) -> Option<Self> {
         let Self { id, mut others, cluster, stage, .. } = self;
         if stage == Stage::Open {
@@ -171,7 +171,7 @@ impl Link {
         self.out.sent
     }
 
-    /// An event said that the other side has closed.
+    /// Records that a poll event reported the other side as closed.
     pub(crate) fn set_closing(&mut self) {
         self.closing = true;
     }
@@ -181,12 +181,12 @@ impl Link {
         self.out.push(request, encode);
     }
 
-    /// Writes what is queued, as far as the socket takes it.
+    /// Writes as much of the queued output as the socket accepts.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         self.out.flush(&mut self.stream)
     }
 
-    /// The next thing that the connection brings.
+    /// Returns the next reply or handshake event from the connection.
     pub(crate) fn next(&mut self, frame_bytes_max: usize) -> Result<Arrived<'_>, Ended> {
         let incompatible = |_| Ended::Incompatible;
         loop {
@@ -198,7 +198,7 @@ impl Link {
                 return self.arrived(start, frame_bytes_max);
             }
             if self.drained {
-                // The next event tells when there is more.
+                // The next poll event will report more data.
                 self.drained = false;
                 return Ok(Arrived::Nothing);
             }
@@ -240,7 +240,7 @@ impl Link {
             Ok(_) if self.stage == Stage::Hello => match HelloReply::decode(&frame) {
                 Ok(HelloReply::Accepted(theirs)) if negotiate(&Hello::client(), &theirs).is_ok() => {
                     if !self.is_wanted(theirs.cluster) {
-                        // The node that was meant is somewhere else.
+                        // This address leads to another cluster, so the intended node is elsewhere.
                         return Err(Ended::Lost);
                     }
                     if self.others.access.user().is_some() {
@@ -270,7 +270,7 @@ impl Link {
 }
 
 impl Route {
-    /// Starts to connect to the first address that takes it, and removes those that were tried.
+    /// Starts connecting to the first usable address, and removes the addresses that were tried.
     fn connect(&mut self) -> io::Result<Stream> {
         let dial = |address| {
             let stream = TcpStream::connect(address)?;
@@ -302,7 +302,7 @@ impl Outbox {
 
     fn flush(&mut self, stream: &mut impl Write) -> io::Result<()> {
         let result = self.write(stream);
-        // Also after an error: what the system took before it may have arrived, and been executed.
+        // Update `sent` even after an error: frames written before the error may have arrived and been executed.
         while self.ends.front().is_some_and(|(end, _)| *end <= self.written) {
             self.sent = self.ends.pop_front().expect("looked at").1;
         }
@@ -319,7 +319,7 @@ impl Outbox {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(bytes) => self.written += bytes,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // Also while the connection is still opening.
+                // This also happens while the connection is still being opened.
                 Err(error) if is_not_yet(&error) => return Ok(()),
                 Err(error) => return Err(error),
             }
@@ -328,7 +328,7 @@ impl Outbox {
     }
 }
 
-/// Without the bytes, which may hold a password.
+/// Omits the buffered bytes, which may contain a password.
 impl fmt::Debug for Outbox {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Outbox").field("ends", &self.ends).field("sent", &self.sent).finish_non_exhaustive()
@@ -339,7 +339,7 @@ impl fmt::Debug for Outbox {
 mod tests {
     use super::*;
 
-    /// Takes so many bytes, then fails.
+    /// A writer that accepts the given number of bytes and then fails.
     struct Breaks(usize);
 
     impl Write for Breaks {

@@ -1,4 +1,4 @@
-//! Locks and elections: one holder at a time, in the order of arrival.
+//! Locks and elections, granted to one holder at a time in order of arrival.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "waiting needs a clock")]
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,24 +18,25 @@ use crate::error::Error;
 use crate::session::{lost, Session, LOOK};
 use crate::watch::{Event, Watch, WatchOptions};
 
-/// A lock that is held, or an election that is won. It is given up when this is dropped.
+/// A held lock or a won election. Dropping the value releases the lock.
 ///
-/// Each who wants it has a key below the name, which its session owns; the oldest one has it. Each waits for the one before it, so that
-/// giving it up wakes one.
+/// Each contender creates a key under the lock's name, owned by the contender's lease. The oldest key holds the lock. Each waiter
+/// watches only the key before its own, so a release wakes exactly one waiter.
 #[derive(Debug)]
 pub struct Lock<'s> {
     session: &'s Session,
     client: Client,
     key: Vec<u8>,
     token: Index,
-    /// Set when the key was removed. The thread that watches the key ends when this is dropped.
+    /// Set when the key has been removed. The thread that watches the key exits when this is dropped.
     is_removed: Arc<AtomicBool>,
 }
 
 impl<'s> Lock<'s> {
-    /// Waits until this session has the lock, at most for so long; none: somebody else still has it. `value` is for others to read: who
-    /// has it. A session has, or waits for, a lock once: [`Status::Exists`] if it does already. It connects with the session's
-    /// [`Access`].
+    /// Acquires the lock `name`, waiting at most `patience`. Returns `None` if another client still holds the lock.
+    ///
+    /// `value` is visible to other clients and typically identifies the holder. Fails with [`Status::Exists`] if the lease already holds
+    /// or is waiting for this lock. Connections use the lease's [`Access`].
     pub fn acquire(
         settings: &Settings,
         session: &'s Session,
@@ -47,7 +48,7 @@ impl<'s> Lock<'s> {
         Self::acquire_while(settings, session, name, value, || began.elapsed() < patience)
     }
 
-    /// The same, for as long as `goes_on` says so, which is asked some times a second.
+    /// Like [`Lock::acquire`], but waits as long as `goes_on` returns `true`. The closure is called several times per second.
     pub fn acquire_while(
         settings: &Settings,
         session: &'s Session,
@@ -62,12 +63,13 @@ impl<'s> Lock<'s> {
             return Err(taken());
         }
         let token = queue_up(&mut client, session, &key, value).inspect_err(|error| session.undo(&key, error))?;
-        // From here on the place in the queue is given back when this is dropped.
+        // From here on, dropping `lock` gives up the place in the queue.
         let lock = Self { session, client, key, token, is_removed: Arc::default() };
         lock.wait(settings, name, goes_on)
     }
 
-    /// Rises with each holder: whoever is asked to do something under the lock refuses a lower one than it has seen.
+    /// Returns the fencing token, which increases with each holder. A resource protected by the lock should reject tokens lower than the
+    /// highest it has seen.
     pub fn token(&self) -> Index {
         self.token
     }
@@ -77,13 +79,13 @@ impl<'s> Lock<'s> {
         &self.key
     }
 
-    /// Whether it is held now: its session is alive ([`Session::is_alive`]), and its key was not seen to be removed. A removal by somebody
-    /// else is noticed a moment later, and only while a node can be reached.
+    /// Returns whether the lock is still held: the lease is alive ([`Session::is_alive`]) and no removal of the key has been observed. A
+    /// removal by another client is detected after a short delay, and only while a node is reachable.
     pub fn is_held(&self) -> bool {
         self.session.is_alive() && !self.is_removed.load(Ordering::Relaxed)
     }
 
-    /// Changes the value that others read; the token stays. False: the lock is lost, and nothing was written.
+    /// Changes the value that other clients see, keeping the token. Returns `false` and writes nothing if the lock was lost.
     pub fn proclaim(&mut self, value: &[u8]) -> Result<bool, Error> {
         let (key, mut builder) = (&self.key[..], TransactionBuilder::default());
         let is_held = Condition { key, fact: Fact::CreateRevision(self.token), is: Comparison::Equal };
@@ -102,7 +104,7 @@ impl<'s> Lock<'s> {
             let (waiting, revision) = match holders(&mut self.client, name) {
                 Ok(found) => found,
                 Err(error) if error.denial().is_some() => return Err(error),
-                // The place in the queue is kept for as long as the session.
+                // The place in the queue is kept as long as the lease is alive.
                 Err(_) if goes_on() && !self.session.wait_lost(LOOK) => continue,
                 Err(error) => return Err(if self.session.is_alive() { error } else { lost() }),
             };
@@ -129,7 +131,7 @@ impl<'s> Lock<'s> {
                 }
                 match watch.next(LOOK) {
                     Ok(Some(Event::Removed { .. })) => break,
-                    // The changes are not known any more: look again, but not without end.
+                    // The node no longer has the changes: scan again, after a pause that prevents a busy loop.
                     Ok(Some(Event::Reset)) => {
                         self.session.wait_lost(LOOK);
                         break;
@@ -151,9 +153,9 @@ impl Drop for Lock<'_> {
     }
 }
 
-/// Watches the key of a held lock until it is removed or created anew, or the lock is dropped. A broken watch is no loss.
+/// Watches the key of a held lock until the key is removed or recreated, or the lock is dropped. A failed watch does not count as losing the lock.
 fn guard(mut watch: Watch, token: Index, is_removed: &Weak<AtomicBool>) {
-    // A lock that is held for a moment costs no connection. The watch begins at its revision all the same.
+    // This delay saves a connection for locks that are held only briefly. The watch still starts at its original revision.
     std::thread::sleep(LOOK);
     let mut is_known = true;
     while is_removed.strong_count() > 0 {
@@ -180,7 +182,7 @@ fn guard(mut watch: Watch, token: Index, is_removed: &Weak<AtomicBool>) {
     }
 }
 
-/// An election: a [`Lock`] whose value tells others who leads.
+/// A leader election, implemented as a [`Lock`] whose value identifies the leader.
 #[derive(Debug)]
 pub struct Election {
     client: Client,
@@ -188,17 +190,17 @@ pub struct Election {
 }
 
 impl Election {
-    /// The election of this name; nothing is sent yet.
+    /// Creates a handle for the election `name`, without contacting the cluster.
     pub fn new(settings: Settings, name: &[u8]) -> std::io::Result<Self> {
         Self::with_access(settings, Access::default(), name)
     }
 
-    /// The same with TLS or a login. Sessions that are used with it must be of the same user.
+    /// Like [`Election::new`], but with TLS or a login. Leases used with this election must belong to the same user.
     pub fn with_access(settings: Settings, access: Access, name: &[u8]) -> std::io::Result<Self> {
         Ok(Self { client: Client::with_access(settings, access)?, name: name.to_vec() })
     }
 
-    /// Waits until this session leads, at most for so long; none: another one still does. Dropping the lock resigns.
+    /// Waits at most `patience` to become the leader. Returns `None` if another candidate still leads. Drop the lock to resign.
     pub fn campaign<'s>(
         &mut self,
         session: &'s Session,
@@ -208,25 +210,25 @@ impl Election {
         Lock::acquire(self.client.pipeline().settings(), session, &self.name, value, patience)
     }
 
-    /// The leader's value and token; none: nobody leads.
+    /// Returns the leader's value and fencing token, or `None` if there is no leader.
     pub fn leader(&mut self) -> Result<Option<(Vec<u8>, Index)>, Error> {
         holder(&mut self.client, &self.name)
     }
 }
 
-/// Who has a lock or leads: the value that it gave, and its token. None: nobody.
+/// Returns the value and fencing token of the current holder of a lock or election, or `None` if there is no holder.
 pub fn holder(client: &mut Client, name: &[u8]) -> Result<Option<(Vec<u8>, Index)>, Error> {
     let first = holders(client, name)?.0.into_iter().next();
     Ok(first.map(|item| (item.entry.value, item.entry.create_revision)))
 }
 
-/// All who have a key below the name, the oldest first, and the revision at which it was so.
+/// Returns the keys of the holder and all waiters, oldest first, and the revision of the scan.
 fn holders(client: &mut Client, name: &[u8]) -> Result<(Vec<ScanItem>, Index), Error> {
     let (from, to) = ([name, b"/"].concat(), [name, b"0"].concat());
     let mut scan = client.scan(ScanOptions { from, to, ..ScanOptions::default() })?;
     let mut items = scan.by_ref().collect::<Result<Vec<_>, _>>()?;
     let revision = scan.revision().unwrap_or_default();
-    // What stands below another name, NAME/MORE, is no key of a session.
+    // Skip keys that do not end in a lease id, such as those of a nested lock NAME/MORE.
     let is_session =
         |key: &[u8]| key.len() == name.len() + 17 && key[name.len() + 1..].iter().all(u8::is_ascii_hexdigit);
     items.retain(|item| is_session(&item.key));
@@ -234,14 +236,14 @@ fn holders(client: &mut Client, name: &[u8]) -> Result<(Vec<ScanItem>, Index), E
     Ok((items, revision))
 }
 
-/// Creates the session's key, and tells since when it is there.
+/// Creates the lease's key for a lock and returns the key's create revision.
 fn queue_up(client: &mut Client, session: &Session, key: &[u8], value: &[u8]) -> Result<Index, Error> {
     let mut builder = TransactionBuilder::default();
     let own = Step::change(Operation::Put { key, value }).lasting(Lasts::With(session.id()));
     let is_built = builder.condition(Condition::missing(key)) && builder.then(own);
     assert!(is_built, "it has one condition and one step");
     let decision = client.transaction(builder.transaction())?;
-    // A repeated request gets its first answer, so it is another handle of the same session.
+    // A retry returns the original result, so an existing key must come from another user of the same lease.
     if decision.held {
         Ok(decision.revision)
     } else {
@@ -249,12 +251,12 @@ fn queue_up(client: &mut Client, session: &Session, key: &[u8], value: &[u8]) ->
     }
 }
 
-/// The session has a key for the lock already.
+/// Returns the error for a lease that already has a key for the lock.
 fn taken() -> Error {
     Error {
         status: Status::Exists,
         effect: Effect::None,
         cause: crate::error::Cause::Answered,
-        ..Error::senseless("this session has the lock already, or waits for it")
+        ..Error::senseless("this lease already holds the lock or is waiting for it")
     }
 }

@@ -1,7 +1,7 @@
-//! The client's decisions, pure: `step(now, input)`, then take the actions with [`Machine::next_action`].
+//! The client's logic as a state machine without I/O. Call [`Machine::step`] with each input, then drain the actions with [`Machine::next_action`].
 //!
-//! Writes are numbered in a session that the machine opens on its own, so that one whose end is not known is repeated
-//! anywhere and executed once (C-24).
+//! The machine opens a session automatically and numbers writes within it. A write with an unknown outcome can therefore be
+//! retried on any node and is still executed only once.
 
 mod contract;
 mod denials;
@@ -25,10 +25,10 @@ pub use numbering::Number;
 use numbering::Numbering;
 use operation::{doubled, Operation, What};
 
-/// The client machine: all operations, endpoints and connections of one client.
+/// The state machine that tracks all operations, endpoints and connections of one client.
 ///
-/// Every operation is in exactly one place: `unnumbered` (a write that waits for a session, or for room in its window),
-/// `waiting` (to be sent, now or at a time), or `sent` (under its request id).
+/// Every operation is in exactly one collection: `unnumbered` (writes waiting for a session or for a free slot in its window),
+/// `waiting` (to be sent now or after a delay), or `sent` (in flight, by request id).
 #[derive(Debug)]
 pub struct Machine {
     settings: Settings,
@@ -36,21 +36,21 @@ pub struct Machine {
     waiting: VecDeque<Operation>,
     unnumbered: VecDeque<Operation>,
     numbering: Numbering,
-    /// The next session is asked for as one of a single write, which gets this sequence (C-53).
+    /// If set, the next session is requested as a single-write session, and its write gets this sequence number.
     single: Option<Sequence>,
-    /// A numbered write has ended as "outcome unknown": its session must last, so that it can be asked about.
+    /// Whether a numbered write has failed with "outcome unknown". The session must then stay open so that the outcome can be queried.
     is_owed: bool,
     sent: BTreeMap<RequestId, Operation>,
     last_request: RequestId,
-    /// No operation's deadline, retry or attempt ends before this; looked at again when it passes.
+    /// A lower bound on the next deadline, retry or attempt timeout. Recomputed when it passes.
     alarm: Time,
-    /// Since when no endpoint has been reachable.
+    /// The time since which no endpoint has been reachable.
     unreachable_since: Option<Time>,
     random: u64,
     actions: VecDeque<Action>,
 }
 
-/// What a reply says, as far as it is decided upon.
+/// The fields of a reply that the state machine uses.
 struct Answer<'a> {
     status: Status,
     reason: Reason,
@@ -58,18 +58,18 @@ struct Answer<'a> {
     session: Option<SessionTerms>,
 }
 
-/// Pause before an operation that was refused for certain is sent again: doubles up to the maximum.
+/// The initial delay before retrying an operation that was definitely refused. The delay doubles up to `RETRY_MAX`.
 const RETRY_MIN: Span = Span(2_000_000);
 const RETRY_MAX: Span = Span(100_000_000);
-/// What an attempt needs at least before its deadline to be worth it: one that is cut off says less than the answer before.
+/// The minimum time before the deadline for starting a retry. An attempt that times out is less informative than the previous refusal.
 const ANSWER_ROOM: Span = Span(50_000_000);
-/// Redirects that are followed at once; more mean that nodes disagree about the leader.
+/// The number of redirects that are followed without delay. More redirects mean that the nodes disagree about the leader.
 const QUICK_REDIRECTS: u32 = 3;
 
 impl Machine {
-    /// A machine that knows the endpoints of its settings and has no connection yet.
+    /// Creates a machine with the endpoints in `settings` and no connections.
     ///
-    /// Panics without an endpoint.
+    /// Panics if `settings` has no endpoint.
     pub fn new(settings: Settings) -> Self {
         assert!(!settings.endpoints.is_empty(), "a client needs an endpoint to start from");
         Self {
@@ -89,10 +89,10 @@ impl Machine {
         }
     }
 
-    /// Takes one input; then take all actions with [`Self::next_action`].
+    /// Processes one input. Afterwards, drain the actions with [`Self::next_action`].
     pub fn step(&mut self, now: Time, input: Input<'_>) {
         match input {
-            // Only here: the other inputs come while sockets are still to be read, or were not looked at for long.
+            // Timeouts fire only on a tick. With other inputs, the sockets may still hold unread replies.
             Input::Tick if now >= self.alarm => self.expire(now),
             Input::Tick => {}
             Input::Submit { token, kind, deadline, only } => self.submit(now, token, kind, deadline, only),
@@ -106,7 +106,8 @@ impl Machine {
         self.advance(now);
     }
 
-    /// Submits a repeatable operation on a lease. Each attempt has a timeout, after which another node is asked (C-44).
+    /// Submits a repeatable operation on a lease. Each attempt has a timeout, after which another node is tried, so that one hung node
+    /// cannot make the lease expire.
     pub fn submit_urgent(&mut self, now: Time, token: Token, deadline: Time, only: Option<EndpointId>) {
         self.submit(now, token, Kind::Repeatable, deadline, only);
         self.waiting.back_mut().expect("it was just queued").is_urgent = !keep_alive_waits();
@@ -120,13 +121,13 @@ impl Machine {
         self.dispatch(now);
     }
 
-    /// The next thing to do; none = the last input has been dealt with.
+    /// Returns the next action to perform, or `None` if all inputs have been handled.
     pub fn next_action(&mut self) -> Option<Action> {
         self.actions.pop_front()
     }
 
-    /// Takes the `Answered` end out of the actions, if the last input brought one, ahead of the others: a driver wants
-    /// it while it still holds the reply.
+    /// Removes and returns the [`End::Answered`] completion of the last input, if any, ahead of the other actions. A driver needs this
+    /// completion while it still holds the reply. Returns the token, the endpoint and the number of attempts.
     pub fn take_answered(&mut self) -> Option<(Token, EndpointId, u32)> {
         let is_end = |action: &Action| matches!(action, Action::Done { end: End::Answered { .. }, .. });
         let position = self.actions.iter().position(is_end)?;
@@ -138,7 +139,7 @@ impl Machine {
         }
     }
 
-    /// When `Input::Tick` is wanted at the latest.
+    /// Returns the time by which the driver must deliver [`Input::Tick`].
     pub fn next_deadline(&self) -> Option<Time> {
         let alarm = (self.alarm < Time(u64::MAX)).then_some(self.alarm);
         [alarm, self.numbering.next_use()].into_iter().flatten().min()
@@ -149,28 +150,29 @@ impl Machine {
         self.endpoints.address(endpoint)
     }
 
-    /// The endpoint of an address, added if it is new. None: too many are known already.
+    /// Returns the endpoint id of an address, adding the address if it is new. Returns `None` if the endpoint table is full.
     pub fn endpoint(&mut self, address: &str) -> Option<EndpointId> {
         self.endpoints.find_or_add(address, true)
     }
 
-    /// The same for an address that a node has named, not the caller.
+    /// Like `endpoint`, for an address reported by a node rather than given by the caller.
     pub(crate) fn named_endpoint(&mut self, address: &str) -> Option<EndpointId> {
         self.endpoints.find_or_add(address, false)
     }
 
-    /// Whether an endpoint's address is known from nodes alone, so that it may lead elsewhere from here.
+    /// Returns whether an endpoint's address was reported only by nodes. From the client's network, such an address may lead to a different node.
     pub fn is_named_only(&self, endpoint: EndpointId) -> bool {
         self.endpoints.is_named_only(endpoint)
     }
 
-    /// The next write is likely to be the only one: unless a session is open, it gets one of its own, which costs no further entries
-    /// (C-53). `random` tells it from the writes of all other clients, so all its 64 bits must come from the system's random source.
+    /// Hints that the next write is probably the only one. Unless a session is already open, the write gets a single-write session, which
+    /// needs no extra log entries. Only `random` distinguishes the write from those of other clients, so all 64 bits must come from the
+    /// system's random source.
     pub fn expect_single_write(&mut self, random: u64) {
         self.single = Some(Sequence(random.max(1)));
     }
 
-    /// The command and the header's session of an [`Action::SendOwn`].
+    /// Returns the command to send for an [`Action::SendOwn`], and the session for its request header.
     pub fn own_request(&self, own: Own) -> (Command<'static>, SessionId) {
         match own {
             Own::OpenSession if self.single.is_some() => (Command::OfferSession, SessionId(0)),
@@ -179,13 +181,13 @@ impl Machine {
         }
     }
 
-    /// Operations that have not ended.
+    /// Returns the number of operations that have not completed.
     pub fn pending(&self) -> usize {
         self.waiting.len() + self.sent.len() + self.unnumbered.len()
     }
 
-    /// Gives up the session, if nothing may still want it: where to say so, under which request id, and its own id. It
-    /// is enough to say it once, and well if it gets lost: a session that nobody uses expires.
+    /// Gives up the session if it is no longer needed. Returns the connection, request id and session id for a `CloseSession` command.
+    /// The command needs no retry, because an unused session expires anyway.
     pub fn close_session(&mut self) -> Option<(ConnectionId, RequestId, SessionId)> {
         let id = self.numbering.id().filter(|_| self.numbering.is_at_rest() && !self.is_owed)?;
         let endpoint = self.endpoints.preferred();
@@ -199,7 +201,7 @@ impl Machine {
 
     fn submit(&mut self, now: Time, token: Token, kind: Kind, deadline: Time, only: Option<EndpointId>) {
         if self.pending() == 0 {
-            // What was unreachable while nobody asked says nothing about now.
+            // An outage during an idle period does not count against this operation.
             self.unreachable_since = None;
         }
         self.alarm = self.alarm.min(deadline);
@@ -211,7 +213,7 @@ impl Machine {
         }
     }
 
-    /// Gives numbers to the writes that wait for one, as many as the window has room for; asks for a session first.
+    /// Assigns numbers to waiting writes while the window has free slots. Requests a session first if none is open.
     fn number_writes(&mut self, now: Time) {
         let Some(last) = self.unnumbered.back() else { return };
         if matches!(self.numbering, Numbering::Closed) {
@@ -255,7 +257,7 @@ impl Machine {
             let mut operation = self.sent.remove(&request).expect("just listed");
             operation.attempt = None;
             if request > sent {
-                // Its frame never left whole: certainly not executed.
+                // The frame was never sent completely, so this attempt was definitely not executed.
                 operation.attempts -= 1;
                 operation.cause = cause;
                 self.again(operation, now);
@@ -269,7 +271,7 @@ impl Machine {
         self.unnumbered = self.without_lonely(unnumbered, connection.endpoint, cause);
     }
 
-    /// Who asks for this endpoint alone has nowhere else to go; the others note what they met.
+    /// Fails the operations that are restricted to the closed `endpoint`, and returns the rest. Operations without an attempt yet record `cause`.
     fn without_lonely(
         &mut self,
         operations: VecDeque<Operation>,
@@ -303,7 +305,7 @@ impl Machine {
         let mine =
             self.sent.get(&request).is_some_and(|operation| operation.attempt.is_some_and(|(on, _)| on == connection));
         if !mine {
-            // Late or invented: its operation has ended or is under way elsewhere.
+            // A late or unsolicited reply: the operation has completed or was retried elsewhere.
             return;
         }
         let mut operation = self.sent.remove(&request).expect("just looked up");
@@ -315,11 +317,11 @@ impl Machine {
         }
         let may_go_on = operation.only.is_none() && self.settings.follow_redirects;
         match status {
-            // Certain, whatever became of earlier attempts.
+            // This outcome is definite, regardless of earlier attempts.
             Status::NotExecuted if reason == Reason::Never => {
                 self.answered(now, operation, connection.endpoint, answer)
             }
-            // The session keeps a denial as the number's result, so it holds for earlier attempts too.
+            // The session stores a denial as the result for this number, so the denial also covers earlier attempts.
             Status::BadRequest
                 if reason == Reason::Denied
                     && (operation.number.is_some() || matches!(operation.what, What::Own(_))) =>
@@ -337,8 +339,8 @@ impl Machine {
                 operation.uncertain |= operation.kind != Kind::Read;
                 self.refused(operation, now);
             }
-            // This attempt was not executed; an earlier one may have been (C-24).
-            // Nor does it help to know that this node does not take it (its limits, its version), or could not.
+            // This attempt was not executed, but an earlier one may have been, so the outcome stays unknown.
+            // The same applies if this node rejects the request because of its limits or version, or has an internal error.
             Status::Redirect | Status::NotExecuted | Status::BadRequest | Status::TooLarge | Status::Internal
                 if operation.uncertain =>
             {
@@ -348,8 +350,8 @@ impl Machine {
         }
     }
 
-    /// This attempt was not applied, because its session is gone. If no earlier one may have been, the write begins anew
-    /// in another session; otherwise nobody can say (C-24).
+    /// Handles an attempt that was not applied because its session is gone. If no earlier attempt can have been executed, the write
+    /// restarts in a new session. Otherwise it fails with an unknown outcome.
     fn session_lost(&mut self, operation: Operation) {
         if let Some(number) = operation.number {
             self.numbering.lose(number.session);
@@ -361,7 +363,7 @@ impl Machine {
         }
     }
 
-    /// There is no session yet: those that wait for it wait for this reason.
+    /// Records a node's reply to the session request on the writes that wait for the session, so that their errors report its reason.
     fn note_trouble(&mut self, reason: Reason, endpoint: EndpointId) {
         for operation in
             self.unnumbered.iter_mut().filter(|operation| operation.attempts == 0 || reason == Reason::Denied)
@@ -370,8 +372,8 @@ impl Machine {
         }
     }
 
-    /// Certainly not executed there: goes to the leader that was named; where that cannot be reached from here, or none was
-    /// named, to the next endpoint, which may be the leader under another address.
+    /// Retries an operation that `from` definitely did not execute. The retry goes to the reported leader. If no leader was reported or
+    /// its address is unreachable, the retry goes to the next endpoint, which may be the leader under another address.
     fn redirected(&mut self, mut operation: Operation, now: Time, from: EndpointId, leader: Option<&str>) {
         operation.leader = leader.and_then(|address| self.endpoints.find_or_add(address, false));
         if operation.what == What::Own(Own::OpenSession) {
@@ -380,7 +382,7 @@ impl Machine {
         let is_followed = operation.leader.is_some_and(|named| self.endpoints.follow(now, from, named));
         if !is_followed {
             if let Some(named) = operation.leader.filter(|named| self.endpoints.may_redial(now, *named)) {
-                // It may be there again. Nobody waits for it.
+                // The leader may be reachable again. Reconnect in the background, without waiting for it.
                 self.connect(now, named);
             }
             if self.endpoints.preferred() == from {
@@ -396,8 +398,8 @@ impl Machine {
         }
     }
 
-    /// Sends it again after a pause that doubles, spread by a third; if no answer could come before its deadline then, the
-    /// last answer is the one that counts.
+    /// Schedules a retry with exponential backoff and up to one third of jitter. If no reply could arrive before the deadline, no retry
+    /// is sent, and the operation fails at its deadline with the last reply's reason.
     fn refused(&mut self, operation: Operation, now: Time) {
         let pause = doubled(RETRY_MIN, operation.refusals, RETRY_MAX);
         self.random ^= self.random << 13;
@@ -416,7 +418,7 @@ impl Machine {
         self.waiting.push_back(operation);
     }
 
-    /// An attempt that may have been executed has no answer.
+    /// Handles an attempt that got no reply and may have been executed.
     fn unsettled(&mut self, mut operation: Operation, now: Time) {
         operation.uncertain |= operation.kind != Kind::Read;
         if operation.may_repeat() {
@@ -450,14 +452,14 @@ impl Machine {
                 self.waiting.extend(self.unnumbered.pop_front().map(|write| Operation { number, ..write }));
             }
             (Some(terms), _) => self.numbering.open(now, terms),
-            // A node that knows no offers is asked for an ordinary session.
+            // The node does not support single-write sessions: request an ordinary session.
             (None, Some(_)) if is_unknown => {
                 self.numbering = Numbering::Closed;
                 self.unnumbered
                     .iter_mut()
                     .for_each(|write| (write.reason, write.cause) = (Reason::None, Cause::Deadline));
             }
-            // A node that knows no sessions: writes go without, under the rules for that.
+            // The node does not support sessions: send writes unnumbered, which limits retries.
             (None, _) if is_unknown => {
                 self.numbering = Numbering::Off;
                 self.waiting.append(&mut self.unnumbered);
@@ -487,7 +489,7 @@ impl Machine {
         };
         let (status, effect) = match operation.uncertain {
             true => (Status::Unknown, Effect::Unknown),
-            // The session that a write waited for was denied.
+            // The request for the session that this write was waiting for was denied.
             false if operation.reason == Reason::Denied => (Status::BadRequest, Effect::None),
             false => (Status::NotExecuted, Effect::None),
         };
@@ -504,8 +506,8 @@ impl Machine {
         self.actions.push_back(Action::Done { token, end: End::Failed(failure) });
     }
 
-    /// Ends what has passed its deadline, moves reads away from nodes that do not answer, gives up connecting where
-    /// that takes too long, and finds out when the next of these is due.
+    /// Handles all timeouts: fails operations past their deadline, retries unanswered attempts on other nodes, and abandons slow
+    /// connection attempts. Then computes the next alarm.
     fn expire(&mut self, now: Time) {
         self.alarm = Time(u64::MAX);
         for (connection, since) in self.endpoints.connecting() {
@@ -548,8 +550,8 @@ impl Machine {
         self.alarm = self.sent.values().map(due).min().map_or(self.alarm, |next| self.alarm.min(next));
     }
 
-    /// An attempt has timed out. An urgent one also closes its connection, if nothing else uses that: followers go on naming a frozen leader
-    /// for a while, and a new connection shows sooner than a request whether it is back.
+    /// Switches away from an endpoint after an attempt timed out. For an urgent attempt, this also closes the connection if it is otherwise
+    /// unused: followers keep reporting a frozen leader for a while, and a new connection detects its return sooner than a request would.
     fn leave_silent(&mut self, now: Time, connection: ConnectionId, is_urgent: bool) {
         let is_used = self.sent.values().any(|other| other.attempt.is_some_and(|(on, _)| on == connection));
         if is_urgent && !is_used {
@@ -593,7 +595,7 @@ impl Machine {
         still
     }
 
-    /// Sends what may be sent, and connects where something waits.
+    /// Sends the operations that are due, and opens the connections that waiting operations need.
     fn dispatch(&mut self, now: Time) {
         for _ in 0..self.waiting.len() {
             let operation = self.waiting.pop_front().expect("counted");
@@ -639,19 +641,19 @@ impl Machine {
     }
 }
 
-/// Whether it is forgotten, on purpose, that an earlier attempt may have been executed.
+/// Whether the planted bug is active that ignores possibly executed earlier attempts. Always `false` in normal builds.
 #[cfg(not(all(feature = "sabotage", debug_assertions)))]
 const fn forgets() -> bool {
     false
 }
 
-/// Whether an attempt of a keep-alive has no timeout, on purpose.
+/// Whether the planted bug is active that removes the timeout of keep-alive attempts. Always `false` in normal builds.
 #[cfg(not(all(feature = "sabotage", debug_assertions)))]
 const fn keep_alive_waits() -> bool {
     false
 }
 
-/// Whether a refusal may be gone when it is asked again.
+/// Returns whether a refusal is transient, so that a retry may succeed.
 fn is_passing(reason: Reason) -> bool {
     let lasting = matches!(
         reason,
@@ -667,7 +669,7 @@ fn is_passing(reason: Reason) -> bool {
     !lasting && reason != Reason::Never && !is_session_lost(reason)
 }
 
-/// Whether a refusal says that the number is of no use any more.
+/// Returns whether a refusal means that the write's session or sequence number can no longer be used.
 fn is_session_lost(reason: Reason) -> bool {
     matches!(reason, Reason::SessionExpired | Reason::Forgotten)
 }

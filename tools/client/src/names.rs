@@ -1,4 +1,4 @@
-//! Look-ups of names, in threads of their own: a name server may be silent for longer than an operation may take.
+//! DNS lookups. Each runs in its own thread, because a name server may take longer to answer than an operation's timeout.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -9,35 +9,35 @@ use mio::{Registry, Waker};
 
 use crate::machine::{ConnectionId, EndpointId};
 
-/// All look-ups of one pipeline, at most one for each endpoint.
+/// The DNS lookups of one pipeline, at most one per endpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
-    /// By endpoint: the connection that waits for its addresses, if it still does.
+    /// The pending lookups by endpoint, each with the connection that is still waiting for the result, if any.
     under_way: BTreeMap<EndpointId, Option<ConnectionId>>,
-    /// Made with the first name; most clients have none.
+    /// Created for the first lookup. Most clients use only IP addresses.
     link: Option<Resolver>,
 }
 
 #[derive(Debug)]
 struct Resolver {
     waker: Arc<Waker>,
-    /// Not a channel, whose receiver would keep a client from being `Sync`.
+    /// Completed lookups. A channel's receiver would prevent the client from being `Sync`.
     found: Arc<Mutex<VecDeque<Found>>>,
 }
 
 type Found = (EndpointId, io::Result<Vec<SocketAddr>>);
 
-/// What is known of an address at once.
+/// The immediate result of starting a lookup.
 #[derive(Debug)]
 pub(crate) enum Known {
-    /// It is numeric.
+    /// The address is numeric and needs no lookup.
     Now(SocketAddr),
-    /// Comes with [`Names::next`]; the waker's token tells when.
+    /// [`Names::next`] will return the result after an event for the waker's token.
     Later,
 }
 
 impl Names {
-    /// The addresses behind `address`, for a connection that is to be opened.
+    /// Starts resolving `address` for a new connection.
     pub(crate) fn look_up(
         &mut self,
         connection: ConnectionId,
@@ -68,14 +68,14 @@ impl Names {
         Ok(Known::Later)
     }
 
-    /// The connection is not wanted any more.
+    /// Cancels the connection's interest in its pending lookup.
     pub(crate) fn forget(&mut self, connection: ConnectionId) {
         if let Some(waiting) = self.under_way.get_mut(&connection.endpoint) {
             *waiting = waiting.filter(|waiting| *waiting != connection);
         }
     }
 
-    /// The next answer for a connection that still waits for it.
+    /// Returns the next completed lookup that a connection is still waiting for.
     pub(crate) fn next(&mut self) -> Option<(ConnectionId, io::Result<Vec<SocketAddr>>)> {
         loop {
             let (endpoint, found) =

@@ -1,10 +1,11 @@
-//! Reads PEM files as editors and tools leave them. Nodes use this reader too, so that a file which is good for one is good for both.
+//! A PEM reader that tolerates common changes made by editors and tools. Nodes use the same reader, so both accept the same files.
 
 use rustls::pki_types::pem::PemObject;
 
-/// All sections of one kind, at least one; `what` names the kind. An error never quotes the text, which may be a key.
+/// Returns all sections of one kind, or an error if there are none. `what` names the kind in errors. Errors never quote the input, which
+/// may be a key.
 pub fn sections<T: PemObject>(bytes: &[u8], what: &str) -> Result<Vec<T>, String> {
-    // Joined files have byte order marks inside or lack a line end between them; pasted ones are indented.
+    // Concatenated files may contain byte order marks or lack a newline between sections. Pasted files may be indented.
     let text = String::from_utf8_lossy(bytes).replace('\u{feff}', "").replace("----------", "-----\n-----");
     let text: String = text.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect();
     let is_damaged = match T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<T>, _>>() {

@@ -1,9 +1,9 @@
-//! A queue of jobs that are done at least once.
+//! A job queue with at-least-once delivery.
 //!
-//! | key | is |
+//! | key | contents |
 //! |---|---|
-//! | `NAME/jobs/ID` | a job. Its id begins with the revision at which it was pushed, so the oldest comes first |
-//! | `NAME/claims/ID` | the claim of a worker, owned by its session: the job of a worker that dies is free again |
+//! | `NAME/jobs/ID` | a job. The id starts with the revision at which the job was pushed, so the oldest job sorts first |
+//! | `NAME/claims/ID` | a worker's claim, owned by the worker's lease. If the worker dies, the job becomes free again |
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "waiting needs a clock")]
 
 use std::collections::BTreeSet;
@@ -23,42 +23,42 @@ use crate::watch::{Event, Watch, WatchOptions};
 
 const JOBS: &[u8] = b"/jobs";
 const CLAIMS: &[u8] = b"/claims";
-/// Free jobs that a worker tries before it looks at the queue again.
+/// The number of free jobs that a worker tries to claim before it scans the queue again.
 const CANDIDATES: u64 = 16;
 
-/// One producer's or worker's access to a queue.
+/// A producer's or worker's handle to a job queue. Each job is delivered at least once.
 #[derive(Debug)]
 pub struct Queue {
     client: Client,
     name: Vec<u8>,
 }
 
-/// A claimed job. Dropping it gives it back to the queue; [`Job::finish`] removes it.
+/// A claimed job. [`Job::finish`] removes the job, and dropping it returns it to the queue.
 #[derive(Debug)]
 pub struct Job<'a> {
     client: &'a mut Client,
     session: &'a Session,
     key: Vec<u8>,
-    /// Empty once the claim is gone.
+    /// The key of the claim, or empty once the claim is gone.
     claim: Vec<u8>,
     token: Index,
     value: Vec<u8>,
 }
 
 impl Queue {
-    /// The queue of this name; nothing is sent yet.
+    /// Creates a handle for the queue `name`, without contacting the cluster.
     pub fn new(settings: Settings, name: &[u8]) -> std::io::Result<Self> {
         Self::with_access(settings, Access::default(), name)
     }
 
-    /// The same with TLS or a login. Sessions that are used with it must be of the same user.
+    /// Like [`Queue::new`], but with TLS or a login. Leases used with this queue must belong to the same user.
     pub fn with_access(settings: Settings, access: Access, name: &[u8]) -> std::io::Result<Self> {
         Ok(Self { client: Client::with_access(settings, access)?, name: name.to_vec() })
     }
 
-    /// Adds a job behind all that were pushed before this call, and gives its key.
+    /// Adds a job after all jobs that were pushed before this call, and returns the job's key.
     pub fn push(&mut self, value: &[u8]) -> Result<Vec<u8>, Error> {
-        // A count of no keys: a linearizable read that needs no view.
+        // Count an empty range to get the current revision: this is a linearizable read that needs no view.
         let nothing = ScanOptions { from: self.key(JOBS, b""), to: self.key(JOBS, &[0]), ..ScanOptions::default() };
         let (_, revision) = self.client.count(&nothing)?;
         let key = self.key(JOBS, format!("{:020}-{:016x}", revision.0, random()).as_bytes());
@@ -66,7 +66,7 @@ impl Queue {
         Ok(key)
     }
 
-    /// Claims the oldest free job, and waits at most for so long for one; none: there was none, or others were faster.
+    /// Claims the oldest free job, waiting at most `patience` for one. Returns `None` if there was no job or other workers claimed them first.
     pub fn claim<'a>(&'a mut self, session: &'a Session, patience: Duration) -> Result<Option<Job<'a>>, Error> {
         let began = Instant::now();
         loop {
@@ -90,7 +90,7 @@ impl Queue {
         }
     }
 
-    /// The claim's token and the job's value; none: another worker was faster.
+    /// Tries to claim one job. Returns the claim's token and the job's value, or `None` if another worker was faster.
     fn try_claim(&mut self, session: &Session, key: &[u8], claim: &[u8]) -> Result<Option<(Index, Vec<u8>)>, Error> {
         if session.is_leaving(claim) {
             session.wait_lost(LOOK);
@@ -107,7 +107,7 @@ impl Queue {
         Ok(decision.held.then_some((decision.revision, job.value)))
     }
 
-    /// Waits until the queue may differ from what it was at `revision`, or the session is lost. False: `goes_on` ended it.
+    /// Waits until the queue may have changed since `revision`, or the lease is lost. Returns `false` if `goes_on` stopped the wait.
     fn wait_for_change(
         &mut self,
         session: &Session,
@@ -132,10 +132,10 @@ impl Queue {
         Ok(false)
     }
 
-    /// The first ids of jobs or claims (0 = all), and the revision that they are of.
+    /// Returns the first `limit` ids of jobs or claims (0 for all), and the revision of the scan.
     fn ids(&mut self, part: &[u8], limit: u64) -> Result<(BTreeSet<Vec<u8>>, Index), Error> {
         match self.scan(part, limit) {
-            Err(error) if error.cause == Cause::ViewLost => self.scan(part, limit), // at another node
+            Err(error) if error.cause == Cause::ViewLost => self.scan(part, limit), // retry on another node
             scanned => scanned,
         }
     }
@@ -159,22 +159,22 @@ impl Queue {
 }
 
 impl Job<'_> {
-    /// What was pushed.
+    /// Returns the value that was pushed.
     pub fn value(&self) -> &[u8] {
         &self.value
     }
 
-    /// The job's key: the same for each worker that gets it.
+    /// Returns the job's key, which is the same for every worker that claims the job.
     pub fn key(&self) -> &[u8] {
         &self.key
     }
 
-    /// The fencing token: it rises from claim to claim, as [`Lock::token`](crate::Lock::token) does.
+    /// Returns the fencing token, which increases with each claim, like [`Lock::token`](crate::Lock::token).
     pub fn token(&self) -> Index {
         self.token
     }
 
-    /// Removes the job. False: the claim was lost with its session, and another worker does the job again.
+    /// Removes the job from the queue. Returns `false` if the claim was lost with its lease, in which case another worker repeats the job.
     pub fn finish(mut self) -> Result<bool, Error> {
         let mut builder = TransactionBuilder::default();
         let is_held = Condition { key: &self.claim, fact: Fact::CreateRevision(self.token), is: Comparison::Equal };

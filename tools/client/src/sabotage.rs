@@ -6,9 +6,9 @@ use std::sync::OnceLock;
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// The client forgets that an earlier attempt may have been executed (C-24).
+    /// The client forgets that an earlier attempt may have been executed.
     UncertainIsDefinite,
-    /// An attempt of a keep-alive has no timeout (C-44).
+    /// Keep-alive attempts have no timeout, so one hung node can make a lease expire.
     KeepAliveWaits,
 }
 
@@ -17,12 +17,12 @@ thread_local! {
 }
 static EVERYWHERE: OnceLock<Bug> = OnceLock::new();
 
-/// Plants a bug in this thread, or none.
+/// Plants a bug in the current thread. `None` removes it.
 pub fn arm(bug: Option<Bug>) {
     HERE.set(bug);
 }
 
-/// Plants a bug in the whole process, for good.
+/// Plants a bug in the whole process, permanently.
 pub fn arm_everywhere(bug: Bug) {
     EVERYWHERE.get_or_init(|| bug);
 }

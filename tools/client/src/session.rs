@@ -1,4 +1,4 @@
-//! A session that a thread keeps alive. Locks, elections and queues are built on it.
+//! A lease that a background thread renews. Locks, elections and queues are built on it.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where threads and clocks are")]
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -17,8 +17,8 @@ use crate::driver::Settings;
 use crate::error::{Error, More};
 use crate::machine::Number;
 
-/// A session that may own keys. It lasts as long as this value, and its keys go with it; if the process dies, or is cut off from the
-/// cluster, after its time.
+/// A lease that a background thread renews. Dropping the value closes the lease and removes the keys that it owns. If the process
+/// dies or cannot reach the cluster, the lease expires after its TTL.
 #[derive(Debug)]
 pub struct Session {
     id: SessionId,
@@ -35,40 +35,40 @@ struct Shared {
 
 #[derive(Debug)]
 struct State {
-    /// Until this [`uptime`] the session exists for certain.
+    /// The [`uptime`] until which the lease is guaranteed to exist.
     until: Duration,
     is_lost: bool,
-    /// Its owner has no use for it any more.
+    /// Whether the handle was dropped, so that the thread should close the lease.
     ends: bool,
-    /// Keys of locks and claims that were given up, and could not be removed then.
+    /// The keys of released locks and claims that could not be removed immediately.
     left: Vec<Left>,
-    /// There is something to do before the session has to be kept alive again.
+    /// Whether the thread has work to do before the next renewal is due.
     is_called: bool,
 }
 
-/// A key of the session that nobody wants any more.
+/// A key of the lease that is waiting to be removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Left {
     key: Vec<u8>,
     created: Created,
 }
 
-/// Which life of a key is meant: another handle of the same session may create it too.
+/// Identifies one creation of a key, because another user of the same lease may create the same key again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Created {
     At(Index),
-    /// By this transaction, if its conditions held. It may still be under way.
+    /// The key was created by this transaction if its conditions were met. The transaction may still be in flight.
     By(Number),
     Unknown,
 }
 
 impl Session {
-    /// Opens a session that lasts for `ttl` without a sign of life, from two seconds to a day.
+    /// Opens a lease that expires if it is not renewed for `ttl`. The TTL must be between two seconds and one day.
     pub fn open(settings: Settings, ttl: Duration) -> Result<Self, Error> {
         Self::open_with(settings, Access::default(), ttl)
     }
 
-    /// The same with TLS or a login. The session belongs to that user.
+    /// Like [`Session::open`], but with TLS or a login. The lease belongs to the authenticated user.
     pub fn open_with(settings: Settings, access: Access, ttl: Duration) -> Result<Self, Error> {
         let mut client = Client::with_access(settings, access.clone()).map_err(|error| Error::cannot_wait(&error))?;
         let sent = uptime();
@@ -87,7 +87,7 @@ impl Session {
         Ok(Self { id, access, shared, thread })
     }
 
-    /// Its id: the owner of its keys.
+    /// Returns the lease's id, which is used to attach keys to the lease.
     pub fn id(&self) -> SessionId {
         self.id
     }
@@ -96,7 +96,7 @@ impl Session {
         &self.access
     }
 
-    /// The transaction that was to create this key has failed: if it has taken effect, or still does, the key is removed.
+    /// Schedules the removal of `key` if the failed transaction that should have created it may have taken effect, or still may.
     pub(crate) fn undo(&self, key: &[u8], error: &Error) {
         if error.effect != Effect::None {
             let created = if let More::Number(number) = error.more { Created::By(number) } else { Created::Unknown };
@@ -104,7 +104,7 @@ impl Session {
         }
     }
 
-    /// Hands a key to the session's thread, which removes it when the cluster answers.
+    /// Passes a key to the renewal thread, which removes the key when the cluster is reachable.
     fn leave(&self, left: Left) {
         let mut state = self.shared.lock();
         state.left.push(left);
@@ -113,12 +113,12 @@ impl Session {
         self.shared.changed.notify_all();
     }
 
-    /// Whether this key was left, and may still be removed at any moment: it must not be used again yet.
+    /// Returns whether `key` is scheduled for removal. Such a key may be removed at any moment and must not be reused yet.
     pub(crate) fn is_leaving(&self, key: &[u8]) -> bool {
         self.shared.lock().left.iter().any(|left| left.key == key)
     }
 
-    /// Removes a key of this session: now, or when the cluster answers again, or with the session at the latest.
+    /// Removes a key of this lease now if possible, otherwise when the cluster is reachable again or the lease expires.
     pub(crate) fn give_up(&self, client: &mut Client, key: Vec<u8>, token: Index) {
         let left = Left { key, created: Created::At(token) };
         if !self.is_alive() || release(client, self.id, &left).is_err() {
@@ -126,14 +126,14 @@ impl Session {
         }
     }
 
-    /// Whether it is certainly there now. What must not be done twice is to carry the key's create revision along all the same: this
-    /// process may stand still behind this call.
+    /// Returns whether the lease is guaranteed to exist right now. The process can be paused just after this call, so an action that
+    /// must not happen twice should still carry the key's create revision as a fencing token.
     pub fn is_alive(&self) -> bool {
         let state = self.shared.lock();
         !state.is_lost && uptime() < state.until
     }
 
-    /// Waits until the session is not certain to be there any more, at most for so long. True: that is so.
+    /// Waits at most `patience` for the lease to be lost. Returns `true` if the lease is no longer guaranteed to exist.
     pub fn wait_lost(&self, patience: Duration) -> bool {
         let end = uptime().saturating_add(patience);
         let mut state = self.shared.lock();
@@ -145,14 +145,14 @@ impl Session {
             if now >= end {
                 return false;
             }
-            // The wait itself does not count suspend.
+            // Wait in short steps, because the condition variable's timeout does not count system suspend.
             let left = LOOK.min(end.min(state.until) - now);
             state = self.shared.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
         }
     }
 }
 
-/// Its keys are removed at once, if the cluster can be reached.
+/// Closes the lease, which removes its keys immediately if the cluster is reachable.
 impl Drop for Session {
     fn drop(&mut self) {
         let may_be_there = self.is_alive();
@@ -160,7 +160,7 @@ impl Drop for Session {
         (state.ends, state.is_called) = (true, true);
         drop(state);
         self.shared.changed.notify_all();
-        // Nobody is to wait for a cluster that has not been heard for the session's time.
+        // Do not block on a cluster that has not answered for the lease's whole TTL.
         if let Some(thread) = self.thread.take().filter(|_| may_be_there) {
             let _ = thread.join();
         }
@@ -173,15 +173,15 @@ impl Shared {
     }
 }
 
-/// How often who waits looks whether it still should.
+/// The interval at which a blocked call checks whether it should keep waiting.
 pub(crate) const LOOK: Duration = Duration::from_millis(100);
 
-/// Log time runs up to a tenth fast on older servers, and clocks differ in rate.
+/// Returns the part of the TTL that the client relies on. Log time runs up to 10% fast on older servers, and clock rates differ.
 fn relied_on(ttl: Duration) -> Duration {
     ttl * 9 / 10
 }
 
-/// Keeps the session alive until its owner has no use for it, or it is lost.
+/// Renews the lease until its handle is dropped or the lease is lost.
 fn keep(shared: &Shared, mut client: Client, id: SessionId, ttl: Duration) {
     let mut pause = ttl / 3;
     loop {
@@ -191,7 +191,7 @@ fn keep(shared: &Shared, mut client: Client, id: SessionId, ttl: Duration) {
         state.is_called = false;
         if state.ends {
             drop(state);
-            // If nobody hears it, the session ends by itself.
+            // If this request is lost, the lease expires on its own.
             let _ = client.close_lease(id);
             return;
         }
@@ -214,7 +214,7 @@ fn keep(shared: &Shared, mut client: Client, id: SessionId, ttl: Duration) {
             return;
         }
         if kept.is_ok() {
-            // Left keys get the time until the next keep-alive.
+            // Use the time until the next renewal to remove released keys.
             let in_time = left.iter().take_while(|_| uptime() < sent + ttl / 3);
             let gone: Vec<&Left> = in_time.filter(|left| release(&mut client, id, left).is_ok()).collect();
             shared.lock().left.retain(|left| !gone.contains(&left));
@@ -223,11 +223,11 @@ fn keep(shared: &Shared, mut client: Client, id: SessionId, ttl: Duration) {
     }
 }
 
-/// Removes a key, unless it is gone or was created anew.
+/// Removes a key, unless it is already gone or was recreated.
 fn release(client: &mut Client, session: SessionId, Left { key, created }: &Left) -> Result<(), Error> {
     let fact = match *created {
         Created::At(revision) => Fact::CreateRevision(revision),
-        // The question also keeps a late copy from creating the key afterwards (C-24).
+        // The query also prevents a delayed attempt from creating the key afterwards.
         Created::By(number) => match client.outcome(number)? {
             Fate::Executed(answer) => Fact::CreateRevision(answer.revision),
             Fate::Never => return Ok(()),
@@ -242,13 +242,13 @@ fn release(client: &mut Client, session: SessionId, Left { key, created }: &Left
     client.transaction(builder.transaction()).map(drop)
 }
 
-/// The session has ended meanwhile.
+/// Returns the error for a lease that was lost during an operation.
 pub(crate) fn lost() -> Error {
     Error {
         status: Status::NotExecuted,
         reason: Reason::SessionExpired,
         effect: Effect::None,
         cause: crate::error::Cause::Answered,
-        ..Error::senseless("the session has ended")
+        ..Error::senseless("the lease has expired or was closed")
     }
 }

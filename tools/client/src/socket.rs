@@ -1,4 +1,4 @@
-//! The two kinds of sockets that lead to a node.
+//! TCP and Unix sockets for connecting to a node.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where sockets are")]
 
 use std::fs::File;
@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::denial::{Denial, Denied};
 
-/// A TCP or a Unix stream, of the standard library or of mio.
+/// A TCP or Unix stream, from either the standard library or mio.
 #[derive(Debug)]
 pub(crate) enum Socket<T, U> {
     Tcp(T),
@@ -20,7 +20,7 @@ const SOCKET_NAME: &str = "raftkv.sock";
 /// The longest path that `sockaddr_un` holds on Linux.
 const PATH_BYTES_MAX: usize = 107;
 
-/// Connects to the socket at `path`, or to the one in that data directory. The path may be of any length.
+/// Connects to the socket at `path`, or to the socket inside `path` if it is a data directory. The path may have any length.
 pub(crate) fn connect_unix(path: &Path) -> io::Result<mio::net::UnixStream> {
     let path = if path.is_dir() { path.join(SOCKET_NAME) } else { path.to_owned() };
     let connected = match (path.parent(), path.file_name()) {

@@ -1,4 +1,4 @@
-//! The authorities that a client trusts, and the certificate that it presents.
+//! TLS settings: the CAs that a client trusts and the certificate that it presents.
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -11,29 +11,29 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use crate::denial::{Denial, Denied};
 use crate::pem;
 
-/// TLS settings of a client. A node's certificate must come from one of the authorities and name the host that was dialled.
+/// The TLS settings of a client. A node's certificate must be issued by a trusted CA and name the host that was dialled.
 #[derive(Clone)]
 pub struct Tls {
     config: Arc<ClientConfig>,
     server_name: Option<ServerName<'static>>,
 }
 
-/// The argument of [`Tls`] that cannot be used, and why.
+/// An invalid argument to a [`Tls`] method. Each variant contains a description of the problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// The authorities.
+    /// The CA certificates are invalid.
     Authority(String),
-    /// The client's certificate.
+    /// The client certificate is invalid.
     Certificate(String),
-    /// The client's key.
+    /// The client's private key is invalid.
     Key(String),
-    /// The server name.
+    /// The server name is invalid.
     ServerName(String),
 }
 
 impl Tls {
-    /// Trusts the authorities whose certificates are in this PEM text, and no others.
+    /// Creates settings that trust only the CA certificates in the given PEM text.
     pub fn new(authorities: &[u8]) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
         for (position, certificate) in certificates(authorities).map_err(TlsError::Authority)?.into_iter().enumerate() {
@@ -45,13 +45,13 @@ impl Tls {
             .expect("ring has cipher suites for the default versions")
             .with_root_certificates(roots)
             .with_no_client_auth();
-        // A resumed session shows no certificates: it would keep the identity of the clone that began it.
+        // A resumed TLS session exchanges no certificates, so it would keep the identity of the clone that started it.
         config.resumption = rustls::client::Resumption::disabled();
         Ok(Self { config: Arc::new(config), server_name: None })
     }
 
-    /// Presents a certificate, whose common name is the user. Both arguments are PEM; intermediates follow the client's own
-    /// certificate.
+    /// Sets a client certificate, whose common name is the user name. Both arguments are PEM. In `chain`, the client's own certificate
+    /// comes first, followed by any intermediates.
     pub fn with_certificate(mut self, chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
         let chain = certificates(chain).map_err(TlsError::Certificate)?;
         let key = private_key(key).map_err(TlsError::Key)?;
@@ -67,7 +67,7 @@ impl Tls {
         Ok(self)
     }
 
-    /// Expects this name in every node's certificate instead of the host that was dialled: behind tunnels and load balancers.
+    /// Expects this name in every node's certificate instead of the dialled host. Use this with tunnels and load balancers.
     pub fn with_server_name(self, name: &str) -> Result<Self, TlsError> {
         Ok(Self { server_name: Some(server_name(name).map_err(TlsError::ServerName)?), ..self })
     }
@@ -116,7 +116,7 @@ impl fmt::Debug for Tls {
 impl fmt::Display for TlsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (what, why) = match self {
-            Self::Authority(why) => ("authority", why),
+            Self::Authority(why) => ("CA certificate", why),
             Self::Certificate(why) => ("certificate", why),
             Self::Key(why) => ("key", why),
             Self::ServerName(why) => ("server name", why),

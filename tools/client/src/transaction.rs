@@ -1,4 +1,4 @@
-//! Transactions, and keys that end by themselves.
+//! Transactions, key expiry and leases.
 
 use std::time::Duration;
 
@@ -11,27 +11,27 @@ use protocol::{Index, SessionId};
 use crate::client::{Call, Client};
 use crate::error::Error;
 
-/// What a transaction did.
+/// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// All conditions held, and the first list of steps was done; else the second.
+    /// Whether all conditions were met. If so, the first list of steps was executed, otherwise the second.
     pub held: bool,
-    /// The log index that executed it.
+    /// The log index of the transaction.
     pub revision: Index,
     results: Option<Vec<u8>>,
 }
 
 impl Decision {
-    /// What each step brought, in order. None: the reply was lost, and the answer to the repeated request does not have it any more
-    /// (a session keeps 16 KiB of results).
+    /// Returns the result of each step, in order. Returns `None` if the original reply was lost and the session no longer stored the
+    /// results when the retry arrived. A session stores 16 KiB of results.
     pub fn results(&self) -> Option<Results<'_>> {
         self.results.as_deref().map(|results| Results::decode(results).expect("they were read before"))
     }
 }
 
 impl Client {
-    /// Does the steps of a transaction, all at one revision; or none, if one is refused: then the error has its position
-    /// ([`More::Refused`](crate::More::Refused)), counted over both lists.
+    /// Executes a transaction atomically at one revision. If a required step is refused, nothing is applied, and the error contains the
+    /// step's position ([`More::Refused`](crate::More::Refused)), counted over both lists.
     pub fn transaction(&mut self, transaction: Transaction<'_>) -> Result<Decision, Error> {
         let request = Request::Write(Command::Transaction(transaction));
         let answer = self.call(request, Call::default(), |reply| match &reply.body {
@@ -46,10 +46,10 @@ impl Client {
             }
             _ => None,
         })?;
-        answer.ok_or_else(|| Error::senseless("a transaction was answered with something else"))
+        answer.ok_or_else(|| Error::senseless("the transaction got an unexpected reply"))
     }
 
-    /// When a key ends by itself; none if it is not there.
+    /// Returns the expiry of a key, or `None` if the key does not exist.
     pub fn end_of(&mut self, key: &[u8]) -> Result<Option<KeyEnd>, Error> {
         let got = self.call(Request::GetEnd { key }, Call::default(), |reply| match reply.body {
             ReplyBody::KeyEnd(end) => Some(end),
@@ -61,7 +61,7 @@ impl Client {
         }
     }
 
-    /// Opens a session that may own keys, and lasts for so long without being kept. [`Session`](crate::Session) keeps one by itself.
+    /// Opens a lease that expires unless it is renewed within `ttl`. Use [`Lease`](crate::Lease) for a lease that is renewed automatically.
     pub fn open_lease(&mut self, ttl: Duration) -> Result<SessionTerms, Error> {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         let request = Request::Write(Command::OpenLease { ttl_ms });
@@ -69,10 +69,10 @@ impl Client {
             ReplyBody::Session(terms) => Some(terms),
             _ => None,
         })?;
-        terms.ok_or_else(|| Error::senseless("the session's terms are missing"))
+        terms.ok_or_else(|| Error::senseless("the reply does not contain the new lease"))
     }
 
-    /// The sessions that may own keys, by id. One that is opened or ends during the call may be among them or not.
+    /// Returns all leases, sorted by id. Leases that open, close or expire during the call may or may not be included.
     pub fn leases(&mut self) -> Result<Vec<OpenLease>, Error> {
         let mut all: Vec<OpenLease> = Vec::new();
         loop {
@@ -81,24 +81,24 @@ impl Client {
                 ReplyBody::Leases(page) if page.iter().all(|lease| lease.id > after) => Some(page.clone()),
                 _ => None,
             })?;
-            match page.ok_or_else(|| Error::senseless("the answer is no page of sessions"))? {
+            match page.ok_or_else(|| Error::senseless("the reply is not a valid page of leases"))? {
                 page if page.is_empty() => return Ok(all),
                 page => all.extend(page),
             }
         }
     }
 
-    /// Lets a lease last for its time again; [`Reason::SessionExpired`](crate::Reason::SessionExpired) if it is gone.
+    /// Renews a lease. Fails with [`Reason::SessionExpired`](crate::Reason::SessionExpired) if the lease no longer exists.
     pub fn keep_lease(&mut self, lease: SessionId) -> Result<(), Error> {
         let id = lease.0.to_le_bytes();
         self.call(Request::Write(Command::KeepLeases(Leases::one(&id))), Call::repeatable(), |_| ())
     }
 
-    /// Ends a lease, and with it the keys that it owns; [`Reason::SessionExpired`](crate::Reason::SessionExpired) if it is gone.
+    /// Closes a lease and removes its keys. Fails with [`Reason::SessionExpired`](crate::Reason::SessionExpired) if the lease no longer exists.
     pub fn close_lease(&mut self, lease: SessionId) -> Result<(), Error> {
         let closed = self.call(Request::Write(Command::CloseLease { lease }), Call::repeatable(), |_| ());
         match closed {
-            // An attempt whose reply was lost has closed it.
+            // An earlier attempt, whose reply was lost, has closed the lease.
             Err(error) if error.reason == protocol::reply::Reason::SessionExpired && error.attempts > 1 => Ok(()),
             closed => closed,
         }

@@ -1,4 +1,4 @@
-//! The bytes of one connection, plain or through TLS, over a socket that blocks or does not.
+//! The byte stream of one connection, with or without TLS, over a blocking or non-blocking socket.
 
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
@@ -10,10 +10,10 @@ use rustls::ClientConnection;
 use crate::access::Access;
 use crate::denial::Denied;
 
-/// A socket with the encryption that an [`Access`] asks for: for programs with an event loop of their own.
+/// A socket wrapped in the encryption that an [`Access`] specifies, for programs that have their own event loop.
 ///
-/// Reads and flushes carry the handshake along. Written bytes may stay inside until [`Write::flush`] succeeds, so call that after
-/// writing and after every event of the socket.
+/// Reads and flushes drive the TLS handshake. Written bytes may stay buffered until [`Write::flush`] succeeds, so flush after
+/// writing and after every socket event.
 pub struct Transport<S> {
     socket: S,
     tls: Option<Box<Encrypted>>,
@@ -22,20 +22,20 @@ pub struct Transport<S> {
 
 struct Encrypted {
     connection: ClientConnection,
-    /// Ciphertext from the socket. rustls alone would read 4 KiB with each system call.
+    /// Ciphertext read from the socket. Without this buffer, rustls would read only 4 KiB per system call.
     received: Vec<u8>,
-    /// The part of `received` that rustls has not taken.
+    /// The part of `received` that rustls has not consumed.
     unread: Range<usize>,
     progress: Progress,
 }
 
-/// How far a TLS connection has come; it decides what a failure means.
+/// The progress of a TLS connection, which determines how a failure is classified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Progress {
     Dialled,
     HelloSent,
     Heard,
-    /// The node has sent data. Only that shows in TLS 1.3 that it accepts the client's certificate.
+    /// The node has sent application data. In TLS 1.3, this is the only sign that it accepted the client's certificate.
     Accepted,
 }
 
@@ -61,13 +61,13 @@ impl<S: Read + Write> Transport<S> {
         Self { socket, tls: None, is_drained: false }
     }
 
-    /// The socket, to register it or to set its options.
+    /// Returns the underlying socket, for registering it with a poller or setting options.
     pub fn socket(&mut self) -> &mut S {
         &mut self.socket
     }
 
-    /// Whether the last read took all that had arrived, so that an event announces anything more. With TLS a short read does not
-    /// tell.
+    /// Returns whether the last read consumed all available data, so that it is safe to wait for the next socket event. With TLS, a
+    /// short read alone does not prove this.
     pub fn is_drained(&self) -> bool {
         self.is_drained
     }
@@ -101,7 +101,7 @@ impl<S: Read + Write> Read for Transport<S> {
 impl<S: Read + Write> Write for Transport<S> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.socket.write(bytes) };
-        // First, so that an error means that none of `bytes` can arrive (C-23).
+        // Send pending data first, so that an error guarantees that none of `bytes` can reach the node.
         tls.send(&mut self.socket)?;
         match tls.connection.writer().write(bytes)? {
             0 if !bytes.is_empty() => Err(ErrorKind::WouldBlock.into()),
@@ -115,7 +115,7 @@ impl<S: Read + Write> Write for Transport<S> {
 }
 
 impl Encrypted {
-    /// Decrypts what was received until `buffer` is full. None: more must be received; 0: the node has closed.
+    /// Decrypts received data into `buffer`. Returns `None` if more ciphertext is needed, and `Some(0)` if the node has closed the connection.
     fn decrypt(&mut self, socket: &mut impl Write, buffer: &mut [u8]) -> io::Result<Option<usize>> {
         let mut filled = 0;
         loop {
@@ -130,7 +130,7 @@ impl Encrypted {
             }
             self.unread.start += self.connection.read_tls(&mut &self.received[self.unread.clone()])?;
             if let Err(error) = self.connection.process_new_packets() {
-                // The alert tells the node's log why.
+                // Send the TLS alert, so that the node can log the reason.
                 let _ = self.connection.write_tls(socket);
                 return Err(match self.progress {
                     Progress::Accepted => io::Error::other(error),
@@ -140,7 +140,7 @@ impl Encrypted {
         }
     }
 
-    /// One read of the socket. An end without `close_notify` is an ordinary end: frames carry their lengths.
+    /// Reads from the socket once. EOF without `close_notify` counts as a normal close, because frame lengths reveal truncation.
     fn receive(&mut self, socket: &mut impl Read) -> io::Result<usize> {
         let read = socket.read(&mut self.received);
         let has_ended =
@@ -167,7 +167,7 @@ impl Encrypted {
     }
 }
 
-/// Whether a socket is not ready, which includes one that is still connecting.
+/// Returns whether `error` means that the socket is not ready or is still connecting.
 pub(crate) fn is_not_yet(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::NotConnected)
 }

@@ -9,9 +9,10 @@ use protocol::users::{is_name, Rights, UserAction, UserChange, UserList, NAME_BY
 use crate::client::{Call, Client, Written};
 use crate::error::Error;
 
-/// Changes need admin on all keys. They are writes like any other: executed once, [`Status::NotFound`] without such a user.
+/// Changing users requires the admin right on all keys. Changes are executed only once, like other writes, and fail with
+/// [`Status::NotFound`] if the user does not exist.
 impl Client {
-    /// The connection's user, and the users that it may see.
+    /// Returns the connection's user and the users that it is allowed to see.
     pub fn users(&mut self) -> Result<UserList, Error> {
         let list = self.call(Request::Users, Call::default(), |reply| match &reply.body {
             ReplyBody::Users(list) => Some(list.clone()),
@@ -20,8 +21,8 @@ impl Client {
         list.ok_or_else(|| Error::senseless("the answer does not name the users"))
     }
 
-    /// Creates a user without permissions; [`Status::Exists`] if there is one. Without a password only a certificate identifies it.
-    /// The password is hashed here, and not sent.
+    /// Creates a user without permissions. Fails with [`Status::Exists`] if the name is taken. A user without a password can
+    /// authenticate only with a certificate. The password is hashed locally, and only the hash is sent.
     pub fn add_user(&mut self, name: &str, password: Option<&[u8]>) -> Result<Written, Error> {
         let hash = password.map(hash).transpose()?;
         self.change_user(name, UserAction::Add(hash.as_ref().map(PasswordHash::as_bytes)))
@@ -38,12 +39,12 @@ impl Client {
         self.change_user(name, UserAction::SetPassword(hash.as_ref().map(PasswordHash::as_bytes)))
     }
 
-    /// Gives rights on all keys that begin with `prefix`; empty = all keys. Admin brings read and write.
+    /// Grants rights on all keys that start with `prefix`. An empty prefix matches all keys. Granting admin also grants read and write.
     pub fn grant(&mut self, name: &str, rights: Rights, prefix: &[u8]) -> Result<Written, Error> {
         self.change_user(name, UserAction::Grant(rights, prefix))
     }
 
-    /// Takes rights from `prefix` and all longer ones. Admin goes with read or write.
+    /// Revokes rights on `prefix` and on all longer prefixes that start with it. Revoking read or write also revokes admin.
     pub fn revoke(&mut self, name: &str, rights: Rights, prefix: &[u8]) -> Result<Written, Error> {
         self.change_user(name, UserAction::Revoke(rights, prefix))
     }
@@ -55,7 +56,7 @@ impl Client {
         if let UserAction::Grant(rights, prefix) | UserAction::Revoke(rights, prefix) = action {
             if rights == Rights::NONE || prefix.len() > PREFIX_BYTES_MAX {
                 return Err(unfit(&format!(
-                    "a permission has a right, and a prefix of at most {PREFIX_BYTES_MAX} bytes"
+                    "a permission needs at least one right and a prefix of at most {PREFIX_BYTES_MAX} bytes"
                 )));
             }
         }
@@ -69,11 +70,11 @@ fn hash(password: &[u8]) -> Result<PasswordHash, Error> {
     }
     let mut salt = [0; 16];
     let filled = crate::tls::provider().secure_random.fill(&mut salt);
-    filled.map_err(|_| Error { status: Status::Internal, ..unfit("the system gives no random numbers") })?;
+    filled.map_err(|_| Error { status: Status::Internal, ..unfit("the system's random source failed") })?;
     Ok(PasswordHash::new(password, salt))
 }
 
-/// A change that is not sent.
+/// Returns the error for an invalid change, which is not sent.
 fn unfit(why: &str) -> Error {
     Error { status: Status::BadRequest, effect: Effect::None, ..Error::senseless(why) }
 }

@@ -1,4 +1,4 @@
-//! Watching a range of keys, on a connection of its own: it goes on where it was, at another node, when one is lost.
+//! Watches a range of keys over a dedicated connection. If the connection is lost, the watch resumes on another node.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where sockets and clocks are")]
 
 use std::collections::VecDeque;
@@ -20,79 +20,79 @@ use crate::client::{owned, Entry};
 use crate::denial::{Denial, Denied};
 use crate::error::{Cause, Error, More};
 
-/// What is watched.
+/// The range and options of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WatchOptions {
-    /// First key, included.
+    /// The start of the range, inclusive.
     pub from: Vec<u8>,
-    /// First key that is not included; empty = to the end.
+    /// The end of the range, exclusive. Empty means unbounded.
     pub to: Vec<u8>,
-    /// Where to begin.
+    /// The starting point.
     pub start: Start,
-    /// Leave the values out.
+    /// Whether to omit the values.
     pub keys_only: bool,
 }
 
-/// What a watch tells.
+/// An event from a [`Watch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// What was known of the range is void: all its keys follow, then [`Event::Complete`]. That begins a watch of the state, and may
-    /// come whenever the changes since the last revision are not known any more.
+    /// Discard any local copy of the range: all current keys follow, then [`Event::Complete`]. A watch with [`Start::State`] begins with
+    /// this event. Any watch also gets a reset if the node no longer has the changes since the watch's last revision.
     Reset,
-    /// A key was written; after [`Event::Reset`]: it is there.
+    /// A key was written. During a reset, this event also lists each existing key.
     Written {
-        /// Which.
+        /// The key.
         key: Vec<u8>,
-        /// Its value and history.
+        /// The key's value and revisions.
         entry: Entry,
     },
-    /// A key is gone.
+    /// A key was removed.
     Removed {
-        /// Which.
+        /// The key.
         key: Vec<u8>,
-        /// At this revision.
+        /// The revision of the removal.
         revision: Index,
-        /// Why.
+        /// The cause of the removal.
         why: Removal,
     },
-    /// All changes up to this revision were told.
+    /// All changes up to this revision have been delivered.
     Complete(Index),
 }
 
-/// Why a key is gone.
+/// The cause of a key's removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Removal {
-    /// Somebody has removed it.
+    /// A client removed the key.
     Asked,
-    /// Its time has passed.
+    /// The key expired.
     Expired,
-    /// The session that owned it has ended.
+    /// The lease that owned the key expired or was closed.
     OwnerEnded,
 }
 
-/// A watch of a range. Blocks; nothing happens outside of its calls.
+/// A blocking watch on a range of keys. All I/O happens inside [`Watch::next`].
 #[derive(Debug)]
 pub struct Watch {
     endpoints: Vec<String>,
     access: Access,
-    /// The endpoint that served last. While it is merely down, denials of others are not final.
+    /// The endpoint that last served the watch. While that endpoint is merely unreachable, denials from other endpoints are not final.
     served_by: Option<String>,
-    /// The endpoint that is asked next.
+    /// The index of the next endpoint to try.
     next: usize,
     options: WatchOptions,
-    /// The revision up to which all was told, and whose it is.
+    /// The revision up to which all changes have been received. The revision belongs to `cluster`.
     position: Option<Index>,
     cluster: ClusterId,
     link: Option<Link>,
     events: VecDeque<Event>,
-    /// Connections since the last event that brought none.
+    /// The number of connections lost since the last event, which determines the backoff.
     failures: u32,
-    /// An endpoint belongs to another cluster than the one that was watched.
+    /// Whether an endpoint reported a different cluster than the one being watched.
     met_another: bool,
-    /// No connection is opened before this.
+    /// The earliest time for the next connection attempt.
     not_before: Instant,
 }
 
@@ -104,23 +104,24 @@ struct Link {
 
 const WATCH: RequestId = RequestId(1);
 const STATUS: RequestId = RequestId(2);
-/// A node says something once a second; one that is silent for so long is given up.
+/// The silence after which a connection is abandoned. A healthy node sends a frame every second.
 const SILENCE: Duration = Duration::from_secs(5);
 const CONNECT: Duration = Duration::from_secs(1);
-/// Before a node is asked again, for each that was asked in vain.
+/// The reconnect delay per failed connection.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Addresses that are remembered, those that nodes have named among them.
+/// The maximum number of endpoints, including those reported by nodes.
 const ENDPOINTS_MAX: usize = 32;
 
 impl Watch {
-    /// A watch that asks these nodes, in this order; it connects with the first call of [`Watch::next`].
+    /// Creates a watch that tries these nodes in order. The first call to [`Watch::next`] connects.
     ///
-    /// Panics without an endpoint.
+    /// Panics if `endpoints` is empty.
     pub fn new(endpoints: Vec<String>, options: WatchOptions) -> Self {
         Self::with_access(endpoints, options, Access::default())
     }
 
-    /// The same with TLS or a login. A call of [`Watch::next`] that connects may exceed its patience by the time that these take.
+    /// Like [`Watch::new`], but with TLS or a login. When [`Watch::next`] connects, it may exceed its timeout by the duration of the
+    /// handshake and login.
     pub fn with_access(endpoints: Vec<String>, options: WatchOptions, access: Access) -> Self {
         assert!(!endpoints.is_empty(), "a watch needs an endpoint to start from");
         let (cluster, link, events) = (ClusterId(0), None, VecDeque::new());
@@ -141,8 +142,8 @@ impl Watch {
         }
     }
 
-    /// The next event; none if nothing has happened for so long. An error says that no node could be asked; the next call tries again
-    /// and goes on where it was.
+    /// Returns the next event, or `None` if no event arrives within `patience`. An error means that no node could serve the watch. The
+    /// next call tries again and resumes at the same position.
     pub fn next(&mut self, patience: Duration) -> Result<Option<Event>, Error> {
         let until = crate::driver::deadline(patience);
         loop {
@@ -167,7 +168,7 @@ impl Watch {
         }
     }
 
-    /// The revision up to which all was told: where another watch can go on.
+    /// Returns the revision up to which all changes have been received. Another watch can resume from there with [`Start::After`].
     pub fn position(&self) -> Option<Index> {
         self.position
     }
@@ -179,7 +180,8 @@ impl Watch {
         }
     }
 
-    /// Asks each endpoint once, and once more if all of them belong to another cluster now: one that was restored, as a rule.
+    /// Tries each endpoint once. If that fails and an endpoint belongs to another cluster, usually a restored one, tries again and accepts
+    /// any cluster.
     fn connect(&mut self, until: Instant) -> Result<(), Error> {
         let first = self.connect_to(until, false);
         if first.is_ok() || !self.met_another {
@@ -194,7 +196,7 @@ impl Watch {
         for _ in 0..self.endpoints.len() {
             let address = self.endpoints[self.next % self.endpoints.len()].clone();
             let patience = CONNECT.min(until.saturating_duration_since(Instant::now())).max(Duration::from_millis(10));
-            // A handshake that every call cuts off would never end.
+            // Use the full connect timeout: a handshake that every call cuts short would never complete.
             let patience = if self.access.tls().is_some() || self.access.user().is_some() { CONNECT } else { patience };
             match self.open(&address, patience, may_change) {
                 Ok(link) => {
@@ -228,7 +230,7 @@ impl Watch {
                 self.met_another = true;
                 return Err(io::Error::other("it belongs to another cluster"));
             }
-            // Its revisions are others.
+            // The old cluster's revisions mean nothing in this cluster.
             (self.position, self.options.start) = (None, Start::State);
         }
         self.cluster = theirs.cluster;
@@ -238,13 +240,13 @@ impl Watch {
         let mut out = Vec::new();
         let header = |request| RequestHeader { request, deadline_ms: 5_000, ..RequestHeader::default() };
         Request::Watch(watch).encode(&header(WATCH), &mut out);
-        // It names the other nodes.
+        // The status lists the addresses of the other nodes.
         Request::Status.encode(&header(STATUS), &mut out);
         connection.send(&out)?;
         Ok(Link { connection, address: address.to_owned() })
     }
 
-    /// Takes the next frame, if one comes in time.
+    /// Processes the next frame, if one arrives in time.
     fn receive(&mut self, patience: Duration) -> Result<(), Ended> {
         let mut link = self.link.take().expect("it is connected");
         let received = link.connection.receive(patience.min(SILENCE));
@@ -263,7 +265,7 @@ impl Watch {
         }
     }
 
-    /// The node is gone: another one is asked.
+    /// Moves on to the next endpoint, with backoff, after a connection was lost.
     fn lost(&mut self) -> Ended {
         self.next += 1;
         self.not_before = Instant::now() + PAUSE * self.failures.min(20);
@@ -291,7 +293,7 @@ impl Watch {
             }
             (STATUS, _) => Ok(()),
             _ if Denial::of(reply.header.reason).is_some() => Err(Ended::Refused(Box::new(refused(&reply, address)))),
-            // The revision is another cluster's, or of a log that was given up: begin anew.
+            // The revision belongs to another cluster or to an abandoned log: restart from the current state.
             _ if reply.header.status == Status::ViewExpired => {
                 (self.position, self.options.start) = (None, Start::State);
                 Err(Ended::Lost)
@@ -304,7 +306,7 @@ impl Watch {
     fn take_events(&mut self, events: &Events<'_>) {
         self.failures = 0;
         if events.part == Part::First {
-            // Until it is complete again, a lost node means to begin anew.
+            // Until the reset is complete, a lost connection must restart it.
             (self.position, self.options.start) = (None, Start::State);
             self.events.push_back(Event::Reset);
         }
@@ -316,11 +318,11 @@ impl Watch {
     }
 }
 
-/// Why a connection has ended.
+/// The reason why a watch's connection closed.
 enum Ended {
-    /// Another node may do.
+    /// Another node may be able to serve the watch.
     Lost,
-    /// None will.
+    /// No node will serve the watch.
     Refused(Box<Error>),
 }
 
@@ -349,7 +351,7 @@ fn unreachable(address: &str, error: &io::Error) -> Error {
 fn refused(reply: &Reply<'_>, address: &str) -> Error {
     let message = if let ReplyBody::Message(text) = reply.body { text.to_owned() } else { String::new() };
     let (status, reason) = (reply.header.status, reply.header.reason);
-    // A server that does not know watches says so of the kind.
+    // Report a refusal without a reason as unsupported. A server that predates watches reports an unknown kind instead.
     let reason = if reason == Reason::None { Reason::Unsupported } else { reason };
     Error {
         status,

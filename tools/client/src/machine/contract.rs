@@ -1,4 +1,4 @@
-//! The whole contract of the machine: what goes in, what comes out, and how an operation ends.
+//! The interface of the state machine: its inputs, its actions and the results of operations.
 
 use protocol::reply::{Effect, Reason, SessionTerms, Status};
 use protocol::{RequestId, SessionId};
@@ -10,185 +10,185 @@ use crate::error::Cause;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(pub u64);
 
-/// A length of time in nanoseconds.
+/// A duration in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Span(pub u64);
 
-/// A node's client address, as an index into [`Machine::address`].
+/// The id of a node's client address. [`Machine::address`](super::Machine::address) returns the address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EndpointId(pub u32);
 
-/// One connection to an endpoint; a new life for each attempt to connect.
+/// The id of one connection to an endpoint. Every connection attempt gets a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId {
-    /// Whereto.
+    /// The endpoint that the connection leads to.
     pub endpoint: EndpointId,
-    /// Counts the attempts to connect there.
+    /// The number of this connection attempt at the endpoint.
     pub life: u32,
 }
 
-/// The caller's own number for an operation; handed back with its end.
+/// The caller's id for an operation, returned with the operation's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// What may be done about an attempt whose outcome is not known.
+/// The retry policy of an operation after an attempt with an unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Changes nothing: asked again anywhere.
+    /// The operation changes nothing and can be retried on any node.
     Read,
-    /// In a session: sent again under its number until its end is known. Without one: never sent again once an attempt
-    /// may have been executed, and ends as "outcome unknown".
+    /// In a session, the write is retried with the same number until its outcome is known. Without a session, the write fails with
+    /// "outcome unknown" as soon as an attempt may have been executed.
     Write,
-    /// May be executed twice, and has no number: sent again.
+    /// The operation is safe to execute twice and is retried without a session.
     Repeatable,
 }
 
-/// Tunables, fixed for a machine's life.
+/// The settings of a state machine, fixed at its creation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Where to start, in this order; more are learned from redirects.
+    /// The initial node addresses, tried in this order. The machine learns more addresses from redirects.
     pub endpoints: Vec<String>,
-    /// Follow 302 to the leader; otherwise a redirect ends the operation.
+    /// Whether to follow redirects to the leader. If `false`, a redirect completes the operation.
     pub follow_redirects: bool,
-    /// Number writes in a session; without, they go as they are. Needs `follow_redirects`.
+    /// Whether to number writes in a session, so that they can be retried safely. Requires `follow_redirects`.
     pub sessions: bool,
     /// How long to wait for a connection and its HELLO.
     pub connect_timeout: Span,
     /// How long one attempt of a read may take before another node is asked.
     pub read_attempt_timeout: Span,
-    /// End early, as not applied, when every known endpoint has been unreachable for so long.
+    /// The timeout for an unreachable cluster: operations fail early once every known endpoint has been unreachable for this long.
     pub unreachable_patience: Option<Span>,
-    /// Spreads back-off between clients.
+    /// The seed for the random jitter of retry delays.
     pub seed: u64,
 }
 
-/// What happened outside.
+/// An event that the driver passes to the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Input<'a> {
-    /// Time has passed (see [`Machine::next_deadline`]).
+    /// Time has passed. See [`Machine::next_deadline`](super::Machine::next_deadline).
     Tick,
     /// A new operation.
     Submit {
-        /// Comes back with the end.
+        /// The caller's id for the operation, returned in [`Action::Done`].
         token: Token,
-        /// What may be repeated.
+        /// The retry policy.
         kind: Kind,
         /// When the caller stops waiting.
         deadline: Time,
-        /// Ask only this endpoint, and end if it cannot be reached.
+        /// If set, only this endpoint is used, and the operation fails if the endpoint is unreachable.
         only: Option<EndpointId>,
     },
     /// A connection is open and its HELLO was accepted.
     Connected(ConnectionId),
-    /// A connection ended, or never opened. Requests above `sent` never left this process whole.
+    /// A connection closed or failed to open. Requests with ids above `sent` were never sent completely.
     Closed {
-        /// Which.
+        /// The connection that closed.
         connection: ConnectionId,
-        /// The last request whose whole frame was handed to the kernel; 0 = none.
+        /// The last request whose whole frame was passed to the kernel, or 0 for none.
         sent: RequestId,
-        /// Not a raftkv node, or no common version: asking again is pointless for now.
+        /// Whether the other side is not a raftkv node or has no protocol version in common with this client.
         incompatible: bool,
     },
-    /// A reply.
+    /// A reply has arrived.
     Reply {
-        /// Where it came from.
+        /// The connection on which the reply arrived.
         connection: ConnectionId,
-        /// To which request.
+        /// The id of the answered request.
         request: RequestId,
-        /// What became of it.
+        /// The status of the request.
         status: Status,
-        /// Why.
+        /// The detailed reason for the status.
         reason: Reason,
-        /// Whether it changed anything.
+        /// Whether the request changed anything.
         effect: Effect,
-        /// The leader, if named.
+        /// The leader's address, if the reply includes it.
         leader: Option<&'a str>,
         /// The session that was opened.
         session: Option<SessionTerms>,
     },
 }
 
-/// What is to be done outside.
+/// An action that the driver must perform for the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Connect and exchange HELLO; answer with `Connected` or `Closed`.
+    /// Connect and exchange HELLO, then report [`Input::Connected`] or [`Input::Closed`].
     Connect(ConnectionId),
-    /// Drop the connection; no `Closed` is wanted for it.
+    /// Close the connection without reporting [`Input::Closed`].
     Disconnect(ConnectionId),
-    /// Send the operation of this token.
+    /// Send one of the caller's operations.
     Send {
-        /// Where.
+        /// The connection to use.
         connection: ConnectionId,
-        /// Under this id: unique, and rising on every connection.
+        /// The request id. Ids are unique and increase on every connection.
         request: RequestId,
-        /// Which operation.
+        /// The operation to send.
         token: Token,
-        /// Under this number of a session; none = without a session.
+        /// The write's session and sequence number, or `None` to send it without a session.
         number: Option<Number>,
         /// Deadline for the server, in milliseconds; never 0.
         deadline_ms: u32,
     },
-    /// Send a request of the machine's own.
+    /// Send one of the machine's internal requests.
     SendOwn {
-        /// Where.
+        /// The connection to use.
         connection: ConnectionId,
-        /// Under this id.
+        /// The request id.
         request: RequestId,
-        /// What.
+        /// The request to send.
         own: Own,
         /// Deadline for the server, in milliseconds; never 0.
         deadline_ms: u32,
     },
-    /// The operation has ended; nothing more will be said of it.
+    /// An operation has completed. This is the last action for its token.
     Done {
-        /// Which.
+        /// The completed operation.
         token: Token,
-        /// How.
+        /// The operation's result.
         end: End,
     },
 }
 
-/// What the machine asks on its own behalf.
+/// An internal request that the machine sends to manage its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Own {
-    /// A session.
+    /// Opens a session.
     OpenSession,
-    /// That the session does not expire.
+    /// Renews the session so that it does not expire.
     KeepAlive(SessionId),
 }
 
-/// How an operation ended.
+/// The result of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The reply in the `Input::Reply` of this very step is the answer, success or not.
+    /// The result is the reply in this step's [`Input::Reply`], which may be a success or an error.
     Answered {
-        /// Who answered.
+        /// The endpoint that replied.
         endpoint: EndpointId,
-        /// How many attempts were sent.
+        /// The number of attempts that were sent.
         attempts: u32,
     },
-    /// No answer settles it.
+    /// The operation failed without a final reply.
     Failed(Failure),
 }
 
-/// An operation that no answer settled.
+/// The details of an operation that failed without a final reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// `NotExecuted` (certainly), `BadRequest` (its session was denied) or `Unknown`.
+    /// `NotExecuted` if the operation was definitely not executed, `BadRequest` if its session was denied, or `Unknown`.
     pub status: Status,
     /// The last reason that a node gave.
     pub reason: Reason,
-    /// Effect::None or Effect::Unknown, as `status`.
+    /// [`Effect::Unknown`] if the status is `Unknown`, and otherwise [`Effect::None`].
     pub effect: Effect,
-    /// What ended it.
+    /// The kind of failure.
     pub cause: Cause,
-    /// The endpoint that was involved last.
+    /// The last endpoint that was tried.
     pub endpoint: Option<EndpointId>,
-    /// The leader, where known.
+    /// The leader, if known.
     pub leader: Option<EndpointId>,
-    /// How many attempts were sent.
+    /// The number of attempts that were sent.
     pub attempts: u32,
-    /// Under which number, if any: what to ask about.
+    /// The write's session and sequence number, if any, for querying its outcome.
     pub number: Option<Number>,
 }
 

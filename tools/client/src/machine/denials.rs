@@ -1,4 +1,4 @@
-//! Nodes that deny access. One of them is skipped like one that is down; an operation ends once no other can take it.
+//! Handling of nodes that deny access. Such a node is skipped as if it were down, and an operation fails once no other node can serve it.
 
 use super::contract::{ConnectionId, EndpointId, Span, Time};
 use super::operation::Operation;
@@ -6,14 +6,14 @@ use super::Machine;
 use crate::error::Cause;
 
 impl Machine {
-    /// A connection did not open for lack of access. Its [`super::Input::Closed`] follows.
+    /// Records that a connection failed to open because access was denied. [`super::Input::Closed`] follows for this connection.
     pub(crate) fn denied(&mut self, now: Time, connection: ConnectionId) {
         if self.endpoints.is_current(connection) {
             self.endpoints.denied(now, connection.endpoint);
         }
     }
 
-    /// A node has accepted HELLO and verifies the password: the connection gets `more` time to open.
+    /// Extends the connect timeout by `more`, because the node has accepted HELLO and is verifying the password.
     pub(crate) fn logging_in(&mut self, connection: ConnectionId, more: Span) {
         if self.endpoints.is_current(connection) {
             self.endpoints.prolong(connection.endpoint, more);
@@ -21,7 +21,7 @@ impl Machine {
         }
     }
 
-    /// Ends the operations that have been denied, and have tried all other endpoints in vain.
+    /// Fails the operations that were denied and have tried all other endpoints without success.
     pub(super) fn end_denied(&mut self) {
         if self.waiting.is_empty() && self.unnumbered.is_empty() || self.endpoints.denier(Time(0)).is_none() {
             return;
@@ -39,7 +39,7 @@ impl Machine {
         (self.waiting, self.unnumbered) = (waiting, unnumbered);
     }
 
-    /// The endpoint whose denial keeps an operation from being done: the one that it needs, or any if no node has answered.
+    /// Returns the endpoint whose denial blocks `operation`: the endpoint that the operation needs or, if no node has answered, any denying endpoint.
     pub(super) fn denier(&self, operation: &Operation) -> Option<EndpointId> {
         let since = operation.submitted;
         let is_unanswered = matches!(operation.cause, Cause::Unreachable | Cause::ConnectionLost);

@@ -1,65 +1,65 @@
-//! Where a client may ask: the endpoints that it knows, what became of connecting to each, and which one it prefers.
+//! The client's endpoint table: the known addresses, their connection states and the preferred endpoint.
 
 use super::contract::{ConnectionId, EndpointId, Span, Time};
 use super::operation::doubled;
 
-/// Most endpoints that are remembered; redirects to more are answered as they are.
+/// The maximum number of endpoints. Redirects to further addresses are not followed.
 const ENDPOINTS_MAX: usize = 64;
-/// Pause before an endpoint that could not be reached is tried again: doubles up to the maximum.
+/// The initial delay before reconnecting to an unreachable endpoint. The delay doubles up to `REDIAL_MAX`.
 const REDIAL_MIN: Span = Span(5_000_000);
 const REDIAL_MAX: Span = Span(500_000_000);
-/// How long the preferred endpoint may take to connect before the others are tried as well: its node may hang, or its address may lead
-/// somewhere only inside the cluster's network. This is the delay between two attempts that RFC 8305 recommends.
+/// How long the preferred endpoint may take to connect before other endpoints are tried in parallel. Its node may hang, or its address
+/// may be reachable only inside the cluster's network. The value is the connection attempt delay that RFC 8305 recommends.
 const HEAD_START: Span = Span(250_000_000);
 
 /// All endpoints of a client.
 #[derive(Debug)]
 pub(super) struct Endpoints {
     all: Vec<Endpoint>,
-    /// Where operations without an endpoint of their own go: the leader, as far as is known.
+    /// The endpoint for operations that do not specify one: the presumed leader.
     preferred: EndpointId,
-    /// How the preferred endpoint was found, while it is connecting.
+    /// The head start of the preferred endpoint, while that endpoint is connecting.
     followed: Option<Followed>,
 }
 
 #[derive(Debug)]
 struct Endpoint {
     address: String,
-    /// The caller named it, not only a node.
+    /// Whether the caller supplied this address, as opposed to only a node reporting it.
     is_given: bool,
     link: Link,
     life: u32,
-    /// Connections that failed or ended since one was open.
+    /// The number of failed or closed connections since a connection last opened.
     failures: u32,
     /// The last attempt to connect did not succeed.
     is_unreached: bool,
-    /// It does not lead, and says that the leader is at its own address: the cluster means another node by that address.
+    /// Whether the node at this address redirected to this same address. Inside the cluster, the address then refers to a different node.
     is_mistaken: bool,
-    /// It has been open, so it is waited for when it cannot be reached.
+    /// Whether a connection has ever opened. If so, operations keep waiting for this endpoint while it is unreachable.
     was_open: bool,
-    /// When it last denied access, unless it has been open since.
+    /// The time of the last denial. Cleared when a connection opens.
     denied: Option<Time>,
-    /// When it last proved useless: it denied access, named another leader, or was not reached and never had been.
+    /// The last time that the endpoint denied access, redirected to another node, or failed to connect without ever having connected.
     useless: Option<Time>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Link {
-    /// Nobody has asked for it.
+    /// No operation has needed a connection yet.
     Idle,
-    /// Under way; its time counts from then.
+    /// Connecting. The connect timeout counts from this time.
     Connecting(Time),
     Open,
-    /// Failed; not tried before then.
+    /// The last connection failed, and no new one is attempted before this time.
     Down(Time),
 }
 
 /// The head start of the preferred endpoint.
 #[derive(Clone, Copy, Debug)]
 struct Followed {
-    /// The endpoint that named it as the leader, or else itself.
+    /// The endpoint that reported the preferred endpoint as leader, or else the preferred endpoint itself.
     by: EndpointId,
-    /// When the other endpoints are asked instead.
+    /// The time at which other endpoints are tried instead.
     until: Time,
 }
 
@@ -79,7 +79,7 @@ impl Endpoint {
         }
     }
 
-    /// Whether a connection is under way that should have been open by now, or that failed the last time.
+    /// Returns whether the endpoint is connecting and has either used up its head start or failed on the previous attempt.
     fn is_doubtful(&self, now: Time) -> bool {
         matches!(self.link, Link::Connecting(since) if self.is_unreached || now >= since.plus(HEAD_START))
     }
@@ -95,12 +95,12 @@ impl Endpoints {
         &self.of(endpoint).address
     }
 
-    /// Whether the address is known from nodes alone.
+    /// Returns whether the address was reported only by nodes.
     pub(super) fn is_named_only(&self, endpoint: EndpointId) -> bool {
         !self.of(endpoint).is_given
     }
 
-    /// The endpoint of an address that the caller gives, or a node names; added if it is new. None: too many are known.
+    /// Returns the endpoint id of an address, adding the address if it is new. Returns `None` if the table is full.
     pub(super) fn find_or_add(&mut self, address: &str, is_given: bool) -> Option<EndpointId> {
         let known = self.all.iter().position(|endpoint| endpoint.address == address);
         if known.is_none() && self.all.len() < ENDPOINTS_MAX {
@@ -133,7 +133,7 @@ impl Endpoints {
         self.all.iter().any(|endpoint| endpoint.link == Link::Open)
     }
 
-    /// Connections under way, with the time since when.
+    /// Returns the connections that are being opened, each with its start time.
     pub(super) fn connecting(&self) -> Vec<(ConnectionId, Time)> {
         let since = |endpoint: EndpointId| match self.link(endpoint) {
             Link::Connecting(since) => Some((self.connection(endpoint), since)),
@@ -142,8 +142,7 @@ impl Endpoints {
         (0..self.all.len()).map(id).filter_map(since).collect()
     }
 
-    /// When something is due here at the latest, but for the end of connecting: an endpoint may be tried again, or the leader
-    /// that was named has had its time.
+    /// Returns the next time at which an endpoint may be redialled or the head start runs out. Connect timeouts are not included.
     pub(super) fn next_deadline(&self, now: Time) -> Option<Time> {
         let redial = self.all.iter().filter_map(|endpoint| match endpoint.link {
             Link::Down(until) if until > now => Some(until),
@@ -152,7 +151,7 @@ impl Endpoints {
         redial.chain(self.followed.map(|followed| followed.until)).min()
     }
 
-    /// A connection is to be opened.
+    /// Records a new connection attempt and returns its id.
     pub(super) fn connect(&mut self, now: Time, endpoint: EndpointId) -> ConnectionId {
         let at = self.of_mut(endpoint);
         at.life += 1;
@@ -167,7 +166,7 @@ impl Endpoints {
         let at = self.of_mut(endpoint);
         (at.link, at.failures, at.is_unreached) = (Link::Open, 0, false);
         (at.was_open, at.denied, at.useless) = (true, None, None);
-        // Of greetings that race, the first one wins. A leader that was named keeps its head start.
+        // The first handshake to complete wins, except that a reported leader keeps its head start.
         let is_named = self.followed.is_some_and(|followed| followed.by != self.preferred);
         let wins = !is_named && matches!(self.link(self.preferred), Link::Connecting(_));
         if endpoint == self.preferred || wins {
@@ -175,7 +174,7 @@ impl Endpoints {
         }
     }
 
-    /// A connection has ended, or did not open. Gives the time at which the next one may be tried.
+    /// Records that a connection closed or failed to open. Returns the earliest time for the next attempt.
     pub(super) fn closed(&mut self, now: Time, endpoint: EndpointId) -> Time {
         let at = self.of_mut(endpoint);
         let until = now.plus(Span(doubled(REDIAL_MIN, at.failures, REDIAL_MAX)));
@@ -191,12 +190,12 @@ impl Endpoints {
         until
     }
 
-    /// Gives a connection under way more time.
+    /// Extends the timeout of a connection that is being opened.
     pub(super) fn prolong(&mut self, endpoint: EndpointId, more: Span) {
         if let Link::Connecting(since) = &mut self.of_mut(endpoint).link {
             *since = since.plus(more);
         }
-        // It has answered HELLO, so it does not hang.
+        // The node has answered HELLO, so it is not hung.
         self.followed.take_if(|followed| followed.by == endpoint && endpoint == self.preferred);
     }
 
@@ -209,18 +208,18 @@ impl Endpoints {
         self.of(endpoint).denied >= Some(since)
     }
 
-    /// The first endpoint that has denied access since then.
+    /// Returns the first endpoint that has denied access at or after `since`.
     pub(super) fn denier(&self, since: Time) -> Option<EndpointId> {
         (0..self.all.len()).map(id).find(|endpoint| self.has_denied(*endpoint, since))
     }
 
-    /// Whether every endpoint has proved useless since then.
+    /// Returns whether every endpoint has been marked `useless` at or after `since`.
     pub(super) fn are_exhausted(&self, since: Time) -> bool {
         self.all.iter().all(|endpoint| endpoint.useless >= Some(since))
     }
 
-    /// Prefers the leader that `by` has named, unless it is known that the address does not lead there: the last attempt to
-    /// connect failed or hangs, or another node answers.
+    /// Prefers the leader `named`, as reported by `by`. Returns `false` instead if that address is known not to reach the leader: the
+    /// last connection attempt failed or is hanging, or another node answers there.
     pub(super) fn follow(&mut self, now: Time, by: EndpointId, named: EndpointId) -> bool {
         self.of_mut(by).is_mistaken = named == by;
         self.of_mut(by).useless = Some(now);
@@ -243,15 +242,15 @@ impl Endpoints {
         matches!(self.link(endpoint), Link::Down(until) if until <= now)
     }
 
-    /// Goes on elsewhere if the preferred endpoint has had its time to connect; its connection may still open.
+    /// Prefers another endpoint if the head start has run out. The pending connection may still open.
     pub(super) fn expire(&mut self, now: Time) {
         if self.followed.is_some_and(|followed| followed.until <= now) {
             self.prefer_another(now);
         }
     }
 
-    /// Goes on with the next endpoint that may answer: behind the preferred one, or behind the one that named it, which has
-    /// nothing new to say and comes last. Without one, goes on with the endpoint whose time to try comes first.
+    /// Prefers the next endpoint that may answer. The search starts after the preferred endpoint, or after the endpoint that redirected
+    /// to it, which would only repeat the redirect and so comes last. If no endpoint qualifies, picks the first that can be redialled.
     pub(super) fn prefer_another(&mut self, now: Time) {
         let start = self.followed.take().map_or(self.preferred, |followed| followed.by);
         let count = self.all.len();

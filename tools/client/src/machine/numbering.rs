@@ -1,4 +1,4 @@
-//! The client's side of a session: which number a write gets, and when it may get one (C-24).
+//! The client side of a session: assigns sequence numbers to writes within the session's window.
 
 use std::collections::VecDeque;
 
@@ -7,23 +7,23 @@ use protocol::{Sequence, SessionId};
 
 use super::{Span, Time};
 
-/// What makes a write of a session the same write, however often it is sent.
+/// The session and sequence number that identify a write across all its retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Number {
     /// The session.
     pub session: SessionId,
-    /// Its sequence there.
+    /// The write's sequence number within the session.
     pub sequence: Sequence,
 }
 
-/// Whether there is a session, and its numbers.
+/// The state of the client's session.
 #[derive(Debug)]
 pub(super) enum Numbering {
-    /// Writes go without a session.
+    /// Writes are sent without a session.
     Off,
-    /// None is open; the next write asks for one.
+    /// No session is open. The next write requests one.
     Closed,
-    /// Asked for.
+    /// A session has been requested.
     Opening,
     Open(Session),
 }
@@ -33,9 +33,9 @@ pub(super) struct Session {
     id: SessionId,
     ttl: Span,
     window: u64,
-    /// The lowest sequence whose write has not ended.
+    /// The lowest sequence number whose write has not completed.
     first: u64,
-    /// For each sequence from `first` on that was given out: whether its write has ended.
+    /// For each assigned sequence number from `first` on, whether its write has completed.
     ended: VecDeque<bool>,
     last_use: Time,
 }
@@ -52,7 +52,7 @@ impl Numbering {
         });
     }
 
-    /// The next number; none without a session, or while the window is full.
+    /// Assigns the next number. Returns `None` if no session is open or the window is full.
     pub(super) fn assign(&mut self, now: Time) -> Option<Number> {
         let Self::Open(session) = self else { return None };
         if session.ended.len() as u64 >= session.window {
@@ -64,7 +64,7 @@ impl Numbering {
         Some(Number { session: session.id, sequence })
     }
 
-    /// The write of this number has ended: it will not be sent again.
+    /// Records that the write with this number has completed and will not be sent again.
     pub(super) fn ended(&mut self, number: Number) {
         let Self::Open(session) = self else { return };
         if session.id != number.session {
@@ -78,7 +78,7 @@ impl Numbering {
         }
     }
 
-    /// A node says that this session is gone.
+    /// Discards the session if it has this id, because the session has expired or is being closed.
     pub(super) fn lose(&mut self, id: SessionId) {
         if self.id() == Some(id) {
             *self = Self::Closed;
@@ -92,12 +92,12 @@ impl Numbering {
         }
     }
 
-    /// Every number that was given out has come to its end.
+    /// Returns whether a session is open and all its writes have completed.
     pub(super) fn is_at_rest(&self) -> bool {
         matches!(self, Self::Open(session) if session.ended.is_empty())
     }
 
-    /// When the session must be used so that it does not expire.
+    /// Returns the time at which the session must be renewed, which is half its TTL after the last use.
     pub(super) fn next_use(&self) -> Option<Time> {
         match self {
             Self::Open(session) => Some(session.last_use.plus(Span(session.ttl.0 / 2))),
@@ -105,7 +105,7 @@ impl Numbering {
         }
     }
 
-    /// The session to be kept alive now.
+    /// Returns the session's id if a keep-alive is due, and records the keep-alive as a use.
     pub(super) fn keep(&mut self, now: Time) -> Option<SessionId> {
         if self.next_use().is_none_or(|due| now < due) {
             return None;

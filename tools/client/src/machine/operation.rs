@@ -1,4 +1,4 @@
-//! One operation on its way, and how long its attempts last.
+//! The state of a pending operation and the timeouts of its attempts.
 
 use protocol::reply::Reason;
 
@@ -6,10 +6,10 @@ use super::contract::{ConnectionId, EndpointId, Kind, Own, Span, Time, Token};
 use super::numbering::Number;
 use crate::error::Cause;
 
-/// Longest patience with one attempt of a numbered write.
+/// The maximum timeout for one attempt of a numbered write.
 const ATTEMPT_MAX: Span = Span(16_000_000_000);
 
-/// Whose operation it is.
+/// The origin of an operation: the caller or the state machine itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum What {
     Caller(Token),
@@ -20,7 +20,7 @@ pub(super) enum What {
 pub(super) struct Operation {
     pub(super) what: What,
     pub(super) kind: Kind,
-    /// Once it has one, it keeps it.
+    /// The write's session and sequence number, which stay the same across retries.
     pub(super) number: Option<Number>,
     pub(super) submitted: Time,
     pub(super) deadline: Time,
@@ -30,15 +30,15 @@ pub(super) struct Operation {
     pub(super) timeouts: u32,
     /// The operation opens, renews or closes a lease, so it must not wait for a silent node until its deadline.
     pub(super) is_urgent: bool,
-    /// Answers that sent it elsewhere; they slow down.
+    /// The number of redirects and refusals so far, which determines the backoff.
     pub(super) refusals: u32,
-    /// An attempt may have been executed.
+    /// Whether an attempt may have been executed.
     pub(super) uncertain: bool,
-    /// Not to be sent before then.
+    /// The earliest time for the next attempt.
     pub(super) not_before: Time,
-    /// The connection of the attempt under way, and when it was sent.
+    /// The connection and send time of the attempt in flight.
     pub(super) attempt: Option<(ConnectionId, Time)>,
-    /// What the last attempt met.
+    /// The reason from the last attempt. `cause` and `endpoint` describe the same attempt.
     pub(super) reason: Reason,
     pub(super) cause: Cause,
     pub(super) endpoint: Option<EndpointId>,
@@ -69,13 +69,13 @@ impl Operation {
         }
     }
 
-    /// It may be sent again, whatever became of it.
+    /// Returns whether the operation is safe to retry even if an earlier attempt was executed.
     pub(super) fn may_repeat(&self) -> bool {
         self.kind != Kind::Write || self.number.is_some()
     }
 
-    /// When an attempt that nobody answers is given up for another, elsewhere. A write's patience doubles: it is not lost
-    /// on a busy cluster, and must not make it busier.
+    /// Returns the time at which an unanswered attempt is retried on another node. The timeout of a write doubles with each attempt:
+    /// on a busy cluster the write is slow rather than lost, and retries would add load.
     pub(super) fn attempt_end(&self, since: Time, patience: Span) -> Time {
         match (self.kind, self.number) {
             (Kind::Read, _) => since.plus(patience),
@@ -88,7 +88,7 @@ impl Operation {
     }
 }
 
-/// `first`, doubled `times` times, at most `most`; in nanoseconds.
+/// Returns `first` doubled `times` times and capped at `most`, in nanoseconds.
 pub(super) fn doubled(first: Span, times: u32, most: Span) -> u64 {
     first.0.saturating_mul(1_u64.checked_shl(times).unwrap_or(u64::MAX)).min(most.0)
 }

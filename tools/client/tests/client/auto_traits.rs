@@ -1,4 +1,4 @@
-//! Auto traits are part of the public interface: a private field can take them away.
+//! Auto traits are part of the public API, and adding a private field can remove them.
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 

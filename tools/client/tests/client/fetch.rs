@@ -1,4 +1,4 @@
-//! Fetching snapshots from nodes that answer otherwise than this version's do.
+//! Snapshot downloads from nodes that are older or send unexpected replies.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a node on loopback")]
 
 use std::io::{Read, Write};
@@ -13,7 +13,7 @@ use raftkv_client::{FetchError, SnapshotFetch};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A node that answers the HELLO, and then each fetch, with these bytes; then it closes.
+/// Starts a node that answers the HELLO and then each fetch with the given bytes, and then closes the connection.
 fn node(answers: Vec<Vec<u8>>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();

@@ -1,5 +1,5 @@
-//! The client's decisions without sessions, step by step: no socket, no clock. Above all: what is "not applied" and what is
-//! "unknown".
+//! Step-by-step tests of the client's state machine without sessions, sockets or a real clock. The main concern is the distinction
+//! between "not applied" and "outcome unknown".
 
 use protocol::reply::{Effect, Reason, Status};
 use protocol::RequestId;
@@ -44,7 +44,7 @@ impl Rig {
         self.step(Input::Submit { token: Token(token), kind, deadline, only: None })
     }
 
-    /// Moves the clock to the next deadline, until something is to be done.
+    /// Advances the clock from deadline to deadline until the machine produces actions.
     fn wait(&mut self) -> Vec<Action> {
         for _ in 0..1000 {
             self.now = self.machine.next_deadline().expect("something is due").max(self.now);
@@ -56,7 +56,7 @@ impl Rig {
         panic!("nothing happens any more");
     }
 
-    /// Submits a write and brings it onto a connection.
+    /// Submits an operation and drives the machine until the operation is sent.
     fn sent(&mut self, kind: Kind) -> (ConnectionId, RequestId) {
         let connection = connect(&self.submit(1, kind));
         send(&self.step(Input::Connected(connection)))
@@ -134,7 +134,7 @@ fn a_redirect_is_the_end_where_it_is_not_to_be_followed() {
     assert!(answered(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("b:1"))));
 }
 
-/// Behind a port mapping or a tunnel, the leader's own address leads nowhere.
+/// Through a port mapping or a tunnel, the leader's advertised address is unreachable.
 #[test]
 fn a_leader_whose_address_cannot_be_reached_is_found_among_the_endpoints() {
     let mut rig = Rig::new();
@@ -144,13 +144,13 @@ fn a_leader_whose_address_cannot_be_reached_is_found_among_the_endpoints() {
     let second = connect(&rig.close(inside, RequestId(0)));
     assert_eq!(second.endpoint, EndpointId(1), "the one that named it has nothing new to say");
     let sent = send(&rig.step(Input::Connected(second)));
-    // Another follower: the leader is the third, and the address inside is not waited for again.
+    // The second endpoint is a follower too. The client moves on to the third without waiting for the internal address again.
     let third = connect(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("inside:9")));
     assert_eq!(third.endpoint, EndpointId(2));
     let sent = send(&rig.step(Input::Connected(third)));
     let end = rig.reply(sent, Status::Created, Reason::None, None);
     assert!(matches!(end[..], [Action::Done { end: End::Answered { attempts: 3, .. }, .. }]), "{end:?}");
-    // It is remembered, whatever followers say late.
+    // The client remembers the leader's endpoint, even after late redirects from followers.
     assert_eq!(send(&rig.submit(2, Kind::Write)).0, third);
 }
 
@@ -164,14 +164,14 @@ fn a_leader_whose_address_swallows_packets_is_looked_for_elsewhere_meanwhile() {
     let sent = send(&rig.step(Input::Connected(second)));
     let third = connect(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("inside:9")));
     assert_eq!(third.endpoint, EndpointId(2));
-    // Slow, but there: from now on it is asked.
+    // The slow connection opens after all and is used from now on.
     let sent = send(&rig.step(Input::Connected(inside)));
     assert_eq!(rig.step(Input::Connected(third)), []);
     assert_eq!(sent.0, inside);
     assert!(answered(&rig.reply(sent, Status::Ok, Reason::None, None)));
 }
 
-/// Every node may call itself localhost:7400, and only one of them is that from here.
+/// Every node may advertise localhost:7400, but from the client that address reaches only one of them.
 #[test]
 fn a_leader_whose_address_leads_to_another_node_is_found_among_the_endpoints() {
     let mut rig = Rig::new();
@@ -192,7 +192,7 @@ fn a_leader_whose_address_leads_to_another_node_is_found_among_the_endpoints() {
     panic!("the third endpoint was not asked: {actions:?}");
 }
 
-/// The leader's process has restarted: nobody else leads, and followers still name it.
+/// The leader's process has restarted. No other node leads, and followers still report the old leader.
 #[test]
 fn a_leader_that_could_not_be_reached_is_tried_again() {
     let mut rig = Rig::with(|settings| Settings { endpoints: vec!["a:1".to_owned()], ..settings });
@@ -259,9 +259,7 @@ fn nodes_that_point_at_each_other_are_asked_ever_more_slowly_until_the_deadline(
     assert!(redirects < 200, "{redirects} redirects in five seconds");
 }
 
-/// Each way in which a write's attempt can end without an answer, and what may be said of it.
-/// However the clock falls, what is said in the end is what the last node said: no attempt begins that the deadline would cut
-/// off.
+/// For any deadline, the error reports the last node's reply, because no attempt starts that the deadline would cut short.
 #[test]
 fn an_operation_that_is_refused_until_its_deadline_ends_with_the_last_answer() {
     for (kind, patience) in (300..340).flat_map(|ms| [(Kind::Write, ms), (Kind::Read, ms)]) {
@@ -300,7 +298,7 @@ fn what_may_have_been_executed_is_unknown_and_is_never_sent_again() {
     let end = failure(&rig.wait());
     assert_eq!((end.status, end.effect, end.cause), (Status::Unknown, Effect::Unknown, Cause::Deadline));
 
-    // The node says that it does not know.
+    // The node reports an unknown outcome.
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
     assert!(answered(&rig.reply(sent, Status::Unknown, Reason::LeaderChanged, None)));
@@ -308,7 +306,7 @@ fn what_may_have_been_executed_is_unknown_and_is_never_sent_again() {
 
 #[test]
 fn what_certainly_was_not_executed_is_sent_elsewhere() {
-    // The connection ended before the frame was handed over whole.
+    // The connection closed before the whole frame was passed to the kernel.
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
     let before = RequestId(sent.1 .0 - 1);
@@ -323,7 +321,7 @@ fn what_certainly_was_not_executed_is_sent_elsewhere() {
     let sent = send(&rig.step(Input::Connected(connection)));
     assert!(answered(&rig.reply(sent, Status::Created, Reason::None, None)));
 
-    // Nobody can be reached until the deadline: not applied.
+    // No node is reachable before the deadline, so the write was not applied.
     let mut rig = Rig::new();
     let mut actions = rig.submit(1, Kind::Write);
     let end = loop {
@@ -375,7 +373,7 @@ fn a_repeated_write_that_is_refused_in_the_end_stays_unknown() {
     assert_eq!((end.status, end.effect), (Status::Unknown, Effect::Unknown));
 }
 
-/// The last attempt's "not executed" says nothing of an earlier attempt whose outcome is not known (C-24).
+/// "Not executed" for the last attempt does not settle an earlier attempt with an unknown outcome.
 #[test]
 fn c24_a_refused_attempt_does_not_make_an_uncertain_write_certain() {
     let refusals = [(Status::NotExecuted, Reason::Deadline), (Status::Redirect, Reason::NotLeader)];
@@ -396,7 +394,7 @@ fn a_read_of_a_node_that_says_nothing_goes_to_another() {
     let connection = connect(&rig.wait());
     assert_ne!(connection.endpoint, sent.0.endpoint);
     let again = send(&rig.step(Input::Connected(connection)));
-    // The first node answers after all: too late, and not an end.
+    // The first node's late reply does not complete the operation.
     assert_eq!(rig.reply(sent, Status::NotFound, Reason::None, None), []);
     assert!(answered(&rig.reply(again, Status::Ok, Reason::None, None)));
 }
@@ -448,7 +446,7 @@ fn a_connection_that_does_not_open_is_given_up() {
     assert!(actions.contains(&Action::Disconnect(connection)), "{actions:?}");
 }
 
-/// A caller that is busy between two submissions has not looked at its sockets: what it waits for may have come.
+/// A caller that is busy between two submissions has not polled its sockets, so the awaited reply may already have arrived.
 #[test]
 fn time_runs_out_only_when_the_sockets_were_looked_at() {
     let mut rig = Rig::with(|settings| Settings { unreachable_patience: Some(Span(200 * MS)), ..settings });
@@ -462,7 +460,7 @@ fn time_runs_out_only_when_the_sockets_were_looked_at() {
     assert_eq!(actions.len(), 4);
 }
 
-/// A long-lived client: an outage that it did not use says nothing about the next operation.
+/// For a long-lived client, an outage during an idle period does not count against the next operation.
 #[test]
 fn patience_begins_anew_with_the_first_operation_after_an_idle_time() {
     let mut rig = Rig::with(|settings| Settings { unreachable_patience: Some(Span(200 * MS)), ..settings });

@@ -1,4 +1,4 @@
-//! The client over real sockets, beside nodes that answer as a test wants.
+//! Tests of the client over real sockets, against scripted nodes.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "real sockets and threads")]
 
 use std::io::{Read, Write};
@@ -16,7 +16,7 @@ use protocol::request::{Incoming, Request, ViewId};
 use protocol::{ClusterId, Index, NodeId, RequestId, SessionId};
 use raftkv_client::{Cause, Client, ScanOptions, Settings};
 
-/// A node that answers each request with what `answer` says, and goes away for ever when that is nothing; its address.
+/// Starts a node that replies to each request with `answer` and stops for good when that returns `None`. Returns the node's address.
 fn node(answer: impl Fn(&Incoming<'_>) -> Option<Reply<'static>> + Send + 'static) -> String {
     node_of(ClusterId(1), answer)
 }
@@ -34,7 +34,7 @@ fn node_of(cluster: ClusterId, answer: impl Fn(&Incoming<'_>) -> Option<Reply<'s
     address
 }
 
-/// Until the client closes; `None`: the node goes away.
+/// Serves one connection until the client closes it. Returns `None` if the node should stop.
 fn serve(
     mut stream: TcpStream,
     cluster: ClusterId,
@@ -70,7 +70,7 @@ fn reply(status: Status, reason: Reason, body: ReplyBody<'static>) -> Reply<'sta
     Reply { header, leader: None, body, trailer: &[] }
 }
 
-/// A node that leads.
+/// Starts a node that acts as the leader.
 fn leader() -> String {
     node(|incoming| {
         Some(match incoming.request {
@@ -83,7 +83,7 @@ fn leader() -> String {
     })
 }
 
-/// A node that says that the leader is at this address.
+/// Starts a node that redirects to `leader`.
 fn follower(leader: &str) -> String {
     let address: &'static str = leader.to_owned().leak();
     node(move |_| {
@@ -92,7 +92,7 @@ fn follower(leader: &str) -> String {
     })
 }
 
-/// An address where nobody listens. A connection keeps its port from the listeners of other tests.
+/// Returns an address with no listener. An open connection reserves the port, so that other tests cannot listen on it.
 fn nobody() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let holder = std::net::TcpStream::connect(listener.local_addr().expect("it has one")).expect("it listens");
@@ -106,10 +106,10 @@ fn client(endpoints: Vec<String>, timeout_ms: u64) -> Client {
     Client::new(Settings { timeout, ..Settings::new(endpoints) }).expect("a client")
 }
 
-/// The tests of the machine show in virtual time how soon it is found.
+/// The state machine's tests check, in virtual time, how quickly the leader is found.
 #[test]
 fn a_leader_that_is_named_by_an_address_of_another_network_is_found_among_the_endpoints() {
-    // Nobody listens; and a name that no name server knows here.
+    // An address with no listener, and a name that does not resolve.
     for inside in [nobody(), "node-1.invalid:7400".to_owned()] {
         let (follower, leader) = (follower(&inside), leader());
         let mut client = client(vec![follower, leader.clone()], 5000);
@@ -121,7 +121,7 @@ fn a_leader_that_is_named_by_an_address_of_another_network_is_found_among_the_en
     }
 }
 
-/// Behind a tunnel, 127.0.0.1:7400 may be a node of another cluster: what is written there would be lost.
+/// Through a tunnel, 127.0.0.1:7400 may be a node of another cluster, and writes sent there would be lost.
 #[test]
 fn a_redirect_does_not_lead_to_another_cluster() {
     let stranger = node_of(ClusterId(2), |_| panic!("nothing is to arrive"));
@@ -135,7 +135,7 @@ fn a_redirect_does_not_lead_to_another_cluster() {
     assert_eq!(error.leader.as_deref(), Some(address));
 }
 
-/// Who asks for the cluster's status has not named the addresses that come with it.
+/// Addresses from a status reply were not given by the caller, so they must not lead the client to another cluster.
 #[test]
 fn a_status_makes_no_endpoint_of_another_cluster_s_node() {
     let status = |cluster, id, members| {
@@ -169,7 +169,7 @@ fn a_status_makes_no_endpoint_of_another_cluster_s_node() {
     assert_eq!((error.status, error.effect), (Status::NotExecuted, Effect::None), "{error}");
 }
 
-/// `localhost` is ::1 first on many machines, and a server may listen on 127.0.0.1 alone.
+/// On many machines `localhost` resolves to ::1 first, while a server may listen only on 127.0.0.1.
 #[test]
 fn every_address_of_a_name_is_tried_before_a_node_counts_as_unreachable() {
     let port = leader().rsplit_once(':').expect("a port").1.to_owned();
@@ -191,14 +191,14 @@ fn a_request_that_no_node_would_take_is_refused_and_not_sent() {
     for error in refused {
         let expected = (Status::TooLarge, Effect::None, Cause::TooLong);
         assert_eq!((error.status, error.effect, error.cause), expected, "{error}");
-        assert!(error.to_string().ends_with("no node takes more than 16777216; it was not sent"), "{error}");
+        assert!(error.to_string().ends_with("no node accepts more than 16777216; it was not sent"), "{error}");
     }
     assert_eq!(client.pipeline().pending(), 0);
 }
 
 #[test]
 fn c23_a_node_s_reason_outlives_the_search_for_another_node() {
-    // The session's opening is refused for want of a leader; the other nodes are down.
+    // Opening the session is refused because there is no leader. The other nodes are down.
     let leaderless = node(|_| Some(reply(Status::NotExecuted, Reason::NoLeader, ReplyBody::Empty)));
     for endpoints in [vec![leaderless.clone(), nobody(), nobody()], vec![nobody(), leaderless.clone(), nobody()]] {
         let error = client(endpoints, 400).put(b"k", b"v").expect_err("no leader");
@@ -210,7 +210,7 @@ fn c23_a_node_s_reason_outlives_the_search_for_another_node() {
 
 #[test]
 fn a_read_s_node_is_asked_to_answer_before_the_client_gives_up() {
-    // A node without a leader holds a read for as long as it may, and then says why it could not answer.
+    // A node without a leader holds a read until the deadline and then reports why it could not answer.
     let (told, tells) = std::sync::mpsc::channel();
     let address = node(move |incoming| {
         told.send(incoming.header.deadline_ms).expect("the test listens");

@@ -1,5 +1,5 @@
-//! The client's decisions with sessions, step by step: each write is sent as often as it takes, under one number, and what
-//! is said of it is certain or "unknown", never a guess (C-24).
+//! Step-by-step tests of the client's state machine with sessions. Every retry of a write uses the same number, and the reported
+//! outcome is either definite or "unknown", never a guess.
 
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, SessionTerms, Status};
@@ -28,7 +28,7 @@ struct Sent {
 }
 
 impl Rig {
-    /// Connected, with nothing sent.
+    /// Creates a rig that is connected and has sent nothing.
     fn new() -> Rig {
         let settings = Settings {
             endpoints: vec!["a:1".to_owned(), "b:1".to_owned()],
@@ -48,7 +48,7 @@ impl Rig {
         rig
     }
 
-    /// With session 40 open, and its first write sent.
+    /// Creates a rig with session 40 open and its first write sent.
     fn open() -> (Rig, Sent) {
         let mut rig = Rig::new();
         let asked = own(&rig.submit(1, Kind::Write), Own::OpenSession);
@@ -67,7 +67,7 @@ impl Rig {
         self.step(Input::Submit { token: Token(token), kind, deadline, only: None })
     }
 
-    /// Moves the clock to the next deadline, until something is to be done.
+    /// Advances the clock from deadline to deadline until the machine produces actions.
     fn wait(&mut self) -> Vec<Action> {
         for _ in 0..1000 {
             self.now = self.machine.next_deadline().expect("something is due").max(self.now);
@@ -100,7 +100,7 @@ impl Rig {
         self.step(Input::Reply { connection, request, status, reason, effect: Effect::None, leader, session })
     }
 
-    /// The connection ends, and the next one opens: what is sent there at once.
+    /// Closes the connection, opens the next one, and returns the actions that follow immediately.
     fn reconnect(&mut self, sent: RequestId) -> Vec<Action> {
         let mut actions = self.step(Input::Closed { connection: self.connection, sent, incompatible: false });
         while actions.is_empty() {
@@ -184,13 +184,13 @@ fn a_redirect_an_unknown_outcome_and_a_silent_node_keep_the_number() {
     assert_eq!(rig.reply(redirected, Status::Unknown, Reason::LeaderChanged), [], "after a pause");
     let repeated = one(&rig.wait());
     assert_eq!(repeated.number, sent.number);
-    // Nobody answers: another node is asked, and then less and less often.
+    // No reply arrives: the client tries another node, at growing intervals.
     let before = rig.now;
     let elsewhere = one(&rig.wait());
     assert_eq!(elsewhere.number, sent.number);
     assert_ne!(elsewhere.connection.endpoint, repeated.connection.endpoint);
     assert!(rig.now.0 - before.0 >= 2000 * MS, "patience grows with each attempt");
-    // The first answer to come in ends it, the other one is late.
+    // The first reply completes the write, and the later one is ignored.
     assert!(answered(&rig.reply(elsewhere, Status::Created, Reason::None)));
     assert_eq!(rig.reply(repeated, Status::Created, Reason::None), []);
 }
@@ -208,7 +208,7 @@ fn at_its_deadline_a_write_is_unknown_and_its_number_is_told() {
     assert_eq!(rig.machine.close_session(), None, "somebody may want to ask");
 }
 
-/// After expiry: a write of which no attempt may have been executed begins anew, any other is unknown.
+/// After the session expires, a write restarts if no attempt can have been executed. Otherwise its outcome is unknown.
 #[test]
 fn c24_an_expired_session_is_an_answer_only_for_a_first_attempt() {
     for reason in [Reason::SessionExpired, Reason::Forgotten] {
@@ -223,7 +223,7 @@ fn c24_an_expired_session_is_an_answer_only_for_a_first_attempt() {
         let end = failure(&rig.reply(again, Status::NotExecuted, reason));
         assert_eq!((end.status, end.effect, end.cause), (Status::Unknown, Effect::Unknown, Cause::Answered));
         assert_eq!((end.reason, end.number), (reason, sent.number));
-        // The next write has a session of its own.
+        // The next write opens a new session.
         own(&rig.submit(2, Kind::Write), Own::OpenSession);
     }
 }
@@ -243,7 +243,7 @@ fn c24_a_refused_attempt_does_not_make_an_uncertain_write_certain_but_never_does
     let end = failure(&rig.reply(again, Status::NotExecuted, Reason::Deadline));
     assert_eq!((end.status, end.effect), (Status::Unknown, Effect::Unknown));
 
-    // Another node may have smaller limits or an older version: it says so before anybody looks at the session.
+    // Another node may have lower limits or an older version, and then refuses the write before checking the session.
     for (status, reason) in [
         (Status::TooLarge, Reason::ValueTooLarge),
         (Status::BadRequest, Reason::UnknownKind),
@@ -322,7 +322,7 @@ fn a_session_is_kept_alive_while_it_is_waited_for_and_not_used() {
 }
 
 impl Rig {
-    /// Lets writes pass until the machine asks something on its own.
+    /// Advances the clock until the machine sends an internal request, ignoring retries of writes.
     fn wait_for_own(&mut self) -> Vec<Action> {
         loop {
             let actions = self.wait();

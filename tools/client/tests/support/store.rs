@@ -1,4 +1,4 @@
-// A node of one thread that keeps a few keys, for the examples of this crate's documentation.
+// A single-threaded node that stores a few keys, for the examples in this crate's documentation.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -77,7 +77,7 @@ impl Store {
     }
 }
 
-/// Starts it, for as long as the process runs; its address.
+/// Starts the node, which runs until the process exits, and returns its address.
 pub fn start() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("it has one").to_string();
