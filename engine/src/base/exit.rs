@@ -1,25 +1,25 @@
-//! Exit codes of the server. Scripts and supervisors rely on them; they never change their meaning.
+//! Exit codes of the server. Scripts and supervisors rely on them, so their meanings never change.
 
 /// A clean stop.
 pub const OK: i32 = 0;
-/// The command line makes no sense.
+/// The command line is invalid.
 pub const USAGE: i32 = 2;
-/// An impossible or diverged state, or a panic: a bug or damaged memory. Look at what was printed before restarting.
+/// An impossible or diverged state, or a panic, caused by a bug or by memory corruption. Read the output before restarting.
 pub const IMPOSSIBLE: i32 = 70;
-/// The data directory is locked by another server, or a port is taken.
+/// The data directory is locked by another server, or a port is in use.
 pub const BUSY: i32 = 73;
 /// The disk failed.
 pub const IO: i32 = 74;
-/// Not now: a name or an address of this machine is not known yet. Start it again.
+/// A temporary failure: a name or an address of this machine is not available yet. Start the server again.
 pub const TRY_AGAIN: i32 = 75;
 /// The configuration or the data was refused.
 pub const REFUSED: i32 = 78;
 
-/// Why a server does not start.
+/// The reason why a server failed to start.
 #[derive(Clone, Debug)]
 pub struct StartError {
     /// The process's exit code.
     pub exit_code: i32,
-    /// One or two sentences for a person.
+    /// A message of one or two sentences for the operator.
     pub text: String,
 }

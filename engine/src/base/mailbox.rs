@@ -1,4 +1,4 @@
-//! The one way between threads: a link of reusable batches, and a parked flag per sleeping thread.
+//! The only channel between threads: a link that carries reusable batches, and a parked flag for each sleeping thread.
 //!
 //! ```text
 //!  producer                                  consumer
@@ -6,16 +6,16 @@
 //!          (never blocks)   <-- back -----             gives it back
 //! ```
 //!
-//! One batch is being filled, and at most two urgent ones travel. A sender that may not send keeps filling, so a
+//! The sender fills one batch while at most two urgent batches are in flight. A sender that may not send keeps filling its batch. So the
 //! queue needs no other bound, a send cannot fail or block, and load makes batches bigger instead of queues longer.
 //!
-//! A thread that sleeps owns one [`Parking`], whatever the number of its links. It says that it is about to sleep, looks
-//! once more at all its links, and only then sleeps; whoever sends to it pushes first and then wakes it only if it had
-//! said so. A `SeqCst` fence stands between the two steps on both sides: at least one of them sees the other.
-//! The same protocol wakes a sender that was [`Flush::Busy`] when a batch comes back.
+//! A thread that sleeps owns one [`Parking`], however many links it has. The thread sets its parked flag, checks all its links once more,
+//! and only then sleeps. A sender pushes first, and then wakes the thread only if the flag is set. Both sides have a `SeqCst` fence
+//! between their two steps, so at least one side sees the other's write. The same protocol wakes a sender that got [`Flush::Busy`] when a
+//! batch is returned.
 //!
-//! A consumer that will wake soon anyway, and has no use for a link's batches before, may say so ([`Receiver::defer_below`]):
-//! then [`Sender::flush_deferrable`] lets it sleep. Batches that may wait are small, so more of them may travel.
+//! A consumer that will wake soon anyway, and does not need a link's batches before then, can call [`Receiver::defer_below`].
+//! [`Sender::flush_deferrable`] then lets it sleep. Deferrable batches are small, so more of them may be in flight.
 
 mod park;
 mod ring;
@@ -29,14 +29,14 @@ pub use park::{Parking, ThreadPark, Wake};
 use ring::{Ring, SLOTS};
 use sync::{fence, AtomicBool, AtomicUsize, Ordering};
 
-/// Urgent batches that travel at a time.
+/// Maximum number of urgent batches in flight.
 const URGENT_MAX: usize = 2;
 
-/// What travels over a link: vectors that keep their capacity.
+/// The unit sent over a link: one or more vectors that keep their capacity between uses.
 pub trait Batch: Default + Send {
-    /// Nothing in it: not worth sending.
+    /// Returns whether the batch is empty. An empty batch is not sent.
     fn is_empty(&self) -> bool;
-    /// Empties it and keeps its capacity.
+    /// Empties the batch and keeps its capacity.
     fn clear(&mut self);
 }
 
@@ -50,26 +50,26 @@ impl<T: Send> Batch for Vec<T> {
     }
 }
 
-/// What became of a batch that was to be sent.
+/// The result of flushing a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flush {
-    /// It travels, and a fresh one is being filled.
+    /// The batch was sent, and the sender has an empty batch to fill.
     Sent,
     /// There was nothing to send.
     Empty,
-    /// Too many travel: keep filling. The consumer wakes this thread's [`Parking`] when one comes back; then flush again.
+    /// Too many batches are in flight. Keep filling, and flush again when the consumer returns a batch and wakes this thread's [`Parking`].
     Busy,
 }
 
-/// What both ends share.
+/// The state shared by both ends of a link.
 struct Rings<B> {
-    /// Filled batches, on their way to the consumer.
+    /// Filled batches, from the producer to the consumer.
     forward: Ring<B>,
-    /// Emptied batches, on their way back.
+    /// Emptied batches, from the consumer back to the producer.
     back: Ring<B>,
-    /// The sender holds something to send and may not send it. Written by the sender alone.
+    /// The sender has data to send but too many batches in flight. Written only by the sender.
     starved: AtomicBool,
-    /// The least weight of all travelling batches that wakes the receiver. Written by the receiver alone.
+    /// The total weight of in-flight batches at which the receiver is woken. Written only by the receiver.
     threshold: AtomicUsize,
     consumer: Arc<Parking>,
     producer: Arc<Parking>,
@@ -79,9 +79,9 @@ struct Rings<B> {
 pub struct Sender<B: Batch> {
     link: Arc<Rings<B>>,
     filling: B,
-    /// The weights of the batches that have not come back, oldest first; none for an urgent one.
+    /// The weights of the batches that have not been returned, oldest first. An urgent batch has `None`.
     travelling: VecDeque<Option<usize>>,
-    /// Batches that have come back. The newest is filled next, so that few of them grow.
+    /// Returned batches. The most recent is filled next, so that only a few of them grow.
     free: Vec<B>,
 }
 
@@ -90,14 +90,14 @@ pub struct Receiver<B: Batch> {
     link: Arc<Rings<B>>,
 }
 
-/// A batch in the consumer's hands. Goes back to the sender, cleared, when it is dropped.
+/// A batch held by the consumer. Dropping it clears the batch and returns it to the sender.
 pub struct Taken<'a, B: Batch> {
     link: &'a Rings<B>,
-    /// Always there; taken by `drop`.
+    /// Always `Some` until `drop` takes the batch.
     batch: Option<B>,
 }
 
-/// Makes a link from the thread that sleeps in `producer` to the one that sleeps in `consumer`.
+/// Creates a link from the thread that sleeps in `producer` to the thread that sleeps in `consumer`.
 pub fn link<B: Batch>(consumer: Arc<Parking>, producer: Arc<Parking>) -> (Sender<B>, Receiver<B>) {
     let link = Arc::new(Rings {
         forward: Ring::new(),
@@ -112,18 +112,18 @@ pub fn link<B: Batch>(consumer: Arc<Parking>, producer: Arc<Parking>) -> (Sender
 }
 
 impl<B: Batch> Sender<B> {
-    /// The batch that is being filled.
+    /// Returns the batch that is being filled.
     pub fn batch(&mut self) -> &mut B {
         &mut self.filling
     }
 
-    /// Sends what was filled, and wakes the consumer if it sleeps.
+    /// Sends the current batch and wakes the consumer if it is asleep.
     pub fn flush(&mut self) -> Flush {
         self.flush_deferrable(|_| None)
     }
 
-    /// As [`Sender::flush`], but the consumer is not woken while the batches on their way weigh less than its threshold; one without a
-    /// `weight` is urgent. The last batch that can travel always wakes it, so nothing urgent is ever stuck behind those that wait.
+    /// Like [`Sender::flush`], but does not wake the consumer while the batches in flight weigh less than its threshold. A batch without a
+    /// `weight` is urgent. The batch that fills the link always wakes the consumer, so urgent data is never stuck after deferred batches.
     pub fn flush_deferrable(&mut self, weight: impl FnOnce(&B) -> Option<usize>) -> Flush {
         if self.filling.is_empty() {
             return Flush::Empty;
@@ -135,7 +135,7 @@ impl<B: Batch> Sender<B> {
         self.travelling.push_back(weight(&full));
         let weight = self.travelling.iter().copied().sum::<Option<usize>>().filter(|_| self.has_room());
         self.link.forward.push(full);
-        // Between the push and the two flags; partner: the fence in `Parking::may_sleep`.
+        // Orders the push before the loads of the two flags. Pairs with the fence in `Parking::may_sleep`.
         fence(Ordering::SeqCst);
         if weight.is_none_or(|weight| weight >= self.link.threshold.load(Ordering::Relaxed)) {
             self.link.consumer.notify_after_fence();
@@ -143,7 +143,7 @@ impl<B: Batch> Sender<B> {
         Flush::Sent
     }
 
-    /// Something is filled and could be sent: one of the things to look at before sleeping (see [`Parking::may_sleep`]).
+    /// Returns whether there is data that can be sent now. Check this before sleeping (see [`Parking::may_sleep`]).
     pub fn can_flush(&self) -> bool {
         !self.filling.is_empty() && (self.has_room() || !self.link.back.is_empty())
     }
@@ -152,8 +152,8 @@ impl<B: Batch> Sender<B> {
         self.travelling.len() < SLOTS && self.travelling.iter().filter(|weight| weight.is_none()).count() < URGENT_MAX
     }
 
-    /// A free batch; without one, says so to the receiver. No fence is needed here: the sender's own [`Parking`] has
-    /// one between this and its last look ([`Sender::can_flush`]), which the receiver's in [`Taken`]'s `drop` partners.
+    /// Returns a free batch, or sets the `starved` flag for the receiver. No fence is needed here: the sender's [`Parking`] has a fence
+    /// between this store and the final check ([`Sender::can_flush`]), which pairs with the receiver's fence in [`Taken`]'s `drop`.
     fn fresh(&mut self) -> Option<B> {
         while let Some(batch) = self.link.back.pop() {
             self.travelling.pop_front();
@@ -166,19 +166,19 @@ impl<B: Batch> Sender<B> {
 }
 
 impl<B: Batch> Receiver<B> {
-    /// The oldest batch that has arrived.
+    /// Takes the oldest batch that has arrived.
     pub fn take(&mut self) -> Option<Taken<'_, B>> {
         let batch = self.link.forward.pop()?;
         Some(Taken { link: &self.link, batch: Some(batch) })
     }
 
-    /// Batches of less weight, together, are left lying during the next sleep, which then needs a timeout. Call it before
-    /// [`Parking::may_sleep`].
+    /// Lets batches with a total weight below `threshold` arrive without ending the next sleep, which therefore needs a timeout. Call this
+    /// before [`Parking::may_sleep`].
     pub fn defer_below(&self, threshold: usize) {
         self.link.threshold.store(threshold, Ordering::Relaxed);
     }
 
-    /// Nothing has arrived: one of the things to look at before sleeping (see [`Parking::may_sleep`]).
+    /// Returns whether no batch is waiting. Check this before sleeping (see [`Parking::may_sleep`]).
     pub fn is_empty(&self) -> bool {
         self.link.forward.is_empty()
     }
@@ -203,7 +203,7 @@ impl<B: Batch> Drop for Taken<'_, B> {
         let mut batch = self.batch.take().expect("dropped once");
         batch.clear();
         self.link.back.push(batch);
-        // Between the push above and the two flags below; partner: the fence in `Parking::may_sleep`.
+        // Orders the push above before the loads of the two flags below. Pairs with the fence in `Parking::may_sleep`.
         fence(Ordering::SeqCst);
         if self.link.starved.load(Ordering::Relaxed) {
             self.link.producer.notify_after_fence();

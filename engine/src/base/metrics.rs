@@ -1,9 +1,9 @@
-//! Counters and histograms. Each thread writes its own shard; whoever reads adds the shards up.
+//! Counters and histograms. Each thread writes to its own shard, and readers sum the shards.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-/// Declares the measured things: one list for the type, the names and the length of the arrays.
+/// Declares an enum of metrics. One list defines the variants, their names and the length of the arrays.
 macro_rules! measured {
     ($(#[$doc:meta])* $kind:ident { $($(#[doc = $help:literal])* $item:ident = $name:literal,)* }) => {
         $(#[$doc])*
@@ -11,15 +11,15 @@ macro_rules! measured {
         pub enum $kind { $($(#[doc = $help])* $item,)* }
 
         impl $kind {
-            /// All of them, in order.
+            /// All variants, in declaration order.
             pub const ALL: &'static [$kind] = &[$($kind::$item,)*];
 
-            /// The name in a status.
+            /// Returns the metric's name in the status output.
             pub fn name(self) -> &'static str {
                 match self { $($kind::$item => $name,)* }
             }
 
-            /// What it is, in a sentence or two.
+            /// Returns the metric's help text.
             pub fn help(self) -> &'static str {
                 match self { $($kind::$item => concat!($($help),*).trim(),)* }
             }
@@ -28,65 +28,65 @@ macro_rules! measured {
 }
 
 measured! {
-    /// What is counted.
+    /// The counters of a node.
     Counter {
         /// Appends that were written to the log.
         Appends = "appends",
-        /// Entries in them.
+        /// Entries that were appended to the log.
         EntriesAppended = "entries_appended",
         /// Bytes of records that were appended to the log.
         BytesAppended = "bytes_appended",
-        /// Bytes that the wal thread made the disk write (`write_bytes` of its `/proc` entry).
+        /// Bytes that the wal thread caused to be written to disk, as accounted by the kernel.
         BytesWritten = "bytes_written",
-        /// Groups that were synced.
+        /// Groups of appends that were synced.
         Syncs = "syncs",
-        /// Campaigns that this node began.
+        /// Elections that this node started.
         Elections = "elections",
-        /// Changes of the leader that this node saw.
+        /// Leader changes that this node observed.
         LeaderChanges = "leader_changes",
         /// Peer connections that were opened, by either side.
         PeerConnections = "peer_connections",
         /// Peer frames received.
         PeerFrames = "peer_frames",
-        /// Messages to peers that were dropped because no connection, or no room in it, was there.
+        /// Messages to peers that were dropped because there was no connection or its queue was full.
         PeerMessagesDropped = "peer_messages_dropped",
         /// Old log entries read from disk, in batches.
         LogReads = "log_reads",
         /// Snapshots taken.
         SnapshotsTaken = "snapshots_taken",
-        /// Snapshots given up because what was overwritten meanwhile took too much memory (C-21).
+        /// Snapshots abandoned because the data overwritten in the meantime used too much memory (C-21).
         SnapshotsAbandoned = "snapshots_abandoned",
-        /// Snapshots of other nodes that took the place of this node's state.
+        /// Snapshots from other nodes that replaced this node's state.
         SnapshotsInstalled = "snapshots_installed",
         /// Bytes of snapshots written.
         SnapshotBytesWritten = "snapshot_bytes_written",
-        /// Bytes of snapshots sent to other nodes, and to clients that save one.
+        /// Bytes of snapshots sent to other nodes and to backup clients.
         SnapshotBytesSent = "snapshot_bytes_sent",
         /// Bytes of snapshots received from other nodes.
         SnapshotBytesReceived = "snapshot_bytes_received",
-        /// Bytes that were here already when a transfer went on.
+        /// Bytes of snapshots that were already present when a transfer resumed.
         SnapshotBytesKept = "snapshot_bytes_kept",
         /// Client connections accepted.
         ClientConnections = "client_connections",
-        /// Client connections closed because of what they sent or did not read.
+        /// Client connections closed because of invalid input or unread replies.
         ClientConnectionsRefused = "client_connections_refused",
         /// Client connections accepted over TCP without TLS.
         ClientConnectionsPlain = "client_connections_plain",
         /// TLS handshakes completed, at all ports and with dialled peers.
         TlsHandshakes = "tls_handshakes",
-        /// Accepted connections whose TLS handshake failed or took too long.
+        /// Accepted connections whose TLS handshake failed or timed out.
         TlsHandshakesFailed = "tls_handshakes_failed",
         /// Requests decoded.
         Requests = "requests",
-        /// Linearizable reads that the leader's lease permitted on arrival (C-14).
+        /// Linearizable reads that the leader's read lease permitted on arrival (C-14).
         ReadsByLease = "reads_by_lease",
-        /// Linearizable reads for which a majority was asked (C-18).
+        /// Linearizable reads that needed confirmation by a majority (C-18).
         ReadsByRound = "reads_by_round",
         /// Times a connection was paused because no credit was left (C-26).
         CreditsPaused = "credits_paused",
         /// Times a connection was paused because no buffer was left.
         BuffersPaused = "buffers_paused",
-        /// Times the bound of uncommitted bytes was reached and clients were not read for a while (C-26).
+        /// Times reading from clients was paused because the limit on uncommitted bytes was reached (C-26).
         UncommittedPaused = "uncommitted_paused",
         /// Requests answered at the admin port.
         AdminRequests = "admin_requests",
@@ -96,53 +96,53 @@ measured! {
 }
 
 measured! {
-    /// What is measured in a histogram; units last.
+    /// The histograms of a node. The unit is the suffix of the name.
     Measure {
-        /// From an append's hand-over to the start of its group, in microseconds.
+        /// Time from submitting an append to the start of its group commit, in microseconds.
         QueueUs = "wal_queue_us",
-        /// One sync with the writes before it, in microseconds.
+        /// Duration of one log sync, including the writes before it, in microseconds.
         SyncUs = "wal_sync_us",
-        /// Appends in one group.
+        /// Appends per group commit.
         GroupAppends = "wal_group_appends",
-        /// Requests in one batch from an io thread.
+        /// Requests per batch from an io thread.
         BatchRequests = "batch_requests",
-        /// One turn of an io thread that reads sockets and decodes what they brought, in microseconds.
+        /// Time that an io thread spends reading sockets and decoding requests in one iteration, in microseconds.
         DecodeUs = "decode_us",
-        /// From the turn in which a batch of requests was decoded to the raft thread proposing it, in microseconds.
+        /// Time from the iteration that decoded a batch of requests until the raft thread proposes it, in microseconds.
         BatchQueueUs = "batch_queue_us",
-        /// The raft thread taking all batches that wait: proposing their writes, noting their reads; in microseconds.
+        /// Time that the raft thread spends on all waiting batches, proposing their writes and registering their reads, in microseconds.
         ProposeUs = "propose_us",
-        /// From a leader's hand-over of an append to its log until a majority holds it, in microseconds; one at a time is watched.
+        /// Time from a leader submitting an append to its log until a majority has it, in microseconds. One append is sampled at a time.
         QuorumUs = "quorum_us",
-        /// From AppendEntries queued for a peer to the peer's word that they are durable there, in microseconds; one per peer is watched.
+        /// Time from queueing AppendEntries until the peer confirms it as durable, in microseconds. One is sampled per peer at a time.
         ReplicateUs = "replicate_us",
-        /// What a peer says its own append waited for its log, in microseconds; as often as replicate.
+        /// Time that an append waited for a peer's log, as reported by the peer, in microseconds. Sampled together with replication time.
         PeerQueueUs = "peer_queue_us",
-        /// What a peer says its own sync took, in microseconds; as often as replicate.
+        /// Duration of a peer's log sync, as reported by the peer, in microseconds. Sampled together with replication time.
         PeerSyncUs = "peer_sync_us",
-        /// Deriving what follows from a batch of inputs that committed something, applying it included, in microseconds.
+        /// Time to process the effects of a batch of inputs that committed entries, including applying them, in microseconds.
         ApplyUs = "apply_us",
-        /// One turn of an io thread that writes replies to sockets, in microseconds.
+        /// Time that an io thread spends writing replies to sockets in one iteration, in microseconds.
         ReplyUs = "reply_us",
     }
 }
 
-/// What a histogram's values are.
+/// The unit of a histogram's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
     /// Microseconds.
     Micros,
-    /// Things.
+    /// A plain count.
     Number,
 }
 
 impl Measure {
-    /// Whether it is measured for each peer.
+    /// Returns whether the histogram is kept separately for each peer.
     pub fn is_per_peer(self) -> bool {
         matches!(self, Self::ReplicateUs | Self::PeerQueueUs | Self::PeerSyncUs)
     }
 
-    /// The unit stands at the end of the name.
+    /// Returns the unit, which is derived from the suffix of the name.
     pub fn unit(self) -> Unit {
         if self.name().ends_with("_us") {
             Unit::Micros
@@ -151,7 +151,7 @@ impl Measure {
         }
     }
 
-    /// Exponents of the powers of two at which [`Metrics::histogram`] counts: 16 us to 16 s; 1 to 32768.
+    /// Returns the base-2 exponents of the bucket bounds in [`Metrics::histogram`]: 16 us to 16 s for times, 1 to 65535 for counts.
     fn exponents(self) -> std::ops::RangeInclusive<u32> {
         match self.unit() {
             Unit::Micros => 4..=24,
@@ -160,15 +160,15 @@ impl Measure {
     }
 }
 
-/// A histogram as it is shown: coarser than it is kept, and exact at its bounds.
+/// A histogram for export. Its buckets are coarser than the internal ones, and its counts are exact at the bounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Coarse {
-    /// Bounds, rising, each with how many values are at or below it. Times are cut off to whole microseconds, so those
-    /// counted at a bound are truly below the power of two that it is.
+    /// Ascending bounds, each with the number of values at or below it. Times are truncated to whole microseconds, so a time bound is a
+    /// power of two and counts the values strictly below it.
     pub buckets: Vec<(u64, u64)>,
-    /// All values.
+    /// The number of values.
     pub count: u64,
-    /// Their sum.
+    /// The sum of all values.
     pub sum: u64,
 }
 
@@ -176,7 +176,7 @@ pub struct Coarse {
 const STEP_BITS: u32 = 4;
 const BUCKETS: usize = ((64 - STEP_BITS as usize) + 1) << STEP_BITS;
 
-/// The bucket of a value: exact below 16, then sixteen buckets per power of two.
+/// Returns the bucket of a value. Buckets are exact below 16. Above that, there are sixteen per power of two.
 fn bucket(value: u64) -> usize {
     if value < 1 << STEP_BITS {
         return value as usize;
@@ -186,7 +186,7 @@ fn bucket(value: u64) -> usize {
     (((exponent - STEP_BITS + 1) as usize) << STEP_BITS) + step
 }
 
-/// The largest value that falls into a bucket.
+/// Returns the largest value that falls into a bucket.
 fn bucket_high(bucket: usize) -> u64 {
     if bucket < 1 << STEP_BITS {
         return bucket as u64;
@@ -201,7 +201,7 @@ struct Histogram {
     sum: AtomicU64,
 }
 
-/// What one thread has measured, or what it has of one peer. Only its [`Recorder`] writes.
+/// The measurements of one thread, either general or for one peer. Only the shard's [`Recorder`] writes to it.
 struct Shard {
     peer: Option<u32>,
     counters: Box<[AtomicU64]>,
@@ -220,30 +220,30 @@ impl Shard {
 }
 
 impl Shard {
-    /// Whether it has a part of what is asked for: of one peer, or of all and everything.
+    /// Returns whether the shard contributes to a query for `peer`. `None` matches every shard.
     fn is_of(&self, peer: Option<u32>) -> bool {
         peer.is_none() || peer == self.peer
     }
 }
 
-/// One thread's pen. It is not `Clone`: one writer per shard makes a plain load and store enough.
+/// A thread's handle for recording metrics. Not `Clone`, because a plain load and store suffice only with one writer per shard.
 pub struct Recorder {
     shard: Arc<Shard>,
 }
 
 impl Recorder {
-    /// Adds one.
+    /// Increments a counter.
     #[inline]
     pub fn count(&mut self, counter: Counter) {
         self.add(counter, 1);
     }
 
-    /// Adds `n`.
+    /// Adds `n` to a counter.
     pub fn add(&mut self, counter: Counter, n: u64) {
         raise(&self.shard.counters[counter as usize], n);
     }
 
-    /// Adds a value to a histogram; of a peer, if this is [`Metrics::recorder_of`] one, and else of none.
+    /// Adds a value to a histogram. A recorder from [`Metrics::recorder_of`] accepts only per-peer measures, and any other recorder only the rest.
     pub fn measure(&mut self, measure: Measure, value: u64) {
         let histogram = &self.shard.histograms[measure as usize];
         raise(&histogram.buckets[bucket(value)], 1);
@@ -251,25 +251,25 @@ impl Recorder {
     }
 }
 
-/// Relaxed is enough: there is one writer, and a reader wants a number of about now.
+/// Adds `n` to a cell. Relaxed ordering suffices: there is one writer, and readers need only a recent value.
 fn raise(cell: &AtomicU64, n: u64) {
     cell.store(cell.load(Ordering::Relaxed).wrapping_add(n), Ordering::Relaxed);
 }
 
-/// All shards of a process. Cloning shares them. Who only reads never waits for another reader: shards are added while a
-/// process starts, and when it first meets a node.
+/// All shards of a process. Clones share the shards. Readers never wait for each other, and shards are added only at startup and on first
+/// contact with a node.
 #[derive(Clone, Default)]
 pub struct Metrics {
     shards: Arc<RwLock<Vec<Arc<Shard>>>>,
 }
 
 impl Metrics {
-    /// A new shard; call once per thread.
+    /// Adds a shard and returns its recorder. Call this once per thread.
     pub fn recorder(&self) -> Recorder {
         self.add_shard(None)
     }
 
-    /// A new shard for what is measured for each peer; `peer` is its node's number.
+    /// Adds a shard for the per-peer measures of the node with id `peer`, and returns its recorder.
     pub fn recorder_of(&self, peer: u32) -> Recorder {
         self.add_shard(Some(peer))
     }
@@ -285,13 +285,13 @@ impl Metrics {
         self.shards.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A counter's sum over all threads.
+    /// Returns a counter's sum over all threads.
     pub fn total(&self, counter: Counter) -> u64 {
         let shards = self.shards();
         shards.iter().map(|shard| shard.counters[counter as usize].load(Ordering::Relaxed)).sum()
     }
 
-    /// Those that have a [`Metrics::recorder_of`] their own, in order.
+    /// Returns the ids of the peers that have a shard from [`Metrics::recorder_of`], in ascending order.
     pub fn peers(&self) -> Vec<u32> {
         let mut peers: Vec<u32> = self.shards().iter().filter_map(|shard| shard.peer).collect();
         peers.sort();
@@ -299,13 +299,13 @@ impl Metrics {
         peers
     }
 
-    /// The values below which the given fractions of all measured values lie, rounded up to their bucket.
+    /// Returns the given quantiles of a histogram, each rounded up to the upper bound of its bucket.
     pub fn quantiles(&self, measure: Measure, fractions: &[f64]) -> Vec<u64> {
         let counts = self.counts(measure, None);
         fractions.iter().map(|fraction| quantile(&counts, *fraction)).collect()
     }
 
-    /// A histogram's sum over all threads, or that of one peer.
+    /// Returns a histogram summed over all threads, or for one peer only.
     pub fn histogram(&self, measure: Measure, peer: Option<u32>) -> Coarse {
         let counts = self.counts(measure, peer);
         let shards = self.shards();
@@ -329,7 +329,7 @@ impl Metrics {
         }
     }
 
-    /// How many values are in each bucket.
+    /// Returns the number of values in each bucket.
     fn counts(&self, measure: Measure, peer: Option<u32>) -> Vec<u64> {
         let shards = self.shards();
         let mut counts = vec![0; BUCKETS];
@@ -341,7 +341,7 @@ impl Metrics {
         counts
     }
 
-    /// Everything by name, for a node's status.
+    /// Returns all metrics by name, for a node's status.
     pub fn named(&self) -> Vec<(String, u64)> {
         let mut named: Vec<(String, u64)> =
             Counter::ALL.iter().map(|counter| (counter.name().to_owned(), self.total(*counter))).collect();

@@ -1,4 +1,4 @@
-//! Building blocks that know nothing of Raft or of keys. The crate root exports each of them.
+//! Building blocks that are independent of Raft and of the key-value store. The crate root re-exports each of them.
 
 #[macro_use]
 pub mod sabotage;

@@ -1,16 +1,16 @@
-//! The one small generator of the server: seeded from outside, so that a run can be repeated.
+//! The server's pseudo-random number generator. The caller supplies the seed, so that a run can be reproduced.
 
 /// SplitMix64 (Steele, Lea, Flood, 2014): a bijection of a counter, so values repeat only after 2^64. Not for secrets.
 #[derive(Clone, Copy, Debug)]
 pub struct SplitMix64(u64);
 
 impl SplitMix64 {
-    /// The same seed gives the same values.
+    /// Creates a generator. The same seed gives the same values.
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next value.
+    /// Returns the next value.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -19,7 +19,7 @@ impl SplitMix64 {
         mixed ^ (mixed >> 31)
     }
 
-    /// A value below `bound`, which is not 0; evenly enough for a bound far below 2^64.
+    /// Returns a value below `bound`, which must not be 0. The bias is negligible for a bound far below 2^64.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.draw() % bound
     }

@@ -1,10 +1,10 @@
-//! Optional system calls under a system call filter (seccomp), as systemd units and containers install them. A filter answers a
-//! refused call with an error or ends the process, and `SystemCallFilter=` does the latter unless the unit says otherwise.
+//! Optional system calls under a seccomp filter, as installed by systemd units and containers. A filter either fails a forbidden call with
+//! an error or kills the process. `SystemCallFilter=` kills by default.
 
 use std::io;
 
-/// True if this process outlives `call`, whatever the kernel answers: to be asked once before a call that the process can do
-/// without. Under a filter a child process tries the call; without one nothing is tried.
+/// Returns whether this process would survive `call`, regardless of the call's result. Check this once before making an optional system
+/// call. Under a filter, a child process tries the call. Without a filter, the call is not tried.
 pub fn is_survived(call: fn()) -> bool {
     !is_filtered() || outlives(call)
 }
@@ -15,8 +15,8 @@ fn is_filtered() -> bool {
 }
 
 fn outlives(call: fn()) -> bool {
-    // SAFETY: the child makes three system calls and ends; it takes no lock and allocates nothing, so it does not matter what
-    // the other threads were doing. Without PR_SET_DUMPABLE its death could leave a core file.
+    // SAFETY: the child makes three system calls and exits. It takes no lock and allocates nothing, so the state of the other threads does
+    // not matter. Without PR_SET_DUMPABLE, killing it could leave a core file.
     let child = unsafe { libc::fork() };
     if child == 0 {
         // SAFETY: as above.
@@ -27,11 +27,11 @@ fn outlives(call: fn()) -> bool {
         }
     }
     if child < 0 {
-        return false; // no more processes: the call is not made, which costs less than to be ended
+        return false; // cannot fork: skipping the call is better than being killed
     }
     loop {
         let mut status = 0;
-        // SAFETY: `status` is valid for one integer, and the child is this function's.
+        // SAFETY: `status` is valid for writing one integer, and this function created the child.
         let waited = unsafe { libc::waitpid(child, &mut status, 0) };
         if waited == child {
             return libc::WIFEXITED(status);
@@ -47,7 +47,7 @@ fn outlives(call: fn()) -> bool {
 mod tests {
     use super::*;
 
-    /// Installs a filter for the calling thread that does `action` when `call` is made.
+    /// Installs a filter for the calling thread that performs `action` when `call` is made.
     fn refuse(call: libc::c_long, action: u32) {
         let statement = |code: u32, k: u32| libc::sock_filter { code: code as u16, jt: 0, jf: 0, k };
         let load_number = statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0);
@@ -60,7 +60,7 @@ mod tests {
             statement(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW),
         ];
         let program = libc::sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
-        // SAFETY: the program lives over the call, which copies it.
+        // SAFETY: the program outlives the call, which copies it.
         unsafe {
             assert_eq!(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), 0);
             assert_eq!(libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &program), 0);

@@ -1,8 +1,8 @@
-//! Time and Span: the only clock types that the pure layers know. Time comes in as an argument; nothing here reads a clock.
+//! `Time` and `Span`, the only time types in the pure layers. Those layers receive the time as an argument and never read a clock.
 
 use std::ops::{Add, AddAssign, Sub};
 
-/// A moment on a monotonic clock that counts suspend (`CLOCK_BOOTTIME`), in nanoseconds. Only differences mean anything.
+/// An instant on a monotonic clock that includes suspend (`CLOCK_BOOTTIME`), in nanoseconds. Only differences are meaningful.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(pub u64);
 
@@ -14,47 +14,47 @@ impl Time {
     /// Later than any moment that occurs: "no deadline".
     pub const NEVER: Time = Time(u64::MAX);
 
-    /// How long after `earlier` this is; zero if it is not after.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Time) -> Span {
         Span(self.0.saturating_sub(earlier.0))
     }
 }
 
 impl Span {
-    /// No time at all.
+    /// The empty span.
     pub const ZERO: Span = Span(0);
 
-    /// From seconds.
+    /// Creates a span of `n` seconds.
     pub const fn secs(n: u64) -> Span {
         Span(n * 1_000_000_000)
     }
 
-    /// From milliseconds.
+    /// Creates a span of `n` milliseconds.
     pub const fn millis(n: u64) -> Span {
         Span(n * 1_000_000)
     }
 
-    /// From microseconds.
+    /// Creates a span of `n` microseconds.
     pub const fn micros(n: u64) -> Span {
         Span(n * 1_000)
     }
 
-    /// Whole milliseconds.
+    /// Returns the number of whole milliseconds.
     pub const fn as_millis(self) -> u64 {
         self.0 / 1_000_000
     }
 
-    /// Whole microseconds.
+    /// Returns the number of whole microseconds.
     pub const fn as_micros(self) -> u64 {
         self.0 / 1_000
     }
 
-    /// `n` times as long; saturates.
+    /// Multiplies the span by `n`, saturating on overflow.
     pub const fn times(self, n: u64) -> Span {
         Span(self.0.saturating_mul(n))
     }
 
-    /// Half as long, rounded down.
+    /// Halves the span, rounding down.
     pub const fn half(self) -> Span {
         Span(self.0 / 2)
     }

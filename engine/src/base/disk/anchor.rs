@@ -1,5 +1,5 @@
 //! A directory that is opened once (C-76). Paths below it are resolved from its descriptor, so a node keeps writing to the same directory
-//! whatever is mounted or renamed later.
+//! regardless of later mounts and renames.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -35,13 +35,13 @@ impl Anchor {
         Ok(Anchor { path: path.to_owned(), directory, identity, is_vital, vital: Mutex::default() })
     }
 
-    /// The descriptor and the relative name for a path in the directory; none for any other path.
+    /// Returns the descriptor and the relative name for a path inside the directory, or `None` for any other path.
     pub(super) fn resolve<'a>(&'a self, path: &'a Path) -> Option<(BorrowedFd<'a>, &'a Path)> {
         let name = path.strip_prefix(&self.path).ok()?;
         Some((self.directory.as_fd(), if name == Path::new("") { Path::new(".") } else { name }))
     }
 
-    /// The node has opened or named this file.
+    /// Records the identity of a file that the node has opened or renamed, if the file is vital.
     pub(super) fn remember(&self, path: &Path) {
         let Some((directory, name)) = self.resolve(path).filter(|(_, name)| (self.is_vital)(name)) else { return };
         if let Ok(stat) = statat(directory, name, AtFlags::empty()) {
@@ -49,14 +49,14 @@ impl Anchor {
         }
     }
 
-    /// The node is about to remove or replace this name.
+    /// Stops tracking a name that the node is about to remove or replace.
     pub(super) fn forget(&self, path: &Path) {
         if let Some((_, name)) = self.resolve(path) {
             self.vital().remove(name);
         }
     }
 
-    /// The directory's path, or that of a vital file, if it is missing or leads to another file now.
+    /// Returns the path of the directory or of a vital file, if that path is missing or now refers to another file.
     pub(super) fn displaced(&self) -> Option<PathBuf> {
         let is_displaced = |found: Result<Stat, Errno>, known: Identity| match found {
             Ok(stat) => identity(&stat) != known,

@@ -1,6 +1,6 @@
-//! Not believing the page cache (C-6). After a failed fsync the kernel calls the lost pages clean, and a restarted
-//! process still reads the lost bytes from the cache. Dropping skips pages that are dirty or mapped by someone, so what
-//! is still cached afterwards is compared with the disk by direct reads.
+//! Guards against a stale page cache (C-6). After a failed fsync, the kernel marks the lost pages clean, and a restarted process still
+//! reads the lost bytes from the cache. Dropping the cache skips dirty and mapped pages, so any pages that remain are compared with the
+//! disk using direct reads.
 
 use std::fs::File;
 use std::io;
@@ -16,27 +16,28 @@ use crate::seccomp;
 /// Pages compared by one read.
 const COMPARED_PAGES: u64 = 64;
 
-/// Clean pages that nobody has mapped leave the cache.
+/// Drops the file's clean, unmapped pages from the cache.
 pub(super) fn uncache(file: &File) {
     if let Err(error) = fadvise(file, 0, None, Advice::DontNeed) {
-        log::debug!("the file system takes no advice on its cache: {error}");
+        log::debug!("cannot drop a file from the page cache: {error}");
     }
 }
 
-/// Without a flag to wait, the call consumes no error of an earlier write (C-6). systemd's filters allow it together with `fdatasync`.
+/// Starts writeback. Without a wait flag, the call does not consume the error of an earlier write (C-6). systemd's filters allow it
+/// together with `fdatasync`.
 pub(super) fn start_writeback(file: &File) -> bool {
     // SAFETY: a call on a descriptor that `file` keeps open; it touches no memory of this process.
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) == 0 }
 }
 
-/// `file` has just been synced.
+/// Drops the cached pages and verifies any that remain. `file` must have just been synced.
 pub(super) fn drop_cache(file: &File) -> io::Result<Dropped> {
     uncache(file);
     let resident = match resident_pages(file) {
         Ok(resident) => resident,
         Err(error) => {
             log::debug!(
-                "the system does not tell what it has cached ({error}): all of a file is compared with the disk"
+                "cannot find out which pages are cached ({error}): comparing the whole file with the disk"
             );
             vec![true; pages(file)?]
         }
@@ -51,8 +52,7 @@ fn pages(file: &File) -> io::Result<usize> {
     Ok(file.metadata()?.len().div_ceil(PAGE_BYTES) as usize)
 }
 
-/// Which pages of the file are in the page cache. An error where the system does not tell: `mincore` is in none of the sets of
-/// calls that systemd's units allow.
+/// Returns which pages of the file are in the page cache. Fails if `mincore` is unavailable: none of systemd's system call sets includes it.
 fn resident_pages(file: &File) -> io::Result<Vec<bool>> {
     static IS_SURVIVED: OnceLock<bool> = OnceLock::new();
     let mut pages = vec![0u8; pages(file)?];
@@ -84,14 +84,14 @@ fn compare_with_disk(file: &File, resident: &[bool]) -> io::Result<Dropped> {
     let compared = compare(read_disk, file, resident)?;
     if compared == Dropped::Unverified {
         log::warn!(
-            "the page cache of a log file cannot be dropped and its file system cannot be read around it (O_DIRECT): \
-             what is read may not be what the disk holds"
+            "the page cache of a log file cannot be dropped and its file system does not support direct reads (O_DIRECT): \
+             the data read may differ from the data on disk"
         );
     }
     Ok(compared)
 }
 
-/// Compares the pages that are cached; `read_disk` reads the disk, `file` the cache.
+/// Compares the cached pages with the disk. `read_disk` reads from the disk, and `file` reads from the cache.
 fn compare(
     mut read_disk: impl FnMut(&mut [u8], u64) -> io::Result<usize>,
     file: &File,
@@ -113,7 +113,7 @@ fn compare(
         let cached_len = read_full(file, &mut cached, offset)?;
         if cached[..cached_len] != on_disk.bytes()[..len] {
             let message = format!(
-                "the page cache differs from the disk within 256 KiB of offset {offset}, and someone keeps it cached"
+                "the page cache differs from the disk within 256 KiB of offset {offset}, and the cached pages cannot be dropped"
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
@@ -121,14 +121,14 @@ fn compare(
     Ok(Dropped::Verified)
 }
 
-/// While it lives, the file is read around the cache, by everyone who shares its descriptor.
+/// A guard that makes reads bypass the page cache, for all users of the file descriptor.
 struct AroundCache<'f> {
     file: &'f File,
     flags: OFlags,
 }
 
 impl AroundCache<'_> {
-    /// An error of EINVAL where the file system cannot.
+    /// Enables direct I/O. Fails with EINVAL if the file system does not support it.
     fn begin(file: &File) -> io::Result<AroundCache<'_>> {
         let flags = fcntl_getfl(file)?;
         fcntl_setfl(file, flags | OFlags::DIRECT)?;
@@ -138,7 +138,7 @@ impl AroundCache<'_> {
 
 impl Drop for AroundCache<'_> {
     fn drop(&mut self) {
-        // Flags that the descriptor had are taken again.
+        // Restoring flags that the descriptor had before cannot fail.
         let _ = fcntl_setfl(self.file, self.flags);
     }
 }
@@ -153,13 +153,13 @@ fn read_full(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
             Err(error) => return Err(error),
         }
         if done % PAGE_BYTES as usize != 0 {
-            break; // the end of the file; a direct read could not go on from here
+            break; // end of file: a direct read cannot continue at an unaligned offset
         }
     }
     Ok(done)
 }
 
-/// A buffer at an address that direct reads accept.
+/// A buffer that is aligned for direct reads.
 struct Aligned {
     memory: Vec<u8>,
     start: usize,
@@ -197,7 +197,7 @@ mod tests {
         assert_ne!(compare_with_disk(&file, &all).unwrap(), Dropped::Yes);
     }
 
-    /// Where the cache is all that there is of a file.
+    /// Returns whether `dir` is on a file system that stores files only in the page cache.
     fn is_memory(dir: &std::path::Path) -> bool {
         let types = std::fs::read_to_string("/proc/mounts").unwrap();
         let mounted = |line: &&str| line.split(' ').nth(1).is_some_and(|at| dir.starts_with(at));

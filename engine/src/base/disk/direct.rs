@@ -1,4 +1,4 @@
-//! Writes around the page cache (O_DIRECT), for the log's segments (D-1).
+//! Direct writes (O_DIRECT), which bypass the page cache, for log segments (D-1).
 //!
 //! A segment is read through its mapping while it is written. That is safe where the kernel drops the cached pages of a range after each
 //! direct write to it, as it does for ext4 and XFS. All other file systems are written through the cache.
@@ -11,10 +11,10 @@ use std::sync::OnceLock;
 use memmap2::{Mmap, MmapMut};
 use rustix::fs::{fcntl_getfl, fcntl_setfl, fstatfs, OFlags};
 
-/// The most zeroes of one write.
+/// Maximum number of zero bytes in one write.
 const ZEROES_BYTES: usize = 1 << 20;
 
-/// Makes all later writes through this descriptor direct. False: they stay cached.
+/// Makes all later writes through this descriptor direct. Returns false if they stay cached.
 pub(super) fn begin(file: &File) -> bool {
     let is_known = |kind: i128| [libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC].map(i128::from).contains(&kind);
     fstatfs(file).is_ok_and(|system| is_known(system.f_type.into())) && set(file, true).is_ok()
@@ -25,12 +25,12 @@ pub(super) fn end(file: &File) -> io::Result<()> {
     set(file, false)
 }
 
-/// True if a direct write failed for its alignment: the disk's sectors are larger than a page.
+/// Returns whether a direct write failed because of its alignment, which means that the disk's sectors are larger than a page.
 pub(super) fn is_misaligned(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EINVAL)
 }
 
-/// Zeroes at an aligned address. They are never written, so they take no memory.
+/// Returns a page-aligned block of zeroes. The block is never written, so it uses no memory.
 pub(super) fn zeroes() -> io::Result<&'static [u8]> {
     static ZEROES: OnceLock<Mmap> = OnceLock::new();
     if let Some(zeroes) = ZEROES.get() {
@@ -50,7 +50,7 @@ fn set(file: &File, is_direct: bool) -> io::Result<()> {
 pub(super) mod tests {
     use crate::disk::{Disk, Pages, PAGE_BYTES};
 
-    /// Whether `stat` takes the directory's file system for ext4 or XFS. If not, the caller's direct writes are said to be skipped.
+    /// Returns whether `stat` reports ext4 or XFS for the directory. If not, prints that direct writes are skipped.
     pub(crate) fn expects_direct(dir: &std::path::Path) -> bool {
         let told = std::process::Command::new("stat").args(["-f", "-c", "%t"]).arg(dir).output().unwrap();
         let is_fit = matches!(told.stdout.trim_ascii(), b"ef53" | b"58465342");
@@ -60,7 +60,7 @@ pub(super) mod tests {
         is_fit
     }
 
-    /// An offset within a sector stands for a disk with sectors that are larger than a page.
+    /// An offset inside a sector simulates a disk whose sectors are larger than a page.
     #[test]
     fn a_file_whose_direct_write_is_refused_goes_on_through_the_cache() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! The only way to files: create, open, map, write, read, sync, rename, unlink. Two variants behind one handle: the
-//! operating system's files, and a virtual disk for tests and the simulator that forgets what was not synced.
+//! All file access: create, open, map, write, read, sync, rename, unlink. One handle type covers two backends: the operating system's
+//! files, and a virtual disk for tests and the simulator that can lose unsynced data.
 //!
 //! Written data is durable after [`File::sync`], a created, renamed or removed name after [`Disk::sync_dir`].
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is the only way to files")]
@@ -39,16 +39,16 @@ pub const PAGE_BYTES: u64 = 4096;
 pub struct Disk {
     inner: Inner,
     counts: Arc<Counts>,
-    /// What a full disk is made up for with.
+    /// The reserve from which space is released when the disk is full.
     reserve: Option<Reserve>,
 }
 
-/// What can still be added to a file system.
+/// The remaining capacity of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FreeSpace {
     /// Bytes that an unprivileged process can still write.
     pub bytes: u64,
-    /// Bytes that the file system has in all.
+    /// Total size of the file system, in bytes.
     pub total: u64,
     /// Files that can still be created.
     pub files: u64,
@@ -68,12 +68,12 @@ struct Counts {
     uncached: AtomicU64,
 }
 
-/// What went through a disk handle and its clones.
+/// I/O statistics of a disk handle and its clones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     /// Calls of [`File::write_at`].
     pub writes: u64,
-    /// Bytes handed to [`File::write_at`].
+    /// Bytes passed to [`File::write_at`].
     pub bytes_written: u64,
     /// Calls of [`File::sync`] and [`Disk::sync_dir`].
     pub syncs: u64,
@@ -81,11 +81,11 @@ pub struct Counters {
     pub uncached: u64,
 }
 
-/// An open file. All its calls take a position, so it can be shared.
+/// An open file. Reads and writes take an explicit offset, so the file can be shared.
 #[derive(Debug)]
 pub struct File {
     inner: FileInner,
-    /// Writes go around the page cache, and must be whole pages.
+    /// Writes bypass the page cache and must cover whole pages.
     is_direct: bool,
     counts: Arc<Counts>,
     reserve: Option<Reserve>,
@@ -97,7 +97,7 @@ enum FileInner {
     Virtual(virtual_disk::Handle),
 }
 
-/// A file's bytes in memory, as the page cache has them. Stays valid after the file is closed or unlinked.
+/// A read-only mapping of a file, backed by the page cache. Stays valid after the file is closed or unlinked.
 #[derive(Debug)]
 pub struct Map {
     inner: MapInner,
@@ -111,38 +111,38 @@ enum MapInner {
     Virtual(Arc<memory::Memory>),
 }
 
-/// What [`File::drop_cache`] achieved.
+/// The result of [`File::drop_cache`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dropped {
-    /// Nothing of the file is cached: what is read next comes from the disk.
+    /// No page of the file is cached, so the next reads come from the disk.
     Yes,
-    /// Some pages could not be dropped; they were read around the cache and are what the disk holds.
+    /// Some pages could not be dropped, but direct reads showed that they match the disk.
     Verified,
-    /// Some pages could not be dropped and the file system cannot be read around its cache.
+    /// Some pages could not be dropped, and the file system does not support direct reads to verify them.
     Unverified,
 }
 
-/// An operation that failed, where a call consists of several.
+/// An I/O error that names the failed step of a multi-step call.
 #[derive(Debug)]
 pub struct Failed {
-    /// The verb: "open", "sync".
+    /// The failed step as a verb, such as "open" or "sync".
     pub operation: &'static str,
-    /// The file or directory that it was tried on, which may be another one than the call names.
+    /// The file or directory of the failed step. This may differ from the path passed to the call.
     pub path: PathBuf,
-    /// The system's error.
+    /// The underlying error.
     pub source: io::Error,
 }
 
-/// Why a directory could not be locked.
+/// The reason why a directory could not be locked.
 #[derive(Debug)]
 pub enum LockError {
-    /// Another process (or handle) holds it.
+    /// Another process or handle holds the lock.
     Held,
     /// The lock file cannot be opened or locked.
     Io(Failed),
 }
 
-/// An exclusive lock on a directory, released when the last of its clones is dropped or the process ends.
+/// An exclusive lock on a directory, released when the last of its clones is dropped or the process exits.
 #[derive(Clone, Debug)]
 pub struct DirLock {
     _inner: Arc<LockInner>,
@@ -155,18 +155,18 @@ enum LockInner {
 }
 
 impl Disk {
-    /// The operating system's files.
+    /// Returns a handle to the operating system's files.
     pub fn real() -> Disk {
         Disk { inner: Inner::Real(real::Files::default()), counts: Arc::default(), reserve: None }
     }
 
-    /// The operating system's files, with `dir` created if necessary and opened once: paths below it stay in that directory (C-76).
-    /// [`Disk::displaced`] watches the files for whose relative names `is_vital` holds.
+    /// Like [`Disk::real`], but creates `dir` if necessary and opens it once, so that paths below it always resolve in that directory
+    /// (C-76). [`Disk::displaced`] checks the files whose relative names satisfy `is_vital`.
     pub fn anchored(dir: &Path, is_vital: fn(&Path) -> bool) -> Result<Disk, Failed> {
         Ok(Disk { inner: Inner::Real(real::Files::anchored(dir, is_vital)?), ..Disk::real() })
     }
 
-    /// The path of the anchored directory, or of a vital file in it, if somebody else has removed or replaced it.
+    /// Returns the path of the anchored directory, or of a vital file in it, if it was removed or replaced externally.
     pub fn displaced(&self) -> Option<PathBuf> {
         match &self.inner {
             Inner::Real(files) => files.displaced(),
@@ -174,17 +174,17 @@ impl Disk {
         }
     }
 
-    /// The files of a virtual disk.
+    /// Returns a handle to the files of a virtual disk.
     pub fn virtual_(disk: VirtualDisk) -> Disk {
         Disk { inner: Inner::Virtual(disk), counts: Arc::default(), reserve: None }
     }
 
-    /// The same disk: what finds no space through this handle, and through files that it opens, takes it from `reserve`.
+    /// Returns a handle to the same disk that releases space from `reserve` when the disk is full. Files opened through it do the same.
     pub fn drawing_on(&self, reserve: &Reserve) -> Disk {
         Disk { reserve: Some(reserve.clone()), ..self.clone() }
     }
 
-    /// What went through this handle and its clones so far.
+    /// Returns the I/O statistics of this handle and its clones.
     pub fn counters(&self) -> Counters {
         Counters {
             writes: self.counts.writes.load(Relaxed),
@@ -194,11 +194,11 @@ impl Disk {
         }
     }
 
-    /// Creates a directory and what is missing above it, durably. Fine if it exists.
+    /// Durably creates a directory and any missing parents. Succeeds if the directory exists.
     pub fn create_dir(&self, dir: &Path) -> Result<(), Failed> {
         match &self.inner {
             Inner::Real(files) => files.create_dir(dir),
-            Inner::Virtual(_) => Ok(()), // directories exist by themselves there
+            Inner::Virtual(_) => Ok(()), // directories are implicit on a virtual disk
         }
     }
 
@@ -231,7 +231,7 @@ impl Disk {
         Ok(self.file(inner))
     }
 
-    /// Renames within one directory, replacing what is there.
+    /// Renames a file within its directory, replacing any file at `to`.
     pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         debug_assert_eq!(from.parent(), to.parent(), "renames stay in their directory");
         self.make_name(|| match &self.inner {
@@ -240,7 +240,7 @@ impl Disk {
         })
     }
 
-    /// Moves a file into another directory of the same file system, under its name.
+    /// Moves a file into another directory of the same file system, keeping its name.
     pub fn move_to(&self, path: &Path, dir: &Path) -> io::Result<()> {
         let to = dir.join(path.file_name().unwrap_or_default());
         match &self.inner {
@@ -253,11 +253,11 @@ impl Disk {
     pub fn remove_dir(&self, dir: &Path) -> io::Result<()> {
         match &self.inner {
             Inner::Real(files) => files.unlink(dir, AtFlags::REMOVEDIR),
-            Inner::Virtual(_) => Ok(()), // directories exist by themselves there
+            Inner::Virtual(_) => Ok(()), // directories are implicit on a virtual disk
         }
     }
 
-    /// Removes a name.
+    /// Removes a file's directory entry.
     pub fn unlink(&self, path: &Path) -> io::Result<()> {
         match &self.inner {
             Inner::Real(files) => files.unlink(path, AtFlags::empty()),
@@ -274,7 +274,7 @@ impl Disk {
         }
     }
 
-    /// The files in a directory, sorted; names only.
+    /// Returns the sorted names of the files in a directory.
     pub fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
         match &self.inner {
             Inner::Real(files) => files.list(dir),
@@ -282,7 +282,7 @@ impl Disk {
         }
     }
 
-    /// What can still be added below `dir`.
+    /// Returns the free space of the file system that contains `dir`.
     pub fn free_space(&self, dir: &Path) -> io::Result<FreeSpace> {
         match &self.inner {
             Inner::Real(files) => files.free_space(dir),
@@ -294,7 +294,7 @@ impl Disk {
         File { inner, is_direct: false, counts: self.counts.clone(), reserve: self.reserve.clone() }
     }
 
-    /// A name needs a place in its directory, and a new file one among all files.
+    /// Runs an operation that adds a directory entry. If the disk is full, retries after releasing blocks from the reserve, then its inode.
     fn make_name<T>(&self, make: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let again = |made: io::Result<T>, give: fn(&Reserve) -> bool| match (made, &self.reserve) {
             (Err(error), Some(reserve)) if is_full(&error) && give(reserve) => make(),
@@ -314,7 +314,7 @@ impl Disk {
 }
 
 impl File {
-    /// The file's length in bytes.
+    /// Returns the file's length in bytes.
     pub fn size(&self) -> io::Result<u64> {
         match &self.inner {
             FileInner::Real(file) => Ok(file.metadata()?.len()),
@@ -322,7 +322,7 @@ impl File {
         }
     }
 
-    /// Writes all of `bytes` at `offset`; the file grows if it must. Not durable before [`File::sync`].
+    /// Writes all of `bytes` at `offset`, extending the file if necessary. The data is not durable until [`File::sync`].
     pub fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.counts.writes.fetch_add(1, Relaxed);
         self.counts.bytes_written.fetch_add(bytes.len() as u64, Relaxed);
@@ -338,19 +338,19 @@ impl File {
         }
     }
 
-    /// From now on writes go around the page cache, where the file system is fit for that. The file is then written only by
-    /// [`File::append`] and [`File::write_zeroes`], and read only through a map.
+    /// Makes later writes bypass the page cache, if the file system is suitable. The file must then be written only with [`File::append`]
+    /// and [`File::write_zeroes`], and read only through a map.
     pub fn prefer_direct(&mut self) {
         self.is_direct = matches!(&self.inner, FileInner::Real(file) if direct::begin(file));
     }
 
-    /// Whether writes go around the page cache.
+    /// Returns whether writes bypass the page cache.
     pub fn is_direct(&self) -> bool {
         self.is_direct
     }
 
-    /// Writes an append. The rest of its last page must hold zeroes or nothing of value, and lie within the file: a direct write
-    /// fills it. Not durable before [`File::sync`].
+    /// Writes an append. A direct write overwrites the rest of the last page, so that part must lie within the file and hold only zeroes
+    /// or unneeded data. The data is not durable until [`File::sync`].
     pub fn append(&mut self, pages: &mut Pages) -> io::Result<()> {
         if self.is_direct && pages.with_whole(|offset, whole| self.write_direct(offset, whole))? {
             return Ok(());
@@ -358,9 +358,10 @@ impl File {
         self.write_at(pages.offset(), pages.appended())
     }
 
-    /// Writes zeroes from the start of a range of whole pages, and tells how many: at least a page. Not durable before [`File::sync`].
+    /// Writes zeroes at the start of a range of whole pages and returns the number of bytes written, at least one page. The data is not
+    /// durable until [`File::sync`].
     ///
-    /// The page cache keeps a file in the pieces in which it was written, and a sync writes whole pieces. So a cached write is small
+    /// The page cache keeps a file in the units in which it was written, and a sync writes whole units. Cached writes are therefore small
     /// ([`limits::SEGMENT_FILL_BYTES`]).
     pub fn write_zeroes(&mut self, range: Range<u64>) -> io::Result<u64> {
         let zeroes = direct::zeroes()?;
@@ -372,7 +373,7 @@ impl File {
         self.write_at(range.start, &zeroes[..bytes as usize]).map(|()| bytes)
     }
 
-    /// False: the disk needs another alignment than that of pages, and this file's writes are cached from now on.
+    /// Attempts a direct write. Returns false and switches the file to cached writes if the disk needs more than page alignment.
     fn write_direct(&mut self, offset: u64, pages: &[u8]) -> io::Result<bool> {
         match (self.write_at(offset, pages), &self.inner) {
             (Err(error), FileInner::Real(file)) if direct::is_misaligned(&error) => {
@@ -384,8 +385,7 @@ impl File {
         }
     }
 
-    /// Makes the file so long, with blocks of its own for all of it; what is new reads as zeroes. After an error it may have
-    /// grown by less.
+    /// Extends the file to `bytes` and allocates blocks for all of it. The new part reads as zeroes. After an error, the file may have grown partly.
     pub fn allocate(&self, bytes: u64) -> io::Result<()> {
         match &self.inner {
             FileInner::Real(file) => real::allocate(file, bytes),
@@ -393,7 +393,7 @@ impl File {
         }
     }
 
-    /// As [`File::allocate`] for a file that has blocks up to `from`, and only where the file system can do it without writing.
+    /// Like [`File::allocate`] for a file that has blocks up to `from`, but fails unless the file system can allocate without writing.
     pub fn allocate_unwritten(&self, from: u64, to: u64) -> io::Result<()> {
         match &self.inner {
             FileInner::Real(file) => {
@@ -403,7 +403,7 @@ impl File {
         }
     }
 
-    /// Makes the file shorter and frees its blocks behind. Never of a file that is mapped.
+    /// Shortens the file and frees the blocks after its new end. Must not be called on a mapped file.
     pub fn truncate(&self, bytes: u64) -> io::Result<()> {
         match &self.inner {
             FileInner::Real(file) => file.set_len(bytes),
@@ -411,7 +411,7 @@ impl File {
         }
     }
 
-    /// Fills all of `bytes` from `offset`; an error if the file ends before.
+    /// Fills all of `bytes` from `offset`. Fails if the file is too short.
     pub fn read_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         match &self.inner {
             FileInner::Real(file) => std::os::unix::fs::FileExt::read_exact_at(file, bytes, offset),
@@ -419,8 +419,8 @@ impl File {
         }
     }
 
-    /// Makes all written bytes, and the length, durable (fdatasync). After an error nothing is known about any of the
-    /// bytes written since the last success, and a second try that succeeds proves nothing (C-6).
+    /// Makes all written bytes and the length durable (fdatasync). After an error, the state of all bytes written since the last
+    /// successful sync is unknown, and a successful retry proves nothing (C-6).
     pub fn sync(&self) -> io::Result<()> {
         self.counts.syncs.fetch_add(1, Relaxed);
         match &self.inner {
@@ -429,8 +429,8 @@ impl File {
         }
     }
 
-    /// Lets the kernel begin to write what is not on the disk yet. Nothing becomes durable, and the next [`File::sync`] tells of
-    /// errors. False: the system does not offer that.
+    /// Asks the kernel to start writing dirty pages. This makes nothing durable, and errors are reported by the next [`File::sync`].
+    /// Returns false if the system does not support it.
     pub fn start_writeback(&self) -> bool {
         match &self.inner {
             FileInner::Real(file) => self.is_direct || cache::start_writeback(file),
@@ -438,9 +438,8 @@ impl File {
         }
     }
 
-    /// Syncs, then makes sure that what is read from now on is what the disk holds, not what the page cache believes
-    /// (C-6): drops the cache and, where that does not work, compares it with the disk. An error of kind `InvalidData`
-    /// if they differ. To be called before the file is mapped.
+    /// Syncs, then ensures that later reads return the contents of the disk rather than stale pages from the cache (C-6). Drops the cached
+    /// pages, and compares any that remain with the disk. Fails with `InvalidData` if they differ. Call this before mapping the file.
     pub fn drop_cache(&self) -> io::Result<Dropped> {
         self.sync()?;
         match &self.inner {
@@ -449,8 +448,8 @@ impl File {
         }
     }
 
-    /// Lets the kernel have the memory in which it caches what is synced of the file; who reads it again reads the disk. Not
-    /// of pages that someone's mapping has touched. A hint.
+    /// Advises the kernel to drop the file's synced pages from the page cache, so that later reads go to the disk. Pages that a mapping
+    /// has touched stay cached.
     pub fn uncache(&self) {
         self.counts.uncached.fetch_add(1, Relaxed);
         if let FileInner::Real(file) = &self.inner {
@@ -458,7 +457,7 @@ impl File {
         }
     }
 
-    /// Maps the file as long as it is now. A mapped file must never be made shorter.
+    /// Maps the file at its current length. A mapped file must never be shortened.
     pub fn map(&self) -> io::Result<Map> {
         let len = self.size()?;
         let inner = match &self.inner {
@@ -471,17 +470,17 @@ impl File {
 }
 
 impl Map {
-    /// Bytes that are mapped.
+    /// Returns the length of the mapping in bytes.
     pub fn size(&self) -> u64 {
         self.len
     }
 
-    /// The bytes of `range`.
+    /// Returns the bytes in `range`.
     ///
     /// # Safety
     ///
-    /// Nobody writes to this range of the file, through any handle, while the slice lives. A direct [`File::append`] behind the range does
-    /// not count: it stores the same bytes on the disk again, and touches no page of the map.
+    /// This range of the file must not be written, through any handle, while the slice lives. A direct [`File::append`] after the range is
+    /// allowed: it stores the same bytes on the disk again, and touches no page of the map.
     pub unsafe fn slice(&self, range: Range<u64>) -> &[u8] {
         assert!(range.start <= range.end && range.end <= self.len, "{range:?} is not within {} bytes", self.len);
         let start: *const u8 = match &self.inner {
@@ -490,19 +489,19 @@ impl Map {
             MapInner::Virtual(memory) => memory.as_ptr(),
         };
         let (offset, len) = (range.start as usize, (range.end - range.start) as usize);
-        // SAFETY: the range is inside the mapping, which lives as long as `self`; the caller promises that no byte of
-        // it changes. A file is never made shorter, so no page of it can vanish.
+        // SAFETY: the range is inside the mapping, which lives as long as `self`. The caller guarantees that no byte in the range changes.
+        // A mapped file is never shortened, so none of its pages can vanish.
         unsafe { std::slice::from_raw_parts(start.add(offset), len) }
     }
 }
 
 impl Failed {
-    /// To be used as `.map_err(Failed::to("sync", path))`.
+    /// Returns an error adapter, for use as `.map_err(Failed::to("sync", path))`.
     pub fn to<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> Failed + 'a {
         move |source| Failed { operation, path: path.to_owned(), source }
     }
 
-    /// There was no room for it.
+    /// Returns whether the operation failed for lack of free space.
     pub fn is_full(&self) -> bool {
         is_full(&self.source)
     }

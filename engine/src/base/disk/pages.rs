@@ -1,11 +1,11 @@
-//! Appends in the form that direct I/O takes: whole pages, at an aligned address and an aligned offset.
+//! Append buffers for direct I/O, which requires whole pages at an aligned address and an aligned offset.
 #![forbid(unsafe_code)]
 
 use super::PAGE_BYTES;
 
 const PAGE: usize = PAGE_BYTES as usize;
 
-/// One append to a file, behind the bytes that earlier appends have left in its first page. Keeps its capacity.
+/// A reusable buffer for one append to a file, preceded by the bytes that earlier appends left in its first page.
 ///
 /// ```text
 /// memory   | unused | earlier bytes |  this append  | zeroes |
@@ -13,7 +13,7 @@ const PAGE: usize = PAGE_BYTES as usize;
 /// ```
 #[derive(Debug, Default)]
 pub struct Pages {
-    /// Ends with the append; the zeroes are there only during [`Pages::with_whole`].
+    /// The buffer, which ends with the append. The trailing zeroes exist only during [`Pages::with_whole`].
     memory: Vec<u8>,
     /// The position in `memory` of the first page; its address is aligned.
     start: usize,
@@ -24,7 +24,7 @@ pub struct Pages {
 impl Pages {
     /// Begins an append of at most `bytes`, which the caller adds to the end of the vector.
     ///
-    /// `offset` is the start of a page, or lies between the start and the end of the last append: one that failed may be replaced.
+    /// `offset` must be the start of a page, or lie between the start and the end of the last append (to replace a failed append).
     pub fn begin(&mut self, offset: u64, bytes: usize) -> &mut Vec<u8> {
         let earlier = (offset % PAGE_BYTES) as usize;
         let follows = (self.offset..=self.offset + self.appended().len() as u64).contains(&offset);
@@ -40,22 +40,22 @@ impl Pages {
         &mut self.memory
     }
 
-    /// The append's offset in the file.
+    /// Returns the append's offset in the file.
     pub fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// The bytes that were added since [`Pages::begin`].
+    /// Returns the bytes that were added since [`Pages::begin`].
     pub fn appended(&self) -> &[u8] {
         &self.memory[self.appended_at()..]
     }
 
-    /// Calls `write` with the offset and the bytes of all pages that the append touches. Zeroes fill the last one.
+    /// Calls `write` with the offset and the bytes of all pages that the append touches. The last page is padded with zeroes.
     pub(super) fn with_whole<T>(&mut self, write: impl FnOnce(u64, &[u8]) -> T) -> T {
         let end = self.memory.len();
         self.memory.resize(self.start + (end - self.start).next_multiple_of(PAGE), 0);
         let whole = &self.memory[self.start..];
-        assert!(whole.as_ptr().addr().is_multiple_of(PAGE), "an append is no longer than it was announced");
+        assert!(whole.as_ptr().addr().is_multiple_of(PAGE), "an append must not exceed its announced length");
         let result = write(self.offset - self.offset % PAGE_BYTES, whole);
         self.memory.truncate(end);
         result
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::random::SplitMix64;
 
-    /// Appends grow, so that the vector moves; one in eight fails and is replaced, and one in 32 begins another file.
+    /// Appends grow, so that the vector reallocates. One in eight fails and is replaced, and one in 32 starts a new file.
     #[test]
     fn whole_pages_hold_what_the_file_holds() {
         for seed in 0..50 {

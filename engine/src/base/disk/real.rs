@@ -18,7 +18,7 @@ use super::{Failed, FreeSpace, LockError};
 
 /// The file that a running server holds locked.
 const LOCK_FILE: &str = "LOCK";
-/// Keys and values are their owner's: other users of the machine read neither directory nor files.
+/// Keys and values are private: other users of the machine can read neither the directory nor its files.
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 
@@ -26,7 +26,7 @@ fn create_dir(dir: &Path) -> Result<(), Failed> {
     let parent = match dir.parent() {
         Some(parent) if parent != Path::new("") => parent,
         Some(_) => Path::new("."),
-        None => return Ok(()), // the root: nobody has created it
+        None => return Ok(()), // the root always exists
     };
     if !dir.is_dir() {
         create_missing_dir(parent)?;
@@ -36,16 +36,16 @@ fn create_dir(dir: &Path) -> Result<(), Failed> {
         }
         return sync_dir(parent);
     }
-    // An earlier start may have been killed between the directory and the sync of its name.
+    // An earlier run may have been killed between creating the directory and syncing its name.
     match sync_dir(parent) {
-        // It was not made by us: who makes it and syncs it afterwards may read its parent, on a file system that can be synced
-        // (the root of a system may be one that cannot, with a disk mounted below it).
+        // We cannot have created the directory: creating and syncing it requires a readable parent on a file system that supports sync. (A
+        // root file system may not support it, while a disk is mounted below it.)
         Err(failed) if cannot_be_ours(failed.source.kind()) => Ok(()),
         synced => synced,
     }
 }
 
-/// A directory above the data: it holds nothing of ours, so it has the mode that the user's directories have.
+/// Creates an ancestor of the data directory. An ancestor holds none of our data, so it gets the user's default mode.
 fn create_missing_dir(dir: &Path) -> Result<(), Failed> {
     if dir.is_dir() {
         return Ok(());
@@ -68,7 +68,7 @@ fn sync_dir(dir: &Path) -> Result<(), Failed> {
     opened.sync_all().map_err(Failed::to("sync", dir))
 }
 
-/// The names of the operating system's files. Those in an anchored directory are resolved from its descriptor.
+/// Path operations on the operating system's files. Paths in an anchored directory are resolved from its descriptor.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Files {
     anchor: Option<Arc<Anchor>>,
@@ -130,7 +130,7 @@ impl Files {
         for entry in Dir::read_from(&opened)? {
             let entry = entry?;
             let kind = match entry.file_type() {
-                // Not every file system stores the kind in the directory.
+                // Not every file system stores the file type in the directory.
                 FileType::Unknown => {
                     FileType::from_raw_mode(statat(&opened, entry.file_name(), AtFlags::SYMLINK_NOFOLLOW)?.st_mode)
                 }
@@ -146,7 +146,7 @@ impl Files {
 
     pub(super) fn free_space(&self, dir: &Path) -> io::Result<FreeSpace> {
         let stat = fstatvfs(self.open_with(dir, OFlags::PATH)?)?;
-        // A file system without a fixed number of files says 0 of 0.
+        // A file system without a fixed number of inodes reports 0 of 0.
         let files = if stat.f_files == 0 { u64::MAX } else { stat.f_favail };
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
         Ok(FreeSpace { bytes: bytes(stat.f_bavail), total: bytes(stat.f_blocks), files })
@@ -176,7 +176,7 @@ impl Files {
     }
 }
 
-/// `posix_fallocate`: where the file system cannot do it, the library writes into each block.
+/// Calls `posix_fallocate`. If the file system does not support allocation, the C library writes to each block.
 pub(super) fn allocate(file: &fs::File, bytes: u64) -> io::Result<()> {
     let bytes = libc::off_t::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge)?;
     loop {
@@ -189,14 +189,14 @@ pub(super) fn allocate(file: &fs::File, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// A directory's locked file.
+/// The locked file of a directory.
 #[derive(Debug)]
 pub(super) struct Lock(fs::File);
 
 impl Drop for Lock {
-    /// Closing is not enough: a child that another thread is starting has a copy of the descriptor until its exec.
+    /// Unlocks explicitly. Closing is not enough, because a child that another thread is spawning holds a copy of the descriptor until exec.
     fn drop(&mut self) {
-        let _ = flock(&self.0, FlockOperation::Unlock); // then the last close releases it
+        let _ = flock(&self.0, FlockOperation::Unlock); // on failure, the last close releases the lock
     }
 }
 
@@ -206,19 +206,19 @@ fn lock(file: fs::File, path: &Path) -> Result<Lock, LockError> {
         Err(Errno::WOULDBLOCK) => Err(LockError::Held),
         Err(error @ (Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS)) => {
             let error = io::Error::from(error);
-            let words = format!("its file system gives no locks ({error}); keep the data on a local disk");
+            let words = format!("its file system does not support locks ({error}); keep the data on a local disk");
             Err(Failed::to("lock", path)(io::Error::new(io::ErrorKind::Unsupported, words)).into())
         }
         Err(error) => Err(Failed::to("lock", path)(error.into()).into()),
     }
 }
 
-/// Bytes that the calling thread made the kernel write to disk since it was started, page cache included;
-/// `None` where the kernel does not tell.
+/// Returns the bytes that the calling thread has caused to be written to disk since it started, including writes through the page cache.
+/// Returns `None` if the kernel does not report this.
 pub fn thread_bytes_written() -> Option<u64> {
-    // Not from /proc, which is closed to a process with `core-dumps = false`.
+    // /proc is not used, because a process with `core-dumps = false` cannot read it.
     let mut usage = std::mem::MaybeUninit::<libc::rusage>::zeroed();
-    // SAFETY: the call writes to one valid rusage, of which zeroes are a value too.
+    // SAFETY: the call writes to one valid `rusage`, and all zeroes are a valid `rusage` too.
     let (result, usage) = unsafe { (libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr()), usage.assume_init()) };
     u64::try_from(usage.ru_oublock).ok().filter(|_| result == 0).map(|blocks| blocks * 512)
 }
@@ -291,7 +291,7 @@ mod tests {
         assert_eq!(failed(sync_dir(&base.path().join("gone")).expect_err("gone")), ("open", base.path().join("gone")));
         let Err(LockError::Io(refused)) = lock_dir(&file) else { panic!("a file cannot be locked as a directory") };
         assert_eq!(failed(refused), ("open", file.join(LOCK_FILE)));
-        // A directory of the kernel's that cannot be synced.
+        // A kernel directory that cannot be synced.
         assert_eq!(failed(sync_dir(Path::new("/proc")).expect_err("no disk")), ("sync", PathBuf::from("/proc")));
     }
 }

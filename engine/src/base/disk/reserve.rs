@@ -1,8 +1,8 @@
-//! Blocks that a node holds before it needs them: a file that is given up piece by piece when the disk is full.
+//! Disk space that a node reserves in advance: a file that is shrunk step by step when the disk is full.
 //!
-//! [`Disk::drawing_on`](super::Disk::drawing_on) makes a handle whose creations, renames and writes take from a reserve
-//! what the file system refuses them. The blocks are real (`posix_fallocate`), so no other process can have them, and on
-//! file systems that copy what is overwritten they serve for the copies.
+//! [`Disk::drawing_on`](super::Disk::drawing_on) returns a handle that releases reserved space when creating, renaming or writing a file
+//! fails for lack of space. The blocks are really allocated (`posix_fallocate`), so no other process can use them. On copy-on-write file
+//! systems they also provide the space for overwrites.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{Disk, File};
 
-/// Given up at a time, at least: each piece costs a sync.
+/// Minimum bytes released at once, because each release costs a sync.
 const PIECE_BYTES: u64 = 1024 * 1024;
 
-/// A reserve. Clones share it.
+/// A file that reserves disk space. Clones share the file.
 #[derive(Clone, Debug)]
 pub struct Reserve {
     shared: Arc<Shared>,
@@ -24,18 +24,18 @@ pub struct Reserve {
 struct Shared {
     disk: Disk,
     path: PathBuf,
-    /// Open once there is one.
+    /// The open file, if it exists.
     file: Mutex<Option<File>>,
     /// The file's length. Written under the lock.
     bytes: AtomicU64,
 }
 
 impl Reserve {
-    /// The reserve in this file, as it is; it need not exist. `disk` draws on nothing.
+    /// Opens the reserve at `path` without resizing it. The file need not exist. `disk` must not itself use a reserve.
     pub fn open(disk: &Disk, path: PathBuf) -> io::Result<Reserve> {
         let file = match disk.open(&path) {
             Ok(file) => Some(file),
-            // What else is wrong with the directory is told by whoever uses it first.
+            // Other problems with the directory are reported by the first code that uses it.
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => None,
             Err(error) => return Err(error),
         };
@@ -44,12 +44,12 @@ impl Reserve {
         Ok(Reserve { shared: Arc::new(shared) })
     }
 
-    /// Bytes that it holds.
+    /// Returns the number of reserved bytes.
     pub fn bytes(&self) -> u64 {
         self.shared.bytes.load(Ordering::Relaxed)
     }
 
-    /// Makes it so long. After an error it is as long as it was.
+    /// Resizes the reserve to `bytes`. If growing fails, the size is unchanged.
     pub fn resize(&self, bytes: u64) -> io::Result<()> {
         let mut file = self.lock();
         let before = self.bytes();
@@ -62,31 +62,31 @@ impl Reserve {
         let open = file.as_ref().expect("opened or created");
         let resized = if bytes < before { open.truncate(bytes) } else { open.allocate(bytes) };
         if resized.is_err() {
-            // What was allocated before the disk was full is of no use.
+            // A partial allocation is useless, so undo it.
             let _ = open.truncate(before.min(bytes));
         }
         self.note(open.size()?);
         resized
     }
 
-    /// The disk is full: gives up enough for so many bytes, if it has any. Whoever calls tries again then.
+    /// Releases at least `bytes`, or all that is left, on a full disk. Returns true if space was released and the caller should retry.
     pub(super) fn give(&self, bytes: u64) -> bool {
         let file = self.lock();
         let (Some(open), before) = (file.as_ref(), self.bytes()) else { return false };
         if before == 0 || open.truncate(before.saturating_sub(bytes.max(PIECE_BYTES))).is_err() {
             return false;
         }
-        // Journaling file systems hand out freed blocks once that is on the disk. Nothing depends on it.
+        // Journaling file systems reuse freed blocks only once the truncation is durable. Correctness does not depend on this sync.
         let _ = open.sync();
         self.note(open.size().unwrap_or(0));
         true
     }
 
-    /// No file can be created: gives up its own, if it has one.
+    /// Deletes the reserve's file to free an inode. Returns false if there is no file or it cannot be deleted.
     pub(super) fn give_name(&self) -> bool {
         let mut file = self.lock();
         if file.is_none() || self.shared.disk.unlink(&self.shared.path).is_err() {
-            return false; // it stays this reserve's: another one of the name could not be created
+            return false; // keep the file: it could not be created again while its name exists
         }
         *file = None;
         self.note(0);
@@ -97,18 +97,18 @@ impl Reserve {
         self.shared.bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// A panic under the lock leaves a file and a length that the next call mends.
+    /// Locks the file, ignoring poisoning: the next call corrects the file and length that a panic leaves.
     fn lock(&self) -> MutexGuard<'_, Option<File>> {
         self.shared.file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Whether the error says that there is no room: no blocks, no files, or no more for this user.
+/// Returns whether the error means that the disk is full: no free blocks, no free inodes, or an exhausted quota.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// The disk cannot give back what was written.
+/// Returns whether the error means that the disk cannot read back written data (EIO).
 pub fn is_unreadable(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EIO)
 }
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!(again.bytes(), PIECE_BYTES / 2);
     }
 
-    /// Forgotten, it could never be created again: its name is taken.
+    /// If the reserve dropped its file, it could never create it again, because the name is taken.
     #[test]
     fn a_reserve_whose_file_cannot_be_removed_keeps_it() {
         let (space, _, reserve) = reserve(PIECE_BYTES);

@@ -1,5 +1,5 @@
-//! A disk in memory that keeps a cache image and a durable image of each file, and of the directory, and mixes them at
-//! a power cut: of what was not synced, any pages and any names may survive.
+//! An in-memory disk that keeps a cached image and a durable image of each file and of the directory. A power cut mixes the two: any
+//! subset of the unsynced pages and names may survive.
 //!
 //! Used by one thread at a time in the simulator; the lock makes it `Send`.
 
@@ -18,7 +18,7 @@ use crate::random::SplitMix64;
 use inode::Inode;
 
 const PAGE: usize = PAGE_BYTES as usize;
-/// What a disk writes at once.
+/// The unit that a disk writes atomically, in bytes.
 const SECTOR: usize = 512;
 
 /// A disk whose power can be cut. Clones share the same files.
@@ -27,7 +27,7 @@ pub struct VirtualDisk {
     state: Arc<Mutex<State>>,
 }
 
-/// An open file. Fails after a power cut.
+/// An open file. Its operations fail after a power cut.
 #[derive(Debug)]
 pub(super) struct Handle {
     disk: VirtualDisk,
@@ -46,32 +46,32 @@ pub(super) struct Lock {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Power cuts so far: handles of an earlier life fail.
+    /// Number of power cuts so far. Handles from an earlier generation fail.
     generation: u64,
     operations: u64,
     crash_at: Option<u64>,
     crashed: bool,
-    /// Countdowns: the operation that takes one to zero fails.
+    /// Countdowns to an injected failure: the operation that brings a countdown to zero fails.
     fail_sync: Option<u64>,
-    /// What a sync that fails says.
+    /// The errno of an injected sync failure.
     sync_error: i32,
     fail_write: Option<u64>,
-    /// What a write that fails says.
+    /// The errno of an injected write failure.
     write_error: i32,
-    /// The next sync of a file with pages to write puts one of them in the wrong place, drawn from this.
+    /// If set, the next sync with dirty pages writes one of them to a wrong offset, chosen with this seed.
     misdirect: Option<u64>,
-    /// The file in which a page went astray, until somebody asks.
+    /// The inode that had a misdirected write, until `take_astray` reports it.
     astray: Option<u64>,
-    /// What all files together may have; none = without limit.
+    /// Limit on the total size of all files, or `None` for no limit.
     capacity: Option<u64>,
     read_only: bool,
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
-    /// What a process sees.
+    /// The names that a process sees.
     names: BTreeMap<PathBuf, u64>,
-    /// What survives a power cut for certain.
+    /// The names that are certain to survive a power cut.
     durable_names: BTreeMap<PathBuf, u64>,
-    /// What happened to names since the last `sync_dir`, in order.
+    /// The changes to names since the last `sync_dir`, in order.
     name_changes: Vec<NameChange>,
     locks: BTreeSet<PathBuf>,
 }
@@ -84,14 +84,13 @@ enum NameChange {
 }
 
 impl VirtualDisk {
-    /// An empty disk.
+    /// Creates an empty disk.
     pub fn new() -> VirtualDisk {
         VirtualDisk::default()
     }
 
-    /// Cuts the power: of everything that was not synced, a part drawn from `seed` survives, page by page (some torn at
-    /// 512 bytes) and name by name. Handles and locks of before end; `crash_at` and the fault switches are cleared.
-    /// Tells how many pages had not been synced.
+    /// Simulates a power cut and returns the number of unsynced pages. `seed` selects which unsynced pages (some torn at 512 bytes) and
+    /// names survive. Existing handles and locks become invalid, and `crash_at` and the injected faults are cleared.
     pub fn power_cut(&self, seed: u64) -> usize {
         let mut random = SplitMix64::new(seed);
         let mut state = self.lock();
@@ -109,75 +108,76 @@ impl VirtualDisk {
         unsynced
     }
 
-    /// Disk operations so far: every call that changes something, and every sync.
+    /// Returns the number of disk operations so far. Every modifying call and every sync counts.
     pub fn operations(&self) -> u64 {
         self.lock().operations
     }
 
-    /// The `operation`-th disk operation of this disk (1 = its first) and everything after it fails, as if the power
-    /// was gone. Then call `power_cut`, which gives the power back.
+    /// Makes operation number `operation` (counted from 1) and all later operations fail, as if the power were off. Call `power_cut`
+    /// afterwards to restore the power.
     pub fn crash_at(&self, operation: u64) {
         self.lock().crash_at = Some(operation);
     }
 
-    /// The `nth` sync from now (1 = the next) fails with EIO and leaves its pages clean: a later sync succeeds, the
-    /// cache has the new bytes, the durable image keeps the old ones.
+    /// Makes the `nth` sync from now (1 = the next) fail with EIO and mark its pages clean. A later sync succeeds, but only the cache has
+    /// the new bytes, and the durable image keeps the old ones.
     pub fn fail_sync(&self, nth: u64) {
         let mut state = self.lock();
         (state.fail_sync, state.sync_error) = (Some(nth), libc::EIO);
     }
 
-    /// The same with ENOSPC: what a file system does that looks for blocks only when it writes.
+    /// Like [`VirtualDisk::fail_sync`], but with ENOSPC, as on a file system that allocates blocks only at writeback.
     pub fn fail_sync_full(&self, nth: u64) {
         let mut state = self.lock();
         (state.fail_sync, state.sync_error) = (Some(nth), libc::ENOSPC);
     }
 
-    /// The `nth` write from now (1 = the next) fails with EIO and changes nothing.
+    /// Makes the `nth` write from now (1 = the next) fail with EIO and change nothing.
     pub fn fail_write(&self, nth: u64) {
         let mut state = self.lock();
         (state.fail_write, state.write_error) = (Some(nth), libc::EIO);
     }
 
-    /// The same with ENOSPC, wherever it writes: what a file system does that copies what is overwritten.
+    /// Like [`VirtualDisk::fail_write`], but with ENOSPC even for an overwrite, as on a copy-on-write file system.
     pub fn fail_write_full(&self, nth: u64) {
         let mut state = self.lock();
         (state.fail_write, state.write_error) = (Some(nth), libc::ENOSPC);
     }
 
-    /// From now on files can grow by at most this many bytes in total, and by what is removed; `None` = without limit.
+    /// Limits the total growth of all files to `bytes` plus any space freed later. `None` removes the limit.
     pub fn set_free_space(&self, bytes: Option<u64>) {
         let mut state = self.lock();
         state.capacity = bytes.map(|bytes| state.used() + bytes);
     }
 
-    /// From now on every change fails with EROFS, and so does a sync that has something to write: what a file system does
-    /// once it cannot trust its disk. Reads go on.
+    /// Makes every change, and every sync with dirty pages, fail with EROFS, as on a file system remounted read-only after disk errors.
+    /// Reads still work.
     pub fn set_read_only(&self, read_only: bool) {
         self.lock().read_only = read_only;
     }
 
-    /// All files with their lengths, as a process sees them.
+    /// Returns all files with their lengths, as a process sees them.
     pub fn files(&self) -> Vec<(PathBuf, u64)> {
         let state = self.lock();
         state.names.iter().map(|(path, inode)| (path.clone(), state.inodes[inode].size as u64)).collect()
     }
 
-    /// Rot: of the durable image of a file, around `offset`, up to 64 bits flip, or a sector becomes zeroes or garbage. A
-    /// process sees it at once, or, as long as the page cache holds what was there, not. Both are drawn from `seed`. Tells
-    /// whether the file's last sync had written there; none where there is no durable byte to rot.
+    /// Corrupts the durable image of a file near `offset`: flips up to 64 bits, or fills a sector with zeroes or garbage. A process sees
+    /// the damage either at once or only after the cached page is dropped. `seed` decides both choices.
+    ///
+    /// Returns whether the file's last sync wrote the damaged page, or `None` if there is no durable byte at `offset`.
     pub fn rot(&self, path: &Path, offset: u64, seed: u64) -> Option<bool> {
         let mut state = self.lock();
         state.inode_at(path)?.rot(offset as usize, &mut SplitMix64::new(seed))
     }
 
-    /// A page of the next sync is written to another place of its file, both drawn from `seed`: what was there is gone, and
-    /// where it belongs the disk keeps what it had. The page cache shows neither.
+    /// Makes the next sync write one page to a wrong offset in its file, with page and offset chosen by `seed`. The data at the wrong
+    /// offset is lost, and the intended offset keeps its old data. The page cache shows neither effect.
     pub fn misdirect(&self, seed: u64) {
         self.lock().misdirect = Some(seed);
     }
 
-    /// The file in which a page has gone astray since the last time this was asked.
+    /// Returns the file that had a misdirected write since the last call, if any.
     pub fn take_astray(&self) -> Option<PathBuf> {
         let mut state = self.lock();
         let inode = state.astray.take()?;
@@ -190,7 +190,7 @@ impl VirtualDisk {
         self.overwrite(path, offset, &[byte ^ mask]);
     }
 
-    /// Replaces bytes of a file behind everybody's back, in the cache and durably.
+    /// Overwrites bytes of a file in both the cache and the durable image, bypassing all handles.
     pub fn overwrite(&self, path: &Path, offset: u64, bytes: &[u8]) {
         let mut state = self.lock();
         let inode = state.inode_at(path).expect("the file exists");
@@ -202,7 +202,7 @@ impl VirtualDisk {
         }
     }
 
-    /// The bytes of a file as a process sees them.
+    /// Returns the contents of a file as a process sees them.
     pub fn contents(&self, path: &Path) -> Option<Vec<u8>> {
         let mut state = self.lock();
         let inode = state.inode_at(path)?;
@@ -211,7 +211,7 @@ impl VirtualDisk {
         Some(bytes)
     }
 
-    /// A disk of its own with the same files, durable and cached, and the same unsynced changes.
+    /// Returns an independent disk with the same durable and cached files and the same unsynced changes.
     pub fn duplicate(&self) -> VirtualDisk {
         let state = self.lock();
         let copy = State {
@@ -377,7 +377,7 @@ impl Handle {
         }
         if failed.is_err() {
             let unwritten = std::mem::take(&mut inode.dirty);
-            inode.stale.extend(unwritten); // as Linux does: the pages are called clean although they were not written
+            inode.stale.extend(unwritten); // like Linux, mark the pages clean although they were not written
             return failed;
         }
         let there = misdirect.and_then(|seed| inode.draw_misdirection(&mut SplitMix64::new(seed)));
@@ -390,7 +390,7 @@ impl Handle {
         Ok(())
     }
 
-    /// The file has just been synced.
+    /// Drops the cache, or verifies it if the file is mapped. The file must have just been synced.
     pub(super) fn drop_cache(&self) -> io::Result<Dropped> {
         self.with(|inode| {
             if Arc::strong_count(&inode.memory) == 1 {
@@ -457,7 +457,7 @@ impl State {
         Ok(())
     }
 
-    /// An operation that changes a file or a name.
+    /// Counts an operation that changes a file or a name, and fails if the disk is off or read-only.
     fn change(&mut self) -> io::Result<()> {
         self.operation()?;
         self.writable()
@@ -483,7 +483,7 @@ impl State {
         self.inodes.get_mut(inode)
     }
 
-    /// Either a prefix of the changes survives (as on a journaling file system) or any subset (as on others).
+    /// Applies a power cut to the unsynced name changes. Either a prefix survives (as on a journaling file system) or any subset (as on others).
     fn cut_names(&mut self, random: &mut SplitMix64) {
         let changes = std::mem::take(&mut self.name_changes);
         let prefix = random.below(2) == 0;

@@ -1,40 +1,40 @@
-//! How a node divides its memory, and the most that each holder can take. Derived from the bounds in `limits`, not measured.
+//! How a node divides its memory, and the worst-case use of each consumer. The figures are derived from `limits`, not measured.
 
 use super::*;
 
-/// The least memory that is kept free of the state, in bytes: the budgets below, threads, and what allocators keep.
+/// Minimum memory that is not available to the state, in bytes. It covers the budgets below, threads and allocator overhead.
 const RESERVE_BYTES_MIN: u64 = 48 << 20;
 
-/// The bounds that shrink with the memory limit, in bytes. Each is a share of the reserve, and at most its constant in `limits`.
+/// The limits that shrink with the memory limit, in bytes. Each is a share of the reserve, capped by its constant in `limits`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budgets {
     /// The default of `state-bytes-max`.
     pub state: u64,
-    /// How far old versions that views show, or a received snapshot, may exceed the bound of the state.
+    /// How far old versions retained by views, or a received snapshot, may exceed the size limit of the state.
     pub overdraft: u64,
     /// The default of `pool-bytes`.
     pub pool: u64,
-    /// Recent entries.
+    /// Recent log entries kept in memory.
     pub tail: usize,
-    /// Writes that are not committed; also what one follower is sent ahead.
+    /// Uncommitted writes. Also limits the bytes in flight to one follower.
     pub uncommitted: usize,
-    /// The commands of one batch, and what is applied at a time.
+    /// The commands of one batch. Also limits the bytes applied at once.
     pub batch: usize,
     /// Changes that are kept for watches.
     pub watch_history: usize,
-    /// Replies that clients have not taken, for each io thread.
+    /// Replies that clients have not read yet, per io thread.
     pub unsent: usize,
-    /// Open Redis transactions, for each io thread.
+    /// Open Redis transactions, per io thread.
     pub redis_held: usize,
     /// Writes of Redis clients that wait for the leader.
     pub relayed: usize,
 }
 
 impl Budgets {
-    /// The budgets where memory is no concern.
+    /// The budgets when memory is not limited.
     pub const UNLIMITED: Budgets = Budgets::of_reserve(STATE_BYTES.max, u64::MAX, 1);
 
-    /// The budgets of a process that may have so much memory. A quarter is the reserve, but no more than all holders can take.
+    /// Computes the budgets for a process limited to `memory` bytes. The reserve is a quarter of that, but no more than all consumers can use.
     pub fn within(memory: u64, shape: &Shape) -> Budgets {
         let most: u64 = holders(shape, &Budgets::UNLIMITED).iter().map(|holder| holder.bytes).sum();
         let reserve = (memory / 4).min(most).max(RESERVE_BYTES_MIN).min(memory / 4 * 3);
@@ -72,52 +72,53 @@ impl Default for Budgets {
     }
 }
 
-/// What the sum depends on.
+/// The parts of a node's configuration that determine its worst-case memory use.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// Threads for clients.
+    /// Number of io threads.
     pub io_threads: u16,
-    /// Members of the cluster, this node among them.
+    /// Number of cluster members, including this node.
     pub members: usize,
     /// Requests in progress per io thread.
     pub credits: u32,
-    /// Memory for read buffers of clients, in bytes.
+    /// Memory for client read buffers, in bytes.
     pub pool_bytes: u64,
-    /// Connections may have TLS.
+    /// Whether TLS is enabled.
     pub has_tls: bool,
-    /// A Redis port is on.
+    /// Whether a Redis port is enabled.
     pub has_redis: bool,
 }
 
-/// A holder of memory.
+/// A consumer of memory and its worst-case use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// What it holds, in words.
+    /// A description of the data held.
     pub what: &'static str,
-    /// At most so many bytes.
+    /// The upper bound, in bytes.
     pub bytes: u64,
 }
 
-/// A session's requests and results (see [`SESSION_WINDOW`]); what transactions brought is shared, not copied.
+/// Size of a session's requests and results (see [`SESSION_WINDOW`]). Transaction results are shared, not copied.
 const SESSION_BYTES_MAX: u64 = 16 * 1024;
-/// A single-write session with its result and its places in two trees.
+/// Size of a single-write session, including its result and its entries in two trees.
 const SINGLE_BYTES: u64 = 384;
-/// An entry in memory is charged its header and body; beside them it takes half a header more, and its place in a queue that doubles.
+/// Ratio of an entry's real memory use to its charged size (header and body). It also uses another half header and a slot in a queue that
+/// grows by doubling.
 const ENTRIES_TAKE: u64 = 3;
-/// A vector that grows doubles.
+/// Worst-case ratio of capacity to length for a vector that grows by doubling.
 const GROWN: u64 = 2;
 
-/// All that something else than the state bounds, the largest first. Each line is the most that its holder has if clients do their worst;
-/// usual loads leave nearly all of it unused.
+/// Lists all memory consumers that are not bounded by the size of the state, largest first. Each figure is the worst case that clients can
+/// cause. Typical loads use a small fraction of it.
 ///
-/// On top come the state, what allocators keep, and stacks.
+/// The state, allocator overhead and stacks are not included.
 pub fn holders(shape: &Shape, budgets: &Budgets) -> Vec<Holder> {
     let io_threads = u64::from(shape.io_threads);
     let peers = shape.members.saturating_sub(1) as u64;
     let bytes = |bytes: usize| bytes as u64;
     let largest_write = bytes(KEY_BYTES_MAX + VALUE_BYTES_MAX);
     let batch = bytes(budgets.batch) + largest_write;
-    // Those in the links' rings, and one in each thread's hands.
+    // The batches in the link's rings, plus one held by each thread.
     let batches = io_threads * (4 * batch + bytes(LINK_BATCHES_MAX * PROPOSALS_DEFERRED_BYTES_MAX));
     let uncommitted = bytes(budgets.uncommitted) + batches;
     let line = bytes(LOG_MESSAGE_BYTES_MAX + 4 * LOG_NAME_BYTES_MAX + 64);
@@ -125,31 +126,31 @@ pub fn holders(shape: &Shape, budgets: &Budgets) -> Vec<Holder> {
     let snapshot_block = bytes(SNAPSHOT_BLOCK_BYTES) + largest_write;
     let line_of = |what, bytes| Holder { what, bytes };
     let mut holders = vec![
-        line_of("old versions that views of clients show", bytes(VIEWS_MAX * VIEW_BYTES_MAX).min(budgets.overdraft)),
+        line_of("old versions retained by client views", bytes(VIEWS_MAX * VIEW_BYTES_MAX).min(budgets.overdraft)),
         line_of(
-            "old versions that views of snapshots show",
+            "old versions retained by snapshot views",
             bytes(SNAPSHOT_VIEWS_MAX * SNAPSHOT_VIEW_BYTES_MAX).min(budgets.overdraft),
         ),
         line_of("copies of sessions, while a snapshot is taken", SESSIONS_MAX as u64 * SESSION_BYTES_MAX),
         line_of("single-write sessions", SINGLES_MAX as u64 * SINGLE_BYTES + bytes(SINGLES_RESULTS_BYTES_MAX)),
         line_of("read buffers of clients (pool-bytes)", shape.pool_bytes),
-        line_of("replies that clients have not taken", io_threads * (bytes(budgets.unsent) + largest_write)),
+        line_of("unsent replies to clients", io_threads * (bytes(budgets.unsent) + largest_write)),
         line_of("empty reply buffers", io_threads * bytes(CLIENT_CONNECTIONS_MAX * CLIENT_OUT_BYTES_KEPT)),
-        // A key keeps the block that it lies in.
+        // A key pins the arena block that contains it.
         line_of(
             "keys of reads in progress (credits)",
             io_threads * u64::from(shape.credits) * bytes(ARENA_BYTES.max(2 * KEY_BYTES_MAX)),
         ),
         line_of("blocks for small commands", (io_threads + 1) * bytes(ARENA_BLOCKS_MAX * ARENA_BYTES)),
-        line_of("newest changes, for those who watch", bytes(budgets.watch_history) + GROWN * batch),
-        line_of("ranges that clients watch", io_threads * 2 * bytes(WATCHED_KEY_BYTES_MAX + WATCHES_MAX * 256)),
+        line_of("change history for watches", bytes(budgets.watch_history) + GROWN * batch),
+        line_of("watched ranges", io_threads * 2 * bytes(WATCHED_KEY_BYTES_MAX + WATCHES_MAX * 256)),
         line_of(
             "transactions, cursors and forwarded writes of Redis clients",
             if shape.has_redis { redis_bytes(io_threads, peers, budgets) } else { 0 },
         ),
         line_of("recent entries", ENTRIES_TAKE * bytes(budgets.tail)),
-        line_of("writes that are not committed", ENTRIES_TAKE * uncommitted),
-        line_of("what is written to the log at a time", GROWN * uncommitted),
+        line_of("uncommitted writes", ENTRIES_TAKE * uncommitted),
+        line_of("log write buffer", GROWN * uncommitted),
         line_of("messages to peers", peers * bytes(PEER_QUEUE_BYTES_MAX)),
         line_of("old entries for peers", peers * 2 * bytes(PEER_APPEND_BYTES_MAX)),
         line_of(
@@ -157,15 +158,15 @@ pub fn holders(shape: &Shape, budgets: &Budgets) -> Vec<Holder> {
             peers * bytes(PEER_FRAME_BYTES_MAX) + bytes(PEER_STRANGERS_MAX * PEER_READ_BUFFER_BYTES),
         ),
         line_of(
-            "snapshots on their way",
+            "snapshots being written or transferred",
             ((SNAPSHOTS_SERVED_MAX + BACKUPS_SERVED_MAX) as u64 + peers) * snapshot_peer
                 + SNAPSHOT_FETCH_BYTES_MAX
                 + GROWN * snapshot_block,
         ),
-        line_of("shortcuts to keys that are written again", GROWN * bytes(SHORTCUT_BYTES_MAX)),
-        line_of("what is touched ahead for a state that grows", bytes(AHEAD_BYTES_MAX)),
+        line_of("cache of rewritten keys", GROWN * bytes(SHORTCUT_BYTES_MAX)),
+        line_of("pre-faulted memory for state growth", bytes(AHEAD_BYTES_MAX)),
         line_of("TLS records and handshakes", if shape.has_tls { tls_bytes(io_threads, budgets) } else { 0 }),
-        line_of("lines of the text log", LOG_LINES_QUEUED_MAX as u64 * (bytes(LOG_SHORT_LINE_BYTES) + line)),
+        line_of("queued lines of the server log", LOG_LINES_QUEUED_MAX as u64 * (bytes(LOG_SHORT_LINE_BYTES) + line)),
     ];
     holders.retain(|holder| holder.bytes > 0);
     holders.sort_by_key(|holder| std::cmp::Reverse(holder.bytes));
@@ -178,7 +179,7 @@ fn redis_bytes(io_threads: u64, peers: u64, budgets: &Budgets) -> u64 {
         + peers * (redis::FORWARDED_BYTES_MAX + redis::VERDICT_BYTES_MAX) as u64
 }
 
-/// A record's worth of input for each client, an encrypted copy of unsent replies, and both sides' part of each handshake.
+/// TLS memory: one record of input per client, an encrypted copy of unsent replies, and both directions of each handshake.
 fn tls_bytes(io_threads: u64, budgets: &Budgets) -> u64 {
     let of_thread = CLIENT_CONNECTIONS_MAX * tls::RECORD_BYTES_MAX + budgets.unsent;
     io_threads * of_thread as u64 + (tls::HANDSHAKES_MAX * 2 * tls::HANDSHAKE_BYTES_MAX) as u64

@@ -1,71 +1,72 @@
-//! Going to sleep without missing what arrives meanwhile.
+//! Putting a thread to sleep without losing a wake-up.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use super::sync::{fence, AtomicBool, Ordering};
 
-/// Ends a thread's sleep. Sticky: a wake before the sleep ends that sleep at once.
+/// Wakes a thread. A wake-up is sticky: if it comes before the sleep, that sleep returns at once.
 pub trait Wake: Send + Sync {
-    /// Ends the sleep of the one thread that this belongs to, now or the next time it sleeps.
+    /// Wakes the associated thread, now or the next time it sleeps.
     fn wake(&self);
 }
 
-/// Whether one thread sleeps, and how to wake it. One per sleeping thread; all its links share it.
+/// A thread's parked flag and its waker. Each sleeping thread has one, shared by all its links.
 pub struct Parking {
-    /// The thread sleeps or is about to.
+    /// The thread is asleep or about to sleep.
     parked: AtomicBool,
     wake: Arc<dyn Wake>,
 }
 
 impl Parking {
-    /// For the thread that `wake` wakes.
+    /// Creates the parking state for the thread that `wake` wakes.
     pub fn new(wake: Arc<dyn Wake>) -> Arc<Self> {
         Arc::new(Self { parked: AtomicBool::new(false), wake })
     }
 
-    /// Says that its thread is about to sleep, and looks once more: `idle` must look at everything that could wake it,
-    /// [`super::Receiver::is_empty`] of every receiver and [`super::Sender::can_flush`] of every sender. True: sleep,
-    /// until woken. False: something is there, do not sleep. Call [`Parking::awake`] either way before looking again.
-    #[must_use = "sleeping although something is there loses it"]
+    /// Marks the thread as about to sleep, then calls `idle` for a final check. `idle` must check every source of work:
+    /// [`super::Receiver::is_empty`] for every receiver and [`super::Sender::can_flush`] for every sender.
+    ///
+    /// Returns true if the thread may sleep until woken, and false if work is pending. In both cases, call [`Parking::awake`] before checking again.
+    #[must_use = "sleeping while work is pending loses the wake-up"]
     pub fn may_sleep(&self, idle: impl FnOnce() -> bool) -> bool {
         self.parked.store(true, Ordering::Relaxed);
-        // Between the flag and the last look; partner: the fence in `notify` (and in the drop of a taken batch).
+        // Orders the flag store before the final check. Pairs with the fence in `notify` (and in the drop of a taken batch).
         fence(Ordering::SeqCst);
         idle()
     }
 
-    /// Says that its thread is awake again, and saves everybody the wake.
+    /// Marks the thread as awake, so that other threads skip the wake-up.
     pub fn awake(&self) {
         self.parked.store(false, Ordering::Relaxed);
     }
 
-    /// Wakes the thread if it had said that it sleeps. Call it after publishing what the thread is to see.
+    /// Wakes the thread if it is parked. Call this after publishing the data that the thread should see.
     pub fn notify(&self) {
-        // Between what was published and the flag; partner: the fence in `may_sleep`.
+        // Orders the published data before the flag load. Pairs with the fence in `may_sleep`.
         fence(Ordering::SeqCst);
         self.notify_after_fence();
     }
 
-    /// As [`Parking::notify`], for a caller that had its own fence after publishing.
+    /// Like [`Parking::notify`], for a caller that has already issued a fence after publishing.
     pub(super) fn notify_after_fence(&self) {
-        // The load keeps the line shared while nobody sleeps; the swap lets one of several notifiers do the wake.
+        // The load keeps the cache line shared while the thread is awake. The swap ensures that only one notifier wakes it.
         if self.parked.load(Ordering::Relaxed) && self.parked.swap(false, Ordering::Relaxed) {
             self.wake.wake();
         }
     }
 }
 
-/// Sleep for a thread that has no poll to sleep in.
+/// A sleep primitive for a thread that has no poll to block in.
 #[derive(Default)]
 pub struct ThreadPark {
-    /// A wake has come and no sleep has used it up.
+    /// A wake-up has arrived and no sleep has consumed it yet.
     woken: Mutex<bool>,
     changed: Condvar,
 }
 
 impl ThreadPark {
-    /// Sleeps until woken, or for `timeout`. A wake that came before ends it at once.
+    /// Sleeps until woken or until `timeout` passes. Returns at once if a wake-up is pending.
     pub fn sleep(&self, timeout: Option<Duration>) {
         let woken = self.woken.lock().unwrap_or_else(PoisonError::into_inner);
         let mut woken = match timeout {

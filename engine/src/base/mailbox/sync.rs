@@ -1,4 +1,4 @@
-//! The atomics of this room: the standard library's, or loom's when the room is model-checked (`--cfg loom`).
+//! The atomics used by this module: the standard library's, or loom's for model checking (`--cfg loom`).
 
 #[cfg(loom)]
 pub(super) use loom::cell::UnsafeCell;
@@ -12,7 +12,7 @@ pub(super) use std::sync::atomic::{fence, AtomicBool, AtomicUsize, Ordering};
 
 #[cfg(not(loom))]
 mod cell {
-    /// The standard cell behind loom's interface.
+    /// The standard `UnsafeCell`, wrapped in loom's interface.
     #[derive(Debug)]
     pub(in super::super) struct UnsafeCell<T>(std::cell::UnsafeCell<T>);
 

@@ -97,7 +97,7 @@ mod threads {
         parking.notify();
         sleep.sleep(None); // would hang if the wake were lost
         parking.awake();
-        parking.notify(); // nobody sleeps: no wake
+        parking.notify(); // the thread is not parked, so it is not woken
         sleep.sleep(Some(Duration::ZERO));
     }
 
@@ -137,7 +137,7 @@ mod threads {
     }
 }
 
-/// The shipped code under every interleaving that loom reaches; `.ci/loom` runs it.
+/// Checks the shipped code under every interleaving that loom explores. Run by `.ci/loom`.
 #[cfg(loom)]
 mod loom_models {
     use super::*;

@@ -1,12 +1,11 @@
-//! Spans that are mapped and touched before somebody needs them.
+//! Spans that are mapped and pre-faulted before they are needed.
 //!
-//! The first touch of a huge page clears two megabytes, for 0.1 to 0.3 ms; on a virtual machine whose host has yet to find that
-//! memory, for 3 to 6 ms. If that is the thread that executes writes, everybody who waits for one waits for that too. So a
-//! thread that has nothing else to do touches the next spans while the last one fills up. Nobody waits for a span of its: who finds
-//! none ready maps one. (Inside the system, who maps or unmaps memory beside a touch may wait until it is over.)
+//! The first touch of a huge page clears two megabytes, which takes 0.1 to 0.3 ms, or 3 to 6 ms on a virtual machine whose host has not
+//! backed that memory yet. If the thread that applies writes takes this fault, every pending write waits for it. So a dedicated thread
+//! touches the next spans while the current span fills up. A heap never waits for that thread: if no span is ready, the heap maps its own.
+//! (In the kernel, a thread that maps or unmaps memory may still wait for a concurrent fault to finish.)
 //!
-//! One supply serves all lists of the process, as the system below it does. What lies ready in it is not given back when the
-//! system runs out of memory: it is no more than the next two spans.
+//! One supply serves all skip lists of the process. Its spans are not released when the system runs out of memory, because there are at most two.
 
 use std::ptr::NonNull;
 use std::sync::{Condvar, Mutex, MutexGuard};
@@ -15,42 +14,42 @@ use super::pages::SPAN_BYTES;
 use super::system::{self, SYSTEM_PAGE_BYTES};
 use crate::limits;
 
-/// Spans in a heap from which on its next ones are asked for here, so that a small state stays small.
+/// A heap requests pre-faulted spans only once it has this many spans, so that a small state stays small.
 pub(super) const ASKING_SPANS_MIN: usize = 4;
 
-/// Spans that lie ready at a time.
+/// Maximum number of pre-faulted spans in the supply.
 const READY_MAX: usize = limits::AHEAD_BYTES_MAX / SPAN_BYTES;
 
 /// The process's supply.
 pub(super) static SUPPLY: Supply = Supply::new();
 
-/// Spans that lie ready, and how often one did not.
+/// A supply of pre-faulted spans, with hit and miss counts.
 pub(super) struct Supply {
     state: Mutex<State>,
-    /// There is less than there should be.
+    /// Signalled when the supply needs refilling.
     short: Condvar,
 }
 
-/// How often a heap has asked for a span that was touched ahead.
+/// Counts of the requests for a pre-faulted span.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpansAhead {
-    /// Times that it was there.
+    /// Requests that found a span ready.
     pub ready: u64,
-    /// Times that it was not: whoever asked has touched its span itself.
+    /// Requests that found no span, so that the heap had to fault in its own.
     pub late: u64,
 }
 
 struct State {
     ready: Vec<Touched>,
-    /// Nothing is mapped before somebody asks, nor again after the system had no memory before somebody asks again.
+    /// Whether to refill. Nothing is mapped before the first request, and after a failed mapping nothing until the next request.
     is_asked: bool,
     asked: SpansAhead,
 }
 
-/// A mapped span of zeroes, nobody else's, and aligned to its length.
+/// An exclusively owned span that is mapped, zeroed and aligned to its length.
 struct Touched(NonNull<u8>);
 
-// SAFETY: it owns what it points to, which is bound to no thread.
+// SAFETY: `Touched` owns the memory that it points to, and that memory is not bound to a thread.
 unsafe impl Send for Touched {}
 
 impl Supply {
@@ -59,7 +58,7 @@ impl Supply {
         Self { state: Mutex::new(State { ready: Vec::new(), is_asked: false, asked }), short: Condvar::new() }
     }
 
-    /// A span of zeroes that is touched already, if one is ready. It is the caller's, to be unmapped.
+    /// Takes a zeroed, pre-faulted span if one is ready. The caller owns the span and must unmap it.
     pub(super) fn take(&self) -> Option<NonNull<u8>> {
         let mut state = self.state();
         let taken = state.ready.pop();
@@ -73,12 +72,12 @@ impl Supply {
         taken.map(|Touched(span)| span)
     }
 
-    /// Waits until there is less than there should be, and makes one more.
+    /// Waits until the supply needs refilling, then adds one span.
     fn fill_one(&self, make: impl FnOnce() -> Option<Touched>) {
         let is_enough = |state: &mut State| !state.is_asked || state.ready.len() >= READY_MAX;
         let waited = self.short.wait_while(self.state(), is_enough);
-        waited.unwrap_or_else(|_| unreachable!("nobody panics under it")).is_asked = false;
-        // Others take and ask meanwhile.
+        waited.unwrap_or_else(|_| unreachable!("no code panics while holding this lock")).is_asked = false;
+        // The lock is released, so other threads can take and request spans meanwhile.
         let made = make();
         let mut state = self.state();
         state.is_asked |= made.is_some();
@@ -90,29 +89,29 @@ impl Supply {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(|_| unreachable!("nobody panics under it"))
+        self.state.lock().unwrap_or_else(|_| unreachable!("no code panics while holding this lock"))
     }
 }
 
-/// None: the system has no more.
+/// Maps a span and touches all its pages. Returns `None` if the system is out of memory.
 fn touched() -> Option<Touched> {
     let span = system::map(SPAN_BYTES, SPAN_BYTES)?;
     system::advise_huge(span, SPAN_BYTES);
     for page in 0..SPAN_BYTES / SYSTEM_PAGE_BYTES {
-        // SAFETY: just mapped, so long, and nobody else's.
+        // SAFETY: the span was just mapped, contains this offset, and is exclusively ours.
         unsafe { span.add(page * SYSTEM_PAGE_BYTES).write_volatile(0) };
     }
     Some(Touched(span))
 }
 
-/// Keeps spans ready for all lists of the process, for ever: a thread's work.
+/// Keeps pre-faulted spans ready for all skip lists of the process. Never returns, so it needs a dedicated thread.
 pub fn keep_spans_ahead() -> ! {
     loop {
         SUPPLY.fill_one(touched);
     }
 }
 
-/// How often a growing list has found a span ready.
+/// Returns how often a growing skip list did and did not find a pre-faulted span.
 pub fn spans_ahead() -> SpansAhead {
     SUPPLY.asked()
 }
@@ -128,26 +127,26 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(30);
 
-    /// What a test has not taken goes back with it.
+    /// Unmaps the spans that a test has not taken.
     impl Drop for Supply {
         fn drop(&mut self) {
             std::mem::take(&mut self.state().ready).into_iter().for_each(|Touched(span)| drop(Taken(span)));
         }
     }
 
-    /// Ours since it was taken.
+    /// A span taken from the supply, unmapped on drop.
     struct Taken(NonNull<u8>);
 
     impl Taken {
         fn bytes(&mut self) -> &mut [u8] {
-            // SAFETY: mapped so long, all of it zero or written by a test, and nobody else's.
+            // SAFETY: the span is mapped with this length, every byte is zero or written by a test, and it is exclusively ours.
             unsafe { std::slice::from_raw_parts_mut(self.0.as_ptr(), SPAN_BYTES) }
         }
     }
 
     impl Drop for Taken {
         fn drop(&mut self) {
-            // SAFETY: mapped so long, and nobody else's.
+            // SAFETY: the span is mapped with this length, and is exclusively ours.
             unsafe { system::unmap(self.0, SPAN_BYTES) };
         }
     }
@@ -166,7 +165,7 @@ mod tests {
         }
     }
 
-    /// Asks until whoever fills has ended, so that a test that fails does not wait for it.
+    /// On drop, requests spans until the filling thread exits, so that a failing test does not hang.
     struct Ends<'s>(&'s Supply, ScopedJoinHandle<'s, ()>);
 
     impl Drop for Ends<'_> {
@@ -178,14 +177,14 @@ mod tests {
         }
     }
 
-    /// Whoever fills sleeps until somebody asks: at first, when enough lies ready, and after the system had no memory.
+    /// The filling thread sleeps until a request arrives: at the start, when the supply is full, and after a failed mapping.
     #[test]
     fn nothing_is_mapped_that_nobody_asks_for() {
         let supply = Supply::new();
         let is_out_of_memory = AtomicBool::new(true);
         let (fills, filled) = std::sync::mpsc::channel();
         let fill = || {
-            // Two that the system refuses, then all there is room for, then one more.
+            // Two failed mappings, then enough to fill the supply, then one more.
             for _ in 0..2 + READY_MAX + 1 {
                 supply.fill_one(|| {
                     let made = (!is_out_of_memory.load(Ordering::Relaxed)).then(touched).flatten();
@@ -221,7 +220,7 @@ mod tests {
         });
     }
 
-    /// Each span is one thread's, and whoever goes on asking gets one.
+    /// Each span goes to exactly one thread, and a thread that keeps requesting gets a span.
     #[test]
     fn threads_that_take_beside_one_that_fills_get_a_span_each() {
         const TAKERS: u8 = 3;
@@ -241,7 +240,7 @@ mod tests {
                 let mut span = next();
                 let marks = span.bytes().iter_mut().step_by(SYSTEM_PAGE_BYTES);
                 marks.for_each(|byte| assert_eq!(std::mem::replace(byte, mark), 0, "it is somebody else's"));
-                // The one before it is still ours.
+                // The previous span is still ours.
                 let before: Option<Taken> = last.replace(span);
                 let is_ours =
                     |mut span: Taken| span.bytes().iter().step_by(SYSTEM_PAGE_BYTES).all(|byte| *byte == mark);
@@ -252,7 +251,7 @@ mod tests {
             let takers: Vec<_> = (1..=TAKERS).map(|mark| scope.spawn(move || take(mark))).collect();
             while !takers.iter().all(ScopedJoinHandle::is_finished) {
                 let is_short = |state: &State| state.is_asked && state.ready.len() < READY_MAX;
-                // Only this thread fills, so what is short stays so.
+                // Only this thread fills, so a short supply stays short.
                 if is_short(&supply.state()) {
                     supply.fill_one(touched);
                 }

@@ -1,4 +1,4 @@
-//! Read buffers: blocks of a heap, in a few sizes and within a budget.
+//! Read buffers: heap blocks in a few sizes, allocated within a budget.
 
 use std::fmt;
 use std::ops::Deref;
@@ -7,21 +7,20 @@ use std::ptr::NonNull;
 use super::heap::{Cache, Heap};
 use crate::limits::POOL_CLASS_BYTES;
 
-/// So many of the smaller sizes lie ready with a busy thread, three buffers of each: 240 KiB, so that the smallest pool serves many
-/// threads.
+/// Number of small buffer sizes that a busy thread caches, three buffers of each. That is only 240 KiB, so the smallest pool can serve many threads.
 const CLASSES_KEPT: usize = 2;
 
-/// A budget of buffers. Clones share it.
+/// A pool of read buffers with a memory budget. Clones share the budget.
 #[derive(Clone)]
 pub struct Pool {
     heap: Heap,
     budget: usize,
 }
 
-/// One thread's way to the buffers of a pool.
+/// One thread's handle for taking buffers from a pool.
 pub struct Buffers {
     cache: Cache,
-    /// Of each of the smaller sizes the one that was given back last: the next one that is taken.
+    /// For each of the small sizes, the buffer that was returned last. That buffer is reused first.
     last: [Option<Buffer>; CLASSES_KEPT],
     /// A buffer was taken since the last [`Buffers::settle`].
     was_used: bool,
@@ -30,53 +29,53 @@ pub struct Buffers {
 /// A buffer with one owner, filled from the front. Its contents are `..len`. Any thread may drop it.
 pub struct Buffer {
     block: NonNull<u8>,
-    /// Of the block; 0 once it was given back.
+    /// Size of the block, or 0 once the block has been freed.
     capacity: usize,
     len: usize,
     heap: Heap,
 }
 
-// SAFETY: the block is the buffer's alone, and not bound to a thread.
+// SAFETY: the buffer owns the block exclusively, and the block is not bound to a thread.
 unsafe impl Send for Buffer {}
 // SAFETY: a shared reference only reads.
 unsafe impl Sync for Buffer {}
 
 impl Pool {
-    /// A pool of `bytes`.
+    /// Creates a pool with a budget of `bytes`.
     pub fn new(bytes: usize) -> Self {
         Self { heap: Heap::new(bytes), budget: bytes }
     }
 
-    /// A way to its buffers for one more thread.
+    /// Creates a handle for one more thread.
     pub fn buffers(&self) -> Buffers {
         Buffers { cache: self.heap.cache(), last: Default::default(), was_used: false }
     }
 
-    /// Bytes of the buffers that are in use, or that a busy thread keeps for its next read.
+    /// Returns the bytes of buffers that are in use or that a busy thread caches for its next read.
     pub fn used(&self) -> usize {
         let levels = self.heap.levels();
         levels.given.saturating_sub(levels.depot)
     }
 
-    /// Bytes that exist, in use or kept for reuse: never above the budget.
+    /// Returns the bytes of all buffers, in use or kept for reuse. This never exceeds the budget.
     pub fn allocated(&self) -> usize {
         self.heap.levels().given
     }
 
-    /// Bytes that the system has given: those that exist, what lies around them in spans and mappings, and what lies idle.
+    /// Returns the bytes mapped from the system: all buffers, the unused parts of their spans and mappings, and idle memory.
     pub fn mapped(&self) -> usize {
         self.heap.levels().mapped
     }
 
-    /// The bytes that this pool was made with.
+    /// Returns the pool's budget, in bytes.
     pub fn budget(&self) -> usize {
         self.budget
     }
 }
 
 impl Buffers {
-    /// An empty buffer for at least `capacity_min` bytes. None: the budget is used up (come back when a buffer was
-    /// dropped), or no class is that large.
+    /// Returns an empty buffer of at least `capacity_min` bytes. Returns `None` if no class is that large, or if the budget is used up
+    /// (retry after a buffer is dropped).
     pub fn take(&mut self, capacity_min: usize) -> Option<Buffer> {
         self.was_used = true;
         let class = POOL_CLASS_BYTES.iter().position(|bytes| *bytes >= capacity_min)?;
@@ -94,7 +93,7 @@ impl Buffers {
         Some(Buffer { block, capacity, len: 0, heap: self.cache.heap() })
     }
 
-    /// Gives a buffer back, to be taken here again. Cheaper than dropping it.
+    /// Returns a buffer for reuse by this thread. This is cheaper than dropping the buffer.
     pub fn give(&mut self, buffer: Buffer) {
         let class = POOL_CLASS_BYTES[..CLASSES_KEPT].iter().position(|bytes| *bytes == buffer.capacity);
         let Some(class) = class.filter(|_| buffer.heap.has(&self.cache)) else { return };
@@ -104,11 +103,11 @@ impl Buffers {
     }
 
     fn free(&mut self, mut buffer: Buffer) {
-        // SAFETY: taken from this heap with this capacity; without one, the buffer gives nobody access to the block.
+        // SAFETY: the block came from this heap with this capacity. With its capacity set to 0, the buffer gives no access to the block.
         unsafe { self.cache.free(buffer.block, std::mem::take(&mut buffer.capacity)) };
     }
 
-    /// Keeps nothing: call it before this thread waits, so that others do not wait for what lies here.
+    /// Releases all cached buffers to the pool. Call this before the thread sleeps, so that other threads do not wait for them.
     pub fn rest(&mut self) {
         for (class, bytes) in POOL_CLASS_BYTES[..CLASSES_KEPT].iter().enumerate() {
             if let Some(last) = self.last[class].take() {
@@ -118,14 +117,14 @@ impl Buffers {
         }
     }
 
-    /// Call it about once a second: gives everything that is free back to the system if this thread took no buffer meanwhile.
+    /// Returns all free memory to the system if this thread took no buffer since the last call. Call this about once a second.
     pub fn settle(&mut self) {
         if !std::mem::take(&mut self.was_used) {
             self.trim();
         }
     }
 
-    /// Gives everything that is free back to the system.
+    /// Returns all free memory to the system.
     pub fn trim(&mut self) {
         self.last = Default::default();
         self.cache.trim();
@@ -133,24 +132,24 @@ impl Buffers {
 }
 
 impl Buffer {
-    /// How much it can hold.
+    /// Returns the capacity, in bytes.
     pub fn capacity(&self) -> usize {
         self.capacity
     }
 
-    /// The unfilled rest. Holds left-overs of earlier use; say with [`Buffer::advance`] how much was written.
+    /// Returns the unfilled part, which may contain old data. Call [`Buffer::advance`] after writing to it.
     pub fn spare_mut(&mut self) -> &mut [u8] {
         let len = self.len;
         &mut self.block_mut()[len..]
     }
 
-    /// Counts `written` more bytes of the rest as contents.
+    /// Extends the contents by `written` bytes of the unfilled part.
     pub fn advance(&mut self, written: usize) {
         assert!(written <= self.capacity - self.len, "more was written than the buffer holds");
         self.len += written;
     }
 
-    /// Appends as much of `bytes` as fits; how much did.
+    /// Appends as much of `bytes` as fits, and returns the number of bytes appended.
     pub fn fill(&mut self, bytes: &[u8]) -> usize {
         let count = bytes.len().min(self.capacity - self.len);
         self.spare_mut()[..count].copy_from_slice(&bytes[..count]);
@@ -158,7 +157,7 @@ impl Buffer {
         count
     }
 
-    /// Forgets the first `count` bytes and moves the others to the front.
+    /// Discards the first `count` bytes and moves the rest to the front.
     pub fn consume(&mut self, count: usize) {
         let len = self.len;
         self.block_mut().copy_within(count..len, 0);
@@ -166,8 +165,8 @@ impl Buffer {
     }
 
     fn block_mut(&mut self) -> &mut [u8] {
-        // SAFETY: the block is ours alone and has so many bytes. All are initialised: the system gives zeroes, and whatever was
-        // written since left bytes.
+        // SAFETY: we own the block exclusively and it has `capacity` bytes. All are initialised: the system maps zeroes, and every write
+        // since then stored initialised bytes.
         unsafe { NonNull::slice_from_raw_parts(self.block, self.capacity).as_mut() }
     }
 }
@@ -190,7 +189,7 @@ impl fmt::Debug for Buffer {
 impl Drop for Buffer {
     fn drop(&mut self) {
         if self.capacity > 0 {
-            // SAFETY: taken from this heap with this capacity, and nobody uses it any more.
+            // SAFETY: the block came from this heap with this capacity, and is no longer used.
             unsafe { self.heap.free(self.block, self.capacity) };
         }
     }

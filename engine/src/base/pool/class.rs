@@ -1,16 +1,16 @@
-//! Sizes of blocks. What is asked for is rounded up to the next of them:
+//! Size classes. A requested size is rounded up to the next class:
 //!
 //! ```text
-//!  up to 256 B        in steps of 8 B                        less than 8 B are lost
-//!  up to 256 KiB      sixteen steps from 2^n to 2^(n + 1)    less than 1/16 of what was asked for, 6.25 %
+//!  up to 256 B        in steps of 8 B                        wastes less than 8 B
+//!  up to 256 KiB      sixteen steps from 2^n to 2^(n + 1)    wastes less than 1/16 (6.25 %) of the requested size
 //! ```
 //!
-//! A larger block is no class: it is a mapping of its own, in whole pages of the system.
+//! A larger block has no class. It gets a separate mapping of whole system pages.
 
-/// Sizes up to here lie on steps of [`SMALL_STEP`].
+/// Classes up to this size are multiples of [`SMALL_STEP`].
 const SMALL_MAX: usize = 256;
 const SMALL_STEP: usize = 8;
-/// Classes up to [`SMALL_MAX`].
+/// Number of classes up to [`SMALL_MAX`].
 const SMALL_CLASSES: usize = SMALL_MAX / SMALL_STEP;
 /// Steps between two powers of two.
 const STEPS: usize = 16;
@@ -19,10 +19,10 @@ const DOUBLINGS: usize = (CLASS_BYTES_MAX / SMALL_MAX).ilog2() as usize;
 
 /// The largest class, in bytes.
 pub(super) const CLASS_BYTES_MAX: usize = 256 * 1024;
-/// How many classes there are.
+/// Total number of classes.
 pub(super) const CLASSES: usize = SMALL_CLASSES + STEPS * DOUBLINGS;
 
-/// Which class holds `bytes`; they are at most [`CLASS_BYTES_MAX`].
+/// Returns the smallest class that holds `bytes`, which must be at most [`CLASS_BYTES_MAX`].
 pub(super) fn class_for(bytes: usize) -> usize {
     let last = bytes.saturating_sub(1);
     if last < SMALL_MAX {
@@ -33,7 +33,7 @@ pub(super) fn class_for(bytes: usize) -> usize {
     SMALL_CLASSES + STEPS * doubling as usize + step - STEPS
 }
 
-/// The size of a class, in bytes.
+/// Returns the block size of a class, in bytes.
 pub(super) const fn class_bytes(class: usize) -> usize {
     if class < SMALL_CLASSES {
         return (class + 1) * SMALL_STEP;

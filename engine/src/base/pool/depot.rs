@@ -1,38 +1,38 @@
-//! Level 2: where caches change magazines. Each class has a few places; a place holds a magazine, full or empty, or
-//! nothing. An exchange is one compare-and-swap: whoever wants blocks puts its empty magazine where a full one lay, and
-//! whoever has too many does the reverse. Nobody waits for anybody, and a place bounds what the depot holds.
+//! Level 2: the depot, where caches exchange magazines. Each class has a few slots. A slot is vacant or holds a full or an empty magazine.
+//! An exchange is one compare-and-swap: a cache that needs blocks swaps its empty magazine for a full one, and a cache with too many does
+//! the reverse. No thread ever waits, and the number of slots bounds the depot's size.
 //!
-//! What a magazine is (full or empty) is in the lowest bit of its place, so a pointer is never followed before it is
-//! owned: that another one came and went meanwhile (ABA) changes nothing, the place then holds what it says.
+//! The lowest bit of a slot marks its magazine as full, so a pointer is never dereferenced before it is owned. ABA is therefore harmless:
+//! if another magazine came and went in between, the slot still holds the kind of magazine that its bit indicates.
 
 use std::ptr::{self, NonNull};
 
 use super::class::{class_bytes, CLASSES};
 use super::sync::{AtomicPtr, Ordering, Touched};
 
-/// Blocks of a magazine at most; with its length it fills eight cache lines.
+/// Maximum number of blocks in a magazine. Together with the length, their pointers fill eight cache lines.
 const ROUNDS_MAX: usize = 63;
-/// Bytes of the blocks of one magazine, unless one block is larger.
+/// Maximum total size of the blocks in a magazine, unless a single block is larger.
 const MAGAZINE_BYTES: usize = 16 * 1024;
-/// Places of a class: a cache line of them.
+/// Slots per class: one cache line.
 const PLACES: usize = if cfg!(loom) { 1 } else { 8 };
-/// The mark of a full magazine in its place.
+/// The tag bit that marks the magazine in a slot as full.
 const FULL: usize = 1;
 
-/// Blocks of one class that lie ready, a stack.
+/// A stack of free blocks of one class.
 #[repr(align(64))]
 pub(super) struct Magazine {
     count: u32,
-    /// How many it holds when it is full.
+    /// The number of blocks in a full magazine.
     full: u32,
     rounds: [Option<NonNull<u8>>; ROUNDS_MAX],
     touched: Touched,
 }
 
-// SAFETY: the blocks are nobody's but the magazine's, and blocks are not bound to a thread.
+// SAFETY: the magazine owns its blocks exclusively, and blocks are not bound to a thread.
 unsafe impl Send for Magazine {}
 
-/// The places of all classes.
+/// The magazine slots of all classes.
 pub(super) struct Depot {
     classes: Box<[Places]>,
 }
@@ -40,7 +40,7 @@ pub(super) struct Depot {
 #[repr(align(64))]
 struct Places([AtomicPtr<Magazine>; PLACES]);
 
-/// How many blocks of a class a full magazine holds.
+/// Returns the number of blocks in a full magazine of `class`.
 const fn rounds(class: usize) -> usize {
     match MAGAZINE_BYTES / class_bytes(class) {
         0 => 1,
@@ -50,7 +50,7 @@ const fn rounds(class: usize) -> usize {
 }
 
 impl Magazine {
-    /// An empty one for blocks of `class`.
+    /// Creates an empty magazine for blocks of `class`.
     pub(super) fn new(class: usize) -> Box<Self> {
         Box::new(Self { count: 0, full: rounds(class) as u32, rounds: [None; ROUNDS_MAX], touched: Touched::new() })
     }
@@ -77,7 +77,7 @@ impl Magazine {
         self.rounds[self.len().checked_sub(1)?]
     }
 
-    /// Panics if it is full.
+    /// Adds a block. Panics if the magazine is full.
     #[inline]
     pub(super) fn push(&mut self, block: NonNull<u8>) {
         assert!(!self.is_full(), "a magazine holds no more than its class allows");
@@ -92,7 +92,7 @@ impl Depot {
         Self { classes: (0..if cfg!(loom) { 1 } else { CLASSES }).map(places).collect() }
     }
 
-    /// A full magazine of `class` for an empty one. `Err` gives the empty one back: there is none.
+    /// Exchanges an empty magazine for a full one of `class`. If the depot has none, returns the empty magazine as `Err`.
     pub(super) fn full_for_empty(&self, class: usize, empty: Box<Magazine>) -> Result<Box<Magazine>, Box<Magazine>> {
         let given = Box::into_raw(empty);
         for place in &self.classes[class].0 {
@@ -101,16 +101,15 @@ impl Depot {
                 continue;
             }
             if let Some(taken) = exchange(place, seen, given) {
-                // SAFETY: taken out of its place, where `empty_for_full` had put a Box with the mark; now it is ours.
+                // SAFETY: we took the pointer out of its slot, where `empty_for_full` had stored a tagged Box, so we own it now.
                 return Ok(unsafe { Box::from_raw(taken.map_addr(|address| address & !FULL)) });
             }
         }
-        // SAFETY: made from the Box above, and no place took it.
+        // SAFETY: the pointer came from the Box above, and was not stored in any slot.
         Err(unsafe { Box::from_raw(given) })
     }
 
-    /// An empty magazine (or None, where a place was vacant) for a full one. `Err` gives the full one back: the depot
-    /// has all that it takes.
+    /// Exchanges a full magazine for an empty one, or for `None` if the slot was vacant. If the depot is full, returns the full magazine as `Err`.
     pub(super) fn empty_for_full(
         &self,
         class: usize,
@@ -123,25 +122,25 @@ impl Depot {
                 continue;
             }
             if let Some(taken) = exchange(place, seen, given.map_addr(|address| address | FULL)) {
-                // SAFETY: null, or taken out of its place, where `full_for_empty` had put a Box; now it is ours.
+                // SAFETY: the pointer is null, or we took it out of its slot, where `full_for_empty` had stored a Box, so we own it now.
                 return Ok(NonNull::new(taken).map(|empty| unsafe { Box::from_raw(empty.as_ptr()) }));
             }
         }
-        // SAFETY: made from the Box above, and no place took it.
+        // SAFETY: the pointer came from the Box above, and was not stored in any slot.
         Err(unsafe { Box::from_raw(given) })
     }
 
-    /// Every magazine of `class` that lies here.
+    /// Removes and yields every magazine of `class`.
     pub(super) fn clear(&self, class: usize) -> impl Iterator<Item = Box<Magazine>> + '_ {
         let occupied = self.classes[class].0.iter().filter(|place| !place.load(Ordering::Relaxed).is_null());
         occupied.filter_map(|place| {
             let taken = place.swap(ptr::null_mut(), Ordering::AcqRel).map_addr(|address| address & !FULL);
-            // SAFETY: null, or a Box that was put there; now it is ours.
+            // SAFETY: the pointer is null, or a Box that was stored in the slot and that we own now.
             NonNull::new(taken).map(|taken| unsafe { Box::from_raw(taken.as_ptr()) })
         })
     }
 
-    /// Bytes of the blocks that lie here. Exact while nobody exchanges.
+    /// Returns the bytes of the blocks in the depot. Exact only while no exchange is in progress.
     pub(super) fn bytes(&self) -> usize {
         let full = |places: &Places| places.0.iter().filter(|place| is_full(place.load(Ordering::Relaxed))).count();
         let bytes = |(class, places)| full(places) * rounds(class) * class_bytes(class);
@@ -159,9 +158,9 @@ fn is_full(place: *mut Magazine) -> bool {
     place.addr() & FULL != 0
 }
 
-/// Release: what the giver did to its magazine comes before what its next owner does; acquire: the partner, for the one
-/// that is taken. What is there now is what is taken, not what was seen: another magazine may have come to lie at the address
-/// of one that is gone.
+/// Swaps `given` into a slot that still holds `seen`. Release orders the previous owner's accesses to a magazine before those of its next
+/// owner, and acquire is the counterpart for the magazine taken. The caller must use the returned pointer rather than `seen`, because a
+/// new magazine may have been allocated at the address of a freed one.
 fn exchange(place: &AtomicPtr<Magazine>, seen: *mut Magazine, given: *mut Magazine) -> Option<*mut Magazine> {
     place.compare_exchange(seen, given, Ordering::AcqRel, Ordering::Relaxed).ok()
 }

@@ -1,42 +1,42 @@
-//! In the place of a heap in a build for comparisons (feature `global-memory`): every block is one of the global allocator,
-//! on the thread that takes it and the one that frees it, with nothing in between.
+//! A replacement for the heap in benchmark builds (feature `global-memory`). Every block is allocated and freed directly with the global
+//! allocator, on the calling thread.
 
 use std::alloc::{alloc, alloc_zeroed, dealloc, Layout};
 use std::ptr::NonNull;
 
-/// From here on blocks are zeroed, as those of the system are: read buffers show their rest as bytes.
+/// Blocks of at least this size are zeroed, like mapped memory, because read buffers expose their unfilled part as a byte slice.
 const ZEROED_BYTES_MIN: usize = crate::limits::POOL_CLASS_BYTES[0];
 
-/// Stands for the global allocator.
+/// A stand-in for the heap that uses the global allocator.
 #[derive(Clone, Debug)]
 pub struct Heap;
 
-/// A way to it.
+/// A stand-in for the cache that uses the global allocator.
 pub struct Cache;
 
-/// Bytes by level: unknown.
+/// Memory use by level. Always zero, because the global allocator does not report it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Levels {
-    /// What the system has given.
+    /// Memory mapped from the system.
     pub mapped: usize,
     /// Blocks in use.
     pub given: usize,
-    /// Blocks that lie ready.
+    /// Free blocks kept for reuse.
     pub depot: usize,
 }
 
 impl Heap {
-    /// No limit is kept.
+    /// Creates a heap. The limit is ignored.
     pub fn new(_limit: usize) -> Self {
         Self
     }
 
-    /// A way to it, for one more thread.
+    /// Creates a cache for one more thread.
     pub fn cache(&self) -> Cache {
         Cache
     }
 
-    /// Unknown.
+    /// Returns zeroes, because the memory use is unknown.
     pub fn levels(&self) -> Levels {
         Levels::default()
     }
@@ -44,23 +44,23 @@ impl Heap {
     /// # Safety
     /// As for [`Cache::free`].
     pub(super) unsafe fn free(&self, block: NonNull<u8>, bytes: usize) {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe { dealloc(block.as_ptr(), layout(bytes)) }
     }
 
-    /// There is one allocator.
+    /// Always true, because there is only one allocator.
     pub(super) fn has(&self, _cache: &Cache) -> bool {
         true
     }
 }
 
 impl Cache {
-    /// The allocator does not tell.
+    /// Always `None`, because the global allocator does not reveal its next block.
     pub fn upcoming(&self, _bytes: usize) -> Option<NonNull<u8>> {
         None
     }
 
-    /// A block of at least `bytes`, at a multiple of 8. None: there is no memory.
+    /// Allocates a block of at least `bytes`, aligned to 8. Returns `None` if the system is out of memory.
     #[inline]
     pub fn alloc(&mut self, bytes: usize) -> Option<NonNull<u8>> {
         // SAFETY: the layout is not empty.
@@ -72,17 +72,17 @@ impl Cache {
         })
     }
 
-    /// Gives a block back.
+    /// Frees a block.
     ///
     /// # Safety
-    /// It came from [`Cache::alloc`] for as many `bytes`, and nobody uses it now or later.
+    /// The block came from [`Cache::alloc`] with the same `bytes`, and is not used now or later.
     #[inline]
     pub unsafe fn free(&mut self, block: NonNull<u8>, bytes: usize) {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe { dealloc(block.as_ptr(), layout(bytes)) }
     }
 
-    /// Unknown.
+    /// Returns 0, because the mapped size is unknown.
     pub fn mapped(&self) -> usize {
         0
     }
@@ -91,17 +91,17 @@ impl Cache {
         Heap
     }
 
-    /// Nothing lies here.
+    /// Does nothing, because no blocks are cached.
     pub(super) fn rest(&mut self, _bytes: usize) {}
 
-    /// Nothing lies here.
+    /// Does nothing, because no blocks are cached.
     pub(super) fn reclaim(&mut self) {}
 
-    /// Nothing lies here.
+    /// Does nothing, because no blocks are cached.
     pub fn trim(&mut self) {}
 }
 
-/// What was asked for: the allocator does not tell what it adds.
+/// Returns the requested size, because the global allocator does not report its overhead.
 pub fn block_bytes(bytes: usize) -> usize {
     bytes
 }

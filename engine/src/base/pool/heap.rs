@@ -1,9 +1,8 @@
-//! Raw blocks of any size from three levels: a [`Cache`] of magazines, which one thread owns, the depot where caches
-//! change magazines, and the pages below.
+//! Allocation of raw blocks of any size from three levels: a [`Cache`] of magazines owned by one thread, the depot where caches exchange
+//! magazines, and the pages below.
 //!
-//! A cache is a handle that its owner holds, not a thread-local: the compiler shows that one thread at a time uses it,
-//! it goes to another thread with what it serves (a skip list that is freed elsewhere), it ends when its owner
-//! ends, and a test can hold several.
+//! A cache is an owned handle rather than a thread-local. This way the compiler checks that one thread at a time uses it, it can move to
+//! another thread with the structure that it serves (a skip list that is freed elsewhere), it is dropped with its owner, and a test can hold several.
 
 use std::fmt;
 use std::mem;
@@ -14,30 +13,30 @@ use super::class::{class_bytes, class_for, CLASSES, CLASS_BYTES_MAX};
 use super::depot::{Depot, Magazine};
 use super::pages::{large_bytes, Pages};
 
-/// Memory of one use. Clones share it.
+/// An allocator dedicated to one purpose. Clones share its memory.
 #[derive(Clone)]
 pub struct Heap {
     shared: Arc<Shared>,
 }
 
-/// One thread's way to the blocks of a heap. A block may go back through any cache of its heap.
+/// One thread's handle for allocating from a heap. A block may be freed through any cache of the same heap.
 pub struct Cache {
     shared: Arc<Shared>,
     bins: Box<[Bin]>,
 }
 
-/// Bytes by level. A byte is counted where it lies.
+/// The memory use of a heap by level, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Levels {
-    /// What the system has given: the spans with all that lies in them.
+    /// Memory mapped from the system: the spans with all their contents.
     pub mapped: usize,
-    /// Blocks that left the pages: those in use, and those in magazines.
+    /// Blocks allocated from the pages, whether in use or in magazines.
     pub given: usize,
-    /// Of these, in the depot's full magazines. Exact while no cache exchanges.
+    /// The part of `given` that is in the depot's full magazines. Exact only while no cache is exchanging a magazine.
     pub depot: usize,
 }
 
-/// How many bytes a block for `bytes` has.
+/// Returns the actual size of the block that is allocated for `bytes`.
 pub fn block_bytes(bytes: usize) -> usize {
     match bytes <= CLASS_BYTES_MAX {
         true => class_bytes(class_for(bytes)),
@@ -45,59 +44,59 @@ pub fn block_bytes(bytes: usize) -> usize {
     }
 }
 
-/// What the caches of a heap share.
+/// The state shared by all caches of a heap.
 struct Shared {
     depot: Depot,
-    /// Taken for whole magazines, and for blocks that are larger than any class.
+    /// Locked only to fill or empty whole magazines, and for blocks that are larger than any class.
     pages: Mutex<Pages>,
 }
 
-/// Magazines of one class. The second one lets a use that goes up and down by one block stay here.
+/// A cache's magazines for one class. The spare keeps demand that fluctuates by one block from reaching the depot.
 #[derive(Default)]
 struct Bin {
     loaded: Option<Box<Magazine>>,
-    /// Full or empty, if there is one.
+    /// Either full or empty, if present.
     spare: Option<Box<Magazine>>,
 }
 
 impl Heap {
-    /// A heap that gives at most `limit` bytes. Without a limit (`usize::MAX`) it is made for what grows as long as it is used.
+    /// Creates a heap that allocates at most `limit` bytes. With no limit (`usize::MAX`), the heap is tuned for data that keeps growing.
     pub fn new(limit: usize) -> Self {
         Self { shared: Arc::new(Shared { depot: Depot::new(), pages: Mutex::new(Pages::new(limit)) }) }
     }
 
-    /// A cache over it, for one more thread.
+    /// Creates a cache for one more thread.
     pub fn cache(&self) -> Cache {
         Cache { shared: Arc::clone(&self.shared), bins: (0..CLASSES).map(|_| Bin::default()).collect() }
     }
 
-    /// Where its bytes lie.
+    /// Returns the heap's memory use by level.
     pub fn levels(&self) -> Levels {
         self.shared.levels()
     }
 
-    /// Gives a block back past all caches.
+    /// Frees a block directly, bypassing all caches.
     ///
     /// # Safety
-    /// It came from a cache of this heap for as many `bytes`, and nobody uses it now or later.
+    /// The block came from a cache of this heap with the same `bytes`, and is not used now or later.
     pub(super) unsafe fn free(&self, block: NonNull<u8>, bytes: usize) {
-        // SAFETY: passed on.
+        // SAFETY: guaranteed by the caller.
         unsafe { self.shared.pages().give(block, bytes) };
     }
 
-    /// Whether `cache` is one of this heap.
+    /// Returns whether `cache` belongs to this heap.
     pub(super) fn has(&self, cache: &Cache) -> bool {
         Arc::ptr_eq(&self.shared, &cache.shared)
     }
 }
 
 impl Cache {
-    /// The heap that it belongs to.
+    /// Returns the heap that this cache belongs to.
     pub(super) fn heap(&self) -> Heap {
         Heap { shared: Arc::clone(&self.shared) }
     }
 
-    /// A block of at least `bytes`, at a multiple of 8. None: the limit is reached, or the system has no more.
+    /// Allocates a block of at least `bytes`, aligned to 8. Returns `None` if the limit is reached or the system is out of memory.
     #[inline]
     pub fn alloc(&mut self, bytes: usize) -> Option<NonNull<u8>> {
         if bytes > CLASS_BYTES_MAX {
@@ -110,20 +109,20 @@ impl Cache {
         }
     }
 
-    /// The block that the next [`Cache::alloc`] of `bytes` will probably give: an address to prefetch.
+    /// Returns the block that the next [`Cache::alloc`] of `bytes` will probably return, for prefetching.
     #[inline]
     pub fn upcoming(&self, bytes: usize) -> Option<NonNull<u8>> {
         (bytes <= CLASS_BYTES_MAX).then(|| self.bins[class_for(bytes)].loaded.as_ref()?.top())?
     }
 
-    /// Gives a block back.
+    /// Frees a block.
     ///
     /// # Safety
-    /// It came from a cache of this heap for as many `bytes`, and nobody uses it now or later.
+    /// The block came from a cache of this heap with the same `bytes`, and is not used now or later.
     #[inline]
     pub unsafe fn free(&mut self, block: NonNull<u8>, bytes: usize) {
         if bytes > CLASS_BYTES_MAX {
-            // SAFETY: passed on.
+            // SAFETY: guaranteed by the caller.
             return unsafe { self.shared.pages().give_large(block, bytes) };
         }
         let class = class_for(bytes);
@@ -133,23 +132,23 @@ impl Cache {
         }
     }
 
-    /// Bytes of the blocks in this cache's magazines.
+    /// Returns the bytes of free blocks in this cache's magazines.
     pub fn bytes(&self) -> usize {
         let blocks = |bin: &Bin| bin.magazines().map(Magazine::len).sum::<usize>();
         self.bins.iter().enumerate().map(|(class, bin)| blocks(bin) * class_bytes(class)).sum()
     }
 
-    /// Where the heap's bytes lie.
+    /// Returns the heap's memory use by level.
     pub fn levels(&self) -> Levels {
         self.shared.levels()
     }
 
-    /// Bytes that the system has given to the heap.
+    /// Returns the bytes that the heap has mapped from the system.
     pub fn mapped(&self) -> usize {
         self.shared.pages().mapped()
     }
 
-    /// Hands this cache's free blocks of `bytes` to the others of its heap.
+    /// Makes this cache's free blocks of size `bytes` available to the other caches of the heap.
     pub(super) fn rest(&mut self, bytes: usize) {
         if bytes > CLASS_BYTES_MAX {
             return;
@@ -170,18 +169,18 @@ impl Cache {
         }
     }
 
-    /// Empties this cache and the depot, so that blocks of other sizes can be made of what was free there.
+    /// Empties this cache and the depot into the pages, so that their free memory can be reused for other sizes.
     pub(super) fn reclaim(&mut self) {
         let mut pages = self.shared.pages();
         for (class, bin) in self.bins.iter_mut().enumerate() {
             for mut magazine in mem::take(bin).into_magazines().chain(self.shared.depot.clear(class)) {
-                // SAFETY: what is in a magazine of this class came from these pages as that, and is in nobody's hands.
+                // SAFETY: the blocks in a magazine of this class came from these pages as blocks of that class, and are not in use.
                 unsafe { pages.empty(class, &mut magazine) };
             }
         }
     }
 
-    /// As [`Cache::reclaim`]; what lies idle then goes back to the system. For after much was freed.
+    /// Like [`Cache::reclaim`], and then returns idle memory to the system. Call this after freeing many blocks.
     pub fn trim(&mut self) {
         self.reclaim();
         self.shared.pages().trim();
@@ -202,7 +201,7 @@ impl Cache {
         bin.loaded.insert(loaded).pop()
     }
 
-    /// The loaded magazine, with room.
+    /// Replaces the loaded magazine with one that is not full, and returns it.
     #[cold]
     fn unload(&mut self, class: usize) -> &mut Magazine {
         let bin = &mut self.bins[class];
@@ -225,7 +224,7 @@ impl Cache {
 
 impl Drop for Cache {
     fn drop(&mut self) {
-        // Where a thread died while it held them, they are not touched again.
+        // If a thread panicked while holding the pages, do not touch them again.
         let Ok(mut pages) = self.shared.pages.lock() else { return };
         for (class, bin) in self.bins.iter_mut().enumerate() {
             for mut magazine in mem::take(bin).into_magazines() {
@@ -258,17 +257,17 @@ impl Shared {
 }
 
 impl Drop for Shared {
-    /// No cache is left, so what is not in the depot is in use, or lost.
+    /// Checks for leaks. No cache is left, so any allocated block outside the depot is still in use or was leaked.
     fn drop(&mut self) {
         let Ok(pages) = self.pages.get_mut() else { return };
         for class in 0..CLASSES {
             for mut magazine in self.depot.clear(class) {
-                // SAFETY: what is in a magazine of this class came from these pages as that, and is in nobody's hands.
+                // SAFETY: the blocks in a magazine of this class came from these pages as blocks of that class, and are not in use.
                 unsafe { pages.empty(class, &mut magazine) };
             }
         }
         let lost = pages.given();
-        assert!(lost == 0 || std::thread::panicking(), "{lost} bytes did not come back to a heap that ends");
+        assert!(lost == 0 || std::thread::panicking(), "{lost} bytes were still allocated when the heap was dropped");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Blocks of a heap against a model; what comes back where; the bounds of what lies idle.
+//! Tests of the heap: comparison with a model, reuse of freed blocks, and the bounds on idle memory.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "blocks change threads")]
 
 use std::collections::BTreeMap;
@@ -12,28 +12,28 @@ use super::class::{class_bytes, CLASSES, CLASS_BYTES_MAX};
 use super::heap::{block_bytes, Cache, Heap, Levels};
 use super::pages::SPAN_BYTES;
 
-/// A block with the byte that all of it was filled with.
+/// A block and the byte that fills it.
 struct Filled {
     block: NonNull<u8>,
     bytes: usize,
     mark: u8,
 }
 
-// SAFETY: nobody else knows the block.
+// SAFETY: no other code has a pointer to the block.
 unsafe impl Send for Filled {}
 
 impl Filled {
     fn take(cache: &mut Cache, bytes: usize, mark: u8) -> Option<Self> {
         let block = cache.alloc(bytes)?;
         assert_eq!(block.addr().get() % 8, 0);
-        // SAFETY: the block is ours, and at least as long.
+        // SAFETY: we own the block, and it has at least this length.
         unsafe { block.as_ptr().write_bytes(mark, bytes) };
         Some(Self { block, bytes, mark })
     }
 
-    /// Nobody else wrote to it meanwhile.
+    /// Checks that the block was not overwritten, and frees it.
     fn give(self, cache: &mut Cache) {
-        // SAFETY: filled by `take`, ours until it is given back here.
+        // SAFETY: the block was filled by `take`, and we own it until it is freed here.
         unsafe {
             let contents = std::slice::from_raw_parts(self.block.as_ptr(), self.bytes);
             assert!(contents.iter().all(|&byte| byte == self.mark), "a block was written to by another one's owner");
@@ -109,7 +109,7 @@ proptest! {
     }
 }
 
-/// The normal case of the server: one thread takes, another one gives back.
+/// The usual case in the server: one thread allocates and another frees.
 #[test]
 fn blocks_go_back_on_another_thread() {
     let heap = Heap::new(usize::MAX);
@@ -128,7 +128,7 @@ fn blocks_go_back_on_another_thread() {
     }
     drop(to_other);
     other.join().expect("no panic");
-    // At most 1,000 are on their way, and the depot hands them round: no more is mapped for more rounds.
+    // At most 1,000 blocks are in flight and the depot recycles them, so more rounds map no more memory.
     assert!(most <= SPAN_BYTES, "{most} bytes are mapped");
     drop(cache);
     heap.cache().trim();
@@ -161,7 +161,7 @@ fn spans_go_back_to_the_system_and_a_few_stay() {
     let mut blocks: Vec<Filled> = (0..count).map(|_| Filled::take(&mut cache, 1024, 9).expect("no limit")).collect();
     let full = heap.levels().mapped;
     assert!((count * 1024..=count * 1024 / 100 * 102 + SPAN_BYTES).contains(&full), "{full} bytes are mapped");
-    // Going up and down by a span's worth maps and unmaps nothing.
+    // Growing and shrinking by one span maps and unmaps nothing.
     for _ in 0..3 {
         let some = blocks.split_off(blocks.len() - SPAN_BYTES / 1024);
         some.into_iter().for_each(|filled| filled.give(&mut cache));
@@ -171,14 +171,14 @@ fn spans_go_back_to_the_system_and_a_few_stay() {
     }
     blocks.into_iter().for_each(|filled| filled.give(&mut cache));
     drop(cache);
-    // One idle span, and those that blocks in the depot lie in.
+    // One idle span remains, plus the spans that contain the depot's blocks.
     let left = heap.levels();
     assert!(left.mapped <= 3 * SPAN_BYTES, "{left:?}");
     heap.cache().trim();
     assert_eq!(heap.levels(), Levels::default());
 }
 
-/// The keys and values of a store: what a span's description, and what is left over in slabs, come to.
+/// Measures the overhead of span headers and unused slab space for typical keys and values.
 #[test]
 fn small_blocks_cost_little_more_than_themselves() {
     let heap = Heap::new(usize::MAX);
@@ -198,7 +198,7 @@ fn small_blocks_cost_little_more_than_themselves() {
     blocks.into_iter().for_each(|filled| filled.give(&mut cache));
 }
 
-/// What one class took can be used by another.
+/// Memory freed by one class can be used by another.
 #[test]
 fn slabs_that_are_empty_serve_any_class() {
     let heap = Heap::new(usize::MAX);
@@ -214,7 +214,7 @@ fn slabs_that_are_empty_serve_any_class() {
     assert_eq!(heap.levels().mapped, 0);
 }
 
-/// Free pages are found again wherever they lie, also behind many spans whose pages are too few.
+/// Free pages are found in any span, even after many spans with too few free pages.
 #[test]
 fn pages_that_came_free_are_used_wherever_they_lie() {
     const SMALL: usize = 1024;
@@ -227,7 +227,7 @@ fn pages_that_came_free_are_used_wherever_they_lie() {
         let address = filled.block.addr().get();
         spans.entry(address / SPAN_BYTES).or_default().insert(address, filled);
     }
-    // A slab at the front of each comes free, in this order; too short for what follows.
+    // Free a slab at the front of each span, in this order. The gaps are too small for the later allocations.
     let slab_blocks = (spans.values().next().expect("a span").len() / 51).max(1);
     for blocks in spans.values_mut() {
         for _ in 0..slab_blocks {
@@ -235,7 +235,7 @@ fn pages_that_came_free_are_used_wherever_they_lie() {
         }
         cache.trim();
     }
-    // All but one block of the first ones follow.
+    // Then free all but one block of the first spans.
     let emptied = spans.len() - 20;
     for blocks in spans.values_mut().take(emptied) {
         while blocks.len() > 1 {
@@ -254,7 +254,7 @@ fn pages_that_came_free_are_used_wherever_they_lie() {
 }
 
 #[test]
-#[should_panic(expected = "bytes did not come back")]
+#[should_panic(expected = "bytes were still allocated")]
 fn a_lost_block_is_noticed_at_the_end() {
     let heap = Heap::new(usize::MAX);
     let _lost = heap.cache().alloc(100).expect("no limit");
@@ -262,12 +262,12 @@ fn a_lost_block_is_noticed_at_the_end() {
 }
 
 #[test]
-#[should_panic(expected = "was not given")]
+#[should_panic(expected = "was not allocated with this size")]
 fn a_block_that_comes_back_as_another_class_is_noticed() {
     let heap = Heap::new(usize::MAX);
     let mut cache = heap.cache();
     let block = cache.alloc(100).expect("no limit");
-    // SAFETY: it is not used; the length is wrong on purpose, which the pages notice before they touch anything.
+    // SAFETY: the block is unused. The length is wrong on purpose, and the pages detect that before they touch any memory.
     unsafe { cache.free(block, 200) };
     cache.trim();
 }

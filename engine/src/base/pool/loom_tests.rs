@@ -1,12 +1,11 @@
-//! Exchanges of magazines under loom, on the shipped code:
+//! Loom models of magazine exchanges, run on the shipped code:
 //!
 //! ```text
 //! RUSTFLAGS="--cfg loom" cargo test --release --lib pool::loom
 //! ```
 //!
-//! The depot has one place here, so that everybody meets in it. Every look into a magazine is guarded
-//! (`sync::Touched`): a model fails when two threads have the same one, or when one does not see what the last
-//! owner did.
+//! The depot has only one slot here, so that all threads contend for it. Every access to a magazine is guarded (`sync::Touched`): a model
+//! fails if two threads own the same magazine, or if a thread does not see the previous owner's writes.
 
 use std::ptr::NonNull;
 
@@ -25,7 +24,7 @@ fn full(block: usize) -> Box<Magazine> {
     magazine
 }
 
-/// The blocks of what an exchange of a full magazine came to.
+/// Returns the blocks that the caller still holds after offering a full magazine.
 fn left(result: Result<Option<Box<Magazine>>, Box<Magazine>>) -> Vec<usize> {
     match result {
         Ok(empty) => {
@@ -40,7 +39,7 @@ fn blocks(mut magazine: Box<Magazine>) -> Vec<usize> {
     std::iter::from_fn(|| magazine.pop()).map(|block| block.addr().get()).collect()
 }
 
-/// Takes a full one, if there is one.
+/// Takes a full magazine, if there is one, and returns its blocks.
 fn take(depot: &Depot) -> Vec<usize> {
     match depot.full_for_empty(0, Magazine::new(CLASS)) {
         Ok(full) => blocks(full),
@@ -51,7 +50,7 @@ fn take(depot: &Depot) -> Vec<usize> {
     }
 }
 
-/// Runs both beside each other and beside a third, and finds each of `given` exactly once, in a hand or in the depot.
+/// Runs the three sides concurrently, and checks that each block in `given` ends up exactly once with a thread or in the depot.
 fn model(given: &'static [usize], sides: [fn(&Depot) -> Vec<usize>; 3]) {
     loom::model(move || {
         let depot = Arc::new(Depot::new());
@@ -83,7 +82,7 @@ fn two_takers_do_not_get_the_same_one() {
     model(&[8], [take, take, |depot| left(depot.empty_for_full(0, full(8)))]);
 }
 
-/// The place holds the same pointer again, full and empty and full, while another one looks at it.
+/// ABA: the slot holds the same pointer as full, then empty, then full again, while another thread inspects it.
 #[test]
 fn a_magazine_that_comes_again_is_owned_by_one() {
     let round = |depot: &Depot| {

@@ -1,18 +1,18 @@
-//! Memory in three levels, with an exact account of each:
+//! A memory allocator with three levels and exact accounting for each:
 //!
 //! ```text
-//!  1  Cache   its owner's magazines of free blocks, two for each size    no atomics, no lock
-//!  2  depot   full magazines for empty ones                              one exchange
-//!  3  pages   slabs of blocks in spans from the system                   a mutex, seldom
+//!  1  Cache   per-owner magazines (stacks of free blocks), two per size    no atomics, no lock
+//!  2  depot   exchanges full magazines for empty ones                      one compare-and-swap
+//!  3  pages   slabs of blocks in spans mapped from the system              a mutex, rarely taken
 //! ```
 //!
-//! A [`Heap`] gives raw blocks of any size: the skip list's nodes and versions. A [`Pool`] is a heap with a budget that gives
-//! read buffers of a few sizes. A pool that is exhausted says so, and its caller leaves the socket unread.
+//! A [`Heap`] allocates raw blocks of any size, for the skip list's nodes and versions. A [`Pool`] is a heap with a budget that allocates
+//! read buffers in a few sizes. When a pool is exhausted, allocation fails and the caller leaves the socket unread.
 //!
-//! A growing heap takes spans that a thread of the server has touched before ([`keep_spans_ahead`]).
+//! A growing heap uses spans that a background thread has pre-faulted ([`keep_spans_ahead`]).
 //!
-//! The feature `global-memory` makes a build for comparisons, never shipped: every block of all levels is then one of the
-//! global allocator (`tools/long pool`).
+//! The feature `global-memory` replaces all three levels with the global allocator. It exists for benchmark comparisons (`tools/long
+//! pool`) and is never shipped.
 
 #[cfg(not(feature = "global-memory"))]
 mod ahead;

@@ -1,20 +1,19 @@
-//! Level 3: spans of memory from the system, cut into slabs of blocks of one class.
+//! Level 3: spans of memory mapped from the system and divided into slabs. Each slab holds blocks of one size class.
 //!
 //! ```text
-//!  Span  2 MiB at a multiple of 2 MiB: 256 pages of 8 KiB, the first of which describes the others
-//!  Slab  1 to 32 adjacent pages of a span: blocks of one class, and at most 1/32 left over
+//!  Span  2 MiB, aligned to 2 MiB: 256 pages of 8 KiB, the first of which is a header that describes the others
+//!  Slab  1 to 32 adjacent pages of a span: blocks of one class, with at most 1/32 wasted
 //! ```
 //!
-//! A block is found back by its address: the span by rounding down, the slab by its page. A slab without blocks in use
-//! gives its pages back to the span at once. A span without slabs goes back to the system, but for one per eight that are
-//! in use, at least one, so that a use that goes up and down does not map and unmap. Huge pages are advised from
-//! the second span on: who needs less than one span should not be given 2 MiB. What a
-//! list takes from its fifth on is touched already, if the supply of the process (`ahead`) has one ready.
+//! A block's address identifies its span (by rounding down) and its slab (by its page). A slab with no blocks in use returns its pages to
+//! the span at once. A span without slabs is unmapped, except that one idle span is kept per eight in use, and at least one, so that
+//! fluctuating demand does not map and unmap repeatedly. Huge pages are advised from the second span on, so that a heap smaller than one
+//! span does not occupy 2 MiB. From its fifth span on, a skip list uses pre-faulted spans if the process-wide supply (`ahead`) has one ready.
 //!
-//! Larger blocks are mappings of their own; some that came back lie ready.
+//! Blocks above the largest class are separate mappings. A few freed ones are kept for reuse.
 //!
-//! Before more is mapped than may be given, all that lies idle goes back. So what is mapped exceeds the limit by no more than
-//! what lies free in spans that are in use, and their descriptions.
+//! Before a mapping would exceed the limit, all idle memory is unmapped. Mapped memory therefore exceeds the limit by at most the free
+//! pages and the headers of the spans in use.
 
 use std::ptr::{self, NonNull};
 
@@ -23,23 +22,23 @@ use super::class::{class_bytes, class_for, CLASSES, CLASS_BYTES_MAX};
 use super::depot::Magazine;
 use super::system::{self, SYSTEM_PAGE_BYTES};
 
-/// Bytes of a span, and what its address is a multiple of: a huge page.
+/// Size and alignment of a span, in bytes: one huge page.
 pub(super) const SPAN_BYTES: usize = 2 * 1024 * 1024;
 const PAGE_BYTES: usize = 8 * 1024;
-/// Pages of a span, the first one included.
+/// Pages per span, including the header page.
 const PAGES: usize = SPAN_BYTES / PAGE_BYTES;
-/// Pages of a slab of small blocks: a span has room for 51 such slabs, and nothing is left.
+/// Pages per slab of small blocks. Exactly 51 such slabs fill a span.
 const SMALL_SLAB_PAGES: usize = 5;
 const SLAB_PAGES_MAX: usize = 32;
-/// Spans that are looked through for pages before another one is mapped: so many of those that were opened last, and as many
-/// where the last search ended.
+/// Limits the search for free pages before a new span is mapped. The search covers this many of the most recently opened spans, and as
+/// many again from where the last search stopped.
 const LOOKS_MAX: usize = 8;
-/// For so many spans in use one may lie idle.
+/// One idle span is kept for this many spans in use.
 const SPANS_PER_IDLE: usize = 8;
-/// Bytes of large blocks that lie ready for use.
+/// Bytes of freed large blocks that are kept for reuse.
 const LARGE_KEPT_BYTES: usize = 4 * 1024 * 1024;
 
-/// Pages of the slabs of each class.
+/// Pages per slab, by class.
 const SLAB_PAGES: [u8; CLASSES] = {
     let mut pages = [0; CLASSES];
     let mut class = 0;
@@ -50,30 +49,30 @@ const SLAB_PAGES: [u8; CLASSES] = {
     pages
 };
 
-/// The first page of a span.
+/// The header of a span, stored in its first page.
 #[repr(C)]
 struct Span {
-    /// A bit for each page that is in no slab; never the first page's.
+    /// A bitmap of the pages that belong to no slab. The header page's bit is never set.
     free: [u64; PAGES / 64],
-    /// Where it is in [`Pages::open`], while a page is free.
+    /// The span's index in [`Pages::open`], valid while the span has a free page.
     place: usize,
-    /// For each page in a slab: the first page of that slab.
+    /// For each page in a slab, the first page of that slab.
     first: [u8; PAGES],
-    /// By their first pages.
+    /// The span's slabs, indexed by their first page.
     slabs: [Slab; PAGES],
 }
 
-/// Blocks of one class.
+/// A run of pages divided into blocks of one class.
 #[derive(Clone, Copy)]
 struct Slab {
-    /// Neighbours in the list of its class, while it has a block to give.
+    /// Neighbours in the list of the slab's class, valid while the slab has a free block.
     next: *mut Slab,
     previous: *mut Slab,
-    /// A block that came back, counted from 1; there the next one is named. 0: none.
+    /// Head of the free list as a 1-based block number, or 0 if the list is empty. Each free block stores the number of the next.
     free: u16,
-    /// Blocks that were ever given; behind them all is untouched.
+    /// Number of blocks that were ever allocated. The memory after them is untouched.
     begun: u16,
-    /// Blocks that are given and did not come back.
+    /// Number of blocks currently allocated.
     used: u16,
     class: u8,
 }
@@ -83,35 +82,35 @@ const _: () = assert!(CLASSES <= 1 << u8::BITS && PAGES <= 1 << u8::BITS);
 const _: () = assert!(SMALL_SLAB_PAGES * PAGE_BYTES / class_bytes(0) < 1 << u16::BITS);
 const _: () = assert!(SPAN_BYTES - PAGE_BYTES >= CLASS_BYTES_MAX);
 
-/// All spans of one heap. Drops what is idle; blocks in use keep their spans mapped.
+/// All spans of one heap. Dropping it unmaps idle memory. Spans with blocks in use stay mapped.
 pub(super) struct Pages {
-    /// Slabs with a block to give, by class; lists in both directions.
+    /// For each class, a doubly linked list of the slabs that have a free block.
     partial: [*mut Slab; CLASSES],
-    /// Spans with a free page and one that is not.
+    /// Spans that have both free and used pages.
     open: Vec<NonNull<Span>>,
-    /// Where in `open` the next search goes on, so that all are looked through in time.
+    /// The index in `open` where the next search resumes, so that all spans are searched eventually.
     look_at: usize,
-    /// Spans of which all pages are free.
+    /// Spans whose pages are all free.
     idle: Vec<NonNull<Span>>,
-    /// All spans.
+    /// Total number of spans.
     spans: usize,
-    /// Large blocks that came back, with their lengths.
+    /// Freed large blocks that are kept for reuse, with their lengths.
     large: Vec<(NonNull<u8>, usize)>,
     /// Bytes of large blocks, in use or not.
     large_bytes: usize,
-    /// Bytes of the blocks that are given.
+    /// Bytes of allocated blocks.
     given: usize,
-    /// Most bytes that may be given.
+    /// Upper limit for `given`.
     limit: usize,
-    /// It has no limit: nobody should wait for its next span, so it takes those that were touched ahead.
+    /// The heap is unlimited, so it uses pre-faulted spans to avoid stalling when it grows.
     grows: bool,
 }
 
-// SAFETY: it owns what it points to, and none of that is bound to a thread.
+// SAFETY: `Pages` owns the memory that it points to, and none of that memory is bound to a thread.
 unsafe impl Send for Pages {}
 
 impl Pages {
-    /// Pages that give at most `limit` bytes.
+    /// Creates a page allocator that allocates at most `limit` bytes.
     pub(super) fn new(limit: usize) -> Self {
         Self {
             partial: [ptr::null_mut(); CLASSES],
@@ -127,20 +126,20 @@ impl Pages {
         }
     }
 
-    /// Bytes that the system has given.
+    /// Returns the bytes mapped from the system.
     pub(super) fn mapped(&self) -> usize {
         self.spans * SPAN_BYTES + self.large_bytes
     }
 
-    /// Bytes of the blocks that are given: in use, or in a magazine.
+    /// Returns the bytes of allocated blocks, whether in use or in a magazine.
     pub(super) fn given(&self) -> usize {
         self.given
     }
 
     /// # Safety
-    /// The block came from these pages for as many bytes, and nobody uses it.
+    /// The block was allocated from these pages with the same `bytes`, and is no longer used.
     pub(super) unsafe fn give(&mut self, block: NonNull<u8>, bytes: usize) {
-        // SAFETY: passed on.
+        // SAFETY: guaranteed by the caller.
         unsafe {
             match bytes <= CLASS_BYTES_MAX {
                 true => self.give_to(class_for(bytes), block),
@@ -149,7 +148,7 @@ impl Pages {
         }
     }
 
-    /// Fills a magazine of `class`; less if the limit is reached or the system has no more.
+    /// Fills a magazine with blocks of `class`. Stops early if the limit is reached or the system is out of memory.
     pub(super) fn fill(&mut self, class: usize, magazine: &mut Magazine) {
         while !magazine.is_full() {
             let Some(block) = self.take_of(class) else { return };
@@ -157,13 +156,13 @@ impl Pages {
         }
     }
 
-    /// Takes all blocks of a magazine back.
+    /// Frees all blocks in a magazine.
     ///
     /// # Safety
-    /// They came from these pages as blocks of `class`, and nobody uses them.
+    /// The blocks were allocated from these pages as blocks of `class`, and are no longer used.
     pub(super) unsafe fn empty(&mut self, class: usize, magazine: &mut Magazine) {
         while let Some(block) = magazine.pop() {
-            // SAFETY: passed on.
+            // SAFETY: guaranteed by the caller.
             unsafe { self.give_to(class, block) };
         }
     }
@@ -173,11 +172,11 @@ impl Pages {
             return None;
         }
         let slab = NonNull::new(self.partial[class]).or_else(|| self.new_slab(class))?;
-        // SAFETY: what is in the list of `partial` is a slab with a block to give.
+        // SAFETY: the slab is in the `partial` list of its class, so it has a free block.
         Some(unsafe { self.take_from(slab) })
     }
 
-    /// A block of more than the largest class.
+    /// Allocates a block that is larger than the largest class.
     pub(super) fn take_large(&mut self, bytes: usize) -> Option<NonNull<u8>> {
         let bytes = large_bytes(bytes)?;
         if self.given.checked_add(bytes)? > self.limit {
@@ -198,19 +197,19 @@ impl Pages {
     }
 
     /// # Safety
-    /// The block came from [`Pages::take_large`] for as many bytes, and nobody uses it.
+    /// The block came from [`Pages::take_large`] with the same `bytes`, and is no longer used.
     pub(super) unsafe fn give_large(&mut self, block: NonNull<u8>, bytes: usize) {
-        let bytes = large_bytes(bytes).expect("it was given for as many");
+        let bytes = large_bytes(bytes).expect("the block was allocated with this size");
         self.given -= bytes;
         self.large.push((block, bytes));
-        // The oldest make room.
+        // Unmap the oldest blocks first.
         while self.large.iter().map(|&(_, bytes)| bytes).sum::<usize>() > LARGE_KEPT_BYTES {
             let (block, bytes) = self.large.remove(0);
             self.unmap_large(block, bytes);
         }
     }
 
-    /// Gives back to the system what lies idle.
+    /// Returns all idle memory to the system.
     pub(super) fn trim(&mut self) {
         for (block, bytes) in std::mem::take(&mut self.large) {
             self.unmap_large(block, bytes);
@@ -220,15 +219,15 @@ impl Pages {
 
     fn unmap_large(&mut self, block: NonNull<u8>, bytes: usize) {
         self.large_bytes -= bytes;
-        // SAFETY: it was mapped in this length, came back, and is in no list anymore.
+        // SAFETY: the block was mapped with this length, has been freed, and is no longer in any list.
         unsafe { system::unmap(block, bytes) };
     }
 
     /// # Safety
     /// `slab` is in the list of its class.
     unsafe fn take_from(&mut self, slab: NonNull<Slab>) -> NonNull<u8> {
-        // SAFETY: a slab in a list lies in a mapped span, and `self` is borrowed alone. A block that came back holds the
-        // number of the next one in its first bytes, and blocks are at least eight bytes, all even: aligned for it.
+        // SAFETY: a slab in a list lies in a mapped span, and `self` is borrowed exclusively. A freed block holds the number of the next
+        // free block in its first bytes. Block sizes are even and at least eight bytes, so that `u16` is aligned.
         unsafe {
             let this = slab.as_ptr();
             let bytes = class_bytes(usize::from((*this).class));
@@ -254,13 +253,13 @@ impl Pages {
     }
 
     /// # Safety
-    /// The block came from these pages as one of `class`, and nobody uses it.
+    /// The block was allocated from these pages as a block of `class`, and is no longer used.
     unsafe fn give_to(&mut self, class: usize, block: NonNull<u8>) {
-        // SAFETY: the block lies in a slab of a mapped span, at a multiple of its class, and is ours now; see `take_from`.
+        // SAFETY: the block lies in a slab of a mapped span, at a multiple of its class size, and we own it now. See `take_from`.
         unsafe {
             let slab = slab_of(block);
             let this = slab.as_ptr();
-            assert!(usize::from((*this).class) == class && (*this).used > 0, "a block came back that was not given");
+            assert!(usize::from((*this).class) == class && (*this).used > 0, "a freed block was not allocated with this size");
             let bytes = class_bytes(class);
             let (start, blocks) = extent(slab);
             let was_full = (*this).free == 0 && usize::from((*this).begun) == blocks;
@@ -282,14 +281,14 @@ impl Pages {
         }
     }
 
-    /// A slab of `class` in its list.
+    /// Creates a slab of `class` and links it into the list of that class.
     fn new_slab(&mut self, class: usize) -> Option<NonNull<Slab>> {
         let pages = usize::from(SLAB_PAGES[class]);
         let (span, first) = match self.find_pages(pages) {
             Some(found) => found,
             None => (self.open_span()?, 1),
         };
-        // SAFETY: a mapped span with these pages free, and `self` is borrowed alone.
+        // SAFETY: the span is mapped, these pages are free, and `self` is borrowed exclusively.
         unsafe {
             let this = span.as_ptr();
             (*this).take(first, pages);
@@ -306,7 +305,7 @@ impl Pages {
     /// # Safety
     /// The slab has no blocks in use and is in no list.
     unsafe fn free_slab(&mut self, slab: NonNull<Slab>) {
-        // SAFETY: it lies in a mapped span; `self` is borrowed alone.
+        // SAFETY: the slab lies in a mapped span, and `self` is borrowed exclusively.
         unsafe {
             let span = span_of(slab.cast());
             let first = slab_number(slab);
@@ -325,9 +324,9 @@ impl Pages {
         }
     }
 
-    /// Adjacent free pages, in one of the spans that were opened last, or in one of the others in their turn.
+    /// Finds a run of free pages, first in the most recently opened spans, then in the others round-robin.
     fn find_pages(&mut self, pages: usize) -> Option<(NonNull<Span>, usize)> {
-        // SAFETY: a mapped span, and nobody changes it while `self` is borrowed.
+        // SAFETY: the span is mapped, and cannot change while `self` is borrowed.
         let find = |span: NonNull<Span>| unsafe { span.as_ref() }.find(pages).map(|first| (span, first));
         let newest = self.open.iter().rev().take(LOOKS_MAX).find_map(|span| find(*span));
         if newest.is_some() {
@@ -337,14 +336,14 @@ impl Pages {
             self.look_at = if self.look_at < self.open.len() { self.look_at } else { 0 };
             let found = find(self.open[self.look_at]);
             if found.is_some() {
-                return found; // there may be more in it
+                return found; // the next search starts at this span, which may have more free pages
             }
             self.look_at += 1;
         }
         None
     }
 
-    /// A span of free pages, in `open`.
+    /// Takes an idle span or maps a new one, and adds it to `open`.
     fn open_span(&mut self) -> Option<NonNull<Span>> {
         let span = match self.idle.pop() {
             Some(span) => span,
@@ -354,7 +353,7 @@ impl Pages {
         Some(span)
     }
 
-    /// So many bytes are about to be mapped.
+    /// Unmaps idle memory if mapping `bytes` more would exceed the limit.
     fn make_room(&mut self, bytes: usize) {
         if self.mapped().saturating_add(bytes) > self.limit {
             self.trim();
@@ -377,7 +376,8 @@ impl Pages {
         };
         self.spans += 1;
         let span = memory.cast::<Span>();
-        // SAFETY: mapped, nobody else's, aligned, longer than the description, and zeroed: which is a description without pages.
+        // SAFETY: the memory is mapped, exclusively ours, aligned, larger than the header, and zeroed. All zeroes are a valid header with
+        // no free pages.
         unsafe {
             let free = &mut (*span.as_ptr()).free;
             *free = [u64::MAX; PAGES / 64];
@@ -386,29 +386,29 @@ impl Pages {
         Some(span)
     }
 
-    /// Leaves `most` idle spans.
+    /// Unmaps idle spans until at most `most` remain.
     fn unmap_idle(&mut self, most: usize) {
         while self.idle.len() > most {
             let span = self.idle.swap_remove(0);
             self.spans -= 1;
-            // SAFETY: none of its pages is in use, and no list names it.
+            // SAFETY: none of the span's pages is in use, and no list refers to it.
             unsafe { system::unmap(span.cast(), SPAN_BYTES) };
         }
     }
 
     /// Puts a span into `open`.
     fn open(&mut self, span: NonNull<Span>) {
-        // SAFETY: a mapped span; `self` is borrowed alone.
+        // SAFETY: the span is mapped, and `self` is borrowed exclusively.
         unsafe { (*span.as_ptr()).place = self.open.len() };
         self.open.push(span);
     }
 
     /// Takes a span out of `open`.
     fn close(&mut self, span: NonNull<Span>) {
-        // SAFETY: a mapped span, as is the one that moves to its place; `self` is borrowed alone.
+        // SAFETY: this span and the span that moves to its index are mapped, and `self` is borrowed exclusively.
         unsafe {
             let place = span.as_ref().place;
-            assert!(self.open.swap_remove(place) == span, "a span knows its place");
+            assert!(self.open.swap_remove(place) == span, "a span stores its index in `open`");
             if let Some(moved) = self.open.get(place) {
                 (*moved.as_ptr()).place = place;
             }
@@ -418,7 +418,7 @@ impl Pages {
     /// # Safety
     /// The slab is in no list.
     unsafe fn link(&mut self, slab: NonNull<Slab>) {
-        // SAFETY: it and the slabs in lists lie in mapped spans; `self` is borrowed alone.
+        // SAFETY: this slab and all slabs in lists lie in mapped spans, and `self` is borrowed exclusively.
         unsafe {
             let this = slab.as_ptr();
             let head = &mut self.partial[usize::from((*this).class)];
@@ -464,7 +464,7 @@ impl Span {
         self.free.iter().all(|&word| word == 0)
     }
 
-    /// The first of `pages` adjacent free ones.
+    /// Finds `pages` adjacent free pages and returns the first.
     fn find(&self, pages: usize) -> Option<usize> {
         let mut page = 1;
         while page + pages <= PAGES {
@@ -496,36 +496,36 @@ impl Span {
     }
 }
 
-/// The span that an address lies in.
+/// Returns the span that contains an address.
 fn span_of(inside: NonNull<u8>) -> NonNull<Span> {
     let base = inside.as_ptr().map_addr(|address| address & !(SPAN_BYTES - 1));
     NonNull::new(base).expect("address 0 is never mapped").cast()
 }
 
 /// # Safety
-/// The block lies in a slab of a mapped span, which nobody else uses meanwhile.
+/// The block lies in a slab of a mapped span, and no other thread uses that span's header during the call.
 unsafe fn slab_of(block: NonNull<u8>) -> NonNull<Slab> {
     let span = span_of(block).as_ptr();
     let page = block.addr().get() % SPAN_BYTES / PAGE_BYTES;
-    // SAFETY: the caller's promise; `first` names a page of the span.
+    // SAFETY: guaranteed by the caller. `first` is the index of a page of the span.
     unsafe {
         let first = usize::from((*span).first[page]);
         NonNull::new_unchecked(&raw mut (*span).slabs[first])
     }
 }
 
-/// Its first page.
+/// Returns the index of the slab's first page.
 fn slab_number(slab: NonNull<Slab>) -> usize {
     let inside = slab.addr().get() % SPAN_BYTES;
     (inside - std::mem::offset_of!(Span, slabs)) / size_of::<Slab>()
 }
 
-/// Where the blocks of a slab begin, and how many there are.
+/// Returns the address of a slab's first block and the number of its blocks.
 ///
 /// # Safety
 /// The slab lies in a mapped span.
 unsafe fn extent(slab: NonNull<Slab>) -> (NonNull<u8>, usize) {
-    // SAFETY: the caller's promise; all pages of a slab lie in its span.
+    // SAFETY: guaranteed by the caller. All pages of a slab lie in its span.
     unsafe {
         let class = usize::from((*slab.as_ptr()).class);
         let start = span_of(slab.cast()).cast::<u8>().add(slab_number(slab) * PAGE_BYTES);
@@ -533,7 +533,7 @@ unsafe fn extent(slab: NonNull<Slab>) -> (NonNull<u8>, usize) {
     }
 }
 
-/// Fewest pages of which blocks of this size leave 1/32 at most; every class up to the largest finds some.
+/// Returns the fewest pages of which blocks of this size waste at most 1/32. Every class has such a number.
 const fn slab_pages(block: usize) -> usize {
     let mut pages = if block <= PAGE_BYTES / 8 { SMALL_SLAB_PAGES } else { 1 };
     while pages * PAGE_BYTES < block || pages * PAGE_BYTES % block > pages * PAGE_BYTES / 32 {
@@ -543,7 +543,7 @@ const fn slab_pages(block: usize) -> usize {
     pages
 }
 
-/// Bytes of the mapping for a large block.
+/// Returns the size of the mapping for a large block.
 pub(super) fn large_bytes(bytes: usize) -> Option<usize> {
     bytes.checked_next_multiple_of(SYSTEM_PAGE_BYTES)
 }

@@ -1,10 +1,10 @@
-//! The atomics of the depot: the standard library's, or loom's when the room is model-checked (`--cfg loom`).
+//! The atomics of the depot: the standard library's, or loom's for model checking (`--cfg loom`).
 
 #[cfg(not(loom))]
 mod real {
     pub(in super::super) use std::sync::atomic::{AtomicPtr, Ordering};
 
-    /// Watches, under loom only, that one thread at a time touches what it lies in. Here it is nothing.
+    /// Under loom, checks that only one thread at a time accesses the enclosing value. In other builds it does nothing.
     pub(in super::super) struct Touched;
 
     impl Touched {
@@ -20,7 +20,7 @@ mod real {
 mod real {
     pub(in super::super) use loom::sync::atomic::{AtomicPtr, Ordering};
 
-    /// Every touch is a write of its cell: loom fails the model if two of them race.
+    /// Every touch writes to the cell, so loom fails the model if two touches race.
     pub(in super::super) struct Touched(loom::cell::UnsafeCell<()>);
 
     impl Touched {

@@ -1,24 +1,24 @@
-//! The system calls below level 3: memory is mapped, advised and unmapped here.
+//! The system calls below level 3, which map, advise and unmap memory.
 
 use std::ptr::NonNull;
 
-/// A page of the system, in bytes: what mappings are rounded up to.
+/// Size of a system page, in bytes. Mappings are rounded up to a multiple of it.
 pub(super) const SYSTEM_PAGE_BYTES: usize = 4096;
 
-/// Maps `bytes` of zeroes at a multiple of `align`, a power of two. None: the system has no more.
+/// Maps `bytes` of zeroes aligned to `align`, a power of two. Returns `None` if the system is out of memory.
 #[cfg(not(miri))]
 pub(super) fn map(bytes: usize, align: usize) -> Option<NonNull<u8>> {
-    // Where huge pages may be used, the system aligns by itself what is as long as one.
+    // If huge pages are enabled, the kernel already aligns mappings of the size of a huge page.
     let memory = map_anywhere(bytes)?;
     if memory.addr().get() % align == 0 {
         return Some(memory);
     }
-    // SAFETY: just mapped, and nobody has seen it.
+    // SAFETY: the memory was just mapped, and no other code has seen it.
     unsafe { unmap(memory, bytes) };
     let wide = map_anywhere(bytes.checked_add(align)?)?;
     let before = wide.addr().get().next_multiple_of(align) - wide.addr().get();
     let behind = align - before;
-    // SAFETY: `wide` is `before + bytes + behind` long; the two ends are given back, nobody has seen them.
+    // SAFETY: `wide` is `before` + `bytes` + `behind` long. Only its two ends are unmapped, and no other code has seen them.
     unsafe {
         let memory = wide.add(before);
         unmap(wide, before);
@@ -30,37 +30,37 @@ pub(super) fn map(bytes: usize, align: usize) -> Option<NonNull<u8>> {
 #[cfg(not(miri))]
 fn map_anywhere(bytes: usize) -> Option<NonNull<u8>> {
     let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
-    // SAFETY: a new private mapping where the system likes it changes no memory that anybody has.
+    // SAFETY: a new private mapping at an address chosen by the kernel changes no existing memory.
     let memory = unsafe { libc::mmap(std::ptr::null_mut(), bytes, protection, flags, -1, 0) };
-    (memory != libc::MAP_FAILED).then(|| NonNull::new(memory.cast()).expect("address 0 is never given"))
+    (memory != libc::MAP_FAILED).then(|| NonNull::new(memory.cast()).expect("address 0 is never mapped"))
 }
 
-/// Gives memory back to the system.
+/// Returns memory to the system.
 ///
 /// # Safety
-/// The range lies in what [`map`] gave, in whole system pages, and nobody uses it now or later.
+/// The range consists of whole system pages within a mapping from [`map`], and is not used now or later.
 #[cfg(not(miri))]
 pub(super) unsafe fn unmap(memory: NonNull<u8>, bytes: usize) {
     if bytes == 0 {
         return;
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     let failed = unsafe { libc::munmap(memory.as_ptr().cast(), bytes) };
-    // Out of mappings, if it was split off a larger one: the range stays mapped, and its pages are given back.
+    // Splitting a larger mapping can exceed the limit on mappings. The range then stays mapped, but its pages are released.
     if failed != 0 {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe { libc::madvise(memory.as_ptr().cast(), bytes, libc::MADV_DONTNEED) };
     }
 }
 
-/// Asks for huge pages. A wish: where the system has none, nothing changes.
+/// Advises the kernel to use huge pages. Has no effect if the system has none.
 #[cfg(not(miri))]
 pub(super) fn advise_huge(memory: NonNull<u8>, bytes: usize) {
-    // SAFETY: the advice changes no contents, and a wrong address is an error, not harm.
+    // SAFETY: the advice changes no contents, and a wrong address only makes the call fail.
     unsafe { libc::madvise(memory.as_ptr().cast(), bytes, libc::MADV_HUGEPAGE) };
 }
 
-/// Under Miri, which has no mappings with an alignment.
+/// Replacements for Miri, which does not support aligned mappings.
 #[cfg(miri)]
 mod instead {
     use std::alloc::{alloc_zeroed, dealloc, Layout};
@@ -74,15 +74,15 @@ mod instead {
         let layout = Layout::from_size_align(bytes, align).ok()?;
         // SAFETY: mappings are never empty.
         let memory = NonNull::new(unsafe { alloc_zeroed(layout) })?;
-        LAYOUTS.lock().expect("nothing panics under it").insert(memory.addr().get(), layout);
+        LAYOUTS.lock().expect("no code panics while holding this lock").insert(memory.addr().get(), layout);
         Some(memory)
     }
 
     /// # Safety
-    /// As the real one's.
+    /// Same requirements as the real `unmap`.
     pub(in super::super) unsafe fn unmap(memory: NonNull<u8>, _bytes: usize) {
-        let layout = LAYOUTS.lock().expect("nothing panics under it").remove(&memory.addr().get()).expect("mapped");
-        // SAFETY: allocated with this layout, and the caller's promise.
+        let layout = LAYOUTS.lock().expect("no code panics while holding this lock").remove(&memory.addr().get()).expect("mapped");
+        // SAFETY: the memory was allocated with this layout, and the caller guarantees that it is unused.
         unsafe { dealloc(memory.as_ptr(), layout) };
     }
 

@@ -80,7 +80,7 @@ fn a_thread_that_waits_keeps_nothing_from_the_others() {
     assert_eq!((pool.used(), pool.allocated()), (0, 0), "and then it was not");
 }
 
-/// A budget's worth of each size after the other: what lies idle of one is unmapped for the next, and all of it in the end.
+/// Allocates the whole budget in each size in turn. Idle memory of one size is unmapped for the next, and all of it at the end.
 #[test]
 fn what_is_mapped_follows_what_is_given() {
     let pool = Pool::new(64 << 20);
@@ -96,7 +96,7 @@ fn what_is_mapped_follows_what_is_given() {
     assert_eq!((pool.allocated(), pool.mapped()), (0, 0));
 }
 
-/// Mixed sizes that come and go in any order, at the budget: half as much again is mapped, at most.
+/// With mixed sizes allocated and freed in any order at the budget, at most 1.5 times the budget is mapped.
 #[test]
 fn mixed_sizes_scatter_within_bounds() {
     let pool = Pool::new(64 << 20);
@@ -150,7 +150,7 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(if cfg!(miri) { 4 } else { crate::amount(64, 256) }))]
 
-    /// Whatever is taken and given back where: contents stay, the budget holds, nothing is lost.
+    /// For any sequence of allocations and frees, contents are preserved, the budget holds and nothing leaks.
     #[test]
     fn buffers_keep_their_contents_and_the_budget_holds(steps in prop::collection::vec(step(), 1..200)) {
         let pool = Pool::new(4 << 20);
@@ -191,7 +191,7 @@ proptest! {
     }
 }
 
-/// Taken on one thread and dropped on others.
+/// Buffers are taken on one thread and dropped on others.
 #[test]
 fn buffers_go_round_between_threads() {
     let pool = Pool::new(64 * POOL_CLASS_BYTES[0]);

@@ -1,4 +1,4 @@
-//! One file: what the page cache shows, and what the disk holds.
+//! A file of the virtual disk, with its cached image and its durable image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,19 +7,19 @@ use super::super::memory::Memory;
 use super::{PAGE, SECTOR};
 use crate::random::SplitMix64;
 
-/// A file: the cache image is `memory[..size]`, the durable one is `durable` with zeroes where a page is missing.
+/// A file. The cached image is `memory[..size]`. The durable image is `durable`, where a missing page reads as zeroes.
 #[derive(Debug)]
 pub(super) struct Inode {
     pub(super) memory: Arc<Memory>,
     pub(super) size: usize,
     pub(super) dirty: BTreeSet<usize>,
-    /// Pages that are called clean and differ from the disk: their sync failed.
+    /// Pages that are marked clean but differ from the disk, for example because their sync failed.
     pub(super) stale: BTreeSet<usize>,
     pub(super) durable: BTreeMap<usize, Box<[u8]>>,
     pub(super) durable_size: usize,
     /// Pages that the last sync wrote.
     pub(super) last_synced: BTreeSet<usize>,
-    /// Shared with every handle: who has the file open can go on reading when its name is gone.
+    /// Shared with every handle, so that an open file stays readable after it is unlinked.
     pub(super) opened: Arc<()>,
 }
 
@@ -49,7 +49,7 @@ impl Inode {
         self.size = self.size.max(size);
     }
 
-    /// What is cut off reads as zeroes, should the file grow again.
+    /// Truncates the file. The removed part reads as zeroes if the file grows again.
     pub(super) fn shorten(&mut self, size: usize) {
         let cut = size..self.size;
         if cut.is_empty() {
@@ -70,7 +70,7 @@ impl Inode {
         self.durable.entry(page).or_insert_with(|| vec![0; PAGE].into())
     }
 
-    /// Whether every page of the cache, and the length, is the durable one.
+    /// Returns whether the cached pages and the length match the durable image.
     pub(super) fn is_what_the_disk_holds(&self) -> bool {
         let same = |page: &usize| {
             let cached = self.cached_page(*page);
@@ -79,7 +79,7 @@ impl Inode {
         self.size == self.durable_size && self.dirty.iter().chain(&self.stale).all(same)
     }
 
-    /// Rot around a byte; tells whether the last sync had written there. None: no such byte is durable.
+    /// Corrupts the sector that contains `offset`. Returns whether the last sync wrote that page, or `None` if the byte is not durable.
     pub(super) fn rot(&mut self, offset: usize, random: &mut SplitMix64) -> Option<bool> {
         if offset >= self.durable_size {
             return None;
@@ -105,7 +105,7 @@ impl Inode {
         Some(self.last_synced.contains(&page))
     }
 
-    /// A page that is about to be written, and another place in the file.
+    /// Picks a dirty page and a different page of the file to which it will be misdirected.
     pub(super) fn draw_misdirection(&self, random: &mut SplitMix64) -> Option<(usize, usize)> {
         let pages = self.size.div_ceil(PAGE) as u64;
         let page = *self.dirty.iter().nth(random.below(self.dirty.len().max(1) as u64) as usize)?;
@@ -114,7 +114,7 @@ impl Inode {
         (wrong < pages as usize).then_some((page, wrong))
     }
 
-    /// What was just written to `page` is in the wrong place; where it belongs is what was there.
+    /// Moves the data just written to `page` to page `wrong`, and restores the previous contents (`kept`) of `page`.
     pub(super) fn put_astray(&mut self, page: usize, wrong: usize, kept: &[u8]) {
         let written = self.durable_page(page).to_vec();
         self.durable_page(wrong).copy_from_slice(&written);
@@ -124,7 +124,7 @@ impl Inode {
 
     pub(super) fn write_back(&mut self) {
         if !self.dirty.is_empty() {
-            self.last_synced = self.dirty.clone(); // a sync that writes nothing is not the last one that did
+            self.last_synced = self.dirty.clone(); // a sync that writes nothing does not count
         }
         for page in std::mem::take(&mut self.dirty) {
             let bytes = self.cached_page(page);
@@ -134,7 +134,7 @@ impl Inode {
         self.durable_size = self.size;
     }
 
-    /// The cache is what the disk holds; slices of a process that is gone keep what they show.
+    /// Resets the cache to the durable image. Slices held by a crashed process keep their contents.
     pub(super) fn forget_cache(&mut self) {
         if Arc::strong_count(&self.memory) > 1 {
             self.memory = Arc::new(self.copied_memory());
@@ -143,7 +143,7 @@ impl Inode {
         let mut differing = std::mem::take(&mut self.stale);
         differing.append(&mut self.dirty);
         let end = self.memory.capacity() / PAGE;
-        // Behind the durable end there are zeroes, should the file grow again.
+        // Zero everything after the durable end, in case the file grows again.
         differing.extend(self.durable_size / PAGE..self.size.div_ceil(PAGE));
         for page in differing.into_iter().filter(|page| *page < end) {
             let there = self.durable_size.saturating_sub(page * PAGE).min(PAGE);

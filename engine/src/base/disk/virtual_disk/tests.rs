@@ -2,7 +2,7 @@ use std::path::Path;
 
 use super::*;
 
-/// Two pages: the first synced as ones, then both written as twos and not synced.
+/// Creates a file of two pages. The first is filled with ones and synced, then both are filled with twos and not synced.
 fn half_written() -> (VirtualDisk, &'static Path) {
     let (disk, path) = (VirtualDisk::new(), Path::new("/dir/file"));
     let file = disk.create(path).unwrap();
