@@ -1,8 +1,8 @@
-//! Where nodes and versions lie: blocks of a heap of the list's own (module `pool`), in huge pages once it has grown. A
-//! walk touches a node per step; on pages of 4 KiB nearly every one would miss the TLB too, beside the cache.
+//! Memory for nodes and versions. Each list has its own heap (module `pool`), which uses huge pages once it has grown. A search touches
+//! one node per step, and with 4 KiB pages nearly every step would miss the TLB as well as the cache.
 //!
-//! Under loom it is loom's allocator, and nothing is given back before the end, so that a read after free meets its
-//! guard and not chaos.
+//! Under loom, blocks come from loom's allocator and are not freed before the end, so that a read after free trips the block's guard
+//! instead of reading arbitrary memory.
 
 use std::alloc::{handle_alloc_error, Layout};
 use std::ptr::NonNull;
@@ -15,17 +15,17 @@ use super::node::{prefetch, CACHE_LINE};
 #[cfg(not(loom))]
 use crate::pool::{Cache, Heap};
 
-/// Of a block that is about to be used. The processor foresees the rest by itself.
+/// Bytes of the next free block that are prefetched. The hardware prefetcher handles the rest.
 #[cfg(not(loom))]
 const FETCHED_BYTES_MAX: usize = 512;
-/// While no more is mapped, nothing is trimmed.
+/// A heap that has mapped no more than this many bytes is trimmed only when it is empty.
 #[cfg(not(loom))]
 const TRIM_MAPPED_MIN: usize = 8 * 1024 * 1024;
 
 #[cfg(not(loom))]
 pub(super) struct Blocks {
     cache: Cache,
-    /// The heap is looked at when so many bytes are left.
+    /// Trimming is considered when the allocated bytes fall to this value.
     trim_at: usize,
 }
 
@@ -35,11 +35,11 @@ impl Blocks {
         Self { cache: Heap::new(usize::MAX).cache(), trim_at: 0 }
     }
 
-    /// A block, which the size of a list's state alone bounds.
+    /// Allocates a block. The heap has no limit of its own: only the size limit of the state bounds it.
     pub(super) fn take(&mut self, layout: Layout) -> NonNull<u8> {
         assert!(layout.align() <= 8, "blocks lie at multiples of 8");
         let block = self.cache.alloc(layout.size()).unwrap_or_else(|| handle_alloc_error(layout));
-        // A free block is in no cache of the processor, and the next write would wait for each of its lines.
+        // A free block is not in the CPU cache, and the next write would stall on each of its cache lines.
         if let Some(next) = self.cache.upcoming(layout.size()) {
             let lines = layout.size().min(FETCHED_BYTES_MAX).div_ceil(CACHE_LINE);
             (0..lines).for_each(|line| prefetch(next.as_ptr().wrapping_add(line * CACHE_LINE).cast()));
@@ -48,14 +48,14 @@ impl Blocks {
     }
 
     /// # Safety
-    /// `block` came from [`Blocks::take`] with this layout and is used by nobody.
+    /// `block` came from [`Blocks::take`] with this layout and is no longer used.
     pub(super) unsafe fn give(&mut self, block: NonNull<u8>, layout: Layout) {
-        // SAFETY: passed on; all blocks of a list come from its one heap.
+        // SAFETY: guaranteed by the caller. All blocks of a list come from the same heap.
         unsafe { self.cache.free(block, layout.size()) };
     }
 
-    /// Call with the bytes that are taken. Each time that they have halved, what magazines hold goes back to its spans,
-    /// since a single block keeps a whole span from the system; so does all of it when nothing is left.
+    /// Returns cached blocks to their spans each time the allocated size, `bytes`, has halved, and when it reaches zero. A single cached
+    /// block would otherwise keep a whole span mapped.
     pub(super) fn trim(&mut self, bytes: usize) {
         self.trim_at = self.trim_at.max(bytes / 2);
         if bytes <= self.trim_at {
@@ -85,7 +85,7 @@ impl Blocks {
     }
 
     /// # Safety
-    /// As for the heap's.
+    /// Same requirements as the heap-backed `give`.
     pub(super) unsafe fn give(&mut self, block: NonNull<u8>, layout: Layout) {
         self.ended.push((block, layout));
     }
@@ -97,7 +97,7 @@ impl Blocks {
 impl Drop for Blocks {
     fn drop(&mut self) {
         for (block, layout) in self.ended.drain(..) {
-            // SAFETY: what `give` took, once.
+            // SAFETY: each block was passed to `give`, and is freed only once.
             unsafe { dealloc(block.as_ptr(), layout) };
         }
     }

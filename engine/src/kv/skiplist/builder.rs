@@ -1,5 +1,5 @@
-//! A list that is built from keys in ascending order, by any one thread, beside a list that is being read: an append
-//! needs no search, because the last node of each level is known.
+//! Builds a list from keys in ascending order, on any single thread, while another list is being read. An append needs no search, because
+//! the last node of each level is known.
 
 use std::mem;
 use std::ptr::NonNull;
@@ -13,14 +13,14 @@ use crate::kv::{digest, Item};
 use protocol::transaction::Ends;
 use protocol::Index;
 
-/// A key that is not above the one before it.
+/// The error for a key that is not greater than the previous key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutOfOrder;
 
-/// Appends keys to a list that nobody else sees yet.
+/// Appends keys to a list that has not been published yet.
 pub struct Builder {
     own: Own,
-    /// The last node on each level; the head where there is none.
+    /// The last node on each level, or the head if the level is empty.
     last: [NonNull<Node>; LEVELS],
     heights: Heights,
     fingers: Fingers,
@@ -31,8 +31,7 @@ pub struct Builder {
     endings: Endings,
 }
 
-/// A finished list, applied up to some revision, that is not published yet. Dropping it frees it, which takes as long as
-/// it is large.
+/// A finished list at some revision that is not published yet. Dropping it frees the list, in time proportional to its size.
 pub struct Built {
     own: Own,
     fingers: Fingers,
@@ -42,7 +41,7 @@ pub struct Built {
     endings: Endings,
 }
 
-// SAFETY: the pointers are to memory that only this builder reads, and nothing in it is bound to a thread.
+// SAFETY: the pointers refer to memory that only this builder reads, and nothing in the builder is bound to a thread.
 unsafe impl Send for Builder {}
 
 impl Default for Builder {
@@ -52,11 +51,11 @@ impl Default for Builder {
 }
 
 impl Builder {
-    /// A list without keys.
+    /// Creates a builder with an empty list.
     pub fn new() -> Self {
         let mut memory = Memory::default();
         let list = List::new(&mut memory);
-        // SAFETY: the list was just made, and nothing of it is freed before `own` is.
+        // SAFETY: the list was just created, and no part of it is freed before `own` is dropped.
         let head = unsafe { list.as_ref().head() }.pointer();
         let own = Own(Some(WholeList::new(list, memory)));
         Self {
@@ -71,15 +70,14 @@ impl Builder {
         }
     }
 
-    /// Appends a key that never ends by itself.
+    /// Appends a key that never expires.
     pub fn push(&mut self, item: &Item<'_>) -> Result<(), OutOfOrder> {
         self.push_ending(item, Ends::Never)
     }
 
-    /// Appends a key with its one value; takes as long for the last as for the first. An item that is refused leaves the
-    /// list as it was.
+    /// Appends a key with its value and expiry, in constant time. A refused item leaves the list unchanged.
     pub fn push_ending(&mut self, item: &Item<'_>, ends: Ends) -> Result<(), OutOfOrder> {
-        // SAFETY: nothing that is linked is freed before `own` is.
+        // SAFETY: no linked node is freed before `own` is dropped.
         let last = self.last.map(|node| unsafe { NodeRef::new(node) });
         if self.keys > 0 && item.key <= last[0].key() {
             return Err(OutOfOrder);
@@ -93,12 +91,12 @@ impl Builder {
             // SAFETY: as above.
             before.set_next(level, Some(unsafe { NodeRef::new(node) }));
         }
-        // SAFETY: linked, and nothing is unlinked here; the writer that it is given to goes on with the fingers.
+        // SAFETY: the node is linked, and the builder unlinks nothing. The writer that receives the list maintains the fingers from then on.
         unsafe { self.fingers.insert(NodeRef::new(node)) };
         self.last[..height].fill(node);
         self.keys += 1;
         self.newest = self.newest.max(item.versioned.revision);
-        // SAFETY: just made, and nothing is freed here.
+        // SAFETY: the version was just allocated, and nothing is freed here.
         let hash = unsafe { VersionRef::new(version) }.hash(digest::of_bytes(item.key));
         self.digest = self.digest.wrapping_add(hash);
         if ends != Ends::Never {
@@ -107,12 +105,12 @@ impl Builder {
         Ok(())
     }
 
-    /// Keys so far.
+    /// Returns the number of keys appended so far.
     pub fn keys(&self) -> u64 {
         self.keys
     }
 
-    /// The list as the state after the entry at `applied`. No value may be newer: who reads a file checks that before.
+    /// Finishes the list as the state after the entry at `applied`. Panics if a value is newer, so code that reads a file must check that first.
     pub fn finish(mut self, applied: Index) -> Built {
         assert!(self.newest <= applied, "a value of revision {} in a list of {applied}", self.newest);
         let own = mem::replace(&mut self.own, Own(None));
@@ -123,55 +121,55 @@ impl Builder {
 }
 
 impl Built {
-    /// The revision whose state this is.
+    /// Returns the revision of this state.
     pub fn applied(&self) -> Index {
         self.applied
     }
 
-    /// Keys in it.
+    /// Returns the number of keys.
     pub fn keys(&self) -> u64 {
         self.keys
     }
 
-    /// The keys' part of the state's digest.
+    /// Returns the keys' part of the state digest.
     pub(super) fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// Takes out when its keys end.
+    /// Takes the expiry index of the list's keys.
     pub(in crate::kv) fn take_endings(&mut self) -> Endings {
         mem::take(&mut self.endings)
     }
 
-    /// Bytes allocated for nodes and versions.
+    /// Returns the bytes allocated for nodes and versions.
     pub fn bytes(&self) -> u64 {
         self.own.as_ref().memory.bytes() as u64
     }
 
-    /// Gives the list away, to be published, with the memory that it came from and its writer's fingers.
+    /// Splits this into the list to publish, the memory that it was allocated from, and the fingers for its writer.
     pub(super) fn into_parts(mut self) -> (NonNull<List>, Memory, Fingers) {
-        let whole = self.own.0.take().expect("it is given away once");
+        let whole = self.own.0.take().expect("the list is taken only once");
         (whole.list_pointer(), whole.memory, self.fingers)
     }
 }
 
-/// What nobody else has seen, and frees itself.
+/// An unpublished list that is freed on drop.
 struct Own(Option<WholeList>);
 
 impl Own {
     fn whole(&mut self) -> &mut WholeList {
-        self.0.as_mut().expect("it is given away when its owner ends")
+        self.0.as_mut().expect("the list is taken only when its owner is consumed")
     }
 
     fn as_ref(&self) -> &WholeList {
-        self.0.as_ref().expect("it is given away when its owner ends")
+        self.0.as_ref().expect("the list is taken only when its owner is consumed")
     }
 }
 
 impl Drop for Own {
     fn drop(&mut self) {
         if let Some(whole) = self.0.take() {
-            // SAFETY: it was never published.
+            // SAFETY: the list was never published.
             unsafe { whole.free() };
         }
     }

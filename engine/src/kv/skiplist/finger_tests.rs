@@ -1,4 +1,4 @@
-//! The writer's fingers, its shortcuts and the ways that it keeps from `warm`, beside a model.
+//! Tests of the writer's fingers, shortcuts and cached search paths against a model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use protocol::Index;
 
 type Model = BTreeMap<Vec<u8>, u64>;
 
-/// Keys of any bytes, those that begin alike for less or more than a sequel, those that end in zeroes, and short ones.
+/// Generates a mix of keys: arbitrary bytes, common prefixes shorter and longer than 24 bytes, trailing zeroes, and short keys.
 fn key(number: u64) -> Vec<u8> {
     match number % 5 {
         0 => number.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_be_bytes().repeat(2),
@@ -21,7 +21,7 @@ fn key(number: u64) -> Vec<u8> {
     }
 }
 
-/// A write of a key that never ends by itself.
+/// Returns a write without an expiry.
 fn written(value: &[u8]) -> Write<'_> {
     Write { value: Written::Value(value), ends: Ends::Never, is_anew: false }
 }
@@ -58,7 +58,7 @@ impl Rig {
         self.writer.publish(self.revision);
     }
 
-    /// All that is found is what the model says, the fingers are the tall nodes, and shortcuts lead to linked nodes.
+    /// Checks that lookups agree with the model, that the fingers are exactly the tall nodes, and that shortcuts point to linked nodes.
     fn check(&self) {
         for (key, value) in &self.model {
             let newest = self.writer.found(key).expect("it is there").versioned;
@@ -89,7 +89,7 @@ fn every_tall_node_has_a_finger_whatever_comes_and_goes() {
     let keys = if cfg!(miri) { 300 } else { crate::amount(15_000, 60_000) };
     let rounds = if cfg!(miri) { 4 } else { 10 };
     for round in 0..rounds {
-        // Mostly more at first, mostly fewer then, nearly nothing at the end.
+        // The list mostly grows at first, then mostly shrinks, and ends up nearly empty.
         let removes = [0, 2, 4, 8, 10, 10, 5, 0, 9, 10][round];
         for _ in 0..keys / 2 {
             let key = key(random.below(keys));
@@ -112,7 +112,7 @@ fn every_tall_node_has_a_finger_whatever_comes_and_goes() {
     assert!(rig.writer.shortcuts.is_empty());
 }
 
-/// The ways are hints: changes to other keys, in another order, copies left out and keys removed between are found as well.
+/// The cached paths are only hints. Changes still work with other keys, another order, skipped duplicates and removals in between.
 #[test]
 fn changes_find_their_keys_whatever_was_warmed() {
     let mut random = SplitMix64::new(11);
@@ -125,9 +125,9 @@ fn changes_find_their_keys_whatever_was_warmed() {
         rig.writer.warm(warmed.iter().map(Vec::as_slice));
         for key_warmed in &warmed {
             match random.below(8) {
-                0 => {}                                            // its change is not made
-                1 => rig.change(&key(random.below(range)), false), // another one is
-                2 => rig.publish(),                                // what was removed may go
+                0 => {}                                            // the warmed key is not changed
+                1 => rig.change(&key(random.below(range)), false), // a different key is changed
+                2 => rig.publish(),                                // removed keys may be unlinked
                 3 => rig.change(key_warmed, true),
                 _ => rig.change(key_warmed, false),
             }
@@ -142,8 +142,8 @@ fn changes_find_their_keys_whatever_was_warmed() {
     rig.check();
 }
 
-/// A copy of a command is not executed again, and a batch was not looked for: a way may be met by another key. The list is not
-/// walked from there to that.
+/// A duplicate command is not executed, and a batch is not warmed, so a cached path may be offered to a different key. The writer must not
+/// walk the list all the way from that path to the key.
 #[test]
 fn a_way_to_another_key_is_given_up() {
     let mut rig = Rig::new();
@@ -156,7 +156,7 @@ fn a_way_to_another_key_is_given_up() {
     let (near, far) = (key(41), key(2 * keys - 1));
     rig.writer.warm([&near[..], &far].into_iter());
     for number in 1..LANES as u64 {
-        rig.change(&key(40).repeat(number as usize + 1), false); // between, each behind the last one
+        rig.change(&key(40).repeat(number as usize + 1), false); // inserted in between, in ascending order
     }
     // SAFETY: nothing is freed meanwhile.
     let head = unsafe { rig.writer.list().head() };
@@ -171,7 +171,7 @@ fn a_way_to_another_key_is_given_up() {
     assert!(rig.writer.walked.take(Wanted::new(&far).mark()).is_some());
 }
 
-/// Keys that come in order leave full chunks, not half-full ones.
+/// Keys inserted in order leave full chunks, not half-full ones.
 #[test]
 fn a_built_list_has_its_fingers_in_full_chunks() {
     let keys: u64 = if cfg!(miri) { 200 } else { 100_000 };
@@ -184,7 +184,7 @@ fn a_built_list_has_its_fingers_in_full_chunks() {
     check_fingers(writer.list(), &writer.fingers);
     let fingers = writer.fingers.keys().len();
     assert!(writer.fingers.chunks() <= fingers.div_ceil(fingers::CHUNK), "{fingers}");
-    // The writer that it was given to goes on with them.
+    // The writer that receives the list keeps using its fingers.
     for number in 0..keys / 2 {
         let write = |_: Option<Found<'_>>| ((), Some(Write::TOMBSTONE));
         writer.change(2, &(2 * number).to_be_bytes(), write);

@@ -1,9 +1,9 @@
-//! Fingers: where the writer's walks begin.
+//! Fingers: an index of the tall nodes, from which the writer's searches start.
 //!
-//! The upper levels of a list are a search tree whose nodes lie anywhere: most of a walk from the head is spent there, a
-//! cache line and a branch for each of some twenty nodes. The writer, which alone links and unlinks, keeps the tall nodes
-//! in order in an array of its own, beside the first bytes of their keys: a binary search in a few dense cache lines ends
-//! at the last tall node before a key, and only the levels below are walked. Readers know nothing of it.
+//! The upper levels of a skip list form a search tree whose nodes are scattered in memory. A search from the head spends most of its time
+//! there, with a cache line and a branch for each of about twenty nodes. The writer, which alone links and unlinks, keeps a private sorted
+//! array of the tall nodes and the first bytes of their keys. A binary search over a few dense cache lines finds the last tall node before
+//! a key, and only the lower levels are walked. Readers do not use this index.
 
 use std::alloc::Layout;
 use std::cell::Cell;
@@ -15,28 +15,28 @@ use super::node::{prefetch, Node, NodeRef, Wanted, CACHE_LINE};
 use super::warm::LANES;
 use crate::kv::sync::FINGER_HEIGHT;
 
-/// Fingers of a chunk at most: it is an array in which one more moves half of the others.
+/// Maximum number of fingers per chunk. A chunk is an array, so an insertion moves half of its fingers on average.
 pub(super) const CHUNK: usize = if cfg!(loom) { 2 } else { 31 };
 
 /// All linked nodes that are taller than [`FINGER_HEIGHT`], in the order of their keys.
 pub(super) struct Fingers {
     /// [`Wanted::prefix`] of each chunk's first key.
     firsts: Vec<u64>,
-    /// The sequels of these.
+    /// Bytes 8 to 23 of each chunk's first key.
     sequels: Vec<Sequel>,
-    /// None is empty.
+    /// The chunks, none of which is empty.
     chunks: Vec<Owned>,
-    /// Where chunks lie: in huge pages once they are many, as the nodes.
+    /// The allocator for chunks. Like the nodes, they use huge pages once there are many.
     blocks: Blocks,
-    /// The last results of [`count_before`] that sequels have decided: among chunks, and within one.
+    /// The last results of [`count_before`] that needed more than the prefix: one among chunks, and one within a chunk.
     guesses: [Cell<usize>; 2],
 }
 
-// SAFETY: it is read by whoever owns the list, and nothing in it is bound to a thread.
+// SAFETY: only the owner of the list reads the fingers, and nothing in them is bound to a thread.
 unsafe impl Send for Fingers {}
 
-/// Bytes 8 to 23 of a key, filled up with zeroes. They order keys with equal prefixes, such as `sessions/...`, without a
-/// look at their nodes, and lie apart from the prefixes, so that other keys do not fetch them.
+/// Bytes 8 to 23 of a key, padded with zeroes. They order keys with equal prefixes, such as `sessions/...`, without reading their nodes.
+/// They are stored apart from the prefixes, so that searches for other keys do not load them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Sequel([u8; 16]);
 
@@ -63,28 +63,27 @@ struct Chunk {
     sequels: [Sequel; CHUNK],
 }
 
-/// A chunk, initialised, in a block of its [`Fingers`], which alone have it.
+/// An initialised chunk, in a block that its [`Fingers`] owns exclusively.
 struct Owned(NonNull<Chunk>);
 
-/// Where a finger is, or would be.
+/// The position where a finger is, or would be inserted.
 struct Place {
     chunk: usize,
     at: usize,
 }
 
 impl Fingers {
-    /// The last tall node before the wanted key; the head if there is none. `head` says that nothing that is linked is freed
-    /// during `'a`.
+    /// Returns the last tall node before the wanted key, or the head if there is none. `head` guarantees that no linked node is freed during `'a`.
     pub(super) fn before<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>) -> NodeRef<'a> {
         let Place { chunk, at } = self.place(wanted);
         if at == 0 {
-            return head; // of the first chunk, or there is none
+            return head; // the key precedes the first chunk, or there are no chunks
         }
-        // SAFETY: a finger is of a linked node (`Fingers::insert`), and `head` vouches for those.
+        // SAFETY: a finger points to a linked node (`Fingers::insert`), and `head` guarantees that linked nodes are not freed.
         unsafe { NodeRef::new(self.chunks[chunk].nodes[at - 1]) }
     }
 
-    /// The same for several keys, at most [`LANES`], whose memory is fetched beside each other's: in place of heads.
+    /// Like [`Fingers::before`] for up to [`LANES`] keys, with overlapping memory fetches. Each result replaces the head in `heads`.
     pub(super) fn before_each<'a>(&self, wanted: &[Wanted<'_>], heads: &mut [NodeRef<'a>]) {
         let mut chunks = [0; LANES];
         for (chunks, wanted) in chunks.iter_mut().zip(wanted) {
@@ -96,18 +95,18 @@ impl Fingers {
         for ((node, wanted), chunks) in heads.iter_mut().zip(wanted).zip(chunks) {
             if let Some(chunk) = chunks.checked_sub(1) {
                 let chunk = &self.chunks[chunk];
-                // Its first one comes before the key, so there is one.
+                // The chunk's first key is before the wanted key, so the count is at least 1.
                 let before = chunk.nodes[chunk.count_before(wanted, &self.guesses[1]) - 1];
-                // SAFETY: a finger is of a linked node (`Fingers::insert`), and the head vouches for those.
+                // SAFETY: a finger points to a linked node (`Fingers::insert`), and the head guarantees that linked nodes are not freed.
                 *node = unsafe { NodeRef::new(before) };
             }
         }
     }
 
-    /// Adds a node, unless it is too short. It is not among them.
+    /// Adds a finger for a node, unless the node is too short. The node must not have a finger already.
     ///
     /// # Safety
-    /// The node is linked, and [`Fingers::remove`] is called before it is not.
+    /// The node is linked, and [`Fingers::remove`] is called before it is unlinked.
     pub(super) unsafe fn insert(&mut self, node: NodeRef<'_>) {
         if node.height() <= FINGER_HEIGHT {
             return;
@@ -119,7 +118,7 @@ impl Fingers {
             self.insert_chunk(0, chunk);
         }
         if self.chunks[place.chunk].len == CHUNK {
-            // Keys that come in ascending order leave full chunks behind them.
+            // Keys inserted in ascending order leave full chunks rather than half-full ones.
             let is_last = place.chunk + 1 == self.chunks.len() && place.at == CHUNK;
             let kept = if is_last { CHUNK } else { CHUNK / 2 };
             let mut rest = self.new_chunk(node.pointer());
@@ -133,7 +132,7 @@ impl Fingers {
         self.note_first(place.chunk);
     }
 
-    /// Takes a node out, if it is tall enough to be among them.
+    /// Removes the finger of a node, if the node is tall enough to have one.
     pub(super) fn remove(&mut self, node: NodeRef<'_>) {
         if node.height() <= FINGER_HEIGHT {
             return;
@@ -150,14 +149,14 @@ impl Fingers {
             return;
         }
         self.note_first(place.chunk);
-        // Two that are nearly empty become one.
+        // Merge neighbouring chunks that are nearly empty.
         self.join(place.chunk);
         if let Some(previous) = place.chunk.checked_sub(1) {
             self.join(previous);
         }
     }
 
-    /// Takes the fingers of the next chunk over, if both are few.
+    /// Merges the next chunk into this one if both are nearly empty.
     fn join(&mut self, chunk: usize) {
         let len = |chunk: usize| self.chunks.get(chunk).map_or(CHUNK, |chunk| chunk.len);
         if len(chunk) + len(chunk + 1) <= CHUNK / 4 {
@@ -167,7 +166,7 @@ impl Fingers {
         }
     }
 
-    /// Without fingers. `any` fills the places that are none.
+    /// Allocates an empty chunk. `any` is a placeholder for the unused entries.
     fn new_chunk(&mut self, any: NonNull<Node>) -> Owned {
         let chunk = self.blocks.take(Layout::new::<Chunk>()).cast::<Chunk>();
         let empty = Chunk {
@@ -177,7 +176,7 @@ impl Fingers {
             heights: [0; CHUNK],
             sequels: [Sequel::default(); CHUNK],
         };
-        // SAFETY: the block is ours alone, and as large and as aligned as a chunk.
+        // SAFETY: we own the block exclusively, and it has the size and alignment of a chunk.
         unsafe { chunk.as_ptr().write(empty) };
         Owned(chunk)
     }
@@ -196,13 +195,13 @@ impl Fingers {
         self.firsts.remove(chunk);
         self.sequels.remove(chunk);
         let Owned(chunk) = self.chunks.remove(chunk);
-        // SAFETY: it came from these blocks, and nobody has it any more; it needs no drop.
+        // SAFETY: the chunk came from these blocks, is no longer referenced, and needs no drop.
         unsafe { self.blocks.give(chunk.cast(), Layout::new::<Chunk>()) };
     }
 
-    /// The last node before the wanted key on each level from [`FINGER_HEIGHT`] to below `levels`; the head where there is none.
-    /// A walk back over the fingers: to the last one that is tall enough for a level it is four times as far as for the one below,
-    /// and only a quarter as many nodes need it.
+    /// Calls `passed` with the last node before the wanted key, or else the head, on each level in `FINGER_HEIGHT..levels`. The search
+    /// goes backwards over the fingers. Each level needs four times the distance of the level below, but only a quarter as many nodes
+    /// reach that level.
     pub(super) fn passed<'a>(
         &self,
         head: NodeRef<'a>,
@@ -218,7 +217,7 @@ impl Fingers {
             let end = if number == chunk { at } else { fingers.len };
             for position in (0..end).rev() {
                 while usize::from(fingers.heights[position]) > level {
-                    // SAFETY: a finger is of a linked node (`Fingers::insert`), and `head` vouches for those.
+                    // SAFETY: a finger points to a linked node (`Fingers::insert`), and `head` guarantees that linked nodes are not freed.
                     passed(level, unsafe { NodeRef::new(fingers.nodes[position]) });
                     level += 1;
                     if level == levels {
@@ -230,7 +229,7 @@ impl Fingers {
         (level..levels).for_each(|level| passed(level, head));
     }
 
-    /// Behind all fingers before the wanted key: never at the start of a chunk, but of the first one.
+    /// Returns the position after all fingers before the wanted key. This is never the start of a chunk, except in the first chunk.
     fn place(&self, wanted: &Wanted<'_>) -> Place {
         let chunks = self.count_chunks_before(wanted);
         let chunk = chunks.saturating_sub(1);
@@ -241,7 +240,7 @@ impl Fingers {
         Place { chunk, at }
     }
 
-    /// Chunks whose first key comes before the wanted one.
+    /// Counts the chunks whose first key is before the wanted key.
     fn count_chunks_before(&self, wanted: &Wanted<'_>) -> usize {
         count_before(&self.firsts, &self.sequels, |chunk| self.chunks[chunk].node(0), wanted, &self.guesses[0])
     }
@@ -268,13 +267,13 @@ impl Fingers {
 
 impl Chunk {
     fn node(&self, at: usize) -> NodeRef<'_> {
-        assert!(at < self.len, "what lies behind is no finger");
-        // SAFETY: a finger is of a linked node (`Fingers::insert`). It is read in this module only, which frees nothing, and
-        // the one who does, the writer, owns the fingers and is in here meanwhile.
+        assert!(at < self.len, "finger index out of range");
+        // SAFETY: a finger points to a linked node (`Fingers::insert`). The reference is used only in this module, which frees no node.
+        // Only the writer frees nodes, and it owns the fingers and is executing this module's code meanwhile.
         unsafe { NodeRef::new(self.nodes[at]) }
     }
 
-    /// Asks the processor to fetch what a search looks at.
+    /// Prefetches the parts of the chunk that a search reads.
     fn prefetch(&self, with_sequels: bool) {
         let from: *const Self = self;
         let bytes = if with_sequels { size_of::<Self>() } else { std::mem::offset_of!(Self, heights) };
@@ -306,7 +305,7 @@ impl Chunk {
         self.len -= 1;
     }
 
-    /// Moves what is behind `kept` to `rest`, which is empty.
+    /// Moves the fingers from index `kept` on into `rest`, which must be empty.
     fn split_off(&mut self, kept: usize, rest: &mut Self) {
         rest.append_from(self, kept);
         self.len = kept;
@@ -351,7 +350,7 @@ impl Deref for Owned {
     type Target = Chunk;
 
     fn deref(&self) -> &Chunk {
-        // SAFETY: initialised, and this one's alone until it is given back.
+        // SAFETY: the chunk is initialised, and this value owns it exclusively until it is freed.
         unsafe { self.0.as_ref() }
     }
 }
@@ -363,8 +362,8 @@ impl DerefMut for Owned {
     }
 }
 
-/// How many keys come before the wanted one: their prefixes and sequels are there, in order, and a key is looked at only where those are
-/// equal. The last result is tried first: keys that begin alike often come in order, as in an import or when they expire.
+/// Counts the keys before the wanted key. The two sorted slices hold the first 24 bytes of each key, and a full key is read only if those
+/// are equal. The previous result is tried first, because keys with a common prefix often arrive in order, as in an import or when they expire.
 fn count_before<'a>(
     prefixes: &[u64],
     sequels: &[Sequel],

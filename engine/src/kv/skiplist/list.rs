@@ -1,4 +1,4 @@
-//! The list itself: a head, a tower per key, a chain of versions per node; and what it takes to free it all.
+//! The list structure (a head, a tower per key, a chain of versions per node) and the code that frees a whole list.
 
 use std::ptr::NonNull;
 
@@ -9,44 +9,44 @@ use crate::kv::sync::{AtomicU64, AtomicUsize, Ordering, LEVELS};
 
 /// A published list.
 pub(super) struct List {
-    /// Everything up to here may be seen (C-19).
+    /// The newest revision that readers may see (C-19).
     applied: AtomicU64,
-    /// Levels in use. A hint: a reader that sees it late starts lower, or finds nothing on a level.
+    /// Number of levels in use. Only a hint: a reader with a stale value starts lower, or finds a level empty.
     height: AtomicUsize,
-    /// A node without a key, as tall as can be.
+    /// A node of maximum height without a key.
     head: NonNull<Node>,
 }
 
 impl List {
-    /// An empty list, applied up to 0.
+    /// Creates an empty list at revision 0.
     pub(super) fn new(memory: &mut Memory) -> NonNull<List> {
         let head = memory.node(&[], LEVELS, None, |_| None);
         let list = List { applied: AtomicU64::new(0), height: AtomicUsize::new(1), head };
         NonNull::from(Box::leak(Box::new(list)))
     }
 
-    /// Acquire, partner of [`List::publish`]: all versions up to it are linked, and all that was unlinked at an earlier
-    /// revision is out of sight.
+    /// Returns the published revision. The acquire load pairs with [`List::publish`]: all versions up to that revision are linked, and
+    /// everything unlinked at an earlier revision is unreachable.
     pub(super) fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
     }
 
-    /// Writer only. Release, partner of [`List::applied`].
+    /// Publishes a revision. Writer only. The release store pairs with [`List::applied`].
     pub(super) fn publish(&self, applied: u64) {
         self.applied.store(applied, Ordering::Release);
     }
 
-    /// Where every walk begins.
+    /// Returns the head node, where a walk begins.
     ///
     /// # Safety
-    /// During `'a`, nothing is freed that is linked now or will be: the caller is the writer and frees nothing
-    /// meanwhile, or has had a pin since before this call and keeps it during `'a`.
+    /// Nothing that is linked now or later may be freed during `'a`. Either the caller is the writer and frees nothing meanwhile, or it
+    /// has held a pin since before this call and keeps that pin during `'a`.
     pub(super) unsafe fn head<'a>(&self) -> NodeRef<'a> {
-        // SAFETY: the head is freed with the list, and the caller vouches for the list.
+        // SAFETY: the head is freed only with the list, and the caller guarantees that the list stays alive.
         unsafe { NodeRef::new(self.head) }
     }
 
-    /// The first node at or behind `key`. Tells `passed` the last node before `key` on each level in use.
+    /// Returns the first node at or after `key`. Calls `passed` with the last node before `key` on each level in use.
     pub(super) fn seek<'a>(
         &self,
         head: NodeRef<'a>,
@@ -56,12 +56,12 @@ impl List {
         descend(head, self.levels(), &Wanted::new(key), passed)
     }
 
-    /// Levels in use, at least 1. A hint.
+    /// Returns the number of levels in use, at least 1. The value is only a hint.
     pub(super) fn levels(&self) -> usize {
         self.height.load(Ordering::Relaxed)
     }
 
-    /// Writer only: makes room for a tower. Relaxed, it is a hint.
+    /// Raises the number of levels in use to `height`. Writer only. Relaxed ordering suffices, because the value is a hint.
     pub(super) fn raise(&self, height: usize) {
         if height > self.height.load(Ordering::Relaxed) {
             self.height.store(height, Ordering::Relaxed);
@@ -69,8 +69,8 @@ impl List {
     }
 }
 
-/// The first node at or behind the wanted key, from `node` on, which comes before it, or is the head, and is taller than
-/// `levels - 1`. Tells `passed` the last node before the key on each of these levels.
+/// Searches from `node` and returns the first node at or after the wanted key. `node` must be the head or precede the key, and have at
+/// least `levels` levels. Calls `passed` with the last node before the key on each of these levels.
 pub(super) fn descend<'a>(
     mut node: NodeRef<'a>,
     levels: usize,
@@ -91,8 +91,8 @@ pub(super) fn descend<'a>(
     behind
 }
 
-/// Moves `node` to the last node before the wanted key on `level`, and says what comes behind it. None: that takes more than
-/// `steps`, of which those that it takes are taken away.
+/// Advances `node` to the last node before the wanted key on `level`, and returns its successor. Each step decrements `steps`. Returns
+/// `None` if `steps` runs out.
 pub(super) fn along<'a>(
     node: &mut NodeRef<'a>,
     level: usize,
@@ -108,20 +108,20 @@ pub(super) fn along<'a>(
     Some(next)
 }
 
-/// Something that was unlinked and waits until nobody can be reading it (C-20).
+/// An unlinked node or version that is kept until no reader can reach it (C-20).
 pub(super) struct Retired {
-    /// What was applied when it was unlinked.
+    /// The applied revision at the time of unlinking.
     pub(super) applied: u64,
     pub(super) what: Unlinked,
 }
 
 pub(super) enum Unlinked {
     Version(NonNull<Version>),
-    /// With its one version, a tombstone.
+    /// A node together with its only version, a tombstone.
     Node(NonNull<Node>),
 }
 
-/// The heights of towers: 1 with probability 3/4, 2 with 3/16 and so on.
+/// A generator of tower heights: 1 with probability 3/4, 2 with 3/16 and so on.
 pub(super) struct Heights {
     /// State of a xorshift generator.
     random: u64,
@@ -143,31 +143,31 @@ impl Heights {
     }
 }
 
-/// A list with all memory that was ever taken for it, without a writer.
+/// A list without a writer, together with all memory allocated for it.
 pub(super) struct WholeList {
     list: NonNull<List>,
     /// The first node that is not freed yet.
     next: Option<NonNull<Node>>,
     pub(super) retired: Fifo<Retired>,
     pub(super) memory: Memory,
-    /// Its writer's, which are many: freed with the rest, and not where the list was replaced.
+    /// The former writer's fingers. They are large, so they are freed with the list rather than on the thread that replaced it.
     pub(super) fingers: Box<Fingers>,
 }
 
-// SAFETY: it owns what it points to, and none of that is bound to a thread.
+// SAFETY: `WholeList` owns the memory that it points to, and none of that memory is bound to a thread.
 unsafe impl Send for WholeList {}
 
 impl WholeList {
-    /// `memory` is where all of `list` came from.
+    /// Takes ownership of a list. All of `list` must have been allocated from `memory`.
     pub(super) fn new(list: NonNull<List>, memory: Memory) -> Self {
-        // SAFETY: the header lives as long as this list, or as what shares it (`Shared::root`).
+        // SAFETY: the header lives as long as this list, or as long as the `Shared` that refers to it (`Shared::root`).
         let head = unsafe { list.as_ref().head };
         Self { list, next: Some(head), retired: Fifo::default(), memory, fingers: Box::default() }
     }
 
-    /// The list's header.
+    /// Returns the list's header.
     pub(super) fn list(&self) -> &List {
-        // SAFETY: freed with this list only.
+        // SAFETY: the header is freed only with this list.
         unsafe { self.list.as_ref() }
     }
 
@@ -175,17 +175,17 @@ impl WholeList {
         self.list
     }
 
-    /// Frees everything but the header, at most `steps` nodes or retired things now; true when it is done.
+    /// Frees at most `steps` nodes or retired items. Returns true once everything but the header is freed.
     ///
     /// # Safety
-    /// Nobody reads the list, now or later, and all reads happened before this.
+    /// The list is not read now or later, and all earlier reads happened before this call.
     pub(super) unsafe fn free_some(&mut self, steps: usize) -> bool {
         for _ in 0..steps {
             if let Some(retired) = self.retired.pop() {
-                // SAFETY: the caller's promise; what is retired is no longer linked, so it is freed here only.
+                // SAFETY: guaranteed by the caller. A retired item is no longer linked, so it is freed only here.
                 unsafe { free_unlinked(&mut self.memory, retired.what) };
             } else if let Some(node) = self.next {
-                // SAFETY: linked, so not freed yet; its successor is loaded before it is freed.
+                // SAFETY: the node is linked, so it has not been freed. Its successor is loaded before it is freed.
                 unsafe {
                     self.next = NodeRef::new(node).next(0).map(NodeRef::pointer);
                     free_with_versions(&mut self.memory, node);
@@ -200,23 +200,23 @@ impl WholeList {
         done
     }
 
-    /// Frees what is left, and the header.
+    /// Frees the rest of the list, including the header.
     ///
     /// # Safety
-    /// As for [`WholeList::free_some`]; and nobody looks at the header, now or later.
+    /// As for [`WholeList::free_some`]. In addition, the header is not read now or later.
     pub(super) unsafe fn free(mut self) {
-        // SAFETY: passed on.
+        // SAFETY: guaranteed by the caller.
         let done = unsafe { self.free_some(usize::MAX) };
         assert!(done, "nothing is left");
-        // SAFETY: a leaked Box, taken back once.
+        // SAFETY: the header is a leaked Box, and is reclaimed only once.
         drop(unsafe { Box::from_raw(self.list.as_ptr()) });
     }
 }
 
 /// # Safety
-/// Nobody reads it, now or later, and it is freed once.
+/// The item is not read now or later, and is freed only once.
 pub(super) unsafe fn free_unlinked(memory: &mut Memory, what: Unlinked) {
-    // SAFETY: passed on.
+    // SAFETY: guaranteed by the caller.
     unsafe {
         match what {
             Unlinked::Version(version) => memory.free_version(version),
@@ -226,9 +226,9 @@ pub(super) unsafe fn free_unlinked(memory: &mut Memory, what: Unlinked) {
 }
 
 /// # Safety
-/// Nobody reads the node or a version in its chain, now or later, and they are freed once.
+/// Neither the node nor any version in its chain is read now or later, and each is freed only once.
 unsafe fn free_with_versions(memory: &mut Memory, node: NonNull<Node>) {
-    // SAFETY: not freed yet; a version's successor is loaded before it is freed.
+    // SAFETY: nothing here has been freed yet, and a version's successor is loaded before the version is freed.
     unsafe {
         let mut version = NodeRef::new(node).newest();
         while let Some(newer) = version {

@@ -1,24 +1,24 @@
-//! An ordered map of many versions with one writer and lock-free readers: the skip list behind [`super::Store`].
+//! The skip list that backs [`super::Store`]: an ordered multi-version map with one writer and lock-free readers.
 //!
-//! **Seeing.** The writer links all versions of an entry and then publishes `applied` (release). A reader that holds a
-//! pin at revision R takes, per key, the newest version at or below R; a removal is a version. Nodes and versions that
-//! are linked but not published are skipped by their revision (C-19).
+//! **Visibility.** The writer links all versions of an entry and then publishes `applied` (release). A reader that holds a pin at revision
+//! R reads, for each key, the newest version at or below R. A removal is a version too (a tombstone). Nodes and versions that are linked
+//! but not yet published are skipped because of their revision (C-19).
 //!
-//! **Unlinking** (C-20). After publishing and a `fence(SeqCst)` the writer reads all slots; m is the lowest of them and
-//! of `applied`. Every pin reads at m or above: if the writer saw its slot, R is at or above the slot; if not, the
-//! reader's fence came after the writer's, so R is at least what was published. So a version that was superseded at
-//! r2 <= m is wanted by no pin, only by views at a revision below r2, and is unlinked or hung on such a view (C-21).
-//! A tombstone at or below m that is its key's only version says nothing anymore and goes with its node.
+//! **Unlinking** (C-20). After publishing and a `fence(SeqCst)`, the writer reads all reader slots. Let m be the minimum of the slots and
+//! `applied`. Every pin reads at a revision R >= m: if the writer saw the pin's slot, R is at or above the slot's value. If it did not,
+//! the reader's fence came after the writer's, so R is at least the published revision. So a version that was superseded at r2 <= m is
+//! needed by no pin, only by views at a revision below r2. The version is either unlinked or attached to such a view (C-21). A tombstone
+//! at or below m that is its key's only version carries no information and is unlinked together with its node.
 //!
-//! **Freeing.** What was unlinked while A was applied is freed once every slot is above A, read after a later fence.
-//! A reader whose slot is above A has acquired a revision above A, and with it the unlinking, before it walked; one
-//! whose slot was still idle has its fence after the writer's, and sees the unlinking too. A walk starts at the head
-//! and loads each pointer anew, so it cannot reach what it must see as unlinked; and all that it stands on has only
-//! pointers to what was linked when the pin began, or later.
+//! **Freeing.** A node or version that was unlinked while `applied` was A is freed once every slot is above A, with the slots read after a
+//! later fence. A reader whose slot is above A acquired a revision above A, and with it the unlinking, before it began to walk the list. A
+//! reader whose slot was still idle has its fence after the writer's, and so sees the unlinking too. A walk starts at the head and loads
+//! each pointer afresh, so it cannot reach anything whose unlinking it is guaranteed to see. Everything that the walk does reach points
+//! only to nodes and versions that were linked when the pin began, or later.
 //!
-//! **The writer's own walks** need not start at the head: it alone unlinks, so it may keep pointers to nodes until then. It
-//! has fingers on the tall ones (`fingers.rs`), shortcuts to those that are written again (`shortcuts.rs`), and the ends of
-//! the walks that [`Writer::warm`] made ([`Walked`]).
+//! **The writer's own walks** need not start at the head. Only the writer unlinks, so it may keep a pointer to a node until it unlinks
+//! that node. The writer keeps an index of the tall nodes (`fingers.rs`), a cache of rewritten nodes (`shortcuts.rs`), and the search
+//! paths that [`Writer::warm`] found ([`Walked`]).
 
 mod blocks;
 mod builder;
@@ -58,19 +58,19 @@ use protocol::request::ViewId;
 use protocol::transaction::Ends;
 use protocol::Index;
 
-/// Retired versions have left the processor's caches when they are freed: each is asked for so many steps before.
+/// Retired versions are no longer in the CPU caches when they are freed, so each is prefetched this many steps ahead.
 const LOOK_AHEAD: usize = 8;
 
-/// The one writer: everything that changes the list, and the bookkeeping of what may be unlinked and freed.
+/// The single writer. Makes all changes to the list, and tracks which nodes and versions may be unlinked and freed.
 pub(super) struct Writer {
     shared: Arc<Shared>,
     list: NonNull<List>,
     memory: Memory,
-    /// Published.
+    /// The published revision.
     applied: u64,
     /// The newest revision that was written, published or not.
     written: u64,
-    /// Commands since the last publication: reclaiming keeps pace with them.
+    /// Number of changes since the last publication. The reclamation budget grows with it.
     changes: usize,
     /// The keys' part of the state's digest, as of `written`.
     digest: u64,
@@ -81,58 +81,58 @@ pub(super) struct Writer {
     superseded: Fifo<Superseded>,
     retired: Fifo<Retired>,
     views: Views<Held>,
-    /// What is written, for those who watch; none: nobody does.
+    /// The changes recorded for watches, or `None` if recording is off.
     noted: Option<Changes>,
-    /// Why keys are removed now.
+    /// The cause that is recorded for key removals.
     cause: Cause,
 }
 
-/// The ends of the walks that [`Writer::warm`] made, for the changes that follow in the same order. All these nodes are
-/// linked: what unlinks one forgets them all.
+/// The search paths that [`Writer::warm`] found, for the changes that follow in the same order. All nodes in them are linked, because
+/// unlinking any node discards all paths.
 struct Walked {
     ways: [Way; LANES],
-    /// Those of `ways` that were not asked for yet.
+    /// The indices in `ways` of the paths that have not been used yet.
     left: std::ops::Range<usize>,
 }
 
-/// A walk's end.
+/// The lowest levels of the search path to a key.
 #[derive(Clone, Copy)]
 struct Way {
-    /// Of its key.
+    /// The fingerprint of the key.
     mark: Mark,
     /// The last node before the key on each of the lowest levels.
     before: [NonNull<Node>; FINGER_HEIGHT],
 }
 
-/// Where a key is, or would be.
+/// The position where a key is, or would be inserted.
 struct Place<'a> {
-    /// If it has no node: the last node before it on each of the lowest levels.
+    /// The last node before the key on each of the lowest levels. Meaningful only if the key has no node.
     before: [NodeRef<'a>; FINGER_HEIGHT],
     node: Option<NodeRef<'a>>,
 }
 
-/// The version below `by` was superseded by it. Both stay linked as long as this stands in its queue: only the records
-/// of their own node unlink them, and those are taken in order.
+/// A record that `by` superseded the version below it. Both versions stay linked while the record is queued, because only the records of
+/// their own node unlink them, and those are processed in order.
 struct Superseded {
     node: NonNull<Node>,
     by: NonNull<Version>,
 }
 
-/// A version that a view holds back. It stays linked until it is taken off that view.
+/// A version that a view retains. The version stays linked until it is removed from that view.
 struct Held {
     node: NonNull<Node>,
     version: NonNull<Version>,
 }
 
-// SAFETY: the pointers are to memory that only this writer frees, and nothing in it is bound to a thread.
+// SAFETY: the pointers refer to memory that only this writer frees, and nothing in the writer is bound to a thread.
 unsafe impl Send for Writer {}
 
 impl Writer {
-    /// The writer of a list that nobody has seen yet.
+    /// Creates the writer for a list that has not been published yet.
     pub(super) fn over(built: Built) -> Self {
         let (applied, digest) = (built.applied().0, built.digest());
         let (list, memory, fingers) = built.into_parts();
-        // SAFETY: not published yet, so nothing of it is freed meanwhile.
+        // SAFETY: the list is not published yet, so no part of it is freed meanwhile.
         let head = unsafe { list.as_ref().head() }.pointer();
         Self {
             shared: Arc::new(Shared::new(list)),
@@ -154,7 +154,7 @@ impl Writer {
         }
     }
 
-    /// Publishes `built` in place of the list, whose views end. What it shows must be newer.
+    /// Publishes `built` in place of the current list, and closes all views. `built` must have a newer revision.
     pub(super) fn replace(&mut self, built: Built) -> ReplacedList {
         let applied = built.applied().0;
         assert!(applied > self.applied, "a list of {applied} replaces one of {}", self.applied);
@@ -168,7 +168,7 @@ impl Writer {
         let mut whole = WholeList::new(mem::replace(&mut self.list, list), mem::replace(&mut self.memory, memory));
         whole.retired = mem::take(&mut self.retired);
         whole.fingers = Box::new(mem::replace(&mut self.fingers, fingers));
-        // What these name stays linked, and is freed with the list.
+        // The versions in these records stay linked, and are freed with the old list.
         self.superseded = Fifo::default();
         let last = mem::replace(&mut self.applied, applied);
         (self.written, self.changes) = (applied, 0);
@@ -183,12 +183,12 @@ impl Writer {
         self.digest
     }
 
-    /// Bytes of nodes and versions, retired ones included.
+    /// Returns the bytes of all nodes and versions, including retired ones.
     pub(super) fn bytes(&self) -> usize {
         self.memory.bytes()
     }
 
-    /// Old versions and nodes that are still to be unlinked or freed.
+    /// Returns the number of old versions and nodes that are still to be unlinked or freed.
     pub(super) fn backlog(&self) -> usize {
         self.superseded.len() + self.retired.len()
     }
@@ -197,7 +197,7 @@ impl Writer {
         self.views.counts()
     }
 
-    /// Bytes that open views for snapshots hold back.
+    /// Returns the bytes that open snapshot views retain.
     pub(super) fn snapshot_held_bytes(&self) -> usize {
         self.views.snapshot_held_bytes()
     }
@@ -210,7 +210,7 @@ impl Writer {
         self.views.set_bytes_max(bytes);
     }
 
-    /// Where readers find the users.
+    /// Returns the user tables that are shared with the readers.
     pub(super) fn users(&self) -> &Shelf {
         &self.shared.users
     }
@@ -219,7 +219,7 @@ impl Writer {
         Reader::new(Arc::clone(&self.shared))
     }
 
-    /// The newest value of `key`, published or not.
+    /// Returns the newest value of `key`, published or not.
     pub(super) fn found(&self, key: &[u8]) -> Option<Found<'_>> {
         // SAFETY: `self` is borrowed during the lifetime of the result, so nothing is freed meanwhile.
         let head = unsafe { self.list().head() };
@@ -229,15 +229,15 @@ impl Writer {
         node.at(u64::MAX).map(VersionRef::found)
     }
 
-    /// Walks to the first [`limits::WARM_KEYS`] of these keys, beside each other: call it before a batch of changes to them,
-    /// which then find what they need near, and their places known.
+    /// Searches for the first [`limits::WARM_KEYS`] of these keys in an interleaved way. Call this before a batch of changes to them, so
+    /// that their nodes are in the CPU cache and their positions are known.
     pub(super) fn warm<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
         if self.shortcuts.is_empty() {
             return self.walk_to(keys);
         }
         // SAFETY: nothing is freed in this function.
         let head = unsafe { self.list().head() };
-        // Buckets, nodes, versions: each pass asks for what the next one reads.
+        // Three passes, over buckets, nodes and versions. Each pass prefetches the memory that the next one reads.
         let (mut sought, mut count) = ([(&[][..], Tag::default(), None); LANES], 0);
         for key in keys.take(LANES) {
             let tag = Tag::of(digest::of_bytes(key));
@@ -267,7 +267,7 @@ impl Writer {
         self.walked.left = 0..lanes.len();
     }
 
-    /// Asks `decide`, who is told the newest value, what to write to it at `revision`.
+    /// Passes the newest value of `key` to `decide`, and applies the write that it returns, if any, at `revision`.
     pub(super) fn change<'w, R>(
         &mut self,
         revision: u64,
@@ -301,12 +301,12 @@ impl Writer {
         result
     }
 
-    /// Notes what is written from now on.
+    /// Starts recording changes for watches.
     pub(super) fn record(&mut self) {
         self.noted.get_or_insert_default();
     }
 
-    /// What was noted since this was called last.
+    /// Takes the changes that were recorded since the last call.
     pub(super) fn take_changes(&mut self) -> Changes {
         self.noted.as_mut().map(mem::take).unwrap_or_default().finish(Index(self.applied))
     }
@@ -315,7 +315,7 @@ impl Writer {
         self.cause = cause;
     }
 
-    /// C-19, then reclaims.
+    /// Makes all revisions up to `applied` visible to readers (C-19), then reclaims old versions.
     pub(super) fn publish(&mut self, applied: u64) {
         assert!(applied >= self.applied, "applied went back from {} to {applied}", self.applied);
         assert!(
@@ -330,13 +330,13 @@ impl Writer {
         self.reclaim(steps);
     }
 
-    /// Whether there is something to unlink or free that no open view holds.
+    /// Returns whether there is anything to unlink or free that no open view retains.
     pub(super) fn is_reclaiming(&self) -> bool {
         !self.superseded.is_empty() || !self.retired.is_empty() || self.views.any_closing()
     }
 
     pub(super) fn open_view(&mut self, boot: u64, purpose: Purpose) -> Result<ViewId, ViewsFull> {
-        self.reclaim(limits::RECLAIM_STEPS); // closed views may have places to give back
+        self.reclaim(limits::RECLAIM_STEPS); // closed views may still occupy slots
         self.views.open(&self.shared.views, boot, self.applied, purpose)
     }
 
@@ -351,20 +351,20 @@ impl Writer {
     }
 
     fn list<'a>(&self) -> &'a List {
-        // SAFETY: the header is freed with `shared`, of which this writer has a share.
+        // SAFETY: the list header is freed with `shared`, to which this writer holds a reference.
         unsafe { self.list.as_ref() }
     }
 
     fn supersede<'a>(&mut self, node: NodeRef<'a>, new: &NewVersion<'_>) -> VersionRef<'a> {
         let version = self.memory.version(new, node.newest().map(VersionRef::pointer));
         self.superseded.push(Superseded { node: node.pointer(), by: version });
-        // SAFETY: just made, and freed after its node's versions are looked at.
+        // SAFETY: the version was just allocated, and is freed only after its node's versions have been examined.
         let version = unsafe { VersionRef::new(version) };
         node.set_newest(version);
         version
     }
 
-    /// Where `wanted` is, by a shortcut or by a walk, which leaves a shortcut if it finds the key.
+    /// Finds the position of `wanted` through a shortcut or a search. A search that finds the key adds a shortcut.
     fn place_to_change<'a>(&mut self, head: NodeRef<'a>, tag: Tag, wanted: &Wanted<'_>) -> Place<'a> {
         if let Some(node) = self.shortcuts.find(head, tag, wanted) {
             return Place { before: [head; FINGER_HEIGHT], node: Some(node) };
@@ -372,13 +372,14 @@ impl Writer {
         let way = self.walked.take(wanted.mark());
         let place = self.place(head, wanted, way);
         if let Some(node) = place.node {
-            // SAFETY: linked, and `unlink_node` removes its tag.
+            // SAFETY: the node is linked, and `unlink_node` removes its tag.
             unsafe { self.shortcuts.insert(tag, node) };
         }
         place
     }
 
-    /// Where `wanted` is. `way` is the end of a walk to it, or to a key with the same mark, since when nothing was unlinked.
+    /// Finds the position of `wanted`. `way` is a search path to this key or to one with the same fingerprint. No node may have been
+    /// unlinked since that search.
     fn place<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>, way: Option<Way>) -> Place<'a> {
         if let Some(place) = way.and_then(|way| self.place_along(head, wanted, way)) {
             return place;
@@ -390,10 +391,10 @@ impl Writer {
         Place { before, node: behind.filter(|node| node.is(wanted)) }
     }
 
-    /// The same from the end of `way`. What was inserted since lies between, and the changes of a batch are few; None: it is
-    /// further, so the way is another key's.
+    /// Finds the position of `wanted`, starting from `way`. Only nodes inserted since that search lie in between, and a batch inserts few.
+    /// Returns `None` if the position is further away, which means that the path belongs to another key.
     fn place_along<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>, way: Way) -> Option<Place<'a>> {
-        // SAFETY: linked still (`Walked`), and `head` vouches for what is linked.
+        // SAFETY: the nodes are still linked (see `Walked`), and `head` guarantees that linked nodes are not freed during `'a`.
         let mut before = way.before.map(|node| unsafe { NodeRef::new(node) });
         let mut steps = 2 * LANES;
         let mut node = None;
@@ -422,29 +423,29 @@ impl Writer {
         }
         let version = self.memory.version(new, None);
         let node = self.memory.node(wanted.key(), height, Some(version), |level| before[level].next(level));
-        // SAFETY: just made.
+        // SAFETY: the node was just allocated.
         let node = unsafe { NodeRef::new(node) };
         self.list().raise(height);
-        // From below, so that a node on any level is on all lower ones.
+        // Link bottom-up, so that a node on any level is also on all lower levels.
         for (level, before) in before.iter().enumerate().take(height) {
             before.set_next(level, Some(node));
         }
-        // SAFETY: linked, and `unlink_node` removes it.
+        // SAFETY: the node is linked, and `unlink_node` removes its finger.
         unsafe { self.fingers.insert(node) };
-        // SAFETY: the node's, which `head` vouches for.
+        // SAFETY: the version belongs to a linked node, and `head` guarantees that such a node is not freed during `'a`.
         unsafe { VersionRef::new(version) }
     }
 
-    /// Frees and unlinks what C-20 allows, in about `steps` steps.
+    /// Frees and unlinks as much as C-20 allows, in about `steps` steps.
     pub(super) fn reclaim(&mut self, mut steps: usize) {
         if !self.is_reclaiming() {
             return;
         }
-        // Partner of the fence in `Reader::pin`: a pin that `oldest` misses sees all that was stored before this.
+        // Pairs with the fence in `Reader::pin`: a pin that `oldest` misses sees everything stored before this fence.
         fence(Ordering::SeqCst);
         let oldest = self.shared.oldest();
         let visible = oldest.min(self.applied);
-        // First: what is retired below was unlinked after the fence, and must see another one before it is freed.
+        // Free first: anything retired below is unlinked after this fence, and needs another fence before it is freed.
         self.free_retired(oldest, &mut steps);
         self.views.settle(oldest);
         self.unlink_superseded(visible, &mut steps);
@@ -457,8 +458,8 @@ impl Writer {
             if let Some(Retired { what: Unlinked::Version(soon), .. }) = self.retired.get(LOOK_AHEAD) {
                 prefetch_version(soon.as_ptr());
             }
-            // SAFETY: it was unlinked, before the fence, while `retired.applied` was applied, and every slot is above
-            // that: no pin can reach it (module text). It was retired once.
+            // SAFETY: the item was unlinked before the fence, while `applied` was `retired.applied`, and every slot is above that
+            // revision, so no pin can reach it (see the module docs). It was retired only once.
             unsafe { free_unlinked(&mut self.memory, retired.what) };
             *steps -= 1;
         }
@@ -467,13 +468,13 @@ impl Writer {
     fn unlink_superseded(&mut self, visible: u64, steps: &mut usize) {
         while *steps > 0 {
             let Some(record) = self.superseded.front() else { return };
-            // SAFETY: both are linked as long as the record stands, and nothing is freed in this function.
+            // SAFETY: both are linked as long as the record is queued, and nothing is freed in this function.
             let (node, by) = unsafe { (NodeRef::new(record.node), VersionRef::new(record.by)) };
             if by.revision() > visible {
                 return;
             }
             self.superseded.pop();
-            let old = by.older().expect("what was superseded is linked until its record is taken");
+            let old = by.older().expect("a superseded version is linked until its record is processed");
             self.hold_or_unlink(node, by, old, visible);
             *steps -= 1;
         }
@@ -485,7 +486,7 @@ impl Writer {
             // SAFETY: a held version, and so its node, is linked, and nothing is freed in this function.
             let (node, old) = unsafe { (NodeRef::new(held.node), VersionRef::new(held.version)) };
             let mut by = node.newest().expect("a linked node has a version");
-            // Short, as a rule: the versions that readers or views need. A view walks once per key that it held.
+            // The chain is usually short: it holds only versions that readers or views need. A view walks it once per retained key.
             while let Some(older) = by.older().filter(|&older| older != old) {
                 by = older;
                 *steps = steps.saturating_sub(1);
@@ -495,7 +496,7 @@ impl Writer {
         }
     }
 
-    /// `old` lies right below `by`, which is visible to all pins. Hangs it on a view that needs it, or unlinks it.
+    /// Attaches `old` to a view that needs it, or else unlinks it. `old` must be directly below `by`, and `by` visible to all pins.
     fn hold_or_unlink(&mut self, node: NodeRef<'_>, by: VersionRef<'_>, old: VersionRef<'_>, visible: u64) {
         assert!(by.older() == Some(old), "a version is unlinked from the one above it");
         let needing = sabotage!(ViewHoldsNothing, self.views.needing(old.revision(), by.revision()), None);
@@ -547,7 +548,7 @@ impl Drop for Writer {
 }
 
 impl Walked {
-    /// The next way to such a key. Those before it are left out: their changes were not made.
+    /// Takes the next path with this fingerprint. Earlier paths are skipped, because their changes were not made.
     fn take(&mut self, mark: Mark) -> Option<Way> {
         let at = self.ways[self.left.clone()].iter().position(|way| way.mark == mark)?;
         let way = self.ways[self.left.start + at];
@@ -560,7 +561,7 @@ impl Walked {
     }
 }
 
-/// The version that `write` makes of a key whose value is `old`.
+/// Returns the version that results from applying `write` to a key whose current version is `old`.
 fn describe<'w>(revision: u64, old: Option<VersionRef<'w>>, write: &'w Write<'_>) -> NewVersion<'w> {
     let old = old.map(VersionRef::versioned);
     match write.value.value(old.map(|old| old.value)) {

@@ -1,21 +1,20 @@
-//! Nodes and versions: their layout in memory and the only ways to touch them.
+//! The memory layout of nodes and versions, and all code that accesses them.
 //!
-//! A node is one block, header, tower and key; a version is one block, header and value:
+//! A node is one block with a header, a tower and the key. A version is one block with a header and the value:
 //!
 //! ```text
 //!  Node     newest 8 | prefix 8 | key length 4 | height 1 + 3 | next[0] 8 | ... | next[height - 1] 8 | key
-//!  Version  revision 8 | create revision 8 | version 8 | older 8 | value length 4 | value hash 4 | (end 8) | value
+//!  Version  revision 8 | create revision 8 | version 8 | older 8 | value length 4 | value hash 4 | (expiry 8) | value
 //! ```
 //!
-//! With a quarter of the nodes of each level on the next, a tower has 4/3 pointers on average: 24 + 10.7 + 40 = 74.7
-//! bytes for a key with one version, besides the key and the value themselves; one that ends by itself takes 8 more. Blocks are multiples of 8 bytes up to 256,
-//! and up to 1/16 larger than what was asked for above (module `pool`).
+//! A quarter of the nodes on each level are also on the next, so a tower has 4/3 pointers on average. A key with one version thus
+//! takes 24 + 10.7 + 40 = 74.7 bytes in addition to the key and the value, and 8 more if it expires. Block sizes are rounded up to a
+//! multiple of 8 up to 256 bytes, and by up to 1/16 above that (module `pool`).
 //!
-//! **Why a reference stays good.** [`NodeRef`] and [`VersionRef`] point to memory that is not freed during their
-//! lifetime. The first one of a walk is the list's head, made by an `unsafe` call whose caller promises just that: it
-//! is the writer, which frees nothing meanwhile, or it holds a pin. Everything else is reached by loading a pointer,
-//! and what is linked at the time of a load was not unlinked before the pin (module `skiplist`, "Freeing"), so it
-//! lives as long as the pin.
+//! **Why references stay valid.** [`NodeRef`] and [`VersionRef`] point to memory that is not freed during their lifetime. The first
+//! reference of a walk is the list's head. It comes from an `unsafe` call whose caller guarantees exactly this property: the caller either
+//! is the writer and frees nothing meanwhile, or holds a pin. Every other reference is obtained by loading a pointer. Anything that is
+//! linked at the time of the load was not unlinked before the pin began (module `skiplist`, "Freeing"), so it lives as long as the pin.
 
 use std::alloc::Layout;
 use std::marker::PhantomData;
@@ -30,20 +29,20 @@ use protocol::Index;
 
 pub(super) const CACHE_LINE: usize = 64;
 
-/// A key, and the list of what it was.
+/// A key and its chain of versions.
 #[repr(C)]
 pub(super) struct Node {
     alive: Alive,
-    /// The newest version; null in the list's head only.
+    /// The newest version. Null only in the list's head.
     newest: AtomicPtr<Version>,
-    /// [`Wanted::prefix`] of the key: most comparisons end here, in the cache line that a walk needs anyway.
+    /// [`Wanted::prefix`] of the key. It decides most comparisons, from a cache line that a search loads anyway.
     prefix: u64,
     key_bytes: u32,
-    /// Pointers in the tower, at least 1.
+    /// Number of pointers in the tower, at least 1.
     height: u8,
 }
 
-/// One value of a key, or its removal.
+/// One value of a key, or a tombstone for its removal.
 #[repr(C)]
 pub(super) struct Version {
     alive: Alive,
@@ -51,16 +50,16 @@ pub(super) struct Version {
     create_revision: u64,
     /// Writes since the key was created; 0 marks a tombstone.
     version: u64,
-    /// The version before this one, if somebody may still need it.
+    /// The previous version, if a reader or a view may still need it.
     older: AtomicPtr<Version>,
-    /// Length of the value, and in the highest bits which [`Ends`] it is whose number stands before the value; 0 = never, and no
-    /// number.
+    /// Length of the value. The top two bits hold the kind of [`Ends`], whose log time or lease id is stored before the value. Kind 0
+    /// means no expiry and no stored number.
     value_bytes: u32,
-    /// The upper half of the value's [`digest::of_bytes`]: a write does not read the value that it replaces.
+    /// The upper half of the value's [`digest::of_bytes`], stored so that a write need not read the value that it replaces.
     value_hash: u32,
 }
 
-/// What a new version says.
+/// The contents of a version that is about to be allocated.
 pub(super) struct NewVersion<'a> {
     pub(super) revision: u64,
     pub(super) create_revision: u64,
@@ -70,12 +69,12 @@ pub(super) struct NewVersion<'a> {
     pub(super) value: &'a [u8],
 }
 
-/// Where the kind of a key's end stands in `value_bytes`.
+/// Bit position of the expiry kind in `value_bytes`.
 const END_SHIFT: u32 = 30;
 const _: () = assert!(crate::limits::VALUE_BYTES_MAX < 1 << END_SHIFT);
 
 impl<'a> NewVersion<'a> {
-    /// A value that was written before, somewhere else.
+    /// Describes an existing value, such as one loaded from a snapshot.
     pub(super) fn of(versioned: &Versioned<'a>, ends: Ends) -> Self {
         Self {
             ends,
@@ -87,7 +86,7 @@ impl<'a> NewVersion<'a> {
     }
 }
 
-/// A key that is looked for.
+/// A key being searched for, with its precomputed prefix.
 #[derive(Clone, Copy)]
 pub(super) struct Wanted<'k> {
     key: &'k [u8],
@@ -104,7 +103,7 @@ impl<'k> Wanted<'k> {
         self.key
     }
 
-    /// The first eight bytes as a number, filled up with zeroes: if two differ, their keys differ in the same way.
+    /// Returns the first eight bytes as a number, padded with zeroes. If two prefixes differ, their keys are ordered the same way.
     pub(super) fn prefix(&self) -> u64 {
         self.prefix
     }
@@ -125,7 +124,7 @@ impl<'k> Wanted<'k> {
     }
 }
 
-/// What tells most keys apart without looking at them: prefix, length and last eight bytes.
+/// A fingerprint that distinguishes most keys without reading them: prefix, length and last eight bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Mark {
     prefix: u64,
@@ -171,7 +170,7 @@ impl<'a> NodeRef<'a> {
     }
 
     fn header(self) -> &'a Node {
-        // SAFETY: the node lives during 'a and its header is initialised; all that changes in it is atomic.
+        // SAFETY: the node lives during 'a and its header is initialised. All mutable fields of the header are atomic.
         let header = unsafe { self.node.as_ref() };
         header.alive.read();
         header
@@ -180,8 +179,8 @@ impl<'a> NodeRef<'a> {
     #[inline]
     fn tower(self, level: usize) -> &'a AtomicPtr<Node> {
         assert!(level < usize::from(self.header().height), "a tower is not taller than its node");
-        // SAFETY: the tower begins behind the header and has `height` initialised pointers, `level` is one of them, and
-        // the node's pointer was made for the whole allocation.
+        // SAFETY: the tower begins after the header and has `height` initialised pointers, `level` is below `height`, and the node's
+        // pointer is valid for the whole allocation.
         unsafe { &*self.node.as_ptr().add(1).cast::<AtomicPtr<Node>>().add(level) }
     }
 
@@ -192,35 +191,35 @@ impl<'a> NodeRef<'a> {
     #[inline]
     pub(super) fn key(self) -> &'a [u8] {
         let header = self.header();
-        // SAFETY: the key lies behind the tower, `key_bytes` long, and is never written again.
+        // SAFETY: the key follows the tower, is `key_bytes` long, and is never written again.
         unsafe {
             let key = self.node.as_ptr().add(1).cast::<AtomicPtr<Node>>().add(usize::from(header.height)).cast::<u8>();
             std::slice::from_raw_parts(key, header.key_bytes as usize)
         }
     }
 
-    /// Whether its key comes before the wanted one.
+    /// Returns whether this node's key sorts before the wanted key.
     #[inline]
     pub(super) fn is_before(self, wanted: &Wanted<'_>) -> bool {
         let prefix = self.header().prefix;
         prefix < wanted.prefix || prefix == wanted.prefix && is_less(self.key(), wanted.key)
     }
 
-    /// Whether its key is the wanted one. Another one differs in its prefix as a rule, and its key is not looked at.
+    /// Returns whether this node has the wanted key. Other keys usually differ in the prefix, so their bytes are not read.
     pub(super) fn is(self, wanted: &Wanted<'_>) -> bool {
         self.header().prefix == wanted.prefix && self.key() == wanted.key
     }
 
-    /// The next node on `level`. Acquire, partner of [`NodeRef::set_next`]: its header, tower and key are initialised.
+    /// Returns the next node on `level`. The acquire load pairs with [`NodeRef::set_next`], so that node's header, tower and key are initialised.
     #[inline]
     pub(super) fn next(self, level: usize) -> Option<NodeRef<'a>> {
         let next = NonNull::new(self.tower(level).load(Ordering::Acquire))?;
-        // SAFETY: it is linked, so it lives as long as this one (module text).
+        // SAFETY: the next node is linked, so it is valid for as long as this one (see the module docs).
         Some(unsafe { NodeRef::new(next) })
     }
 
-    /// Asks the processor to fetch what a walk on `level` reads of the node: its header, one pointer of its tower
-    /// and, as a rule, the start of its key, which lie in one cache line or two.
+    /// Prefetches the parts of the node that a search on `level` reads: the header, one tower pointer and usually the start of the key.
+    /// They span one or two cache lines.
     #[inline]
     pub(super) fn prefetch(self, level: usize) {
         let tower = self.node.as_ptr().wrapping_add(1).cast::<AtomicPtr<Node>>();
@@ -228,7 +227,7 @@ impl<'a> NodeRef<'a> {
         prefetch(tower.wrapping_add(level + 2).cast());
     }
 
-    /// The same for what is read of the node that a walk ends at: its key, and the header of its newest version.
+    /// Prefetches the parts that are read when a search ends at this node: the key and the header of the newest version.
     #[inline]
     pub(super) fn prefetch_found(self) {
         let header = self.header();
@@ -239,27 +238,27 @@ impl<'a> NodeRef<'a> {
         prefetch_version(header.newest.load(Ordering::Relaxed));
     }
 
-    /// Writer only. Release, partner of [`NodeRef::next`]; also when a node is unlinked, because whoever loads this
-    /// pointer may have loaded no other one to `next`.
+    /// Sets the next node on `level`. Writer only. The release store pairs with [`NodeRef::next`]. Release is needed for unlinking too,
+    /// because a reader that loads this pointer may not have loaded any other pointer to `next`.
     pub(super) fn set_next(self, level: usize, next: Option<NodeRef<'_>>) {
         self.tower(level).store(raw(next.map(|next| next.node)), Ordering::Release);
     }
 
-    /// The newest version; None in the head only. Acquire, partner of [`NodeRef::set_newest`]: this version, and all
-    /// older ones, are initialised.
+    /// Returns the newest version, which is `None` only for the head. The acquire load pairs with [`NodeRef::set_newest`], so this version
+    /// and all older ones are initialised.
     #[inline]
     pub(super) fn newest(self) -> Option<VersionRef<'a>> {
         let newest = NonNull::new(self.header().newest.load(Ordering::Acquire))?;
-        // SAFETY: it is linked, so it lives as long as the node does for us (module text).
+        // SAFETY: the version is linked, so it is valid for as long as our reference to the node (see the module docs).
         Some(unsafe { VersionRef::new(newest) })
     }
 
-    /// Writer only. Release, partner of [`NodeRef::newest`].
+    /// Sets the newest version. Writer only. The release store pairs with [`NodeRef::newest`].
     pub(super) fn set_newest(self, version: VersionRef<'_>) {
         self.header().newest.store(version.version.as_ptr(), Ordering::Release);
     }
 
-    /// What the key is at `revision`: its newest version at or below it, unless that is a tombstone.
+    /// Returns the newest version at or below `revision`, unless that is a tombstone.
     pub(super) fn at(self, revision: u64) -> Option<VersionRef<'a>> {
         let mut version = self.newest();
         while let Some(newer) = version.filter(|version| version.revision() > revision) {
@@ -295,38 +294,38 @@ impl<'a> VersionRef<'a> {
         self.header().version == 0
     }
 
-    /// Bytes of its block.
+    /// Returns the size of the version's block, in bytes.
     pub(super) fn bytes(self) -> usize {
         block_bytes(self.header().layout().size())
     }
 
-    /// When the key ends by itself.
+    /// Returns the key's expiry.
     #[inline]
     pub(super) fn ends(self) -> Ends {
         let header = self.header();
         if header.value_bytes >> END_SHIFT == 0 {
             return Ends::Never;
         }
-        // SAFETY: a version that ends has the number behind its header, whose size is a multiple of 8; it is never written again.
+        // SAFETY: a version with an expiry stores the number right after its header, whose size is a multiple of 8. The number is never
+        // written again.
         let number = unsafe { *self.version.as_ptr().add(1).cast::<u64>() };
         Ends::from_wire((header.value_bytes >> END_SHIFT) as u8, number).expect("written by `Memory::version`")
     }
 
-    /// The next older version that is still linked. Relaxed is enough: whoever holds this version got it through an
-    /// acquire of `newest`, and every older one was initialised before that `newest` was stored; unlinking only ever
-    /// replaces a version by an older one.
+    /// Returns the next older version that is still linked. A relaxed load suffices: this version was reached through an acquire load of
+    /// `newest`, and every older version was initialised before that `newest` was stored. Unlinking only ever replaces a version with an older one.
     pub(super) fn older(self) -> Option<VersionRef<'a>> {
         let older = NonNull::new(self.header().older.load(Ordering::Relaxed))?;
-        // SAFETY: it is linked, so it lives as long as this one does for us (module text).
+        // SAFETY: the older version is linked, so it is valid for as long as our reference to this one (see the module docs).
         Some(unsafe { VersionRef::new(older) })
     }
 
-    /// Writer only: unlinks what was between. Relaxed, see [`VersionRef::older`].
+    /// Unlinks the versions between this one and `older`. Writer only. For the relaxed ordering, see [`VersionRef::older`].
     pub(super) fn set_older(self, older: Option<VersionRef<'_>>) {
         self.header().older.store(raw(older.map(|older| older.version)), Ordering::Relaxed);
     }
 
-    /// The hash that the state's digest has of a key with this value; `key` is that of its bytes. 0 for a tombstone.
+    /// Returns this version's contribution to the state digest, or 0 for a tombstone. `key` is the hash of the key's bytes.
     pub(super) fn hash(self, key: u64) -> u64 {
         let &Version { revision, create_revision, version, value_hash, .. } = self.header();
         if version == 0 {
@@ -347,7 +346,7 @@ impl<'a> VersionRef<'a> {
 
     pub(super) fn versioned(self) -> Versioned<'a> {
         let header = self.header();
-        // SAFETY: the value lies behind the header and the end, if there is one, as long as it says, and is never written again.
+        // SAFETY: the value follows the header and the optional expiry, has the length stored in the header, and is never written again.
         let value = unsafe {
             let behind = self.version.as_ptr().add(1).cast::<u8>();
             std::slice::from_raw_parts(behind.add(header.end_bytes()), header.value_len())
@@ -361,14 +360,14 @@ impl<'a> VersionRef<'a> {
     }
 }
 
-/// Asks the processor to fetch a version's header, which lies in one cache line or two.
+/// Prefetches a version's header, which spans one or two cache lines.
 #[inline]
 pub(super) fn prefetch_version(version: *const Version) {
     prefetch(version.cast());
     prefetch(version.wrapping_add(1).cast::<i8>().wrapping_sub(1));
 }
 
-/// `a < b` for keys with equal prefixes. Most differ in their next eight bytes, which spares the call of `memcmp`.
+/// Computes `a < b` for keys with equal prefixes. Most such keys differ in the next eight bytes, which avoids a call to `memcmp`.
 #[inline]
 fn is_less(a: &[u8], b: &[u8]) -> bool {
     match (a.first_chunk(), b.first_chunk()) {
@@ -380,7 +379,7 @@ fn is_less(a: &[u8], b: &[u8]) -> bool {
 #[cfg(all(target_arch = "x86_64", not(loom), not(miri)))]
 #[inline]
 pub(super) fn prefetch(address: *const i8) {
-    // SAFETY: a hint; it faults on no address and changes nothing.
+    // SAFETY: a prefetch is a hint. It never faults and changes nothing.
     unsafe { std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address) }
 }
 
@@ -403,7 +402,7 @@ impl Version {
         (self.value_bytes & ((1 << END_SHIFT) - 1)) as usize
     }
 
-    /// Bytes between header and value.
+    /// Returns the size of the expiry field between the header and the value.
     #[inline]
     fn end_bytes(&self) -> usize {
         if self.value_bytes >> END_SHIFT == 0 {
@@ -418,15 +417,15 @@ impl Version {
     }
 }
 
-/// `bytes`: behind the header.
+/// Returns the layout of a version with `bytes` bytes after its header.
 fn version_layout(bytes: usize) -> Layout {
     Layout::from_size_align(size_of::<Version>() + bytes, align_of::<Version>())
         .expect("a value is far below isize::MAX")
 }
 
-/// Allocates and frees nodes and versions, and counts their bytes. The writer's own, or that of whoever frees its list.
+/// Allocates and frees nodes and versions, and counts their bytes. Owned by the writer, or by the code that frees its list.
 pub(super) struct Memory {
-    /// Of the blocks that are taken.
+    /// Bytes of allocated blocks.
     bytes: usize,
     blocks: Blocks,
 }
@@ -438,12 +437,12 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// Bytes of the blocks that are taken and were not given back: what was asked for, rounded up to their classes.
+    /// Returns the bytes currently allocated, with each block rounded up to its size class.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// A node whose tower points to `next(level)`, not linked yet.
+    /// Allocates an unlinked node whose tower points to `next(level)` on each level.
     pub(super) fn node<'n>(
         &mut self,
         key: &[u8],
@@ -459,8 +458,8 @@ impl Memory {
             key_bytes: u32::try_from(key.len()).expect("limits.rs bounds a key"),
             height: u8::try_from(height).expect("LEVELS fits"),
         };
-        // SAFETY: the allocation is ours alone and as long as header, tower and key; each part is written where
-        // `NodeRef` reads it, with the alignment that `node_layout` gave.
+        // SAFETY: we own the allocation exclusively, and it is large enough for header, tower and key. Each part is written where
+        // `NodeRef` reads it, with the alignment from `node_layout`.
         unsafe {
             node.as_ptr().write(header);
             let tower = node.as_ptr().add(1).cast::<AtomicPtr<Node>>();
@@ -472,7 +471,7 @@ impl Memory {
         node
     }
 
-    /// A version on top of `older`, not linked yet.
+    /// Allocates an unlinked version on top of `older`.
     pub(super) fn version(&mut self, new: &NewVersion<'_>, older: Option<NonNull<Version>>) -> NonNull<Version> {
         let (kind, number) = new.ends.to_wire();
         let value_bytes =
@@ -488,8 +487,8 @@ impl Memory {
             value_bytes,
             value_hash: (digest::of_bytes(new.value) >> 32) as u32,
         };
-        // SAFETY: the allocation is ours alone and as long as header, end and value, in that order; the header's size is a multiple
-        // of 8.
+        // SAFETY: we own the allocation exclusively, and it is large enough for header, expiry and value, in that order. The header's size
+        // is a multiple of 8.
         unsafe {
             version.as_ptr().write(header);
             let behind = version.as_ptr().add(1).cast::<u8>();
@@ -502,24 +501,24 @@ impl Memory {
     }
 
     /// # Safety
-    /// The node came from this `Memory`, is freed once, and nobody reads it now or later.
+    /// The node came from this `Memory`, is freed only once, and is not read now or later.
     pub(super) unsafe fn free_node(&mut self, node: NonNull<Node>) {
-        // SAFETY: not freed before.
+        // SAFETY: the node has not been freed yet.
         let header = unsafe { node.as_ref() };
         let layout = node_layout(usize::from(header.height), header.key_bytes as usize);
         header.alive.end();
-        // SAFETY: allocated with this layout; the caller vouches for the rest. Atomics need no drop.
+        // SAFETY: the node was allocated with this layout, and the caller guarantees the rest. Atomics need no drop.
         unsafe { self.give(node.cast(), layout) }
     }
 
     /// # Safety
-    /// The version came from this `Memory`, is freed once, and nobody reads it now or later.
+    /// The version came from this `Memory`, is freed only once, and is not read now or later.
     pub(super) unsafe fn free_version(&mut self, version: NonNull<Version>) {
-        // SAFETY: not freed before.
+        // SAFETY: the version has not been freed yet.
         let header = unsafe { version.as_ref() };
         let layout = header.layout();
         header.alive.end();
-        // SAFETY: allocated with this layout; the caller vouches for the rest.
+        // SAFETY: the version was allocated with this layout, and the caller guarantees the rest.
         unsafe { self.give(version.cast(), layout) }
     }
 
@@ -529,10 +528,10 @@ impl Memory {
     }
 
     /// # Safety
-    /// `memory` came from [`Memory::take`] with this layout and is used by nobody.
+    /// `memory` came from [`Memory::take`] with this layout and is no longer used.
     unsafe fn give(&mut self, memory: NonNull<u8>, layout: Layout) {
         self.bytes -= block_bytes(layout.size());
-        // SAFETY: passed on.
+        // SAFETY: guaranteed by the caller.
         unsafe { self.blocks.give(memory, layout) };
         self.blocks.trim(self.bytes);
     }

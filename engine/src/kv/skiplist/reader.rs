@@ -10,30 +10,30 @@ use protocol::request::ViewId;
 use protocol::transaction::Ends;
 use protocol::Index;
 
-/// One thread's way to read. Reading takes no lock and allocates nothing. It may outlive the store.
+/// One thread's handle for reading the store. Reading takes no lock and allocates nothing. A reader may outlive the store.
 pub struct Reader {
     shared: Arc<Shared>,
     slot: usize,
-    /// Of the last pinned revision.
+    /// The users as of the last pinned revision.
     users: std::sync::Arc<Users>,
 }
 
 impl Reader {
-    /// None when all slots are taken.
+    /// Creates a reader. Returns `None` if all slots are taken.
     pub(super) fn new(shared: Arc<Shared>) -> Option<Self> {
         let slot = shared.take_slot()?;
         Some(Self { shared, slot, users: Default::default() })
     }
 
-    /// Pins the newest published state, until the result is dropped. Keep it for one batch, not longer: what is
+    /// Pins the newest published state until the result is dropped. Hold a pin for one batch at most, because versions that are
     /// overwritten meanwhile cannot be freed.
     pub fn pin(&mut self) -> Pinned<'_> {
-        // C-19. The first look only says what to announce; it may be old by the time it is announced, but never newer
-        // than the second.
+        // C-19. The first load only determines the revision to announce. That revision may be stale by the time it is announced, but is
+        // never newer than the second load.
         let announced = self.shared.root().applied();
         self.shared.slot(self.slot).announce(announced);
-        // Partner of the fence in `Writer::reclaim`: either the writer sees the slot, or this thread sees below all
-        // that the writer had published and unlinked.
+        // Pairs with the fence in `Writer::reclaim`: either the writer sees the slot, or the loads below see everything that the writer
+        // had published and unlinked.
         fence(Ordering::SeqCst);
         let (list, revision) = loop {
             let list = self.shared.root();
@@ -88,40 +88,40 @@ impl<'a> State<'a> {
     }
 }
 
-/// The published state of one revision.
+/// The published state at one revision, protected from reclamation while this value lives.
 pub struct Pinned<'a> {
     reader: &'a Reader,
     state: State<'a>,
 }
 
 impl Pinned<'_> {
-    /// The revision that is seen. The permission test of C-18 is `applied() >= read index`, on this very pin.
+    /// Returns the pinned revision. The read permit check of C-18 is `applied() >= read index`, and must use this same pin.
     pub fn applied(&self) -> Index {
         Index(self.state.revision)
     }
 
-    /// The users at this revision: they decide who may be shown it (C-59).
+    /// Returns the users at this revision. Their permissions decide who may read it (C-59).
     pub fn users(&self) -> &Users {
         &self.reader.users
     }
 
-    /// The value of `key`.
+    /// Returns the value of `key`.
     pub fn get(&self, key: &[u8]) -> Option<Versioned<'_>> {
         self.state.get(key)
     }
 
-    /// The value of `key`, and when it ends by itself.
+    /// Returns the value of `key` and its expiry.
     pub fn found(&self, key: &[u8]) -> Option<Found<'_>> {
         self.state.version(key).map(VersionRef::found)
     }
 
-    /// Fetches what is needed to find each of these keys, beside each other: call it before a batch of [`Pinned::get`].
+    /// Prefetches the search paths of these keys by interleaving the searches. Call this before a batch of [`Pinned::get`] calls.
     pub fn warm<'k>(&self, mut keys: impl Iterator<Item = &'k [u8]>) {
         let State { list, head, .. } = self.state;
         loop {
             let mut lanes = Lanes::new(head, list.levels(), &mut keys, |_, _| {});
             if lanes.len() > 1 {
-                lanes.walk(|_, _, _| {}); // a single one has nothing beside it
+                lanes.walk(|_, _, _| {}); // a single search gains nothing from interleaving
             }
             if lanes.len() < LANES {
                 return;
@@ -129,17 +129,17 @@ impl Pinned<'_> {
         }
     }
 
-    /// The keys in `from..to`, bytewise ascending; `to = None` is "to the end".
+    /// Iterates over the keys in `from..to` in bytewise ascending order. `to = None` means no upper bound.
     pub fn range<'r>(&'r self, from: &[u8], to: Option<&'r [u8]>) -> Range<'r> {
         self.state.range(from, to)
     }
 
-    /// The state at an open view's revision; None once the view is closed. What it returns stays whole as long as this
-    /// pin, even if the view is closed meanwhile.
+    /// Returns the state at an open view's revision, or `None` if the view is closed. The returned state stays complete for the life of
+    /// this pin, even if the view is closed meanwhile.
     pub fn at_view(&self, view: ViewId) -> Option<ViewPinned<'_>> {
         let shared = &self.reader.shared;
-        // A view of a list that has replaced the pinned one was opened after it became the root: who finds the view open
-        // finds that root. The views of the pinned one end with it.
+        // If another list has replaced the pinned one, its views were opened after it became the root, so a reader that sees such a view
+        // open also sees that root. The views of the pinned list are closed when it is replaced.
         let open = shared.views.is_open(view) && std::ptr::eq(shared.root(), self.state.list);
         let revision = sabotage!(ViewShowsNewest, view.revision.0, self.state.revision);
         open.then_some(ViewPinned { state: State { revision, ..self.state } })
@@ -158,61 +158,61 @@ pub struct ViewPinned<'a> {
 }
 
 impl<'a> ViewPinned<'a> {
-    /// The view's revision.
+    /// Returns the view's revision.
     pub fn revision(&self) -> Index {
         Index(self.state.revision)
     }
 
-    /// The value of `key`.
+    /// Returns the value of `key`.
     pub fn get(&self, key: &[u8]) -> Option<Versioned<'a>> {
         self.state.get(key)
     }
 
-    /// The keys in `from..to`, bytewise ascending; `to = None` is "to the end".
+    /// Iterates over the keys in `from..to` in bytewise ascending order. `to = None` means no upper bound.
     pub fn range(&self, from: &[u8], to: Option<&'a [u8]>) -> Range<'a> {
         self.state.range(from, to)
     }
 }
 
-/// Keys and values in order.
+/// An iterator over keys and values in ascending key order.
 pub struct Range<'a> {
-    /// The first node that was not looked at yet.
+    /// The next node to visit.
     next: Option<NodeRef<'a>>,
     to: Option<&'a [u8]>,
     revision: u64,
-    /// Nodes that were looked at, those that have no version at the revision among them.
+    /// Number of nodes visited, including those without a version at the revision.
     looked: u64,
-    /// How many may be.
+    /// Maximum number of nodes to visit.
     most: u64,
 }
 
 impl<'a> Range<'a> {
-    /// Ends when so many nodes were looked at, those that came after the revision among them; [`Range::rest`] says where.
+    /// Stops the iteration after visiting `nodes` nodes, including those newer than the revision. [`Range::rest`] returns where it stopped.
     pub fn at_most(self, nodes: u64) -> Range<'a> {
         Range { most: nodes, ..self }
     }
 
-    /// How many nodes were looked at.
+    /// Returns the number of nodes visited.
     pub fn looked(&self) -> u64 {
         self.looked
     }
 
-    /// Once it has ended: the first key that was not looked at, because enough were.
+    /// After the iteration has stopped, returns the first key in the range that was not visited because of [`Range::at_most`].
     pub fn rest(&self) -> Option<&'a [u8]> {
         self.next.map(NodeRef::key).filter(|key| self.to.is_none_or(|to| *key < to))
     }
 }
 
-/// A range with the end of each key.
+/// A range iterator that also yields each key's expiry.
 pub struct WithEnds<'a>(Range<'a>);
 
 impl<'a> Range<'a> {
-    /// The same keys, each with when it ends by itself.
+    /// Converts this into an iterator that also yields each key's expiry.
     pub fn with_ends(self) -> WithEnds<'a> {
         WithEnds(self)
     }
 
-    /// The next key, and when it ends by itself.
+    /// Returns the next item and its expiry.
     #[inline]
     pub fn next_with_ends(&mut self) -> Option<(Item<'a>, Ends)> {
         let (key, version) = self.next_version()?;

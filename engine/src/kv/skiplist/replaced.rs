@@ -1,4 +1,4 @@
-//! A list that another one has replaced, until the last reader has left it (C-20).
+//! A replaced list, kept alive until its last reader has left (C-20).
 
 use std::fmt;
 
@@ -7,27 +7,27 @@ use super::shared::Shared;
 use crate::kv::sync::{fence, Arc, Ordering};
 use crate::limits;
 
-/// A replaced list, on its way to the thread that frees it. If it is dropped, what is left of it is freed when the
-/// store and all its readers are gone.
+/// A replaced list, to be passed to the thread that frees it. If it is dropped early, its remaining memory is freed when the store and all
+/// its readers are gone.
 pub struct ReplacedList {
     shared: Arc<Shared>,
-    /// The highest revision that anybody can have pinned in it.
+    /// The highest revision that a reader can have pinned in this list.
     applied: u64,
-    /// None only while it is dropped.
+    /// `None` only during drop.
     whole: Option<WholeList>,
-    /// Nobody reads it, now or later.
+    /// No reader is in the list, and none can enter it.
     left: bool,
 }
 
 impl ReplacedList {
-    /// `whole` holds the list that was the root of `shared` until `applied`.
+    /// Wraps `whole`, the list that was the root of `shared` up to revision `applied`.
     pub(super) fn new(shared: Arc<Shared>, applied: u64, whole: WholeList) -> Self {
         Self { shared, applied, whole: Some(whole), left: false }
     }
 
-    /// Frees a bounded part ([`limits::REPLACED_LIST_STEPS`]) of the list once every slot is above its last applied
-    /// revision. `Err` gives back what is left: call again, later if [`ReplacedList::is_left`] is still false.
-    #[expect(clippy::result_large_err, reason = "it is given back, to be tried again")]
+    /// Frees a bounded part ([`limits::REPLACED_LIST_STEPS`]) of the list once every slot is above its last applied revision. `Err`
+    /// returns the remainder. Call this again on it, after a delay if [`ReplacedList::is_left`] is still false.
+    #[expect(clippy::result_large_err, reason = "the list is returned for another attempt")]
     pub fn try_free(mut self) -> Result<(), Self> {
         self.left = self.left || self.every_reader_has_left();
         if !self.left {
@@ -41,28 +41,28 @@ impl ReplacedList {
         }
     }
 
-    /// Whether [`ReplacedList::try_free`] has seen that nobody reads it anymore.
+    /// Returns whether [`ReplacedList::try_free`] has found that all readers have left.
     pub fn is_left(&self) -> bool {
         self.left
     }
 
-    /// Bytes that are not freed yet.
+    /// Returns the bytes that are not freed yet.
     pub fn bytes(&self) -> u64 {
         self.whole.as_ref().expect("taken when it is dropped").memory.bytes() as u64
     }
 
-    /// The new root was stored before this list was handed out. A slot that is above what was applied in the old list
-    /// was announced by a reader that had seen the new root. A slot that is idle, or was not even taken, as far as this
-    /// look tells, belongs to a reader whose fence comes after this one, and who then loads the new root.
+    /// Checks that no reader can reach the old list. The new root was stored before this list was handed out. A slot above the old list's
+    /// applied revision was announced by a reader that had seen the new root. A slot that this check sees as idle, or as not even taken,
+    /// belongs to a reader whose fence comes after this one, and that reader then loads the new root.
     fn every_reader_has_left(&self) -> bool {
-        // Partner of the fence in `Reader::pin`.
+        // Pairs with the fence in `Reader::pin`.
         fence(Ordering::SeqCst);
         self.shared.oldest() > self.applied
     }
 }
 
 impl Drop for ReplacedList {
-    /// The header must outlive the readers (`Shared::root`), and what was not freed yet must outlive their pins.
+    /// Defers freeing: the header must outlive the readers (`Shared::root`), and the remaining nodes must outlive their pins.
     fn drop(&mut self) {
         if let Some(whole) = self.whole.take() {
             self.shared.retire(whole);

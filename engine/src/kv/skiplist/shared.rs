@@ -1,4 +1,4 @@
-//! What the writer and the readers share: the root, the readers' slots, the table of views.
+//! The state shared by the writer and the readers: the root, the readers' slots and the table of views.
 
 use std::ptr::NonNull;
 use std::sync::Mutex;
@@ -8,28 +8,28 @@ use crate::kv::sync::{AtomicBool, AtomicPtr, AtomicU64, AtomicUsize, Ordering, R
 use crate::kv::users::Shelf;
 use crate::kv::view::ViewTable;
 
-/// A slot that pins nothing.
+/// The value of a slot that pins no revision.
 const IDLE: u64 = u64::MAX;
 
-/// Lives as long as the store and every reader.
+/// The shared state, which lives as long as the store or any reader.
 pub(super) struct Shared {
-    /// The one published root (C-19).
+    /// The currently published list (C-19).
     root: AtomicPtr<List>,
     slots: [Slot; READERS],
-    /// Slots that were ever taken: the writer looks at no others.
+    /// Number of slots that were ever taken. The writer scans only these.
     slots_used: AtomicUsize,
     pub(super) views: ViewTable,
     pub(super) users: Shelf,
-    /// What the store leaves behind when it is dropped, and what is left of replaced lists: at least their headers, some
-    /// thirty bytes each. Locked when one is added, never by a reader that reads.
+    /// The list of a dropped store, and the remains of replaced lists (at least their headers, about thirty bytes each). The mutex is
+    /// locked only to add a list, never on the read path.
     retired_lists: Mutex<Vec<WholeList>>,
 }
 
-/// One reader's announcement. Alone on its cache lines (two, because they are fetched in pairs): its reader writes it
-/// with every pin.
+/// The slot in which a reader announces its pinned revision. The reader writes it on every pin, so it has its own cache lines (two,
+/// because they are fetched in pairs).
 #[repr(align(128))]
 pub(super) struct Slot {
-    /// A revision that its reader may be reading at or above, or `IDLE`.
+    /// A lower bound on the revision that the reader is reading, or `IDLE`.
     revision: AtomicU64,
     taken: AtomicBool,
 }
@@ -47,20 +47,19 @@ impl Shared {
         }
     }
 
-    /// The published root. Acquire, partner of the release with which a list is published: its `applied` and its head
-    /// are set.
+    /// Returns the published list. The acquire load pairs with the release store that publishes a list, so its `applied` and its head are set.
     ///
-    /// The header lives as long as `self`, even if the list is replaced. C-19 has a reader look at `root.applied`
-    /// *before* its slot protects anything; if a replaced list's header went with its nodes, this could happen: the
-    /// reader loads the root, its slot is idle, it is interrupted; the writer replaces the root, finds every slot above
-    /// and frees the list; the reader loads `applied` from freed memory.
+    /// The header lives as long as `self`, even if the list is replaced, because under C-19 a reader loads `root.applied` *before* its
+    /// slot protects anything. If a replaced list's header were freed with its nodes, this could happen: the reader loads the root and is
+    /// interrupted while its slot is idle. The writer replaces the root, finds every slot above the old revision, and frees the list. The
+    /// reader then loads `applied` from freed memory.
     pub(super) fn root(&self) -> &List {
-        // SAFETY: made from a Box that is freed only when `self` is dropped.
+        // SAFETY: the pointer comes from a Box that is freed only when `self` is dropped.
         unsafe { &*self.root.load(Ordering::Acquire) }
     }
 
-    /// Writer only: a list that was built elsewhere becomes the root. Release, partner of [`Shared::root`]: its `applied`
-    /// is set, above the old one's, and the views of the old one are closed; who sees the new root sees that too.
+    /// Makes a separately built list the root. Writer only. The release store pairs with [`Shared::root`]. A reader that sees the new root
+    /// also sees that its `applied` is set and above the old list's, and that the old list's views are closed.
     pub(super) fn replace_root(&self, root: NonNull<List>) {
         self.root.store(root.as_ptr(), Ordering::Release);
     }
@@ -72,20 +71,20 @@ impl Shared {
     /// Takes a free slot.
     pub(super) fn take_slot(&self) -> Option<usize> {
         let slot = self.slots.iter().position(Slot::take)?;
-        // Relaxed: only the thread that owns the store takes slots (the store is not Sync). Another one that looks at them,
-        // to free a replaced list, and misses this one, has its fence before that of the new reader's first pin.
+        // Relaxed suffices: only the thread that owns the store takes slots (the store is not Sync). If another thread scans the slots to
+        // free a replaced list and misses this one, its fence precedes the fence of the new reader's first pin.
         self.slots_used.fetch_max(slot + 1, Ordering::Relaxed);
         Some(slot)
     }
 
-    /// The lowest announced revision; MAX if nobody reads. The caller's `fence(SeqCst)` stands between what it
-    /// published and this: a pin that is missed here sees all that was before the fence.
+    /// Returns the lowest announced revision, or `u64::MAX` if no reader holds a pin. The caller must issue a `fence(SeqCst)` between
+    /// publishing and this call. A pin that is missed here then sees everything stored before that fence.
     pub(super) fn oldest(&self) -> u64 {
         let used = self.slots_used.load(Ordering::Relaxed);
         self.slots[..used].iter().map(Slot::announced).min().unwrap_or(IDLE)
     }
 
-    /// The last owner of `self` frees what is left.
+    /// Keeps a list until the last owner of `self` is dropped, which frees the rest of it.
     pub(super) fn retire(&self, whole: WholeList) {
         self.retired_lists.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).push(whole);
     }
@@ -95,36 +94,36 @@ impl Drop for Shared {
     fn drop(&mut self) {
         let retired_lists = self.retired_lists.get_mut().unwrap_or_else(|poisoned| poisoned.into_inner());
         for whole in retired_lists.drain(..) {
-            // SAFETY: the store, every reader and every replaced list are gone, since each owns a share of `self`. Their
-            // last uses happened before this: the count of shares is released and acquired.
+            // SAFETY: the store, every reader and every replaced list are gone, since each holds a reference to `self`. Their last uses
+            // happened before this, because the reference count is released and acquired.
             unsafe { whole.free() };
         }
     }
 }
 
 impl Slot {
-    /// Announces a pin. Release, partner of [`Slot::announced`]: reads of an earlier pin come before what the writer
-    /// frees once it has seen this one. A `fence(SeqCst)` follows, partner of the writer's.
+    /// Announces a pin. The release store pairs with [`Slot::announced`], so the reads of an earlier pin happen before anything that the
+    /// writer frees after seeing this value. The caller then issues a `fence(SeqCst)`, which pairs with the writer's.
     pub(super) fn announce(&self, revision: u64) {
         self.revision.store(revision, Ordering::Release);
     }
 
-    /// Ends a pin. Release, partner of [`Slot::announced`]: its reads come before what the writer frees then.
+    /// Ends a pin. The release store pairs with [`Slot::announced`], so the pin's reads happen before anything that the writer then frees.
     pub(super) fn retract(&self) {
         self.revision.store(IDLE, Ordering::Release);
     }
 
-    /// Acquire, partner of [`Slot::announce`] and [`Slot::retract`].
+    /// Returns the announced revision. The acquire load pairs with [`Slot::announce`] and [`Slot::retract`].
     fn announced(&self) -> u64 {
         self.revision.load(Ordering::Acquire)
     }
 
-    /// Acquire, partner of [`Slot::release`]: the former owner has retracted.
+    /// Tries to claim the slot. The acquire pairs with [`Slot::release`], so the previous owner's retraction is visible.
     fn take(&self) -> bool {
         self.taken.compare_exchange(false, true, Ordering::Acquire, Ordering::Relaxed).is_ok()
     }
 
-    /// Release, partner of [`Slot::take`].
+    /// Frees the slot for another reader. The release store pairs with [`Slot::take`].
     pub(super) fn release(&self) {
         self.retract();
         self.taken.store(false, Ordering::Release);

@@ -1,7 +1,7 @@
-//! Shortcuts: the writer's cache of the nodes whose values it has replaced, by the hashes of their keys (D-44).
+//! Shortcuts: the writer's cache of the nodes that it has overwritten, indexed by key hash (D-44).
 //!
-//! A key that is written again needs its node and no place in the order, so a hit spares the whole walk. A miss says nothing, and a full
-//! bucket forgets a node: keys that were chosen to collide cost one bucket more than their walks. Readers know nothing of it.
+//! Overwriting a key needs only its node and not its position in the list, so a hit saves the whole search. A miss proves nothing, and a
+//! full bucket evicts a node. Keys chosen to collide therefore cost only one bucket lookup more than a normal search. Readers do not use this cache.
 
 use std::mem;
 use std::ptr::NonNull;
@@ -9,25 +9,25 @@ use std::ptr::NonNull;
 use super::node::{prefetch, Node, NodeRef, Wanted};
 use crate::limits;
 
-/// Nodes of a bucket: with their tags they fill a cache line.
+/// Nodes per bucket. Together with their tags they fill a cache line.
 const WAYS: usize = 5;
 const BUCKETS_MAX: usize = limits::SHORTCUT_BYTES_MAX / size_of::<Bucket>();
 const _: () = assert!(BUCKETS_MAX.is_power_of_two());
-/// Nodes per bucket at which the table doubles. One node in a hundred finds its bucket full then.
+/// Average nodes per bucket at which the table doubles. At that load, one node in a hundred finds its bucket full.
 const LOAD_MAX: usize = 2;
 
-/// Invariant: each node is linked, and stands once, in the bucket of its key's tag.
+/// The shortcut table. Invariant: each node is linked, and appears once, in the bucket of its key's tag.
 pub(super) struct Shortcuts {
-    /// A power of two of them.
+    /// The number of buckets is a power of two.
     buckets: Vec<Bucket>,
     len: usize,
 }
 
-/// A short hash of a key. Its low bits choose the bucket, so the table grows without a look at the nodes.
+/// A short hash of a key. Its low bits select the bucket, so the table can grow without reading the nodes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Tag(u32);
 
-/// The newest first.
+/// One cache line of entries, newest first.
 #[derive(Clone, Copy, Default)]
 #[repr(align(64))]
 struct Bucket {
@@ -36,7 +36,7 @@ struct Bucket {
 }
 
 impl Tag {
-    /// From the key's [`digest::of_bytes`](crate::kv::digest::of_bytes), which a write needs anyway.
+    /// Derives a tag from the key's [`digest::of_bytes`](crate::kv::digest::of_bytes), which a write needs anyway.
     #[inline]
     pub(super) fn of(hash: u64) -> Tag {
         Tag((hash.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) as u32)
@@ -49,31 +49,31 @@ impl Shortcuts {
         self.len == 0
     }
 
-    /// Asks the processor to fetch the tag's bucket.
+    /// Prefetches the tag's bucket.
     #[inline]
     pub(super) fn prefetch(&self, tag: Tag) {
         prefetch((&raw const self.buckets[self.place(tag)]).cast());
     }
 
-    /// A node with this tag, which may be another key's. `_head` says that nothing that is linked is freed during `'a`.
+    /// Returns a node with this tag, which may belong to another key. `_head` guarantees that no linked node is freed during `'a`.
     #[inline]
     pub(super) fn guess<'a>(&self, _head: NodeRef<'a>, tag: Tag) -> Option<NodeRef<'a>> {
         let bucket = &self.buckets[self.place(tag)];
         let node = bucket.nodes[bucket.way_of(tag)?]?;
-        // SAFETY: it is linked (`Shortcuts::insert`), and the head vouches for those.
+        // SAFETY: the node is linked (`Shortcuts::insert`), and the head guarantees that linked nodes are not freed.
         Some(unsafe { NodeRef::new(node) })
     }
 
-    /// The wanted key's node, if it is here.
+    /// Returns the node of the wanted key, if it is cached.
     #[inline]
     pub(super) fn find<'a>(&self, head: NodeRef<'a>, tag: Tag, wanted: &Wanted<'_>) -> Option<NodeRef<'a>> {
         self.guess(head, tag).filter(|node| node.is(wanted))
     }
 
-    /// Remembers a node, in place of any other with its tag.
+    /// Caches a node, replacing any other node with the same tag.
     ///
     /// # Safety
-    /// The node is linked, and [`Shortcuts::remove`] is called with this tag before it is not.
+    /// The node is linked, and [`Shortcuts::remove`] is called with this tag before it is unlinked.
     pub(super) unsafe fn insert(&mut self, tag: Tag, node: NodeRef<'_>) {
         if self.len >= LOAD_MAX * self.buckets.len() && self.buckets.len() < BUCKETS_MAX {
             self.double();
@@ -82,7 +82,7 @@ impl Shortcuts {
         self.push(tag, node.pointer());
     }
 
-    /// Forgets every node with this tag.
+    /// Removes every node with this tag.
     pub(super) fn remove(&mut self, tag: Tag) {
         let place = self.place(tag);
         let Bucket { tags, nodes } = &mut self.buckets[place];
@@ -91,7 +91,7 @@ impl Shortcuts {
         }
     }
 
-    /// Puts the node first in its bucket. The others move up into a gap, or push the oldest out.
+    /// Inserts the node at the front of its bucket. The other entries shift into the first gap, or evict the oldest.
     fn push(&mut self, mut tag: Tag, node: NonNull<Node>) {
         let (place, mut node) = (self.place(tag), Some(node));
         let bucket = &mut self.buckets[place];
@@ -135,7 +135,7 @@ impl Default for Shortcuts {
 }
 
 impl Bucket {
-    /// The first way with this tag. Without a branch for each: which one it is cannot be predicted.
+    /// Returns the first entry with this tag. The comparison is branch-free, because the matching entry is unpredictable.
     #[inline]
     fn way_of(&self, tag: Tag) -> Option<usize> {
         let hits = (0..WAYS).fold(0, |hits, way| hits | u32::from(self.tags[way] == tag) << way);

@@ -1,18 +1,18 @@
-//! Walks to several keys at once, so that the memory each of them needs is fetched beside the others'.
+//! Interleaved searches for several keys, so that their memory fetches overlap.
 //!
-//! A walk through a list that is larger than the processor's caches waits for memory at each node. The next node of a walk is
-//! known only when the last one is there, but walks to different keys know nothing of each other: here each makes one step
-//! while the next nodes of the others are on their way.
+//! A search through a list that is larger than the CPU caches stalls on memory at each node, because the next node is known only once the
+//! current one is loaded. Searches for different keys are independent, though. Here each search takes one step while the next nodes of the
+//! other searches are being prefetched.
 
 use std::array;
 
 use super::node::{NodeRef, Wanted};
 use crate::limits;
 
-/// Keys that are walked to together.
+/// Number of searches that are interleaved.
 pub(super) const LANES: usize = limits::WARM_KEYS;
 
-/// Walks, each at a node on a level, about to look at the next one.
+/// A set of interleaved searches. Each lane is at a node and a level, and is about to compare the next node.
 pub(super) struct Lanes<'a, 'k> {
     len: usize,
     wanted: [Wanted<'k>; LANES],
@@ -22,8 +22,8 @@ pub(super) struct Lanes<'a, 'k> {
 }
 
 impl<'a, 'k> Lanes<'a, 'k> {
-    /// Walks to the first [`LANES`] of these keys, on the lowest `levels` levels, each from the head, or from where `start`
-    /// says: a node before the key that is taller than `levels - 1`.
+    /// Starts searches for the first [`LANES`] of these keys on the lowest `levels` levels. Each search starts at the head, unless `start`
+    /// replaces it with a node that precedes the key and has at least `levels` levels.
     pub(super) fn new(
         head: NodeRef<'a>,
         levels: usize,
@@ -58,10 +58,10 @@ impl<'a, 'k> Lanes<'a, 'k> {
         &self.wanted[lane]
     }
 
-    /// Walks them all to their ends. Tells `passed`, with the lane, the last node before its key on each level.
+    /// Runs all searches to completion. Calls `passed` with the lane, the level and the last node before the lane's key on that level.
     #[inline]
     pub(super) fn walk(&mut self, mut passed: impl FnMut(usize, usize, NodeRef<'a>)) {
-        // Lanes that have not arrived, in any order.
+        // The unfinished lanes, in any order.
         let mut walking: [usize; LANES] = array::from_fn(|lane| lane);
         let mut count = self.len;
         while count > 0 {
@@ -78,7 +78,7 @@ impl<'a, 'k> Lanes<'a, 'k> {
         }
     }
 
-    /// One step to the right, or down past all levels that stop at the same node. False: it has arrived.
+    /// Moves a lane one node to the right, or down past all levels that stop at the same node. Returns false when its search is finished.
     #[inline]
     fn step(&mut self, lane: usize, passed: &mut impl FnMut(usize, usize, NodeRef<'a>)) -> bool {
         let next = self.next[lane];

@@ -1,5 +1,4 @@
-//! Reading a snapshot, piece by piece. Nothing is believed before its checksum was verified, and no length is taken from
-//! the file that is not bounded.
+//! The incremental snapshot decoder. No data is trusted before its checksum is verified, and every length read from the file is bounded.
 
 use std::mem;
 use std::sync::Arc;
@@ -20,19 +19,19 @@ use super::{
 use crate::kv::{Item, Session, Users, Versioned};
 use crate::limits;
 
-/// Decodes and checks one file. Give it [`Decoder::wants`] bytes, those that come next in the file, with each call of
-/// [`Decoder::take`], until it wants none. After an error it is as before the header or block that was wrong.
+/// Decodes and validates one file. Pass the next [`Decoder::wants`] bytes of the file to [`Decoder::take`] until `wants` returns 0. After
+/// an error, the decoder is positioned before the invalid header or block.
 #[derive(Debug, Default)]
 pub struct Decoder {
     next: Next,
-    /// Bytes taken so far.
+    /// Bytes consumed so far.
     offset: u64,
-    /// The header's.
+    /// The header's checksum.
     checksum: u32,
     position: Position,
-    /// Keys may end by themselves.
+    /// The file's version allows expiring keys.
     has_ends: bool,
-    /// A header whose block of users is still to come.
+    /// The decoded header, held back until the block of users has been read.
     header: Option<Header>,
     hash: u64,
     blocks: u64,
@@ -42,12 +41,12 @@ pub struct Decoder {
     last_session: (SessionId, Sequence),
 }
 
-/// What comes next in the file.
+/// The part of the file that the decoder expects next.
 #[derive(Debug, Default)]
 enum Next {
     #[default]
     Header,
-    /// After the fixed part of the header.
+    /// The rest of the header, after this fixed part.
     Format(Box<[u8; HEADER_FIXED_BYTES]>),
     Head,
     Body(Head),
@@ -60,32 +59,32 @@ struct Head {
     bytes: [u8; HEAD_BYTES],
 }
 
-/// What the bytes were.
+/// The result of one call to [`Decoder::take`].
 #[derive(Debug)]
 pub enum Piece<'a> {
-    /// Only a part of a header or block; more comes with the next call.
+    /// The header or block is incomplete and continues with the next call.
     Part,
     /// The header.
     Header(Header),
-    /// Keys, above all those before.
+    /// A block of items, with keys greater than all previous keys.
     Items(Items<'a>),
-    /// Sessions, with ids above all those before.
+    /// A block of sessions, with ids greater than all previous ids.
     Sessions(Vec<Session>),
-    /// The end: everything was checked.
+    /// The footer. The whole file has been validated.
     End(Footer),
 }
 
-/// The items of one block, checked.
+/// An iterator over the validated items of one block.
 #[derive(Clone, Debug)]
 pub struct Items<'a>(&'a [u8]);
 
 impl Decoder {
-    /// At the beginning of a file.
+    /// Creates a decoder positioned at the start of a file.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// How many bytes the next call takes; 0 after the end. At most a block and its largest record.
+    /// Returns the number of bytes that the next [`Decoder::take`] needs, or 0 at the end. This is at most a full block plus the largest record.
     pub fn wants(&self) -> usize {
         match &self.next {
             Next::Header => HEADER_FIXED_BYTES,
@@ -96,13 +95,13 @@ impl Decoder {
         }
     }
 
-    /// Bytes taken so far.
+    /// Returns the number of bytes consumed so far.
     pub fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// Goes back to the end of the last piece that was whole, if only a part of the next one was taken: what comes behind
-    /// is to be given again.
+    /// Discards a partly consumed header or block and returns to the end of the last complete one. The caller must supply the bytes from
+    /// that offset again.
     pub fn rewind(&mut self) {
         self.offset = self.whole();
         self.next = match &self.next {
@@ -112,9 +111,9 @@ impl Decoder {
         };
     }
 
-    /// Takes the next [`Decoder::wants`] bytes.
+    /// Consumes the next [`Decoder::wants`] bytes.
     pub fn take<'a>(&mut self, bytes: &'a [u8]) -> Result<Piece<'a>, Damaged> {
-        assert_eq!(bytes.len(), self.wants(), "the caller gives what is wanted");
+        assert_eq!(bytes.len(), self.wants(), "the caller must pass exactly `wants()` bytes");
         let next = mem::replace(&mut self.next, Next::Nothing);
         let piece = match &next {
             Next::Header => self.header(bytes),
@@ -130,13 +129,13 @@ impl Decoder {
         })
     }
 
-    /// The file has no more bytes, but some are wanted.
+    /// Returns the error for a file that ended while the decoder needed more bytes.
     pub fn truncated(&self) -> Damaged {
         Damaged { offset: self.whole(), reason: Reason::Truncated }
     }
 
-    /// After the header: reads the last [`FOOTER_BYTES`] of the file, without what is between. They say what the file
-    /// should be, not that it is.
+    /// Decodes the last [`FOOTER_BYTES`] of the file without reading the blocks. The header must have been decoded. The result describes
+    /// the expected contents and does not verify them.
     pub fn footer_ahead(&self, bytes: &[u8]) -> Result<Footer, Reason> {
         let (head, body) = bytes.split_at_checked(HEAD_BYTES).ok_or(Reason::Truncated)?;
         if bytes.len() != FOOTER_BYTES || head[..4] != *Kind::Footer.magic() {
@@ -149,7 +148,7 @@ impl Decoder {
         Ok(footer)
     }
 
-    /// The end of the last piece that was whole.
+    /// Returns the offset of the end of the last complete header or block.
     fn whole(&self) -> u64 {
         match &self.next {
             Next::Header | Next::Format(_) => 0,
@@ -176,7 +175,7 @@ impl Decoder {
         if self.checksum != LittleEndian::read_u32(&fixed[16..]) {
             return Err(Reason::Checksum);
         }
-        // Not before: a version that rotted is no later version, and the snapshot before is as good.
+        // Check the version only after the checksum. A corrupt version field is damage, not a later version, so the previous snapshot can be used.
         let version = LittleEndian::read_u32(&fixed[8..]);
         if !(VERSION_WITHOUT_CONFIGURATION..=VERSION).contains(&version) {
             return Err(Reason::Version(version));
@@ -185,7 +184,7 @@ impl Decoder {
         if first.checked_add(changed) != Some(format.len())
             || (version < VERSION_WITHOUT_USERS && (changed > 0) != (version == VERSION_WITHOUT_ENDS))
         {
-            return Err(Reason::Length("length of the Format"));
+            return Err(Reason::Length("length of the cluster identity"));
         }
         let (format, configuration) = format.split_at(first);
         let header =
@@ -248,7 +247,7 @@ impl Decoder {
         let mut read = 0;
         for (item, ends) in &mut items {
             if ends != Ends::Never && !self.has_ends {
-                return Err(Reason::Field("end of a key"));
+                return Err(Reason::Field("expiry of a key"));
             }
             let Versioned { value, revision, create_revision, version } = item.versioned;
             if item.key.len() > limits::KEY_BYTES_MAX || value.len() > limits::VALUE_BYTES_MAX {
@@ -288,7 +287,7 @@ impl Decoder {
             body = rest;
         }
         let total = self.sessions + count;
-        // Single writes, and their floor, come behind all other sessions.
+        // Single-write sessions and their floor come after all other sessions.
         let most = limits::SESSIONS_MAX + if last.0.is_single() { limits::SINGLES_MAX + 1 } else { 0 };
         let fits = count <= limits::SNAPSHOT_BLOCK_KEYS as u64 && total <= most as u64;
         if !body.is_empty() || sessions.len() as u64 != count || !fits {
@@ -350,7 +349,7 @@ impl<'a> Iterator for Items<'a> {
     }
 }
 
-/// A session's record, and what is behind it.
+/// Splits `bytes` into the first session record and the rest.
 fn split_record(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_at_checked(4)?;
     rest.split_at_checked(LittleEndian::read_u32(length) as usize)
@@ -361,7 +360,7 @@ fn header_bytes(fixed: &[u8]) -> usize {
 }
 
 fn read_header(fixed: &[u8], format: &[u8], configuration: &[u8]) -> Result<Header, Reason> {
-    let format = Format::decode(format).map_err(|_| Reason::Field("Format"))?;
+    let format = Format::decode(format).map_err(|_| Reason::Field("cluster identity"))?;
     if format.cluster.0 != LittleEndian::read_u64(&fixed[40..]) {
         return Err(Reason::Field("cluster"));
     }
@@ -394,7 +393,7 @@ fn read_header(fixed: &[u8], format: &[u8], configuration: &[u8]) -> Result<Head
 
 fn read_footer(body: &[u8]) -> Result<Footer, Reason> {
     if body[40..] != *END_MAGIC {
-        return Err(Reason::Field("end"));
+        return Err(Reason::Field("end marker"));
     }
     Ok(Footer {
         blocks: LittleEndian::read_u64(body),

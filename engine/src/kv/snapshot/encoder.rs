@@ -1,4 +1,4 @@
-//! Writing a snapshot: whole blocks, appended to a buffer.
+//! The snapshot encoder, which appends whole blocks to a buffer.
 
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
@@ -14,11 +14,11 @@ use super::{
 use crate::kv::{Item, Session};
 use crate::limits;
 
-/// Encodes one file: the header, items in ascending order, then sessions, then the footer. It does no input or output:
-/// each call appends to a buffer what comes next in the file.
+/// Encodes one file: the header, items in ascending order, sessions, and the footer. The encoder does no I/O. Each call appends the next
+/// part of the file to a buffer.
 #[derive(Debug)]
 pub struct Encoder {
-    /// The header's.
+    /// The header's checksum.
     checksum: u32,
     footer: Footer,
 }
@@ -30,7 +30,7 @@ impl Encoder {
         out.put_slice(MAGIC);
         let (format, configuration) = (header.format.encoded_len(), header.configuration.as_deref());
         let changed = configuration.map_or(0, Configuration::encoded_len);
-        // From that level on, sessions may keep results that earlier versions do not know.
+        // From that feature level on, sessions may store results that earlier versions cannot read.
         let has_users =
             !header.users.are_initial() || configuration.is_some_and(|members| members.level >= USERS_LEVEL);
         out.put_u32_le(match configuration {
@@ -66,8 +66,8 @@ impl Encoder {
         encoder
     }
 
-    /// Appends a block with as many of the items as fit: [`limits::SNAPSHOT_BLOCK_KEYS`] and about
-    /// [`limits::SNAPSHOT_BLOCK_BYTES`]. Returns their number; 0, and no block, if there are none.
+    /// Appends a block with as many items as fit, up to [`limits::SNAPSHOT_BLOCK_KEYS`] items and about [`limits::SNAPSHOT_BLOCK_BYTES`]
+    /// bytes. Returns the number of items. If there are none, appends no block and returns 0.
     pub fn items<'a>(&mut self, items: &mut impl Iterator<Item = (Item<'a>, Ends)>, out: &mut Vec<u8>) -> usize {
         let written = self.block(Kind::Items, items, out, |(item, ends), out| {
             let (kind, number) = ends.to_wire();
@@ -99,7 +99,7 @@ impl Encoder {
         written
     }
 
-    /// Appends the footer, behind which nothing comes.
+    /// Appends the footer, which completes the file.
     pub fn finish(&self, out: &mut Vec<u8>) -> Footer {
         let footer = Footer { bytes: self.footer.bytes + FOOTER_BYTES as u64, ..self.footer };
         let start = out.len();

@@ -1,56 +1,56 @@
-//! What is in a snapshot file, byte by byte. Pure: works on slices.
+//! The snapshot file format. This module does no I/O and works on slices.
 //!
-//! A file is a header, then blocks: in version 4 one of the users, then those of items, those of sessions, and the footer, which is the last.
+//! A file is a header followed by blocks: one block of users (version 4 only), the item blocks, the session blocks, and the footer.
 //!
 //! | offset | size | header |
 //! |---|---|---|
 //! | 0 | 8 | magic `RKVSNAP\n` |
-//! | 8 | 4 | version of the format: 4 with users or from feature level 4; else 3 if keys end by themselves or sessions have what
-//! earlier versions do not know; else 2 with a configuration, 1 without |
+//! | 8 | 4 | format version: 4 with users or from feature level 4; else 3 with expiring keys or newer kinds of session data;
+//! else 2 with a configuration, 1 without |
 //! | 12 | 4 | bytes of the header, 88 + n + m |
-//! | 16 | 4 | CRC-32C of bytes 0-15 and of all header bytes behind this field |
-//! | 20 | 4 | id of the node that took it |
+//! | 16 | 4 | CRC-32C of bytes 0-15 and of all header bytes after this field |
+//! | 20 | 4 | id of the node that took the snapshot |
 //! | 24 | 8 | incarnation of that node |
-//! | 32 | 8 | the boot in which it was taken, random |
+//! | 32 | 8 | random boot id of the process that took the snapshot |
 //! | 40 | 8 | cluster id |
 //! | 48 | 32 | position: term, index, chain, log time; the state is the one after that entry |
-//! | 80 | 4 | bytes of the Format |
+//! | 80 | 4 | bytes of the cluster identity |
 //! | 84 | 4 | bytes of the configuration; 0 in version 1 |
-//! | 88 | n | Format, as on the wire: the first members |
+//! | 88 | n | cluster identity, as on the wire, with the initial members |
 //! | 88 + n | m | configuration, as in log entries: the members at the position, if they have changed |
 //!
-//! Every version keeps the first 20 bytes, a header of at least 89 bytes and at most 88 + [`limits::SNAPSHOT_FORMAT_BYTES_MAX`],
-//! and its checksum where they are: a later version is told from damage.
+//! In every version, the first 20 bytes and the checksum keep their layout, and the header has at least 89 and at most 88 +
+//! [`limits::SNAPSHOT_FORMAT_BYTES_MAX`] bytes. A later version can therefore be distinguished from damage.
 //!
-//! Every block begins with a head. Its checksum is seeded with the header's and the block's number, so that blocks of
-//! another file, or in another order, are none.
+//! Every block begins with a head. The block's checksum is seeded with the header's checksum and the block's number, so that reordered
+//! blocks and blocks from another file are rejected.
 //!
 //! | offset | size | head of a block |
 //! |---|---|---|
 //! | 0 | 4 | magic: `rkvU` users (one record: [`protocol::users::UserTable::encode`]), `rkvI` items, `rkvN` sessions, `rkvF` footer |
-//! | 4 | 4 | bytes behind the head |
-//! | 8 | 4 | records in it; 0 for the footer |
+//! | 4 | 4 | bytes after the head |
+//! | 8 | 4 | number of records; 0 for the footer |
 //! | 12 | 4 | CRC-32C of the header's checksum (4 bytes), the block's number from 0 (8), the 12 bytes before, and the records |
 //!
 //! | offset | size | item, keys strictly ascending over all blocks |
 //! |---|---|---|
 //! | 0 | 4 | bytes of the key |
-//! | 4 | 4 | bytes of the value; in version 3 the two highest bits say when the key ends: 0 never, 1 at a log time, 2 with a session |
+//! | 4 | 4 | bytes of the value; from version 3, the two highest bits are the expiry: 0 never, 1 at a log time, 2 with a lease |
 //! | 8 | 8 | revision |
 //! | 16 | 8 | create revision |
 //! | 24 | 8 | version, from 1 |
 //! | 32 | k | key |
 //! | 32 + k | v | value |
-//! | 32 + k + v | 8 | in version 3, if the key ends by itself: log time or session |
+//! | 32 + k + v | 8 | from version 3, if the key expires: log time or lease id |
 //!
 //! | offset | size | session, ids strictly ascending over all blocks |
 //! |---|---|---|
 //! | 0 | 4 | bytes of the record |
 //! | 4 | n | record: `src/kv/sessions/record.rs` |
 //!
-//! | offset | size | footer, behind its head |
+//! | offset | size | footer, after its head |
 //! |---|---|---|
-//! | 0 | 8 | blocks before it |
+//! | 0 | 8 | blocks before the footer |
 //! | 8 | 8 | items |
 //! | 16 | 8 | sessions |
 //! | 24 | 8 | bytes of the file |
@@ -75,22 +75,22 @@ use crate::limits;
 pub use decoder::{Decoder, Items, Piece};
 pub use encoder::Encoder;
 
-/// Bytes of the header before the Format.
+/// Size of the fixed part of the header, which precedes the cluster identity.
 pub const HEADER_FIXED_BYTES: usize = 88;
-/// Bytes of the footer with its head: the last ones of a file.
+/// Size of the footer, including its head. These are the last bytes of a file.
 pub const FOOTER_BYTES: usize = HEAD_BYTES + FOOTER_BODY_BYTES;
 
 const MAGIC: &[u8; 8] = b"RKVSNAP\n";
 const END_MAGIC: &[u8; 8] = b"RKVSEND\n";
-/// Of the format, the newest.
+/// The newest version of the file format.
 pub const VERSION: u32 = 4;
-/// Of a snapshot without a block of users.
+/// The version of a snapshot without a block of users.
 const VERSION_WITHOUT_USERS: u32 = 3;
-/// Of a snapshot in which no key ends by itself.
+/// The version of a snapshot without expiring keys.
 const VERSION_WITHOUT_ENDS: u32 = 2;
-/// Of a snapshot whose members are those of the Format: earlier versions of raftkv read it.
+/// The version of a snapshot whose members are still the initial ones. Earlier releases of raftkv can read it.
 const VERSION_WITHOUT_CONFIGURATION: u32 = 1;
-/// How compressed files begin, and with what.
+/// The magic bytes of compressed files, with the name of the compression program.
 const COMPRESSED: [(&[u8], &str); 5] = [
     (b"\x1f\x8b", "gzip"),
     (b"\x28\xb5\x2f\xfd", "zstd"),
@@ -100,52 +100,52 @@ const COMPRESSED: [(&[u8], &str); 5] = [
 ];
 const HEAD_BYTES: usize = 16;
 const ITEM_HEAD_BYTES: usize = 32;
-/// When a key ends, behind its value.
+/// Size of the expiry field that follows a value.
 const END_BYTES: usize = 8;
-/// Where the kind of that stands in the value's length.
+/// Bit position of the expiry kind in the value's length field.
 const END_SHIFT: u32 = 30;
 const FOOTER_BODY_BYTES: usize = 48;
-/// A block that is not full takes one more record.
+/// Largest block body: a block that is almost full can still receive one record of the largest size.
 const BLOCK_BODY_BYTES_MAX: usize =
     limits::SNAPSHOT_BLOCK_BYTES + ITEM_HEAD_BYTES + limits::KEY_BYTES_MAX + limits::VALUE_BYTES_MAX + END_BYTES;
 
-/// Who took a snapshot, of what, and when.
+/// A snapshot's metadata: its origin, its log position, and the cluster's members and users.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The node that took it.
+    /// The node that took the snapshot.
     pub node: NodeId,
-    /// That life of its disk.
+    /// The disk id of that node.
     pub incarnation: Incarnation,
-    /// That run of its process; random.
+    /// The random id of the process run that took the snapshot.
     pub boot: u64,
-    /// The state is the one after this entry.
+    /// The last entry included in the state.
     pub position: Position,
-    /// The cluster and its first members.
+    /// The cluster identity, with the initial members.
     pub format: Format,
-    /// The members at this position; none: those of the Format, which have never changed.
+    /// The members at this position, or `None` if they are still the initial members.
     pub configuration: Option<Arc<Configuration>>,
-    /// Some keys end by themselves, or some sessions have what earlier versions do not know.
+    /// Some keys expire, or some sessions hold data that earlier format versions cannot represent.
     pub has_ends: bool,
-    /// The users; in the file they are the first block.
+    /// The users. In the file they are stored in the first block.
     pub users: Arc<Users>,
 }
 
-/// What a file says about itself at its end.
+/// The totals and the hash at the end of a snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Footer {
-    /// Blocks before the footer.
+    /// Number of blocks before the footer.
     pub blocks: u64,
-    /// Keys.
+    /// Number of keys.
     pub keys: u64,
-    /// Sessions.
+    /// Number of sessions.
     pub sessions: u64,
-    /// Bytes of the whole file.
+    /// Size of the whole file, in bytes.
     pub bytes: u64,
-    /// Over the whole file before the footer; equal files have equal ones.
+    /// Hash of everything before the footer. Identical files have the same hash.
     pub hash: u64,
 }
 
-/// What a block holds.
+/// The kind of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Users,
@@ -154,49 +154,49 @@ enum Kind {
     Footer,
 }
 
-/// Why bytes are not a snapshot, and where.
+/// A snapshot decoding error: offset and cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damaged {
-    /// Bytes before the header or block that is wrong.
+    /// Offset of the invalid header or block.
     pub offset: u64,
-    /// What is wrong with it.
+    /// The cause of the error.
     pub reason: Reason,
 }
 
-/// What is wrong with a snapshot's bytes.
+/// The cause of a snapshot decoding error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// It does not begin like a snapshot.
+    /// The file does not start with the snapshot magic.
     NotASnapshot,
-    /// It begins like a file that this program has compressed.
+    /// The file appears to be compressed with the named program.
     Compressed(&'static str),
-    /// It was written in a version of the format that is not known.
+    /// The file has an unknown format version.
     Version(u32),
-    /// Header or block do not match their checksum.
+    /// The header or a block does not match its checksum.
     Checksum,
-    /// This length or count is impossible.
+    /// The named length or count is invalid.
     Length(&'static str),
-    /// This field has an impossible value.
+    /// The named field has an invalid value.
     Field(&'static str),
-    /// A block of this kind cannot come here, or there is none of this name.
+    /// The block's kind is unknown, or not allowed at this position.
     Kind,
-    /// A key is not above the one before it.
+    /// A key is not greater than the previous key.
     OutOfOrder,
-    /// The footer tells other numbers, or another hash, than what was read.
+    /// The footer's totals or hash do not match the data that was read.
     Footer,
-    /// The file ends before its footer does.
+    /// The file ends before the end of its footer.
     Truncated,
-    /// There are bytes behind the footer.
+    /// There are bytes after the footer.
     Trailing,
 }
 
 impl Header {
-    /// The cluster whose state this is.
+    /// Returns the id of the cluster that the snapshot belongs to.
     pub fn cluster(&self) -> ClusterId {
         self.format.cluster
     }
 
-    /// The members at the position, by id.
+    /// Returns the members at the snapshot's position, sorted by id.
     pub fn members(&self) -> Vec<&Member> {
         let mut members: Vec<&Member> = match &self.configuration {
             Some(configuration) => configuration.members().collect(),
@@ -223,7 +223,7 @@ impl Kind {
 }
 
 impl Reason {
-    /// Of a file that begins like this, and not like a snapshot.
+    /// Classifies a file without the snapshot magic by its first bytes.
     fn of_stranger(beginning: &[u8]) -> Reason {
         let compressed = COMPRESSED.iter().find(|(magic, _)| beginning.starts_with(magic));
         compressed.map_or(Reason::NotASnapshot, |(_, program)| Reason::Compressed(program))
@@ -236,25 +236,25 @@ impl fmt::Display for Damaged {
             Reason::NotASnapshot => write!(f, "it does not begin like a snapshot"),
             Reason::Compressed(program) => write!(f, "it is compressed with {program}"),
             Reason::Version(version) => {
-                write!(f, "it is written in version {version} of the format, {VERSION} is known")
+                write!(f, "it has format version {version}, but this raftkv reads only versions up to {VERSION}")
             }
-            Reason::Checksum => write!(f, "what is at offset {} does not match its checksum", self.offset),
-            Reason::Length(what) => write!(f, "at offset {}: impossible {what}", self.offset),
-            Reason::Field(what) => write!(f, "at offset {}: impossible {what}", self.offset),
-            Reason::Kind => write!(f, "at offset {}: no block can begin like this here", self.offset),
-            Reason::OutOfOrder => write!(f, "at offset {}: a key is not above the one before it", self.offset),
-            Reason::Footer => write!(f, "the footer at offset {} is not that of what comes before it", self.offset),
+            Reason::Checksum => write!(f, "the data at offset {} does not match its checksum", self.offset),
+            Reason::Length(what) => write!(f, "at offset {}: invalid {what}", self.offset),
+            Reason::Field(what) => write!(f, "at offset {}: invalid {what}", self.offset),
+            Reason::Kind => write!(f, "at offset {}: unknown or misplaced block type", self.offset),
+            Reason::OutOfOrder => write!(f, "at offset {}: keys are not in ascending order", self.offset),
+            Reason::Footer => write!(f, "the footer at offset {} does not match the file's contents", self.offset),
             Reason::Truncated => {
-                write!(f, "it ends before its footer: something is missing from offset {}", self.offset)
+                write!(f, "it ends before its footer: data is missing from offset {}", self.offset)
             }
-            Reason::Trailing => write!(f, "there are bytes behind its end at offset {}", self.offset),
+            Reason::Trailing => write!(f, "there are extra bytes after its footer, at offset {}", self.offset),
         }
     }
 }
 
 impl std::error::Error for Damaged {}
 
-/// Seeds the checksum of block `number`.
+/// Computes the checksum of block `number`, seeded with the header's checksum.
 fn block_checksum(header: u32, number: u64, head: &[u8], body: &[u8]) -> u32 {
     let seeded = crc32c::crc32c_append(crc32c::crc32c(&header.to_le_bytes()), &number.to_le_bytes());
     crc32c::crc32c_append(crc32c::crc32c_append(seeded, head), body)
@@ -264,7 +264,7 @@ fn header_checksum(bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&bytes[..16]), &bytes[20..])
 }
 
-/// The hash of a file that goes on with `bytes`.
+/// Extends the running file hash with `bytes`.
 pub fn fold(hash: u64, bytes: &[u8]) -> u64 {
     twox_hash::XxHash3_64::oneshot_with_seed(hash, bytes)
 }

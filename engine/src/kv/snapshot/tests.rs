@@ -1,4 +1,4 @@
-//! Round trips, every truncation, every flipped bit, and forgeries whose checksums are right.
+//! Tests of round trips, every truncation, every flipped bit, and invalid files with correct checksums.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::*;
 use crate::kv::sessions::Origin;
 use crate::kv::{Item, Session, Store, Versioned};
 
-/// What a file says.
+/// The decoded contents of a file.
 #[derive(Debug, PartialEq, Eq)]
 struct File {
     header: Header,
@@ -54,7 +54,7 @@ fn item<'a>(key: &'a [u8], (value, revision, create_revision, version): &'a Valu
     Item { key, versioned: Versioned { value, revision, create_revision, version: *version } }
 }
 
-/// Encodes as `snapshot::Taking` does; items in the order given.
+/// Encodes a file as `snapshot::Taking` does, with the items in the given order.
 fn encode<'a>(items: impl Iterator<Item = Item<'a>>, sessions: &[Session]) -> Vec<u8> {
     let mut out = Vec::new();
     let mut encoder = Encoder::begin(&header(), &mut out);
@@ -66,7 +66,7 @@ fn encode<'a>(items: impl Iterator<Item = Item<'a>>, sessions: &[Session]) -> Ve
     out
 }
 
-/// Decodes as the file's readers do.
+/// Decodes a file as the real readers do.
 fn decode(bytes: &[u8]) -> Result<File, Damaged> {
     let mut decoder = Decoder::new();
     let (mut header, mut items, mut sessions) = (None, Vec::new(), Vec::new());
@@ -95,7 +95,7 @@ fn decode(bytes: &[u8]) -> Result<File, Damaged> {
     }
 }
 
-/// So many sessions, some of which have results.
+/// Returns `count` sessions, some of which have results.
 fn some_sessions(count: u64) -> Vec<Session> {
     let mut store = Store::new();
     let origin = Origin { log_time: LogTime(1), ..Origin::default() };
@@ -151,7 +151,7 @@ proptest! {
     }
 }
 
-/// A file with all that a file can have.
+/// Returns a small file with both items and sessions.
 fn small() -> Vec<u8> {
     let values = [(b"v".to_vec(), 9, 2, 3), (Vec::new(), 1_000, 1_000, 1)];
     let keys: [&[u8]; 2] = [b"", b"key"];
@@ -180,7 +180,7 @@ fn every_flipped_bit_is_refused() {
         assert!(error.offset <= bit as u64 / 8, "{error}, bit {bit}");
         match bit / 8 {
             0..8 => assert_eq!(error.reason, Reason::NotASnapshot),
-            // C-5: rot in the version is rot, and costs nothing but this one snapshot.
+            // C-5: a corrupt version field counts as damage, which costs only this one snapshot.
             _ => assert!(!matches!(error.reason, Reason::NotASnapshot | Reason::Version(_)), "{error}"),
         }
     }
@@ -196,7 +196,7 @@ fn a_later_version_is_told_by_its_number() {
     assert_eq!(decode(&bytes).expect_err("another version").reason, Reason::Version(5));
 }
 
-/// Earlier versions read what they know, and refuse what would count other members (C-36).
+/// Earlier releases read the files that they understand, and refuse a file whose membership they would get wrong (C-36).
 #[test]
 fn c36_members_that_have_changed_make_it_another_version() {
     let first = header();
@@ -210,7 +210,7 @@ fn c36_members_that_have_changed_make_it_another_version() {
     }
 }
 
-/// Blocks with good checksums that no honest node writes.
+/// Blocks that have correct checksums but that no correct node writes.
 #[test]
 fn forgeries_with_good_checksums_are_refused() {
     let good: Value = (b"value".to_vec(), 10, 10, 1);
@@ -227,7 +227,7 @@ fn forgeries_with_good_checksums_are_refused() {
     let length = Reason::Length("length of a key or value");
     refused(&[(&[1; limits::KEY_BYTES_MAX + 1], &good)], length);
     refused(&[(b"a", &(vec![0; limits::VALUE_BYTES_MAX + 1], 5, 5, 1))], length);
-    // Out of order over the end of a block.
+    // Keys out of order across a block boundary.
     let keys: Vec<[u8; 4]> = (1..=limits::SNAPSHOT_BLOCK_KEYS as u32).chain([7]).map(u32::to_be_bytes).collect();
     let items: Vec<(&[u8], &Value)> = keys.iter().map(|key| (&key[..], &good)).collect();
     refused(&items, Reason::OutOfOrder);
@@ -280,7 +280,7 @@ fn blocks_in_another_order_or_of_another_file_are_refused() {
     }
 }
 
-/// The footer of a file whose blocks are fewer, or others, than it says.
+/// The file has fewer or different blocks than its footer records.
 #[test]
 fn a_footer_that_lies_is_refused() {
     let mut out = Vec::new();
@@ -292,7 +292,7 @@ fn a_footer_that_lies_is_refused() {
     let mut other = Vec::new();
     let mut without = Encoder::begin(&header(), &mut other);
     assert_eq!(other, out[..start]);
-    // The same number of blocks, another one.
+    // The same number of blocks, but one of them differs.
     without.items(&mut [(item(b"b", &good), Ends::Never)].into_iter(), &mut other);
     let mut footer = Vec::new();
     without.finish(&mut footer);
@@ -300,7 +300,7 @@ fn a_footer_that_lies_is_refused() {
     assert_eq!(decode(&bytes).expect_err("another file's hash").reason, Reason::Footer);
 }
 
-/// After damage, the same place can be read again: a transfer goes on there.
+/// After damage, the same offset can be read again, so a transfer can resume there.
 #[test]
 fn a_decoder_goes_back_to_what_was_whole() {
     let bytes = small();
@@ -311,14 +311,14 @@ fn a_decoder_goes_back_to_what_was_whole() {
         let next = bytes[from..from + decoder.wants()].to_vec();
         let mut damaged = next.clone();
         *damaged.last_mut().expect("it wants some") ^= 1;
-        // The last byte of a part is not always a checksum's: then the damage shows with the rest, in the same block.
+        // The last byte of a part is not always in a checksum. The damage then shows up later in the same block.
         let seen = decoder.take(&damaged).is_err();
         if !seen {
             decoder.rewind();
         }
         let last = *whole.last().expect("it begins with 0");
         assert_eq!(decoder.offset(), last, "at {from}");
-        // Again, now all that is between.
+        // Feed the bytes from the rewound offset again.
         while (decoder.offset() as usize) < from + next.len() {
             let from = decoder.offset() as usize;
             let wants = decoder.wants();
