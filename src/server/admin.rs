@@ -1,5 +1,5 @@
-//! The admin thread: `/metrics`, `/livez`, `/readyz` and `/status` over HTTP, on a port of their own. It reads numbers that
-//! the other threads publish, and none of them ever waits for it; whatever happens at its port costs this thread only.
+//! The admin thread serves `/metrics`, `/livez`, `/readyz` and `/status` over HTTP on a separate port. It reads values that the
+//! other threads publish. They never wait for it, so load on the admin port affects only this thread.
 
 mod logins;
 mod metrics;
@@ -29,7 +29,7 @@ use crate::system;
 use logins::Logins;
 use pages::Pages;
 
-/// Starts the thread. Nobody waits for its end: it has nothing to finish.
+/// Starts the admin thread. It has no work to finish at shutdown and is never joined.
 pub(super) fn spawn(
     mut listeners: Listeners,
     process: Arc<Process>,
@@ -50,7 +50,7 @@ pub(super) fn spawn(
     Ok(())
 }
 
-/// What the thread is made of.
+/// The state of the admin thread.
 struct AdminLoop {
     place: Place<Poll>,
     connections: Sockets<Connection>,
@@ -77,7 +77,7 @@ impl AdminLoop {
         })
     }
 
-    /// For as long as the process lives.
+    /// Runs until the process exits.
     fn run(mut self) {
         let mut events = Events::with_capacity(2 * limits::ADMIN_CONNECTIONS_MAX);
         loop {
@@ -124,7 +124,7 @@ impl AdminLoop {
     }
 
     fn accept(&mut self, now: Time) {
-        let mut streams = Vec::new(); // allocates only when there is something
+        let mut streams = Vec::new(); // allocates only if a connection is accepted
         let listeners = &mut self.connections.listeners;
         let accepted = listeners.accept(now, limits::ADMIN_CONNECTIONS_MAX, |stream| streams.push(stream));
         streams.into_iter().for_each(|stream| self.add(Connection::new(now, stream)));
@@ -141,7 +141,7 @@ impl AdminLoop {
         }
     }
 
-    /// The newest may be somebody who wants to know what is wrong: whoever would be closed first anyway makes room.
+    /// At the connection limit, closes the connection with the earliest deadline, so that an operator can always connect.
     fn make_room(&mut self) {
         if self.connections.len() < limits::ADMIN_CONNECTIONS_MAX {
             return;

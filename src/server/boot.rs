@@ -1,4 +1,4 @@
-//! What a start finds: the disk's reserves, then the node's files ([`engine::node::start`]).
+//! Opens the data directory at startup: first the reserved space, then the node's files ([`engine::node::start`]). Also restarts the process.
 
 use engine::disk::Disk;
 use engine::exit;
@@ -15,19 +15,19 @@ use crate::restore;
 use crate::restore::damaged::{self, Former};
 use crate::system;
 
-/// The files of a node, read.
+/// An opened data directory.
 pub(super) struct Opened {
     /// Anchored at the data directory (C-76).
     pub(super) disk: Disk,
     pub(super) storage: Storage,
     pub(super) space: Space,
-    /// What a restored node forms; none once it belongs to a cluster (C-42).
+    /// The identity of the cluster that a restored node will form; `None` once the node belongs to a cluster (C-42).
     pub(super) formation: Option<Format>,
-    /// Its data was damaged: what was left is set aside until the node votes again (C-34).
+    /// Set if the node's data was damaged. The damaged files are set aside until the node is a voter again (C-34).
     pub(super) former: Option<Former>,
 }
 
-/// Reads everything. What cannot be believed is refused in words (78).
+/// Opens and recovers the data directory. Files that cannot be trusted are refused with an explanation and exit code 78.
 pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
     let refused = |text| StartError { exit_code: exit::REFUSED, text };
     let dir = &config.data;
@@ -42,7 +42,7 @@ pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
     options.writes = if config.is_direct_io { wal::Writes::Direct } else { wal::Writes::Cached };
     let space = Space::open(&disk, dir).map_err(|error| StartError {
         exit_code: exit::IO,
-        text: format!("cannot open the reserves in {}: {error}", dir.display()),
+        text: format!("cannot open the reserve files in {}: {error}", dir.display()),
     })?;
     let mut former = damaged::resume(&space.for_log(), dir)
         .map_err(|error| StartError { exit_code: error.exit_code(), text: error.to_string() })?;
@@ -60,34 +60,35 @@ pub(super) fn open(config: &Config) -> Result<Opened, StartError> {
     Ok(Opened { formation: formation.transpose().map_err(refused)?, disk, storage, space, former })
 }
 
-/// The disk has lost what it acknowledged. Other nodes have it; a node that has no others keeps what there is.
+/// Sets damaged data aside after acknowledged writes were lost, so that the node can recover from its peers. A node without peers
+/// keeps its files and refuses to start.
 fn start_anew(disk: &Disk, config: &Config, why: &StorageError) -> Result<Former, StartError> {
     let refused = |what: &str| StartError { exit_code: exit::REFUSED, text: format!("{why}. {what}") };
     if config.members.len() < 2 && config.join.is_empty() {
         return Err(refused(
-            "This node's settings name no other that could have a copy. If there are others, move the data directory away and \
-             start the node with --join and the address of one; if not, `raftkv recover plan` says what can be saved",
+            "This node's settings list no other node that could have a copy. If there are other nodes, move the data directory away and \
+             start the node with --join and the address of one of them; otherwise `raftkv recover plan` shows what can be saved",
         ));
     }
     damaged::set_aside(disk, &config.data, &why.to_string())
-        .map_err(|error| refused(&format!("It cannot be set aside: {error}")))
+        .map_err(|error| refused(&format!("The data cannot be set aside: {error}")))
 }
 
-/// The node is to go on with a new disk, because of `why` (C-33, C-34). Only a start can set data aside, so the process starts again. Returns
-/// if that fails, with how to end.
+/// Restarts the node with a new disk id, because of `why` (C-33, C-34). Data can only be set aside at startup, so this marks the
+/// directory and restarts the process. Returns only on failure, with the exit code and message.
 pub(super) fn restart_with_new_disk(process: &Process, former: Former, why: &str) -> Stop {
     match damaged::mark(&process.disk, &process.config.data, former, why) {
         Ok(()) => restart(why),
         Err(error) => {
-            Stop { exit_code: exit::REFUSED, text: format!("{why}. It cannot be set aside: {error}"), mark: None }
+            Stop { exit_code: exit::REFUSED, text: format!("{why}. The data cannot be set aside: {error}"), mark: None }
         }
     }
 }
 
-/// Replaces the process by a new start, because of `why`. Returns if that fails, with how to end.
+/// Re-executes the process, because of `why`. Returns only on failure, with the exit code and message.
 pub(super) fn restart(why: &str) -> Stop {
     crate::logging::flush(std::time::Duration::from_secs(1));
     let (exit_code, text) =
-        (exit::TRY_AGAIN, format!("{why}. Start the node again; it cannot do so itself: {}", system::restart()));
+        (exit::TRY_AGAIN, format!("{why}. Start the node again; it could not restart itself: {}", system::restart()));
     Stop { exit_code, text, mark: None }
 }

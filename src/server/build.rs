@@ -4,7 +4,7 @@ use engine::kv::snapshot;
 use engine::wal;
 use protocol::reply::Build;
 
-/// As a node's status and `raftkv --version` show it.
+/// Returns the build information that a node's status and `raftkv --version` show.
 pub fn build(commit: &str) -> Build {
     let formats = [
         ("protocol", protocol::VERSION_MAX.into()),

@@ -1,5 +1,5 @@
-//! The certificates thread: reloads the files when they change, and ends the trust in former authorities (C-58). It may wait for
-//! files, name servers and other nodes.
+//! The certificates thread reloads the TLS files when they change, and stops trusting former CAs (C-58). It may block on files,
+//! name servers and other nodes.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -19,28 +19,28 @@ use crate::net::stream::Stream;
 use crate::net::tls::{Contents, Credentials, FileError, Files, Mode};
 use crate::system;
 
-/// The credentials in use, shared by all threads that shake hands.
+/// The credentials in use, shared by all threads that perform TLS handshakes.
 pub(super) struct Certificates {
-    /// Held throughout a change, so that SIGHUP and the thread take turns.
+    /// Held throughout a change, to serialise SIGHUP reloads with the certificates thread.
     files: Mutex<Files>,
     /// See [`TlsConfig::host`].
     host: Option<String>,
-    /// Held only to copy or to set.
+    /// Held only briefly, to copy or replace the state.
     state: Mutex<State>,
 }
 
-/// The credentials, and how their renewal goes.
+/// The current credentials and the status of their renewal.
 #[derive(Clone)]
 pub(super) struct State {
     pub(super) credentials: Arc<Credentials>,
     pub(super) reloads: u64,
-    /// Why the files on the disk are not the ones in use.
+    /// The error that prevents changed TLS files from being loaded.
     pub(super) failure: Option<FileError>,
-    /// A member for whose sake former authorities are trusted.
+    /// A member that has not yet presented a new certificate, so former CAs are still trusted.
     awaited: Option<NodeId>,
 }
 
-/// Starts the thread, if TLS is on. Nobody waits for its end.
+/// Starts the thread, if TLS is on. It is never joined.
 pub(super) fn spawn(process: Arc<Process>) -> io::Result<()> {
     let Some(certificates) = process.certificates.clone() else { return Ok(()) };
     let mut complaints = Complaints::default();
@@ -63,12 +63,12 @@ impl Certificates {
         lock(&self.state).clone()
     }
 
-    /// For the next handshake.
+    /// Returns the credentials to use for the next handshake.
     pub(super) fn credentials(&self) -> Arc<Credentials> {
         lock(&self.state).credentials.clone()
     }
 
-    /// Begins to connect to another node, with TLS from `prefer` on.
+    /// Starts connecting to another node, with TLS if the mode is `prefer` or `require`.
     pub(super) fn dial(&self, address: SocketAddr) -> io::Result<Stream> {
         let (stream, credentials) = (Stream::dial(address)?, self.credentials());
         if credentials.policy.mode < Mode::Prefer {
@@ -77,20 +77,20 @@ impl Certificates {
         credentials.dial(stream)
     }
 
-    /// What needs an operator, for the status and the text log.
+    /// Returns warnings for the operator, which appear in the status and the server log.
     pub(super) fn notes(&self) -> Vec<String> {
         let State { credentials, failure, awaited, .. } = self.state();
         let notes = [
             credentials.material.validity.warning((system::wall_clock_ms() / 1000) as i64),
-            failure.map(|error| format!("the TLS files have changed and are not loaded: {error}")),
+            failure.map(|error| format!("the TLS files have changed and could not be loaded: {error}")),
             awaited.map(|node| {
-                format!("a former TLS authority stays trusted until node {node} has shown a new certificate")
+                format!("a former CA stays trusted until node {node} has presented a new certificate")
             }),
         ];
         notes.into_iter().flatten().collect()
     }
 
-    /// Takes the files if they have changed and match each other. `named`: where they are from now on.
+    /// Loads the TLS files if they have changed and are consistent. `named` replaces their paths.
     pub(super) fn reload(&self, named: Option<&Files>) {
         let mut files = lock(&self.files);
         if let Some(named) = named {
@@ -112,7 +112,8 @@ impl Certificates {
         }
     }
 
-    /// Open connections show no new certificate, so each member is asked for a handshake.
+    /// Stops trusting former CAs once every member has a new certificate. Open connections do not reveal a new certificate, so this
+    /// performs a fresh handshake with each member.
     fn retire_former(&self, process: &Process) {
         let credentials = self.credentials();
         // A node that waits to join does not know the members yet.
@@ -130,12 +131,12 @@ impl Certificates {
         if awaited.is_none() {
             let retired = Arc::new(credentials.without_former());
             lock(&self.state).credentials = retired;
-            info!("all members have a certificate from tls-ca: former authorities are no longer trusted");
+            info!("all members have a certificate from tls-ca: former CAs are no longer trusted");
         }
     }
 }
 
-/// None: the files are those in use.
+/// Builds new credentials from the files. Returns `None` if the files are unchanged.
 fn renew(credentials: &Credentials, files: &Files, host: Option<&str>) -> Result<Option<Credentials>, FileError> {
     let contents = Contents::read(files)?;
     if contents == credentials.material.contents {
@@ -152,7 +153,7 @@ fn renew(credentials: &Credentials, files: &Files, host: Option<&str>) -> Result
     Ok(Some(credentials.renewed(material)))
 }
 
-/// Whether the node at `address` presents a certificate of a current authority.
+/// Whether the node at `address` presents a certificate from a current CA.
 fn is_renewed(credentials: &Credentials, address: &str) -> bool {
     let stream =
         address.to_socket_addrs().into_iter().flatten().find_map(|address| shake_hands(credentials, address).ok());

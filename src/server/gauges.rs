@@ -1,5 +1,5 @@
-//! Levels that the threads of a server publish once per batch for whoever watches: plain stores on their side, plain loads
-//! on the other. Each is true by itself, two of them may be of different moments; nothing is decided by them but words.
+//! Gauges that the server's threads publish once per batch, with relaxed stores and loads. Two gauges may reflect different moments,
+//! so they serve for reporting and load management, never for correctness.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
@@ -9,34 +9,34 @@ use protocol::{Index, NodeId};
 
 use crate::net::refusals::Refusals;
 
-/// All levels of a process.
+/// All gauges of a process.
 pub(super) struct Gauges {
     /// When the raft thread last began an iteration.
     raft_turned: AtomicU64,
     peers: [PeerCells; limits::MEMBERS_MAX],
     /// Free credits, by io thread.
     credits: Box<[AtomicU64]>,
-    /// Open connections of clients, by io thread. Io-0 decides by them who gets the next one.
+    /// Open client connections, by io thread. Thread io-0 uses these counts to assign new connections.
     pub(super) clients: Box<[AtomicUsize]>,
     stopping: AtomicBool,
-    /// Connections that ended for a cause to be mended.
+    /// Connections that were closed for a reason that the operator should fix.
     pub(super) refusals: Refusals,
-    /// Of the data directory's disk.
+    /// Free bytes on the data directory's file system.
     disk_free: AtomicU64,
     disk_reserved: AtomicU64,
 }
 
-/// What is known of one peer.
+/// The gauges of one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PeerLevel {
     pub(super) node: NodeId,
-    /// Unsent bytes of its connection; none = there is no connection.
+    /// Unsent bytes on the peer's connection; `None` if it is not connected.
     pub(super) queued: Option<u64>,
-    /// On a leader: the last entry known to be durable there.
+    /// On a leader: the last entry known to be durable on the peer.
     pub(super) matched: Option<Index>,
 }
 
-/// Stands for "nothing" in a cell.
+/// Encodes `None` in an atomic cell.
 const NONE: u64 = u64::MAX;
 
 struct PeerCells {
@@ -69,7 +69,7 @@ impl Gauges {
         Time(self.raft_turned.load(Ordering::Relaxed))
     }
 
-    /// Peers beyond the most members that can be are not shown.
+    /// Publishes the peers' gauges. Peers beyond `MEMBERS_MAX` are ignored.
     pub(super) fn set_peers(&self, levels: impl Iterator<Item = PeerLevel>) {
         let mut levels = levels.map(Some).chain(std::iter::repeat(None));
         for cells in &self.peers {
@@ -101,7 +101,7 @@ impl Gauges {
         self.credits.iter().map(|free| free.load(Ordering::Relaxed))
     }
 
-    /// Open connections of clients.
+    /// The total number of open client connections.
     pub(super) fn clients_open(&self) -> usize {
         self.clients.iter().map(|open| open.load(Ordering::Relaxed)).sum()
     }
@@ -111,7 +111,7 @@ impl Gauges {
         self.disk_reserved.store(reserved, Ordering::Relaxed);
     }
 
-    /// Bytes that are free on the disk, and bytes that this node holds in reserve there.
+    /// Returns the free bytes on the disk, and the bytes that this node has reserved on it.
     pub(super) fn space(&self) -> (u64, u64) {
         (self.disk_free.load(Ordering::Relaxed), self.disk_reserved.load(Ordering::Relaxed))
     }

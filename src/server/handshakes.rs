@@ -1,6 +1,6 @@
-//! The handshake threads (C-56): one in front of each thread that listens, so that a crowd at one port delays no other. Each accepts
-//! in the other thread's place, tells TLS from plain, and hands over connections that are ready for their protocol. The one for peers
-//! also dials. Under `tls = off` there are none.
+//! The handshake threads (C-56). Each listening thread has its own, so that a flood on one port does not delay the others. A handshake
+//! thread accepts connections, distinguishes TLS from plaintext, and hands established connections to its owner. The thread for peers
+//! also dials. With `tls = off` there are no handshake threads.
 
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind, Write as _};
@@ -32,17 +32,17 @@ use crate::system;
 
 /// A node to connect to.
 type Call = (Target, SocketAddr);
-/// The open connection, or why there is none.
+/// The result of dialling a node.
 type Called = (Target, io::Result<Stream>);
 
-/// The raft thread's way to dial with TLS. Every call is answered once.
+/// The raft thread's links for dialling with TLS. Every request gets exactly one result.
 pub(super) struct Dialler {
     pub(super) calls: Sender<Vec<Call>>,
     pub(super) called: Receiver<Vec<Called>>,
 }
 
 struct HandshakeLoop {
-    /// The first of its ports.
+    /// The first of the ports that this thread serves.
     port: Port,
     place: Place<Poll>,
     pending: Sockets<Pending>,
@@ -65,18 +65,18 @@ struct Pending {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Accepted; too few bytes have come to tell the protocol.
+    /// Accepted, but too few bytes have arrived to identify the protocol.
     Silent,
     /// Accepted, and in the handshake.
     Accepting,
     /// Dialled by this node, and in the handshake.
     Dialling(Target),
-    /// Told why it ends; input is thrown away until the other side closes.
+    /// Refused, and the reason was sent. Input is discarded until the other side closes.
     Refused,
 }
 
-/// If TLS is on, starts a thread that takes the TCP sockets of `listeners`, which from then on yield what has passed it. `owner` is
-/// their thread, `port` the first of their ports. Nobody waits for the new thread's end.
+/// If TLS is on, starts a handshake thread that takes over the TCP sockets of `listeners`, which then yield established connections.
+/// `owner` is the listeners' thread, and `port` the first of their ports. The new thread is never joined.
 pub(super) fn put_before(
     owner: &Place<Poll>,
     port: Port,
@@ -138,7 +138,7 @@ impl HandshakeLoop {
         self.place.parking.awake();
     }
 
-    /// Connections that may be here or on their way to the owner.
+    /// The maximum number of connections that are in a handshake or queued for the owner.
     fn share(&self) -> usize {
         match self.port {
             Port::Peers => bounds::PEER_HANDSHAKES_MAX,
@@ -150,14 +150,14 @@ impl HandshakeLoop {
         }
     }
 
-    /// Connections that give way to new ones, so that silence keeps no peer and no probe out. Clients wait in the backlog instead:
-    /// they come in crowds after a failover, and would push each other out.
+    /// Returns the connections that may be evicted, so that idle handshakes cannot block peers or probes. Clients wait in the backlog
+    /// instead: they arrive in large numbers after a failover, and would evict each other.
     fn yielding(&self) -> impl Iterator<Item = (Key, &Pending)> {
         let all = (self.port != Port::Clients).then(|| self.pending.iter());
         all.into_iter().flatten().filter(|(_, pending)| !matches!(pending.stage, Stage::Dialling(_)))
     }
 
-    /// The oldest of the largest crowd, by host and then by stage: a flood pushes out its own connections.
+    /// Picks the oldest connection of the largest group, by host and then by stage, so that a flood evicts its own connections.
     fn most_dispensable(&self) -> Option<Key> {
         let host = |pending: &Pending| match pending.stream.remote() {
             Remote::At(address) => Some(address.ip()),
@@ -211,7 +211,7 @@ impl HandshakeLoop {
         }
     }
 
-    /// The first event follows as soon as the socket is connected, since it is writable.
+    /// Registers a connection. Its first event arrives as soon as the socket is connected, because it is then writable.
     fn insert(&mut self, pending: Pending) {
         let patience = (pending.stage != Stage::Silent).then_some(Patience::CLIENT);
         match self.pending.insert(patience, pending) {
@@ -258,13 +258,13 @@ impl HandshakeLoop {
             _ if self.process.config.tls_mode() < Mode::Require => return self.hand_over(key),
             Speech::Text { refusal: None } => return self.hand_over(key),
             Speech::Text { refusal: Some(text) } => drop(stream.write(text.as_bytes())),
-            Speech::Frames => refusals::tell(stream, Reason::TlsRequired, "the node takes only TLS (`tls = require`)"),
+            Speech::Frames => refusals::tell(stream, Reason::TlsRequired, "the node accepts only TLS (`tls = require`)"),
         }
         self.process.gauges.refusals.closed(system::now(), stream.port(), Cause::Plain, stream);
         self.linger(key);
     }
 
-    /// At once, not at the end of the turn: the next handshake may take milliseconds.
+    /// Hands a connection over immediately, not at the end of the iteration, because the next handshake may take milliseconds.
     fn hand_over(&mut self, key: Key) {
         let Some((Pending { stream, stage, seat, .. }, taken_out)) = self.pending.take(key) else { return };
         if let Stage::Dialling(target) = stage {
@@ -302,7 +302,7 @@ impl HandshakeLoop {
     fn discard_input(&mut self, key: Key) {
         let Some(socket) = self.pending[key].stream.tcp() else { return };
         let mut input = [0; bounds::HANDSHAKE_BYTES_MAX];
-        // The second read finds an end that came with the input.
+        // The second read detects an end of file that arrived with the input.
         if (0..2).any(|_| matches!(read_once(socket, &mut input), Ok(Received::End) | Err(_))) {
             self.close(key);
         }
@@ -312,10 +312,10 @@ impl HandshakeLoop {
         let late = self.pending.iter().filter(|(_, pending)| pending.deadline <= now);
         for (key, stage) in late.map(|(key, pending)| (key, pending.stage)).collect::<Vec<_>>() {
             match stage {
-                // A plain client may connect long before it speaks.
+                // A plaintext client may connect long before it sends anything.
                 Stage::Silent if self.process.config.tls_mode() < Mode::Require => self.hand_over(key),
                 Stage::Refused => self.close(key),
-                _ => self.fail(key, io::Error::new(ErrorKind::TimedOut, "no handshake in time")),
+                _ => self.fail(key, io::Error::new(ErrorKind::TimedOut, "the handshake timed out")),
             }
         }
     }
@@ -325,7 +325,7 @@ impl HandshakeLoop {
     }
 }
 
-/// Looks at the first bytes and leaves them in the socket. None: there are too few.
+/// Peeks at the first bytes to detect TLS. Returns `None` if too few have arrived.
 fn is_tls(stream: &Stream) -> Option<bool> {
     let mut first = [0; 3];
     let n = stream.tcp()?.peek(&mut first).ok()?;

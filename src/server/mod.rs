@@ -1,22 +1,22 @@
-//! The threads of a server, one file each, with their sockets, and their wiring. What a node decides is in [`engine::node`].
+//! The server's threads (one file each), their sockets, and the links between them. The node's logic is in [`engine::node`].
 //!
 //! ```text
 //! io-0 ... io-n    io_loop       clients' sockets                  the only readers of clients
 //! raft             raft_loop     the replica, the peers' sockets   the only writer of the state machine
 //! wal              wal_loop      the log's files                   the only one that syncs
-//! bulk             bulk_worker   old entries, new segments         whatever waits for the disk
-//! names            names         look-ups of names                 whatever waits for a name server
-//! passwords        passwords     logins                            whatever waits for a slow hash
-//! memory           (pool)        what the state grows into next    whatever waits for the system's memory
-//! log              (logging)     the text log
-//! admin            admin         /metrics, /status and the like    reads what the others publish
-//! tls-*            handshakes    connections until they are open   whatever signs and verifies
+//! bulk             bulk_worker   old entries, new segments         blocks on the disk
+//! names            names         host name resolution              blocks on name servers
+//! passwords        passwords     logins                            computes slow hashes
+//! memory           (pool)        memory for the state's growth     takes the page faults
+//! log              (logging)     the server log
+//! admin            admin         /metrics, /status and probes      reads published values
+//! tls-*            handshakes    connections in the handshake      signs and verifies
 //! certificates     certificates  the TLS files                     reloads them
 //! main             this file     waits for a signal
 //! ```
 //!
-//! Between two threads there is a link in each direction ([`engine::mailbox`]); nothing else is shared but published
-//! numbers, the skip list's readers, the metrics and the process's memory. The data directory belongs to [`engine::wal`], which says what is in it.
+//! Threads communicate over one link in each direction ([`engine::mailbox`]). Apart from that they share only published values,
+//! the skip list's readers, the metrics and the memory pool. [`engine::wal`] owns the data directory and documents its contents.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -78,18 +78,18 @@ pub use settings::{AdminListen, Config, RedisConfig, TlsConfig, RELOADABLE};
 use threads::Place;
 use wal_loop::WalLoop;
 
-/// What a server does not do itself, because that lies above it.
+/// Values and functions that higher layers provide to the server.
 pub struct Hooks {
     /// The commit that the program was built from.
     pub commit: &'static str,
-    /// A node's status as the command line shows it with `-o json`.
+    /// Formats a node's status as the command line does with `-o json`.
     pub status_as_json: fn(&NodeStatus) -> String,
-    /// Reads the settings anew, or says what is wrong with them.
+    /// Reloads the settings, or returns why they are invalid.
     pub reload: Box<dyn FnMut() -> Result<Config, String>>,
 }
 
-/// Runs a server until a signal ends it. Call it on the process's first thread, before there are others: signals are blocked
-/// here. Err: it did not start, and nobody was told yet.
+/// Runs a server until a signal stops it. Call this on the main thread before any other thread starts, because it blocks signals.
+/// An error means that the server did not start; the caller must report it.
 pub fn serve(config: Config, mut hooks: Hooks) -> Result<(), StartError> {
     let signals = system::Signals::block();
     system::exit_on_unreadable_map();
@@ -110,7 +110,7 @@ pub fn serve(config: Config, mut hooks: Hooks) -> Result<(), StartError> {
 fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     start_logging(&config)?;
     if !config.may_dump_core {
-        let refused = |error| io::Error::other(format!("the system refuses `core-dumps = false`: {error}"));
+        let refused = |error| io::Error::other(format!("cannot apply `core-dumps = false`: {error}"));
         system::forbid_core_dumps().map_err(refused).map_err(cannot_start)?;
     }
     let files = system::raise_file_limit();
@@ -125,10 +125,10 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let for_clients = listen_clients(&config)?;
     let for_peers = listen(Port::Peers, &config.listen_peer)?;
     let for_admin = listen_http(&config)?;
-    // Not before: a node that cannot listen is started again and again.
+    // Record the start only after binding: a node that cannot listen is restarted again and again.
     starts
         .begin(system::random().map_err(cannot_start)?, system::wall_clock_ms() / 1000)
-        .map_err(|failed| StartError { exit_code: exit::IO, text: format!("cannot note this start: {failed}") })?;
+        .map_err(|failed| StartError { exit_code: exit::IO, text: format!("cannot record this start in the data directory: {failed}") })?;
     let now = system::now();
     info!(
         "node {}: disk {:016x}, log up to index {} of term {}, data in {}",
@@ -196,12 +196,13 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     Ok(Server { threads, loaded: process.config.clone(), process, supervisor, handed_over })
 }
 
-/// The first thread: a snapshot that is loaded is a state that grows. Nobody waits for its end, and a node can do without it.
+/// Starts the thread that prefaults memory. This happens early, because loading a snapshot grows the state. The thread is optional and is
+/// never joined.
 #[cfg(not(feature = "global-memory"))]
 fn touch_memory_ahead() {
     let thread = std::thread::Builder::new().name("memory".to_owned()).spawn(|| engine::pool::keep_spans_ahead());
     if let Err(error) = thread {
-        warn!("memory is touched when it is needed, there is no thread to do it before: {error}");
+        warn!("cannot start the thread that prefaults memory; continuing without it: {error}");
     }
 }
 
@@ -210,14 +211,14 @@ fn touch_memory_ahead() {}
 
 fn start_logging(config: &Config) -> Result<(), StartError> {
     logging::start(config.logging.clone())
-        .map_err(|error| StartError { exit_code: exit::IO, text: format!("cannot log: {error}") })?;
+        .map_err(|error| StartError { exit_code: exit::IO, text: format!("cannot start the server log: {error}") })?;
     logging::exit_on_panic();
     logging::exit_on_fatal_signals();
     config.warnings.iter().for_each(|warning| warn!("{warning}"));
     Ok(())
 }
 
-/// The sockets that the io threads serve. A server goes on without the one in its data directory: not every file system has sockets.
+/// Binds the sockets that the io threads serve. The Unix socket in the data directory is optional, because not every file system supports sockets.
 fn listen_clients(config: &Config) -> Result<Listeners, StartError> {
     let mut listeners = listen(Port::Clients, &config.listen_client)?;
     for (port, at) in [Port::Redis, Port::RedisCluster].into_iter().zip(&config.redis.listen) {
@@ -227,12 +228,12 @@ fn listen_clients(config: &Config) -> Result<Listeners, StartError> {
     }
     match LocalListener::bind(&config.data) {
         Ok(listener) => listeners.extend(Listeners::local(listener)),
-        Err(error) => warn!("cannot listen on {}: {error}; going on without", config.data.join(local::NAME).display()),
+        Err(error) => warn!("cannot listen on {}: {error}; continuing without this socket", config.data.join(local::NAME).display()),
     }
     Ok(listeners)
 }
 
-/// The sockets that the admin thread serves, if any.
+/// Binds the sockets that the admin thread serves, if any.
 fn listen_http(config: &Config) -> Result<Option<Listeners>, StartError> {
     let probes = config.listen_probes.as_ref().map(|at| listen(Port::Probes, at)).transpose()?;
     let mut listeners = listen_admin(config)?;
@@ -242,14 +243,14 @@ fn listen_http(config: &Config) -> Result<Option<Listeners>, StartError> {
     Ok(listeners)
 }
 
-/// The port of the admin endpoints. Where nobody asked for it, a server goes on without.
+/// Binds the admin port. Failure is fatal only if the address was set explicitly.
 fn listen_admin(config: &Config) -> Result<Option<Listeners>, StartError> {
     let Some(AdminListen { at, is_asked_for }) = &config.listen_admin else { return Ok(None) };
     match listen(Port::Admin, at) {
         Ok(listeners) => Ok(Some(listeners)),
         Err(error) if *is_asked_for => Err(error),
         Err(error) => {
-            warn!("{}; going on without /metrics and /status (--listen-admin says where, or off)", error.text);
+            warn!("{}; continuing without /metrics and /status (set --listen-admin to another address, or to off)", error.text);
             Ok(None)
         }
     }
@@ -259,7 +260,7 @@ fn cannot_start(error: io::Error) -> StartError {
     StartError { exit_code: exit::IO, text: format!("cannot start: {error}") }
 }
 
-/// Arms the bug that `RAFTKV_SABOTAGE` names, in a build that can.
+/// Enables the planted bug that `RAFTKV_SABOTAGE` names. Debug builds only.
 #[cfg(debug_assertions)]
 fn arm_sabotage() {
     use engine::sabotage::{arm_everywhere, Bug};

@@ -1,5 +1,5 @@
-//! The thread that looks up names of hosts. The system's look-up blocks for as long as a name server is silent, so it has
-//! a thread of its own: no log read, snapshot or heartbeat stands behind it.
+//! The thread that resolves host names. The system resolver blocks while a name server does not respond, so it runs on a separate
+//! thread, where it cannot delay log reads, snapshots or heartbeats.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,34 +12,34 @@ use protocol::NodeId;
 
 use super::threads::{spawn, Place};
 
-/// What an address is wanted for.
+/// The reason for a name lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
     /// A Raft connection.
     Peer(Target),
-    /// To fetch a snapshot from this peer.
+    /// Fetching a snapshot from this peer.
     Snapshot(NodeId),
 }
 
-/// A name to look up. There is at most one for each peer and purpose at a time.
+/// A name to resolve. At most one lookup is pending for each peer and purpose.
 pub(super) struct LookUp {
-    /// Comes back with the address.
+    /// Returned with the result.
     pub(super) purpose: Purpose,
     /// `host:port`.
     pub(super) address: String,
-    /// The address that was found last led nowhere: another one, if the name has several.
+    /// The previous address did not work, so try another if the name has several.
     pub(super) again: bool,
 }
 
-/// What was found.
+/// The result of a lookup.
 pub(super) struct Found {
-    /// As asked.
+    /// Copied from the request.
     pub(super) purpose: Purpose,
-    /// One of the addresses that the name has.
+    /// One of the name's addresses.
     pub(super) address: io::Result<SocketAddr>,
 }
 
-/// What the thread is made of.
+/// The state of the resolver thread.
 pub(super) struct Names {
     pub(super) place: Place<Arc<ThreadPark>>,
     pub(super) wanted: Receiver<Vec<LookUp>>,
@@ -47,12 +47,12 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// Starts the thread. Nobody waits for its end: a name that it looks up is looked up anew at the next start.
+    /// Starts the thread. It is never joined: a pending lookup is repeated after a restart.
     pub(super) fn spawn(self) -> io::Result<()> {
         spawn("names", self.place.stop.clone(), move || self.run()).map(drop)
     }
 
-    /// Until it is asked to stop.
+    /// Runs until the thread is asked to stop.
     pub(super) fn run(mut self) {
         // One for each peer and purpose.
         let mut tried: BTreeMap<Purpose, Tried> = BTreeMap::new();
@@ -74,22 +74,22 @@ impl Names {
     }
 }
 
-/// Which addresses of a name were given since one of them last led somewhere; the last one is the newest.
+/// The addresses of a name that were tried since the last success, oldest first.
 #[derive(Debug, Default)]
 struct Tried(Vec<SocketAddr>);
 
 impl Tried {
-    /// One of these addresses, which stand in the order in which the system would try them. It is found by what it is and not by
-    /// its place: name servers answer in turns, too.
+    /// Picks the next of `addresses`, which are in the system's order of preference. Addresses are compared by value and not by position,
+    /// because name servers rotate their answers.
     fn next(&mut self, addresses: &[SocketAddr], again: bool) -> Option<SocketAddr> {
         self.0.retain(|tried| addresses.contains(tried));
         let last = self.0.last().copied().filter(|_| !again);
         if last.is_some() {
-            self.0.clear(); // it has led somewhere
+            self.0.clear(); // the last address worked
         }
         let next = last.or_else(|| addresses.iter().find(|address| !self.0.contains(address)).copied());
         let next = next.or_else(|| {
-            self.0.clear(); // all were tried: from the beginning
+            self.0.clear(); // all were tried: start over
             addresses.first().copied()
         });
         self.0.extend(next);

@@ -1,5 +1,5 @@
-//! Every number that a node shows and that no thread counts for itself: one table for `/metrics` and for a status. What threads
-//! count is in [`Counter`] and [`engine::metrics::Measure`].
+//! The table of metrics that are computed on demand, for both `/metrics` and the status. Metrics that threads record themselves are in
+//! [`Counter`] and [`engine::metrics::Measure`].
 
 use engine::metrics::Counter;
 use engine::time::Time;
@@ -14,9 +14,9 @@ use crate::net::refusals::Refusals;
 
 /// One metric.
 pub(super) struct Row {
-    /// In `/metrics`, without its beginning `raftkv_` and without the `_total` of counters.
+    /// The name in `/metrics`, without the prefix `raftkv_` and without the suffix `_total` of counters.
     pub(super) name: &'static str,
-    /// Among the counters of a status, if it is one of them.
+    /// The name among the counters of a status, if the metric appears there.
     pub(super) in_status: Option<&'static str>,
     pub(super) kind: Kind,
     pub(super) help: &'static str,
@@ -27,11 +27,11 @@ pub(super) struct Row {
 pub(super) enum Kind {
     /// Goes up and down.
     Gauge,
-    /// Only grows, until the process ends.
+    /// Only increases, until the process exits.
     Counter,
 }
 
-/// What a row says.
+/// The value of a metric.
 pub(super) enum Value {
     Number(u64),
     Fraction(f64),
@@ -48,29 +48,29 @@ const fn counter(name: &'static str, help: &'static str, read: fn(&Process, Time
 }
 
 impl Row {
-    /// Also in a status, under this name.
+    /// Also includes the metric in the status, under this name.
     const fn in_status(self, name: &'static str) -> Row {
         Row { in_status: Some(name), ..self }
     }
 }
 
-/// In the order in which both show them.
+/// All computed metrics, in output order.
 pub(super) const TABLE: &[Row] = &[
-    gauge("uptime_seconds", "Since the process started.", |process, now| {
+    gauge("uptime_seconds", "Time since the process started.", |process, now| {
         Value::Fraction(now.since(process.started).as_millis() as f64 / 1e3)
     }),
     gauge(
         "ready",
-        "1 = /readyz says yes: a leader is known, and this node has caught up and awaits no vote.",
+        "1 = /readyz succeeds: a leader is known, and this node has caught up and is not waiting to become a voter.",
         |process, _| is(process.ready().is_ok()),
     ),
-    gauge("problem", "1 = this node has a finding of this kind, in its status or at /readyz.", |process, now| {
+    gauge("problem", "1 = this node reports a problem of this kind, in its status or at /readyz.", |process, now| {
         let findings = [process.findings(now), Vec::from_iter(process.ready().err())].concat();
         let has =
             |kind: &health::Kind| (kind.name().to_owned(), findings.iter().any(|finding| finding.kind == *kind).into());
         Value::By("kind", health::Kind::ALL.iter().filter(|kind| kind.is_reported_by_nodes()).map(has).collect())
     }),
-    gauge("is_leader", "1 = this node leads.", |process, _| is(process.published.role() == Role::Leader)),
+    gauge("is_leader", "1 = this node is the leader.", |process, _| is(process.published.role() == Role::Leader)),
     gauge("has_leader", "1 = this node knows a leader.", |process, _| is(process.published.leader().is_some())),
     gauge("term", "The node's term.", |process, _| Value::Number(process.published.term().0)),
     gauge("commit_index", "The last entry that this node knows to be committed.", |process, _| {
@@ -92,7 +92,7 @@ pub(super) const TABLE: &[Row] = &[
     .in_status("keys_expiring"),
     gauge(
         "state_equal_index",
-        "The last index at which this node's state is known to be that of a majority; 0 = none since the start.",
+        "The last index at which this node's state is known to match a majority's; 0 = none since the start.",
         |process, _| Value::Number(process.published.digests.equal().0),
     )
     .in_status("state_equal_index"),
@@ -102,7 +102,7 @@ pub(super) const TABLE: &[Row] = &[
         |process, _| Value::Number(process.published.digests.undecided()),
     )
     .in_status("state_comparisons_undecided"),
-    gauge("uncommitted_full", "1 = the bound of uncommitted bytes is reached; clients are not read.", |process, _| {
+    gauge("uncommitted_full", "1 = the limit on uncommitted bytes is reached; reading from clients is paused.", |process, _| {
         is(process.published.paused())
     }),
     gauge("peer_connected", "1 = there is a connection to this peer.", |process, _| {
@@ -115,20 +115,20 @@ pub(super) const TABLE: &[Row] = &[
         let last = process.published.durable().max(process.published.commit()).0;
         by_peer(process, |peer| peer.matched.map(|matched| last.saturating_sub(matched.0)))
     }),
-    gauge("client_connections_open", "Open connections of clients.", |process, _| {
+    gauge("client_connections_open", "Open client connections.", |process, _| {
         Value::Number(process.gauges.clients_open() as u64)
     }),
-    gauge("client_connections_limit", "Clients that may be connected.", |process, _| {
+    gauge("client_connections_limit", "Maximum number of client connections.", |process, _| {
         Value::Number(process.clients_max as u64)
     }),
     counter(
         "client_connections_turned_away",
-        "Connections at the port for clients that ended for a cause to be mended.",
+        "Connections to the client port that were closed for a cause that needs fixing.",
         |process, _| by_cause(&process.gauges.refusals, Port::Clients),
     ),
     counter(
         "peer_connections_turned_away",
-        "Connections at the port for peers that ended for a cause to be mended.",
+        "Connections to the peer port that were closed for a cause that needs fixing.",
         |process, _| by_cause(&process.gauges.refusals, Port::Peers),
     ),
     gauge(
@@ -146,58 +146,58 @@ pub(super) const TABLE: &[Row] = &[
     }),
     gauge(
         "tls_former_authorities",
-        "Authorities that have left tls-ca and are trusted until all members are renewed.",
+        "CAs that were removed from tls-ca and stay trusted until all members have new certificates.",
         |process, _| of_tls(process, |state| state.credentials.former_authorities() as u64),
     )
     .in_status("tls_former_authorities"),
-    gauge("credits_free", "Requests that this io thread may still take.", |process, _| {
+    gauge("credits_free", "Requests that this io thread can still accept.", |process, _| {
         let free = process.gauges.credits().enumerate();
         Value::By("thread", free.map(|(number, free)| (format!("io-{number}"), free)).collect())
     }),
-    gauge("credits_limit", "Requests that each io thread may take.", |process, _| {
+    gauge("credits_limit", "Maximum number of requests in progress per io thread.", |process, _| {
         Value::Number(process.config.credits.into())
     }),
     gauge("pool_used_bytes", "Bytes of read buffers in use.", |process, _| Value::Number(process.pool.used() as u64)),
-    gauge("pool_allocated_bytes", "Bytes of read buffers that exist, in use or kept.", |process, _| {
+    gauge("pool_allocated_bytes", "Bytes of allocated read buffers, in use or idle.", |process, _| {
         Value::Number(process.pool.allocated() as u64)
     }),
-    gauge("pool_mapped_bytes", "Bytes that the system has given for read buffers.", |process, _| {
+    gauge("pool_mapped_bytes", "Bytes of memory mapped for read buffers.", |process, _| {
         Value::Number(process.pool.mapped() as u64)
     }),
-    gauge("pool_limit_bytes", "Bytes of read buffers that may exist.", |process, _| {
+    gauge("pool_limit_bytes", "Maximum bytes of read buffers.", |process, _| {
         Value::Number(process.pool.budget() as u64)
     }),
     #[cfg(not(feature = "global-memory"))]
-    counter("spans_ready", "Spans of memory that were touched before the state grew into them.", |_, _| {
+    counter("spans_ready", "Spans of memory that were prefaulted before the state grew into them.", |_, _| {
         Value::Number(engine::pool::spans_ahead().ready)
     }),
     #[cfg(not(feature = "global-memory"))]
-    counter("spans_late", "Spans of memory that the state grew into before they were touched.", |_, _| {
+    counter("spans_late", "Spans of memory that the state grew into before they were prefaulted.", |_, _| {
         Value::Number(engine::pool::spans_ahead().late)
     }),
     gauge(
         "bytes_written_per_byte_appended",
-        "What the disk writes for each byte of the log, since the start.",
+        "Bytes written to disk per byte appended to the log, since the start.",
         |process, _| {
             let total = |counter| process.metrics.total(counter);
             Value::Fraction(total(Counter::BytesWritten) as f64 / total(Counter::BytesAppended).max(1) as f64)
         },
     ),
-    counter("log_lines", "Lines of the text log.", |_, _| Value::Number(logging::counters().lines))
+    counter("log_lines", "Lines of the server log.", |_, _| Value::Number(logging::counters().lines))
         .in_status("log_lines"),
     counter(
         "log_lines_dropped",
-        "Lines of the text log that were dropped, because more was logged than could be written.",
+        "Lines of the server log that were dropped, because more was logged than could be written.",
         |_, _| Value::Number(logging::counters().dropped),
     )
     .in_status("log_lines_dropped"),
-    counter("log_lines_lost", "Lines of the text log that a sink could not write.", |_, _| {
+    counter("log_lines_lost", "Lines of the server log that a sink could not write.", |_, _| {
         Value::Number(logging::counters().lost)
     })
     .in_status("log_lines_lost"),
     counter(
         "log_failures",
-        "Operations on the text log's sinks that failed: writing, opening, rotating, compressing.",
+        "Operations on the server log's sinks that failed: writing, opening, rotating, compressing.",
         |_, _| Value::Number(logging::counters().failures),
     )
     .in_status("log_failures"),
@@ -211,25 +211,25 @@ pub(super) const TABLE: &[Row] = &[
         Value::Number(process.published.level().into())
     })
     .in_status("feature_level"),
-    gauge("sessions_open", "Open sessions of clients.", |process, _| Value::Number(process.published.sessions().open))
+    gauge("sessions_open", "Open client sessions.", |process, _| Value::Number(process.published.sessions().open))
         .in_status("sessions"),
-    counter("sessions_expired", "Sessions that expired for want of use.", |process, _| {
+    counter("sessions_expired", "Sessions that expired because they were idle.", |process, _| {
         Value::Number(process.published.sessions().expired)
     })
     .in_status("sessions_expired"),
-    counter("requests_repeated", "Copies of requests that were answered from their session.", |process, _| {
+    counter("requests_repeated", "Retried requests that were answered from their session.", |process, _| {
         Value::Number(process.published.sessions().repeated)
     })
     .in_status("requests_repeated"),
-    gauge("state_bytes", "Keys, values and what waits to be freed.", |process, _| {
+    gauge("state_bytes", "Bytes of keys, values and memory waiting to be freed.", |process, _| {
         Value::Number(process.published.state().bytes)
     })
     .in_status("state_bytes"),
-    gauge("snapshot_index", "Where the newest snapshot ends; 0 = there is none.", |process, _| {
+    gauge("snapshot_index", "The last index in the newest snapshot; 0 = there is none.", |process, _| {
         Value::Number(process.published.state().snapshot.0)
     })
     .in_status("snapshot_index"),
-    gauge("log_bytes_since_snapshot", "Entries applied since the newest snapshot was begun.", |process, _| {
+    gauge("log_bytes_since_snapshot", "Bytes of entries applied since the newest snapshot was started.", |process, _| {
         Value::Number(process.published.state().log_bytes)
     })
     .in_status("log_bytes_since_snapshot"),
@@ -242,26 +242,26 @@ pub(super) const TABLE: &[Row] = &[
         by_task(|task| process.background.failures(task))
     })
     .in_status("background_failures"),
-    gauge("disk_free_bytes", "Free on the disk of the data directory.", |process, _| {
+    gauge("disk_free_bytes", "Free bytes on the data directory's file system.", |process, _| {
         Value::Number(process.gauges.space().0)
     }),
-    gauge("disk_reserved_bytes", "Held in reserve there for the log and the next snapshot.", |process, _| {
+    gauge("disk_reserved_bytes", "Bytes of disk space reserved for the log and the next snapshot.", |process, _| {
         Value::Number(process.gauges.space().1)
     }),
     gauge(
         "room",
-        "What this node takes in: 0 = everything, 1 = nothing that enlarges the state, 2 = removals, 3 = nothing.",
+        "Writes that this node accepts: 0 = all, 1 = those that do not enlarge the state, 2 = only removals, 3 = none.",
         |process, _| Value::Number(process.published.room() as u64),
     ),
-    gauge("state_limit_bytes", "What the state may have (state-bytes-max).", |process, _| {
+    gauge("state_limit_bytes", "Maximum size of the state (state-bytes-max).", |process, _| {
         Value::Number(process.live.state_bytes_max())
     }),
-    counter("writes_refused", "Writes refused for want of room.", |process, _| {
+    counter("writes_refused", "Writes refused for lack of disk space or memory.", |process, _| {
         Value::Number(process.published.writes_refused())
     }),
 ];
 
-/// The table's part of a status's counters.
+/// Returns the table's metrics that appear among the counters of a status.
 pub(super) fn in_status(process: &Process, now: Time) -> impl Iterator<Item = (String, u64)> + '_ {
     TABLE.iter().filter_map(move |row| {
         let number = match (row.read)(process, now) {

@@ -1,5 +1,5 @@
-//! The raft thread's sockets. Which of them counts, and what their first frames decide, is [`Links`]'s: this file carries it out,
-//! and reads and writes what an admitted connection carries.
+//! The raft thread's sockets. [`Links`] decides which connections to admit and keep. This module applies those decisions, and reads
+//! and writes the messages on admitted connections.
 
 mod greeting;
 mod watch;
@@ -46,37 +46,37 @@ use watch::Watch;
 pub(super) struct Peers {
     connections: Sockets<Connection>,
     links: Links<Key>,
-    /// Dials in this thread's place, if that takes a handshake.
+    /// Dials on the handshake thread, if outgoing connections use TLS.
     dialler: Option<Dialler>,
-    /// Of each node that was connected.
+    /// A latency sampler for each known peer.
     watches: BTreeMap<NodeId, Watch>,
     /// Connections that may have something to read.
     readable: Vec<Key>,
     /// Connections with something to send.
     unsent: Vec<Key>,
-    /// Empty: takes the place of one of these two while it is gone through.
+    /// An empty vector that is swapped with `readable` or `unsent` while that list is iterated.
     spare: Vec<Key>,
-    /// Small bodies of received entries lie here, one behind the other.
+    /// Stores the small bodies of received entries contiguously.
     arena: Arena,
-    /// When the arena settles next.
+    /// When the arena next releases unused memory.
     settles: Time,
     /// Connections that want a snapshot; see [`Peers::take_fetchers`].
     fetchers: Vec<Fetcher>,
     complaints: Complaints,
     process: Arc<Process>,
     recorder: Recorder,
-    /// Follows an explained request, of which the peers' messages tell a part.
+    /// Traces an explained request, partly from the peers' messages.
     pub(super) trace: Trace,
 }
 
 struct Connection {
     socket: PeerConnection,
-    /// The poll has told of its end, or of an error: it is read until that is seen.
+    /// The poll reported a hangup or an error, so the socket is read until that is reached.
     ends: bool,
 }
 
-/// A member's connection that is to fetch a snapshot. It is in no poll; the answer to its HELLO is queued, and what it has
-/// said since may have been read already.
+/// A connection over which a member will fetch a snapshot. It is not registered with any poll. The reply to its HELLO is queued,
+/// and later input may already be buffered.
 pub(super) struct Fetcher {
     /// The member.
     pub(super) node: NodeId,
@@ -90,11 +90,11 @@ impl Socket for Connection {
     }
 }
 
-/// Why what a peer sent ends its connection.
+/// The reason why received data closes a peer connection.
 enum Wrong {
-    /// It says that this node is none of its cluster.
+    /// The peer refused this node as not being a member of its cluster.
     TurnedAway(Refusal),
-    /// It cannot be understood, in words.
+    /// The data is malformed. The string describes the error.
     Senseless(String),
 }
 
@@ -126,7 +126,7 @@ impl Peers {
         })
     }
 
-    /// The cluster's members have changed.
+    /// Applies a change of the cluster's membership.
     pub(super) fn set_members(&mut self, now: Time, members: &[Member]) {
         self.links.set_members(now, members);
         let own = self.process.config.id;
@@ -135,7 +135,7 @@ impl Peers {
         }
     }
 
-    /// Takes note of readiness; nothing is read or written yet.
+    /// Records a readiness event. Nothing is read or written yet.
     pub(super) fn ready(&mut self, event: &Event) {
         let Some(Ready { key, readable, writable, ends }) = self.connections.ready(event) else { return };
         self.connections[key].ends |= ends;
@@ -147,18 +147,18 @@ impl Peers {
         }
     }
 
-    /// There is more to read than one turn took.
+    /// Whether the last iteration left connections to accept or input to read.
     pub(super) fn wants_turn(&self) -> bool {
         self.connections.listeners.due() == Time(0) || !self.readable.is_empty()
     }
 
-    /// Whether something waits on the links with the handshake thread.
+    /// Whether the links with the handshake thread have anything to send or receive.
     pub(super) fn has_mail(&self) -> bool {
         let has_calls = |dialler: &Dialler| dialler.calls.can_flush() || !dialler.called.is_empty();
         self.connections.listeners.has_arrivals() || self.dialler.as_ref().is_some_and(has_calls)
     }
 
-    /// Accepts, and reads one turn of every readable connection; what is understood goes into the replica.
+    /// Accepts connections, reads once from every readable connection, and passes the decoded messages to the replica.
     pub(super) fn read(&mut self, now: Time, replica: &mut Replica) {
         self.accept(now);
         self.take_called(now);
@@ -184,7 +184,7 @@ impl Peers {
         }
     }
 
-    /// Queues the report of a start, if its receiver is connected.
+    /// Queues a start report, if its receiver is connected.
     pub(super) fn report_start(&mut self, to: NodeId, report: &StartReport) {
         let Some(key) = self.links.of(to) else { return };
         let mut frame = Vec::new();
@@ -193,18 +193,18 @@ impl Peers {
         note(&mut self.unsent, key);
     }
 
-    /// Each other member, with the unsent bytes of its connection, if there is one.
+    /// Returns each other member, with the unsent bytes on its connection if it is connected.
     pub(super) fn queued(&self) -> impl Iterator<Item = (NodeId, Option<u64>)> + '_ {
         self.links.all().map(|(node, key)| (node, key.map(|key| self.connections[key].socket.queued() as u64)))
     }
 
-    /// One vectored write for every connection with something to send.
+    /// Performs one vectored write on every connection that has pending output.
     pub(super) fn flush(&mut self, now: Time, replica: &mut Replica) {
         let mut unsent = std::mem::replace(&mut self.unsent, std::mem::take(&mut self.spare));
         for key in unsent.drain(..) {
             let (Some(connection), stage) = (self.connections.get_mut(key), self.links.stage(key)) else { continue };
             if let Some(Stage::Connecting(_)) = stage {
-                note(&mut self.unsent, key); // `finish_dials` looks at it in the next iteration
+                note(&mut self.unsent, key); // `finish_dials` checks it in the next iteration
                 continue;
             }
             match connection.socket.flush() {
@@ -219,7 +219,7 @@ impl Peers {
         }
     }
 
-    /// Dials what is due, gives up what took too long, and gives back memory that was not used.
+    /// Starts the dials that are due, handles connection timeouts, and releases unused memory.
     pub(super) fn timers(&mut self, now: Time, replica: &mut Replica, names: &mut Vec<LookUp>) {
         for key in self.links.late(now) {
             let answered = self.links.time_out(now, key, replica);
@@ -237,7 +237,7 @@ impl Peers {
         }
     }
 
-    /// A peer's name was looked up.
+    /// Connects to a peer whose name was resolved, or records the failure.
     pub(super) fn resolved(&mut self, now: Time, target: Target, address: io::Result<SocketAddr>) {
         match address {
             Ok(address) => self.connect(now, target, address),
@@ -248,36 +248,36 @@ impl Peers {
         }
     }
 
-    /// Closes the connection of a peer on the replica's wish.
+    /// Closes a peer's connection at the replica's request.
     pub(super) fn disconnect(&mut self, now: Time, node: NodeId, replica: &mut Replica) {
         if let Some(key) = self.links.of(node) {
             self.close(now, key, replica, "it does not belong to this cluster");
         }
     }
 
-    /// The answer that [`Trace`] has kept, when it has all that its receipt is to tell.
+    /// Returns the reply that [`Trace`] has held back, once its receipt is complete.
     pub(super) fn release_explained(&mut self, now: Time) -> Option<(ReplyTo, Completion, Option<OpenReceipt>)> {
         self.trace.release(now, self.links.all().map(|(node, key)| (node, key.is_some())))
     }
 
-    /// Connections of members that want a snapshot: they belong to the bulk worker from here on.
+    /// Takes the connections of members that want a snapshot, to hand them to the bulk worker.
     pub(super) fn take_fetchers(&mut self) -> std::vec::Drain<'_, Fetcher> {
         self.fetchers.drain(..)
     }
 
-    /// When [`Peers::timers`] has something to do.
+    /// When [`Peers::timers`] must be called next.
     pub(super) fn next_deadline(&self) -> Time {
         let others = [self.trace.next_deadline(), self.connections.listeners.due()];
         others.into_iter().fold(self.links.next_deadline(), Time::min)
     }
 
-    /// Those who wait, some of them in each turn: whoever only connects must not keep this thread from its timers.
+    /// Accepts a bounded number of connections per iteration, so that a connection flood cannot delay this thread's timers.
     fn accept(&mut self, now: Time) {
-        let mut taken = Vec::new(); // allocates only when there is something
+        let mut taken = Vec::new(); // allocates only if a connection is accepted
         let listeners = &mut self.connections.listeners;
         let accepted = listeners.accept(now, limits::PEER_ACCEPTS_PER_TURN, |stream| taken.push(stream));
         for stream in taken {
-            // Silence keeps no peer out.
+            // Idle connections are evicted, so that they cannot block peers.
             if let Some(oldest) = self.links.surplus_stranger() {
                 self.links.forget(oldest);
                 self.drop_connection(oldest);
@@ -305,7 +305,7 @@ impl Peers {
         self.dialled(now, target, stream);
     }
 
-    /// Connections that the handshake thread has dialled.
+    /// Takes the connections that the handshake thread has dialled.
     fn take_called(&mut self, now: Time) {
         let Some(dialler) = &mut self.dialler else { return };
         let called = dialler.called.take().map(|mut batch| std::mem::take(&mut *batch));
@@ -318,7 +318,7 @@ impl Peers {
         }
     }
 
-    /// A node that is down is no news; one with which TLS fails needs an operator.
+    /// Logs a warning for TLS errors only. A node being down is routine, but a TLS failure needs an operator.
     fn complain_of_tls(&mut self, now: Time, target: Target, error: &io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
             self.complain(now, format!("no TLS connection with {target}: {}", tls::explain(error)));
@@ -335,7 +335,7 @@ impl Peers {
         }
     }
 
-    /// A new socket joins the poll. None: it could not.
+    /// Registers a new socket with the poll. Returns `None` on failure.
     fn add(&mut self, now: Time, stream: Stream) -> Option<Key> {
         let connection = Connection { socket: PeerConnection::new(stream), ends: false };
         match self.connections.insert(Some(Patience::PEER), connection) {
@@ -347,7 +347,7 @@ impl Peers {
         }
     }
 
-    /// Dialled connections of which the poll said something: TCP has answered, or failed.
+    /// Handles poll events on dialled connections, whose TCP handshake has completed or failed.
     fn finish_dials(&mut self, now: Time, replica: &mut Replica) {
         let is_dialled = |key: &Key| matches!(self.links.stage(*key), Some(Stage::Connecting(_)));
         let dialled: Vec<Key> = self.unsent.iter().chain(&self.readable).copied().filter(is_dialled).collect();
@@ -383,7 +383,7 @@ impl Peers {
         let turn = match filled {
             Ok(turn) => turn,
             Err(error) => {
-                // In TLS 1.3 the side that dials learns only now that its certificate is refused.
+                // In TLS 1.3 the dialling side learns only now that its certificate was refused.
                 if let Some(Stage::Asked(target)) = self.links.stage(key) {
                     self.complain_of_tls(now, target, &error);
                 }
@@ -405,7 +405,7 @@ impl Peers {
         }
     }
 
-    /// All whole frames that were received.
+    /// Processes all complete frames that were received.
     fn take_frames(&mut self, now: Time, key: Key, replica: &mut Replica) -> Result<(), Wrong> {
         while let Some(connection) = self.connections.get_mut(key) {
             match self.links.stage(key) {
@@ -415,7 +415,7 @@ impl Peers {
                     return take_messages(now, &mut connection.socket, (peer, watch), replica, arena, recorder, trace);
                 }
                 Some(Stage::Held) if !connection.socket.untaken().is_empty() => {
-                    return Err(Wrong::Senseless("it sent more before its HELLO was answered".to_owned()));
+                    return Err(Wrong::Senseless("it sent more data before its HELLO was answered".to_owned()));
                 }
                 Some(Stage::Connecting(_) | Stage::Held | Stage::Closing) | None => return Ok(()),
                 Some(stage) => {
@@ -428,7 +428,7 @@ impl Peers {
         Ok(())
     }
 
-    /// Does with a connection what was decided.
+    /// Applies a decision of [`Links`] to a connection.
     fn carry_out(&mut self, now: Time, key: Key, verdict: Verdict<Key>, replica: &mut Replica) {
         match verdict {
             Verdict::Wait | Verdict::Close => {}
@@ -440,10 +440,10 @@ impl Peers {
                 self.recorder.count(Counter::PeerConnections);
                 info!("connected with node {node}");
             }
-            // Out of this thread's poll, into the bulk worker's.
+            // Move the connection from this thread's poll to the bulk worker's.
             Verdict::Snapshot(node) => {
                 let fetcher = self.take_out(key).map(|mut socket| {
-                    // A probe only wants the answer, and the bulk worker may be busy. It meets any error again.
+                    // Flush now: a probe only wants the reply, and the bulk worker may be busy. Any error recurs there.
                     let _ = socket.flush();
                     Fetcher { node, socket }
                 });
@@ -463,7 +463,7 @@ impl Peers {
         self.carry_out(now, key, verdict, replica);
     }
 
-    /// Ends a connection, whatever its stage.
+    /// Closes a connection at any stage.
     fn close(&mut self, now: Time, key: Key, replica: &mut Replica, why: &str) {
         let was_there = self.take_out(key).is_some();
         match self.links.closed(now, key, replica) {
@@ -484,23 +484,23 @@ impl Peers {
         drop(self.take_out(key));
     }
 
-    /// Forgets a connection; none if its socket cannot be taken out of the poll.
+    /// Removes a connection and returns its socket. Returns `None` if it is unknown or cannot be deregistered from the poll.
     fn take_out(&mut self, key: Key) -> Option<PeerConnection> {
         let (connection, taken_out) = self.connections.take(key)?;
         if let Err(error) = taken_out {
-            warn!("cannot take a socket out of the poll: {error}");
+            warn!("cannot deregister a socket from the poll: {error}");
             return None;
         }
         Some(connection.socket)
     }
 
-    /// A warning about peers, which may last.
+    /// Logs a warning about peers. Repeats are throttled.
     pub(super) fn complain(&mut self, now: Time, text: String) {
         self.complaints.say(now, text);
     }
 }
 
-/// Messages of an admitted peer.
+/// Decodes the messages of an admitted peer and passes them to the replica.
 fn take_messages(
     now: Time,
     socket: &mut PeerConnection,
@@ -512,7 +512,7 @@ fn take_messages(
 ) -> Result<(), Wrong> {
     let mut spare = Vec::new();
     let senseless = |error: FrameError| Wrong::Senseless(error.to_string());
-    let unreadable = |error: &DecodeError| Wrong::Senseless(format!("node {peer} sent what cannot be read: {error}"));
+    let unreadable = |error: &DecodeError| Wrong::Senseless(format!("node {peer} sent a malformed message: {error}"));
     while let Some(frame) = socket.next_frame(limits::PEER_FRAME_BYTES_MAX).map_err(senseless)? {
         recorder.count(Counter::PeerFrames);
         if frame.number() == StartReport::NUMBER {
@@ -539,7 +539,7 @@ fn take_messages(
     Ok(())
 }
 
-/// Adds a key to a short list once.
+/// Adds a key to a short list, unless it is already there.
 fn note(keys: &mut Vec<Key>, key: Key) {
     if !keys.contains(&key) {
         keys.push(key);

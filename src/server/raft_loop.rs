@@ -1,6 +1,6 @@
-//! The raft thread: an event loop that owns the peers' sockets and the replica. It never touches a file and never blocks.
-//! In each iteration all input of sockets and mailboxes is handed in before timers (C-15); then one place hands on what
-//! follows from it.
+//! The raft thread: an event loop that owns the peer sockets and the replica. It never touches a file and never blocks.
+//! Each iteration passes all input from sockets and mailboxes to the replica before running timers (C-15), and then dispatches
+//! the resulting effects in one place.
 
 mod snapshots;
 
@@ -37,22 +37,22 @@ use crate::system;
 /// A batch of requests from an io thread.
 #[derive(Default)]
 pub(super) struct Requests {
-    /// The turn in which the first of them was decoded.
+    /// The time of the iteration in which the first request was decoded.
     at: Option<Time>,
     requests: Vec<Request>,
-    /// One of them that wants a receipt.
+    /// The request in this batch that asked for a receipt, if any.
     explained: Option<Explained>,
 }
 
-/// A batch of answers to an io thread.
+/// A batch of replies for an io thread.
 #[derive(Default)]
 pub(super) struct Completions {
     pub(super) completions: Vec<Completion>,
-    /// The receipt of one of them.
+    /// The receipt for one of the completions, if any.
     pub(super) receipt: Option<OpenReceipt>,
 }
 
-/// The way to and from one io thread.
+/// The links to and from one io thread.
 pub(super) struct IoLink {
     pub(super) requests: Receiver<Requests>,
     pub(super) completions: Sender<Completions>,
@@ -60,54 +60,55 @@ pub(super) struct IoLink {
 
 /// The raft thread's ends of its links.
 pub(super) struct Links {
-    /// By number of the io loop.
+    /// Indexed by io thread.
     pub(super) io: Vec<IoLink>,
     pub(super) appends: Sender<Vec<Queued>>,
     pub(super) persisted: Receiver<Vec<Persisted>>,
     pub(super) jobs: Sender<Vec<Job>>,
-    /// From the bulk worker.
+    /// Results from the bulk worker.
     pub(super) done: Receiver<Vec<Input>>,
     pub(super) names: Sender<Vec<LookUp>>,
     pub(super) found: Receiver<Vec<Found>>,
 }
 
-/// What the thread is made of.
+/// The state of the raft thread.
 pub(super) struct RaftLoop {
     replica: Replica,
     peers: Peers,
     place: Place<Poll>,
     links: Links,
-    /// A snapshot whose sender's name is being looked up.
+    /// A snapshot fetch that waits for the sender's name to be resolved.
     fetch: Option<FetchSnapshot>,
-    /// The last snapshot that was to be fetched was not.
+    /// The last snapshot fetch failed.
     has_fetch_failed: bool,
     recorder: Recorder,
     process: Arc<Process>,
-    /// Since when there have been writes that wait to be proposed together.
+    /// When the oldest of the writes that are held for batching arrived.
     waiting_since: Option<Time>,
     watchdog: Watchdog,
-    /// To be told once, when this node stops: it does not lead, or nobody else can.
+    /// Notified once during shutdown, when this node is not the leader or no other node can take over.
     handed_over: Option<mpsc::Sender<()>>,
     has_begun_to_hand_over: bool,
-    /// Damaged files wait until this node votes again in this cluster, theirs (C-34).
+    /// The cluster whose damaged files were set aside. They are kept until this node is a voter in that cluster again (C-34).
     set_aside: Option<ClusterId>,
-    /// This start has cut a torn tail off the log.
+    /// Recovery truncated a torn tail of the log at this start.
     is_torn: bool,
 }
 
 impl Requests {
-    /// The requests, to append to.
+    /// Returns the list of requests, for appending.
     pub(super) fn requests(&mut self) -> &mut Vec<Request> {
         &mut self.requests
     }
 
-    /// The last request wants a receipt; one of a batch gets it.
+    /// Asks for a receipt for the last request. Only one request per batch gets a receipt.
     pub(super) fn explain_last(&mut self, reply_to: ReplyTo, what: What, woken: Time) {
         let (position, decoded) = (self.requests.len() - 1, system::now());
         self.explained.get_or_insert(Explained { reply_to, what, position, woken, decoded });
     }
 
-    /// The number of its writes, large ones counting as several; none if it has other requests, or too many bytes to wait for company.
+    /// Returns the number of writes in the batch, counting large writes as several. Returns `None` if the batch must not be deferred,
+    /// because it has other requests, needs a receipt, or is too large.
     pub(super) fn deferrable_writes(&self) -> Option<usize> {
         let bytes = |request: &Request| match request {
             Request::Propose { body, .. } => Some(body.len()),
@@ -120,7 +121,7 @@ impl Requests {
         (self.explained.is_none() && bytes < limits::PROPOSALS_DEFERRED_BYTES_MAX).then_some(writes)
     }
 
-    /// It is about to be sent, for the first time or again.
+    /// Records the time of the first attempt to send this batch.
     pub(super) fn note_turn(&mut self, now: Time) {
         self.at.get_or_insert(now);
     }
@@ -149,7 +150,7 @@ impl Batch for Completions {
 }
 
 impl RaftLoop {
-    /// The raft thread of a node that connects with `peers`.
+    /// Creates the raft thread's state.
     pub(super) fn new(
         place: Place<Poll>,
         replica: Replica,
@@ -177,12 +178,12 @@ impl RaftLoop {
         }
     }
 
-    /// Of which cluster there are damaged files of a former disk.
+    /// Sets the cluster whose damaged files were set aside, if any.
     pub(super) fn with_data_set_aside(self, set_aside: Option<ClusterId>) -> RaftLoop {
         RaftLoop { set_aside, ..self }
     }
 
-    /// Whether this start has cut a torn tail off the log.
+    /// Sets whether recovery truncated a torn tail of the log at this start.
     pub(super) fn with_torn_tail(self, is_torn: bool) -> RaftLoop {
         RaftLoop { is_torn, ..self }
     }
@@ -192,12 +193,12 @@ impl RaftLoop {
         spawn("raft", self.place.stop.clone(), move || self.run())
     }
 
-    /// Until it is asked to stop.
+    /// Runs until the thread is asked to stop.
     fn run(mut self) {
         let mut events = Events::with_capacity(256);
         let mut effects = Effects::default();
         let mut seen = Seen::new(&self.replica.published());
-        let mut busy = true; // a fresh replica may have something to say
+        let mut busy = true; // a new replica may already have effects
         while !self.place.stop.is_asked() {
             self.sleep(&mut events, busy);
             let now = system::now();
@@ -216,7 +217,7 @@ impl RaftLoop {
             self.take_found(now);
             self.peers.timers(now, &mut self.replica, self.links.names.batch());
             self.replica.step(now, Input::Tick);
-            // Read anew: a promise must not count from before the message that asked for it (C-14).
+            // Read the clock again: a promise must not start before the arrival of the message that requested it (C-14).
             let now = system::now();
             busy = self.dispatch(now, &mut effects, &mut seen);
             if self.process.gauges.is_stopping() {
@@ -228,11 +229,11 @@ impl RaftLoop {
             self.flush_links();
             self.publish_peers();
         }
-        // The process is about to end: taking the state machine apart key by key would only hold it up.
+        // The process is about to exit, and freeing the state machine key by key would only delay that.
         std::mem::forget(self);
     }
 
-    /// The process is about to stop. True: there is something to dispatch.
+    /// Advances the leadership transfer at shutdown. Returns true if there are effects to dispatch.
     fn hand_over(&mut self, now: Time) -> bool {
         let begins = !std::mem::replace(&mut self.has_begun_to_hand_over, true);
         if begins {
@@ -240,17 +241,17 @@ impl RaftLoop {
         }
         if self.replica.may_stop() {
             if let Some(tell) = self.handed_over.take() {
-                let _ = tell.send(()); // nobody waits for it any more
+                let _ = tell.send(()); // the main thread may have stopped waiting
             }
         }
         begins
     }
 
-    /// Waits for readiness, a wake or a deadline; not at all if something is there already.
+    /// Waits for a socket event, a wakeup or a deadline. Does not block if work is pending.
     fn sleep(&mut self, events: &mut Events, busy: bool) {
         let now = system::now();
         let hold = self.replica.hold(now);
-        // Batches of each io thread may be left lying: together they must be fewer than the missing writes.
+        // Each io thread may defer the wakeup for its batches, as long as together they hold fewer writes than the hold still needs.
         let share = hold.map_or(0, |hold| hold.missing.div_ceil(self.links.io.len()));
         self.links.io.iter().for_each(|io| io.requests.defer_below(share));
         let waits_for_followers = hold.is_some() && self.replica.raft().is_some_and(Raft::waits_for_followers);
@@ -287,7 +288,7 @@ impl RaftLoop {
         })
     }
 
-    /// Reads are asked for at once, writes when it is their turn.
+    /// Passes client requests to the replica. Reads start immediately, while writes may be held for batching.
     fn take_requests(&mut self, now: Time) {
         let mut begun = None;
         let Self { links, replica, peers, recorder, waiting_since, .. } = self;
@@ -314,7 +315,7 @@ impl RaftLoop {
         }
     }
 
-    /// Lets the writes that have waited into the log, if it is time.
+    /// Proposes the held writes, if they are due.
     fn propose_waiting(&mut self, now: Time, begun: &mut Option<Time>) {
         let Some(since) = self.waiting_since else { return };
         let before = begun.unwrap_or_else(system::now);
@@ -348,7 +349,7 @@ impl RaftLoop {
     }
 
     fn take_found(&mut self, now: Time) {
-        let mut all = Vec::new(); // allocates only when there is something
+        let mut all = Vec::new(); // allocates only if a lookup has completed
         while let Some(mut batch) = self.links.found.take() {
             all.append(&mut batch);
         }
@@ -360,7 +361,7 @@ impl RaftLoop {
         }
     }
 
-    /// Dispatches everything that follows from the inputs. True: there is more, for the next iteration.
+    /// Dispatches the replica's effects. Returns true if some remain for the next iteration.
     fn dispatch(&mut self, now: Time, effects: &mut Effects, seen: &mut Seen) -> bool {
         for _ in 0..limits::EFFECT_ROUNDS_MAX {
             self.replica.effects(now, effects);
@@ -406,7 +407,7 @@ impl RaftLoop {
         true
     }
 
-    /// Marks the data directory and ends the process, or restarts it with a new disk.
+    /// Marks the data directory and exits the process, or restarts it with a new disk id.
     fn stop(&self, Stop { exit_code, text, mark }: Stop) -> ! {
         let (disk, data) = (&self.process.disk, &self.process.config.data);
         let renew = |why: &str| -> ! {
@@ -431,7 +432,7 @@ impl RaftLoop {
         end(&Stop { exit_code, text, mark })
     }
 
-    /// The append goes to the wal before anything else is done, so that its sync runs beside the rest.
+    /// Sends the append to the wal thread before other effects are dispatched, so that its sync runs in parallel with them.
     fn append(&mut self, effects: &mut Effects) {
         let Some(append) = effects.append.take() else { return };
         self.peers.trace.handed(&append, system::now);
@@ -439,7 +440,7 @@ impl RaftLoop {
         self.links.appends.flush();
     }
 
-    /// The answer that was kept for its receipt.
+    /// Sends the reply that was held back until its receipt was complete.
     fn release_explained(&mut self) {
         let Some((reply_to, completion, receipt)) = self.peers.release_explained(system::now()) else { return };
         let batch = self.links.io[usize::from(reply_to.io_loop)].completions.batch();
@@ -456,7 +457,7 @@ impl RaftLoop {
         self.process.gauges.set_peers(queued.map(|(node, queued)| PeerLevel { node, queued, matched: matched(node) }));
     }
 
-    /// A link that is busy keeps filling; its consumer wakes this thread when a batch comes back.
+    /// Flushes the outgoing links. A busy link keeps filling its batch, and its consumer wakes this thread when it returns a batch.
     fn flush_links(&mut self) {
         self.links.appends.flush();
         self.links.jobs.flush();
@@ -467,8 +468,8 @@ impl RaftLoop {
     }
 }
 
-/// Steps the requests of a batch up to one that wants a receipt, and looks where that stands in the log. The receipt tells how long
-/// it took, so it does not wait for company, and neither do those before it.
+/// Passes a batch's requests to the replica up to the one that wants a receipt, and records that request's position in the log.
+/// The receipt reports latency, so this request and those before it are proposed without waiting for batching.
 fn begin_to_follow(
     now: Time,
     explained: Explained,
@@ -492,14 +493,14 @@ fn begin_to_follow(
     }
 }
 
-/// Says why, and ends the process.
+/// Logs the reason and exits the process.
 pub(super) fn end(stop: &Stop) -> ! {
     error!("stopping: {}", stop.text);
     logging::say(format_args!("{}", stop.text));
     logging::end_process(stop.exit_code)
 }
 
-/// What was last seen of the replica, to say and count what changes.
+/// The replica's last observed state, used to log and count changes.
 struct Seen {
     published: Arc<Published>,
     term: Term,
@@ -507,7 +508,7 @@ struct Seen {
     leader: Option<NodeId>,
     commit: Index,
     is_paused: bool,
-    /// The append whose way to a majority is watched: its last entry, and when it was handed to the log.
+    /// The append whose time to commit is being measured: its last index, and when it was sent to the wal thread.
     watched: Option<(Index, Time)>,
 }
 
@@ -524,7 +525,7 @@ impl Seen {
         }
     }
 
-    /// Watches one append of a leader at a time.
+    /// Starts timing a leader's append, unless another is being timed.
     fn look_at_append(&mut self, effects: &Effects) {
         let last = effects.append.as_ref().and_then(|append| append.entries.last());
         if let (None, Some(last), Role::Leader) = (self.watched, last, self.published.role()) {
@@ -532,7 +533,7 @@ impl Seen {
         }
     }
 
-    /// `derives`: when this iteration began to derive what follows from its inputs.
+    /// Logs and counts changes since the last call. `derives` is the time at which this iteration began to compute effects.
     fn look(&mut self, derives: Time, recorder: &mut Recorder) {
         self.look_at_commit(derives, recorder);
         let is_paused = self.published.paused();

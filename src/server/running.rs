@@ -1,4 +1,4 @@
-//! A server that runs: SIGHUP changes its settings, another signal ends it.
+//! A running server: reloading its settings on SIGHUP, and stopping it.
 
 use std::sync::{mpsc, Arc};
 use std::time::Duration;
@@ -12,42 +12,42 @@ use super::threads::{end, Running};
 use crate::logging;
 use crate::supervisor::Supervisor;
 
-/// The threads, and what the process's first thread needs to look after them.
+/// The server's threads, and the state that the main thread needs to manage them.
 pub(super) struct Server {
-    /// The threads that are waited for, in the order in which they end; those of a group end beside each other.
+    /// The threads to join, in shutdown order. The threads of one group stop concurrently.
     pub(super) threads: Vec<Vec<Running>>,
-    /// As the settings were read last.
+    /// The most recently loaded settings.
     pub(super) loaded: Config,
     pub(super) process: Arc<Process>,
     pub(super) supervisor: Supervisor,
-    /// The raft thread says when nobody waits for this node's lead any more.
+    /// Receives a message from the raft thread when no leadership transfer is pending any more.
     pub(super) handed_over: mpsc::Receiver<()>,
 }
 
 impl Server {
-    /// Ends the threads, those that produce work before those that do it.
+    /// Stops the threads, producers before consumers.
     pub(super) fn stop(self) {
         self.process.gauges.set_stopping();
         self.supervisor.stopping();
-        // A leader lets another node lead first: clients then wait for a few round trips, not for an election timeout.
+        // A leader transfers leadership first, so that clients wait for a few round trips and not for an election timeout.
         self.threads.iter().flatten().for_each(Running::wake);
         let _ = self.handed_over.recv_timeout(Duration::from_millis(limits::HANDOVER_MS_MAX));
         self.threads.into_iter().for_each(end);
     }
 
-    /// Takes over what can be taken over from new settings, and says what that was and what needs a restart.
+    /// Applies the reloadable settings, and logs which settings were applied and which need a restart.
     pub(super) fn reload(&mut self, read: Result<Config, String>) {
         let started = &self.process.config;
         let read = read.and_then(|new| {
             match started.segment_bytes < limits::segment_bytes_min(new.key_bytes_max, new.value_bytes_max) {
-                true => Err("a segment as this server writes it cannot hold the largest entry".to_owned()),
+                true => Err("the largest entry would not fit in a segment of the size that this server was started with".to_owned()),
                 false => Ok(new),
             }
         });
         self.process.live.set_rejected_reload(read.as_ref().err().cloned());
         let new = match read {
             Ok(new) => new,
-            Err(why) => return warn!("SIGHUP: nothing is changed: {why}"),
+            Err(why) => return warn!("SIGHUP: no settings were changed: {why}"),
         };
         let is_reloadable = |key: &&str| RELOADABLE.contains(key);
         let reloaded: Vec<&str> = self.loaded.differences(&new).into_iter().filter(is_reloadable).collect();

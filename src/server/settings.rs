@@ -1,4 +1,4 @@
-//! What a server runs with. `config` makes it from what was typed.
+//! The settings of a server. The `config` module builds them from the user's input.
 
 use std::io;
 use std::path::PathBuf;
@@ -21,50 +21,50 @@ use crate::net::tls::{Credentials, Files, Mode};
 use crate::restore::damaged::Former;
 use crate::system;
 
-/// A valid configuration. Nothing behind this point asks again.
+/// A validated configuration. The server does not check it again.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This node.
+    /// This node's id.
     pub id: NodeId,
-    /// Its name for people; may be empty.
+    /// A human-readable name; may be empty.
     pub name: String,
-    /// Its directory.
+    /// The data directory.
     pub data: PathBuf,
     /// The initial members, sorted by id, this node included; incarnations are not known yet (0).
     pub members: Vec<Member>,
-    /// Where the cluster is looked for that is to admit this node; empty: it may form one.
+    /// Addresses of an existing cluster to join. If empty, the node may form a new cluster.
     pub join: Vec<String>,
-    /// After so long without a member's disk, another one of that node takes its place; none: only on an operator's wish.
+    /// How long a member's disk must be absent before a new disk of the same node replaces it. `None` leaves this to the operator.
     pub replace_lost_after: Option<Span>,
     /// The feature level does not rise while this node leads (C-36).
     pub is_level_held: bool,
-    /// How linearizable reads are permitted (C-14).
+    /// How linearizable reads get their read permit (C-14).
     pub reads_by: ReadsBy,
-    /// Where clients come in.
+    /// The listen address for clients.
     pub listen_client: ListenAt,
-    /// Where peers come in.
+    /// The listen address for peers.
     pub listen_peer: ListenAt,
-    /// Where `/metrics`, `/livez`, `/readyz` and `/status` are; none = nowhere.
+    /// The listen address for `/metrics`, `/livez`, `/readyz` and `/status`; `None` disables it.
     pub listen_admin: Option<AdminListen>,
     /// The Redis ports.
     pub redis: RedisConfig,
-    /// Where only `/livez` and `/readyz` are; none = nowhere.
+    /// The listen address for `/livez` and `/readyz` only; `None` disables it.
     pub listen_probes: Option<ListenAt>,
     /// The network is trusted.
     pub is_insecure: bool,
-    /// None: `tls` is `off`.
+    /// `None` if `tls` is `off`.
     pub tls: Option<TlsConfig>,
-    /// Threads for clients; at least 1.
+    /// The number of threads that serve clients; at least 1.
     pub io_threads: u16,
     /// The smallest election timeout.
     pub election_timeout_min: Span,
-    /// The leader's interval.
+    /// The interval between the leader's heartbeats.
     pub heartbeat: Span,
-    /// How to log.
+    /// Options of the server log.
     pub logging: logging::Options,
-    /// Size of a segment.
+    /// The size of a log segment.
     pub segment_bytes: u64,
-    /// Segments are written around the page cache where the file system is fit for that.
+    /// Segments are written with direct I/O if the file system supports it.
     pub is_direct_io: bool,
     /// Longest key that can be created.
     pub key_bytes_max: usize,
@@ -72,27 +72,27 @@ pub struct Config {
     pub value_bytes_max: usize,
     /// Requests in progress per io thread (C-26).
     pub credits: u32,
-    /// Connections of clients from one IP address; 0 = no bound.
+    /// The maximum number of client connections from one IP address; 0 means unlimited.
     pub clients_per_address: u32,
-    /// The system may write the memory of the process to a file.
+    /// Whether core dumps are allowed.
     pub may_dump_core: bool,
-    /// The memory that this process may have, in bytes; none if the system does not tell.
+    /// The process's memory limit in bytes, if the system reports one.
     pub memory: Option<u64>,
-    /// The shares of that memory.
+    /// The division of that memory among its uses.
     pub budgets: Budgets,
     /// Memory for read buffers of clients.
     pub pool_bytes: usize,
-    /// Bytes of the state beyond which it does not grow.
+    /// The maximum size of the state, in bytes.
     pub state_bytes_max: u64,
-    /// Bytes of applied entries after which a snapshot is due, at least.
+    /// The minimum number of bytes of applied entries between snapshots.
     pub snapshot_log_bytes: u64,
-    /// Bytes of snapshots written in a second, and as many sent.
+    /// The rate limit for writing snapshots and, separately, for sending them.
     pub snapshot_bytes_per_second: u64,
-    /// What is allowed but unwise; to be logged once logging runs.
+    /// Warnings about valid but unwise settings, to be logged once logging has started.
     pub warnings: Vec<String>,
 }
 
-/// The settings that SIGHUP reloads; for all others a server says that it needs a restart.
+/// The settings that SIGHUP reloads. If any other setting changes, the server reports that it needs a restart.
 pub const RELOADABLE: &[&str] = &[
     "cluster-level",
     "reads",
@@ -113,7 +113,7 @@ impl Config {
         self.tls.as_ref().map_or(Mode::Off, |tls| tls.credentials.policy.mode)
     }
 
-    /// Why this node cannot listen yet, if a name of its own has no address.
+    /// Returns the error for the first listen address whose host name does not resolve yet.
     pub fn unknown_name(&self) -> Option<&str> {
         let admin = self.listen_admin.as_ref().map(|admin| &admin.at);
         let places = [Some(&self.listen_client), Some(&self.listen_peer), admin, self.listen_probes.as_ref()];
@@ -125,8 +125,8 @@ impl Config {
             .map(String::as_str)
     }
 
-    /// For the replica. `formation`: what a restored node forms; others form a random cluster of the settings' members, and a node
-    /// that has lost the data of a `former` disk none.
+    /// Builds the replica's settings. A restored node forms the cluster `formation`. Other nodes form a cluster with a random id and the
+    /// configured members, except that a node that lost the data of a `former` disk forms no cluster.
     pub(super) fn of_replica(
         &self,
         incarnation: Incarnation,
@@ -166,7 +166,7 @@ impl Config {
         })
     }
 
-    /// For the Redis front end.
+    /// Builds the settings of the Redis front end.
     pub(super) fn of_redis(&self) -> redis::Settings {
         let port = |at: &ListenAt| Some(i32::from(at.addresses.as_ref().ok()?.first()?.port()));
         let offset = |at: &Option<ListenAt>| Some(port(at.as_ref()?)? - port(&self.listen_client)?);
@@ -182,7 +182,7 @@ impl Config {
         }
     }
 
-    /// The keys whose values differ. Where a default follows from another key, only that one is named.
+    /// Returns the keys whose values differ. If a default is derived from another key, only that other key is listed.
     pub(super) fn differences(&self, new: &Config) -> Vec<&'static str> {
         let admin = |config: &Config| config.listen_admin.as_ref().map(|admin| admin.at.name.clone());
         let probes = |config: &Config| config.listen_probes.as_ref().map(|at| at.name.clone());
@@ -230,14 +230,14 @@ impl Config {
     }
 }
 
-/// TLS as the settings and their files were when they were read.
+/// The TLS settings, and the contents of the TLS files when the settings were read.
 #[derive(Clone, Debug)]
 pub struct TlsConfig {
-    /// Where the files are.
+    /// The paths of the TLS files.
     pub files: Files,
-    /// The host of this node's client address, which clients look for in its certificate.
+    /// The host in this node's client address. Clients expect it in the node's certificate.
     pub host: Option<String>,
-    /// Made of the files.
+    /// The credentials built from the files.
     pub credentials: Arc<Credentials>,
 }
 
@@ -257,7 +257,7 @@ impl TlsConfig {
     }
 }
 
-/// The settings that io threads look at anew for each request, and the raft thread for each batch.
+/// Reloadable settings. The io threads read them for each request, and the raft thread for each batch.
 #[derive(Debug)]
 pub(super) struct Live {
     key_bytes_max: AtomicUsize,
@@ -267,7 +267,7 @@ pub(super) struct Live {
     reads_by: AtomicU8,
     /// Settings that have changed, and take effect only at a restart.
     awaiting_restart: Mutex<Vec<&'static str>>,
-    /// Why the last reload has changed nothing.
+    /// The reason why the last reload was rejected.
     rejected_reload: Mutex<Option<String>>,
 }
 
@@ -295,7 +295,7 @@ impl Live {
         self.value_bytes_max.load(Ordering::Relaxed)
     }
 
-    /// Bytes of the state beyond which it does not grow.
+    /// The maximum size of the state, in bytes.
     pub(super) fn state_bytes_max(&self) -> u64 {
         self.state_bytes_max.load(Ordering::Relaxed)
     }
@@ -314,12 +314,12 @@ impl Live {
         }
     }
 
-    /// The largest frame that a client may send. Keys that are stored may be longer than new ones.
+    /// The largest frame that a client may send. Existing keys may be longer than the current limit for new keys.
     pub(super) fn frame_bytes_max(&self) -> usize {
         protocol::frame::client_frame_bytes_max(limits::KEY_BYTES_MAX, self.value_bytes_max())
     }
 
-    /// Counters for `status`: the settings that clients notice, to be compared between nodes, and those that await a restart.
+    /// Returns counters for `status`: the settings that affect clients, for comparison between nodes, and the settings that await a restart.
     pub(super) fn counters(&self, started: &Config) -> Vec<(String, u64)> {
         let client_certs = started.tls.as_ref().map(|tls| tls.credentials.policy.requires_client_certs.into());
         let settings = [
@@ -336,17 +336,17 @@ impl Live {
             .collect()
     }
 
-    /// The finding about the last reload, if it has failed.
+    /// Returns a warning for the status if the last reload was rejected.
     pub(super) fn rejected_reload(&self) -> Option<String> {
         let why = self.rejected_reload.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
-        Some(format!("the last reload has changed nothing; correct the settings, and reload again: {why}"))
+        Some(format!("the last reload was rejected; correct the settings and reload again: {why}"))
     }
 
     pub(super) fn set_rejected_reload(&self, why: Option<String>) {
         *self.rejected_reload.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }
 
-    /// The values of `new` count from the next request on.
+    /// Applies the values of `new`. They take effect with the next request.
     pub(super) fn set(&self, new: &Config, awaiting_restart: &[&'static str]) {
         *self.awaiting_restart.lock().unwrap_or_else(PoisonError::into_inner) = awaiting_restart.to_vec();
         self.key_bytes_max.store(new.key_bytes_max, Ordering::Relaxed);
@@ -360,7 +360,7 @@ impl Live {
 /// The settings for Redis clients.
 #[derive(Clone, Debug, Default)]
 pub struct RedisConfig {
-    /// The plain port and the cluster port; none = off.
+    /// The plain port and the cluster port; `None` disables a port.
     pub listen: [Option<ListenAt>; 2],
     /// How long a command waits for a leader.
     pub leader_wait: Span,
@@ -375,11 +375,11 @@ impl RedisConfig {
     }
 }
 
-/// Where the admin endpoints are.
+/// The listen address of the admin endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminListen {
     /// The addresses.
     pub at: ListenAt,
-    /// Set explicitly: a taken port is fatal. Otherwise the server goes on without.
+    /// Whether the address was set explicitly. If so, failure to bind is fatal; otherwise the server runs without the admin port.
     pub is_asked_for: bool,
 }

@@ -1,4 +1,4 @@
-//! Notices a disk whose syncs are slow, for `status` and the log.
+//! Detects a disk whose syncs are slow, and reports it in `status` and the server log.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -8,12 +8,12 @@ use log::warn;
 
 /// The duration from which a sync counts as slow, in milliseconds.
 const SLOW_MS: u64 = 250;
-/// The number of consecutive slow syncs after which a disk is reported. Healthy disks have single ones.
+/// The number of consecutive slow syncs after which a disk is reported. Healthy disks have isolated slow syncs.
 const SLOW_SYNCS: u32 = 5;
-/// An idle node repeats its finding for so long, and the log gets it at most this often, in seconds.
+/// How long an idle node keeps reporting a slow disk, and the minimum interval between log warnings, in seconds.
 const MEMORY_S: u64 = 60;
 
-/// The newest run of slow syncs. Only the log's thread writes it.
+/// The latest run of slow syncs. Only the wal thread writes to it.
 #[derive(Debug, Default)]
 pub(super) struct SlowDisk {
     in_a_row: AtomicU32,
@@ -23,7 +23,7 @@ pub(super) struct SlowDisk {
 }
 
 impl SlowDisk {
-    /// Records a sync. A fast one costs one load.
+    /// Records a sync. A fast sync costs one atomic load.
     pub(super) fn synced(&self, start: Time, end: Time) {
         let (ms, in_a_row) = ((end - start).as_millis(), self.in_a_row.load(Relaxed));
         if ms < SLOW_MS {
@@ -41,7 +41,7 @@ impl SlowDisk {
         }
     }
 
-    /// The finding, while it is current.
+    /// Returns the warning, if the disk currently counts as slow.
     pub(super) fn note(&self, now: Time) -> Option<String> {
         let is_current = now.since(Time(self.last_ended.load(Relaxed))) < Span::secs(MEMORY_S);
         (is_current && self.in_a_row.load(Relaxed) >= SLOW_SYNCS).then(|| {

@@ -1,11 +1,11 @@
-//! Asking a thread to end.
+//! A flag that asks a thread to stop.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 
 use engine::mailbox::Parking;
 
-/// One thread's end, to be asked for once.
+/// The stop flag of one thread. It cannot be reset.
 #[derive(Clone)]
 pub struct StopSwitch {
     asked: Arc<AtomicBool>,
@@ -13,12 +13,12 @@ pub struct StopSwitch {
 }
 
 impl StopSwitch {
-    /// For the thread that sleeps in `parking`.
+    /// Creates the flag for the thread that sleeps in `parking`.
     pub fn new(parking: Arc<Parking>) -> StopSwitch {
         StopSwitch { asked: Arc::new(AtomicBool::new(false)), parking }
     }
 
-    /// Asks the thread to end, and wakes it. `notify` has the fence that makes a thread about to sleep see the flag.
+    /// Asks the thread to stop, and wakes it. The fence in `notify` ensures that a thread about to sleep sees the flag.
     pub fn ask(&self) {
         self.asked.store(true, Ordering::Release);
         self.parking.notify();
@@ -29,7 +29,7 @@ impl StopSwitch {
         self.parking.notify();
     }
 
-    /// Whether it was asked to. To be looked at before sleeping, too.
+    /// Whether the thread was asked to stop. The thread must also check this before it sleeps.
     pub fn is_asked(&self) -> bool {
         self.asked.load(Ordering::Acquire)
     }

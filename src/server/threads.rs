@@ -1,4 +1,4 @@
-//! Threads: where each waits and is woken, how it is started, and how it ends.
+//! Starting, waking and stopping threads.
 
 use std::io;
 use std::sync::Arc;
@@ -10,17 +10,17 @@ use mio::{Poll, Waker};
 use super::stop::StopSwitch;
 use crate::net::sockets::WAKER;
 
-/// Where a thread waits; made before the thread, so that links can be made between them.
+/// A thread's means of sleeping, being woken and being stopped. Created before the thread, so that links can be set up first.
 pub(super) struct Place<W> {
-    /// What it waits in.
+    /// The poll or park in which the thread sleeps.
     pub(super) wait: W,
-    /// Wakes it.
+    /// Wakes the thread.
     pub(super) parking: Arc<Parking>,
-    /// Ends it.
+    /// Stops the thread.
     pub(super) stop: StopSwitch,
 }
 
-/// A thread that is waited for when the process ends.
+/// A thread that is joined at shutdown.
 pub(super) struct Running {
     thread: JoinHandle<()>,
     stop: StopSwitch,
@@ -32,14 +32,14 @@ struct PollWaker(Waker);
 impl Wake for PollWaker {
     fn wake(&self) {
         if let Err(error) = self.0.wake() {
-            // The eventfd cannot be written: the sleeper would never notice, and nothing can be done about it here.
+            // The eventfd cannot be written, so the thread would never wake up. There is no way to recover.
             panic!("a thread cannot be woken: {error}");
         }
     }
 }
 
 impl Place<Poll> {
-    /// For a thread with sockets.
+    /// Creates the waiting state for a thread that polls sockets.
     pub(super) fn in_poll() -> io::Result<Place<Poll>> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), WAKER)?;
@@ -48,7 +48,7 @@ impl Place<Poll> {
 }
 
 impl Place<Arc<ThreadPark>> {
-    /// For a thread without sockets.
+    /// Creates the waiting state for a thread without sockets.
     pub(super) fn in_park() -> Place<Arc<ThreadPark>> {
         let park = Arc::new(ThreadPark::default());
         Place::new(park.clone(), Parking::new(park))
@@ -60,7 +60,7 @@ impl<W> Place<W> {
         Place { wait, stop: StopSwitch::new(parking.clone()), parking }
     }
 
-    /// A link from this thread to another one.
+    /// Creates a link from this thread to `other`.
     pub(super) fn link_to<B: Batch, O>(&self, other: &Place<O>) -> (Sender<B>, Receiver<B>) {
         link(other.parking.clone(), self.parking.clone())
     }
@@ -73,17 +73,17 @@ pub(super) fn spawn(name: &str, stop: StopSwitch, run: impl FnOnce() + Send + 's
 }
 
 impl Running {
-    /// Something has changed that it looks at.
+    /// Wakes the thread, so that it notices a change in shared state.
     pub(super) fn wake(&self) {
         self.stop.wake();
     }
 }
 
-/// Ends the threads of a group: asks all of them before it waits for any, since each may take its time to answer what it owes.
+/// Stops a group of threads. All are asked before any is joined, because each may need time to answer its requests in flight.
 pub(super) fn end(group: Vec<Running>) {
     group.iter().for_each(|running| running.stop.ask());
     for Running { thread, .. } in group {
-        // A panic has ended the process already.
+        // `join` cannot fail: a panic would already have exited the process.
         let _ = thread.join();
     }
 }
@@ -94,7 +94,7 @@ mod tests {
 
     use super::*;
 
-    /// Each of two threads ends only when the other one was asked, too.
+    /// Each of two threads exits only after the other was also asked to stop.
     #[test]
     fn the_threads_of_a_group_are_all_asked_before_one_is_waited_for() {
         let switches: Vec<StopSwitch> = (0..2).map(|_| Place::in_park().stop).collect();

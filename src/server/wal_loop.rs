@@ -1,5 +1,5 @@
-//! The thread that owns the log's files ([`LogWriter`]). What waits for a sync rides in its append and leaves this thread only after it
-//! (C-10). A failed sync ends the process (C-6).
+//! The thread that owns the log's files ([`LogWriter`]). Messages that depend on a sync travel inside their append, and leave this thread
+//! only after the sync (C-10). A failed sync exits the process (C-6).
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,42 +24,42 @@ use crate::background::{Background, Task};
 use crate::logging;
 use crate::system;
 
-/// An append on its way to the wal.
+/// An append queued for the wal thread.
 pub(super) struct Queued {
-    /// What to append.
+    /// The data to append.
     pub(super) append: Append,
     /// When the raft thread handed it over.
     pub(super) at: Time,
 }
 
-/// An append on its way back: durable.
+/// A durable append, returned to the raft thread.
 pub(super) struct Persisted {
-    /// Which append.
+    /// Identifies the append.
     pub(super) sequence: AppendSequence,
-    /// May be sent now.
+    /// Messages that waited for the sync and may now be sent.
     pub(super) waiting: Vec<Envelope>,
-    /// The append's vector, empty, to be used again.
+    /// The append's emptied vector, for reuse.
     pub(super) entries: Vec<Entry>,
-    /// From its hand-over to the start of its group, in microseconds.
+    /// The time from being queued until its group commit began, in microseconds.
     pub(super) queue_us: u32,
-    /// The group's commit, in microseconds.
+    /// The duration of the group commit, in microseconds.
     pub(super) sync_us: u32,
 }
 
-/// What the thread is made of.
+/// The state of the wal thread.
 pub(super) struct WalLoop {
     writer: LogWriter,
     appends: Receiver<Vec<Queued>>,
     persisted: Sender<Vec<Persisted>>,
     place: Place<Arc<ThreadPark>>,
-    /// Prepares segments; woken when the next one is wanted.
+    /// Wakes the bulk worker when the next segment must be prepared.
     bulk_worker: Arc<Parking>,
     recorder: Recorder,
     background: Background,
     slow_disk: Arc<SlowDisk>,
 }
 
-/// Part of an append that has joined the group.
+/// The remaining fields of an append whose data was added to the current group commit.
 struct InGroup {
     sequence: AppendSequence,
     waiting: Vec<Envelope>,
@@ -86,7 +86,7 @@ impl WalLoop {
         spawn("wal", self.place.stop.clone(), move || self.run())
     }
 
-    /// Until it is asked to stop and nothing is queued that can be written.
+    /// Runs until the thread is asked to stop and has written all queued appends that it can.
     fn run(mut self) {
         let mut written = WriteAmplification::new(self.writer.write_stats());
         let preparer = self.writer.preparer();
@@ -106,7 +106,7 @@ impl WalLoop {
             }
             let Some(committed) = self.commit(&mut group) else {
                 if self.place.stop.is_asked() {
-                    return; // nobody was told of what is in the group
+                    return; // nothing in the group has been acknowledged
                 }
                 self.wait_for_space();
                 continue;
@@ -117,7 +117,7 @@ impl WalLoop {
         }
     }
 
-    /// Logs how the segments are written: once there is one, and if that changes.
+    /// Logs whether direct I/O is used, once the first segment exists and whenever that changes.
     fn tell_writes(&self, told: &mut Option<Writes>) {
         let writes = self.writer.wal().writes();
         match writes.filter(|_| std::mem::replace(told, writes) != writes) {
@@ -127,8 +127,8 @@ impl WalLoop {
         }
     }
 
-    /// Moves what is queued into the group, as much as one sync should carry. The batch vectors go back before the sync,
-    /// so that they fill during it.
+    /// Moves queued appends into the group, up to the limit for one sync. The batch vectors are returned before the sync, so that
+    /// the raft thread can fill them during it.
     fn take(&mut self, queue: &mut VecDeque<Queued>, group: &mut Vec<InGroup>) {
         while let Some(mut batch) = self.appends.take() {
             queue.extend(batch.drain(..));
@@ -150,8 +150,8 @@ impl WalLoop {
         }
     }
 
-    /// One commit for the group; everything that waited for it goes back to the raft thread. None: the disk is full, and the
-    /// group stays as it is.
+    /// Commits the group, returns its appends to the raft thread, and returns the completion time. If the disk is full, returns `None`
+    /// and leaves the group unchanged.
     fn commit(&mut self, group: &mut Vec<InGroup>) -> Option<Time> {
         let start = system::now();
         let synced = match self.writer.commit() {
@@ -180,18 +180,18 @@ impl WalLoop {
         Some(end)
     }
 
-    /// A full disk is waited for: the node goes on as one whose disk hangs (C-41). Everything else ends the process.
+    /// Records a full disk, which the node treats like a stalled disk (C-41). Any other error exits the process.
     fn is_full_or_fail(&self, error: &WalError) {
         if !error.is_no_space() {
             fail(error);
         }
         if self.background.failure(Task::WriteLog).is_none() {
-            warn!("the log waits for space: {error}");
+            warn!("log writes are waiting for free disk space: {error}");
         }
         self.background.failed(Task::WriteLog, error);
     }
 
-    /// Until there may be some again. What snapshots cover leaves meanwhile.
+    /// Removes segments that snapshots cover, then sleeps before the write is retried.
     fn wait_for_space(&mut self) {
         self.persisted.flush();
         self.shorten();
@@ -202,7 +202,7 @@ impl WalLoop {
         self.place.parking.awake();
     }
 
-    /// Nothing is queued: the empty Batch after a quiet while (C-3), else sleep.
+    /// Handles an idle log: writes the empty Batch after a quiet period (C-3), and otherwise sleeps.
     fn rest(&mut self, last_commit: Time, written: &mut WriteAmplification) {
         self.persisted.flush();
         let now = system::now();
@@ -229,7 +229,7 @@ impl WalLoop {
     }
 }
 
-/// The log cannot go on: the process ends before anything else leaves it (C-6).
+/// Exits immediately after a fatal log error, before the process can send anything else (C-6).
 pub(super) fn fail(error: &WalError) -> ! {
     logging::say(format_args!("the log cannot be written: {error}"));
     logging::end_process_at_once(error.exit_code())
@@ -239,8 +239,8 @@ fn micros(span: Span) -> u32 {
     u32::try_from(span.as_micros()).unwrap_or(u32::MAX)
 }
 
-/// Watches how many bytes the disk is made to write for those that were appended: a page cache with large folios turns
-/// a small append into a megabyte, and a change of kernel or file system can bring that back at any time.
+/// Compares the bytes written to the disk with the bytes appended. A page cache with large folios turns a small append into a
+/// megabyte of writes, and a change of kernel or file system can reintroduce that at any time.
 struct WriteAmplification {
     counted: WriteStats,
     looked: Time,
@@ -252,7 +252,7 @@ impl WriteAmplification {
         WriteAmplification { counted: stats, looked: Time(0), warned: false }
     }
 
-    /// Counts what was written since the last look, a few times a second at most (it takes a system call).
+    /// Counts the bytes written since the last check. Runs at most a few times per second, because it needs a system call.
     fn look(&mut self, recorder: &mut Recorder, writer: &LogWriter, now: Time, quiet: bool) {
         if !quiet && now - self.looked < Span::millis(500) {
             return;
@@ -270,7 +270,7 @@ impl WriteAmplification {
             self.warned = true;
             warn!(
                 "{syncs} syncs of {appended} appended bytes made the disk write {written} bytes, where {expected} were \
-                 expected: this kernel and file system are a bad pair for small appends"
+                 expected: this kernel and file system handle small appends inefficiently"
             );
         }
     }
@@ -317,7 +317,7 @@ mod tests {
         }
         appends.flush();
         let metrics = Metrics::default();
-        place.stop.ask(); // ends once nothing is queued
+        place.stop.ask(); // exits once the queue is empty
         WalLoop {
             slow_disk: Arc::default(),
             writer: LogWriter::new(wal),

@@ -1,4 +1,4 @@
-//! Who may see `/metrics` and `/status` once `default` is restricted: any user, by certificate or by Basic authentication (C-63).
+//! Authentication for `/metrics` and `/status`. Once `default` is restricted, they need any user's certificate or password (C-63).
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,7 +12,7 @@ use crate::net::stream::Stream;
 use crate::server::passwords::{caller_of, Attempt, Verdict};
 use crate::server::process::{Process, BARRED};
 
-/// The admin port's requests that wait for the passwords thread; probes are answered meanwhile.
+/// Admin requests that wait for the passwords thread. Probes are still answered in the meantime.
 pub(super) struct Logins {
     waiting: Vec<(Key, Arc<OnceLock<Verdict>>)>,
     parking: Arc<Parking>,
@@ -24,7 +24,7 @@ impl Logins {
         Logins { waiting: Vec::new(), parking }
     }
 
-    /// The connections whose verdict is there.
+    /// Returns the connections whose password check has completed.
     pub(super) fn decided(&self) -> impl Iterator<Item = Key> + '_ {
         self.waiting.iter().filter(|(_, verdict)| verdict.get().is_some()).map(|(key, _)| *key)
     }
@@ -33,7 +33,8 @@ impl Logins {
         self.waiting.retain(|(other, _)| *other != key);
     }
 
-    /// Whether the request may be answered, or its refusal. None: ask again when the connection is among [`Logins::decided`].
+    /// Authenticates a request; an error is the response that refuses it. `None` means that the password is still being checked:
+    /// call again when [`Logins::decided`] returns the connection.
     pub(super) fn admit(
         &mut self,
         now: Time,
@@ -75,7 +76,7 @@ fn judged(verdict: &Verdict) -> Result<(), Answer> {
         Verdict::Accepted(None) | Verdict::Wrong => {
             (Status::Unauthorized, "this page needs the name and password, or the certificate, of a user")
         }
-        Verdict::Busy => (Status::Unavailable, "too many logins wait: try again in a moment"),
+        Verdict::Busy => (Status::Unavailable, "too many logins are pending: try again in a moment"),
     };
     Err(Answer::text(status, format!("{why}\n")))
 }

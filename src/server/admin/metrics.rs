@@ -1,4 +1,4 @@
-//! `/metrics`: everything that is counted and measured, in Prometheus's text format.
+//! Renders `/metrics` in the Prometheus text format.
 
 use std::fmt::{Display, Write as _};
 
@@ -9,7 +9,7 @@ use protocol::reply::Build;
 use super::super::numbers::{Kind, Value, TABLE};
 use super::super::process::Process;
 
-/// The whole page.
+/// Renders all metrics.
 pub(super) fn text(process: &Process, now: Time) -> String {
     let mut page = Page { text: String::with_capacity(32 * 1024) };
     page.head("build_info", "gauge", "Always 1; the labels name version, commit and format versions.");

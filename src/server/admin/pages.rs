@@ -1,4 +1,4 @@
-//! What each page says.
+//! Routes admin requests and builds the responses.
 
 use std::sync::Arc;
 
@@ -14,15 +14,15 @@ use crate::net::port::Port;
 use crate::net::stream::{Origin, Stream};
 use crate::net::tls::{Mode, Policy};
 
-/// Everything the pages read.
+/// The data sources of the admin pages.
 pub(super) struct Pages {
     pub(super) process: Arc<Process>,
-    /// The command line's words for a status.
+    /// Formats a status as the command line does.
     pub(super) status_as_json: fn(&NodeStatus) -> String,
 }
 
 impl Pages {
-    /// `admit` judges the user of a page that needs one; none, as from this function: it cannot tell yet.
+    /// Answers a request. `admit` authenticates the user, for pages that need one. Both return `None` while a password check is pending.
     pub(super) fn answer(
         &self,
         now: Time,
@@ -51,16 +51,16 @@ impl Pages {
                 let body = format!("{}\n", (self.status_as_json)(&self.process.status(now)));
                 Answer { status: Status::Ok, content_type: "application/json", body }
             }
-            _ => Answer::text(Status::NotFound, "there are /metrics, /livez, /readyz and /status\n".to_owned()),
+            _ => Answer::text(Status::NotFound, "not found; the pages are /metrics, /livez, /readyz and /status\n".to_owned()),
         }
     }
 }
 
-/// Probes are open to all. The other pages ask of the transport what the port for clients asks (C-63).
+/// Refuses a request whose port or transport is not allowed. Probes are open to all; other pages need the same TLS as the client port (C-63).
 fn refusal(path: &str, port: Port, origin: Origin<'_>, policy: Option<&Policy>) -> Option<Answer> {
     let (status, why) = match origin {
         _ if engine::sabotage!(ProbesNeedCertificate, matches!(path, "/livez" | "/readyz"), false) => return None,
-        _ if port == Port::Probes => (Status::NotFound, "there are /livez and /readyz"),
+        _ if port == Port::Probes => (Status::NotFound, "not found; this port serves only /livez and /readyz"),
         Origin::Plain if policy?.mode == Mode::Require => (Status::Forbidden, "this page needs https"),
         Origin::Tls if policy?.requires_client_certs => (Status::Forbidden, "this page needs a client certificate"),
         _ => return None,
@@ -75,11 +75,11 @@ fn verdict(verdict: Result<(), String>) -> Answer {
     }
 }
 
-/// A panic in any thread ends the process, so what is left to notice is a raft thread that hangs: it never sleeps for long.
+/// Checks that the raft thread, which never sleeps for long, is not hung. Panics need no check, because any panic exits the process.
 fn live(gauges: &Gauges, now: Time) -> Result<(), String> {
     let silent = now.since(gauges.raft_turned());
     if silent > Span::millis(limits::RAFT_SILENT_MS) {
-        return Err(format!("the raft thread has not turned for {} s", silent.as_millis() / 1000));
+        return Err(format!("the raft thread has made no progress for {} s", silent.as_millis() / 1000));
     }
     Ok(())
 }
@@ -94,7 +94,7 @@ mod tests {
         let silent = Time(0) + Span::millis(limits::RAFT_SILENT_MS);
         assert_eq!(live(&gauges, silent), Ok(()));
         let why = live(&gauges, silent + Span::millis(1)).expect_err("hangs");
-        assert!(why.starts_with("the raft thread has not turned for "), "{why}");
+        assert!(why.starts_with("the raft thread has made no progress for "), "{why}");
         gauges.set_raft_turned(silent);
         assert_eq!(live(&gauges, silent + Span::millis(1)), Ok(()));
     }

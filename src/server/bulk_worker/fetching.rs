@@ -17,31 +17,31 @@ use crate::net::stream::Stream;
 use crate::net::tls;
 use crate::server::certificates::Certificates;
 
-/// Readiness of the connection; token 1 is the thread's waker, the connections of those that fetch here lie above.
+/// The poll token of the fetch connection. Token 1 is the thread's waker, and connections being served use higher tokens.
 const TOKEN: Token = Token(0);
 
-/// What is to be fetched, and where.
+/// A snapshot to fetch, and its source.
 pub(crate) struct Fetch {
     pub(crate) wanted: Wanted,
-    /// The peer port of the node that has it.
+    /// The peer address of the node that has the snapshot.
     pub(crate) address: SocketAddr,
 }
 
-/// At most one connection.
+/// Fetches snapshots over at most one connection at a time.
 pub(crate) struct Fetching {
     registry: Registry,
-    /// None: TLS is off. This thread may take long, so it does its own handshake.
+    /// `None` if TLS is off. This thread may be slow, so it performs its own handshakes.
     certificates: Option<Arc<Certificates>>,
     link: Option<Holder>,
-    /// An offer that cannot be fetched is tried again every other second.
+    /// Throttles log lines, because a failed fetch is retried every two seconds.
     attempts: Complaints,
 }
 
 struct Holder {
     socket: PeerConnection,
-    /// TCP has answered, and the handshake, if any, is complete.
+    /// The TCP connection is established, and the TLS handshake, if any, is complete.
     is_connected: bool,
-    /// The poll has said something, or there is more than one turn took.
+    /// The poll reported an event, or the last iteration left input unread.
     ready: bool,
 }
 
@@ -50,7 +50,7 @@ impl Fetching {
         Fetching { registry, certificates, link: None, attempts: Complaints::default() }
     }
 
-    /// Begins; one that is under way is given up for it.
+    /// Starts a fetch, and abandons any fetch in progress.
     pub(super) fn begin(&mut self, now: Time, fetch: Fetch, snapshots: &mut SnapshotWorker) {
         self.close();
         self.attempts.tell(now, Level::Info, format!("fetching {}", fetch.wanted));
@@ -61,14 +61,14 @@ impl Fetching {
         }
     }
 
-    /// Takes note of readiness.
+    /// Records a readiness event.
     pub(super) fn ready(&mut self, event: &Event) {
         if let Some(link) = self.link.as_mut().filter(|_| event.token() == TOKEN) {
             link.ready = true;
         }
     }
 
-    /// Sends and receives what there is. Returns when to call this again, if the poll says nothing.
+    /// Sends and receives pending data. Returns when to call again if no poll event arrives.
     pub(super) fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Time {
         let Some(link) = &mut self.link else { return Time::NEVER };
         if let Err(why) = link.turn(now, snapshots) {
@@ -94,13 +94,13 @@ impl Fetching {
     fn close(&mut self) {
         let Some(mut link) = self.link.take() else { return };
         if let Err(error) = self.registry.deregister(link.socket.stream().source()) {
-            debug!("cannot take a socket out of the poll: {error}");
+            debug!("cannot deregister a socket from the poll: {error}");
         }
     }
 }
 
 impl Holder {
-    /// Err: the connection has ended, and why.
+    /// Exchanges frames with the sender. An error means that the connection is closed, and gives the reason.
     fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Result<(), String> {
         let SnapshotWorker { fetcher, shared, .. } = snapshots;
         if self.ready && !self.is_connected {
@@ -124,7 +124,7 @@ impl Holder {
         self.socket.flush().map_err(text)?;
         self.ready = turn == Turn::More;
         match turn {
-            Turn::Closed => Err("it has closed the connection".to_owned()),
+            Turn::Closed => Err("the other side closed the connection".to_owned()),
             Turn::More | Turn::Drained => Ok(()),
         }
     }

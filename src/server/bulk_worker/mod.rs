@@ -1,6 +1,5 @@
-//! The thread for work that waits for the disk or takes long: an event loop of its own. Old log entries come first; then
-//! each task under way gets one step per turn: the next segment, the snapshots ([`engine::node::snapshots`]) and the sockets over
-//! which they travel.
+//! The bulk worker: an event loop for work that blocks on the disk or takes long. Reads of old log entries come first. Then each task
+//! in progress gets one step per iteration: preparing the next segment, snapshots ([`engine::node::snapshots`]), and snapshot transfers.
 
 mod fetching;
 mod rooms;
@@ -40,7 +39,7 @@ use fetching::Fetching;
 use rooms::Rooms;
 use serving::{Asker, Serving};
 
-/// What the raft thread wants done.
+/// A job that the raft thread sends to the bulk worker.
 pub(super) enum Job {
     /// Read old entries (C-9).
     ReadLog(ReadLog),
@@ -50,17 +49,17 @@ pub(super) enum Job {
     Fetch(Box<Fetch>),
     /// Let a member fetch a snapshot over this connection.
     Serve(Box<Fetcher>),
-    /// Free a replaced state once no reader is in it (C-20).
+    /// Free a replaced state once all readers have left it (C-20).
     Free(Retired),
-    /// Free a state that nobody has seen.
+    /// Free a restored state that was never published.
     Drop(Box<Restored>),
-    /// Remember which processes run with the other members' disks (C-38).
+    /// Persist which process runs on each other member's disk (C-38).
     Remember(Vec<Seen>),
-    /// Remove the damaged files of the disk in whose place this one votes (C-34).
+    /// Remove the damaged files that were set aside, now that this node is a voter again (C-34).
     Forget,
 }
 
-/// What the thread is made of.
+/// The state of the bulk worker thread.
 pub(super) struct BulkWorker {
     reader: LogReader,
     preparer: Preparer,
@@ -81,12 +80,12 @@ pub(super) struct Links {
     pub(super) jobs: Receiver<Vec<Job>>,
     /// From each io thread: connections of clients that save a snapshot.
     pub(super) clients: Vec<Receiver<Vec<(PeerConnection, Caller)>>>,
-    /// For the replica.
+    /// Results for the replica.
     pub(super) done: Sender<Vec<Input>>,
 }
 
 impl BulkWorker {
-    /// It prepares and reads what `wal` writes, and keeps `space` for it.
+    /// Creates a worker that prepares and reads the segments of `wal`, and manages the reserves in `space`.
     pub(super) fn new(
         place: Place<Poll>,
         wal: &Wal,
@@ -111,12 +110,12 @@ impl BulkWorker {
         })
     }
 
-    /// Starts the thread. Nobody waits for its end: what it leaves unfinished is begun anew at the next start.
+    /// Starts the thread. It is never joined: unfinished work starts over after a restart.
     pub(super) fn spawn(self) -> io::Result<()> {
         spawn("bulk", self.place.stop.clone(), move || self.run()).map(drop)
     }
 
-    /// Until it is asked to stop.
+    /// Runs until the thread is asked to stop.
     fn run(mut self) {
         let mut events = Events::with_capacity(64);
         let mut next = Time(0);
@@ -135,7 +134,7 @@ impl BulkWorker {
         }
     }
 
-    /// Until `next`, or until a socket is ready or somebody wakes this thread.
+    /// Sleeps until `next`, until a socket is ready, or until another thread wakes this one.
     fn sleep(&mut self, events: &mut Events, next: Time) {
         let left = next.since(system::now());
         let timeout = if left > Span::ZERO && self.may_sleep() {
@@ -217,7 +216,7 @@ impl BulkWorker {
         }
     }
 
-    /// Ends the process if the data directory, or a file of the log, was removed or replaced (C-76). Returns when it checks next.
+    /// Exits the process if the data directory or a log file was removed or replaced (C-76). Returns the time of the next check.
     fn check_directory(&mut self, now: Time) -> Time {
         if now >= self.directory_due {
             self.directory_due = now + Span::millis(limits::DIRECTORY_CHECK_MS);
@@ -233,14 +232,14 @@ impl BulkWorker {
         self.directory_due
     }
 
-    /// One step of everything that is under way. Returns when the next one is due.
+    /// Advances every task in progress by one step. Returns when the next step is due.
     fn turn(&mut self, now: Time) -> Time {
         let Self { snapshots, room, serving, fetching, .. } = self;
         let turns = [
             room.turn(now, snapshots),
             serving.turn(now, snapshots),
             fetching.turn(now, snapshots),
-            snapshots.step(now), // goes on with what the sockets have brought
+            snapshots.step(now), // processes the data just received
         ];
         turns.into_iter().fold(Time::NEVER, Time::min)
     }
@@ -253,7 +252,7 @@ impl BulkWorker {
     }
 }
 
-/// Takes note of how attempts ended, before anybody else hears of it: replies name the cause.
+/// Records the results of snapshot tasks. This must precede sending them to the replica, because its replies quote the cause of a failure.
 fn note_ends(background: &Background, inputs: &[Input]) {
     for input in inputs {
         match input {

@@ -1,4 +1,4 @@
-//! Looks after the disk's room (C-41): a few times a second, beside everything else that waits for the disk.
+//! Monitors free disk space a few times per second, on the bulk worker thread (C-41).
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use protocol::message::Room;
 use crate::background::Task;
 use crate::server::process::Process;
 
-/// The disk's room, and who is told of it.
+/// Tracks free disk space, and reports changes of capacity to the raft thread.
 pub(crate) struct Rooms {
     space: Space,
     process: Arc<Process>,
     preparer: Preparer,
-    /// As the raft thread knows it.
+    /// The capacity last reported to the raft thread.
     told: Room,
-    /// When to look again.
+    /// The time of the next check.
     due: Time,
 }
 
@@ -32,7 +32,7 @@ impl Rooms {
         Rooms { space, process, preparer, told: Room::Enough, due: Time(0) }
     }
 
-    /// Looks if it is time to. Returns when it is time again.
+    /// Checks free space if a check is due. Returns the time of the next check.
     pub(super) fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Time {
         if now < self.due {
             return self.due;
@@ -51,7 +51,7 @@ impl Rooms {
         }
         if let Some(error) = looked.as_ref().err().or(self.space.trouble()) {
             if self.process.background.failure(Task::KeepReserve).is_none() {
-                let why = format!("no space can be kept in reserve in {}: {error}", self.process.config.data.display());
+                let why = format!("cannot reserve disk space in {}: {error}", self.process.config.data.display());
                 warn!("{why}");
                 self.process.background.failed(Task::KeepReserve, why);
             }
@@ -61,14 +61,14 @@ impl Rooms {
         self.due
     }
 
-    /// Whether it is worth while to begin a snapshot. Err: in words.
+    /// Checks that a snapshot is likely to fit on the disk. The error is a message for the operator.
     pub(super) fn check_snapshot(&self) -> Result<(), String> {
         let (left, state) = (self.space.left_for_snapshot().unwrap_or(u64::MAX), self.process.published.state());
         if fits_snapshot(left, state) {
             return Ok(());
         }
         let data = self.process.config.data.display();
-        Err(format!("no space left in {data}: about {} are needed, {} are there", mib(state.bytes), mib(left)))
+        Err(format!("no space left in {data}: about {} are needed, {} are available", mib(state.bytes), mib(left)))
     }
 
     fn demand(&self, snapshots: &Snapshots, unfinished: u64) -> Demand {
@@ -80,7 +80,7 @@ impl Rooms {
         let Found { room, free, reserved, .. } = *found;
         let data = self.process.config.data.display();
         if room == Room::Enough {
-            info!("{data} has room again: {} are free", mib(free));
+            info!("{data} has enough free space again: {} are free", mib(free));
         } else {
             let (free, reserved, needed) = (mib(free), mib(reserved), mib(found.enough()));
             let why = format!(

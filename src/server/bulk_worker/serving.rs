@@ -21,18 +21,18 @@ use crate::net::peer::{PeerConnection, Turn};
 use crate::net::sockets::{Key, Socket, Sockets};
 use crate::net::stream::Stream;
 
-/// All of them.
+/// The connections that are being served a snapshot.
 pub(crate) struct Serving {
     links: Sockets<Served>,
-    /// Whoever fails comes again every other second.
+    /// Throttles log lines about closed connections, because a node whose fetch fails retries every two seconds.
     ends: Complaints,
 }
 
-/// Who fetches.
+/// The member or client that fetches a snapshot.
 pub(super) enum Asker {
-    /// A member that was admitted.
+    /// An admitted member.
     Node(NodeId),
-    /// An administrator, and where to see whether it still is one.
+    /// An administrator. The published user table is used to check that the client keeps that right.
     Client(Caller, Arc<Published>),
 }
 
@@ -42,7 +42,7 @@ struct Served {
     name: String,
     socket: PeerConnection,
     connection: serve::Connection,
-    /// The poll has said something, or there is more than one turn took.
+    /// The poll reported an event, or the last iteration left input unread.
     ready: bool,
     has_asked: bool,
 }
@@ -58,7 +58,7 @@ impl Serving {
         Ok(Serving { links: Sockets::new(registry, Listeners::default())?, ends: Complaints::default() })
     }
 
-    /// A member or a client wants a snapshot.
+    /// Adds the connection of a member or client that wants a snapshot.
     pub(super) fn add(&mut self, now: Time, asker: Asker, mut socket: PeerConnection, snapshots: &mut SnapshotWorker) {
         let peer = if let Asker::Node(node) = asker { Some(node) } else { None };
         let name = peer.map_or_else(|| "a client".to_owned(), |node| format!("node {node}"));
@@ -72,14 +72,14 @@ impl Serving {
         }
     }
 
-    /// Takes note of readiness.
+    /// Records a readiness event.
     pub(super) fn ready(&mut self, event: &Event) {
         if let Some(ready) = self.links.ready(event) {
             self.links[ready.key].ready = true;
         }
     }
 
-    /// One chunk for each connection that wants one. Returns when to call this again, if the poll says nothing.
+    /// Sends one chunk on each connection that requests one. Returns when to call again if no poll event arrives.
     pub(super) fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Time {
         let mut next = Time::NEVER;
         let keys: Vec<Key> = self.links.iter().map(|(key, _)| key).collect();
@@ -88,13 +88,13 @@ impl Serving {
                 Ok(wanted) => next = next.min(wanted),
                 Err(why) => {
                     let (Served { name, connection, has_asked, .. }, _) =
-                        self.links.take(key).expect("it was looked at");
-                    // A probe of this node's address asks for nothing (C-77).
+                        self.links.take(key).expect("the key was just listed");
+                    // A probe of this node's address sends no request, and is not logged (C-77).
                     if has_asked {
                         self.ends.tell(
                             now,
                             Level::Info,
-                            format!("{name} fetches no snapshot from here any more: {why}"),
+                            format!("{name} stopped fetching a snapshot from this node: {why}"),
                         );
                     }
                     snapshots.server.close(connection);
@@ -106,21 +106,21 @@ impl Serving {
 }
 
 impl Asker {
-    /// Each request for bytes is authorised (C-59).
+    /// Authorises a client. Called for every request (C-59).
     fn check(&mut self) -> Result<(), &'static str> {
         let Asker::Client(caller, published) = self else { return Ok(()) };
-        // A new node has the leader's snapshot before it has the users in it.
+        // A new node stores the leader's snapshot before it has loaded the users from that snapshot.
         let (is_catching_up, users) =
             (published.needs_snapshot() || published.is_joining(), published.users.known().users);
         if is_catching_up && !users.is_restricted() {
             return Err("this node is catching up");
         }
-        users.is_admin(caller.user(&users)).then_some(()).ok_or("it is no administrator any more")
+        users.is_admin(caller.user(&users)).then_some(()).ok_or("the user is no longer an administrator")
     }
 }
 
 impl Served {
-    /// What was queued goes out, then one frame is answered. Err: the connection is to be closed, and why.
+    /// Flushes queued output, then answers one frame. An error means that the connection must be closed, and gives the reason.
     fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Result<Time, String> {
         let SnapshotWorker { server, shared, .. } = snapshots;
         self.ready = self.ready && self.socket.flush().map_err(text)?;
@@ -139,7 +139,7 @@ impl Served {
                 return Ok(now);
             }
             match turn {
-                Some(Turn::Closed) => return Err("it has closed the connection".to_owned()),
+                Some(Turn::Closed) => return Err("the other side closed the connection".to_owned()),
                 Some(Turn::Drained) => {
                     self.ready = false;
                     return Ok(server.next(now, &self.connection, false)?);

@@ -1,4 +1,4 @@
-//! Two nodes' work on snapshots over loopback sockets, with virtual disks, turned by hand.
+//! Snapshot transfers between two nodes over loopback sockets, with virtual disks. The tests drive the event loops.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -23,13 +23,13 @@ use crate::net::stream::Stream;
 
 const CLUSTER: ClusterId = ClusterId(7);
 const FROM: NodeId = NodeId(0);
-/// No limit for these files.
+/// A transfer rate high enough not to throttle the test files.
 const FAST: u64 = 1 << 30;
 
-/// What a fetch came to.
+/// The result of a fetch.
 type Fetched = Result<(Box<Restored>, u64), String>;
 
-/// A node that has a snapshot and serves it, and one that has nothing.
+/// A node that serves a snapshot, and an empty node that fetches it.
 struct Rig {
     metrics: Metrics,
     store: Store,
@@ -38,7 +38,7 @@ struct Rig {
     receiver_disk: Disk,
     receiver: SnapshotWorker,
     fetching: Fetching,
-    /// The sender's and the receiver's.
+    /// The polls of the sender and the receiver.
     polls: [Poll; 2],
     listener: TcpListener,
 }
@@ -47,7 +47,7 @@ fn directory(disk: &Disk) -> Snapshots {
     Snapshots::open(disk, Path::new("/data")).expect("a directory")
 }
 
-/// A node's work on the snapshots in `snapshots`.
+/// Creates a snapshot worker for the directory `snapshots`.
 fn worker(snapshots: Snapshots, store: &Store, metrics: &Metrics, bytes_per_second: u64) -> SnapshotWorker {
     let taker = Taker { node: FROM, incarnation: Incarnation(3) };
     let options = SnapshotOptions { taker, bytes_per_second, chunk_bytes: limits::SNAPSHOT_CHUNK_BYTES_MAX };
@@ -58,7 +58,7 @@ fn registry(poll: &Poll) -> mio::Registry {
     poll.registry().try_clone().expect("a registry")
 }
 
-/// Takes a snapshot of `store` as it is.
+/// Takes a snapshot of the current state of `store`.
 fn take(store: &mut Store, snapshots: &mut Snapshots, boot: u64) -> Summary {
     let index = store.applied();
     let position = Position { id: EntryId { term: Term(2), index }, chain: Chain(index.0 * 3), log_time: LogTime(5) };
@@ -98,7 +98,7 @@ fn write(store: &mut Store, keys: std::ops::Range<u64>) {
 }
 
 impl Rig {
-    /// With about two megabytes.
+    /// Creates a rig whose snapshot has about two megabytes.
     fn new() -> Rig {
         let (metrics, mut store) = (Metrics::default(), Store::new());
         write(&mut store, 0..500);
@@ -125,12 +125,12 @@ impl Rig {
         FetchSnapshot { from: FROM, address: String::new(), last, chain, bytes: newest.bytes, memory_max: u64::MAX }
     }
 
-    /// The sender's newest.
+    /// Returns the sender's newest snapshot.
     fn newest(&self) -> Summary {
         self.sender.shared.snapshots.newest().expect("one was taken")
     }
 
-    /// One connection, until the fetch ends (what came of it) or at least so many bytes have come (none).
+    /// Fetches over one connection. Returns the result, or `None` if it stopped after receiving at least `bytes_max` bytes.
     fn fetch(&mut self, offer: &FetchSnapshot, bytes_max: u64) -> Option<Fetched> {
         let mut events = Events::with_capacity(8);
         let address = self.listener.local_addr().expect("bound");
@@ -169,7 +169,7 @@ impl Rig {
         None
     }
 
-    /// Another process of the receiver, with what the last one has left.
+    /// Restarts the receiver, keeping its files.
     fn restart_receiver(&mut self) {
         self.fetching = Fetching::new(registry(&self.polls[1]), None);
         self.receiver = worker(directory(&self.receiver_disk), &self.store, &self.metrics, FAST);
@@ -179,7 +179,7 @@ impl Rig {
         self.metrics.total(Counter::SnapshotBytesKept)
     }
 
-    /// Plays the io thread, and serves until a client, on a thread of its own, has heard what it wants.
+    /// Runs the client `talk` on another thread, and acts as the io thread and the sender until it returns.
     fn serve<T: Send>(&mut self, talk: impl FnOnce(&str) -> T + Send) -> T {
         let address = self.listener.local_addr().expect("bound").to_string();
         self.listener.set_nonblocking(true).expect("non-blocking");
@@ -211,7 +211,7 @@ fn hello(node: NodeId) -> Hello {
     Hello { purpose: Purpose::Snapshot, cluster: CLUSTER, node, incarnation: Incarnation(1), ..Hello::client() }
 }
 
-/// Plays the raft thread: reads the HELLO and answers it.
+/// Acts as the raft thread: reads the HELLO and answers it.
 fn greeted(socket: &mut PeerConnection) -> bool {
     socket.fill().expect("it is open");
     let Some(frame) = socket.next_frame(Hello::FRAME_BYTES_MAX).expect("a frame") else { return false };
@@ -257,7 +257,7 @@ fn another_file_of_the_same_offer_begins_anew() {
     let mut rig = Rig::new();
     let offer = rig.offer();
     assert!(rig.fetch(&offer, offer.bytes / 2).is_none(), "it breaks off");
-    // The same entry, by another process: the file's header differs, and so does its hash.
+    // A snapshot of the same entry, taken by another process: the file's header differs, and so does its hash.
     let mut files = directory(&Disk::virtual_(VirtualDisk::new()));
     let same = take(&mut rig.store, &mut files, 2);
     rig.serving = Serving::new(registry(&rig.polls[0])).expect("no listener");
@@ -287,7 +287,7 @@ fn a_sender_keeps_to_its_rate() {
     rig.sender = worker(rig.sender.shared.snapshots, &rig.store, &rig.metrics, 4 * offer.bytes);
     let start = system::now();
     rig.fetch(&offer, u64::MAX).expect("it ends").expect("it succeeds");
-    // All but the last chunk are paid for before the last one leaves.
+    // The last chunk is sent only after the rate limit has been applied to all earlier chunks.
     assert!(system::now() - start >= Span::millis(150), "{:?}", system::now() - start);
 }
 
@@ -305,8 +305,8 @@ fn a_replaced_state_is_freed_once_its_readers_have_left() {
     assert!((0..1000).any(|_| rig.receiver.step(now) == Time::NEVER), "it is never freed");
 }
 
-/// The schedule: node 0's snapshot is saved by a client, which is no node and says so with a 0; newer ones are taken; its
-/// connection breaks, and nobody here has noticed when it comes back.
+/// A client, which sends node id 0, saves the snapshot of node 0. Newer snapshots are taken. The client's connection breaks, and it
+/// reconnects before the sender has noticed.
 #[test]
 fn a_client_goes_on_with_a_file_that_was_replaced_and_is_taken_for_no_member() {
     let mut rig = Rig::new();

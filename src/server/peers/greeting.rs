@@ -1,4 +1,4 @@
-//! The first frames of a connection between nodes, as bytes. What they decide: [`engine::node::links`].
+//! Encodes and decodes the HELLO exchange between nodes. [`engine::node::links`] makes the decisions.
 
 use engine::limits;
 use engine::node::links::{Answered, Stage};
@@ -13,7 +13,7 @@ use crate::net::refusals::Cause;
 use crate::net::sockets::Key;
 
 impl Peers {
-    /// What the other side says before it is admitted. False: there is no whole frame yet.
+    /// Processes one frame from a connection that is not yet admitted. Returns false if no complete frame has arrived.
     pub(super) fn take_greeting(
         &mut self,
         now: Time,
@@ -50,7 +50,7 @@ impl Peers {
         Ok(true)
     }
 
-    /// Queues the answer to a HELLO, if there is one, and does what was decided.
+    /// Queues the reply to a HELLO, if there is one, and applies the decision about the connection.
     pub(super) fn answer(&mut self, now: Time, key: Key, (reply, verdict): Answered<Key>, replica: &mut Replica) {
         if let Some((reply, connection)) = reply.zip(self.connections.get_mut(key)) {
             connection.socket.send_hello_reply(&reply);
@@ -59,7 +59,7 @@ impl Peers {
         self.carry_out(now, key, verdict, replica);
     }
 
-    /// What came makes no sense.
+    /// Closes a connection that sent malformed data.
     pub(super) fn close_senseless(&mut self, now: Time, key: Key, replica: &mut Replica, why: &str) {
         let Some(connection) = self.connections.get_mut(key) else { return };
         match self.links.stage(key) {
@@ -68,7 +68,7 @@ impl Peers {
                 self.process.gauges.refusals.stranger(now, cause, connection.socket.stream());
             }
             Some(Stage::Asked(target)) => {
-                self.complain(now, format!("what answers at {target}'s address is no peer: {why}"))
+                self.complain(now, format!("the server at {target}'s address is not a raftkv peer: {why}"))
             }
             _ => self.complain(now, format!("closed a peer connection: {why}")),
         }
@@ -76,7 +76,7 @@ impl Peers {
     }
 }
 
-/// The refusal that the frame is, if it is one.
+/// Decodes the frame as a refusal, if it is one.
 pub(super) fn refusal_in(frame: &Frame<'_>) -> Option<Refusal> {
     match HelloReply::decode(frame) {
         Ok(HelloReply::Refused(refusal)) => Some(refusal),

@@ -1,4 +1,4 @@
-//! Watches one peer's replication: one append at a time, from its being queued to the peer's word that it is durable there.
+//! Measures replication latency to one peer. Samples one append at a time, from being queued until the peer reports it durable.
 
 use engine::metrics::{Measure, Recorder};
 use engine::time::Time;
@@ -7,7 +7,7 @@ use protocol::{Index, Term};
 
 use super::super::system;
 
-/// What is watched of one peer.
+/// The latency sampler for one peer.
 pub(super) struct Watch {
     recorder: Recorder,
     /// The term, the append's last entry, and when it was queued.
@@ -15,12 +15,12 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// `recorder`: the peer's.
+    /// `recorder` records this peer's metrics.
     pub(super) fn new(recorder: Recorder) -> Self {
         Self { recorder, append: None }
     }
 
-    /// A message to the peer was queued.
+    /// Starts a sample if the queued message is an append with entries, and none of this term is being timed.
     pub(super) fn sent(&mut self, envelope: &Envelope) {
         let Message::AppendEntries(append) = &envelope.message else { return };
         let is_watching = self.append.is_some_and(|(term, ..)| term == envelope.term);
@@ -29,7 +29,7 @@ impl Watch {
         }
     }
 
-    /// A message from the peer has come.
+    /// Completes the sample if the received message acknowledges the timed append.
     pub(super) fn received(&mut self, envelope: &Envelope) {
         let Message::AppendReply(reply) = &envelope.message else { return };
         let is_durable = |(term, index, _): &mut (Term, Index, Time)| *term == envelope.term && *index <= reply.matched;
@@ -40,7 +40,7 @@ impl Watch {
         }
     }
 
-    /// The connection is gone: what was under way may never be answered.
+    /// Discards the sample, because the connection was lost and the append may never be answered.
     pub(super) fn lost(&mut self) {
         self.append = None;
     }

@@ -1,4 +1,4 @@
-//! Between the replica and the bulk worker: what snapshots need of both.
+//! Passes snapshot work from the replica to the bulk worker.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use crate::server::bulk_worker::{Fetch, Job};
 use crate::server::names::{LookUp, Purpose};
 
 impl RaftLoop {
-    /// What the bulk worker is to do.
+    /// Turns the replica's snapshot effects into jobs for the bulk worker.
     pub(super) fn dispatch_snapshots(&mut self, effects: &mut Effects) {
         if let Some(wanted) = effects.take_snapshot.take() {
             self.links.jobs.batch().push(Job::Take(Box::new(wanted)));
@@ -23,7 +23,7 @@ impl RaftLoop {
         if let Some(retired) = effects.retired.take() {
             self.recorder.count(Counter::SnapshotsInstalled);
             let applied = self.replica.published().applied();
-            info!("a snapshot of another node took the place of this node's state; it is at index {applied} now");
+            info!("installed a snapshot from another node; the state is now at index {applied}");
             self.links.jobs.batch().push(Job::Free(retired));
         }
         if let Some(discarded) = effects.discarded.take() {
@@ -34,13 +34,13 @@ impl RaftLoop {
         }
     }
 
-    /// Connections of members that want a snapshot of this node.
+    /// Hands the connections of members that want a snapshot to the bulk worker.
     pub(super) fn hand_over_fetchers(&mut self) {
         let jobs = self.links.jobs.batch();
         jobs.extend(self.peers.take_fetchers().map(|fetcher| Job::Serve(Box::new(fetcher))));
     }
 
-    /// The name of the node that has the snapshot was looked up.
+    /// Continues a fetch after the sender's name was resolved.
     pub(super) fn resolved(&mut self, now: Time, node: NodeId, address: io::Result<SocketAddr>) {
         let Some(wanted) = self.fetch.take_if(|wanted| wanted.from == node) else { return };
         match address {

@@ -213,7 +213,7 @@ fn a_hangup_reloads_what_is_logged() {
     wait_for_text(&stderr, " DEBUG ");
     fs::write(&file, "log = \"info,server=loud\"\n").expect("a file");
     cluster.signal(0, libc::SIGHUP);
-    wait_for_text(&stderr, "nothing is changed: log (");
+    wait_for_text(&stderr, "no settings were changed: log (");
     assert_eq!(level(), "node 0: info,server=debug\n");
     fs::write(&file, "").expect("a file");
     cluster.signal(0, libc::SIGHUP);

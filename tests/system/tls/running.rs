@@ -113,7 +113,7 @@ fn nodes_that_skip_a_step_say_so() {
     set_flags(&mut cluster, &["--tls=off"]);
     cluster.start_node(1);
     until("node 0 says why", || log(&cluster, 0).contains("no TLS connection with node 1: it does not speak TLS"));
-    until("node 1 says why", || log(&cluster, 1).contains("node 0 refuses this node: the node takes only TLS"));
+    until("node 1 says why", || log(&cluster, 1).contains("node 0 refuses this node: the node accepts only TLS"));
 }
 
 /// Forwards one port, and records both directions.
