@@ -1,4 +1,4 @@
-//! What is looked at rarely, because it is dear: durability on copies of the disks, and the state at the end.
+//! Expensive checks that run rarely: durability on copies of the disks, and the final state.
 
 use engine::disk::VirtualDisk;
 use engine::node::start::Storage;
@@ -15,7 +15,7 @@ use crate::runs::Summary;
 use crate::world::World;
 
 impl World {
-    /// Cuts the power of copies of all disks: a majority still holds the committed entry (I-8).
+    /// Simulates a power cut on copies of all disks and checks that a majority still holds the committed entry (I-8).
     pub fn check_durable(&mut self, seen_by: u32, index: u64) {
         let entry = self.oracle.committed(index).clone();
         let mut holders = Vec::new();
@@ -29,7 +29,7 @@ impl World {
             disk.set_free_space(None);
             holders.extend(self.holds_after_boot(id, disk, &entry).then_some(id));
         }
-        // A leader counts by the members in force, of which a change may be under way; majorities of both have a node in common.
+        // A leader counts with its active configuration, which may be an uncommitted change. Majorities of the two configurations overlap.
         let committed = self.oracle.configuration().expect("something is committed");
         let raft = self.nodes[seen_by as usize].process.as_ref().and_then(|process| process.replica.raft());
         let in_force = raft.map(|raft| (**raft.configuration()).clone());
@@ -53,12 +53,12 @@ impl World {
             Err(error) => violated("a node finds its disk as it left it", id, format!("{error:?}")),
         };
         let index = entry.header.id.index;
-        // A snapshot is compared with the committed state where it is loaded.
+        // The contents of a snapshot are compared with the committed state when the snapshot is loaded.
         let covered = recovered.snapshot.is_some_and(|file| file.position.id.index >= index);
         covered || whole_log(&wal.reader(), recovered.log.base).iter().any(|held| held == entry)
     }
 
-    /// I-7, I-23: what a message says of its sender would still be so if the power went now.
+    /// Checks that the term, vote and log position in a message would survive a power cut at its sender right now (I-7, I-23).
     pub fn check_promise_on_disk(&mut self, envelope: &Envelope) {
         let id = envelope.from.0;
         if self.nodes[id as usize].damage.is_harmed() {
@@ -89,7 +89,7 @@ impl World {
         }
     }
 
-    /// I-13: the state of a node is the one that the committed log makes, each sequence executed once.
+    /// Checks that a node's state equals the result of applying the committed log, with each session sequence number executed once (I-13).
     pub fn check_state(&self, id: u32) {
         let process = self.nodes[id as usize].process.as_ref().expect("it runs");
         let mut reader = process.replica.store().reader();
@@ -191,7 +191,7 @@ impl World {
     }
 }
 
-/// All entries of a log behind its base, through the code that serves lagging peers.
+/// Reads all log entries after `base`, using the code path that serves lagging peers.
 pub fn whole_log(reader: &LogReader, base: Position) -> Vec<Entry> {
     let mut log: Vec<Entry> = Vec::new();
     loop {

@@ -1,6 +1,6 @@
-//! Clients: the real client machine, a random workload, and a check of every answer. Some send their requests twice, or to
-//! other nodes as well, behind the machine's back, as a network or a proxy would; some give up early; one may sleep for so
-//! long that its session expires.
+//! Simulated clients: the real client state machine, a random workload, and a check of every answer. Some requests are duplicated, to
+//! the same node or to another, without the state machine's knowledge, as a network or a proxy might do. Some operations are abandoned
+//! early, and one client may sleep until its session expires.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -28,7 +28,7 @@ use crate::watcher::Watcher;
 use crate::workload::Workload;
 use crate::world::START;
 
-/// What a client wants done on its wires.
+/// A network action that a client asks the simulation to perform.
 #[derive(Debug)]
 pub enum Wire {
     Connect {
@@ -42,32 +42,32 @@ pub enum Wire {
         connection: ConnectionId,
         frame: Vec<u8>,
     },
-    /// It breaks, and the client sees it then.
+    /// Breaks the connection now. The client notices at `seen`.
     Break {
         connection: ConnectionId,
         seen: Time,
     },
 }
 
-/// How clients behave now.
+/// The behaviour of the clients in the current phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mood {
-    /// They ask, and wait as long as the profile says.
+    /// Clients issue operations with the profile's timeout.
     Drawn,
-    /// They ask, and wait long enough for a healed cluster to answer.
+    /// Clients issue operations with a timeout long enough for a healed cluster to answer.
     Patient,
-    /// They wait for their last answers.
+    /// Clients issue no new operations and wait for their last answers.
     Done,
 }
 
-/// A request as it was sent, and its number.
+/// A sent request: its session and sequence number, its request id and its frame.
 type Sent = (Number, RequestId, Vec<u8>);
 
-/// Operations of one client that are under way.
+/// Maximum number of concurrent operations per client.
 const UNDER_WAY_MAX: usize = 4;
-/// Requests without a reply: a client that went on sending where nobody reads would find its socket full.
+/// Maximum number of unanswered requests. A real client would fill its socket buffer if it kept sending to a node that does not read.
 const UNANSWERED_MAX: u32 = 10;
-/// How long a sleeper sleeps: longer than a session lasts by any clock.
+/// Duration of the sleeping client's sleep. It exceeds the session TTL on every node's clock.
 const SLEEP: Span = Span(limits::SESSION_TTL_MS * 1_400_000);
 
 pub struct Client {
@@ -77,28 +77,28 @@ pub struct Client {
     random: Random,
     workload: Workload,
     leases: Leases,
-    /// Draws the sequences of single writes, if this client writes as the command line does (C-53).
+    /// Generates sequence numbers for single writes, if this client writes like the command-line tool (C-53).
     singles: Option<Random>,
     watcher: Option<Watcher>,
     tenant: Option<Tenant>,
     operations: BTreeMap<Token, Operation>,
     tokens: u64,
-    /// Pages to be asked for where their view is.
+    /// Follow-up scan pages, each with the endpoint that holds its view.
     next_pages: Vec<(Operation, EndpointId)>,
-    /// Writes to be asked about.
+    /// Indeterminate writes whose outcome has yet to be queried.
     owed: Vec<Owed>,
-    /// Requests of its session that were executed, to be sent once more when they are old: a window of them, and some.
+    /// Executed requests, kept so that they can be resent much later. Holds slightly more than one session window.
     executed: VecDeque<Sent>,
-    /// Those that were said never to be executed: they arrive after all.
+    /// Requests that the cluster reported as never executed. They are then delivered anyway, to test that guarantee.
     never: Vec<Sent>,
-    /// Open connections: the last request sent, and how many have had no reply.
+    /// For each open connection, the last request id sent and the number of unanswered requests.
     sent: BTreeMap<ConnectionId, (RequestId, u32)>,
     open: BTreeSet<ConnectionId>,
     next_operation: Time,
-    /// When it falls asleep, with a write under way.
+    /// The earliest time at which the client falls asleep with a write in flight.
     sleeps_at: Option<Time>,
     asleep_until: Time,
-    /// When it is to run next; an event of any other moment is stale.
+    /// The time of the client's next run. Run events for any other time are stale.
     pub next_run: Time,
     pub tally: Tally,
     pub counters: Counters,
@@ -111,11 +111,11 @@ pub struct Tally {
     pub unknown: u64,
     pub not_executed: u64,
     pub copies: u64,
-    /// Unknown ends that were settled by asking.
+    /// Indeterminate writes whose outcome was resolved by a query.
     pub asked_about: u64,
-    /// Changes that watchers were told.
+    /// Changes delivered to the watcher.
     pub told: u64,
-    /// Times that one was told the whole range.
+    /// Number of watch resets, each of which resends the whole range.
     pub resets: u64,
 }
 
@@ -167,7 +167,7 @@ impl Client {
         knows_all && self.operations.is_empty() && self.next_pages.is_empty() && self.owed.is_empty()
     }
 
-    /// A process that sleeps sees nothing before this; none = it is awake.
+    /// Returns the wake-up time if the client is asleep. A sleeping client receives no events.
     pub fn asleep(&self, now: Time) -> Option<Time> {
         (now < self.asleep_until).then_some(self.asleep_until)
     }
@@ -180,7 +180,7 @@ impl Client {
         wakes.into_iter().flatten().min()
     }
 
-    /// Time has passed: timers, and perhaps a new operation.
+    /// Fires due timers and possibly starts a new operation.
     pub fn run(&mut self, now: Time, oracle: &mut Oracle, mood: Mood, wires: &mut Vec<Wire>) {
         self.machine.step(now, Input::Tick);
         self.act(now, None, oracle, wires);
@@ -207,12 +207,12 @@ impl Client {
         self.fall_asleep(now, wires);
     }
 
-    /// Whether this client stands for the thread of a lock's holder.
+    /// Whether this client models the lease renewal thread of a lock holder.
     fn only_keeps_alive(&self) -> bool {
         self.profile.frozen_leaders && self.number == 0
     }
 
-    /// A question about a write that is owed, or something new.
+    /// Starts an outcome query for an indeterminate write if there is one, and a new operation otherwise.
     fn ask(&mut self, now: Time, mood: Mood, oracle: &mut Oracle) {
         let operation = if let Some(owed) = self.owed.pop() {
             Operation::new(Ask::Outcome(owed), oracle.floor(), Kind::Repeatable)
@@ -233,8 +233,8 @@ impl Client {
             };
             Operation::new(Ask::Keys(action), oracle.floor(), kind)
         };
-        // Clients stay with a leader for as long as it answers. A stale lease shows only beside answers of other nodes.
-        // Only in short seeds: reads that wait for a dead node would cost long ones their dose.
+        // Clients stay with a leader as long as it answers, but a stale read lease is only visible next to answers from other nodes.
+        // Only short runs send reads to random nodes: reads that wait for a dead node would keep long runs from their coverage targets.
         let may_roam =
             self.profile.read_leases && self.profile.is_short && mood == Mood::Drawn && operation.kind == Kind::Read;
         let node = (may_roam && self.random.chance(300)).then(|| self.random.below(self.profile.nodes.into()) as u32);
@@ -271,10 +271,10 @@ impl Client {
         }
     }
 
-    /// All its connections break, and it does not see it before it wakes.
+    /// Puts the client to sleep if it is due. All its connections break, and it notices only when it wakes.
     fn fall_asleep(&mut self, now: Time, wires: &mut Vec<Wire>) {
         let is_retried = |operation: &Operation| operation.number.is_some();
-        // Whoever would not wake while there are faults stays awake: a healed cluster answers all its clients.
+        // Stay awake if the sleep would outlast the fault phase, because a healed cluster must answer all its clients.
         let calm = START.0 + self.profile.turmoil.0;
         self.sleeps_at = self.sleeps_at.filter(|_| now.0 + SLEEP.0 < calm);
         if self.sleeps_at.is_none_or(|at| now < at) || !self.operations.values().any(is_retried) {
@@ -389,7 +389,7 @@ impl Client {
         self.close_session(now, wires);
     }
 
-    /// What may be executed each time it is sent, is as many operations.
+    /// Notes a send attempt. If every attempt can be executed, each is recorded as a separate operation.
     fn attempt(&mut self, operation: &mut Operation, number: Option<Number>, oracle: &mut Oracle) {
         let again = std::mem::replace(&mut operation.sent, true);
         let renumbered = operation.number.is_some() && operation.number != number;
@@ -410,7 +410,7 @@ impl Client {
         }
     }
 
-    /// Some requests arrive twice, or somewhere else as well.
+    /// Randomly duplicates a request, on the same connection or on another.
     fn copy(
         &mut self,
         connection: ConnectionId,
@@ -434,8 +434,8 @@ impl Client {
         operation.copied = operation.changes();
     }
 
-    /// What was executed long ago arrives once more, about as many sequences later as a session keeps results; and what was said
-    /// never to be executed arrives.
+    /// Randomly resends an executed request that is about one session window old. Also sends the requests that the cluster reported as
+    /// never executed.
     fn copy_late(&mut self, newest: Option<Number>, wires: &mut Vec<Wire>) {
         let Some(newest) = newest else { return };
         self.executed.retain(|(number, ..)| number.session == newest.session || number.session.is_single());
@@ -460,7 +460,7 @@ impl Client {
         }
     }
 
-    /// The request was answered before: the client machine waits for no reply.
+    /// Resends an already answered request on a random connection. The client state machine does not expect the reply.
     fn send_late(&mut self, request: RequestId, frame: Vec<u8>, wires: &mut Vec<Wire>) {
         let open: Vec<ConnectionId> = self.open.iter().copied().collect();
         if !open.is_empty() {
@@ -476,7 +476,7 @@ impl Client {
         wires.push(Wire::Send { connection, frame });
     }
 
-    /// Now and then a session is given up, of every other client; the next write opens another.
+    /// Occasionally closes the session of an even-numbered client. The next write opens a new session.
     fn close_session(&mut self, now: Time, wires: &mut Vec<Wire>) {
         let chance = if self.singles.is_some() { 500 } else { 20 };
         if self.number % 2 == 1
@@ -534,7 +534,7 @@ impl Client {
             _ if operation.write().is_none() || (status != Status::Unknown && !operation.copied) => {
                 deny(&operation, oracle);
             }
-            // Its copies count for themselves, and it may be one of them that is executed.
+            // Only this attempt failed. Its duplicates are recorded as separate operations and may still be executed.
             _ if status != Status::Unknown && operation.number.is_none() => {
                 oracle.recorder.not_executed(operation.recorded.expect("it is about keys"));
             }
@@ -542,7 +542,7 @@ impl Client {
         }
     }
 
-    /// Nobody knows what became of it. If it has a number, that can be asked.
+    /// Records a write as indeterminate, and queues an outcome query if the write has a sequence number.
     fn lose_sight(&mut self, operation: &Operation) {
         let (Some(write), Some(recorded)) = (operation.write(), operation.recorded) else { return };
         self.counters.unknown(write);
@@ -604,7 +604,7 @@ impl Client {
         self.tally.read += u64::from(!is_write);
     }
 
-    /// A write of unknown end was asked about.
+    /// Handles the reply to an outcome query for an indeterminate write.
     fn settle_owed(&mut self, owed: &Owed, node: u32, reply: &Reply<'_>, oracle: &mut Oracle) {
         let fate = check_fate(owed, node, reply, oracle);
         self.tally.asked_about += u64::from(matches!(fate, Fate::Executed(_) | Fate::Never));
@@ -614,7 +614,7 @@ impl Client {
                 oracle.answered(node, revision.0, owed.floor, true);
                 let header = ReplyHeader { request: RequestId(0), status, reason, effect, revision };
                 let late = Reply { header, leader: None, body: executed.body(), trailer: &[] };
-                // Others were just compared with the log; a search is not to try each of them at every place up to here.
+                // Other writes were just checked against the log. Recording their answers would make the search try each at every earlier position.
                 if matches!(owed.action, Asked::CompareAndSet { .. } | Asked::Increment { .. } | Asked::Batch(_)) {
                     oracle.recorder.answered(owed.recorded, &late);
                 }
@@ -638,12 +638,12 @@ impl Client {
     }
 }
 
-/// Every fourth client goes without.
+/// Whether a client uses sessions. Every fourth client does not, except in the counter workload.
 fn has_sessions(profile: &Profile, number: u32) -> bool {
     profile.increments || number % 4 != 3
 }
 
-/// It was not executed and never will be.
+/// Records that the operation was not executed and never will be.
 fn deny(operation: &Operation, oracle: &mut Oracle) {
     if let Some(recorded) = operation.recorded {
         oracle.recorder.not_executed(recorded);

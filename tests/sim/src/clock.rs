@@ -1,4 +1,4 @@
-//! A node's monotonic clock: it runs fast or slow, and stands still at intervals, as in a virtual machine that is paused unawares.
+//! A node's monotonic clock. It drifts and periodically stalls, like the clock of a virtual machine that is paused without noticing.
 
 use engine::time::{Span, Time};
 
@@ -6,18 +6,18 @@ use crate::profile::Profile;
 use crate::random::Random;
 use crate::world::START;
 
-/// From one stall to the next at least: no lease meets two.
+/// Minimum interval between stalls, so that no read lease spans two of them.
 const PERIOD_MIN: Span = Span::millis(200);
 const MILLION: u128 = 1_000_000;
 
-/// All lengths are nanoseconds of true time.
+/// A drifting, stalling clock. All durations are in nanoseconds of true time.
 pub struct Clock {
-    /// In millionths of true time's.
+    /// Speed relative to true time, in millionths.
     rate: u128,
     period: u64,
-    /// The first part of each period, in which it runs.
+    /// Length of the first part of each period, during which the clock advances.
     runs: u64,
-    /// How far into its period it is at the start.
+    /// Offset into the period at the start of the run.
     phase: u64,
 }
 
@@ -30,14 +30,14 @@ impl Clock {
         Self { rate, period, runs, phase: random.below(runs) }
     }
 
-    /// What it says at a true time.
+    /// Converts true time to this clock's reading.
     pub fn local(&self, now: Time) -> Time {
         let elapsed = now.since(START).0 + self.phase;
         let run = elapsed / self.period * self.runs + (elapsed % self.period).min(self.runs) - self.phase;
         START + Span((u128::from(run) * self.rate / MILLION) as u64)
     }
 
-    /// A true time at which it has just reached a moment.
+    /// Returns the true time at which this clock reaches `local`.
     pub fn global(&self, local: Time) -> Time {
         if local == Time::NEVER {
             return local;

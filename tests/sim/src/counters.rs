@@ -1,4 +1,4 @@
-//! What clients know of the counters: each increment counts exactly once, however often it was sent.
+//! The clients' accounting of counters, used to check that each increment is applied exactly once, however often it was sent.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::oracle::violated;
 use crate::workload::counted;
 use crate::world::World;
 
-/// One client's increments, or those of all.
+/// The increments of one client, or of all clients together.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
     of: BTreeMap<Key, Counter>,
@@ -15,11 +15,11 @@ pub struct Counters {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counter {
-    /// Sum of what was executed.
+    /// Sum of the executed increments.
     executed: i64,
-    /// Sum of what may have been executed, or not.
+    /// Sum of the increments whose outcome is unknown.
     unknown: i64,
-    /// How many were executed.
+    /// Number of executed increments.
     times: u64,
 }
 
@@ -35,17 +35,17 @@ impl Counters {
         counted(action).into_iter().for_each(|(key, by)| self.of.entry(key).or_default().unknown += by);
     }
 
-    /// What was unknown is not any more.
+    /// Removes an action's increments from the unknown sum once its outcome is known.
     pub fn settled(&mut self, action: &Action) {
         counted(action).into_iter().for_each(|(key, by)| self.of.entry(key).or_default().unknown -= by);
     }
 
-    /// Increments that were executed.
+    /// Returns the number of executed increments.
     pub fn times(&self) -> u64 {
         self.of.values().map(|counter| counter.times).sum()
     }
 
-    /// Whether nothing is unknown.
+    /// Whether the outcome of every increment is known.
     pub fn is_exact(&self) -> bool {
         self.of.values().all(|counter| counter.unknown == 0)
     }
@@ -68,7 +68,7 @@ impl World {
         all
     }
 
-    /// At the end: every counter is the sum of its increments.
+    /// Checks at the end of a run that every counter equals the sum of its increments.
     pub fn check_counters(&self) {
         for (key, Counter { executed, unknown, .. }) in self.counters().of {
             let stored = self.oracle.model.at(&key, u64::MAX);

@@ -1,9 +1,9 @@
-//! Damage that outlives processes: rot, pages that went astray, disks that were wiped, disks that come back from a backup.
+//! Persistent disk damage: bit rot, misdirected writes, wiped disks and disks restored from a backup.
 //!
-//! In normal mode no more disks are harmed than a cluster can lose, so that the last good copy of nothing is among them. What
-//! nobody can notice, the rot of a log's last write (C-3) and an old disk, only happens while a majority of the others holds
-//! all that is forgotten, and no vote is. Beyond the promise (`--beyond`) any disk may be harmed, but not all are wiped: then
-//! nobody would know that there was a cluster.
+//! In normal mode, no more disks are damaged than the cluster can tolerate, so the last good copy of any data is never lost. Two kinds
+//! of damage are undetectable: rot in a log's last write (C-3) and a stale disk. They are injected only while a majority of the other
+//! nodes holds all the lost entries and no vote is lost. With `--beyond`, any disk may be damaged. Even then at least one disk is not
+//! wiped, because otherwise no node would know that a cluster existed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,54 +21,54 @@ use crate::oracle::{violated, Memory};
 use crate::phases::Phase;
 use crate::world::{Event, World};
 
-/// What is wrong with a node's disk.
+/// The damage done to a node's disk.
 #[derive(Default)]
 pub struct Damage {
-    /// Something on it is, or may be, not what was written: it may be refused.
+    /// Some data on the disk may differ from what was written, so the node may refuse to start.
     pub harmed: bool,
-    /// The files that were harmed since a start found them good; snapshots, since ever.
+    /// Files damaged since the last successful start. Damaged snapshots stay listed for as long as they exist.
     files: BTreeSet<String>,
-    /// One snapshot is all that covers the log, and none was taken since: the log restarted behind it, or another one was set
-    /// aside.
+    /// A single snapshot covers the start of the log, with no fallback. This holds after the log was restarted at a snapshot or another
+    /// snapshot was set aside, until the next snapshot is taken.
     pub is_covered_once: bool,
-    /// A start has made both meta files: before, a first start may have lost its power between the two.
+    /// A start has written both meta files. Until then, the first start may have lost power between the two.
     has_meta_twins: bool,
-    /// A page has gone astray, or will: older bytes that look good may be there, so nothing else goes wrong with this disk.
+    /// A write was or will be misdirected. The disk may hold old bytes that look valid, so no further damage is injected into it.
     astray: bool,
-    /// Bytes that the log had written when its last write was harmed: a start takes it for a torn end until there is a Batch
-    /// behind it (C-3).
+    /// The number of bytes written to the log when its last write was damaged. Until another Batch follows, recovery treats the damage as
+    /// a torn tail (C-3).
     uncovered: Option<u64>,
     pub out: Option<Out>,
     backup: Option<VirtualDisk>,
-    /// The disk that the node had before, which may be found again.
+    /// The node's previous disk, which may be found again later.
     lost: Option<LostDisk>,
 }
 
-/// A disk that its node does not find, and what it has promised.
+/// A disk that its node has lost, with the oracle's record of that disk.
 struct LostDisk {
     disk: VirtualDisk,
     memory: Memory,
 }
 
-/// Why a node has no part in its cluster any more.
+/// The reason why a node no longer participates in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Out {
-    /// It does not start: its disk was refused (78), or would have forgotten what the others need.
+    /// The node stays down: its disk was refused (exit code 78), or has lost data that the other nodes rely on.
     Off,
-    /// Its disk is a new one: whoever was formed with the one before refuses it (C-17).
+    /// The node has a new disk. Peers that know its previous disk refuse it (C-17).
     Wiped,
-    /// It runs, and does not hold any more what it acknowledged: its leader does not bring it up to date.
+    /// The node runs but has lost entries that it acknowledged, so its leader does not catch it up.
     Forgetful,
 }
 
 impl Damage {
-    /// Whether it counts as lost.
+    /// Whether the disk counts against the cluster's fault tolerance.
     pub fn is_harmed(&self) -> bool {
         self.harmed || self.out.is_some()
     }
 
-    /// Whether a start may say that it cannot believe this disk: one meta file has its twin once both were made, one snapshot
-    /// the one before it and the log.
+    /// Whether the damage justifies a refusal to start. One damaged meta file does not, once both copies exist. Nor does one damaged
+    /// snapshot, while the previous snapshot and the log can replace it.
     pub fn excuses_refusal(&self) -> bool {
         let harmed = |kind: &str| self.files.iter().filter(|file| file.starts_with(kind)).count();
         harmed("log-") > 0
@@ -76,8 +76,8 @@ impl Damage {
             || harmed("snapshot-") > usize::from(!self.is_covered_once)
     }
 
-    /// A start has believed it: the log is good, and the meta files were made equal. Where a harmed snapshot was set aside, or a
-    /// harmed file of the log dropped because a snapshot covers it (C-34), one is left until the next is taken.
+    /// Notes a successful start, which implies a valid log and equal meta files. If the start set aside a damaged snapshot, or dropped a
+    /// damaged segment that a snapshot covers (C-34), only one snapshot remains until the next is taken.
     pub fn started(&mut self, disk: &VirtualDisk) {
         let there = |file: &String| disk.files().iter().any(|(path, _)| path == &Path::new(DATA).join(file));
         self.is_covered_once |= self.files.iter().any(|file| file.starts_with("log-"));
@@ -88,7 +88,7 @@ impl Damage {
         self.has_meta_twins = true;
     }
 
-    /// Notes a harmed file; snapshots by the name that they will have.
+    /// Notes a damaged file. An unfinished snapshot is recorded under its final name.
     fn harm(&mut self, file: &str) {
         let name = file.strip_suffix(".taking").or(file.strip_suffix(".receiving")).unwrap_or(file);
         self.files.insert(name.to_owned());
@@ -101,7 +101,7 @@ impl Damage {
 }
 
 impl World {
-    /// Whether a node's disk may be harmed, or is already.
+    /// Whether a node's disk may be damaged, or damaged further.
     pub fn may_harm(&self, id: u32) -> bool {
         if self.profile.changes {
             return self.may_lose(id);
@@ -155,7 +155,7 @@ impl World {
         }
     }
 
-    /// A node's disk has been written to.
+    /// Checks for a misdirected write after a node has written to its disk.
     pub fn note_written_pages(&mut self, id: u32) {
         let node = &mut self.nodes[id as usize];
         if let Some(path) = node.disk.take_astray() {
@@ -170,12 +170,12 @@ impl World {
         }
     }
 
-    /// The cluster counts with a disk of this node that is no more.
+    /// Whether the cluster's configuration still names a disk that this node has lost.
     pub fn has_lost_disk(&self, id: u32) -> bool {
         self.profile.changes && self.nodes[id as usize].damage.out == Some(Out::Wiped)
     }
 
-    /// Where lost disks are replaced: a member's disk may be lost while all others are whole and nobody comes or goes.
+    /// Whether a member may lose its disk in a run with membership changes. All other disks must be intact and no change in progress.
     fn may_lose(&self, id: u32) -> bool {
         let Some(members) = self.oracle.configuration().filter(|members| members.voters.len() >= 3) else {
             return false;
@@ -187,18 +187,18 @@ impl World {
             && members.voters.iter().all(|voter| is_here(voter) && !self.has_lost_disk(voter.id.0))
     }
 
-    /// Whether these are the members to every node.
+    /// Whether every running node has `members` as its configuration.
     fn is_settled(&self, members: &Configuration) -> bool {
         let mut rafts = self.nodes.iter().filter_map(|node| node.process.as_ref()?.replica.raft());
         rafts.all(|raft| **raft.configuration() == *members)
     }
 
-    /// Whether some lost disk may be found.
+    /// Whether any node has a lost disk that can be found again.
     pub fn has_lost_and_kept(&self) -> bool {
         self.nodes.iter().any(|node| node.damage.lost.is_some())
     }
 
-    /// A disk that was lost is found, and its node starts with it again. It is a member still, or was replaced by now.
+    /// Restarts a node with the disk that it lost earlier. That disk may still be a member, or may have been replaced meanwhile.
     pub fn find_lost_disk(&mut self) {
         let is_settled = self.oracle.configuration().is_some_and(|members| self.is_settled(&members));
         let Some(node) = self.nodes.iter_mut().find(|node| is_settled && node.damage.lost.is_some()) else { return };
@@ -211,12 +211,12 @@ impl World {
         self.oracle.remembers(id, memory);
     }
 
-    /// A node that was removed, or whose disk is lost, has a new one.
+    /// Gives an empty disk to a node that was removed or has lost its disk.
     pub fn start_anew(&mut self, id: u32, back_after: Span) {
         self.crash(id, true, back_after);
         self.replace_disk(id);
         self.oracle.replaced(id);
-        // Who names nobody that knows the cluster would form another one with them (C-17, C-40).
+        // If none of its configured peers knows the cluster, the node must join, or it would form a second cluster with them (C-17, C-40).
         let founders = &self.nodes[..self.profile.founders as usize];
         let knows = |node: &crate::node::Node| node.id != id && node.damage.out != Some(Out::Wiped);
         let must_join = id >= self.profile.founders || !founders.iter().any(knows);
@@ -225,7 +225,7 @@ impl World {
         node.joins = must_join || node.random.chance(500);
     }
 
-    /// A new disk has become a member: the node counts again.
+    /// Clears a node's damage once its new disk has become a voter.
     pub fn note_replaced(&mut self, id: u32) {
         let node = &self.nodes[id as usize];
         let members = self.oracle.changed.as_ref();
@@ -245,7 +245,7 @@ impl World {
                 if former.is_none() {
                     self.nodes[id as usize].damage.lost = Some(lost);
                 } else {
-                    // A start has found its data damaged, and set it aside: the cluster gives it a new copy at once (C-34).
+                    // Models a start that found its data damaged and set it aside. The cluster then sends the node a new copy at once (C-34).
                     engine::mark!("simulation: damage set aside");
                     self.nodes[id as usize].former = former;
                 }
@@ -266,18 +266,18 @@ impl World {
         node.damage.backup = Some(copy);
     }
 
-    /// Whether it may be that a node starts again with the disk of its backup.
+    /// Whether a node may be restarted from its backup.
     pub fn may_restore(&self, id: u32) -> bool {
         let damage = &self.nodes[id as usize].damage;
         damage.backup.is_some() && !damage.harmed && self.may_harm(id) && self.others_hold(id)
     }
 
-    /// The node starts again with the disk of its backup, unless that breaks what no cluster can bear.
+    /// Restarts a node from its backup, unless that is a fault that no cluster can tolerate.
     pub fn restore(&mut self, id: u32, back_after: Span) {
         self.roll_back(id, back_after, false);
     }
 
-    /// The same without a new start: the machine is reverted with its memory (C-78).
+    /// Like [`Self::restore`], but without recording a new start, as if a VM were reverted together with its memory (C-78).
     pub fn revert(&mut self, id: u32) {
         if self.phase == Phase::Safety {
             self.roll_back(id, Span::millis(1), true);
@@ -314,7 +314,7 @@ impl World {
         }
     }
 
-    /// Whether all others know of a later start of the node than its disk: they refuse it, so that it cannot vote again (C-38).
+    /// Whether all other nodes know of a start of this node that `life` lacks. They then refuse the disk, so it cannot vote twice (C-38).
     fn is_outrun(&self, id: u32, life: &Life) -> bool {
         let knows = |node: &crate::node::Node| {
             let seen = node.process.as_ref().map_or(&[][..], |process| process.starts.seen());
@@ -323,7 +323,7 @@ impl World {
         self.nodes.iter().filter(|node| node.id != id).all(knows)
     }
 
-    /// Before a start: what the last write of the log brought may be gone, and the node cannot notice.
+    /// Checks before a start whether rot has destroyed the log's last write, which the node itself cannot detect.
     pub fn examine(&mut self, id: u32) {
         if self.nodes[id as usize].damage.uncovered.take().is_none() {
             return;
@@ -345,7 +345,7 @@ impl World {
         }
     }
 
-    /// A start has refused the disk of a node that was harmed.
+    /// Handles a node that refused to start on its damaged disk.
     pub fn refused(&mut self, id: u32) {
         engine::mark!("simulation: damage refused");
         self.nodes[id as usize].damage.out = Some(Out::Off);
@@ -356,12 +356,12 @@ impl World {
         }
     }
 
-    /// Whose disk this was, if a file still says it.
+    /// Returns the cluster id and disk id of a node's disk, if any file still records them.
     pub fn former(&self, id: u32) -> Option<(ClusterId, Incarnation)> {
         wal::whose(&Disk::virtual_(self.nodes[id as usize].disk.clone()), Path::new(DATA))
     }
 
-    /// Some disk must know that there is a cluster.
+    /// Whether a node's disk may be wiped. At least one disk must keep a record of the cluster.
     fn may_replace(&self, id: u32) -> bool {
         let wiped = |node: &&crate::node::Node| node.id != id && node.damage.out == Some(Out::Wiped);
         self.nodes.iter().filter(wiped).count() + 1 < self.nodes.len()
@@ -381,7 +381,7 @@ impl World {
         self.oracle.forgets(id);
     }
 
-    /// Whether a majority, without this node, holds all that it does.
+    /// Whether a majority that excludes this node holds all of this node's entries.
     fn others_hold(&self, id: u32) -> bool {
         let holds = |node: &&crate::node::Node| {
             node.id != id && !node.damage.is_harmed() && self.oracle.holds_all_of(node.id, id)

@@ -1,7 +1,7 @@
 //! Drills: a second process starts on a copy of a running node's disk, on another machine (C-77).
 //!
-//! The copy is the real replica with the real connection logic. No node may admit it, and the original must go on. A drill ends before the
-//! copy could count as the member after a move: within five seconds, and with the original's process.
+//! The copy runs the real replica and the real connection logic. No node may admit it, and the original must keep running. A drill stops
+//! before the copy could be taken for a member that has moved: within five seconds, or when the original's process stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,19 +14,19 @@ use crate::oracle::violated;
 use crate::random::Random;
 use crate::world::{Event, World};
 
-/// Less than the time after which a silent address counts as given up, by any clock.
+/// Duration of a drill. On every node's clock it is shorter than the time after which a silent address counts as abandoned.
 const DURATION: Span = Span::secs(4);
 const TURN_EVERY: Span = Span::millis(5);
 
 #[derive(Default)]
 pub struct Drills {
-    /// The copy that runs now, and when it ends.
+    /// The running copy and the time at which it stops.
     running: Option<(Node, Time)>,
-    /// The number of drills so far, which numbers the copies' processes.
+    /// The number of drills so far, used to number the copies' processes.
     count: u32,
-    /// The running copy's connections, and the nodes that it has called.
+    /// The running copy's connections, each with the node and process generation that it dialled.
     connections: BTreeMap<ConnectionNumber, (u32, u32)>,
-    /// The connections of copies that have ended.
+    /// The connections of copies that have stopped.
     ended: BTreeSet<ConnectionNumber>,
 }
 
@@ -39,7 +39,7 @@ impl Drills {
         self.running.as_mut().map(|(copy, _)| copy)
     }
 
-    /// The copy has called this process of a node.
+    /// Records that the copy has dialled the given process of a node.
     pub fn dialled(&mut self, connection: ConnectionNumber, (node, life): (u32, u32)) {
         self.connections.insert(connection, (node, life));
     }
@@ -54,12 +54,12 @@ impl Drills {
 }
 
 impl World {
-    /// The copy's number in the network.
+    /// The copy's node number in the simulated network.
     pub fn drill_machine(&self) -> u32 {
         self.profile.nodes
     }
 
-    /// Starts a copy of node `id`. Its settings name the original's address, or with `has_own_address` its own.
+    /// Starts a copy of node `id`. The copy is configured with its own address if `has_own_address`, and otherwise with the original's.
     pub fn begin_drill(&mut self, id: u32, has_own_address: bool, seed: u64) {
         let original = &self.nodes[id as usize];
         if self.drills.running.is_some() || !original.has_cluster() || original.damage.is_harmed() {
@@ -81,7 +81,7 @@ impl World {
         }
     }
 
-    /// One turn of the copy's raft thread. It has no peer, so nothing that it would write or send matters.
+    /// Runs one iteration of the copy's raft thread. The copy has no peers, so its writes and messages are discarded.
     pub fn drill_turn(&mut self, life: u32) {
         let (machine, now) = (self.drill_machine(), self.queue.now());
         let Some((copy, ends)) = self.drills.running.as_mut().filter(|(copy, _)| copy.life == life) else { return };
@@ -105,7 +105,7 @@ impl World {
         }
     }
 
-    /// Ends the copy of node `id`, if one runs. The other nodes notice at once.
+    /// Stops the copy of node `id`, if one is running. The other nodes notice at once.
     pub fn end_drill_of(&mut self, id: u32) {
         if self.drills.running.take_if(|(copy, _)| copy.id == id).is_none() {
             return;
@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    /// Node `id` has admitted a connection.
+    /// Checks that the connection that node `id` has just admitted does not come from a copy.
     pub fn check_not_a_copy(&self, id: u32, connection: ConnectionNumber) {
         if let Some(copy) = self.drills.copy().filter(|_| self.drills.is_of_copy(connection)) {
             violated("C-77: a copy is not admitted beside its original", id, format!("a copy of node {}", copy.id));

@@ -1,5 +1,5 @@
-//! Keys that end by themselves: how clients use them, and what must come of it (C-48, C-50, C-52). They have keys of their own, and
-//! every answer is compared with the model, which applies the log, and recorded for the linearizability checkers.
+//! The workload and checks for keys with a TTL or a lease (C-48, C-50, C-52). The workload has its own key range. Every answer is
+//! compared with the model, which applies the log, and is recorded for the linearizability checkers.
 
 use engine::kv;
 use protocol::command::{Command, Leases as Kept, Operation as Change};
@@ -10,14 +10,14 @@ use protocol::{Index, SessionId};
 use crate::oracle::{violated, Oracle};
 use crate::random::Random;
 
-/// How the keys of this file begin; scans end before them.
+/// The prefix of all expiring keys. Scans stop before it.
 pub const ENDING: &[u8] = b"~";
-/// Keys that end, of all clients together.
+/// Number of expiring keys, shared by all clients.
 const KEYS: u64 = 6;
-/// Leases of one client.
+/// Maximum number of leases per client.
 const LEASES_MAX: usize = 3;
 
-/// A transaction or a command about a lease, as it is encoded.
+/// An encoded transaction or lease command.
 #[derive(Clone, Debug)]
 pub struct Ending(Vec<u8>);
 
@@ -28,7 +28,7 @@ pub struct Leases {
     open: Vec<SessionId>,
 }
 
-/// Draws one of the keys that end.
+/// Draws one of the expiring keys.
 pub fn ending_key(random: &mut Random) -> Vec<u8> {
     [ENDING, random.below(KEYS).to_string().as_bytes()].concat()
 }
@@ -44,12 +44,12 @@ impl Ending {
         Command::decode(&self.0).expect("it was encoded")
     }
 
-    /// Whether it is numbered, and so executed once.
+    /// Whether the command is sent with a sequence number, and is therefore executed at most once.
     pub fn is_numbered(&self) -> bool {
         matches!(self.command(), Command::Transaction(_))
     }
 
-    /// The answer is what the log makes of it.
+    /// Checks the reply against the model's result for the committed entry.
     pub fn check(&self, node: u32, reply: &Reply<'_>, oracle: &Oracle) {
         let index = reply.header.revision;
         if let Command::KeepLeases(mut own) = self.command() {
@@ -80,7 +80,7 @@ impl Ending {
     }
 }
 
-/// The entry keeps this lease among others, and it was there, or not.
+/// Checks that the entry at the reply's revision renews the lease `own`, and that the lease was still alive.
 fn check_kept(own: SessionId, node: u32, reply: &Reply<'_>, oracle: &Oracle) {
     let index = reply.header.revision.0;
     let Ok(Command::KeepLeases(mut leases)) = Command::decode(&oracle.committed(index).body) else {
@@ -98,7 +98,7 @@ impl Leases {
         Self { random: Random::of(seed, &format!("leases {client}")), open: Vec::new() }
     }
 
-    /// What is asked next.
+    /// Draws the next command.
     pub fn draw(&mut self) -> Ending {
         let lease = (!self.open.is_empty()).then(|| self.random.pick(&self.open));
         match (self.random.below(10), lease) {
@@ -158,14 +158,14 @@ impl Leases {
         Ending::new(&Command::Transaction(builder.transaction()))
     }
 
-    /// What a lease was answered.
+    /// Remembers the new lease if the reply is to an `OpenLease`.
     pub fn answered(&mut self, ending: &Ending, reply: &Reply<'_>) {
         if let (Command::OpenLease { .. }, ReplyBody::Session(terms)) = (ending.command(), &reply.body) {
             self.open.push(terms.id);
         }
     }
 
-    /// Nothing is known of what became of it.
+    /// Handles a failed request. A lease whose renewal failed is no longer used.
     pub fn lost(&mut self, ending: &Ending) {
         if let Command::KeepLeases(mut leases) = ending.command() {
             let lease = leases.next();

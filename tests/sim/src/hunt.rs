@@ -1,7 +1,7 @@
-//! The hunt for deliberate bugs (`sabotage.rs`): what shows that the simulator can fail.
+//! The search for planted bugs (`sabotage.rs`), which shows that the simulator can detect bugs.
 //!
-//! A bug is *found* if fresh seeds of the one default profile violate an invariant, in each of several disjoint ranges, while
-//! the same seeds are clean without the bug. There is no seed list, profile or scenario for any bug.
+//! A bug is *found* if, in each of several disjoint seed ranges, a fresh seed with the default profile violates an invariant, and the
+//! same seeds pass without the bug. No bug has a tailored seed list, profile or scenario.
 #![allow(clippy::disallowed_methods, reason = "the report is a file")]
 
 use std::fmt::Write as _;
@@ -14,7 +14,7 @@ use engine::sabotage::{self, Bug};
 use crate::profile::Profile;
 use crate::runs::run;
 
-/// Ranges lie so far apart that none reaches the next.
+/// Distance between the first seeds of two ranges, large enough that ranges never overlap.
 const RANGE_SEEDS: u64 = 1 << 24;
 const BEGIN: &str = "<!-- hunt: begin -->\n";
 const END: &str = "<!-- hunt: end -->\n";
@@ -22,7 +22,7 @@ const HEAD: &str =
     "| bug | what it breaks | found | seeds: median, worst | seconds: median, worst | caught by | replay | src |\n\
                     |---|---|---|---|---|---|---|---|\n";
 
-/// Why the simulator does not find a bug, and what does.
+/// The bugs that the simulator does not find, each with the reason and the test that does find it.
 const ELSEWHERE: &[(Bug, &str)] = &[
 (Bug::AuditNeedsItsClient, "nothing reads the text log; `c64_an_action_is_audited_*`"),
 (Bug::ForeignSessionUsed, "clients keep to their sessions; `c59_a_session_belongs_to_its_user`"),
@@ -102,22 +102,22 @@ const ELSEWHERE: &[(Bug, &str)] = &[
     (Bug::IncarnationIgnored, "a disk must be replaced; `a_replaced_disk_is_refused_until_a_membership_change`"),
 ];
 
-/// What to hunt, and how long.
+/// The bugs to search for and the limits of the search.
 pub struct Hunt {
     pub bugs: Vec<Bug>,
     pub first_seed: u64,
     pub ranges: usize,
-    /// The most seeds that are tried in one range.
+    /// Maximum number of seeds tried in one range.
     pub seeds: u64,
     pub jobs: u64,
     pub profile: fn(u64) -> Profile,
-    /// The file whose table gets the rows; those of the current sources stay and are not hunted again.
+    /// The report file to update. Bugs that already have a row for the current sources are skipped.
     pub report: Option<PathBuf>,
 }
 
-/// What became of one range.
+/// The result of searching one seed range.
 enum Catch {
-    /// The failing seed, the invariant, how many seeds it took and how long; the others and itself are clean without the bug.
+    /// A seed violated `invariant` after `seeds` attempts and `took` of CPU time. All attempted seeds pass without the bug.
     Found {
         seed: u64,
         invariant: String,
@@ -142,7 +142,7 @@ struct Hunted {
 }
 
 impl Hunt {
-    /// Hunts all; true if each bug was found in each range.
+    /// Searches for all bugs. Returns true if every bug was found in every range.
     pub fn run(mut self) -> bool {
         let sources = sources();
         if let Some(report) = &self.report {
@@ -189,7 +189,7 @@ impl Hunt {
         }
     }
 
-    /// Notes a range; the last of its bug is told, and written to the report.
+    /// Records the result of one range. After a bug's last range, prints its row and writes the row to the report.
     fn note(&self, done: &mut Vec<Hunted>, bug: Bug, catch: Catch, sources: &str) {
         let place = done.iter().position(|hunted| hunted.bug == bug).unwrap_or(done.len());
         if place == done.len() {
@@ -210,7 +210,7 @@ impl Hunt {
 }
 
 impl Hunted {
-    /// One line of the table.
+    /// Formats the bug's row of the report table.
     fn row(&self, sources: &str) -> String {
         let (mut seeds, mut took, mut by, mut replay, mut missed) = (Vec::new(), Vec::new(), Vec::new(), None, 0);
         for catch in &self.catches {
@@ -258,7 +258,7 @@ pub fn arm_everywhere(bug: Bug) {
     in_client(bug).into_iter().for_each(client::sabotage::arm_everywhere);
 }
 
-/// The client does not depend on the engine, and has its own list.
+/// Maps a bug to the client's separate list of bugs. The client does not depend on the engine.
 fn in_client(bug: Bug) -> Option<client::sabotage::Bug> {
     match bug {
         Bug::UncertainIsDefinite => Some(client::sabotage::Bug::UncertainIsDefinite),
@@ -267,7 +267,7 @@ fn in_client(bug: Bug) -> Option<client::sabotage::Bug> {
     }
 }
 
-/// Runs it with a bug armed in this thread.
+/// Calls `run` with a bug armed in this thread.
 pub fn with<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
     sabotage::arm(Some(bug));
     client::sabotage::arm(in_client(bug));
@@ -277,7 +277,7 @@ pub fn with<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
     result
 }
 
-/// The invariant that a failure's line names; of an assertion, where it stands.
+/// Extracts the invariant's name from a failure line, or the source location if an assertion failed.
 fn invariant(line: &str) -> String {
     let named = line.split_once("invariant=\"").and_then(|(_, rest)| rest.split_once('"'));
     match named {
@@ -294,7 +294,7 @@ fn is_row(line: &str, bug: Bug) -> bool {
     line.starts_with(&format!("| {} |", bug.name()))
 }
 
-/// The text with this row in its table, in the order of the bugs; the table is made if there is none.
+/// Returns `text` with `row` inserted into its table, which is sorted by bug. Creates the table if it is missing.
 fn with_row(text: &str, bug: Bug, row: &str) -> String {
     let (before, rest) = text.split_once(BEGIN).unwrap_or((text, ""));
     let (table, after) = rest.split_once(END).unwrap_or(("", ""));
@@ -307,14 +307,14 @@ fn with_row(text: &str, bug: Bug, row: &str) -> String {
     new + END + after
 }
 
-/// Of this thread: what a search takes does not depend on what else the machine does.
+/// Returns this thread's CPU time, so that the reported search times do not depend on other load on the machine.
 fn processor_time() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux tells it");
     let nanos = text.split(' ').next().and_then(|nanos| nanos.parse().ok());
     Duration::from_nanos(nanos.expect("the first number is the time on a processor"))
 }
 
-/// What was hunted in: the tree of the sources, as git names it.
+/// Returns the git tree hash of `engine/`, which identifies the sources that were searched.
 fn sources() -> String {
     let output = std::process::Command::new("git").args(["rev-parse", "--short=7", "HEAD:engine"]).output();
     output.map_or_else(|_| "unknown".to_owned(), |output| String::from_utf8_lossy(&output.stdout).trim().to_owned())

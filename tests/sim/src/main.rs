@@ -1,4 +1,4 @@
-//! The simulator on its own: `cargo run --profile sim -p raftkv-sim -- --seeds 1000`. See `lib.rs` for what it does.
+//! The simulator's command line: `cargo run --profile sim -p raftkv-sim -- --seeds 1000`. See `lib.rs` for an overview.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -17,57 +17,57 @@ use raftkv_sim::runs::{self, run, run_all, run_scheduled, Plan};
 use raftkv_sim::scenario::{self, Scenario};
 use raftkv_sim::{shrink, VERBOSE};
 
-/// Runs seeds of the simulated cluster: whole clusters in virtual time, with faults; every answer is checked.
+/// Simulates whole clusters in virtual time, injects faults and checks every answer.
 #[derive(Debug, Parser)]
 #[command(name = "raftkv-sim")]
 struct Args {
-    /// The first seed; drawn if it is not given. Without --seeds and --minutes only this one is run.
+    /// The first seed (default: random). Without --seeds or --minutes, only this seed is run.
     #[arg(long)]
     seed: Option<u64>,
-    /// How many seeds to run; with --hunt, the most for each range.
+    /// Number of seeds to run. With --hunt, the maximum per range.
     #[arg(long)]
     seeds: Option<u64>,
-    /// Run seeds for so many minutes.
+    /// Run seeds for this many minutes.
     #[arg(long, conflicts_with = "seeds")]
     minutes: Option<u64>,
-    /// Run seeds whose clients count, until so many increments were executed; with --seed and 1 only that one.
+    /// Run a counter workload until this many increments have been executed. `--increments 1` runs a single seed.
     #[arg(long, conflicts_with_all = ["seeds", "minutes", "short"])]
     increments: Option<u64>,
-    /// Run only seeds that draw these numbers, named as in a scenario: `--only users=1,nodes=3`.
+    /// Run only seeds whose profile has these values, named as in a scenario file: `--only users=1,nodes=3`.
     #[arg(long, requires = "minutes", value_delimiter = ',', value_name = "NAME=NUMBER", value_parser = named_number)]
     only: Vec<(String, u64)>,
-    /// Threads, each with seeds of its own.
+    /// Number of threads. Each runs its own range of seeds.
     #[arg(long, default_value_t = 1)]
     jobs: u64,
-    /// A tenth of the usual time per seed, as the tests run them.
+    /// Run each seed for a tenth of the usual time, as the tests do.
     #[arg(long)]
     short: bool,
-    /// Harm more disks than the promise covers: errors and stops pass, wrong answers do not.
+    /// Damage more disks than the cluster can tolerate. Errors and stopped nodes are accepted, wrong answers are not.
     #[arg(long)]
     beyond: bool,
-    /// Short seeds whose clocks stall beyond the margin of the read lease: stale reads are what is wanted.
+    /// Run short seeds whose clocks stall beyond the read lease's margin. Stale reads are expected.
     #[arg(long, conflicts_with_all = ["beyond", "increments"])]
     bad_clocks: bool,
-    /// Break these promises on purpose, one by one: run the seeds with the first, or --hunt all; a failure is what is wanted.
+    /// Bugs to plant. Without --hunt, only the first is enabled. A failure is expected.
     #[cfg(debug_assertions)]
     #[arg(long, value_delimiter = ',', value_parser = |name: &str| engine::sabotage::Bug::named(name).ok_or("no such bug"))]
     bug: Vec<engine::sabotage::Bug>,
-    /// Hunt the bugs named, or all there are: each must be found in every range of fresh seeds.
+    /// Search for the bugs given with --bug, or for all planted bugs. Each must be found in every range of fresh seeds.
     #[cfg(debug_assertions)]
     #[arg(long)]
     hunt: bool,
-    /// Ranges of seeds in which each bug is hunted.
+    /// Number of seed ranges to search for each bug.
     #[cfg(debug_assertions)]
     #[arg(long, default_value_t = 3)]
     ranges: usize,
-    /// The file whose table gets a row for each bug; rows of the current sources are not hunted again.
+    /// Write a table row for each bug to this file. Bugs that already have a row for the current sources are skipped.
     #[cfg(debug_assertions)]
     #[arg(long)]
     report: Option<std::path::PathBuf>,
-    /// Make the failing run of this seed small, and print it as a scenario (tests/sim/scenarios).
+    /// Minimise the failing run of this seed and print it as a scenario (see tests/sim/scenarios).
     #[arg(long, requires = "seed")]
     shrink: bool,
-    /// Replay a scenario.
+    /// Replay a scenario file.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes"])]
     scenario: Option<std::path::PathBuf>,
     /// Print every event.
@@ -118,7 +118,7 @@ fn main() -> ExitCode {
     print!("{totals}");
     let gaps = if is_selective || profile(first).is_short { Vec::new() } else { totals.gaps() };
     gaps.iter().for_each(|gap| println!("SIM GAP {gap}"));
-    // Once more, and last: of a long output only the end may be kept.
+    // Repeat the failures last, because long output may be truncated to its tail.
     totals.failures.iter().for_each(|line| println!("{line}"));
     if totals.failures.is_empty() && gaps.is_empty() {
         ExitCode::SUCCESS
@@ -127,7 +127,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs of one shrinking.
+/// Maximum number of runs used to shrink one failure.
 const SHRINKING_RUNS_MAX: usize = 1_000;
 
 fn shrink_seed(profile: Profile, bug: Option<String>) -> ExitCode {
@@ -187,7 +187,7 @@ fn told(result: Result<runs::Summary, String>) -> ExitCode {
     }
 }
 
-/// The most seeds of one range of a hunt, unless `--seeds` says otherwise.
+/// Default for the maximum number of seeds per range of a bug hunt (`--seeds`).
 #[cfg(debug_assertions)]
 const HUNTED_SEEDS: u64 = 200;
 

@@ -1,4 +1,4 @@
-//! The state machine as a child would write it, at every revision.
+//! A naive model of the state machine that keeps the state at every revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,19 +19,19 @@ use crate::tenant::Permissions;
 pub struct Model {
     keys: BTreeMap<Vec<u8>, Vec<(u64, Option<Stored>)>>,
     sessions: BTreeMap<u64, Session>,
-    /// Results of single writes by session and sequence, and when each was kept (C-53).
+    /// Results of single writes by session and sequence number. `singles_by_time` orders them by log time (C-53).
     singles: BTreeMap<(u64, u64), Executed>,
     singles_by_time: BTreeSet<(u64, u64, u64)>,
-    /// The lowest revision that a new single write may name; none before the feature level.
+    /// The lowest revision that a new single write may name. `None` until the cluster reaches the required feature level.
     singles_from: Option<u64>,
-    /// When keys that exist end; those that never do are not here.
+    /// The expiry of each existing key that has a TTL or a lease.
     ends: BTreeMap<Vec<u8>, Ends>,
-    /// What the steps of each transaction brought, by revision.
+    /// The encoded step results of each transaction, by revision.
     results: BTreeMap<u64, Vec<u8>>,
     replies: Vec<Option<Reply>>,
     /// How often each (unique) value was written by put, update or compare-and-set.
     pub executed: BTreeMap<Vec<u8>, u32>,
-    /// Entries that were copies and did nothing.
+    /// Number of entries that were duplicates and had no effect.
     pub copies: u64,
     pub permissions: Permissions,
     /// The revision of each value that a Redis client has set.
@@ -46,19 +46,19 @@ pub struct Stored {
     pub version: u64,
 }
 
-/// A session that forgets nothing; what it has to forget is seen when it is asked.
+/// A session or lease. The model keeps all results and decides on lookup whether the real store would have dropped them.
 struct Session {
     last_use: u64,
-    /// Of a lease.
+    /// The TTL, if this is a lease.
     lease_ms: Option<u64>,
     results: BTreeMap<u64, Executed>,
 }
 
-/// What the operations of one entry have done so far.
+/// The changes that the operations of one entry have made so far.
 type Written = BTreeMap<Vec<u8>, Option<Stored>>;
 
 impl Model {
-    /// What the entry at an index was answered; none for a no-op.
+    /// Returns the reply to the entry at `index`, or `None` if the entry is not a command.
     pub fn reply(&self, index: u64) -> Option<Reply> {
         self.replies[index as usize - 1]
     }
@@ -70,13 +70,13 @@ impl Model {
         versions[..after].last()?.1.as_ref()
     }
 
-    /// The keys from one on, at a revision.
+    /// Iterates over the keys from `from` on, as of `revision`.
     pub fn range_at<'a>(&'a self, from: &'a [u8], revision: u64) -> impl Iterator<Item = (&'a Vec<u8>, &'a Stored)> {
         let keys = self.keys.range(from.to_vec()..).map(|(key, _)| key);
         keys.filter_map(move |key| Some((key, self.at(key, revision)?)))
     }
 
-    /// The keys of a range, each with every revision at which something was done to it, after one and up to another.
+    /// Iterates over the changes to keys in `from..to` as (key, revision), for revisions greater than `after` and up to `up_to`.
     pub fn changed<'a>(
         &'a self,
         from: &'a [u8],
@@ -92,7 +92,7 @@ impl Model {
         })
     }
 
-    /// Everything, at the end.
+    /// Iterates over all keys in the latest state.
     pub fn all(&self) -> impl Iterator<Item = (&Vec<u8>, &Stored)> {
         self.keys.iter().filter_map(|(key, versions)| Some((key, versions.last()?.1.as_ref()?)))
     }
@@ -222,7 +222,7 @@ impl Model {
         Reply::Executed(Executed { outcome, revision })
     }
 
-    /// The result of a single write; `first` gives it if the write is new.
+    /// Returns the stored result of a single write, or calls `first` to compute it if the write is new.
     fn single(
         &mut self,
         session: SessionId,
@@ -268,7 +268,7 @@ impl Model {
         }
     }
 
-    /// All operations of a command, on a copy of what they touch; it counts only if all of them succeed.
+    /// Executes a command's operations on a copy of the keys they touch, and keeps the changes only if all operations succeed.
     fn operate(&mut self, revision: u64, now: u64, command: &Command<'_>) -> Outcome {
         if let Command::Transaction(transaction) = command {
             return self.transact(revision, now, transaction);
@@ -312,7 +312,7 @@ impl Model {
         }
     }
 
-    /// All keys of a session go with it.
+    /// Removes a lease or session together with all its keys.
     fn end_lease(&mut self, revision: u64, id: u64) {
         self.sessions.remove(&id);
         for key in self.owned_by(id) {
@@ -348,7 +348,7 @@ impl Model {
         }
     }
 
-    /// What the steps of the transaction at a revision brought.
+    /// Returns the encoded step results of the transaction at `index`.
     pub fn results(&self, index: u64) -> Option<&[u8]> {
         self.results.get(&index).map(|results| &results[..])
     }
@@ -481,7 +481,7 @@ impl Stored {
 }
 
 impl Session {
-    /// The last log time at which it is there for certain.
+    /// The last log time at which the session is guaranteed to exist.
     fn expiry(&self) -> u64 {
         self.last_use + self.lease_ms.unwrap_or(limits::SESSION_TTL_MS)
     }

@@ -1,4 +1,4 @@
-//! What goes wrong in the world, and when.
+//! The nemesis, which decides which faults are injected and when.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -9,16 +9,16 @@ use crate::random::Random;
 use crate::schedule::{record, Deed, ScheduledFault};
 use crate::world::{World, START};
 
-/// Disks are harmed when so much of the time of faults is over.
+/// Disk damage starts after this percentage of the fault phase.
 const HARM_BEHIND_PERCENT: u64 = 50;
 
 pub struct Nemesis {
     profile: Profile,
     random: Random,
     faults: Vec<Fault>,
-    /// So many leaders more are struck as soon as they are elected.
+    /// Number of upcoming leaders that will be hit by a fault as soon as they are elected.
     chased: u32,
-    /// What to do instead of drawing it.
+    /// A recorded schedule to replay instead of drawing faults.
     schedule: Option<VecDeque<ScheduledFault>>,
 }
 
@@ -87,12 +87,12 @@ impl Nemesis {
         }
     }
 
-    /// Does what a schedule says, and nothing else.
+    /// Creates a nemesis that injects exactly the faults of `schedule`.
     pub fn of_schedule(profile: &Profile, schedule: Vec<ScheduledFault>) -> Self {
         Self { schedule: Some(schedule.into()), ..Self::new(profile) }
     }
 
-    /// Does one thing, or what is due of a schedule; returns when to come again.
+    /// Injects one random fault, or the scheduled faults that are due. Returns the delay until the next call.
     pub fn strike(&mut self, world: &mut World) -> Span {
         let now = world.queue.now().since(START);
         if let Some(schedule) = &mut self.schedule {
@@ -111,15 +111,15 @@ impl Nemesis {
         Span(1_000_000 + self.random.around(self.profile.fault_every.0))
     }
 
-    /// A leader was elected; returns when to strike it, if it is being chased.
+    /// Notes that a leader was elected. Returns the delay after which to hit it with a fault, if new leaders are being targeted.
     pub fn elected(&mut self) -> Option<Span> {
         self.chased = self.chased.checked_sub(1)?;
-        // Any part of a leader's first steps may be its last: from less than a message's way to more than a heartbeat.
+        // The fault may interrupt any of a leader's first steps: the delay ranges from less than a message delay to more than a heartbeat.
         let scale = 1_000 << self.random.between(4, 17);
         Some(Span(self.random.around(scale)))
     }
 
-    /// Strikes a leader that is chased with what this seed has.
+    /// Hits a newly elected leader with one of the enabled faults that can end its term.
     pub fn strike_elected(&mut self, node: u32, world: &mut World) {
         let ends_a_term = |fault: &Fault| {
             use Fault::{CutOff, HandOver, HungDisk, Kill, Partition, Pause, PowerCut};
@@ -158,7 +158,7 @@ impl Nemesis {
             Fault::Partition => {
                 let blocked = self.blocked(node);
                 let mut deeds = Vec::new();
-                // Noticed at once by both ends, or by nobody until a timeout.
+                // Either both ends notice the partition at once, or neither does until a timeout.
                 if self.random.chance(500) {
                     deeds.extend(blocked.iter().map(|(from, to)| Deed::Close { from: *from, to: *to }));
                 }
@@ -166,7 +166,7 @@ impl Nemesis {
                 return deeds;
             }
             Fault::CutOff => {
-                // All its peers notice, its clients do not: they ask on while the others elect (C-15, C-18).
+                // The node's peers notice, but its clients do not and keep sending requests during the election (C-15, C-18).
                 let mut deeds = vec![Deed::CloseAll { node }];
                 if self.random.chance(500) {
                     let others = (0..nodes).filter(|id| *id != node);
@@ -186,7 +186,7 @@ impl Nemesis {
             },
             Fault::FailedSync if world.nodes[node as usize].process.is_none() => return Vec::new(),
             Fault::FailedSync => Deed::FailSync { node, nth: self.random.between(1, 4) },
-            // For longer than an election, or until it is killed: syncs do not return, and nothing says so (C-13).
+            // Syncs block without reporting an error, for longer than an election or until the node is killed (C-13).
             Fault::HungDisk => Deed::HangDisk { node, span: Span::millis(self.random.pick(&[300, 2_000, 30_000])) },
             Fault::FullDisk => Deed::FillDisk { node },
             Fault::HandOver => Deed::HandOver { node },
@@ -194,18 +194,18 @@ impl Nemesis {
                 let node = self.random.below(u64::from(nodes)) as u32;
                 Deed::Change { node, action: self.random.pick(&[0, 0, 1, 2, 3]) }
             }
-            // A lost disk is found again, or the next one is lost.
+            // Bring back a lost disk before losing another.
             Fault::Wipe if world.has_lost_and_kept() => Deed::Change { node, action: 3 },
             Fault::Drill => {
                 let drill = Deed::Drill { node, has_own_address: self.random.chance(500), seed: self.random.next() };
-                // A node that has no connection with the original may hear the copy first.
+                // A node that is not connected to the original may be reached by the copy first.
                 let other = (node + 1 + self.random.below(u64::from(nodes) - 1) as u32) % nodes;
                 return match self.random.chance(500) {
                     true => vec![drill, Deed::Crash { node: other, power: false, back_after }],
                     false => vec![drill, Deed::Close { from: node, to: other }],
                 };
             }
-            // A keep-alive meets one frozen leader at most.
+            // Space the freezes out so that one lease renewal meets at most one frozen leader.
             Fault::Freeze if world.nodes.iter().any(|node| world.queue.now() < node.paused_until + KEEP_ALIVE_WAIT) => {
                 return Vec::new();
             }
@@ -222,13 +222,13 @@ impl Nemesis {
         vec![deed]
     }
 
-    /// Something for a disk that may be harmed; none if there is no such disk, or it is too early: a cluster of three that has
-    /// lost a disk needs both others, so that nothing is overwritten any more.
+    /// Draws a disk fault. Returns `None` if no disk may be damaged or if it is too early. Damage is delayed because a three-node cluster
+    /// with one lost disk needs both other nodes for every commit, so no log suffix would be overwritten after that.
     fn harm(&mut self, fault: Fault, world: &World, back_after: Span) -> Option<Vec<Deed>> {
         let early = world.elapsed() < Span(self.profile.turmoil.0 / 100 * HARM_BEHIND_PERCENT);
-        // Where members change, a lost disk is replaced.
+        // Runs with membership changes replace lost disks, so they need no delay.
         if early && !self.profile.early_harm && !self.profile.beyond && !self.profile.changes {
-            // A backup harms nothing, and the older it is, the more its disk has forgotten.
+            // Taking a backup does no damage, and an older backup loses more data when it is restored.
             let node = self.random.below(u64::from(self.profile.nodes)) as u32;
             return matches!(fault, Fault::OldDisk).then(|| vec![Deed::BackUp { node, seed: self.random.next() }]);
         }
@@ -238,7 +238,7 @@ impl Nemesis {
         Some(match fault {
             Fault::Rot => {
                 let mut deeds = vec![self.rot(node, world)?];
-                // It is found by the next start.
+                // Sometimes crash the node, so that its next start finds the rot.
                 if self.random.chance(300) {
                     deeds.push(Deed::Crash { node, power: self.random.chance(500), back_after });
                 }
@@ -254,19 +254,19 @@ impl Nemesis {
         })
     }
 
-    /// One file of each kind is as likely as another: there are few meta files, and much depends on them.
+    /// Draws a file to corrupt. The kind of file is drawn first, because meta files are few but critical.
     fn rot(&mut self, node: u32, world: &World) -> Option<Deed> {
         let kind = self.random.pick(&["log-", "log-", "meta-", "snapshot-"]);
         let files = world.nodes[node as usize].disk.files();
         let named = files.iter().filter_map(|(path, bytes)| Some((path.file_name()?.to_str()?, *bytes)));
         let alike: Vec<(&str, u64)> = named.filter(|(name, _)| name.starts_with(kind)).collect();
         let (file, bytes) = *alike.get(self.random.below(alike.len() as u64) as usize)?;
-        // Of a meta file the beginning is used.
+        // Only the beginning of a meta file holds data.
         let offset = self.random.below(if kind == "meta-" { bytes.min(300) } else { bytes });
         Some(Deed::Rot { node, file: file.to_owned(), offset, seed: self.random.next() })
     }
 
-    /// Half of the time the leader, because most of what can go wrong goes wrong there.
+    /// Picks the node to hit. Half of the time this is the leader, where most bugs show.
     fn victim(&mut self, world: &World) -> u32 {
         let leads = |node: &&crate::node::Node| {
             node.process.as_ref().and_then(|process| process.replica.raft()).is_some_and(|raft| raft.is_leader())
@@ -276,7 +276,7 @@ impl Nemesis {
         leader.filter(|_| self.random.chance(500)).unwrap_or(any)
     }
 
-    /// Which directions a partition blocks. Half of the shapes also come with one direction only.
+    /// Draws the directed links that a partition blocks. Most shapes also have a one-way variant.
     fn blocked(&mut self, victim: u32) -> BTreeSet<(u32, u32)> {
         let nodes = self.profile.nodes;
         let shape = self.random.below(7);
@@ -291,16 +291,16 @@ impl Nemesis {
                 let cut = match shape {
                     0 => from == victim || to == victim,
                     1 => apart(from, to),
-                    // A bridge: only the victim hears both halves.
+                    // A bridge: only the victim reaches both halves.
                     2 => apart(from, to) && from != victim && to != victim,
-                    // A ring: everybody hears two others.
+                    // A ring: every node reaches two others.
                     3 => (from + 1) % nodes != to && (to + 1) % nodes != from,
-                    // The victim, often the leader, with too few others: one of three, two of five.
+                    // The victim, often the leader, is in a minority: one node of three, or two of five.
                     4 => {
                         let inside = |id| id == victim || (nodes >= 5 && id == near);
                         inside(from) != inside(to)
                     }
-                    // All but one direction of a path of three.
+                    // The victim can send to every node but receives from only one.
                     5 => to == victim && from != far,
                     _ => directed >> (from * nodes + to) & 3 == 0,
                 };

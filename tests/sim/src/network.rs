@@ -1,6 +1,6 @@
-//! Connections between nodes. Like TCP, a connection delivers in order and loses nothing: a partition holds bytes back until it
-//! heals or the connection times out. A profile may ask for worse: loss, doubles, overtaking, and bytes of an old connection that
-//! arrive after a new one is up.
+//! Connections between nodes. Like TCP, a connection delivers in order and without loss: a partition holds bytes back until it heals or
+//! the connection times out. A profile can also enable loss, duplication, reordering, and bytes from an old connection that arrive
+//! after a new connection is up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +12,13 @@ use crate::random::Random;
 use crate::world::Event;
 
 pub type NodeNumber = u32;
-/// No number is used twice.
+/// A connection id. Ids are never reused.
 pub type ConnectionNumber = u64;
 
-/// How long bytes may stay unacknowledged before the kernel gives a connection up.
+/// How long bytes may stay unacknowledged before the kernel closes the connection.
 const USER_TIMEOUT: Span = Span::secs(2);
 
-/// How much longer a message may take that takes longer than others.
+/// Maximum extra delay of a straggling message.
 const STRAGGLER: Span = Span::secs(2);
 
 pub struct Network {
@@ -26,23 +26,23 @@ pub struct Network {
     random: Random,
     opened: ConnectionNumber,
     connections: BTreeMap<ConnectionNumber, Connection>,
-    /// Directed: from, to.
+    /// The blocked links, as (from, to).
     blocked: BTreeSet<(NodeNumber, NodeNumber)>,
-    /// Nodes to which nothing bad happens any more.
+    /// Healed nodes. Messages between two of them suffer no more faults.
     pub healed: BTreeSet<NodeNumber>,
 }
 
 struct Connection {
-    /// Who has dialled, and whom; each with its life.
+    /// The dialling and the accepting node, each with its process generation.
     ends: [(NodeNumber, u32); 2],
-    /// At each end.
+    /// The latest arrival time at each end.
     last_arrival: [Time; 2],
-    /// For each end.
+    /// The frames for each end that a partition is holding back.
     held: [Vec<Vec<u8>>; 2],
 }
 
 impl Connection {
-    /// Which end a node is.
+    /// Returns the index of `node` in `ends`.
     fn end(&self, node: NodeNumber) -> usize {
         usize::from(self.ends[1].0 == node)
     }
@@ -60,7 +60,7 @@ impl Network {
         }
     }
 
-    /// The first of two nodes dials. Where something is in the way, nothing answers.
+    /// Opens a connection from the first node of `ends` to the second. If either direction is blocked, the attempt gets no response.
     pub fn dial(&mut self, queue: &mut Queue<Event>, ends: [(NodeNumber, u32); 2], is_there: bool) -> ConnectionNumber {
         self.opened += 1;
         let (connection, [from, to]) = (self.opened, ends);
@@ -81,23 +81,23 @@ impl Network {
         connection
     }
 
-    /// Who is at the other end, if the connection is open.
+    /// Returns the node at the other end, if the connection is open.
     pub fn peer(&self, at: NodeNumber, connection: ConnectionNumber) -> Option<NodeNumber> {
         let open = self.connections.get(&connection)?;
         Some(open.ends[1 - open.end(at)].0)
     }
 
-    /// Whether a process of a node is at an end of the connection.
+    /// Whether the given process of a node is at one end of the connection.
     pub fn is_open_to(&self, connection: ConnectionNumber, node: NodeNumber, life: u32) -> bool {
         self.connections.get(&connection).is_some_and(|open| open.ends.contains(&(node, life)))
     }
 
-    /// Bytes of a connection that has ended are taken too, if the profile says so.
+    /// Whether the node also processes bytes from closed connections.
     pub fn are_late_bytes_taken(&self, at: NodeNumber) -> bool {
         self.profile.reorder && !self.healed.contains(&at)
     }
 
-    /// What opens a connection: without it there is none, so it is not lost or doubled.
+    /// Sends a handshake frame. Handshake frames establish the connection, so they are never lost or duplicated.
     pub fn send_first(
         &mut self,
         queue: &mut Queue<Event>,
@@ -126,7 +126,7 @@ impl Network {
         self.transmit(queue, from, connection, frame);
     }
 
-    /// Ends a connection. Both ends notice in their time; silently: only when a timeout tells them.
+    /// Closes a connection. Each end notices after a network delay, or only after the TCP timeout if `silent`.
     pub fn close(&mut self, queue: &mut Queue<Event>, connection: ConnectionNumber, silent: bool) {
         let Some(closed) = self.connections.remove(&connection) else { return };
         for (end, (at, life)) in closed.ends.into_iter().enumerate() {
@@ -137,7 +137,7 @@ impl Network {
         }
     }
 
-    /// Ends all connections of two nodes.
+    /// Closes all connections between two nodes.
     pub fn close_between(&mut self, queue: &mut Queue<Event>, a: NodeNumber, b: NodeNumber) {
         self.close_those(queue, false, |ends| ends == [a, b] || ends == [b, a]);
     }
@@ -153,7 +153,7 @@ impl Network {
         those.into_iter().for_each(|connection| self.close(queue, connection, silent));
     }
 
-    /// Blocks exactly these directions; others heal.
+    /// Blocks exactly the given directed links and heals all others.
     pub fn partition(&mut self, queue: &mut Queue<Event>, blocked: BTreeSet<(NodeNumber, NodeNumber)>) {
         self.blocked = blocked;
         let connections: Vec<ConnectionNumber> = self.connections.keys().copied().collect();
@@ -170,14 +170,14 @@ impl Network {
         }
     }
 
-    /// Ends a connection whose bytes have been held back for too long.
+    /// Closes a connection whose bytes have been held back for too long.
     pub fn time_out(&mut self, queue: &mut Queue<Event>, from: NodeNumber, connection: ConnectionNumber) {
         if self.peer(from, connection).is_some_and(|to| self.is_blocked(from, to)) {
             self.close(queue, connection, false);
         }
     }
 
-    /// Directed: from, to.
+    /// Returns the blocked links, as (from, to).
     pub fn blocked(&self) -> &BTreeSet<(NodeNumber, NodeNumber)> {
         &self.blocked
     }

@@ -1,4 +1,4 @@
-//! One node: a disk that outlives its processes, and at most one process: the real replica over the real log.
+//! A simulated node: a persistent disk and at most one process, which runs the real replica on the real log.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -29,38 +29,38 @@ use crate::transfers::Bulk;
 
 pub const DATA: &str = "/data";
 pub const ELECTION_TIMEOUT_MIN: Span = Span::millis(500);
-/// Of 1,000 starts where members change so many have a wrong address in their settings.
+/// Rate (per mille) of starts with a wrong address in the settings, in runs with membership changes.
 const WRONG_SETTINGS: u64 = 100;
-/// Runs are short, and in each of them the states are to be compared.
+/// The digest interval is small so that even short runs compare the nodes' states.
 const DIGEST_INTERVAL: u64 = 16;
 
 pub struct Node {
     pub id: u32,
-    /// It waits until a cluster admits it.
+    /// The node waits to be admitted to a cluster instead of forming one.
     pub joins: bool,
-    /// The disk whose damaged data it has set aside, and its cluster.
+    /// The cluster id and disk id of the damaged data that the node has set aside.
     pub former: Option<(ClusterId, Incarnation)>,
-    /// The peer address in its settings, if it is not the recorded one.
+    /// The peer address in the node's settings, if it differs from the address in the cluster's configuration.
     pub own_address: Option<String>,
-    /// The next process goes on with the disk's last start, as after a machine was reverted with its memory.
+    /// The next process continues the disk's last start instead of recording a new one, like a VM reverted together with its memory.
     pub resumes: bool,
     pub disk: VirtualDisk,
     pub process: Option<Process>,
-    /// Counts processes.
+    /// The process generation, incremented on every boot.
     pub life: u32,
     pub paused_until: Time,
     pub wall_clock: i64,
-    /// The power went while something was not synced.
+    /// A power cut has discarded unsynced data at least once.
     pub lost_unsynced: bool,
-    /// The power goes when the next sync is about to end, and is back after so long.
+    /// If set, the power fails just before the next sync completes and returns after this duration.
     pub power_goes_in_sync: Option<Span>,
-    /// Until then no sync returns.
+    /// Syncs block until this time.
     pub disk_hangs_until: Time,
     pub disk_is_full: bool,
-    /// What its disk has room for, as the server would say.
+    /// The free-space level that the server would report for this disk.
     pub room: Room,
     clock: Clock,
-    /// A sync is going to fail.
+    /// An upcoming sync will fail.
     pub disk_fails: bool,
     pub damage: Damage,
     pub random: Random,
@@ -68,12 +68,12 @@ pub struct Node {
 
 pub struct Process {
     pub replica: Replica,
-    /// The wal thread's.
+    /// The state of the wal thread.
     pub writer: LogWriter,
-    /// The bulk worker's.
+    /// The segment preparer, which the bulk worker runs.
     pub preparer: Preparer,
     pub log_reader: LogReader,
-    /// Where the log began when it was opened.
+    /// The base of the log at the time it was opened.
     pub log_base: Position,
     pub connections: Connections,
     pub bulk: Bulk,
@@ -81,13 +81,13 @@ pub struct Process {
     pub inbox: Vec<Arrived>,
     pub links: Links<ConnectionNumber>,
     pub effects: Effects,
-    /// When the raft thread is to run next; an event of any other moment is stale.
+    /// The time of the raft thread's next run. Run events for any other time are stale.
     pub next_run: Time,
-    /// Moments for which the event is in the queue.
+    /// The times for which a run event is already queued.
     pub queued_runs: Vec<Time>,
-    /// Appends that the wal thread has not taken.
+    /// Appends that the wal thread has not picked up yet.
     pub appends: VecDeque<raft::Append>,
-    /// Appends of the sync that is running.
+    /// Appends covered by the sync in progress.
     pub group: Vec<raft::Append>,
 }
 
@@ -116,7 +116,7 @@ impl Node {
         }
     }
 
-    /// Starts a process on what the disk holds.
+    /// Starts a process from the contents of the disk.
     pub fn boot(&mut self, now: Time, profile: &Profile) -> Result<(), StorageError> {
         assert!(self.process.is_none(), "one process at a time");
         self.life += 1;
@@ -127,7 +127,7 @@ impl Node {
             starts.begin(self.random.next(), seconds).map_err(|failed| StorageError::Wal(failed.into()))?;
         }
         assert_eq!(beginning, None, "nobody was restored");
-        // A state may reach beyond what the own log had synced: then the log restarts behind it.
+        // A snapshot may be ahead of the synced log. In that case the log restarts after the snapshot.
         let ends = recovered.snapshot.map(|file| file.position.id);
         let (log_base, last) = (recovered.log.base, recovered.log.last.id);
         self.damage.is_covered_once |= ends == Some(last) && last == log_base.id;
@@ -141,7 +141,7 @@ impl Node {
         let mut replica = Replica::new(now, settings, recovered, store);
         replica.set_digest_interval(DIGEST_INTERVAL);
         if profile.read_leases {
-            // Nodes need not agree on the setting, nor keep it.
+            // The setting may differ between nodes and between restarts.
             use ReadsBy::{Auto, Lease, Round};
             replica.set_reads_by(self.random.pick(&[Auto, Auto, Auto, Lease, Lease, Lease, Lease, Round]));
         }
@@ -174,7 +174,7 @@ impl Node {
         founders.map(|id| member(id).peer_address).collect()
     }
 
-    /// For people: what it is and with whom it is connected.
+    /// Describes the node's Raft state and connections, for verbose output.
     pub fn describe(&self) -> String {
         let Some(process) = &self.process else { return format!("node {} is down", self.id) };
         let links: Vec<_> = process.links.all().filter(|(_, key)| key.is_some()).map(|(node, _)| node.0).collect();
@@ -186,27 +186,27 @@ impl Node {
         format!("node {}: connected with {links:?}, {}", self.id, raft.unwrap_or_else(|| "no cluster".to_owned()))
     }
 
-    /// Whether it runs, and belongs to a cluster.
+    /// Whether the node is running and belongs to a cluster.
     pub fn has_cluster(&self) -> bool {
         self.process.as_ref().is_some_and(|process| process.replica.raft().is_some())
     }
 
-    /// The life of its disk.
+    /// Returns the disk id, if the node is running.
     pub fn incarnation(&self) -> Option<Incarnation> {
         self.process.as_ref().map(|process| process.writer.wal().meta().incarnation)
     }
 
-    /// The process is gone; what it had written stays in the page cache.
+    /// Kills the process. Data that it has written stays in the page cache.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // A commit that was running has either reached the cache whole or not at all; a torn one needs a power cut.
+            // A commit in progress reaches the page cache completely or not at all. Only a power cut can tear it.
             if self.random.chance(500) {
                 let _ = process.writer.commit();
             }
         }
     }
 
-    /// The power is gone, in the middle of whatever the log was doing. `now`: by the node's clock.
+    /// Cuts the power in the middle of the log's current operation. `now` is the node's local time.
     pub fn cut_power(&mut self, now: Time) {
         if let Some(mut process) = self.process.take() {
             if self.random.chance(900) {
@@ -226,17 +226,17 @@ impl Node {
         self.process.as_ref().map_or(0, |process| process.writer.write_stats().appended_bytes)
     }
 
-    /// What this node's monotonic clock says.
+    /// Converts true time to the reading of this node's monotonic clock.
     pub fn local(&self, now: Time) -> Time {
         self.clock.local(now)
     }
 
-    /// When this node's monotonic clock has reached a moment.
+    /// Returns the true time at which this node's monotonic clock reaches `local`.
     pub fn global(&self, local: Time) -> Time {
         self.clock.global(local)
     }
 
-    /// Hardly anything fits any more.
+    /// Leaves almost no free space on the disk.
     pub fn fill_disk(&mut self) {
         self.disk.set_free_space(Some(self.random.below(20_000)));
         self.disk_is_full = true;
@@ -253,7 +253,7 @@ impl Node {
         LogTime((self.wall_clock + (now.0 / 1_000_000) as i64) as u64)
     }
 
-    /// How long the next sync takes.
+    /// Draws the duration of the next sync.
     pub fn sync_time(&mut self, profile: &Profile, healed: bool) -> Span {
         let slow = !healed && self.random.chance(profile.slow_sync);
         Span(1_000 + self.random.around(profile.sync.0)).times(if slow { 50 } else { 1 })
@@ -278,7 +278,7 @@ impl Node {
             true => vec![member(self.id)],
             false => (0..profile.founders).map(member).collect(),
         };
-        // Somebody has made a mistake: nobody reaches the node where it says that it is (C-37).
+        // Models a misconfiguration: the node is not reachable at the address that it advertises (C-37).
         let is_mistaken = has_cluster && profile.changes && self.random.chance(WRONG_SETTINGS);
         if let Some(address) = self.own_address.as_deref().or(is_mistaken.then_some("localhost:7401")) {
             let own = initial_members.iter_mut().filter(|member| member.id.0 == self.id);
@@ -313,19 +313,19 @@ impl Node {
     }
 }
 
-/// What a start finds.
+/// Opens and recovers the storage on a disk, as a starting node does.
 pub fn open(disk: VirtualDisk, options: Options) -> Result<Storage, StorageError> {
     let disk = Disk::virtual_(disk);
     start::open(&disk, &disk, Path::new(DATA), options)
 }
 
-/// The disk failed, or was full; what it holds may be good.
+/// Whether the error is an I/O failure or a full disk, in which case the stored data may be intact.
 pub fn is_io(error: &StorageError) -> bool {
     matches!(error, StorageError::Wal(WalError::Disk(_)) | StorageError::Snapshot(SnapshotError::Disk(_)))
 }
 
 impl Process {
-    /// The wal thread takes what is queued into its group, as much as one sync should carry.
+    /// Moves queued appends into the wal thread's current group, up to the size limit of one sync.
     pub fn join_group(&mut self) -> Result<(), WalError> {
         while !self.writer.is_full() {
             let Some(append) = self.appends.pop_front() else { break };
@@ -335,25 +335,25 @@ impl Process {
         Ok(())
     }
 
-    /// Makes the running group durable; now and then it is quiet afterwards. Without space it may be called again.
+    /// Makes the current group durable. If `is_quiet`, also does the wal thread's idle work. May be retried after the disk was full.
     pub fn commit_group(&mut self, is_quiet: bool) -> Result<(), WalError> {
         self.writer.commit()?;
         let done = self.writer.shorten().and_then(|()| match is_quiet && self.appends.is_empty() {
             true => self.writer.confirm(),
             false => Ok(()),
         });
-        // The group is durable all the same.
+        // The group is durable even if these later steps run out of space.
         waits_for_space(done)
     }
 
-    /// The bulk worker makes some of the next segment, if the log wants one.
+    /// Runs up to `steps` steps of preparing the next segment, if the log needs one.
     pub fn prepare_segment(&mut self, steps: u64) -> Result<(), WalError> {
         let mut steps = (0..steps).take_while(|_| self.preparer.needed());
         waits_for_space(steps.try_for_each(|_| self.preparer.step()))
     }
 }
 
-/// What finds no space is tried again later.
+/// Ignores an out-of-space error, because the operation is retried later.
 fn waits_for_space(done: Result<(), WalError>) -> Result<(), WalError> {
     match done {
         Err(error) if error.is_no_space() => Ok(()),
@@ -361,17 +361,17 @@ fn waits_for_space(done: Result<(), WalError>) -> Result<(), WalError> {
     }
 }
 
-/// Where node `id` is reached, too.
+/// Returns node `id` with its alternative peer address, at which it is also reachable.
 pub fn moved(id: u32) -> Member {
     Member { peer_address: format!("node-{id}:9401"), ..member(id) }
 }
 
-/// Whether others reach node `id` there.
+/// Whether node `id` is reachable at `peer_address`.
 pub fn listens_at(id: u32, peer_address: &str) -> bool {
     [member(id), moved(id)].iter().any(|at| at.peer_address == peer_address)
 }
 
-/// How everybody knows node `id`.
+/// Returns node `id` with its default addresses.
 pub fn member(id: u32) -> Member {
     Member {
         id: NodeId(id),

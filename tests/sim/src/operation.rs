@@ -1,4 +1,4 @@
-//! One operation of a client: what is asked, how it is written on the wire, and what its answer must be.
+//! One client operation: its request, its wire encoding, and the checks of its answer.
 
 use client::machine::{Kind, Number};
 use engine::kv::{self, Executed, Fate, Outcome};
@@ -13,39 +13,39 @@ use crate::model::Stored;
 use crate::oracle::{violated, Oracle};
 use crate::recorder;
 
-/// Keys of a page: few, so that scans take many.
+/// Keys per page. The number is small so that scans need many pages.
 pub const PAGE: u32 = 7;
 
 pub struct Operation {
     pub ask: Ask,
-    /// What it must see.
+    /// The lowest revision that the answer may have.
     pub floor: u64,
-    /// Its number in the recorded history; none for a question about another operation.
+    /// The operation's number in the recorded history. `None` for an outcome query.
     pub recorded: Option<usize>,
-    /// How it is sent.
+    /// Determines how the client state machine sends and retries the operation.
     pub kind: Kind,
-    /// Under which number it was sent last.
+    /// The session and sequence number of the latest attempt.
     pub number: Option<Number>,
     pub sent: bool,
-    /// It was sent under more than one.
+    /// The operation was sent under more than one sequence number.
     pub renumbered: bool,
-    /// It was sent behind the client machine's back as well: what the machine is told is not all.
+    /// A duplicate was sent without the client state machine's knowledge, so the result that it reports may be incomplete.
     pub copied: bool,
 }
 
-/// What is asked.
+/// The request of an operation.
 pub enum Ask {
-    /// A read, or a write.
+    /// A plain read or write.
     Keys(Action),
     /// A later page of a scan.
     Page { from: Vec<u8>, view: ViewId },
-    /// What became of a write (C-24).
+    /// A query for the outcome of an earlier write (C-24).
     Outcome(Owed),
-    /// Something with keys that end.
+    /// A transaction on expiring keys, or a lease command.
     Ending(Ending),
 }
 
-/// A write whose end its client does not know.
+/// A write whose outcome is unknown to its client.
 #[derive(Clone)]
 pub struct Owed {
     pub action: Action,
@@ -59,11 +59,11 @@ impl Operation {
         Self { ask, floor, recorded: None, kind, number: None, sent: false, renumbered: false, copied: false }
     }
 
-    /// As the checkers know it; none for a question about another operation.
+    /// Returns the operation as an action for the checkers. `None` for an outcome query.
     pub fn action(&self) -> Option<Action> {
         match &self.ask {
             Ask::Keys(action) => Some(action.clone()),
-            // A later page shows the revision of its view, which is its floor.
+            // A later page shows the revision of its view, which is stored in `floor`.
             Ask::Page { from, .. } => Some(Action::Page {
                 from: from[..].into(),
                 to: Some(ENDING.into()),
@@ -75,12 +75,12 @@ impl Operation {
         }
     }
 
-    /// Whether it goes through the log and changes keys or leases.
+    /// Whether the operation goes through the log and changes keys or leases.
     pub fn changes(&self) -> bool {
         self.write().is_some() || matches!(self.ask, Ask::Ending(_))
     }
 
-    /// The plain write that it is, if it is one.
+    /// Returns the action if the operation is a plain write.
     pub fn write(&self) -> Option<&Action> {
         match &self.ask {
             Ask::Keys(action) if action.writes() => Some(action),
@@ -110,7 +110,7 @@ impl Operation {
         frame
     }
 
-    /// The value is the one that the committed log gives at the answered revision.
+    /// Checks that a read returned the value that the committed log gives at the reply's revision.
     pub fn check_read(key: &[u8], node: u32, reply: &Reply<'_>, oracle: &Oracle) {
         let expected = oracle.model.at(key, reply.header.revision.0);
         let same = match (&reply.body, expected) {
@@ -127,8 +127,8 @@ impl Operation {
         }
     }
 
-    /// C-21: a page holds the first keys of its view, which is the state at the answered revision, and says where the next
-    /// one begins. Returns the next page's operation.
+    /// Checks that a page holds the next keys of its view, which is the state at the reply's revision, and that it names the correct
+    /// resume key (C-21). Returns the operation for the next page.
     pub fn check_page(&self, node: u32, reply: &Reply<'_>, oracle: &Oracle) -> Option<Operation> {
         let (from, view) = match &self.ask {
             Ask::Page { from, view } => (&from[..], Some(*view)),
@@ -162,12 +162,12 @@ impl Operation {
             );
         }
         let (view, from) = next_view.zip(next)?;
-        // Its answer is about the view's moment, not about the moment it is asked.
+        // The next page reflects the view's revision, not the time of its request.
         Some(Operation::new(Ask::Page { from, view }, revision.0, Kind::Read))
     }
 }
 
-/// The entry at the answered revision is this very command, and its outcome is the answered one.
+/// Checks that the entry at the reply's revision is this write, and that the reply matches the entry's outcome.
 pub fn check_write(action: &Action, node: u32, reply: &Reply<'_>, oracle: &Oracle) {
     let index = reply.header.revision;
     let executed = executed_at(action, node, index, oracle);
@@ -186,7 +186,7 @@ pub fn check_write(action: &Action, node: u32, reply: &Reply<'_>, oracle: &Oracl
     }
 }
 
-/// What a client is told to have become of a write is what became of it. Returns what it was executed to.
+/// Checks the reply to an outcome query against the log, and returns the outcome.
 pub fn check_fate(owed: &Owed, node: u32, reply: &Reply<'_>, oracle: &Oracle) -> kv::Fate {
     let index = reply.header.revision;
     let Some(kv::Reply::Fate(fate)) = oracle.model.reply(index.0) else {
@@ -215,7 +215,7 @@ fn executed_at(action: &Action, node: u32, index: Index, oracle: &Oracle) -> Exe
     }
 }
 
-/// The command of a write.
+/// Calls `f` with the command for a write.
 fn with_command<R>(action: &Action, f: impl FnOnce(Command<'_>) -> R) -> R {
     match action {
         Action::Batch(actions) => {

@@ -1,6 +1,6 @@
-//! What must always be true, checked after every step of every node, and every answer against the committed log.
+//! The invariants that are checked after every step of every node, and the check of every answer against the committed log.
 //!
-//! The oracle sees what a god would: all logs, all messages. It never tells anybody.
+//! The oracle sees all logs and all messages. It only observes and never passes information to the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::node::listens_at;
 use crate::promises::persisted_up_to;
 use crate::recorder::{executed, Recorder};
 
-/// Ends the run: an invariant does not hold.
+/// Fails the run because an invariant is violated.
 #[track_caller]
 pub fn violated(invariant: &str, node: u32, text: impl std::fmt::Display) -> ! {
     panic!("invariant=\"{invariant}\" node={node}: {text}")
@@ -26,58 +26,58 @@ pub fn violated(invariant: &str, node: u32, text: impl std::fmt::Display) -> ! {
 
 #[derive(Default)]
 pub struct Oracle {
-    /// Index 1 is at 0.
+    /// The committed log. Index 1 is stored at position 0.
     committed: Vec<Committed>,
     pub model: Model,
     pub recorder: Recorder,
-    /// The cluster that something was committed in.
+    /// The identity of the cluster, set at the first commit.
     pub formed: Option<Format>,
-    /// The members by the last committed entry that says so; none: those of the Format.
+    /// The last committed configuration. `None` while the initial members still apply.
     pub changed: Option<Configuration>,
-    /// Disks that have been members since.
+    /// The disks that have appeared in any committed configuration entry.
     admitted: BTreeSet<(u32, Incarnation)>,
-    /// How far a disk that was lost, or has forgotten, had held the log.
+    /// For each node whose disk was lost or rolled back, the last index that was durable on that disk.
     lost: BTreeMap<u32, u64>,
     leaders: BTreeMap<u64, u32>,
     votes: BTreeMap<(u32, u64), NodeId>,
     seen: BTreeMap<u32, Seen>,
-    /// The highest index at which an answered operation was executed: whoever asks later sees at least this.
+    /// The highest index at which an answered operation was executed. Every later operation must see at least this index.
     answered: u64,
-    /// Suffixes of logs that another leader's entries replaced.
+    /// Number of log suffixes that were replaced by another leader's entries.
     pub overwritten: u64,
-    /// Values of writes that their clients were told would never be executed.
+    /// The values of writes that were reported as never executed.
     never: Vec<Vec<u8>>,
 }
 
 struct Committed {
     entry: Entry,
-    /// The term in which it was first seen committed: leaders of later terms hold it.
+    /// The term in which the entry was first seen committed. Leaders of all later terms must hold it.
     seen_in: u64,
 }
 
-/// What a node's disk held and what it has promised, in case that it comes back.
+/// The oracle's record of a lost disk's log and votes, kept in case the disk comes back.
 pub struct Memory {
     seen: Option<Seen>,
     votes: Vec<((u32, u64), NodeId)>,
 }
 
-/// One node as it was last seen.
+/// The last observed state of one node.
 #[derive(Clone, Default)]
 struct Seen {
     /// The log as it was handed to the wal.
     log: Held,
-    /// In this life.
+    /// The commit index of the current process.
     commit: u64,
     applied: u64,
     term: u64,
-    /// Highest term that a message of this node shows: durable before it left.
+    /// The highest term in any message from this node. The term had to be durable before the message was sent.
     promised: u64,
     led: u64,
-    /// The last entry that the disk holds for certain.
+    /// The index of the last entry known to be durable.
     durable: u64,
 }
 
-/// A part of a log.
+/// A contiguous range of log entries.
 #[derive(Clone, Default)]
 pub struct Held {
     /// Index of the first entry.
@@ -104,7 +104,7 @@ impl Oracle {
         self.committed.len() as u64
     }
 
-    /// Terms that had a leader.
+    /// Returns the number of terms that had a leader.
     pub fn leaders(&self) -> u64 {
         self.leaders.len() as u64
     }
@@ -113,7 +113,7 @@ impl Oracle {
         &self.committed[index as usize - 1].entry
     }
 
-    /// A new process found this on its disk: a log behind `base`.
+    /// Checks and records the state that a new process recovered from its disk. `log` holds the entries after `base`.
     pub fn booted(&mut self, node: u32, term: u64, vote: Option<NodeId>, base: EntryId, log: Held, applied: Index) {
         let seen = self.seen.entry(node).or_default();
         if term < seen.promised {
@@ -128,8 +128,8 @@ impl Oracle {
                 );
             }
         }
-        // A snapshot that was fetched, and not installed before the end of the process, takes the place of a log that differs at
-        // its index (C-5): what was behind it in that log was never committed.
+        // A snapshot that was fetched but not installed before the process stopped replaces a log that conflicts at the snapshot's index
+        // (C-5). The later entries of that log were never committed.
         let is_replaced = seen.log.get(base.index.0).is_some_and(|entry| entry.header.id != base);
         if log.end() - 1 < seen.durable && applied.0 < seen.durable && !is_replaced {
             let text = format!("durable up to {}, found up to {}", seen.durable, log.end() - 1);
@@ -147,7 +147,7 @@ impl Oracle {
         (seen.durable, seen.led, seen.log) = (applied.0.max(log.end() - 1), 0, log);
     }
 
-    /// A node hands this to its wal.
+    /// Checks and records an append that a node hands to its wal.
     pub fn appended(&mut self, node: u32, append: &raft::Append) {
         let seen = self.seen.entry(node).or_default();
         if let Some(base) = append.base {
@@ -162,7 +162,7 @@ impl Oracle {
             }
             let held = seen.log.get(index);
             let committed = self.committed.get(index as usize - 1);
-            // Who has not heard of the term in which it was committed may still follow a leader of an earlier one.
+            // A node that has not seen the term in which the entry was committed may still follow a leader of an earlier term.
             let bound = |committed: &Committed| {
                 index <= seen.commit || seen.term.max(entry.header.id.term.0) >= committed.seen_in
             };
@@ -177,14 +177,14 @@ impl Oracle {
         }
     }
 
-    /// The disk of a node has taken an append.
+    /// Records that an append has become durable on a node.
     pub fn persisted(&mut self, node: u32, append: &raft::Append) {
         let seen = self.seen.entry(node).or_default();
         let holds = |entry: &Entry| seen.log.get(entry.header.id.index.0) == Some(entry);
         seen.durable = seen.durable.max(persisted_up_to(append, holds));
     }
 
-    /// I-23: a follower acknowledges only what is durable, and what its leader holds as well.
+    /// Checks that a follower acknowledges only entries that are durable and that its leader also holds (I-23).
     pub fn acknowledged(&self, node: u32, leader: u32, term: u64, matched: u64) {
         let (Some(own), Some(other)) = (self.seen.get(&node), self.seen.get(&leader)) else { return };
         if matched > own.durable {
@@ -194,7 +194,7 @@ impl Oracle {
                 format!("{matched}, durable up to {}", own.durable),
             );
         }
-        // Only while it leads; entries of its own term it never takes back.
+        // Compare only while the receiver still leads this term, because a leader never removes its own entries.
         if (other.term, other.led) != (term, term) {
             return;
         }
@@ -210,7 +210,7 @@ impl Oracle {
         }
     }
 
-    /// A message leaves a node.
+    /// Checks and records a message that a node sends.
     pub fn sent(&mut self, envelope: &Envelope) {
         let (node, term) = (envelope.from.0, envelope.term.0);
         if envelope.to == envelope.from {
@@ -231,7 +231,7 @@ impl Oracle {
         seen.promised = seen.promised.max(term);
     }
 
-    /// A node has taken a step.
+    /// Checks and records a node's state after a step.
     pub fn observe(&mut self, node: u32, raft: &Raft, applied: Index) {
         let (term, commit) = (raft.term().0, raft.commit_index().0);
         let seen = self.seen.entry(node).or_default();
@@ -249,7 +249,7 @@ impl Oracle {
         }
         for index in was.1 + 1..=commit {
             if index < seen.log.first && index <= self.committed.len() as u64 {
-                continue; // it came with a snapshot
+                continue; // The entry is covered by a snapshot.
             }
             let Some(entry) = seen.log.get(index) else {
                 violated("what is committed is in the log", node, format!("entry {index} of {}", seen.log.end() - 1));
@@ -280,12 +280,12 @@ impl Oracle {
         }
     }
 
-    /// The members now, as far as anything is committed.
+    /// Returns the latest committed configuration.
     pub fn configuration(&self) -> Option<Configuration> {
         self.changed.clone().or_else(|| self.formed.as_ref().map(Configuration::of))
     }
 
-    /// Whether this life of a node's disk belongs to the cluster, or has belonged to it.
+    /// Whether this disk of a node is, or ever was, a member of the cluster.
     pub fn is_member(&self, node: u32, incarnation: Incarnation) -> bool {
         if self.admitted.contains(&(node, incarnation)) {
             return true;
@@ -294,24 +294,24 @@ impl Oracle {
         self.formed.as_ref().is_some_and(|format| format.members.iter().any(is))
     }
 
-    /// A node has a new, empty disk. What it said, and its votes, stay said.
+    /// Records that a node has a new, empty disk. Its earlier votes stay on record.
     pub fn wiped(&mut self, node: u32) {
         self.forgets(node);
         self.seen.remove(&node);
     }
 
-    /// The new disk of a node may become a member: it is another voter.
+    /// Forgets a node's votes, because its new disk counts as a different voter if it becomes a member.
     pub fn replaced(&mut self, node: u32) {
         self.votes.retain(|(voter, _), _| *voter != node);
     }
 
-    /// Of the disk that a node has now.
+    /// Returns the oracle's record of a node's current disk.
     pub fn memory(&self, node: u32) -> Memory {
         let votes = self.votes.iter().filter(|((voter, _), _)| *voter == node);
         Memory { seen: self.seen.get(&node).cloned(), votes: votes.map(|(key, vote)| (*key, *vote)).collect() }
     }
 
-    /// A node has this disk again, and no other.
+    /// Restores the record of an earlier disk that a node uses again.
     pub fn remembers(&mut self, node: u32, memory: Memory) {
         self.wiped(node);
         self.replaced(node);
@@ -319,24 +319,24 @@ impl Oracle {
         self.seen.extend(memory.seen.map(|seen| (node, seen)));
     }
 
-    /// A node's disk does not hold any more what it held.
+    /// Records that a node's disk has lost entries that were durable.
     pub fn forgets(&mut self, node: u32) {
         let seen = self.seen.entry(node).or_default();
         self.lost.insert(node, std::mem::take(&mut seen.durable));
     }
 
-    /// Nor does it hold the terms and votes that the node has told.
+    /// Records that a node's disk has also lost the terms and votes that the node has sent.
     pub fn forgets_votes(&mut self, node: u32) {
         self.replaced(node);
         self.seen.remove(&node);
     }
 
-    /// The last entry that a node's disk holds for certain.
+    /// Returns the index of the last entry known to be durable on a node.
     pub fn durable(&self, node: u32) -> u64 {
         self.seen.get(&node).map_or(0, |seen| seen.durable)
     }
 
-    /// Whether a disk has, or had before it was lost, a committed entry.
+    /// Whether a node's disk holds a committed entry, or held it before the disk was lost.
     pub fn held(&self, node: u32, entry: &Entry) -> bool {
         let index = entry.header.id.index.0;
         let lost = self.lost.get(&node).is_some_and(|lost| index <= *lost);
@@ -344,14 +344,14 @@ impl Oracle {
         lost || self.seen.get(&node).is_some_and(holds)
     }
 
-    /// Whether a node that starts with this term and vote keeps the promises it has made.
+    /// Whether this term and vote are consistent with all messages that the node has sent.
     pub fn keeps_vote(&self, node: u32, term: u64, vote: Option<NodeId>) -> bool {
         let promised = self.seen.get(&node).map_or(0, |seen| seen.promised);
         let given = self.votes.get(&(node, term)).copied();
         term >= promised && (given.is_none() || given == vote)
     }
 
-    /// Whether all that is durable at `node` is also durable at `other`.
+    /// Whether every entry that is durable on `node` is also durable on `other`.
     pub fn holds_all_of(&self, other: u32, node: u32) -> bool {
         let (Some(own), Some(theirs)) = (self.seen.get(&node), self.seen.get(&other)) else { return false };
         let end = own.durable;
@@ -359,17 +359,17 @@ impl Oracle {
         match (own.log.get(end).or(committed), theirs.log.get(end)) {
             _ if end > theirs.durable => false,
             (Some(own), Some(theirs)) => own == theirs,
-            // It came with a snapshot of what is committed.
+            // The entry is covered by a snapshot, which holds only committed entries.
             _ => end <= self.commit_index(),
         }
     }
 
-    /// What whoever asks now must see.
+    /// Returns the lowest revision that an operation starting now may see.
     pub fn floor(&self) -> u64 {
         self.answered
     }
 
-    /// An operation was answered to have been executed at `index`, having been asked when the floor was `floor`.
+    /// Checks and records that an operation was executed at `index`. `floor` is the value of [`Self::floor`] at its invocation.
     pub fn answered(&mut self, node: u32, index: u64, floor: u64, write: bool) {
         if index < floor || (write && index == floor) {
             violated("real-time order", node, format!("executed at {index}, after an answer from {floor}"));
@@ -380,7 +380,7 @@ impl Oracle {
         self.answered = self.answered.max(index);
     }
 
-    /// A client was told that this write was not executed and never will be. It shows by its values.
+    /// Records a write that was reported as never executed. The write is identified by its unique values.
     pub fn never(&mut self, write: &Action) {
         match write {
             Action::Put { value, .. } | Action::Update { value, .. } | Action::CompareAndSet { value, .. } => {
@@ -391,12 +391,12 @@ impl Oracle {
         }
     }
 
-    /// The same of a value alone.
+    /// Like [`Self::never`], for a single value.
     pub fn never_written(&mut self, value: Vec<u8>) {
         self.never.push(value);
     }
 
-    /// At the end: what was said never to be executed was not.
+    /// Checks at the end of a run that no write reported as never executed was executed.
     pub fn check_never(&self) {
         for value in &self.never {
             if self.model.executed.contains_key(value) {
@@ -405,7 +405,7 @@ impl Oracle {
         }
     }
 
-    /// At the end: what clients were told is linearizable.
+    /// Checks at the end of a run that the clients' history is linearizable.
     pub fn check_history(&self) {
         let mut log = Log::default();
         for Committed { entry, .. } in &self.committed {
@@ -433,7 +433,7 @@ impl Oracle {
     }
 }
 
-/// An entry is committed, which may say who the members are.
+/// Checks a newly committed entry against the members' addresses and the feature level, and records a new configuration.
 fn note_members(changed: &mut Option<Configuration>, admitted: &mut BTreeSet<(u32, Incarnation)>, entry: &Entry) {
     if entry.header.kind == EntryKind::Configuration {
         let configuration = Configuration::decode(&entry.body).expect("only sound ones are committed");

@@ -1,4 +1,4 @@
-//! A node's ends of its connections with other nodes: the shipped decisions ([`engine::node::links`]) over virtual connections.
+//! A node's side of its peer connections: the production logic of [`engine::node::links`], run over virtual connections.
 
 use engine::node::links::{Answered, Call, Stage, Verdict};
 use engine::replica::Input;
@@ -13,7 +13,7 @@ use crate::network::ConnectionNumber;
 use crate::node::{listens_at, Node, Process};
 use crate::world::{Event, World};
 
-/// What a raft thread finds when it runs, in the order in which it came.
+/// An item in a raft thread's inbox. Items are processed in order of arrival.
 pub enum Arrived {
     Input(Input),
     Opened(ConnectionNumber),
@@ -22,12 +22,12 @@ pub enum Arrived {
 }
 
 impl World {
-    /// The node with this number in the network; a copy has the one after all others.
+    /// Returns the node with this number in the network. A drill's copy has the number after the last node.
     fn machine(&mut self, id: u32) -> Option<&mut Node> {
         self.nodes.get_mut(id as usize).or(self.drills.copy_mut())
     }
 
-    /// The process on a machine that is known to run one.
+    /// Returns the process of a node that is known to be running.
     pub fn process(&mut self, id: u32) -> &mut Process {
         self.machine(id).and_then(|node| node.process.as_mut()).expect("it runs")
     }
@@ -36,7 +36,7 @@ impl World {
         self.machine(id).is_some_and(|node| node.life == life && node.process.is_some())
     }
 
-    /// Something has come for a life of a node.
+    /// Delivers an item to a node's inbox, if process generation `life` is still running.
     pub fn arrive(&mut self, id: u32, life: u32, arrived: Arrived) {
         if !self.runs(id, life) {
             return;
@@ -48,7 +48,7 @@ impl World {
         }
     }
 
-    /// The node's raft thread takes it. `now`: by the node's clock.
+    /// Processes one inbox item on the node's raft thread. `now` is the node's local time.
     pub fn take_arrived(&mut self, id: u32, now: Time, arrived: Arrived) {
         if matches!(arrived, Arrived::Opened(connection) if self.drills.has_ended(connection)) {
             return;
@@ -65,7 +65,7 @@ impl World {
         }
     }
 
-    /// Opens the connections that are due, and ends those that took too long.
+    /// Dials the connections that are due, and closes those whose handshake has timed out.
     pub fn run_links(&mut self, id: u32, now: Time) {
         let late = self.process(id).links.late(now);
         for connection in late {
@@ -75,9 +75,9 @@ impl World {
         }
         while let Some(Call { target, attempt }) = self.process(id).links.call(now) {
             let to = (0..self.profile.nodes).find(|to| listens_at(*to, &attempt.address));
-            // Where nobody is, nobody answers: the settings of some node are wrong (C-37).
+            // If no node listens at the address, the attempt fails. This happens when some node is misconfigured (C-37).
             let ends = [id, to.unwrap_or(id)].map(|id| (id, self.machine(id).expect("it is there").life));
-            // A node without a cluster would admit a copy: it does not know the member's address.
+            // A node without a cluster would admit a copy, because it does not know the member's address.
             let is_copy = id == self.drill_machine();
             let answers = |node: &Node| if is_copy { node.has_cluster() } else { node.process.is_some() };
             let is_there = to.is_some_and(|to| answers(&self.nodes[to as usize]));
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// A frame leaves, if its receiver is connected.
+    /// Sends a frame if the receiver is connected.
     pub fn transmit(&mut self, from: u32, to: NodeId, encode: impl FnOnce(&mut Vec<u8>)) {
         let process = self.nodes[from as usize].process.as_ref();
         let Some(connection) = process.and_then(|process| process.links.of(to)) else { return };
@@ -119,7 +119,7 @@ impl World {
                 (Some(_), Ok(HelloReply::Refused(refusal))) => {
                     (None, links.turned_away(now, connection, &refusal, replica))
                 }
-                // The connection has ended here.
+                // This node has already closed the connection.
                 _ => return,
             };
             return self.answer(id, now, connection, answered);
@@ -171,7 +171,7 @@ impl World {
                 engine::mark!("simulation: a connection took another one's place");
                 self.network.close(&mut self.queue, old, false);
             }
-            // Snapshots have connections of their own here: somebody looks where this node is, and ends it.
+            // The simulator sends snapshots over separate connections. This one is an address probe, which the caller closes.
             Verdict::Snapshot(_) => {}
             Verdict::Close | Verdict::Drop(_) => {
                 let process = self.process(id);
@@ -181,7 +181,7 @@ impl World {
         }
     }
 
-    /// Ends the connection with a node, because its replica wants that.
+    /// Closes the connection to a peer at the replica's request.
     pub fn disconnect(&mut self, id: u32, now: Time, peer: NodeId) {
         let process = self.process(id);
         if let Some(connection) = process.links.of(peer) {
@@ -189,7 +189,7 @@ impl World {
         }
     }
 
-    /// An end of a connection has come to be.
+    /// Notifies a node that a connection was established, or closes the connection if the process has stopped.
     pub fn opened(&mut self, at: u32, life: u32, connection: ConnectionNumber) {
         if self.runs(at, life) {
             self.arrive(at, life, Arrived::Opened(connection));
@@ -200,7 +200,7 @@ impl World {
 }
 
 impl Event {
-    /// A connection was refused.
+    /// Returns the event for a refused connection.
     pub fn refused(at: (u32, u32), connection: ConnectionNumber) -> Self {
         Event::Lost { at: at.0, life: at.1, connection }
     }

@@ -1,4 +1,4 @@
-//! The three phases of a seed: faults; then a quorum is healed and the rest stays as broken as it is; then all is healed.
+//! The three phases of a run: faults are injected, then a quorum is healed while the other nodes stay broken, then all nodes are healed.
 
 use std::collections::BTreeSet;
 
@@ -12,38 +12,38 @@ use crate::oracle::violated;
 use crate::runs::{Features, COMPLETED_MIN};
 use crate::world::{Event, World};
 
-/// Faults go on until a seed has its dose, but no longer than this beyond their time.
+/// Maximum extension of the fault phase for a run that has not reached its coverage targets.
 const MORE_FAULTS_MAX: Span = Span::secs(240);
-/// How often it is looked whether a seed has its dose.
+/// Interval between checks of whether a run has reached its coverage targets.
 pub const DOSE_LOOK_EVERY: Span = Span::secs(5);
-/// A healed quorum elects and commits within so many election timeouts (I-24).
+/// A healed quorum must elect a leader and commit within this many election timeouts (I-24).
 const ELECTION_TIMEOUTS: u64 = 20;
-/// Messages of so many bytes hold one entry.
+/// An append message of this size holds only one entry.
 const ONE_ENTRY_BYTES: usize = 100;
-/// Clients go on so long when everything is healed.
+/// How long clients keep issuing operations after all nodes are healed.
 const LAST_WRITES: Span = Span::secs(2);
-/// Everything is equal everywhere so long after everything was healed.
+/// All nodes must have converged this long after they were healed.
 const CONVERGE_WITHIN: Span = Span::secs(60);
-/// How often it is looked whether a phase is over.
+/// Interval between checks of whether a phase is over.
 const LOOK_EVERY: Span = Span::millis(50);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Whatever happens, nothing wrong may.
+    /// Faults are injected. Only safety is required.
     Safety,
-    /// A random quorum is healed; it must work, whatever the others do.
+    /// A random quorum is healed and must make progress, whatever the other nodes do.
     Liveness(Quorum),
-    /// All nodes are healed and must become equal.
+    /// All nodes are healed and must converge.
     Equal { since: Time, executed_before: u64 },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quorum {
-    /// A bit per node.
+    /// The nodes of the quorum, one bit per node.
     members: u64,
     since: Time,
     executed_before: u64,
-    /// What all its nodes must have applied; known once a write was answered.
+    /// The index that all nodes of the quorum must apply. Set once a write has been answered.
     target: Option<u64>,
 }
 
@@ -57,7 +57,7 @@ impl World {
         }
     }
 
-    /// Whether faults still happen to a node.
+    /// Whether a node is exempt from further faults.
     pub fn is_healed(&self, id: u32) -> bool {
         match self.phase {
             Phase::Safety => false,
@@ -66,14 +66,14 @@ impl World {
         }
     }
 
-    /// Whether a seed of full length has done what makes it count, or will not.
+    /// Whether the fault phase may stop: the run is short, has reached its coverage targets, or has used up its extension.
     pub fn has_its_dose(&self) -> bool {
         let is_late = self.elapsed() >= self.profile.turmoil + MORE_FAULTS_MAX;
         self.profile.is_short || is_late || (self.completed() >= COMPLETED_MIN && self.features().has_all())
     }
 
     pub fn features(&self) -> Features {
-        // A build that counts no marks cannot tell: its seeds are not kept waiting for them.
+        // A build that does not count marks cannot tell whether they were hit, so its runs do not wait for them.
         let has_hit = |mark: &str| !marks::ARE_COUNTED || marks::hits(mark) > 0;
         Features {
             leader_change: self.oracle.leaders() > 1,
@@ -84,12 +84,11 @@ impl World {
         }
     }
 
-    /// The safety phase is over.
+    /// Finishes the safety phase and heals a random quorum.
     pub fn heal_quorum(&mut self) {
         (self.safety, self.completed_in_safety) = (self.elapsed(), self.completed());
-        // Only all nodes together can form a cluster (C-17): a quorum cannot be asked to.
-        // Nor is there always one beyond the promise.
-        // Where members change, each node may count others.
+        // Heal all nodes at once in three cases. Forming a cluster needs all nodes, not just a quorum (C-17). With `--beyond`, an intact
+        // quorum may not exist. With membership changes, the nodes may disagree about the members.
         if self.oracle.commit_index() == 0 || self.profile.beyond || self.profile.changes {
             self.heal_all();
             return self.queue.after(LOOK_EVERY, Event::Check);
@@ -131,7 +130,7 @@ impl World {
         }
     }
 
-    /// Whether the run is over.
+    /// Advances to the next phase if possible. Returns true when the run is over.
     pub fn check(&mut self) -> bool {
         match self.phase {
             Phase::Safety => unreachable!("the first check comes when a quorum is healed"),
@@ -151,7 +150,7 @@ impl World {
         false
     }
 
-    /// I-24: the quorum has answered a write, and all its nodes have applied it.
+    /// Whether the quorum has answered a write and all its nodes have applied it (I-24).
     fn quorum_works(&mut self, mut quorum: Quorum) -> bool {
         if quorum.target.is_none() && self.executed() > quorum.executed_before {
             quorum.target = Some(self.oracle.commit_index());
@@ -165,12 +164,12 @@ impl World {
             let raft = node.process.as_ref().and_then(|process| process.replica.raft());
             quorum.members >> node.id & 1 == 0 && raft.is_some_and(raft::Raft::is_leader)
         });
-        // A leader that a quorum still hears is not deposed by those that do not, though it may be too broken to get a write
-        // through; it is healed with everybody.
+        // A leader outside the healed quorum keeps its role while some majority still receives its messages, even if it is too broken to
+        // commit a write. Such a leader is healed with all other nodes in the next phase.
         if led_from_outside && late > ELECTION_TIMEOUT_MIN.times(ELECTION_TIMEOUTS) {
             return true;
         }
-        // A member that has missed much, and gets it one entry at a time, one after the other, is needed for the first write.
+        // The first write may have to wait for a lagging member that catches up one entry per round trip.
         let is_one_by_one = self.profile.inflight_messages == 1 && self.profile.append_bytes <= ONE_ENTRY_BYTES;
         let catches_up = if is_one_by_one { CONVERGE_WITHIN } else { Span::ZERO };
         let Some(target) = quorum.target else {
@@ -180,7 +179,7 @@ impl World {
             return false;
         };
         let all = applied.iter().all(|applied| applied.is_some_and(|applied| applied >= target));
-        // Who has missed everything gets it one window per round trip.
+        // A member that has missed the whole log catches up at one window per round trip.
         if !all && late > ELECTION_TIMEOUT_MIN.times(ELECTION_TIMEOUTS) + CONVERGE_WITHIN {
             violated("I-24: a healed quorum catches up", u32::MAX, format!("{quorum:?} applied {applied:?}"));
         }
@@ -194,7 +193,7 @@ impl World {
         let log_end = |node: &crate::node::Node| {
             let process = node.process.as_ref()?;
             let raft = process.replica.raft()?;
-            // C-26: every credit comes back in the end.
+            // C-26: every credit is eventually returned.
             let settled = process.connections.has_all_credits();
             let (last, applied) = (raft.last().index, process.replica.store().applied());
             (settled && last == applied && applied == raft.commit_index()).then_some(last)
@@ -222,7 +221,7 @@ impl World {
         led && same && idle && unsettled.is_none()
     }
 
-    /// A node that runs with a disk that is no member's, though its number is one, or that was removed; and what is to happen.
+    /// Finds a running node whose disk was removed or has yet to replace a member's lost disk. Returns it with the rule that applies.
     fn unsettled_disk(&self) -> Option<(u32, &'static str)> {
         let members = self.oracle.configuration().filter(|_| self.profile.changes)?;
         self.nodes.iter().find_map(|node| {
@@ -235,7 +234,7 @@ impl World {
         })
     }
 
-    /// Answered operations.
+    /// Returns the number of answered operations.
     fn completed(&self) -> u64 {
         self.clients.iter().map(|client| client.tally.executed + client.tally.read).sum()
     }
@@ -244,7 +243,7 @@ impl World {
         self.clients.iter().map(|client| client.tally.executed).sum()
     }
 
-    /// Whether a write was answered since all was healed.
+    /// Whether a write has been answered since all nodes were healed.
     fn works(&self) -> bool {
         matches!(self.phase, Phase::Equal { executed_before, .. } if self.executed() > executed_before)
     }

@@ -1,38 +1,38 @@
-//! What one seed does to its cluster: every fault class with its rate, drawn per seed (swarm testing: a seed without some
-//! class reaches states that a seed with all of them never does).
+//! The parameters of one run: the enabled fault classes and their rates, drawn from the seed. This is swarm testing: a run with some
+//! classes disabled reaches states that a run with all of them enabled never does.
 
 use engine::time::Span;
 
 use crate::random::Random;
 
-/// Rates are per mille; spans are virtual time.
+/// The parameters of one run. Rates are per mille, and durations are in virtual time.
 #[derive(Clone, Debug)]
 pub struct Profile {
     pub seed: u64,
-    /// A tenth of the usual time.
+    /// The run takes a tenth of the usual time.
     pub is_short: bool,
     pub nodes: u32,
-    /// The first members; the other nodes wait to be admitted.
+    /// Number of initial members. The other nodes wait to be admitted.
     pub founders: u32,
-    /// An operator admits, removes and moves nodes, and lost disks are replaced. No disk is harmed otherwise.
+    /// An operator admits, removes and moves nodes, and lost disks are replaced. Disks suffer no other damage in such a run.
     pub changes: bool,
     pub clients: u32,
     pub keys: u64,
     /// Mean time between two operations of a client.
     pub think: Span,
-    /// How long faults go on at least; longer if a seed does not have its dose by then.
+    /// Minimum duration of the fault phase. The phase is extended until the run has reached its coverage targets.
     pub turmoil: Span,
     /// Mean one-way delay of a message.
     pub delay: Span,
-    /// Messages of a connection may overtake each other, be lost and be doubled: harsher than TCP, and Raft must bear it.
+    /// Messages on a connection may be reordered. TCP never does this, but Raft must tolerate it.
     pub reorder: bool,
     pub loss: u64,
     pub duplicates: u64,
-    /// Of 1,000 messages so many take up to two seconds longer, and hold up those behind them.
+    /// Rate of messages that are delayed by up to two more seconds, which also holds up the messages after them.
     pub stragglers: u64,
     /// Mean time of one sync.
     pub sync: Span,
-    /// A sync takes fifty times as long.
+    /// Rate of syncs that take fifty times as long.
     pub slow_sync: u64,
     /// Mean time between faults of the nemesis.
     pub fault_every: Span,
@@ -42,7 +42,7 @@ pub struct Profile {
     pub partitions: bool,
     pub pauses: bool,
     pub resets: bool,
-    /// Leaders are struck as soon as they are elected, some of them one after the other.
+    /// Leaders are hit by a fault as soon as they are elected, sometimes several leaders in a row.
     pub chases: bool,
     pub clock_jumps: bool,
     pub failed_syncs: bool,
@@ -52,26 +52,26 @@ pub struct Profile {
     pub misdirected: bool,
     pub wipes: bool,
     pub old_disks: bool,
-    /// Machines are reverted with their memory.
+    /// Machines are reverted to a VM snapshot that includes their memory.
     pub reverts: bool,
-    /// Second processes start on copies of running nodes' disks.
+    /// A second process is started on a copy of a running node's disk.
     pub drills: bool,
-    /// The only fault is that one node at a time freezes. The first client keeps a lease alive, and must succeed each time.
+    /// The only fault is that one node at a time freezes. The first client renews a lease, and every renewal must succeed.
     pub frozen_leaders: bool,
-    /// Disks may be harmed from the beginning, while the cluster is formed; else in the second half.
+    /// Disks may be damaged from the start, while the cluster forms. Otherwise damage occurs only in the second half of the fault phase.
     pub early_harm: bool,
-    /// More may be harmed than the promise covers: nothing need work any more, but no answer may be wrong.
+    /// More disks may be damaged than the cluster is guaranteed to tolerate. Progress is not required, but every answer must be correct.
     pub beyond: bool,
-    /// Clocks run wrong by up to so many millionths.
+    /// Maximum clock drift, in parts per million.
     pub drift_ppm: u64,
-    /// Clocks stand still for so long, again and again.
+    /// Length of the periodic stalls of each node's clock.
     pub clock_stall: Span,
-    /// Leaders read under a lease (C-14).
+    /// Leaders serve reads under a read lease (C-14).
     pub read_leases: bool,
-    /// Longest time of one step of the bulk worker: a slow one is overtaken by the writes.
+    /// Maximum duration of one step of the bulk worker. A slow worker falls behind the writes.
     pub bulk_step: Span,
     pub segment_bytes: u64,
-    /// Bytes of entries between two snapshots.
+    /// Bytes of log entries between two snapshots.
     pub snapshot_log_bytes: u64,
     pub value_bytes: u64,
     /// Bytes of old versions that a view may hold.
@@ -83,31 +83,31 @@ pub struct Profile {
     pub credits: u32,
     /// Longest time a client waits for an operation.
     pub patience: Span,
-    /// Requests that are sent twice, or to another node as well.
+    /// Rate of requests that are duplicated, to the same node or to another.
     pub copies: u64,
-    /// Operations that are given up about as soon as they are sent.
+    /// Rate of operations that the client abandons shortly after sending them.
     pub abandons: u64,
     /// One client sleeps until its session has expired.
     pub sleeper: bool,
-    /// Some operations are about keys that end by themselves.
+    /// Some operations use keys with a TTL or a lease.
     pub ends: bool,
-    /// `default` is restricted, and permissions change.
+    /// The user `default` is restricted, and permissions change during the run.
     pub users: bool,
     /// Each node has a Redis client.
     pub redis: bool,
-    /// Most operations are increments, all in sessions, and every unknown end is asked about.
+    /// Most operations are increments. All writes use sessions, and clients query the outcome of every indeterminate write.
     pub increments: bool,
 }
 
-/// A seed in which a client sleeps takes so much longer.
+/// Extra time for a run in which a client sleeps.
 const SLEEPER: Span = Span::secs(480);
-/// The time that a keep-alive has where leaders freeze.
+/// The timeout of a lease renewal in runs with frozen leaders.
 pub const KEEP_ALIVE_WAIT: Span = Span::secs(6);
-/// The longest stall that the lease's margin covers, with clocks that are also 5 % wrong (docs/guarantees.md).
+/// The longest clock stall that the read lease's margin covers when clocks also drift by 5 % (docs/guarantees.md).
 pub const STALL_WITHIN_MARGIN: Span = Span::millis(6);
 
 impl Profile {
-    /// The same in a tenth of the time: for the tests of every build.
+    /// Like [`Self::draw`], but with a tenth of the duration. Used by the tests that run on every build.
     pub fn short(seed: u64) -> Self {
         Self::draw(seed).shortened()
     }
@@ -129,7 +129,7 @@ impl Profile {
         }
     }
 
-    /// Beyond the promise: any disk may be harmed, and most are.
+    /// A profile that exceeds the guaranteed fault tolerance: any disk may be damaged, and most are.
     pub fn beyond(seed: u64) -> Self {
         let mut random = Random::of(seed, "beyond");
         let mut harms = || random.chance(800);
@@ -150,13 +150,13 @@ impl Profile {
         }
     }
 
-    /// A short seed whose clocks stall for longer than the lease's margin: some read is to be stale.
+    /// A short profile whose clocks stall for longer than the read lease's margin. It is expected to produce a stale read.
     pub fn bad_clocks(seed: u64) -> Self {
         Self {
             read_leases: true,
             clock_stall: Span::millis(200),
             drift_ppm: 0,
-            // That takes a leader that is cut off in a stall, a quick election, and clients that ask both sides meanwhile.
+            // A stale read needs a leader that is cut off during a stall, a quick election, and clients that query both sides meanwhile.
             nodes: 3,
             founders: 3,
             clients: 8,
@@ -172,7 +172,7 @@ impl Profile {
         }
     }
 
-    /// A seed whose leaders freeze while a client keeps a lease alive (C-44).
+    /// A profile in which leaders freeze while a client renews a lease (C-44).
     pub fn frozen_leaders(seed: u64) -> Self {
         Self {
             frozen_leaders: true,
@@ -192,7 +192,7 @@ impl Profile {
         }
     }
 
-    /// A short seed without the faults that only keep the cluster from serving.
+    /// A short profile without the faults that merely make the cluster unavailable.
     pub fn calm(seed: u64) -> Self {
         Self {
             loss: 0,
@@ -221,7 +221,7 @@ impl Profile {
         self.clock_stall > STALL_WITHIN_MARGIN
     }
 
-    /// The same with clients that count: each request in a session, about one in five copied and one in five given up.
+    /// A profile whose clients increment counters. Every write uses a session; about one in five is duplicated and one in five abandoned.
     pub fn counting(seed: u64) -> Self {
         Self {
             increments: true,
@@ -247,7 +247,7 @@ impl Profile {
         let sleeper = r.chance(40);
         let turmoil = if sleeper { turmoil + SLEEPER } else { turmoil };
         let delay = Span::micros(r.pick(&[100, 1_000, 5_000, 40_000]));
-        // One small message per round trip would be all that a slow network carries.
+        // With tight limits, a slow network would carry only one small message per round trip.
         let is_slow = delay >= Span::millis(5);
         let think = Span(turmoil.0 * clients / r.between(5_000, 9_000));
         Self {
@@ -316,20 +316,21 @@ impl Profile {
         .with_copies()
     }
 
-    /// Not where members change: there a node may not know the address of the member that was copied.
+    /// Enables disk copies and VM reverts, except in runs with membership changes, where a node may not know the copied member's address.
     fn with_copies(self) -> Self {
         let mut random = Random::of(self.seed, "drills");
         let may = self.nodes > 1 && !self.changes;
         Self { drills: may && random.chance(400), reverts: may && random.chance(150), ..self }
     }
 
-    /// Forwarding relies on TCP: unlike Raft's messages, its frames must arrive once and in order, or their connection must end.
+    /// Enables Redis clients only on a TCP-like network. Unlike Raft messages, forwarded frames must arrive once and in order, or else
+    /// their connection must close.
     fn with_redis(self) -> Self {
         let is_tcp = !self.reorder && self.loss == 0 && self.duplicates == 0 && self.stragglers == 0;
         Self { redis: is_tcp && Random::of(self.seed, "redis").chance(750), ..self }
     }
 
-    /// Half of the seeds use leases, most of these with clocks that use the margin up.
+    /// Enables read leases for half of the seeds, mostly with clock errors that use up the whole margin.
     fn with_read_leases(self) -> Self {
         let mut random = Random::of(self.seed, "read leases");
         if random.chance(500) {
@@ -340,7 +341,7 @@ impl Profile {
         Self { read_leases: true, drift_ppm, clock_stall, ..self }
     }
 
-    /// Where members change there are others to come.
+    /// Chooses the initial members. Runs with membership changes get spare nodes that can be admitted later.
     fn with_founders(self) -> Self {
         let mut random = Random::of(self.seed, "founders");
         if !self.changes || self.beyond {

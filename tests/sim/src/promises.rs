@@ -1,5 +1,6 @@
-//! Promises that are looked at where they are made, so that a broken one is seen before it has done harm: what leaves is
-//! durable (I-7, I-23), nobody leads alone or on a hung disk (I-20, C-13), log time goes with time (C-25), no old disk is taken for the member's (C-38).
+//! Guarantees that are checked at their source, so that a violation is caught before it has visible effects. Messages report only
+//! durable state (I-7, I-23). No node leads without a quorum or on a hung disk (I-20, C-13). Log time follows true time (C-25).
+//! A stale disk is never accepted as the member's disk (C-38).
 
 use std::collections::BTreeMap;
 
@@ -15,43 +16,43 @@ use crate::node::ELECTION_TIMEOUT_MIN;
 use crate::oracle::violated;
 use crate::world::World;
 
-/// Log time and true time are rounded to milliseconds.
+/// Tolerance for the rounding of log time and true time to milliseconds.
 const LOG_TIME_SLACK_MS: i64 = 10;
 
-/// The largest entry of the simulated clients, batches included.
+/// Upper bound on the size of an entry from the simulated clients, including batches.
 const ENTRY_BYTES_MAX: usize = 32 * 1024;
 
-/// In one millisecond of virtual time.
+/// Maximum number of events in one millisecond of virtual time.
 const EVENTS_MAX: u64 = 200_000;
 
-/// What was seen of the promises' reasons.
+/// The observations that the checks in this module need.
 #[derive(Default)]
 pub struct Watch {
-    /// When a node last took an answer of a peer, in this life of both.
+    /// For each (node, peer), the time at which the node last received an `AppendReply` from the peer.
     heard: BTreeMap<(u32, u32), Time>,
-    /// Until when, by its own clock, a disk of a node has promised not to vote.
+    /// For each disk, the local time until which its node has promised not to vote.
     promised: BTreeMap<(NodeId, Incarnation), Time>,
-    /// Since when a node leads, and in which term.
+    /// For each leader, its term and the time at which it began to lead.
     leads: BTreeMap<u32, (u64, Time)>,
-    /// Since when the log of a node has been writing what it writes.
+    /// For each node, the start time of the log write in progress.
     writes: BTreeMap<u32, Time>,
-    /// The log time of the last committed entry, and the least that log time has been ahead of true time, in milliseconds.
+    /// The log time of the last committed entry, and the smallest lead of log time over true time so far, in milliseconds.
     log_time: Option<(LogTime, i64)>,
     /// When each uncommitted entry was created, by index and term.
     created: std::collections::BTreeMap<(u64, u64), Span>,
-    /// A millisecond, and the number of its first event.
+    /// The current millisecond and the number of its first event.
     millisecond: (u64, u64),
 }
 
 impl World {
-    /// I-7: what a message promises is on the disk when it leaves. I-23: so is what a follower acknowledges.
+    /// Checks that the state that a message reports (I-7) and the entries that it acknowledges (I-23) are durable when it is sent.
     pub fn check_promise(&self, envelope: &Envelope) {
         let (id, term) = (envelope.from.0, envelope.term);
         let Some(process) = &self.nodes[id as usize].process else { return };
         let stored = process.writer.wal().meta();
         let holds = match &envelope.message {
             Message::PreVote { .. } | Message::PreVoteReply { .. } => true,
-            // Its term is the receiver's, as an address.
+            // The term in this message is the receiver's, and only serves to address it.
             Message::Forward { .. } => true,
             Message::Format(format) => stored.format.as_ref() == Some(format),
             Message::RequestVote { .. } => self.has_voted(id, term.0, envelope.from),
@@ -66,7 +67,7 @@ impl World {
         }
     }
 
-    /// Nobody does something again and again without waiting for anything.
+    /// Detects a busy loop, in which events keep occurring while virtual time stands still.
     pub fn check_rest(&mut self) {
         let now = self.elapsed().as_millis();
         if self.watch.millisecond.0 != now {
@@ -83,14 +84,14 @@ impl World {
         state.term.0 > term || (state.term.0, state.vote) == (term, Some(candidate))
     }
 
-    /// A node is about to take a message.
+    /// Records that a node is about to process a message.
     pub fn note_heard(&mut self, id: u32, envelope: &Envelope) {
         if let Envelope { from, message: Message::AppendReply(_), .. } = envelope {
             self.watch.heard.insert((id, from.0), self.queue.now());
         }
     }
 
-    /// C-38: a node has taken a connection; the disk at its other end has had all starts that the node knows of.
+    /// Checks that the disk at the other end of an accepted connection has every start that the node knows of (C-38).
     pub fn check_disk(&self, id: u32, connection: ConnectionNumber, peer: u32) {
         let (node, other) = (&self.nodes[id as usize], &self.nodes[peer as usize]);
         let (Some(process), Some(theirs)) = (&node.process, &other.process) else { return };
@@ -104,17 +105,17 @@ impl World {
         }
     }
 
-    /// A node's log begins to write.
+    /// Records that a node has begun a log write.
     pub fn note_writing(&mut self, id: u32) {
         self.watch.writes.insert(id, self.queue.now());
     }
 
-    /// A node's log is done with what it was writing, or the node is gone.
+    /// Records that a node's log write has finished, or that the node has crashed.
     pub fn note_written(&mut self, id: u32) {
         self.watch.writes.remove(&id);
     }
 
-    /// A node has taken a step: it does not lead without a quorum, nor on a disk that hangs.
+    /// Checks after a step that the node does not lead without a quorum or on a hung disk.
     pub fn check_leadership(&mut self, id: u32) {
         let now = self.queue.now();
         let process = self.nodes[id as usize].process.as_ref().expect("it runs");
@@ -136,7 +137,7 @@ impl World {
         if near <= voters.len() / 2 {
             violated("I-20: nobody leads without a quorum", id, format!("term {term}, {near} nodes heard"));
         }
-        // Who stands still cannot step down: that time is the process's, not the disk's.
+        // A paused process cannot step down, so time spent paused does not count as a disk hang.
         let since = since.max(self.nodes[id as usize].paused_until);
         let writes = self.watch.writes.get(&id).filter(|began| now.since((**began).max(since)) > patience);
         if let Some(began) = writes {
@@ -144,7 +145,7 @@ impl World {
         }
     }
 
-    /// C-14, node by node: it takes a majority that breaks its promises to make a lease wrong, so one alone would go unseen.
+    /// Checks each node's read lease promises (C-14). A stale read needs a majority that breaks them, so one violation would go unnoticed.
     pub fn check_lease_promise(&mut self, envelope: &Envelope) {
         let (node, disk) = (&self.nodes[envelope.from.0 as usize], (envelope.from, envelope.incarnation));
         let Some(process) = node.process.as_ref().filter(|_| self.profile.read_leases) else { return };
@@ -154,7 +155,7 @@ impl World {
                 self.watch.promised.insert(disk, now + Span::micros(reply.lease_span_us));
                 reply.lease_span_us <= stored_us
             }
-            // A disk from a backup may know of no span (C-38).
+            // A disk restored from a backup may have no stored promise duration (C-38).
             Message::PreVote { .. } | Message::PreVoteReply { granted: true } => {
                 stored_us == 0 || self.watch.promised.get(&disk).is_none_or(|until| now >= *until)
             }
@@ -166,9 +167,9 @@ impl World {
         }
     }
 
-    /// C-14, C-18: a read that any node's lease permitted now would be right, whether or not a client asks.
+    /// Checks that any read that a node's read lease permits now would be correct, even if no client sends one (C-14, C-18).
     pub fn check_read_leases(&self) {
-        // Beyond what is promised only the clients' answers are judged.
+        // Outside the guaranteed fault model, only the answers to clients are checked.
         if !self.profile.read_leases || self.profile.beyond || self.profile.has_bad_clocks() {
             return;
         }
@@ -190,7 +191,7 @@ impl World {
         }
     }
 
-    /// I-21: what waits in memory keeps its bounds, but for one largest entry or message.
+    /// Checks that in-memory queues exceed their bounds by at most one maximum-size entry or message (I-21).
     pub fn check_bounds(&self, id: u32) {
         let process = self.nodes[id as usize].process.as_ref().expect("it runs");
         let Some(raft) = process.replica.raft() else { return };
@@ -211,7 +212,7 @@ impl World {
         }
     }
 
-    /// Notes the true time at which a leader has created its newest entries. A paused one hands them to its log later.
+    /// Records the true time at which a leader created its newest entries. A paused leader hands them to its log only later.
     pub fn note_creation(&mut self, id: u32) {
         let (now, commit) = (self.elapsed(), self.oracle.commit_index());
         let raft = self.nodes[id as usize].process.as_ref().and_then(|process| process.replica.raft());
@@ -225,8 +226,8 @@ impl World {
         }
     }
 
-    /// C-25: log time never falls, and between any two entries it rises by no more than the true time on the fastest clock. Deadlines are log
-    /// times, so nothing expires early.
+    /// Checks that log time never decreases, and never advances between two entries by more than the fastest clock does (C-25). Deadlines
+    /// are in log time, so this implies that nothing expires early.
     pub fn check_log_time(&mut self, id: u32, from: u64, to: u64) {
         for index in from + 1..=to {
             let header = self.oracle.committed(index).header;
@@ -246,7 +247,7 @@ impl World {
     }
 }
 
-/// What of an append is still in a node's log, as an index: the log has been written further since.
+/// Returns the last index of `append` that is still in the node's log. Later appends may have overwritten some of its entries.
 pub fn persisted_up_to(append: &raft::Append, holds: impl Fn(&protocol::Entry) -> bool) -> u64 {
     let base = append.base.map_or(0, |base| base.id.index.0);
     let held = append.entries.iter().take_while(|entry| holds(entry)).last();

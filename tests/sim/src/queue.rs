@@ -1,4 +1,4 @@
-//! Virtual time: events by moment, and among those of one moment in an order that the seed draws.
+//! The event queue, which defines virtual time. Events are ordered by time, and the seed breaks ties.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +32,8 @@ impl<E> Queue<E> {
         self.at(self.now + span, event);
     }
 
-    /// Behind all that happens at the same moment, and without a draw: whether there is such an event changes the order of no
-    /// others, so a schedule that leaves out the faults that came to nothing is the same run.
+    /// Schedules an event after all others at the same time, without drawing a random number. The event therefore never changes the order
+    /// of other events, and a schedule that omits the faults that had no effect replays the same run.
     pub fn last_after(&mut self, span: Span, event: E) {
         self.serial += 1;
         self.events.insert((self.now + span, u64::MAX, self.serial), event);

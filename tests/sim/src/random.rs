@@ -1,4 +1,4 @@
-//! One seed, many independent generators: one per concern, so that a change in one does not disturb the others.
+//! Independent random streams derived from one seed. Each component has its own stream, so a change in one does not affect the others.
 
 use engine::random::SplitMix64;
 
@@ -6,7 +6,7 @@ use engine::random::SplitMix64;
 pub struct Random(SplitMix64);
 
 impl Random {
-    /// The generator of one concern of a seed.
+    /// Returns the stream named `concern` for a seed.
     pub fn of(seed: u64, concern: &str) -> Self {
         let mut state = seed ^ 0x5EED_0F4A_17C0_FFEE;
         for byte in concern.bytes() {
@@ -19,7 +19,7 @@ impl Random {
         self.0.draw()
     }
 
-    /// From 0 to `bound`, without it.
+    /// Returns a number in `0..bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0.below(bound.max(1))
     }
@@ -28,7 +28,7 @@ impl Random {
         low + self.below(high - low + 1)
     }
 
-    /// True in `permille` of 1000 cases.
+    /// Returns true with a probability of `permille` in 1,000.
     pub fn chance(&mut self, permille: u64) -> bool {
         self.below(1000) < permille
     }
@@ -37,7 +37,7 @@ impl Random {
         choices[self.below(choices.len() as u64) as usize]
     }
 
-    /// Exponential-like: the mean most of the time, up to eight times of it rarely.
+    /// Returns a roughly exponentially distributed number: usually near `mean`, and rarely up to eight times as large.
     pub fn around(&mut self, mean: u64) -> u64 {
         let tail = self.next().trailing_zeros().min(3);
         self.below(mean.max(1) << tail)

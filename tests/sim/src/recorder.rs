@@ -1,4 +1,4 @@
-//! What the clients asked and were told, for the two linearizability checkers at the end of a seed.
+//! Records client requests and replies for the two linearizability checkers, which run at the end of a seed.
 
 use engine::kv::{self, Executed, Outcome};
 use protocol::command::{Command, Operation};
@@ -13,11 +13,11 @@ use crate::linearizability::wgl::{self, Verdict};
 use crate::oracle::violated;
 use crate::tenant::TENANT_KEY;
 
-/// Operations of one key that are searched; a longer history is cut where a key reaches it.
+/// Maximum number of operations per key to search. The history is truncated when any key reaches this number.
 const SEARCHED_PER_KEY: usize = 5_000;
-/// Steps of the search, for each key; a search that needs more is a failure.
+/// Maximum number of search steps per key. A search that needs more counts as a failure.
 const STEPS_MAX: usize = 30_000_000;
-/// Steps of the search through all keys that end. Fewer, because each may keep a whole state in memory.
+/// Maximum number of search steps for all expiring keys together. It is lower because each step may keep a whole state in memory.
 const ENDING_STEPS_MAX: usize = 1_000_000;
 
 #[derive(Default)]
@@ -26,12 +26,12 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// A client asks; returns the operation's number.
+    /// Records an invocation and returns the operation's number.
     pub fn asked(&mut self, client: u32, action: Action) -> usize {
         self.history.begin(client, action)
     }
 
-    /// It asks again, after an unknown end, what may be executed more than once: each time is an operation of its own.
+    /// Records the retry of an indeterminate operation that can be executed more than once. Each attempt counts as a separate operation.
     pub fn asked_again(&mut self, operation: usize) {
         self.history.asked_again(operation);
     }
@@ -45,10 +45,10 @@ impl Recorder {
         self.history.not_executed(operation);
     }
 
-    /// At the end: the answers are explained by the log, and by some order that a search finds.
+    /// Checks the answers against the log, and then searches independently for an order that explains them.
     pub fn check(&self, log: &Log) {
         let settled = by_index::check(&self.history, log).and_then(|()| by_index::settled(&self.history, log));
-        // Transactions join all keys that end, and no search bears hundreds of them with an unknown end: the log settles those.
+        // Transactions connect all expiring keys, and the search cannot handle hundreds of unknown outcomes, so resolve those from the log.
         let mut ending = settled.unwrap_or_else(|text| violated("linearizable by log index", u32::MAX, text));
         ending.operations.retain(|operation| is_about_ends(&operation.action));
         let mut plain = self.history.clone();
@@ -67,7 +67,7 @@ fn is_about_ends(action: &Action) -> bool {
     action.concerns_lifetimes() || action.keys().iter().any(|key| key.starts_with(ENDING))
 }
 
-/// What a committed entry did to keys and leases, if it did anything but be a copy or come too late.
+/// Returns the action that a committed entry performed on keys and leases. `None` if the entry was a duplicate or came too late.
 pub fn executed(entry: &Entry, answered: kv::Reply) -> Option<Action> {
     let kv::Reply::Executed(Executed { outcome, revision }) = answered else { return None };
     let too_late = matches!(outcome, Outcome::SessionExpired | Outcome::Forgotten | Outcome::Never);
@@ -83,7 +83,7 @@ pub fn executed(entry: &Entry, answered: kv::Reply) -> Option<Action> {
     }
 }
 
-/// A client's command as the checkers know it; none if it is about a session that only numbers writes.
+/// Converts a client command to an action for the checkers. `None` for commands that the checkers ignore, such as session management.
 pub fn asked(command: &Command<'_>) -> Option<Action> {
     match *command {
         Command::Transaction(transaction) => Some(Action::Transaction {

@@ -1,4 +1,4 @@
-//! Running seeds: one, many, for a while; what they amount to, and the line that says what went wrong.
+//! Runs one or many seeds, sums up their statistics, and formats failures.
 #![allow(clippy::disallowed_types, reason = "how long real runs take is told, and bounded")]
 
 use std::cell::Cell;
@@ -17,21 +17,21 @@ use crate::schedule::{take_recorded, ScheduledFault};
 use crate::trace::Trace;
 use crate::world::{World, WHERE};
 
-/// One seed in so many is run twice, and must be the same run.
+/// One in this many seeds is run twice, and both runs must have the same trace.
 const TWICE_EVERY: u64 = 50;
-/// A search for a seed with the numbers of [`ONLY`] ends after so many.
+/// Maximum number of consecutive seeds to skip while looking for one that matches [`ONLY`].
 const PASSED_OVER_MAX: usize = 1_000_000;
-/// What a seed must have done to count.
+/// Coverage targets for one seed: the minimum length of its fault phase, and the minimum number of operations completed in it.
 const SAFETY_MIN: Span = Span::secs(120);
 pub const COMPLETED_MIN: u64 = 2_000;
-/// So many per mille of the seeds of a long run must count, and so many must have all of the [`Features`].
+/// Minimum share (per mille) of a long run's seeds that must meet the coverage targets. The same share must have all [`Features`].
 const DOSE_PERMILLE_MIN: u64 = 800;
 const COUNTED: &str = "2,000 operations in at least 120 s of faults";
 const ALL_FEATURES: &str = "all five of these";
-/// A run of so many seeds is long: every mark must have been hit, every feature be common.
+/// A run with at least this many seeds counts as long. It must hit every mark, and every feature must be common in it.
 const LONG_RUN: u64 = 1_000;
 
-/// Rare paths that a long run must take, in the sources (`mark!`) and in the simulator.
+/// Rare code paths (`mark!`) in the product and the simulator that a long run must hit.
 const MARKS: &[&str] = &[
     "kv: view abandoned",
     "kv: view of a snapshot abandoned",
@@ -75,10 +75,10 @@ const MARKS: &[&str] = &[
     "wal: torn end cut",
 ];
 
-/// The sum that counts increments.
+/// The name of the statistic that counts increments.
 const INCREMENTS: &str = "increments executed";
 
-/// What a finished run amounts to.
+/// The statistics of one finished seed.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
     pub trace: Trace,
@@ -91,31 +91,31 @@ pub struct Summary {
     pub read: u64,
     pub unknown: u64,
     pub not_executed: u64,
-    /// Requests that were sent once more.
+    /// Requests that were duplicated.
     pub copies: u64,
-    /// Writes of unknown end whose end was found out by asking.
+    /// Indeterminate writes whose outcome was resolved by a query.
     pub asked_about: u64,
-    /// Changes that watchers were told.
+    /// Changes delivered to watchers.
     pub told: u64,
-    /// Times that one was told the whole range.
+    /// Number of watch resets, each of which resends the whole range.
     pub resets: u64,
     /// Increments that were executed, as far as clients know.
     pub increments: u64,
-    /// Of no increment it is unknown whether it was executed.
+    /// The outcome of every increment is known.
     pub counters_exact: bool,
     pub leader_changes: u64,
     pub features: Features,
     pub marks: BTreeMap<&'static str, u64>,
 }
 
-/// What most seeds should have.
+/// Events that should occur in most seeds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Features {
     pub leader_change: bool,
-    /// The power went with unsynced bytes.
+    /// A power cut discarded unsynced bytes.
     pub power_loss: bool,
     pub segment_roll: bool,
-    /// A log's end was replaced.
+    /// A log suffix was overwritten.
     pub overwritten: bool,
     pub compaction: bool,
 }
@@ -136,7 +136,7 @@ impl Features {
     }
 }
 
-/// What many runs amount to.
+/// The combined statistics of many seeds.
 #[derive(Debug, Default)]
 #[must_use]
 pub struct Totals {
@@ -175,12 +175,12 @@ impl Summary {
     }
 }
 
-/// Runs one profile. Err: the line that says what went wrong, where, and how to see it again.
+/// Runs one profile. The error is a single line with the violation, its location and the command that replays it.
 pub fn run(profile: Profile) -> Result<Summary, String> {
     run_scheduled(profile, None).0
 }
 
-/// The same, with the faults of a schedule, or drawn ones; and the faults that there were.
+/// Like [`run`], but replays `schedule` if one is given. Also returns the faults that were injected.
 pub fn run_scheduled(
     profile: Profile,
     schedule: Option<Vec<ScheduledFault>>,
@@ -210,18 +210,18 @@ pub fn run_scheduled(
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     pub first: u64,
-    /// So many at most.
+    /// Maximum number of seeds.
     pub seeds: Option<u64>,
-    /// No more once it has come.
+    /// No new seed is started after this time.
     pub end: Option<Instant>,
-    /// No more once so many increments were executed.
+    /// No new seed is started once this many increments have been executed.
     pub increments: Option<u64>,
-    /// Threads; each has a range of seeds of its own.
+    /// Number of threads. Each runs its own range of seeds.
     pub jobs: u64,
     pub profile: fn(u64) -> Profile,
 }
 
-/// Runs the seeds of a plan; each failure is printed as it comes.
+/// Runs the seeds of a plan and prints each failure as it occurs.
 pub fn run_all(plan: Plan) -> Totals {
     let began = Instant::now();
     let share = plan.seeds.map_or(1 << 32, |seeds| seeds.div_ceil(plan.jobs));
@@ -246,14 +246,14 @@ pub fn run_all(plan: Plan) -> Totals {
     totals
 }
 
-/// The deliberate bug that is armed in all threads.
+/// The planted bug that is armed in all threads.
 pub static ARMED: OnceLock<String> = OnceLock::new();
-/// Seeds are passed over unless their profiles have these numbers.
+/// Seeds are skipped unless their profiles have these parameter values.
 pub static ONLY: OnceLock<Vec<(String, u64)>> = OnceLock::new();
-/// The file of the scenario that is replayed.
+/// The path of the scenario being replayed.
 pub static SCENARIO: OnceLock<String> = OnceLock::new();
 
-/// The command that runs this again.
+/// Returns the command line that reproduces a run.
 fn replay(profile: &Profile) -> String {
     let options = [
         (profile.beyond, " --beyond"),
@@ -321,7 +321,7 @@ impl Totals {
         }
     }
 
-    /// Adds what another thread ran.
+    /// Adds the totals of another thread.
     fn merge(&mut self, other: Totals) {
         self.seeds += other.seeds;
         self.twice += other.twice;
@@ -333,7 +333,7 @@ impl Totals {
         }
     }
 
-    /// What a long run must have done and has not; empty for a short one.
+    /// Lists the coverage requirements that a long run has missed. Empty for a run with fewer seeds.
     pub fn gaps(&self) -> Vec<String> {
         if self.seeds < LONG_RUN {
             return Vec::new();
@@ -377,8 +377,8 @@ thread_local! {
     static IS_IN_SEED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Catches a seed's panic without printing it: the line of the failure says all, and a backtrace for each seed would hide it. Other panics of
-/// the process are printed as usual.
+/// Catches a seed's panic without printing it. The failure line already has all the information, and a backtrace per seed would bury it.
+/// Other panics in the process are printed as usual.
 fn catch_quietly<T>(seed: impl FnOnce() -> T) -> std::thread::Result<T> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {

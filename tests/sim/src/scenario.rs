@@ -1,8 +1,8 @@
-//! A run as a text file: every number of its profile and every fault, so that nothing of it depends on what a later version
-//! would draw for them. `scenarios/*.txt` are replayed with the tests.
+//! A run stored as a text file. The file lists every profile parameter and every fault, so it does not depend on the values that a later
+//! version would draw from the seed. The tests replay `scenarios/*.txt`.
 //!
-//! Blank lines and those that begin with `#` are for the reader; `set NAME NUMBER` is a number of the profile (spans in
-//! nanoseconds, yes = 1); `bug NAME` is the promise that has to be broken to see it fail; all others are faults.
+//! Blank lines and lines that begin with `#` are ignored. `set NAME NUMBER` sets a profile parameter (durations in nanoseconds, true = 1).
+//! `bug NAME` names the planted bug that makes the scenario fail. All other lines are faults.
 
 use std::fmt;
 
@@ -18,7 +18,7 @@ pub struct Scenario {
     pub bug: Option<String>,
 }
 
-/// A number of a profile.
+/// A profile parameter that can be converted to and from a `u64`.
 trait Number {
     fn number(&self) -> u64;
     fn set(&mut self, number: u64);
@@ -62,13 +62,13 @@ impl Number for Span {
 
 macro_rules! profile {
     ($($name:ident)*) => {
-        /// The numbers of a profile, by name; all of them, or it does not compile.
+        /// Returns the parameters of a profile by name. Omitting a field from the macro's list is a compile error.
         pub fn numbers(profile: &Profile) -> Vec<(&'static str, u64)> {
             let Profile { $($name),* } = profile;
             vec![$((stringify!($name), $name.number())),*]
         }
 
-        /// Whether there is such a number; then it is set.
+        /// Sets a parameter by name. Returns false if the name is unknown.
         pub fn set(profile: &mut Profile, name: &str, number: u64) -> bool {
             match name {
                 $(stringify!($name) => profile.$name.set(number),)*
@@ -98,9 +98,9 @@ impl fmt::Display for Scenario {
 }
 
 impl Scenario {
-    /// Reads what was written. Err: the line that is not understood.
+    /// Parses the format that `Display` writes. The error is the first invalid line.
     pub fn parse(text: &str) -> Result<Self, String> {
-        // What older files do not name is off.
+        // Features that older files do not mention are disabled.
         let profile = Profile {
             reverts: false,
             drills: false,

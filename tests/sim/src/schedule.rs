@@ -1,4 +1,4 @@
-//! The faults of a run, one by one, as they were committed: recorded always, replayed on demand, and written as text.
+//! The sequence of faults injected in a run. It is always recorded, can be replayed, and has a text format.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -8,15 +8,15 @@ use engine::time::Span;
 
 use crate::world::{Event, World};
 
-/// A fault and when it comes.
+/// A fault and the time at which it is injected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduledFault {
-    /// Since the start of the run.
+    /// Time since the start of the run.
     pub at: Span,
     pub deed: Deed,
 }
 
-/// What is done to the world; all that was drawn is in it.
+/// A concrete fault, including all of its randomly drawn parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Deed {
     Crash {
@@ -28,16 +28,16 @@ pub enum Deed {
         node: u32,
         back_after: Span,
     },
-    /// The connection of two nodes ends.
+    /// Closes the connections between two nodes.
     Close {
         from: u32,
         to: u32,
     },
-    /// All connections with peers end.
+    /// Closes all peer connections of a node.
     CloseAll {
         node: u32,
     },
-    /// From now on these directions are blocked, and no others.
+    /// Blocks exactly these directed links from now on.
     Block(BTreeSet<(u32, u32)>),
     Pause {
         node: u32,
@@ -46,7 +46,7 @@ pub enum Deed {
     ResetClients {
         node: u32,
     },
-    /// The sync after so many fails.
+    /// Makes the node's `nth` sync from now fail.
     FailSync {
         node: u32,
         nth: u64,
@@ -62,23 +62,23 @@ pub enum Deed {
         node: u32,
         ms: i64,
     },
-    /// If it leads, another one is to.
+    /// Makes the node transfer leadership, if it is the leader.
     HandOver {
         node: u32,
     },
-    /// An operator wants a change of the members: 0 admit the node, 1 remove it, 2 move it; or finds a lost disk, whosever: 3.
+    /// An operator action: 0 admits the node, 1 removes it and 2 moves it. 3 brings back the lost disk of any node.
     Change {
         node: u32,
         action: u64,
     },
-    /// Bits of a file rot, around a byte of it.
+    /// Corrupts bits of a file around `offset`.
     Rot {
         node: u32,
         file: String,
         offset: u64,
         seed: u64,
     },
-    /// A page of the next sync goes astray.
+    /// Writes one page of the next sync to the wrong place.
     Misdirect {
         node: u32,
         seed: u64,
@@ -91,18 +91,18 @@ pub enum Deed {
         node: u32,
         seed: u64,
     },
-    /// It starts again with what its backup has.
+    /// Restarts the node from its backup.
     Restore {
         node: u32,
         back_after: Span,
     },
-    /// Its machine is saved with its memory now, and reverted to that `after` a time.
+    /// Takes a VM snapshot that includes memory now, and reverts to it once `after` has passed.
     Revert {
         node: u32,
         after: Span,
         seed: u64,
     },
-    /// A second process starts on a copy of its disk.
+    /// Starts a second process on a copy of the node's disk.
     Drill {
         node: u32,
         has_own_address: bool,
@@ -114,12 +114,12 @@ thread_local! {
     static RECORDED: RefCell<Vec<ScheduledFault>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Notes a fault of this thread's run.
+/// Records a fault of this thread's run.
 pub fn record(fault: ScheduledFault) {
     RECORDED.with_borrow_mut(|recorded| recorded.push(fault));
 }
 
-/// The faults of this thread's run so far; from now on another one is recorded.
+/// Returns and clears the faults recorded on this thread.
 pub fn take_recorded() -> Vec<ScheduledFault> {
     RECORDED.take()
 }
@@ -141,7 +141,7 @@ impl Deed {
             Deed::ResetClients { node } => world.reset_clients_of(node),
             Deed::FailSync { node, nth } => {
                 let node = &mut world.nodes[node as usize];
-                // A schedule that was cut may find no process here.
+                // In a shrunk schedule, the node may be down at this point.
                 if node.process.is_some() {
                     node.disk.fail_sync(nth);
                     node.disk_fails = true;
@@ -169,7 +169,7 @@ impl Deed {
     }
 }
 
-/// One line: nanoseconds since the start, then the deed.
+/// Formats the fault as one line: nanoseconds since the start, then the action.
 impl fmt::Display for ScheduledFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ", self.at.0)?;
@@ -205,7 +205,7 @@ impl fmt::Display for ScheduledFault {
 }
 
 impl ScheduledFault {
-    /// Reads the line that it is written as; none if it is no such line.
+    /// Parses a line in the `Display` format. Returns `None` if the line is invalid.
     pub fn parse(line: &str) -> Option<Self> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let (at, words) = words.split_first()?;

@@ -1,12 +1,12 @@
-//! Makes a failing run small: the profile milder, switch by switch, and of its faults as few as still break the same
-//! invariant (Zeller and Hildebrandt's ddmin, 2002).
+//! Minimises a failing run. It makes the profile milder one parameter at a time, and removes as many faults as possible while the same
+//! invariant still fails (Zeller and Hildebrandt's ddmin, 2002).
 
 use crate::profile::Profile;
 use crate::runs::{run_scheduled, Summary};
 use crate::scenario::{numbers, set, Scenario};
 use crate::schedule::ScheduledFault;
 
-/// What each number is tried to be: milder than anything that is drawn.
+/// The mild values to try for each profile parameter.
 const MILD: &[(&str, u64)] = &[
     ("clients", 1),
     ("clients", 2),
@@ -30,25 +30,25 @@ const MILD: &[(&str, u64)] = &[
     ("credits", 64),
 ];
 
-/// Seeds behind a failing one that are tried with fewer nodes.
+/// Number of seeds after the failing seed that are tried with fewer nodes.
 const NEIGHBOURS: u64 = 20;
 
-/// What a failing run was made of, and what is left.
+/// The result of shrinking a failing run.
 #[derive(Debug)]
 pub struct Shrunk {
     pub scenario: Scenario,
-    /// The line that says what went wrong.
+    /// The failure line of the minimised run.
     pub line: String,
     pub runs: usize,
 }
 
-/// Shrinks a run that fails; none if it does not. It takes `runs_max` runs at most.
+/// Shrinks a failing run, using at most `runs_max` runs. Returns `None` if the profile does not fail.
 pub fn shrink(profile: Profile, bug: Option<String>, runs_max: usize) -> Option<Shrunk> {
     let (result, schedule) = run_scheduled(profile.clone(), None);
     let line = result.err()?;
     let mut shrinking = Shrinking { invariant: invariant(&line).to_owned(), line, runs: 1, runs_max };
     let mut scenario = Scenario { profile, schedule, bug };
-    // Another run may break the same invariant for another reason: only a bug that is known to be there is looked for in it.
+    // A different run may violate the same invariant for another reason, so try other seeds only for a planted bug.
     if scenario.bug.is_some() {
         shrinking.smaller_cluster(&mut scenario);
     }
@@ -58,7 +58,7 @@ pub fn shrink(profile: Profile, bug: Option<String>, runs_max: usize) -> Option<
     Some(Shrunk { scenario, line: shrinking.line, runs: shrinking.runs })
 }
 
-/// The invariant that a failing run's line names.
+/// Extracts the invariant's name from a failure line.
 pub fn invariant(line: &str) -> &str {
     line.split_once("invariant=\"").and_then(|(_, rest)| rest.split_once('"')).map_or(line, |(name, _)| name)
 }
@@ -87,8 +87,8 @@ impl Shrinking {
         }
     }
 
-    /// Lets the seed, or one of its neighbours, draw faults for fewer nodes: what strikes all nodes at once is as many faults as
-    /// there are nodes, and names them all, so that nothing else could leave one out.
+    /// Redraws the faults for a smaller cluster, using this seed or one of the next. A crash of all nodes names every node in the
+    /// schedule, so no other shrinking step could remove a node.
     fn smaller_cluster(&mut self, scenario: &mut Scenario) {
         let is = &scenario.profile;
         let smaller = [3, 5].into_iter().filter(|nodes| *nodes < is.nodes);
@@ -110,7 +110,7 @@ impl Shrinking {
         }
     }
 
-    /// Leaves out ever smaller parts of the schedule.
+    /// Removes successively smaller chunks of the schedule.
     fn fewer_faults(&mut self, scenario: &mut Scenario) {
         let mut parts = 2;
         while !scenario.schedule.is_empty() {
@@ -133,7 +133,7 @@ impl Shrinking {
         }
     }
 
-    /// Leaves out two faults that only matter together, as a partition and its end do.
+    /// Tries to remove two faults that only matter together, such as a partition and its healing.
     fn without_a_pair(&mut self, scenario: &mut Scenario) -> bool {
         let count = scenario.schedule.len();
         let pairs = (0..count).flat_map(|first| (first + 1..count).map(move |second| (first, second)));
@@ -153,7 +153,7 @@ impl Shrinking {
         for (name, number) in MILD {
             let is = numbers(&scenario.profile).iter().find(|(own, _)| own == name).map(|(_, is)| *is);
             let mut profile = scenario.profile.clone();
-            // Fewer nodes than the schedule names would be another scenario.
+            // The cluster must keep every node that the schedule names.
             let fits =
                 *name != "nodes" || is.is_some_and(|is| is > *number) && names_below(&scenario.schedule, *number);
             if fits
@@ -167,7 +167,7 @@ impl Shrinking {
     }
 }
 
-/// Whether a schedule only names nodes below this one.
+/// Whether all node ids in a schedule are less than `nodes`.
 fn names_below(schedule: &[ScheduledFault], nodes: u64) -> bool {
     use crate::schedule::Deed;
     let below = |id: u32| u64::from(id) < nodes;

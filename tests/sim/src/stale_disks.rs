@@ -1,4 +1,4 @@
-//! Checks of the rules about stale disks: who may record a start, who may end a process, and that a rollback is noticed (C-38, C-78).
+//! Checks the rules for stale disks: which node may record a start or stop a process, and that a rollback is detected (C-38, C-78).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,12 +19,12 @@ const REJECTIONS_MAX: u32 = 100;
 pub struct StaleDisks {
     /// The starts that a leader has accepted, by node and number.
     accepted: BTreeSet<(u32, u64)>,
-    /// By follower and term: its rejections of entries that it had acknowledged before it was rolled back.
+    /// For each follower and term, the number of rejections of entries that the follower had acknowledged before it was rolled back.
     rejections: BTreeMap<(u32, u64), u32>,
 }
 
 impl World {
-    /// C-38: a follower records only starts that a leader has accepted. `recorded`: its records, if they have changed.
+    /// Checks that a follower records only starts that a leader has accepted (C-38). `recorded` holds its records if they have changed.
     pub fn check_recorded_starts(&mut self, id: u32, recorded: Option<&[Seen]>) {
         let process = self.nodes[id as usize].process.as_ref().expect("it runs");
         let (Some(raft), accepted) = (process.replica.raft(), &mut self.stale_disks.accepted) else { return };
@@ -37,7 +37,7 @@ impl World {
         }
     }
 
-    /// C-38: only a leader ends the one process that runs with a member's disk.
+    /// Checks that only a leader's refusal stops the sole process that runs on a member's disk (C-38).
     pub fn check_refusal(&self, id: u32, connection: ConnectionNumber, reply: &HelloReply) {
         let HelloReply::Refused(refusal) = reply else { return };
         let Some(peer) = self.network.peer(id, connection).and_then(|peer| self.nodes.get(peer as usize)) else {
@@ -50,7 +50,7 @@ impl World {
         }
     }
 
-    /// C-78: a leader does not go on with a follower that lacks what it has acknowledged in this term.
+    /// Checks that a leader stops replicating to a follower that has lost entries which it acknowledged in this term (C-78).
     pub fn check_rollback(&mut self, id: u32, Envelope { from, term, message, .. }: &Envelope) {
         let Message::AppendReply(reply) = message else { return };
         let raft = self.nodes[id as usize].process.as_ref().and_then(|process| process.replica.raft());

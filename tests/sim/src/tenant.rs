@@ -1,5 +1,5 @@
-//! A client whose permissions change under load (C-59). By turns it is an administrator who grants, revokes, removes and adds, and the user
-//! `tenant`, who writes, reads and watches one key. All other clients of such a run are administrators.
+//! A client whose permissions change under load (C-59). It alternates between two roles: an administrator who adds and removes the user
+//! `tenant` and changes its rights, and that user, who writes, reads and watches one key. All other clients in the run are administrators.
 
 use client::machine::{ConnectionId, EndpointId, Time};
 use engine::kv::{self, Outcome};
@@ -17,16 +17,16 @@ use crate::oracle::{violated, Oracle};
 use crate::profile::Profile;
 use crate::random::Random;
 
-/// Behind the keys of all other clients.
+/// The tenant's key. It sorts after the keys of all other clients.
 pub const TENANT_KEY: &[u8] = b"~~t";
 const BEHIND: &[u8] = b"~~u";
 const NAME: &str = "tenant";
-/// No endpoint of the client machine has this number.
+/// An endpoint id that the client state machine never uses.
 const ENDPOINT: EndpointId = EndpointId(u32::MAX - 1);
 const PAUSE: u64 = 40_000_000;
 const REQUESTS_PER_CONNECTION: usize = 12;
 
-/// The changes that restrict `default`, in their order.
+/// The changes that restrict the user `default`, in order.
 const SETUP: [(&str, UserAction<'static>); 3] = [
     ("root", UserAction::Add(None)),
     ("root", UserAction::Grant(Rights::ADMIN, b"")),
@@ -36,24 +36,24 @@ const SETUP: [(&str, UserAction<'static>); 3] = [
 pub struct Tenant {
     random: Random,
     nodes: u32,
-    /// Where a redirect has pointed.
+    /// The node named by the latest redirect.
     leader: Option<u32>,
-    /// Even lives are the administrator's.
+    /// The current connection. It is the administrator's if its `life` is even, and the tenant's otherwise.
     connection: ConnectionId,
     is_open: bool,
     next: Time,
-    /// By request id: the kind, and the lowest revision that may answer.
+    /// For each request id, the kind of request and the lowest revision that its answer may have.
     asked: Vec<(Kind, u64)>,
 }
 
 /// The model of the permissions.
 #[derive(Default)]
 pub struct Permissions {
-    /// Steps of [`SETUP`] that are done.
+    /// Number of completed steps of [`SETUP`].
     setup: usize,
     added: u32,
     tenant: Option<(UserId, Rights)>,
-    /// The tenant's rights from each revision on; all before the first.
+    /// The tenant's rights from each revision on. Before the first element, the tenant has all rights.
     history: Vec<(u64, Rights)>,
 }
 
@@ -74,7 +74,7 @@ impl Tenant {
         connection.endpoint == ENDPOINT
     }
 
-    /// The credentials of any client's connection.
+    /// Returns the credentials for a connection of any simulated client.
     pub fn caller(connection: ConnectionId) -> Caller {
         match Self::owns(connection) && connection.life % 2 == 1 {
             true => Caller::remote(None, vec![NAME.to_owned()]),
@@ -185,7 +185,7 @@ impl Permissions {
         self.setup == SETUP.len()
     }
 
-    /// Whether the entry is denied.
+    /// Whether `user` is denied this command.
     pub fn deny(&self, user: UserId, command: &Command<'_>) -> bool {
         let is_tenants = command.operation().is_some_and(|operation| operation.key() == TENANT_KEY);
         let may_write = self.tenant.is_some_and(|(id, rights)| id == user && rights.contains(Rights::WRITE));
@@ -195,10 +195,10 @@ impl Permissions {
             && !may_write
     }
 
-    /// Takes a committed change. Those that are refused change nothing here either.
+    /// Applies a committed change. Changes that the real store refuses have no effect here either.
     pub fn change(&mut self, revision: u64, user: UserId, change: &UserChange<'_>) {
         if let Some(step) = SETUP.get(self.setup) {
-            // Root has no password: only the socket may leave the cluster to it.
+            // `root` has no password, so only a caller on the local socket may make it the sole administrator.
             let is_allowed = change.name != "default" || user == UserId::LOCAL;
             self.setup += usize::from(*step == (change.name, change.action) && is_allowed);
         } else if change.name == NAME && user == UserId::LOCAL {

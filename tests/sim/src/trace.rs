@@ -1,4 +1,4 @@
-//! A hash of all that happened, in order: two runs of a seed are the same run.
+//! A hash of all events in order, used to check that two runs of a seed are identical.
 
 use std::fmt;
 
@@ -28,7 +28,7 @@ impl Trace {
         }
     }
 
-    /// Takes in an event with all that it carries.
+    /// Hashes an event and its payload.
     pub fn event(&mut self, event: &Event) {
         let wide = u64::from;
         match event {

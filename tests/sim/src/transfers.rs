@@ -1,4 +1,4 @@
-//! Bulk workers in the world: the shipped work on snapshots, with events in place of threads and sockets.
+//! Simulated bulk workers: the production snapshot code, driven by events instead of threads and sockets.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,25 +18,25 @@ use crate::connections::FRAME_BYTES_MAX;
 use crate::wires::in_order;
 use crate::world::{stepping, Event, World};
 
-/// Small, so that transfers take many frames.
+/// Chunks are small so that a transfer needs many frames.
 const CHUNK_BYTES: usize = 4_000;
 const BYTES_PER_SECOND: u64 = 1 << 20;
-/// After so long both ends know that their connection has broken.
+/// Time until both ends notice that their connection has broken.
 const SILENCE: Span = Span::secs(3);
-/// Of 1,000 frames so many are the last of their connection, while faults happen.
+/// Rate (per mille) of sends that break their connection, unless both nodes are healed.
 const CUTS: u64 = 20;
 
-/// The number of a connection over which one node fetches another's snapshot; no number is used twice.
+/// The id of a connection over which one node fetches another's snapshot. Ids are never reused.
 pub type TransferNumber = u64;
 
 /// A node's bulk worker.
 pub struct Bulk {
     worker: SnapshotWorker,
-    /// The connection over which it fetches, and what has come on it.
+    /// The connection over which this node fetches a snapshot, and the frames received on it.
     fetching: Option<(TransferNumber, VecDeque<Vec<u8>>)>,
-    /// The connections over which others fetch from it.
+    /// The connections over which other nodes fetch snapshots from this node.
     serving: BTreeMap<TransferNumber, Serving>,
-    /// When its next turn is; an event of any other moment is stale.
+    /// The time of the worker's next iteration. Events for any other time are stale.
     next_turn: Time,
 }
 
@@ -45,7 +45,7 @@ struct Serving {
     arrived: VecDeque<Vec<u8>>,
 }
 
-/// What a turn of a bulk worker has sent, and which connections it has closed.
+/// The frames sent and the connections closed in one iteration of a bulk worker.
 #[derive(Default)]
 struct Sent {
     frames: Vec<(TransferNumber, Vec<u8>)>,
@@ -60,9 +60,9 @@ pub struct Transfers {
 }
 
 struct TransferWire {
-    /// The fetching node and the serving one, each with its life.
+    /// The fetching node and the serving node, each with its process generation.
     ends: [(u32, u32); 2],
-    /// At each of them.
+    /// The latest arrival time at each end.
     last_arrival: [Time; 2],
 }
 
@@ -77,14 +77,14 @@ impl Bulk {
         }
     }
 
-    /// It goes on as far as the disk lets it; nobody hears of it.
+    /// Runs a few more steps during a power cut, as far as the disk allows. Their results are never delivered.
     pub fn run_on(&mut self, now: Time) {
         for second in 0..4 {
-            self.worker.step(now + Span::secs(second)); // its rate allows a step each time
+            self.worker.step(now + Span::secs(second)); // The rate limit allows one step per second.
         }
     }
 
-    /// What the thread does in a turn; all that was sent has left. Returns when the next one is due.
+    /// Runs one iteration of the worker, assuming that all earlier output has been sent. Returns the time of the next iteration.
     fn turn(&mut self, now: Time, sent: &mut Sent) -> Time {
         let mut next = Time::NEVER;
         for (number, Serving { connection, arrived }) in &mut self.serving {
@@ -124,7 +124,7 @@ impl Bulk {
         next
     }
 
-    /// The connection is no more.
+    /// Notifies the worker that a connection has closed.
     fn disconnected(&mut self, number: TransferNumber) {
         let SnapshotWorker { server, fetcher, shared, .. } = &mut self.worker;
         if let Some(Serving { connection, .. }) = self.serving.remove(&number) {
@@ -166,7 +166,7 @@ impl World {
         }
     }
 
-    /// A turn of a node's bulk worker.
+    /// Runs one iteration of a node's bulk worker.
     pub fn bulk_turn(&mut self, id: u32, life: u32) {
         stepping(id);
         let now = self.queue.now();
@@ -195,7 +195,7 @@ impl World {
         self.wake_bulk(id, next);
     }
 
-    /// Frames have come from another node's bulk worker.
+    /// Delivers frames from another node's bulk worker.
     pub fn transfer(&mut self, to: u32, to_life: u32, number: TransferNumber, frames: Vec<u8>) {
         stepping(to);
         let node = &mut self.nodes[to as usize];
@@ -203,21 +203,21 @@ impl World {
         match (&mut process.bulk.fetching, process.bulk.serving.get_mut(&number)) {
             (Some((fetching, arrived)), _) if *fetching == number => arrived.push_back(frames),
             (_, Some(serving)) => {
-                // Each frame is taken by itself.
+                // The server handles one frame at a time.
                 let mut rest = &frames[..];
                 while let Some((_, len)) = split(rest, FRAME_BYTES_MAX).expect("undamaged") {
                     serving.arrived.push_back(rest[..len].to_vec());
                     rest = &rest[len..];
                 }
             }
-            // What was on its way on a connection that is closed here.
+            // Drop frames that were in flight on a connection that this node has closed.
             (_, None) if self.transfers.wires.get(&number).is_none_or(|wire| wire.ends[0].0 == to) => return,
             (_, None) => return self.greet_fetcher(to, number, &frames),
         }
         self.wake_bulk(to, self.queue.now());
     }
 
-    /// A connection has ended, and this end hears of it.
+    /// Notifies one end of a transfer connection that it has closed.
     pub fn transfer_cut(&mut self, id: u32, life: u32, number: TransferNumber) {
         let node = &mut self.nodes[id as usize];
         let Some(process) = node.process.as_mut().filter(|_| node.life == life) else { return };
@@ -225,7 +225,7 @@ impl World {
         self.take_bulk_inputs(id);
     }
 
-    /// All connections of a node end with its process.
+    /// Closes all transfer connections of a node whose process has stopped.
     pub fn end_transfers_of(&mut self, id: u32, after: Span) {
         let is_its = |wire: &TransferWire| wire.ends.iter().any(|(node, _)| *node == id);
         let wires = self.transfers.wires.iter().filter(|(_, wire)| is_its(wire));
@@ -249,7 +249,7 @@ impl World {
         }
     }
 
-    /// The raft thread's part: a HELLO is answered, and the connection handed to the bulk worker.
+    /// Does the raft thread's part of a transfer: answers the HELLO and hands the connection to the bulk worker.
     fn greet_fetcher(&mut self, id: u32, number: TransferNumber, bytes: &[u8]) {
         let now = self.nodes[id as usize].local(self.queue.now());
         let process = self.nodes[id as usize].process.as_mut().expect("the caller has seen it");
@@ -285,7 +285,7 @@ impl World {
         self.queue.at(time, Event::Transfer { to, to_life, number, frames });
     }
 
-    /// Both ends hear of the end of a connection, behind what was sent on it.
+    /// Closes a transfer connection. Each end notices after it has received all frames in flight.
     fn end_transfer(&mut self, number: TransferNumber, after: Span) {
         let Some(TransferWire { ends, last_arrival }) = self.transfers.wires.remove(&number) else { return };
         for ((node, life), last_arrival) in ends.into_iter().zip(last_arrival) {
@@ -304,7 +304,7 @@ impl World {
         }
     }
 
-    /// Makes sure that the bulk worker has a turn at a moment or before; each takes its time.
+    /// Schedules an iteration of the bulk worker for `time`, but at least one random step duration from now. An earlier iteration is kept.
     fn wake_bulk(&mut self, id: u32, time: Time) {
         let soon = self.queue.now() + Span(self.random.between(20_000, self.profile.bulk_step.0));
         let node = &mut self.nodes[id as usize];

@@ -1,5 +1,5 @@
-//! A client that watches (C-45, C-46): between two resets it must be told exactly what has changed, wherever it goes on, and after a
-//! reset it must know the whole range.
+//! A watching client (C-45, C-46). Between two resets it must receive exactly the changes to its range, on whichever node it resumes.
+//! After a reset it must know the whole range.
 
 use std::collections::BTreeMap;
 
@@ -19,11 +19,11 @@ use crate::oracle::{violated, Oracle};
 use crate::profile::Profile;
 use crate::random::Random;
 
-/// No endpoint of the client machine has this number.
+/// An endpoint id that the client state machine never uses.
 const ENDPOINT: EndpointId = EndpointId(u32::MAX);
-/// A node says something once a second; one that is silent for so long is given up.
+/// The watcher leaves a node that is silent for this many nanoseconds. A healthy node sends a frame every second.
 const SILENCE: u64 = 5_000_000_000;
-/// Mean time after which it goes to another node for no reason.
+/// Mean time in nanoseconds after which the watcher switches to a random node.
 const STAY: u64 = 8_000_000_000;
 
 pub struct Watcher {
@@ -34,13 +34,13 @@ pub struct Watcher {
     keys_only: bool,
     connection: Option<ConnectionId>,
     life: u32,
-    /// When it connects, or leaves.
+    /// The time at which the watcher next connects or disconnects.
     next: Time,
     heard: Time,
     start: Start,
-    /// All up to here was told.
+    /// The revision up to which all changes have been received.
     position: Option<u64>,
-    /// The range as it was told: each key's revision. None: it was never told all of it.
+    /// The revision of each key in the range, as received. `None` if the watcher has never received the whole range.
     known: Option<BTreeMap<Vec<u8>, u64>>,
     pub told: u64,
     pub resets: u64,
@@ -86,7 +86,7 @@ impl Watcher {
         }
     }
 
-    /// Whether it was told all that the log has done to its range.
+    /// Whether the watcher has received all committed changes to its range.
     pub fn is_complete(&self, oracle: &Oracle) -> bool {
         self.position.is_some_and(|position| self.expected(&oracle.model, position, oracle.commit_index()).is_empty())
     }
@@ -179,7 +179,7 @@ impl Watcher {
         }
     }
 
-    /// What has happened to each key of the range at each revision of these, a removal of what was not there left out.
+    /// Returns the changes to the range with revisions in `after + 1..=to`, omitting removals of keys that did not exist.
     fn expected<'a>(&'a self, model: &'a Model, after: u64, to: u64) -> BTreeMap<(u64, &'a [u8]), Option<&'a [u8]>> {
         let mut expected = BTreeMap::new();
         for (key, revision) in model.changed(&self.from, &self.to, after, to) {
@@ -193,7 +193,7 @@ impl Watcher {
 
     fn check_changes(&self, events: &Events<'_>, model: &Model) {
         let revisions = || events.changes.iter().map(|change| change.what.revision().0);
-        // What it is told first, from now on, begins somewhere; a reset ends with some changes of what was sent.
+        // A watch that starts from now has no known first revision. A reset may finish with changes to keys that it has already sent.
         let after = match (self.position, &self.known) {
             (Some(position), _) => position,
             (None, None) => revisions().next().map_or(events.revision.0, |first| first - 1),

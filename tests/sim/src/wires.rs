@@ -42,7 +42,7 @@ impl World {
         }
     }
 
-    /// What happens to a client that sleeps, happens when it wakes.
+    /// Defers an event for a sleeping client until the client wakes. Returns the event if it can be handled now.
     pub fn for_the_awake(&mut self, event: Event) -> Option<Event> {
         let client = match &event {
             Event::ClientRun { client }
@@ -138,7 +138,7 @@ impl World {
     }
 }
 
-/// Bytes of one connection arrive in order.
+/// Returns an arrival time no earlier than `time` that keeps the frames of one connection in order.
 pub fn in_order(last: &mut Time, time: Time) -> Time {
     *last = time.max(*last + Span(1));
     *last

@@ -1,4 +1,4 @@
-//! What a client asks: a random mix of reads and writes over few keys, or mostly increments.
+//! Generates client operations: a random mix of reads and writes on a few keys, or mostly increments.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use crate::operation::PAGE;
 use crate::profile::Profile;
 use crate::random::Random;
 
-/// Keys that are only ever counted up, by one; behind them is one that batches count up, twice each.
+/// Number of keys that are only ever incremented by one. One further counter is incremented twice by each of its batches.
 const COUNTERS: u64 = 2;
-/// How their names begin.
+/// The prefix of the counter keys.
 const COUNTER: &str = "count";
 
 pub struct Workload {
     random: Random,
-    /// Draws the reads of keys that end, in seeds that have such keys. They replace reads on which no later operation depends.
+    /// Draws reads of expiring keys, in seeds that have such keys. They replace reads on which no later operation depends.
     ending: Option<Random>,
     client: u32,
     keys: u64,
@@ -70,7 +70,7 @@ const COUNTING: &[Verb] =
     &[Increment, Increment, Increment, Increment, Increment, Increment, CountTwice, GetCounter, Update, Get];
 
 impl Workload {
-    /// Without a session the end of a write may stay unknown for ever: then only what a search bears in numbers is asked.
+    /// Creates a workload. Without a session, outcomes can stay unknown forever, so it uses only operations that the search handles cheaply.
     pub fn new(profile: &Profile, client: u32, has_session: bool) -> Self {
         Self {
             random: Random::of(profile.seed, &format!("workload {client}")),
@@ -88,7 +88,7 @@ impl Workload {
         }
     }
 
-    /// What is asked next.
+    /// Draws the next action.
     pub fn draw(&mut self) -> Action {
         self.drawn += 1;
         let verb = self.random.pick(self.verbs);
@@ -105,7 +105,7 @@ impl Workload {
             Verb::Scan => {
                 Action::Page { from: Key::from(""), to: Some(ENDING.into()), limit: PAGE as usize, view: None }
             }
-            // A pair of keys, so that not all of them hang together.
+            // A batch uses one fixed pair of keys, so that batches do not connect all keys into one search.
             Verb::Batch => {
                 let verbs = [Put, Update, Update, Update, Remove, CompareAndSet, Increment];
                 let count = 1 + self.random.below(3);
@@ -132,20 +132,20 @@ impl Workload {
                 let expected = if self.random.chance(150) { known.saturating_sub(1) } else { known };
                 Action::CompareAndSet { key, expected, value }
             }
-            // Mostly of what is no number.
+            // The key usually holds a non-numeric value, so this is usually refused.
             Verb::Increment => Action::Increment { key, by: 1 },
             Verb::Get => Action::Get { key },
             Verb::Batch | Verb::CountTwice | Verb::GetCounter | Verb::Scan => unreachable!("not of one key"),
         }
     }
 
-    /// A key has a revision, or none.
+    /// Records the revision at which a key was seen, or 0 if the key was missing.
     pub fn saw(&mut self, key: &Key, revision: u64) {
         self.revisions.insert(key.clone(), revision);
     }
 }
 
-/// What a write adds to each counter if it succeeds.
+/// Returns the amount that a write adds to each counter if it succeeds.
 pub fn counted(action: &Action) -> Vec<(Key, i64)> {
     match action {
         Action::Increment { key, by } if key.starts_with(COUNTER.as_bytes()) => vec![(key.clone(), *by)],

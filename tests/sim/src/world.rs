@@ -1,4 +1,4 @@
-//! The world of one seed: nodes, wires, clients, faults, one thread and virtual time.
+//! The simulated world of one seed: nodes, connections, clients and faults, on one thread and in virtual time.
 
 use std::cell::Cell;
 
@@ -34,7 +34,7 @@ use crate::trace::Trace;
 use crate::transfers::{TransferNumber, Transfers};
 use crate::wires::ClientWire;
 
-/// Things that happen at a moment.
+/// An event in the simulation's queue.
 #[derive(Debug)]
 pub enum Event {
     Boot {
@@ -53,7 +53,7 @@ pub enum Event {
         life: u32,
         ask: raft::ReadLog,
     },
-    /// The bulk worker has a turn.
+    /// Runs one iteration of a bulk worker.
     Bulk {
         node: u32,
         life: u32,
@@ -65,13 +65,13 @@ pub enum Event {
         number: TransferNumber,
         frames: Vec<u8>,
     },
-    /// One end of a connection between bulk workers hears that it has ended.
+    /// One end of a connection between bulk workers notices that it has closed.
     TransferCut {
         node: u32,
         life: u32,
         number: TransferNumber,
     },
-    /// An end of a connection between nodes has come to be.
+    /// One end of a connection between nodes is established.
     Opened {
         at: u32,
         life: u32,
@@ -92,16 +92,16 @@ pub enum Event {
         from: u32,
         connection: ConnectionNumber,
     },
-    /// The copy of a node's disk has a turn.
+    /// Runs one iteration of a drill's copy of a node.
     DrillTurn {
         life: u32,
     },
-    /// A machine returns to its backup, if that is of the process that runs.
+    /// Reverts a machine to its backup, if the backup was taken during the running process.
     Revert {
         node: u32,
     },
     Fault,
-    /// A leader that is chased is struck.
+    /// Hits a newly elected leader with a fault.
     StrikeElected {
         node: u32,
     },
@@ -146,7 +146,7 @@ pub struct World {
     pub random: Random,
     pub phase: Phase,
     pub watch: Watch,
-    /// How long faults went on, and what was answered meanwhile.
+    /// The duration of the fault phase. `completed_in_safety` counts the operations answered during it.
     pub safety: Span,
     pub completed_in_safety: u64,
     pub trace: Trace,
@@ -154,25 +154,25 @@ pub struct World {
 }
 
 thread_local! {
-    /// Where a panic happened.
+    /// The current position in the run, reported if it panics.
     pub static WHERE: Cell<Where> = const { Cell::new(Where { step: 0, ms: 0, node: u32::MAX }) };
 }
 
-/// An event of a run.
+/// A position in a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Where {
     pub step: u64,
     /// Virtual milliseconds since the start.
     pub ms: u64,
-    /// Whose step it was; `MAX` = nobody's.
+    /// The node that is being stepped, or `u32::MAX` if there is none.
     pub node: u32,
 }
 
-/// Time 0 stands for "never" in too many protocols to be trusted: start a day in.
+/// The start of virtual time. It is one day after 0, because many protocols use time 0 to mean "never".
 pub const START: Time = Time(86_400_000_000_000);
 
 impl World {
-    /// Faults are drawn, or those of a schedule.
+    /// Creates a world that replays the faults of `schedule`, or draws random faults if there is none.
     pub fn new(profile: Profile, schedule: Option<Vec<ScheduledFault>>) -> Self {
         let mut queue = Queue::new(profile.seed);
         let mut random = Random::of(profile.seed, "world");
@@ -182,7 +182,7 @@ impl World {
         for client in 0..profile.clients {
             queue.after(Span::millis(random.below(500)), Event::ClientRun { client });
         }
-        // The first while the cluster is being formed.
+        // The first fault comes while the cluster is still forming.
         queue.last_after(Span::millis(random.below(600)), Event::Fault);
         queue.after(profile.turmoil, Event::HealQuorum);
         Self {
@@ -210,7 +210,7 @@ impl World {
         }
     }
 
-    /// Runs the seed to its end; panics where an invariant does not hold.
+    /// Runs the seed to completion. Panics if an invariant is violated.
     pub fn run(mut self) -> Summary {
         while let Some(event) = self.queue.next() {
             WHERE.set(Where { step: self.events, ms: self.elapsed().as_millis(), node: u32::MAX });
@@ -277,7 +277,7 @@ impl World {
         if node.damage.is_off() {
             return;
         }
-        // The power may go again while a log is recovered.
+        // The power may fail again during log recovery.
         let unlucky = !healed && self.profile.power_cuts && node.random.chance(150);
         if unlucky {
             node.disk.crash_at(node.disk.operations() + 1 + node.random.below(12));
@@ -314,7 +314,7 @@ impl World {
         self.wake(id, now);
     }
 
-    /// Makes sure that the node runs at a moment or before.
+    /// Ensures that the node runs at `time` or earlier, or as soon as its pause is over.
     pub fn wake(&mut self, id: u32, time: Time) {
         let node = &mut self.nodes[id as usize];
         let time = time.max(node.paused_until).max(self.queue.now());
@@ -333,7 +333,7 @@ impl World {
         self.arrive(id, life, Arrived::Input(input));
     }
 
-    /// The node is about to stop, or an operator wants it: another one is to lead (C-39).
+    /// Asks a node to transfer leadership, as it does before a shutdown or at an operator's request (C-39).
     pub fn hand_over(&mut self, id: u32) {
         let now = self.queue.now();
         let node = &mut self.nodes[id as usize];
@@ -345,13 +345,13 @@ impl World {
         }
     }
 
-    /// What an operator asks of the leader.
+    /// Submits an operator's membership change to the leader. See [`crate::schedule::Deed::Change`] for the values of `action`.
     pub fn change_members(&mut self, id: u32, action: u64) {
         if action == 3 {
             return self.find_lost_disk();
         }
         let now = self.queue.now();
-        // One node less, and the disk of another one lost a moment before, is a lost majority.
+        // Removing a node just after another has lost its disk would lose the majority.
         let others_are_whole = (0..self.profile.nodes).all(|other| other == id || !self.has_lost_disk(other));
         let leads = |node: &&mut Node| {
             let raft = node.process.as_ref().and_then(|process| process.replica.raft());
@@ -366,7 +366,7 @@ impl World {
             (0, _) => {
                 let waiting = process.replica.published().membership(local).waiting;
                 let waiting = waiting.into_iter().find(|node| node.member.id == NodeId(id));
-                // Operators know where it is.
+                // The operator supplies the node's correct address.
                 let found = waiting.map(|node| Member { incarnation: node.member.incarnation, ..node::member(id) });
                 found.map(|member| MemberChange::Admit { member, is_to_vote: true })
             }
@@ -389,7 +389,7 @@ impl World {
         }
     }
 
-    /// What the bulk worker says of the disk.
+    /// Reports the disk's free-space level to the replica, as the bulk worker would.
     pub fn tell_room(&mut self, id: u32) {
         if let Some(process) = self.nodes[id as usize].process.as_ref() {
             process.preparer.try_again();
@@ -397,7 +397,7 @@ impl World {
         self.input(id, Input::Room(self.nodes[id as usize].room));
     }
 
-    /// One turn of a raft thread: all input, then the timers, then the effects.
+    /// Runs one iteration of a raft thread: all input, then the timers, then the effects.
     fn run_node(&mut self, id: u32, life: u32) {
         stepping(id);
         let now = self.queue.now();
@@ -471,7 +471,7 @@ impl World {
             if let Some(Stop { exit_code: exit::REFUSED, mark: Some(Mark::Stale | Mark::ShortLog), text }) =
                 &effects.stop
             {
-                // C-38: it has an old disk, and is told so.
+                // C-38: the node was notified that its disk is stale.
                 if self.nodes[id as usize].damage.out != Some(Out::Forgetful) {
                     violated("C-38: only an old disk is refused as one", id, text.clone());
                 }
@@ -535,7 +535,7 @@ impl World {
                 break;
             }
         }
-        // Credits that came back let more be read.
+        // Returned credits allow more requests to be read.
         let process = self.nodes[id as usize].process.as_mut().expect("it runs");
         if process.connections.wants_turn() {
             self.wake(id, now + Span(1_000));
@@ -580,7 +580,7 @@ impl World {
         self.start_sync(id);
     }
 
-    /// The wal thread takes all that is queued, unless it is busy.
+    /// Starts a sync of the queued appends, unless the wal thread is busy.
     fn start_sync(&mut self, id: u32) {
         let healed = self.is_healed(id);
         let node = &mut self.nodes[id as usize];
@@ -590,7 +590,7 @@ impl World {
         if process.group.is_empty() && !process.appends.is_empty() {
             match process.join_group() {
                 Ok(()) => {}
-                // It replaces entries, and what is before them is not what was written: the process ends in a moment.
+                // The append replaces entries, and the data before them is corrupt. The process exits when this sync completes.
                 Err(error) if node.damage.harmed && error.exit_code() == exit::REFUSED => {
                     engine::mark!("simulation: rot found by a read");
                 }
@@ -621,7 +621,7 @@ impl World {
             Ok(()) => {}
             Err(error) if error.is_no_space() && node.disk_is_full => {
                 engine::mark!("simulation: no space for the log");
-                // C-41: it waits, and others join it. What snapshots cover leaves meanwhile. Sometimes somebody makes room.
+                // C-41: the group waits and more appends join it. Meanwhile, segments covered by snapshots are removed. Sometimes space is freed.
                 let joined = process.writer.shorten().and_then(|()| process.join_group());
                 match joined {
                     Err(WalError::Disk(_)) if node.disk_fails => return self.crash(id, false, Span::millis(100)),
@@ -634,12 +634,12 @@ impl World {
                 }
                 return self.queue.after(Span::millis(100), Event::Synced { node: id, life });
             }
-            // C-6: a failed sync ends the process, and the next one must not believe the page cache.
+            // C-6: a failed sync stops the process, and the next process must not trust the page cache.
             Err(WalError::Disk(_)) if node.disk_fails => {
                 engine::mark!("simulation: sync failed");
                 return self.crash(id, false, Span::millis(100));
             }
-            // What it reads on the way is not what was written, or was not before.
+            // The wal read corrupt data, during this commit or earlier.
             Err(error) if node.damage.harmed && (error.exit_code() == 78 || matches!(error, WalError::Poisoned)) => {
                 return self.crash(id, false, Span::millis(100));
             }
@@ -705,7 +705,7 @@ impl World {
         self.nemesis = Some(nemesis);
     }
 
-    /// Ends a process; with its power, or only itself.
+    /// Stops a node's process, by a power cut if `power` and by a kill otherwise. The node restarts after `back_after`.
     pub fn crash(&mut self, id: u32, power: bool, back_after: Span) {
         self.end_drill_of(id);
         self.note_written(id);
@@ -716,7 +716,7 @@ impl World {
             node.kill();
         }
         if std::mem::take(&mut node.disk_fails) {
-            node.disk.fail_sync(u64::MAX); // not in this run
+            node.disk.fail_sync(u64::MAX); // Disarms the pending sync failure.
         }
         (node.paused_until, node.disk_hangs_until) = (Time(0), Time(0));
         self.note_written_pages(id);
@@ -733,7 +733,7 @@ impl World {
         self.queue.after(back_after, Event::Boot { node: id });
     }
 
-    /// Ends the clients' connections to a node.
+    /// Closes all client connections to a node.
     pub fn reset_clients_of(&mut self, id: u32) {
         let wires: Vec<(u32, ClientConnection)> =
             self.wires.iter().filter(|wire| wire.node == id).map(|wire| (wire.client, wire.connection)).collect();
@@ -764,7 +764,7 @@ impl World {
     }
 }
 
-/// A message without its entries' bodies.
+/// Formats a message without the bodies of its entries.
 fn brief(message: &Message) -> String {
     let Message::AppendEntries(append) = message else { return format!("{message:?}") };
     let last = append.entries.last().map(|entry| entry.header.id);
@@ -772,13 +772,13 @@ fn brief(message: &Message) -> String {
     format!("AppendEntries round {round} heartbeat {heartbeat} {previous:?}..{last:?} commit {commit}")
 }
 
-/// Of 1,000 messages so many are compared with what a power cut would leave.
+/// Rate (per mille) of messages that are checked against the disk state after a simulated power cut.
 const PROMISES_ON_DISK: u64 = 2;
 
-/// After so many of 1,000 steps that committed something, the state of their node is compared with the log.
+/// Rate (per mille) of committing steps after which the node's state is compared with the log.
 const STATES_COMPARED: u64 = 10;
 
-/// What goes wrong now goes wrong at this node.
+/// Attributes any subsequent panic to this node.
 pub fn stepping(node: u32) {
     WHERE.set(Where { node, ..WHERE.get() });
 }

@@ -1,11 +1,11 @@
-//! The fuzz targets on random inputs and on the committed corpus, so that what libFuzzer has found stays fixed.
+//! Runs the fuzz targets on random inputs and on the committed corpus, so that bugs found by libFuzzer stay fixed.
 #![allow(clippy::disallowed_methods, reason = "the corpus is files")]
 
 use std::path::Path;
 
 use engine::random::SplitMix64;
 
-/// An input that looks like something: zeroes, ones and small numbers among noise.
+/// Generates a plausible input: random bytes mixed with small numbers, 0x00 and 0xff.
 fn input(random: &mut SplitMix64) -> Vec<u8> {
     let length = random.draw() % 400;
     let byte = |_| match random.draw().to_le_bytes() {

@@ -1,4 +1,4 @@
-//! Tests of the engine in virtual time: no process, socket, file or clock.
+//! Tests of the engine in virtual time, without real processes, sockets, files or clocks.
 
 mod fuzz;
 mod linearizability;

@@ -1,4 +1,4 @@
-//! The rules, in virtual time.
+//! Tests of the Redis interface's contracts, in virtual time.
 
 use engine::node::checks::SizeLimits;
 use protocol::forward::Verdict;
@@ -140,7 +140,7 @@ fn c68_a_pipeline_waits_once() {
         let mut rig = Rig::refusing(Reason::NoLeader);
         rig.has_unread = true;
         rig.check(first, "-ERR unavailable...");
-        // Whatever asks from now on is served.
+        // From now on, the cluster would serve any new request.
         (rig.refusal, rig.verdict) = (None, None);
         rig.check("GET n", "-ERR unavailable...");
         rig.has_unread = false;

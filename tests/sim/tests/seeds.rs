@@ -1,4 +1,4 @@
-//! The simulator on fixed seeds, and on the scenarios that failures were shrunk to.
+//! Runs the simulator on fixed seeds and on scenarios that were minimised from failures.
 
 use raftkv_sim::profile::{self, Profile};
 use raftkv_sim::runs::{self, run_all, run_scheduled, Plan};
@@ -34,7 +34,7 @@ fn beyond_the_promise_no_answer_is_wrong() {
     assert!(failures.is_empty(), "{} of {count} seeds failed; the first: {}", failures.len(), failures[0]);
 }
 
-/// The assumption about clocks is needed, by leases alone, and the checks see what happens without it.
+/// Read leases need the bound on clock error and heartbeat rounds do not. The checks detect the stale read when the bound is broken.
 #[test]
 fn c14_clocks_beyond_the_margin_make_a_read_stale() {
     let fails = |profile: Profile| runs::run(profile.clone()).err().map(|line| (profile, line));
@@ -46,7 +46,7 @@ fn c14_clocks_beyond_the_margin_make_a_read_stale() {
     runs::run(Profile { read_leases: false, ..profile }).expect("rounds need no clocks");
 }
 
-/// Copied, sent elsewhere, given up and asked about: in the end each counter is the sum of its increments.
+/// Each counter equals the sum of its increments, although requests are duplicated, misrouted, abandoned and queried.
 #[test]
 fn every_increment_counts_once() {
     let plan = Plan {
@@ -78,7 +78,7 @@ fn a_recorded_schedule_makes_the_same_run() {
     }
 }
 
-/// Shrunken failures of the past, and of deliberate bugs: none of them fails now, unless its bug is there.
+/// Replays minimised failures from past and planted bugs. Each scenario must pass, and must fail with its planted bug enabled.
 #[test]
 fn scenarios_and_their_sabotage() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
@@ -122,7 +122,7 @@ mod sabotage {
         }
     }
 
-    /// The first of `profiles` that fails with the bug breaks this contract, and passes without it.
+    /// Asserts that the first profile that fails with `bug` violates `contract`, and that it passes without the bug.
     fn assert_found(bug: Bug, contract: &str, mut profiles: impl Iterator<Item = Profile>) {
         let fails = |profile: Profile| Some((hunt::with(bug, || runs::run(profile.clone())).err()?, profile));
         let (line, profile) = profiles.find_map(fails).unwrap_or_else(|| panic!("no seed finds {bug:?}"));

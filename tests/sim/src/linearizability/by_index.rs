@@ -1,11 +1,11 @@
-//! Linearizability by log index, in linear time: the log is claimed to be the order, and every claim is checked.
+//! Checks linearizability in linear time by taking the log as the claimed order and verifying each claim:
 //!
-//! * A model replay of the log reproduces each answer at the index that its reply names.
-//! * What ended before something else began stands before it in the log; two writes never share an index.
-//! * Every entry but the leader's own was asked for: by the operation that was answered with its index, or by one whose end is
-//!   unknown, which stands there once at most. What was said not to be executed does not stand there.
-//! * Keys and sessions end at the very entry at which log time says so (C-50, C-52). The limits of 1,024 keys for an entry and
-//!   for an owner are not modelled: histories have fewer.
+//! * Replaying the log on a model reproduces each answer at the index given in its reply.
+//! * An operation that completed before another began precedes it in the log. Two writes never share an index.
+//! * Every entry, except the leader's own, was requested: either by the operation that was answered with its index, or by an operation
+//!   with an unknown outcome, which appears at most once. An operation reported as not executed does not appear.
+//! * Keys and leases expire at exactly the entry that log time dictates (C-50, C-52). The limits of 1,024 keys per entry and per
+//!   lease are not modelled, because histories have fewer keys.
 //!
 //! A history that passes is linearizable, with the log as the witness.
 
@@ -15,16 +15,16 @@ use super::history::{
     Action, Answer, Condition, End, Found, History, Key, Lasts, Moment, Operation, Session, Step, Value,
 };
 
-/// What was executed, and when.
+/// The executed actions and their log times.
 #[derive(Debug, Default)]
 pub struct Log {
-    /// By index.
+    /// The action of each entry, by index.
     pub entries: BTreeMap<u64, Action>,
-    /// The log time from an index on, in milliseconds; 0 before the first.
+    /// The log time in milliseconds from each index on. It is 0 before the first index.
     pub times: BTreeMap<u64, u64>,
 }
 
-/// Checks a history against the log. Err: what does not fit.
+/// Checks a history against the log. The error describes the first mismatch.
 pub fn check(history: &History, log: &Log) -> Result<(), String> {
     let mut owners = answered_entries(history, log)?;
     unanswered_entries(history, log, &mut owners)?;
@@ -43,9 +43,9 @@ pub fn check(history: &History, log: &Log) -> Result<(), String> {
     real_time(history, &owners)
 }
 
-/// A history that passed [`check`], with the log's word on all that its clients were not told: an operation with an unknown end
-/// is answered after all others or is not executed, and a transaction gets its lost results. That only adds demands: an order that
-/// explains the settled history explains the original, even if the log or the model is wrong.
+/// Completes a history that passed [`check`] with information from the log. An operation with an unknown outcome is either answered after
+/// all others or marked as not executed, and a transaction gets its lost results. This only adds constraints: an order that explains
+/// the completed history also explains the original, even if the log or the model is wrong.
 pub fn settled(history: &History, log: &Log) -> Result<History, String> {
     let mut owners = answered_entries(history, log)?;
     unanswered_entries(history, log, &mut owners)?;
@@ -71,7 +71,7 @@ fn brief(operation: &Operation) -> String {
     format!("client {} asked {:?} and was told {:?}", operation.client, operation.action, operation.end)
 }
 
-/// Which operation each index belongs to, as the answers say.
+/// Maps log indexes to the answered writes whose replies name them.
 fn answered_entries(history: &History, log: &Log) -> Result<BTreeMap<u64, usize>, String> {
     let mut owners = BTreeMap::new();
     for (number, operation) in history.operations.iter().enumerate().filter(|(_, op)| op.action.writes()) {
@@ -87,8 +87,8 @@ fn answered_entries(history: &History, log: &Log) -> Result<BTreeMap<u64, usize>
     Ok(owners)
 }
 
-/// Gives the entries that nobody was told about to operations whose end is unknown. Equal actions are given out in order:
-/// if any way fits the real time, this one does.
+/// Assigns the remaining entries to operations with an unknown outcome. Equal actions are assigned in order of invocation: if any
+/// assignment respects real-time order, this one does.
 fn unanswered_entries(history: &History, log: &Log, owners: &mut BTreeMap<u64, usize>) -> Result<(), String> {
     let mut unknown: BTreeMap<&Action, Vec<usize>> = BTreeMap::new();
     for (number, operation) in history.by_begin().into_iter().rev() {
@@ -97,7 +97,7 @@ fn unanswered_entries(history: &History, log: &Log, owners: &mut BTreeMap<u64, u
         }
     }
     for (index, action) in &log.entries {
-        // A node writes a transaction without steps for reads of overdue keys (C-50).
+        // Nodes write empty transactions on behalf of reads of overdue keys (C-50).
         let has_no_steps =
             matches!(action, Action::Transaction { then, otherwise, .. } if then.is_empty() && otherwise.is_empty());
         if owners.contains_key(index) || has_no_steps || matches!(action, Action::Renew(_) | Action::Expire) {
@@ -111,10 +111,10 @@ fn unanswered_entries(history: &History, log: &Log, owners: &mut BTreeMap<u64, u
     Ok(())
 }
 
-/// Where an operation stands in the order: reads behind the write of their index.
+/// An operation's position in the order, as (index, is a read). A read sorts after the write with the same index.
 type Position = (u64, bool);
 
-/// Nothing that began after an end stands before it.
+/// Checks that no operation is ordered before an operation that completed before it began.
 fn real_time(history: &History, owners: &BTreeMap<u64, usize>) -> Result<(), String> {
     let mut positions: Vec<Option<Position>> = history.operations.iter().map(read_position).collect();
     for (index, owner) in owners {
@@ -132,7 +132,7 @@ fn real_time(history: &History, owners: &BTreeMap<u64, usize>) -> Result<(), Str
         while let Some((_, ended, before)) = ends.next_if(|(at, ..)| *at < operation.begin) {
             floor = floor.max(Some((ended, before)));
         }
-        // A page of an older view answers for the view's moment, not for its own.
+        // A page of an existing view reflects the view's revision, not the time of the request.
         let bound = !matches!(operation.action, Action::Page { view: Some(_), .. });
         if let (true, Some(position), Some((floor, before))) = (bound, position, floor) {
             if position < floor {
@@ -151,7 +151,7 @@ fn read_position(operation: &Operation) -> Option<Position> {
     }
 }
 
-/// Whether an answer says what it should, in as far as it says anything.
+/// Whether an answer matches the expected answer in all the details that it contains.
 fn says(answer: &Answer, expected: &Answer) -> bool {
     match (answer, expected) {
         (Answer::Done, expected) => {
@@ -182,16 +182,16 @@ fn is_same(found: &Found, expected: &Found) -> bool {
         && fits(found.version, expected.version)
 }
 
-/// The state at every index, as a child would write it.
+/// A naive model of the store that keeps the state at every index.
 #[derive(Default)]
 pub struct Model {
     keys: BTreeMap<Key, Vec<(u64, Option<Found>)>>,
-    /// Of the keys that exist and have a deadline or an owner.
+    /// The expiry of each existing key that has a TTL or a lease.
     ends: BTreeMap<Key, Ends>,
     sessions: BTreeMap<Session, Open>,
-    /// The answers to keep-alives, by index and session.
+    /// The answers to lease renewals, by index and lease.
     renewals: BTreeMap<(u64, Session), Answer>,
-    /// The log time of the entry that is executed.
+    /// The log time of the entry being executed.
     now: u64,
 }
 
@@ -201,10 +201,10 @@ enum Ends {
     With(Session),
 }
 
-/// A session that no entry has ended.
+/// A lease that no entry has closed or expired yet.
 struct Open {
     ttl_ms: u64,
-    /// The last log time at which it can be kept alive.
+    /// The last log time at which the lease can be renewed.
     until: u64,
 }
 
@@ -217,7 +217,7 @@ fn replay(log: &Log) -> (Model, BTreeMap<u64, Answer>) {
 }
 
 impl Model {
-    /// What a read at an index is answered.
+    /// Returns the correct answer to a read at `index`.
     pub fn read(&self, action: &Action, index: u64) -> Answer {
         match action {
             Action::Get { key } => self.at(key, index).map_or(Answer::NotFound, Answer::Found),
@@ -232,7 +232,7 @@ impl Model {
             Action::KeepAlive(session) if self.renewals.contains_key(&(index, *session)) => {
                 self.renewals[&(index, *session)].clone()
             }
-            // A write or a keep-alive without an entry: no answer is right.
+            // A write or a renewal without an entry has no correct answer, so return a value that matches none.
             _ => Answer::Page { items: Vec::new(), resume: None },
         }
     }
@@ -243,7 +243,7 @@ impl Model {
         versions[..after].last()?.1.clone()
     }
 
-    /// Executes the entry at an index, above all before it, at log time `now`.
+    /// Executes an entry at log time `now`. `index` must be higher than all earlier indexes.
     pub fn execute(&mut self, index: u64, now: u64, action: &Action) -> Answer {
         self.now = now;
         let named = action.keys();
@@ -288,7 +288,7 @@ impl Model {
         (revision == condition.revision) == condition.equal
     }
 
-    /// The results of steps whose positions begin at `first`. Err: the refusal of the whole.
+    /// Executes steps atomically and returns their results, or the refusal that aborted them. Positions are counted from `first`.
     fn all_or_none(&mut self, index: u64, first: usize, steps: &[Step]) -> Result<Vec<Answer>, Answer> {
         let touched = steps.iter().flat_map(|step| step.action.keys());
         let lengths: Vec<_> = touched.map(|key| (key, self.keys.get(key).map_or(0, Vec::len))).collect();
@@ -309,7 +309,7 @@ impl Model {
         Ok(results)
     }
 
-    /// The result of one step. Err: it is refused and has changed nothing.
+    /// Executes one step. An error means that the step was refused and changed nothing.
     fn step(&mut self, index: u64, step: &Step) -> Result<Answer, Answer> {
         if !step.action.writes() {
             return Ok(self.read(&step.action, index));
@@ -325,7 +325,7 @@ impl Model {
             Lasts::With(session) if self.sessions.contains_key(&session) => Some(Ends::With(session)),
             Lasts::With(_) => return Err(Answer::Ended),
         };
-        // C-52: a new owner creates the key anew.
+        // C-52: attaching a key to a different lease creates the key anew.
         let is_taken_over = matches!(ends, Some(Ends::With(_))) && ends != before;
         self.write(index, key, old.filter(|_| !is_taken_over), value);
         self.ends.remove(key);
@@ -368,7 +368,7 @@ impl Model {
     }
 }
 
-/// What a single-key write answers and leaves behind, or why it is refused.
+/// Returns the answer and the new value of a single-key write, or the reason why it is refused.
 fn outcome(action: &Action, old: Option<&Found>) -> Result<(Answer, Option<Value>), Answer> {
     let made = |value: &Value| (if old.is_some() { Answer::Updated } else { Answer::Created }, Some(value.clone()));
     match action {

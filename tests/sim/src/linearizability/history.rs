@@ -1,29 +1,27 @@
-//! What clients asked and were told, and when: all that the two linearizability checkers share.
+//! The history of client requests and replies. These types are all that the two linearizability checkers share.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// A key.
 pub type Key = Text;
-/// A value.
 pub type Value = Text;
 
-/// Bytes that are shown as text, shortened. Cloning shares them.
+/// Shared, cheaply cloned bytes that are printed as truncated text.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Text(Arc<[u8]>);
 
-/// When something happened. Only the order counts; no two events of a history share a moment.
+/// A logical timestamp. Only the order matters, and no two events of a history have the same timestamp.
 pub type Moment = u64;
 
-/// A session that can own keys, named by the index of the entry that opened it.
+/// A lease id, which is the index of the entry that opened the lease.
 pub type Session = u64;
 
 /// The operations of all clients.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    /// In the order in which they began; those that were asked again later stand behind.
+    /// The operations in the order in which they were recorded. A retry is appended later but has the start time of the original.
     pub operations: Vec<Operation>,
     events: Moment,
 }
@@ -37,31 +35,31 @@ pub struct Operation {
     pub end: End,
 }
 
-/// How an operation ended.
+/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// It was executed once, between its begin and `at`.
+    /// The operation was executed once, between its invocation and `at`.
     Answered {
         at: Moment,
-        /// The log index that the reply names; none in histories of other systems.
+        /// The log index given in the reply. `None` in histories from other systems.
         index: Option<u64>,
         answer: Answer,
     },
-    /// It was executed once, at any moment after its begin, or never.
+    /// The operation was executed at most once, at any time after its invocation.
     Unknown,
-    /// It was not and never will be executed.
+    /// The operation was not executed and never will be.
     NotExecuted,
 }
 
-/// What was asked.
+/// The request of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Action {
-    /// Creates a key; refuses an existing one.
+    /// Creates a key. Refused if the key exists.
     Put {
         key: Key,
         value: Value,
     },
-    /// Creates or replaces.
+    /// Creates or replaces a key.
     Update {
         key: Key,
         value: Value,
@@ -69,53 +67,53 @@ pub enum Action {
     Remove {
         key: Key,
     },
-    /// Replaces the version `expected` (0 = the key must not exist).
+    /// Writes the key if its revision is `expected`, where 0 means that the key must not exist.
     CompareAndSet {
         key: Key,
         expected: u64,
         value: Value,
     },
-    /// Adds to a number in decimal text; a missing key is 0.
+    /// Adds to a number stored as decimal text. A missing key counts as 0.
     Increment {
         key: Key,
         by: i64,
     },
-    /// All or none, in order.
+    /// Executes the actions in order and atomically.
     Batch(Vec<Action>),
-    /// The steps of `then` if all conditions hold, else those of `otherwise`: all or none, in order (C-48).
+    /// Executes `then` if all conditions hold and `otherwise` if not, in order and atomically (C-48).
     Transaction {
         conditions: Vec<Condition>,
         then: Vec<Step>,
         otherwise: Vec<Step>,
     },
-    /// Opens a session, which may end once it was not kept alive for `ttl_ms` of log time.
+    /// Opens a lease, which may expire once it has not been renewed for `ttl_ms` of log time.
     Open {
         ttl_ms: u64,
     },
-    /// Keeps a session alive. It has no entry of its own: it is answered with the index of an [`Action::Renew`].
+    /// Renews a lease. A renewal has no entry of its own and is answered with the index of an [`Action::Renew`].
     KeepAlive(Session),
-    /// Ends a session and removes its keys (C-52).
+    /// Closes a lease and removes its keys (C-52).
     Close(Session),
-    /// The leader's entry for a number of keep-alives (C-44). Only in logs.
+    /// The leader's entry for a batch of lease renewals (C-44). Appears only in logs.
     Renew(Vec<Session>),
-    /// The leader's entry that ends the keys and sessions that are due (C-50). Only in logs.
+    /// The leader's entry that removes expired keys and leases (C-50). Appears only in logs.
     Expire,
     Get {
         key: Key,
     },
-    /// At most `limit` keys from `from` on and before `to`; of the state at revision `view`, or of the latest.
+    /// Reads up to `limit` keys in `from..to`, at revision `view` or from the latest state.
     Page {
         from: Key,
         to: Option<Key>,
         limit: usize,
         view: Option<u64>,
     },
-    /// Adds to the end of a value; a missing key is empty. Of other systems.
+    /// Appends to a value, treating a missing key as empty. Appears only in histories from other systems.
     Append {
         key: Key,
         value: Value,
     },
-    /// Replaces one value by another. Of other systems.
+    /// Compare-and-set by value. Appears only in histories from other systems.
     Replace {
         key: Key,
         expected: Value,
@@ -123,12 +121,12 @@ pub enum Action {
     },
 }
 
-/// A comparison of a key's revision; that of a missing key is 0.
+/// A comparison of a key's revision. A missing key has revision 0.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Condition {
     pub key: Key,
     pub revision: u64,
-    /// False: the condition holds if the key has any other revision.
+    /// If false, the condition holds when the key has any other revision.
     pub equal: bool,
 }
 
@@ -138,61 +136,61 @@ pub struct Step {
     /// A read or a write of one key.
     pub action: Action,
     pub lasts: Lasts,
-    /// A refusal is the step's result, and the transaction goes on. An owner that has ended refuses all of it anyway.
+    /// If true, a refusal becomes the step's result and the transaction continues. An expired lease always aborts the transaction.
     pub may_be_refused: bool,
 }
 
 /// The lifetime that a write gives its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lasts {
-    /// Deadline or owner stay; a new key has neither.
+    /// The key keeps its TTL or lease. A new key has neither.
     AsBefore,
     Forever,
-    /// Milliseconds of log time.
+    /// A TTL in milliseconds of log time.
     For(u64),
     With(Session),
 }
 
-/// What was answered.
+/// The reply to an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Created,
     Updated,
     Removed,
-    /// A put of an existing key.
+    /// A put was refused because the key exists.
     Exists,
-    /// A get or a removal of a missing key.
+    /// The key to read or remove does not exist.
     NotFound,
-    /// The state is not what the operation needs: another version, no number, too large a sum.
+    /// A precondition failed: the revision differs, the value is not a number, or the sum overflows.
     Mismatch,
-    /// What an increment made.
+    /// The value after an increment.
     Number(i64),
     Found(Found),
     Opened(Session),
-    /// The session that was named is not open. For a keep-alive: or it is overdue, and its keys are yet to be removed.
+    /// The lease is not open. A renewal also gets this answer if the lease is overdue but its keys have not been removed yet.
     Ended,
-    /// A transaction was done.
+    /// A transaction was executed.
     Decided {
         /// Whether its conditions held.
         held: bool,
-        /// One for each step of the branch; none if the reply to a copy no longer had them.
+        /// One result per step of the executed branch. `None` if the reply was to a duplicate and the results were no longer available.
         results: Option<Vec<Answer>>,
     },
-    /// The operation at a position of a batch or transaction was refused, so nothing was done. `otherwise` counts on from `then`.
+    /// The step at `position` was refused, so the batch or transaction had no effect. Positions in `otherwise` continue after `then`.
     Refused {
         position: usize,
         answer: Box<Answer>,
     },
     Page {
         items: Vec<(Key, Found)>,
-        /// Where the next page begins.
+        /// The first key of the next page.
         resume: Option<Key>,
     },
-    /// Done, and not told what it met.
+    /// The operation succeeded, and the reply gives no further detail.
     Done,
 }
 
-/// A value that was read, with as much as was told about it.
+/// A value that was read, with whatever metadata the reply contained.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     pub value: Value,
@@ -202,15 +200,15 @@ pub struct Found {
 }
 
 impl History {
-    /// A client asks; returns the operation's number, for [`History::end`].
+    /// Records an invocation and returns the operation's number, for [`History::answered`].
     pub fn begin(&mut self, client: u32, action: Action) -> usize {
         self.events += 1;
         self.operations.push(Operation { client, action, begin: self.events, end: End::Unknown });
         self.operations.len() - 1
     }
 
-    /// A client asks again, after an unknown end, what may be executed each time it is asked. Which of them is executed when
-    /// nobody knows, so the new one begins with the old one.
+    /// Records the retry of an indeterminate operation whose attempts can each be executed. The order in which the attempts execute is
+    /// unknown, so the retry gets the start time of the original.
     pub fn asked_again(&mut self, operation: usize) {
         let again = Operation { end: End::Unknown, ..self.operations[operation].clone() };
         self.operations.push(again);
@@ -223,18 +221,18 @@ impl History {
         operations
     }
 
-    /// It is answered; an operation that never is stays unknown.
+    /// Records the answer to an operation. An operation that is never answered keeps an unknown outcome.
     pub fn answered(&mut self, operation: usize, index: Option<u64>, answer: Answer) {
         self.events += 1;
         self.operations[operation].end = End::Answered { at: self.events, index, answer };
     }
 
-    /// Its client is told that it was not executed.
+    /// Records that the operation was reported as not executed.
     pub fn not_executed(&mut self, operation: usize) {
         self.operations[operation].end = End::NotExecuted;
     }
 
-    /// Its beginning, up to where some key is named by `per_key` operations. What had not ended by then has an unknown end.
+    /// Returns the longest prefix in which no key has more than `per_key` operations. Operations that complete later get an unknown outcome.
     pub fn up_to(&self, per_key: usize) -> History {
         let mut counts: BTreeMap<&Key, usize> = BTreeMap::new();
         let mut operations: Vec<Operation> = Vec::new();
@@ -259,7 +257,7 @@ impl History {
 }
 
 impl Operation {
-    /// When it was answered, if it was.
+    /// Returns the time of the answer, if there was one.
     pub fn ended(&self) -> Option<Moment> {
         match self.end {
             End::Answered { at, .. } => Some(at),
@@ -269,17 +267,17 @@ impl Operation {
 }
 
 impl Action {
-    /// Whether it has an entry of its own in the log.
+    /// Whether the action has its own log entry.
     pub fn writes(&self) -> bool {
         !matches!(self, Action::Get { .. } | Action::Page { .. } | Action::KeepAlive(_))
     }
 
-    /// Whether it is a transaction or about a session: without those no key has a deadline or an owner.
+    /// Whether the action is a transaction or a lease command. Only these can give a key a TTL or a lease.
     pub fn concerns_lifetimes(&self) -> bool {
         matches!(self, Action::Transaction { .. } | Action::Open { .. } | Action::KeepAlive(_) | Action::Close(_))
     }
 
-    /// The keys that it names; none for a page.
+    /// Returns the keys that the action names. A page names none.
     pub fn keys(&self) -> Vec<&Key> {
         match self {
             Action::Put { key, .. }
@@ -306,7 +304,7 @@ impl Action {
 }
 
 impl Step {
-    /// The step that does what an action does outside a transaction.
+    /// Returns the step that is equivalent to `action` outside a transaction.
     pub fn plain(action: &Action) -> Self {
         Self { action: action.clone(), lasts: Lasts::AsBefore, may_be_refused: false }
     }
@@ -335,7 +333,7 @@ impl fmt::Debug for Text {
 }
 
 impl Found {
-    /// A value of which nothing else was told.
+    /// Creates a result that has a value but no metadata.
     pub fn bare(value: Value) -> Self {
         Self { value, revision: None, create_revision: None, version: None }
     }

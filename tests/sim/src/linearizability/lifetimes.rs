@@ -1,28 +1,28 @@
-//! The search of [`wgl`] through the part of a history that has transactions and sessions.
+//! The search of [`wgl`] for the part of a history that contains transactions and leases.
 //!
-//! The search has no clock: a key with a deadline may end at any moment, and so may a session, with all its keys at once. No
-//! other key vanishes, and what has ended stays so. An end is put off until an operation can notice it. Where an answer leaves
-//! open what has ended, the search carries all stores that fit, so that it never goes back because of an end.
+//! The search has no clock. A key with a TTL may expire at any time, and so may a lease, together with all its keys. No other key
+//! vanishes, and an expiry is never undone. Each expiry is deferred until an operation can observe it. If an answer leaves open which
+//! expiries have happened, the search carries all consistent stores, so it never backtracks because of an expiry.
 //!
-//! Indexes say which order is tried first, not which orders are tried. If they are right and all operations were answered, the
-//! search never goes back at all. Operations with an unknown end can make it exponential.
+//! Log indexes decide which order is tried first, but exclude no order. If they are correct and all operations were answered, the
+//! search never backtracks. Operations with an unknown outcome can make it exponential.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::{Action, Answer, Condition, End, Key, Lasts, Moment, Operation, Session, Step};
 use super::wgl::{self, State, Verdict};
 
-/// The refusals of a write that depend on its key alone.
+/// The refusals of a write that depend only on its key.
 const REFUSALS: [Answer; 3] = [Answer::Exists, Answer::NotFound, Answer::Mismatch];
 
 /// Searches one part, depth first. A step is one operation tried on one store.
 pub fn search(part: &[&Operation], steps_max: usize) -> Verdict {
     let mut part = part.to_vec();
     part.sort_by_key(|operation| (told(operation).0.unwrap_or(u64::MAX), !operation.action.writes(), operation.begin));
-    // Each place of the order that is being tried, with the first operation not yet tried from there.
+    // The search stack. Each element is a search state and the first operation not yet tried from that state.
     let mut path = vec![(Place { taken: vec![false; part.len()], stores: vec![Store::default()] }, 0)];
     let mut dead_ends = BTreeSet::new();
-    // The farthest place: the moment and number of the first answer that it has not explained, and one of its stores.
+    // The farthest point reached: the time and number of its first unexplained answer, and one of its stores.
     let mut farthest: ((Moment, usize), Store) = Default::default();
     let mut steps = 0;
     while let Some((place, untried)) = path.pop() {
@@ -55,23 +55,23 @@ pub fn search(part: &[&Operation], steps_max: usize) -> Verdict {
     Verdict::Not(format!("nothing explains client {client}'s {action:?}, {end:?}; one state there: {store:?}"))
 }
 
-/// The operations that are linearized, and the stores that they may have made.
+/// A search state: the operations linearized so far, and the stores that they may have produced.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     taken: Vec<bool>,
     stores: Vec<Store>,
 }
 
-/// Keys and sessions as one order of operations and ends leaves them.
+/// The keys and leases that result from one order of operations and expiries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Store {
     keys: State,
-    /// The event that removes a key, for those that have a deadline or an owner.
+    /// For each key with a TTL or a lease, the expiry that removes it.
     ends: BTreeMap<Key, Expiry>,
     sessions: BTreeSet<Session>,
 }
 
-/// An end for which no client asks.
+/// The expiry of a key or a lease. It happens without a client request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Expiry {
     Key(Key),
@@ -79,12 +79,12 @@ pub enum Expiry {
 }
 
 impl Store {
-    /// The ends that can come next.
+    /// Returns the expiries that can happen next.
     pub fn expiries(&self) -> BTreeSet<Expiry> {
         self.ends.values().cloned().chain(self.sessions.iter().copied().map(Expiry::Session)).collect()
     }
 
-    /// The store after an end.
+    /// Returns the store after an expiry.
     pub fn ended(mut self, expiry: &Expiry) -> Store {
         self.keys.retain(|key, _| self.ends.get(key) != Some(expiry));
         self.ends.retain(|_, ends| ends != expiry);
@@ -94,7 +94,7 @@ impl Store {
         self
     }
 
-    /// The stores that an operation may leave if nothing ends meanwhile; none if its answer does not fit.
+    /// Returns the stores that an operation may produce if nothing expires meanwhile. Empty if its answer is inconsistent with this store.
     pub fn after(&self, operation: &Operation) -> Vec<Store> {
         let (index, answer) = told(operation);
         let is_open = |session| self.sessions.contains(session);
@@ -110,7 +110,7 @@ impl Store {
             (Action::Close(session), Some(Answer::Done) | None) if is_open(session) => {
                 vec![self.clone().ended(&Expiry::Session(*session))]
             }
-            // An open without an answer is among these: no client can name its session.
+            // This includes an unanswered `Open`, which can be ignored because no client knows the id of its lease.
             (Action::Open { .. } | Action::KeepAlive(_) | Action::Close(_), _) => Vec::new(),
             (Action::Transaction { conditions, then, otherwise }, _) => {
                 let mut stores = Vec::new();
@@ -134,7 +134,7 @@ impl Store {
         }
     }
 
-    /// The store after each set of those ends that an action can notice. Any other end can as well come after it.
+    /// Returns one store for each subset of the expiries that `action` can observe. All other expiries can be deferred until after it.
     fn with_ends(&self, action: &Action) -> Vec<Store> {
         let owner = |step: &Step| if let Lasts::With(session) = step.lasts { Some(session) } else { None };
         let named = match action {
@@ -151,19 +151,19 @@ impl Store {
         stores
     }
 
-    /// Whether ends alone can turn this store into the other.
+    /// Whether expiries alone can turn this store into `other`.
     fn can_become(&self, other: &Store) -> bool {
         self.expiries().difference(&other.expiries()).fold(self.clone(), Store::ended) == *other
     }
 
-    /// Whether a condition may have this truth value. A revision that no client was told may be any but 0.
+    /// Whether a condition may evaluate to `truth`. A revision that no client has seen may have any value except 0.
     fn may_be(&self, condition: &Condition, truth: bool) -> bool {
         let revision = self.keys.get(&condition.key).map_or(Some(0), |cell| cell.revision);
         let holds = (revision == Some(condition.revision)) == condition.equal;
         holds == truth || (revision.is_none() && condition.revision != 0)
     }
 
-    /// The stores after one branch of a transaction, whose positions begin at `first`.
+    /// Returns the possible stores after one branch of a transaction, whose step positions start at `first`.
     fn branch(&self, held: bool, first: usize, steps: &[Step], operation: &Operation) -> Vec<Store> {
         let (index, answer) = told(operation);
         match answer {
@@ -178,7 +178,7 @@ impl Store {
         }
     }
 
-    /// The stores after steps of which none refuses the whole.
+    /// Returns the possible stores after `steps`, given that no step aborts the transaction.
     fn steps(&self, steps: &[Step], index: Option<u64>, results: Option<&[Answer]>) -> Vec<Store> {
         if results.is_some_and(|results| results.len() != steps.len()) {
             return Vec::new();
@@ -189,7 +189,7 @@ impl Store {
         })
     }
 
-    /// The store unchanged, if the step at `position` may be the first that refuses the whole.
+    /// Returns the unchanged store if the step at `position` may be the first to abort the transaction, and nothing otherwise.
     fn refused(&self, steps: &[Step], index: Option<u64>, position: usize, why: &Answer) -> Vec<Store> {
         let Some(step) = steps.get(position).filter(|step| step.action.writes()) else { return Vec::new() };
         let refuses = |store: &Store| match why {
@@ -199,7 +199,7 @@ impl Store {
         Vec::from_iter(self.steps(&steps[..position], index, None).iter().any(refuses).then(|| self.clone()))
     }
 
-    /// The stores after one step with this result, or with any.
+    /// Returns the possible stores after one step with the given result, or with any result if `result` is `None`.
     fn step(&self, step: &Step, index: Option<u64>, result: Option<&Answer>) -> Vec<Store> {
         if !step.action.writes() {
             let keys = result.map_or(Some(self.keys.clone()), |_| wgl::step(&self.keys, &step.action, index, result));
@@ -224,7 +224,7 @@ impl Store {
         matches!(step.lasts, Lasts::With(session) if !self.sessions.contains(&session))
     }
 
-    /// The store with the keys that a step has left, and the lifetime that it gives.
+    /// Returns a store with `keys` as its contents, and with the step's TTL or lease applied to the written key.
     fn written(&self, keys: State, step: &Step) -> Store {
         let (key, mut ends) = (step.action.keys()[0], self.ends.clone());
         match step.lasts {
@@ -237,13 +237,13 @@ impl Store {
     }
 }
 
-/// The stores that no other of them can still become.
+/// Returns the stores that cannot be derived from another store in the set by expiries alone.
 fn least_ended(stores: &BTreeSet<Store>) -> Vec<Store> {
     let is_least = |store: &&Store| !stores.iter().any(|other| other != *store && other.can_become(store));
     stores.iter().filter(is_least).cloned().collect()
 }
 
-/// The index and the answer of an operation, as far as its client was told them.
+/// Returns the index and the answer that the operation's client received, if any.
 fn told(operation: &Operation) -> (Option<u64>, Option<&Answer>) {
     match &operation.end {
         End::Answered { index, answer, .. } => (*index, Some(answer)),

@@ -1,4 +1,4 @@
-//! Two linearizability checkers that share only the type of a history: one checks the order that the log claims, the other searches for one.
+//! Two linearizability checkers that share only the history types. One verifies the order given by the log, the other searches for an order.
 
 pub mod by_index;
 pub mod history;

@@ -1,36 +1,36 @@
-//! Values that somebody was told: as long as one of the reads that were is still to come, the value must be there or must
-//! have a write left. A way on which it has neither leads nowhere, however long it goes on.
+//! Prunes the search using the values that reads returned. While a read of a value has yet to be linearized, that value must either be
+//! in the store or have a remaining write. A search path on which it has neither can never succeed.
 
 use std::collections::BTreeMap;
 
 use super::history::{Action, Answer, End, Key, Operation, Value};
 
-/// The values of one part of a history.
+/// The readers and writers of each value that was read in one part of a history.
 #[derive(Debug, Default)]
 pub struct Needed {
     told: BTreeMap<(Key, Value), Told>,
 }
 
-/// Whom a value was told, and who writes it.
+/// The operations that read and write one value.
 #[derive(Debug, Default)]
 struct Told {
-    /// The reads, by their place among the answered operations, in order.
+    /// The positions of the reads among the answered operations, in ascending order.
     readers: Vec<usize>,
     writers: Vec<Writer>,
 }
 
-/// Who may write a value.
+/// An operation that may write a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
-    /// The answered operation of this place.
+    /// The answered operation at this position.
     Answered(usize),
-    /// One of these equal operations with an unknown end.
+    /// Any operation from this group of equal operations with an unknown outcome.
     Unknown(usize),
 }
 
 impl Needed {
-    /// Of answered operations, by place, and of the kinds of those with an unknown end. Values that can come about without
-    /// being named (sums, what is appended to) are left out.
+    /// Indexes the answered operations by position and the indeterminate operations by group. Values that can arise without appearing in
+    /// a request (the results of increments and appends) are left out.
     pub fn new<'a>(answered: impl Iterator<Item = &'a Operation> + Clone, unknown: &[&Action]) -> Self {
         let named = answered.clone().map(|operation| &operation.action).chain(unknown.iter().copied());
         let (mut sums, mut appends) = (false, false);
@@ -64,8 +64,8 @@ impl Needed {
         }
     }
 
-    /// Whether nothing can show `value` any more to somebody who was told it: `to_come` says which answered operations are
-    /// still to come, `left` which writers.
+    /// Whether `value` still has a pending read but no remaining writer. `to_come` tests whether an answered operation has yet to be
+    /// linearized, and `left` whether a writer remains.
     pub fn is_lost(
         &self,
         key: &Key,
@@ -78,13 +78,13 @@ impl Needed {
         })
     }
 
-    /// The reads of a value, in order.
+    /// Returns the positions of the reads of a value, in ascending order.
     pub fn readers(&self, key: &Key, value: &Value) -> &[usize] {
         self.told.get(&(key.clone(), value.clone())).map_or(&[], |told| &told.readers)
     }
 }
 
-/// What an action does, one key at a time.
+/// Splits an action into its single-key actions.
 fn singles(action: &Action) -> impl Iterator<Item = &Action> {
     match action {
         Action::Batch(actions) => actions.iter(),

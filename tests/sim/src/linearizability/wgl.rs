@@ -1,15 +1,15 @@
-//! Linearizability by search (Wing and Gong 1993, with Lowe's memoisation 2017): is there *any* order that explains the
-//! answers and respects real time? No log index is believed; a revision is a token that is only compared for equality.
+//! Checks linearizability by searching for *any* order that explains the answers and respects real time (Wing and Gong 1993, with Lowe's
+//! memoisation 2017). Log indexes are not trusted: a revision is an opaque token that is only compared for equality.
 //!
-//! A history is linearizable if its parts over disjoint keys are (Herlihy and Wing), so each key is searched alone, and keys
-//! that a batch names together are searched together. Pages are not looked at: leaving out reads accepts no less.
+//! A history is linearizable if its parts over disjoint keys are (Herlihy and Wing). Each key is therefore searched separately, except
+//! that keys named by one batch are searched together. Pages are ignored; omitting reads never causes a false failure.
 //!
-//! An operation with an unknown end may be taken at any moment after its begin, or never. Of two ways to the same state
-//! behind the same answered operations, the one that used fewer of those can do all that the other can: only such ways are
-//! followed. And none on which a value is gone that somebody has yet to be told ([`Needed`]).
+//! An operation with an unknown outcome may be linearized at any time after its invocation, or never. If two paths reach the same state
+//! after the same answered operations, and one used a subset of the other's unknown operations, only that path is followed, because it
+//! can do everything the other can. Paths that lose a value which a later read returns are pruned as well ([`Needed`]).
 //!
-//! Transactions and sessions, with all keys that they join, are one part. Its keys can vanish without an operation, which the
-//! shortcuts here do not allow for: [`lifetimes`] searches it.
+//! All transactions and lease commands, with all keys connected to them, form one part. Its keys can vanish without an operation,
+//! which the shortcuts here do not allow for, so [`lifetimes`] searches that part.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -18,17 +18,17 @@ use super::history::{Action, Answer, End, History, Key, Moment, Operation, Value
 use super::lifetimes;
 use super::needed::{Needed, Writer};
 
-/// What a search found.
+/// The result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Linearizable,
-    /// No order explains the answers; the text says how far the best one came.
+    /// No order explains the answers. The text describes how far the best order got.
     Not(String),
-    /// The search was ended before it was complete: to be taken for a failure.
+    /// The search hit its step limit. Callers must treat this as a failure.
     Undecided,
 }
 
-/// Searches a whole history, at most `steps_max` steps for each part of it.
+/// Searches a whole history, with at most `steps_max` steps for each independent part.
 pub fn check(history: &History, steps_max: usize) -> Verdict {
     let mut verdict = Verdict::Linearizable;
     for part in parts(history) {
@@ -45,19 +45,19 @@ pub fn check(history: &History, steps_max: usize) -> Verdict {
     verdict
 }
 
-/// One key as one way of linearization knows it.
+/// The state of one key on one search path.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cell {
     value: Value,
-    /// None: nobody was told it yet.
+    /// `None` if no reply has revealed the revision yet.
     pub revision: Option<u64>,
 }
 
 /// The keys that have a value.
 pub type State = BTreeMap<Key, Cell>;
 
-/// What an operation leaves behind if it may end as it did; None if it may not. Without an answer: what it leaves behind if
-/// it does anything.
+/// Returns the state after an operation, or `None` if its answer is impossible in `state`. Without an answer, returns the state that
+/// results if the operation takes effect.
 pub fn step(state: &State, action: &Action, index: Option<u64>, answer: Option<&Answer>) -> Option<State> {
     match (action, answer) {
         (Action::Get { key }, answer) => read(state, key, answer?),
@@ -86,7 +86,8 @@ fn read(state: &State, key: &Key, answer: &Answer) -> Option<State> {
     }
 }
 
-/// Some(None): it may be refused, because its version is one that nobody was told. None: it would not be refused.
+/// Returns the refusal that a write would get, or `None` if it would succeed. `Some(None)` means that it may be refused, because the
+/// key's revision is unknown.
 fn refusal(state: &State, action: &Action) -> Option<Option<Answer>> {
     let held = state.get(action.keys()[0]);
     let refused = match action {
@@ -180,7 +181,7 @@ fn subjects(action: &Action) -> impl Iterator<Item = Subject<'_>> {
     action.keys().into_iter().map(Subject::Key).chain(action.concerns_lifetimes().then_some(Subject::Sessions))
 }
 
-/// The operations that count, by groups of keys that depend on each other; in order of their begin.
+/// Splits the relevant operations into independent parts, one per group of connected keys. Each part keeps the order of the history.
 fn parts(history: &History) -> Vec<Vec<&Operation>> {
     let mut group_of: BTreeMap<Subject<'_>, usize> = BTreeMap::new();
     let mut groups: Vec<BTreeSet<Subject<'_>>> = Vec::new();
@@ -209,7 +210,7 @@ fn parts(history: &History) -> Vec<Vec<&Operation>> {
     parts.into_values().collect()
 }
 
-/// The values that somebody was told; none where a value can matter without being told.
+/// Returns the values that reads returned, or `None` if a value can affect the history without being read.
 fn values_seen<'a>(part: &[&'a Operation]) -> Option<BTreeSet<&'a Value>> {
     let by_value = |action: &Action| matches!(action, Action::Append { .. } | Action::Replace { .. });
     if part.iter().any(|operation| by_value(&operation.action)) {
@@ -222,7 +223,7 @@ fn values_seen<'a>(part: &[&'a Operation]) -> Option<BTreeSet<&'a Value>> {
     Some(part.iter().filter_map(told).collect())
 }
 
-/// Writes of values that nobody was told, and that are no numbers, are alike: all that can matter is that the key exists.
+/// Normalises writes of non-numeric values that no read returned. Such writes are interchangeable, since only the key's existence matters.
 fn without_unseen_value(action: &Action, seen: Option<&BTreeSet<&Value>>) -> Action {
     match (action, seen) {
         (Action::Put { value, .. } | Action::Update { value, .. }, Some(seen)) if !seen.contains(value) => {
@@ -232,7 +233,7 @@ fn without_unseen_value(action: &Action, seen: Option<&BTreeSet<&Value>>) -> Act
     }
 }
 
-/// The action without its value, unless that is a number.
+/// Replaces the value of a put or update with a placeholder, unless the value is a number.
 fn plain(action: &Action) -> Action {
     let mut action = action.clone();
     if let Action::Put { value, .. } | Action::Update { value, .. } = &mut action {
@@ -243,20 +244,20 @@ fn plain(action: &Action) -> Action {
     action
 }
 
-/// The search through one part.
+/// The search through one independent part of a history.
 struct Search<'a> {
-    /// Answered operations, by the moment of their end.
+    /// Answered operations, sorted by completion time.
     answered: Vec<Call<'a>>,
-    /// Operations with an unknown end, equal ones together.
+    /// Operations with an unknown outcome, grouped by equal action.
     unknown: Vec<Unknown>,
     needed: Needed,
-    /// For each answered operation: those that had begun before its end and ended no earlier; itself first.
+    /// For each answered operation, the operations that were open when it completed, starting with itself.
     open: Vec<Vec<usize>>,
-    /// Where it has been: with which sets of unknown operations used.
+    /// The visited search states, each with the sets of unknown operations that were used to reach it.
     been: BTreeMap<Place, Vec<Rc<Used>>>,
-    /// The farthest place.
+    /// The search state that has linearized the longest prefix.
     best: Option<Place>,
-    /// Operations tried so far.
+    /// Number of operations tried so far.
     steps: usize,
 }
 
@@ -267,17 +268,17 @@ struct Call<'a> {
     end: Moment,
 }
 
-/// Equal operations with an unknown end.
+/// A group of equal operations with an unknown outcome.
 struct Unknown {
     action: Action,
-    /// The same as it counts when nobody is to be told its value any more, if that can be.
+    /// The action with a placeholder value, used once no remaining read returns the real value. `None` if the value always matters.
     plain: Option<Action>,
-    /// When they begin, in order, and their numbers.
+    /// The invocation time and number of each operation, in ascending order.
     each: Vec<(Moment, usize)>,
 }
 
 impl Unknown {
-    /// Of equal ones, the earliest that is left can do whatever the others can: they are taken in order.
+    /// Returns the earliest unused operation. It can do whatever the later ones can, so the group is used in order.
     fn first_left(&self, used: &Used) -> Option<(Moment, usize)> {
         self.each.iter().find(|(_, number)| !used.contains(number)).copied()
     }
@@ -292,7 +293,7 @@ impl Place {
         position < self.next || self.ahead.contains(&position)
     }
 
-    /// The place behind an answered operation that leads to `state`.
+    /// Returns the search state after linearizing the answered operation at `position`, which leads to `state`.
     fn behind(&self, position: usize, state: Rc<State>) -> Place {
         let mut place = Place { state, ..self.clone() };
         let ahead = Rc::make_mut(&mut place.ahead);
@@ -305,7 +306,7 @@ impl Place {
 }
 
 impl Call<'_> {
-    /// Whether it leaves any state that it fits as it was: a read, or what was refused.
+    /// Whether the operation leaves the state unchanged, as a read or a refused write does.
     fn only_looks(&self) -> bool {
         let refused =
             matches!(self.answer, Some(Answer::Exists | Answer::NotFound | Answer::Mismatch | Answer::Refused { .. }));
@@ -313,25 +314,25 @@ impl Call<'_> {
     }
 }
 
-/// Which operations with an unknown end were taken.
+/// The set of operations with an unknown outcome that have been linearized.
 type Used = BTreeSet<usize>;
 
-/// What has been linearized, and the state it made.
+/// A search state: the answered operations linearized so far, and the resulting store state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
-    /// All answered operations before this one are linearized, and it is not.
+    /// The position of the first answered operation that is not linearized yet.
     next: usize,
-    /// Later ones that are linearized, too.
+    /// The positions after `next` that are already linearized.
     ahead: Rc<BTreeSet<usize>>,
     state: Rc<State>,
 }
 
-/// A place on the way that is being tried, with what is left to try from there.
+/// One frame of the search stack: a search state and its untried successors.
 struct Stage {
     place: Place,
-    /// The last one first.
+    /// The untried successors, taken from the end.
     left: Vec<(Place, Rc<Used>)>,
-    /// What some number of unknown operations in a row makes of the place. One more is taken when nothing else is left.
+    /// The states reached by linearizing n unknown operations in a row. When `left` is empty, n is increased by one.
     unknown: Vec<(Rc<State>, Rc<Used>)>,
 }
 
@@ -373,7 +374,7 @@ impl<'a> Search<'a> {
         Self { answered, unknown, needed, open, been: BTreeMap::new(), best: None, steps: 0 }
     }
 
-    /// Depth first.
+    /// Runs the depth-first search.
     fn run(mut self, steps_max: usize) -> Verdict {
         let mut path: Vec<Stage> = Vec::new();
         self.enter(&mut path, Place { next: 0, ahead: Rc::default(), state: Rc::default() }, Rc::default());
@@ -397,7 +398,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Goes on from a place, unless that was tried before with no more used.
+    /// Pushes a search state, unless it was already visited with a subset of `used`.
     fn enter(&mut self, path: &mut Vec<Stage>, place: Place, used: Rc<Used>) {
         let been = self.been.entry(place.clone()).or_default();
         if been.iter().any(|earlier| earlier.is_subset(&used)) {
@@ -414,9 +415,9 @@ impl<'a> Search<'a> {
         path.push(Stage { place, left, unknown });
     }
 
-    /// Where the answered operations that may be next lead, if the state before them is `state`. One that only looks, and sees
-    /// what it was answered without telling more of it, is taken at once and alone, which the answer says: whatever order
-    /// explains the rest explains it with this one in front, too.
+    /// Adds to `left` the successors for each answered operation that may come next in `state`. If a read-only operation matches the state
+    /// and reveals nothing new, it becomes the only successor and the function returns true. This is safe because any order that explains
+    /// the remaining operations still does so with that operation in front.
     fn answered_next(
         &mut self,
         place: &Place,
@@ -445,7 +446,7 @@ impl<'a> Search<'a> {
         false
     }
 
-    /// Whether an action that leads to a place replaces a value that somebody has yet to be told.
+    /// Whether `action`, which leads to `place`, overwrites a value that a remaining read needs.
     fn loses(&self, before: &State, action: &Action, place: &Place, used: &Used) -> bool {
         action.keys().into_iter().any(|key| {
             let held = before.get(key);
@@ -454,7 +455,7 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// Whether a value that is held is yet to be told, and nothing is left to write it again.
+    /// Whether a remaining read returns the held value and no remaining operation can write it again.
     fn must_stay(&self, key: &Key, held: &Cell, place: &Place, used: &Used) -> bool {
         let left = |writer| match writer {
             Writer::Answered(position) => !place.is_behind(position),
@@ -463,8 +464,8 @@ impl<'a> Search<'a> {
         self.needed.is_lost(key, &held.value, |position| !place.is_behind(position), left)
     }
 
-    /// Takes one more unknown operation than before, each that may be next, and then an answered one. Ways to the same state
-    /// that use no less are left out.
+    /// Linearizes one more unknown operation than before, trying each candidate, followed by an answered operation. Skips paths that reach
+    /// a known state with a superset of its unknown operations.
     fn one_more_unknown(&mut self, stage: &mut Stage) {
         let mut reached: BTreeMap<State, Vec<Rc<Used>>> = BTreeMap::new();
         for (state, used) in std::mem::take(&mut stage.unknown) {
@@ -497,8 +498,8 @@ impl<'a> Search<'a> {
         stage.left = left;
     }
 
-    /// What each unknown operation that may be next makes of a place, and its number. Of those whose value nobody is to be
-    /// told any more one is tried: whatever is done with another can be done with it.
+    /// Returns the resulting state and the number of each unknown operation that may come next. Writes whose values no remaining read
+    /// returns are interchangeable, so only one of them is tried.
     fn unknown_next(&mut self, place: &Place, used: &Used) -> Vec<(State, usize)> {
         let end = self.answered[place.next].end;
         let stay = |(key, held): &(&Key, &Cell)| self.must_stay(key, held, place, used);
@@ -525,14 +526,14 @@ impl<'a> Search<'a> {
         next
     }
 
-    /// Whether nobody is to be told any more what an action writes.
+    /// Whether no remaining read returns the value that `action` writes.
     fn is_spent(&self, action: &Action, place: &Place) -> bool {
         let (Action::Put { key, value } | Action::Update { key, value }) = action else { return false };
         self.needed.readers(key, value).iter().rev().all(|reader| place.is_behind(*reader))
     }
 
-    /// A value that must stay until it is told, to nobody who is open yet: the operation that ends first comes before whoever
-    /// it is told, so it has to find it and to leave it.
+    /// Whether the search can continue after an unknown write. If the written value must stay until it is read, and none of its readers is
+    /// open yet, the next operation to complete precedes them all. That operation must then accept the value and leave it unchanged.
     fn leads_on(&self, action: &Action, state: &State, place: &Place, used: &Used) -> bool {
         let (Action::Put { key, value } | Action::Update { key, value }) = action else { return true };
         let first = &self.answered[place.next];

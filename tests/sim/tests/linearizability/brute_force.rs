@@ -1,10 +1,10 @@
-//! Every order of a tiny history, with every end of a key or session at every place: slow, and plainly right.
+//! A slow but obviously correct checker. It tries every order of a tiny history, with every key or lease expiry at every position.
 
 use raftkv_sim::linearizability::by_index::Log;
 use raftkv_sim::linearizability::history::{End, History, Operation};
 use raftkv_sim::linearizability::lifetimes::Store;
 
-/// An order of operations, by number, that explains all answers; unknown ones that had no effect are missing.
+/// Returns operation numbers in an order that explains all answers. Indeterminate operations without an effect are omitted.
 pub fn order(history: &History) -> Option<Vec<usize>> {
     let mut order = Vec::new();
     extend(history, &Store::default(), &mut order).then_some(order)

@@ -1,18 +1,18 @@
-//! Histories of other systems, in the forms in which porcupine (github.com/anishathalye/porcupine) keeps its test data.
+//! Parses histories of other systems, in the formats of porcupine's test data (github.com/anishathalye/porcupine).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use raftkv_sim::linearizability::history::{Action, Answer, Found, History, Value};
 
-/// One history with what is known about it.
+/// A history and its expected result.
 pub struct Case {
     pub name: String,
     pub history: History,
     pub linearizable: bool,
 }
 
-/// All cases of a folder, by name.
+/// Loads all cases in a folder.
 pub fn cases(folder: &Path) -> Vec<Case> {
     let mut cases = Vec::new();
     let verdicts = std::fs::read_to_string(folder.join("jepsen/verdicts.tsv")).expect("jepsen/verdicts.tsv");
@@ -39,7 +39,7 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The log of a Jepsen test of one register: `INFO  jepsen.util - 3  :invoke  :cas  [3 0]`.
+/// Parses the log of a single-register Jepsen test: `INFO  jepsen.util - 3  :invoke  :cas  [3 0]`.
 fn register(text: &str) -> History {
     let mut history = History::default();
     let mut open: BTreeMap<&str, usize> = BTreeMap::new();
@@ -56,7 +56,7 @@ fn register(text: &str) -> History {
             (":ok", ":read", [value]) => history.answered(operation, None, found(value)),
             (":ok", _, _) => history.answered(operation, None, Answer::Done),
             (":fail", ":cas", _) => history.answered(operation, None, Answer::Mismatch),
-            // A read that timed out tells nothing; a write may be executed at any time.
+            // A read that timed out carries no information. A write that timed out may be executed at any later time.
             (":fail", ":read", _) | (":info", ..) => {}
             _ => panic!("not an end: {line}"),
         }
@@ -85,7 +85,7 @@ fn found(word: &str) -> Answer {
     }
 }
 
-/// Events of a map: `{:process 0, :type :invoke, :f :append, :key "0", :value "x 0 0 y"}`. A missing key is empty.
+/// Parses a key-value history: `{:process 0, :type :invoke, :f :append, :key "0", :value "x 0 0 y"}`. A missing key reads as empty.
 fn map(text: &str) -> History {
     let mut history = History::default();
     let mut open: BTreeMap<&str, usize> = BTreeMap::new();

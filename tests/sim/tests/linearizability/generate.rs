@@ -1,4 +1,4 @@
-//! Histories of an imaginary store that is linearizable: each operation is executed at one moment between its begin and end.
+//! Generates linearizable histories from a reference store, which executes each operation at one point between invocation and reply.
 
 use engine::random::SplitMix64;
 use raftkv_sim::linearizability::by_index::{Log, Model};
@@ -6,26 +6,26 @@ use raftkv_sim::linearizability::history::{
     Action, Answer, Condition, Found, History, Key, Lasts, Session, Step, Value,
 };
 
-/// A generated history, and what was executed.
+/// A generated history and the log of the executed actions.
 pub struct Generated {
     pub history: History,
     pub log: Log,
 }
 
-/// What a generated history is like.
+/// The parameters of a generated history.
 #[derive(Clone, Debug)]
 pub struct Shape {
     clients: usize,
     operations: usize,
     keys: u64,
-    /// Different values; 0: every write has one of its own.
+    /// Number of distinct values. If 0, every write has a unique value.
     values: u64,
     verbs: &'static [Verb],
-    /// Whether reads tell revisions.
+    /// Whether reads return revisions.
     revisions: bool,
-    /// Per mille of operations whose end is unknown; as many are not executed.
+    /// Rate (per mille) at which requests are lost before execution. Replies are lost at the same rate.
     lost: u64,
-    /// Whether what was sent once more is executed once more.
+    /// Whether a resent write can be executed a second time.
     copies: bool,
 }
 
@@ -40,46 +40,46 @@ enum Verb {
     Get,
     Page,
     Transaction,
-    /// Opens a session, keeps one alive or closes one.
+    /// Opens, renews or closes a lease.
     Session,
 }
 
 impl Shape {
-    /// Everything, at length.
+    /// A long history with all plain operations.
     pub fn broad() -> Self {
         use Verb::{Batch, CompareAndSet, Get, Increment, Page, Put, Remove, Update};
         let verbs = &[Put, Update, Update, Remove, CompareAndSet, Increment, Batch, Get, Get, Get, Page];
         Self { clients: 6, operations: 120, keys: 5, values: 0, verbs, revisions: true, lost: 80, copies: true }
     }
 
-    /// Updates and reads, so that a value tells who wrote it.
+    /// Updates, removals and reads with unique values, so that each value identifies its writer.
     pub fn unique_values() -> Self {
         let verbs = &[Verb::Update, Verb::Update, Verb::Remove, Verb::Get, Verb::Get, Verb::Get];
         Self { clients: 5, operations: 200, keys: 3, values: 0, verbs, revisions: false, lost: 50, copies: false }
     }
 
-    /// At length, on one key, where a quarter of the ends are unknown.
+    /// A long history on one key, in which about a quarter of the outcomes are unknown.
     pub fn forgetful() -> Self {
         use Verb::{Get, Put, Remove, Update};
         let verbs = &[Put, Update, Update, Remove, Get, Get, Get];
         Self { clients: 8, operations: 3_000, keys: 1, values: 0, verbs, revisions: true, lost: 150, copies: false }
     }
 
-    /// So small that every order can be tried.
+    /// A history small enough to try every order.
     pub fn tiny() -> Self {
         use Verb::{Batch, CompareAndSet, Get, Increment, Put, Remove, Update};
         let verbs = &[Put, Update, Update, Remove, CompareAndSet, Increment, Batch, Get, Get, Get];
         Self { clients: 3, operations: 7, keys: 2, values: 2, verbs, revisions: true, lost: 120, copies: true }
     }
 
-    /// The same, where nothing depends on revisions.
+    /// Like [`Self::tiny`], but no operation depends on revisions.
     pub fn tiny_without_revisions() -> Self {
         use Verb::{Batch, Get, Increment, Put, Remove, Update};
         let verbs = &[Put, Update, Update, Remove, Increment, Batch, Get, Get, Get];
         Self { revisions: false, verbs, ..Self::tiny() }
     }
 
-    /// Transactions and sessions among plain operations, on keys that end.
+    /// Transactions and lease commands mixed with plain operations, on expiring keys.
     pub fn ending(clients: usize, operations: usize, keys: u64) -> Self {
         use Verb::{Batch, Get, Session, Transaction, Update};
         let verbs = &[Transaction, Transaction, Transaction, Transaction, Session, Session, Update, Batch, Get, Get];
@@ -87,7 +87,7 @@ impl Shape {
     }
 }
 
-/// The imaginary store. Its log time is its index.
+/// The reference store. It uses its log index as its log time.
 #[derive(Default)]
 struct Store {
     log: Log,
@@ -110,21 +110,21 @@ impl Store {
     }
 }
 
-/// What a client is doing.
+/// The state of a client's current operation.
 enum Client {
     Idle,
     Asked(usize),
     Executed(usize, u64, Answer),
 }
 
-/// Makes the history of a seed.
+/// Generates the history for a seed.
 pub fn generate(seed: u64, shape: &Shape) -> Generated {
     let mut random = Random::new(seed);
     let mut clients: Vec<Client> = (0..shape.clients).map(|_| Client::Idle).collect();
     let (mut history, mut store) = (History::default(), Store::default());
-    // The sessions of which a client was told.
+    // The leases whose ids a client has received.
     let mut sessions: Vec<Session> = Vec::new();
-    // Writes that were sent once more: each may be executed, and nobody is told.
+    // Duplicated writes. Each may be executed, but no client gets the reply.
     let mut copies: Vec<Action> = Vec::new();
     while history.operations.len() < shape.operations {
         if !copies.is_empty() && random.below(1000) < shape.lost {
@@ -140,7 +140,7 @@ pub fn generate(seed: u64, shape: &Shape) -> Generated {
             Client::Idle => {
                 Client::Asked(history.begin(number as u32, action(&mut random, shape, store.index, &sessions)))
             }
-            // Whoever is not executed, or never told, asks something else.
+            // The request is lost. The client gets a definite failure, retries, or gives up.
             Client::Asked(operation) if random.below(1000) < shape.lost => match random.below(3) {
                 0 => {
                     history.not_executed(operation);
@@ -228,7 +228,7 @@ fn step(random: &mut Random, shape: &Shape, index: u64, session: Option<Session>
     Step { action: single(verb, random, shape, index), lasts, may_be_refused: random.below(3) > 0 }
 }
 
-/// A span of log time in which each client asks a few times at most.
+/// Draws a TTL so short that each client issues only a few operations within it.
 fn lifetime(random: &mut Random, shape: &Shape) -> u64 {
     1 + random.below(2 * shape.clients as u64)
 }
@@ -252,12 +252,12 @@ fn key(random: &mut Random, shape: &Shape) -> Key {
 
 fn value(random: &mut Random, shape: &Shape) -> Value {
     let number = if shape.values == 0 { random.next() >> 16 } else { random.below(shape.values) };
-    // Text that is no number, unless it is to be counted on.
+    // Two thirds of the values are non-numeric. The rest can be incremented.
     let prefix = if number % 3 == 0 { "" } else { "v" };
     format!("{prefix}{number}").into()
 }
 
-/// Seeded, so that a history can be made again.
+/// A seeded generator, so that histories are reproducible.
 pub struct Random(SplitMix64);
 
 impl Random {
@@ -269,7 +269,7 @@ impl Random {
         self.0.draw()
     }
 
-    /// From 0 to `bound`, without it.
+    /// Returns a number in `0..bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0.below(bound)
     }

@@ -1,7 +1,7 @@
-//! The two linearizability checkers, and what shows that they can be believed: histories with known verdicts, histories made
-//! wrong on purpose, a brute-force search, and each other.
+//! Tests of the two linearizability checkers. They are run on histories with known results and on deliberately corrupted histories, and
+//! are compared with a brute-force search and with each other.
 //!
-//! `RAFTKV_HISTORIES=DIR` also runs the search over histories of other systems in the form that porcupine tests itself with:
+//! `RAFTKV_HISTORIES=DIR` also runs the search on histories of other systems, in the format of porcupine's test data:
 //! `DIR/jepsen/*.log` with `verdicts.tsv`, and `DIR/kv/*-ok.txt`, `*-bad.txt`.
 
 mod brute_force;
@@ -19,10 +19,10 @@ use raftkv_sim::linearizability::wgl::{self, Verdict};
 
 use generate::{Generated, Shape};
 
-/// Steps of a search in these tests, for each part of a history.
+/// The step limit for each part of a history in these tests.
 const STEPS_MAX: usize = 20_000_000;
 
-/// The log that a history's own answers claim; what ended without an answer is not in it.
+/// Builds the log implied by a history's answers. Unanswered operations are not included.
 fn claimed_log(history: &History) -> Log {
     let claim = |operation: &Operation| match operation.end {
         End::Answered { index: Some(index), .. } if operation.action.writes() => {
@@ -124,7 +124,7 @@ fn mutated_histories_are_rejected() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: support::amount(1_000, 4_000), failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// On tiny histories, right and wrong, the search says what trying every order says.
+    /// The search agrees with brute force on tiny histories, both valid and invalid.
     #[test]
     fn the_search_agrees_with_brute_force(seed: u64) {
         let Generated { mut history, .. } = generate::generate(seed, &Shape::tiny());
@@ -134,8 +134,8 @@ proptest! {
         prop_assert_eq!(verdict == Verdict::Linearizable, order.is_some(), "{:?}: {:#?}", verdict, history);
     }
 
-    /// What the check by index accepts, the search accepts; and an order that brute force finds is a log that the check by
-    /// index accepts.
+    /// The search accepts every history that the index check accepts. The index check accepts the log of every order that brute
+    /// force finds.
     #[test]
     fn the_checkers_agree(seed: u64) {
         let Generated { mut history, log } = generate::generate(seed, &Shape::tiny_without_revisions());
@@ -164,7 +164,7 @@ fn disturbed_histories_are_of_both_kinds() {
     assert!(counts.iter().all(|count| *count >= 100), "the properties above need both kinds: {counts:?}");
 }
 
-/// Hundreds of writes of which nobody knows whether they were executed: the search ends all the same, either way.
+/// The search finishes on valid and invalid histories even with hundreds of indeterminate writes.
 #[test]
 fn many_unknown_ends_do_not_make_the_search_long() {
     const STEPS: usize = 1_000_000;
@@ -173,7 +173,7 @@ fn many_unknown_ends_do_not_make_the_search_long() {
         let unknown = history.operations.iter().filter(|op| op.end == End::Unknown && op.action.writes()).count();
         assert!(unknown > 150, "seed {seed}: {unknown}");
         assert_eq!(wgl::check(&history, STEPS), Verdict::Linearizable, "seed {seed}");
-        // The last read is told what the first was: of a key's values none comes back.
+        // Give the last read the answer of the first. Values are unique, so an old value cannot return.
         let told = |op: &&mut Operation| matches!(op.end, End::Answered { answer: Answer::Found(_), .. });
         let first = history.operations.iter_mut().find(told).expect("reads find values").end.clone();
         let last = history.operations.iter_mut().rev().find(told).expect("reads find values");
@@ -185,7 +185,7 @@ fn many_unknown_ends_do_not_make_the_search_long() {
     }
 }
 
-/// The search gets no help from the log: unknown ends stay unknown, and lost results lost.
+/// The search gets no help from the log here: unknown outcomes and lost results are not filled in.
 #[test]
 fn both_accept_keys_that_end() {
     for seed in 0..300 {
@@ -195,7 +195,7 @@ fn both_accept_keys_that_end() {
     }
 }
 
-/// Ends that are put off explain what ends at any moment explain, and no more.
+/// Deferring expiries accepts exactly the same histories as allowing them at any time.
 #[test]
 fn the_search_agrees_with_brute_force_on_keys_that_end() {
     let mut counts = [0, 0];
@@ -215,7 +215,7 @@ fn the_search_agrees_with_brute_force_on_keys_that_end() {
     assert!(counts.iter().all(|count| *count >= 1_000), "both kinds are needed: {counts:?}");
 }
 
-/// The simulator relies on this: its clients have up to 32 operations under way on six keys.
+/// The simulator relies on this bound, because its clients have up to 32 concurrent operations on six keys.
 #[test]
 fn a_settled_history_takes_few_steps_for_each_operation() {
     const OPERATIONS: usize = 2_000;

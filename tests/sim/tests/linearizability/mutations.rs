@@ -1,13 +1,13 @@
-//! Histories made wrong on purpose.
+//! Mutations that deliberately corrupt a history.
 
 use raftkv_sim::linearizability::history::{Action, Answer, End, Found, History, Key, Operation, Value};
 
 use super::generate::Random;
 
-/// Mutations of each kind that are tried on one history.
+/// Number of mutations of each kind that are tried on one history.
 const TRIED: usize = 6;
 
-/// What was done to a history.
+/// The kind of mutation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Two reads were given each other's answers.
@@ -16,12 +16,12 @@ pub enum Kind {
     Dropped,
 }
 
-/// Mutations that no order can explain, of a history in which every value is written by one operation only:
+/// Returns mutations that no order can explain. Every value in `history` must be written by only one operation.
 ///
-/// * A write is dropped whose value was read: nobody wrote what was read.
-/// * Two reads of a key, the first ended before the second began, are swapped, where the first's value was written, and that
-///   answered, before the second's write began. Now the second value comes first, and the first one after it: it would have
-///   to be written again.
+/// * Drop a write whose value was read. The read then returns a value that was never written.
+/// * Swap the answers of two reads of a key, where the first read completed before the second began, and the first value's write
+///   completed before the second value's write began. The older value is then read after the newer one, so it would have to be
+///   written again.
 pub fn provably_illegal(seed: u64, history: &History) -> Vec<(History, Kind)> {
     let (mut swaps, mut drops) = (Vec::new(), Vec::new());
     let reads: Vec<(usize, &Key, &Value)> = history.operations.iter().enumerate().filter_map(read).collect();
@@ -69,7 +69,7 @@ pub fn disturb(seed: u64, history: &mut History) {
     }
 }
 
-/// Changes one answer so that a key or session seems to have ended, or not to have; the history may stay linearizable.
+/// Changes one answer so that a key or lease wrongly appears expired or alive. The history may stay linearizable.
 pub fn disturb_ends(seed: u64, history: &mut History) {
     let mut random = Random::new(!seed);
     let number = random.below(history.operations.len() as u64) as usize;

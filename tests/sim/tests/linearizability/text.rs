@@ -1,4 +1,4 @@
-//! Histories as text, one event a line:
+//! A text format for histories, with one event per line:
 //!
 //! ```text
 //! # Words for the reader.
@@ -10,20 +10,20 @@
 //! log 2 update x two
 //! ```
 //!
-//! An operation that gets nothing ended in the unknown; `gets failed` says that it was not executed. `log` names an executed
-//! entry of which nobody was told. `time 3 5000` is the log time from index 3 on. A transaction and its answer:
+//! An operation without a `gets` line has an unknown outcome, and `gets failed` means that it was not executed. `log` adds an executed
+//! entry for which no client got a reply. `time 3 5000` sets the log time from index 3 on. This is a transaction and its answer:
 //!
 //! ```text
 //! A calls if x missing ; y is 4 then put x one with 1 ; update y two for 500 else get x ; try remove y
 //! A gets else found one ; not-found at 7
 //! ```
 //!
-//! `verdict not by its log` is for a history that some order explains, but not the log's times or revisions.
+//! `verdict not by its log` marks a history that some order explains, but that contradicts the log's times or revisions.
 
 use raftkv_sim::linearizability::by_index::Log;
 use raftkv_sim::linearizability::history::{Action, Answer, Condition, Found, History, Lasts, Step};
 
-/// A history with its verdict.
+/// A parsed history and its expected results.
 pub struct Told {
     pub linearizable: bool,
     /// Whether the check by index must pass.
@@ -33,7 +33,7 @@ pub struct Told {
     pub log: Log,
 }
 
-/// Reads a text. Panics where it is none: the texts are part of the tests.
+/// Parses a history. Panics on invalid input, since the texts are part of the tests.
 pub fn parse(text: &str) -> Told {
     let mut told = Told { linearizable: false, fits_log: false, history: History::default(), log: Log::default() };
     let mut open: Vec<(&str, usize)> = Vec::new();
@@ -103,7 +103,7 @@ fn action(words: &[&str]) -> Action {
     }
 }
 
-/// The words before and after a mark; without the mark all are before it.
+/// Splits the words at `mark`. If `mark` is absent, the second part is empty.
 fn cut<'a>(words: &'a [&'a str], mark: &str) -> (&'a [&'a str], &'a [&'a str]) {
     words.iter().position(|word| *word == mark).map_or((words, &[]), |at| (&words[..at], &words[at + 1..]))
 }

@@ -1,4 +1,4 @@
-//! The same search while members come and go (C-28 to C-30, C-32, C-35).
+//! Model checking with membership changes (C-28 to C-30, C-32, C-35).
 
 use engine::time::Span;
 
@@ -7,7 +7,7 @@ use super::members::{Cast, Change};
 use super::world::{Bounds, Left, Model, World};
 use super::{holds, starts, QUIET};
 
-/// Node 0 leads, and its first entry is committed on some nodes; nobody else has it.
+/// Node 0 leads, and its first entry is committed on the `reachable` nodes. The other nodes do not have it.
 fn led(model: &mut Model, cast: Cast, reachable: &[usize]) -> World {
     let mut world = model.formed(cast);
     starts::elect(model, &mut world, 0, reachable);
@@ -15,21 +15,21 @@ fn led(model: &mut Model, cast: Cast, reachable: &[usize]) -> World {
     world
 }
 
-/// Of three voters, 0 and 1 have all, and 2 hears of it now.
+/// Three voters. Nodes 0 and 1 have the whole log, and a heartbeat to node 2 is in flight.
 fn three(model: &mut Model) -> World {
     let mut world = led(model, Cast::Three, &[0, 1]);
     starts::speak(model, &mut world, 0);
     world
 }
 
-/// The same, and node 3 is no member yet.
+/// Like [`three`], with a fourth node that is not a member yet.
 fn three_and_one(model: &mut Model) -> World {
     let mut world = led(model, Cast::ThreeAndOne, &[0, 1]);
     starts::speak(model, &mut world, 0);
     world
 }
 
-/// Node 3 is a learner, all have all, and nobody has heard the leader lately.
+/// Node 3 is a learner, all nodes have the whole log, and no follower has had a recent message from the leader.
 fn learner(model: &mut Model) -> World {
     let mut world = led(model, Cast::ThreeAndOne, &[0, 1, 2]);
     starts::change(model, &mut world, 0, Change::Admit(3));
@@ -38,7 +38,7 @@ fn learner(model: &mut Model) -> World {
     world
 }
 
-/// Raft's bug of 2015, half way: of four voters, node 0 has removed node 3, and nobody knows; node 2 leads the next term.
+/// The first half of Raft's 2015 membership bug. Node 0 has removed node 3 from four voters, in its own log only. Node 2 leads the next term.
 fn half_removed(model: &mut Model) -> World {
     let mut world = led(model, Cast::Four, &[0, 1, 2, 3]);
     starts::change(model, &mut world, 0, Change::Remove(3));
@@ -47,7 +47,7 @@ fn half_removed(model: &mut Model) -> World {
     world
 }
 
-/// Node 2 has lost its disk. The new one, disk 3, is a learner and has all; the old one is back.
+/// Node 2 has lost its disk. Its new disk (disk 3) is an up-to-date learner, and its old disk has come back.
 fn replaced(model: &mut Model) -> World {
     let mut world = led(model, Cast::Replaced, &[0, 1]);
     starts::change(model, &mut world, 0, Change::Admit(3));
@@ -56,7 +56,7 @@ fn replaced(model: &mut Model) -> World {
     world
 }
 
-/// The new disk has its vote, and nobody leads.
+/// Like [`replaced`], but the new disk is a voter and there is no leader.
 fn replaced_and_leaderless(model: &mut Model) -> World {
     let mut world = replaced(model);
     starts::change(model, &mut world, 0, Change::Promote(3));
@@ -66,7 +66,7 @@ fn replaced_and_leaderless(model: &mut Model) -> World {
     world
 }
 
-/// No commands, and disks take no time.
+/// Bounds with no commands and with instant disk writes.
 const PROMPT: Bounds = Bounds { term: 2, index: 0, writes: 0, left: QUIET };
 
 #[test]
@@ -140,7 +140,7 @@ fn a_lost_disk_comes_back_after_the_new_one_votes() {
     assert!(explored.leaders > 0 && explored.commits > 0, "{explored}");
 }
 
-/// Each rule is needed.
+/// Checks that the model checker finds a counterexample when any one rule is disabled.
 #[cfg(debug_assertions)]
 mod sabotage {
     use engine::sabotage::Bug;

@@ -1,8 +1,8 @@
-//! A state's digest, in which only what can matter later counts, and in which nodes can be renamed.
+//! Digests of states. A digest covers only the data that can affect future behaviour, and can be computed with the nodes renamed.
 //!
-//! It is taken over the debug text of a `Raft`, which names every field. What is left out decides nothing here, and the model
-//! gives up no behaviour by it: see [`LEFT_OUT`]. Moments count only as what they are compared with, append sequences as
-//! their distance from the newest, and lists whose order means nothing as sets.
+//! The digest is computed from the `Debug` output of a `Raft`, which lists every field. The omitted fields affect no decision in this
+//! model, so no behaviour is lost: see [`LEFT_OUT`]. Times are reduced to the outcomes of their comparisons, append sequence numbers to
+//! their position among the pending writes, and unordered lists to sets.
 
 use std::fmt;
 
@@ -10,47 +10,47 @@ use engine::time::{Span, Time};
 
 use super::members::DISKS_MAX;
 
-/// Two states of 100 million meet by chance once in 10^22 searches.
+/// A state digest. With 100 million states, a collision occurs about once in 10^22 searches.
 pub type Digest = u128;
 
-/// What each node is called instead: node `i` becomes node `names[i]`.
+/// A renaming of the nodes: node `i` becomes node `names[i]`.
 pub type Names = [usize; DISKS_MAX];
 
-/// Nodes keep their names.
+/// The identity renaming.
 pub const OWN_NAMES: Names = [0, 1, 2, 3];
 
-/// Steps of time are so unlike in size that no number of small ones within the bounds adds up to a larger one.
+/// The smallest time step. Step sizes differ so much that, within the bounds, small steps never add up to a larger one.
 pub const NOTICE: Span = Span(1);
 pub const HEARTBEAT: Span = Span::micros(1);
 /// The shortest election timeout.
 pub const PATIENCE: Span = Span::secs(1);
-/// So long that every timer is due.
+/// A time step long enough for every timer to fire.
 pub const LONG: Span = Span::secs(10);
 
-/// Fields that decide nothing here, and why.
+/// Fields that are omitted from the digest because they affect no decision in this model.
 const LEFT_OUT: &[&str] = &[
-    // Timers of elections: a timeout is an event, whose time is so long that each is due.
+    // Election timers. A timeout is an explicit event that advances the clock past all of them.
     "timers",
     "random",
     "ask_again",
     "links",
-    // When the disk last got on: a timeout says itself whether the disk hangs, and nothing else asks.
+    // The time of the disk's last progress. Only timeouts read it, and each timeout event specifies whether the disk hangs.
     "since",
     "completed",
-    // Only snapshots ask, and there are none.
+    // Used only for snapshots, which the model does not have.
     "advanced",
-    // Log time is in milliseconds: within a leader's life the clock moves by microseconds.
+    // Log time is in milliseconds, and the clock advances only by microseconds while a node leads.
     "clock",
     "wall_clock",
-    // Whether a learner keeps pace: here it may get its vote at any time.
+    // Whether a learner keeps up. In the model, a learner may be promoted at any time.
     "pace",
     "near_since",
-    // Nobody wants a lease: it rests on lengths of time, which the model does not have.
+    // Read leases are never requested. They depend on durations, which the model does not represent.
     "lease",
-    // Only the replica asks, for its checks of copied disks.
+    // Used only by the replica, to detect copied disks.
     "electors",
     "matched_in",
-    // The same all the time, or only shown.
+    // Constant, or used only for reporting.
     "settings",
     "campaigns",
     "context",
@@ -58,23 +58,23 @@ const LEFT_OUT: &[&str] = &[
     "leader_commit",
     "needs_snapshot",
     "spare",
-    // Adds up what is listed beside it.
+    // The total size of the list next to it.
     "bytes",
 ];
 
-/// Lists that are sets: who is a peer, who has answered, what leaves together into a network without order.
+/// Lists that are treated as sets: voters, peers, received answers, and messages that are sent together into an unordered network.
 const UNORDERED: &[&str] = &["voters", "peers", "answers", "waiting"];
 
-/// How a text is read.
+/// The context for digesting a `Debug` text.
 #[derive(Clone, Copy)]
 pub struct Reading<'a> {
     pub now: Time,
-    /// The sequences of the appends under way that change the disk: the others count as the one before them.
+    /// The sequence numbers of the pending appends that change the disk. Any other append counts as the write before it.
     pub writes: &'a [u64],
     pub names: Names,
 }
 
-/// Digests debug text, as derived implementations write it.
+/// Digests text in the format of a derived `Debug` implementation.
 pub fn digest(text: &str, reading: Reading<'_>) -> Digest {
     let mut text = Text { rest: text.as_bytes(), reading };
     let digest = text.value();
@@ -82,12 +82,12 @@ pub fn digest(text: &str, reading: Reading<'_>) -> Digest {
     digest
 }
 
-/// The debug text of anything.
+/// Returns the `Debug` output of a value.
 pub fn text(what: &dyn fmt::Debug) -> String {
     format!("{what:?}")
 }
 
-/// Digests one thing behind another. The result may be added to others of its kind: sums of digests are digests of sets.
+/// Combines two digests in order. Results may be added together: a sum of digests is the digest of a set.
 pub fn fold(before: Digest, next: Digest) -> Digest {
     const ODD: [u128; 2] = [0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835, 0xC2B2_AE3D_27D4_EB4F_1656_67B1_9E37_79F9];
     let mut mixed = (before.rotate_left(29) ^ next).wrapping_mul(ODD[0]);
@@ -96,7 +96,7 @@ pub fn fold(before: Digest, next: Digest) -> Digest {
     mixed ^ (mixed >> 61)
 }
 
-/// The digest of what a list may as well not hold.
+/// The digest of a list item that is to be ignored.
 const NOTHING: Digest = 0;
 
 struct Text<'a> {
@@ -116,7 +116,7 @@ impl Text<'_> {
         }
     }
 
-    /// A unit, a tuple or a struct with its name; `b"text"` looks like one.
+    /// Digests a named unit, tuple or struct. A byte string `b"text"` is parsed the same way.
     fn named(&mut self) -> Digest {
         let length = self.rest.iter().position(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
         let (name, rest) = self.rest.split_at(length.unwrap_or(self.rest.len()));
@@ -148,7 +148,7 @@ impl Text<'_> {
         fold(4, class(self, number).into())
     }
 
-    /// An append under way, as the log sees it, is nothing to it once all its entries are overwritten: no completion counts.
+    /// Digests a pending append. If all its entries have been overwritten, it is ignored, because its completion has no effect.
     fn in_flight(&mut self) -> Digest {
         self.take(b" { sequence: ");
         let sequence = self.value();

@@ -1,8 +1,8 @@
-//! Search through all states, until nothing is left.
+//! Exhaustive search of the state space.
 //!
-//! The network only grows (see [`World`](super::world::World)), so of two states with the same nodes and history the one with
-//! more messages, and no bound nearer, can do all that the other can: only that one is looked at. Young clusters are looked at
-//! first, so that most of what leads to a state is known before it is looked at itself.
+//! The set of sent messages only grows (see [`World`](super::world::World)). Given the same nodes and history, a state therefore
+//! *covers* another if it has all of the other's messages and at least as much of every budget left. Covered states are not expanded.
+//! Young clusters are expanded first, so that most paths to a state are known before the state itself is expanded.
 
 use std::fmt;
 
@@ -12,35 +12,35 @@ use super::letters::Letters;
 use super::shorten::shorten;
 use super::world::{Event, Model, World};
 
-/// What was seen.
+/// The statistics of a search.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Explored {
-    /// States that were found, and those among them that no other covers.
+    /// Number of states found. `kept` counts those that no other state covers.
     pub found: usize,
     pub kept: usize,
-    /// Clusters that differ in a node or in history; each has the states that differ in messages and bounds.
+    /// Number of distinct combinations of nodes and history. The states of one such cluster differ only in messages and budgets.
     pub clusters: usize,
-    /// Events that led somewhere, new or not.
+    /// Number of events that changed the state, whether or not the result was new.
     pub events: usize,
-    /// New states in which an event made a node a leader, or committed something.
+    /// Number of new states in which a node became leader. `commits` counts those in which an entry was committed.
     pub leaders: usize,
     pub commits: usize,
-    /// Different nodes, messages and histories.
+    /// Numbers of distinct node states, messages and histories.
     pub parts: [usize; 3],
-    /// The most messages under way.
+    /// The largest number of messages in flight.
     pub messages: usize,
-    /// Whether nothing is left within the bounds.
+    /// Whether the search exhausted all states within the bounds.
     pub complete: bool,
 }
 
-/// What must not be, and a way there.
+/// A violated invariant and a sequence of events that leads to it.
 #[derive(Debug)]
 pub struct Violation {
     what: String,
     way: Vec<String>,
 }
 
-/// Finds up to `states_max` states from `start` on.
+/// Explores up to `states_max` states that are reachable from `start`.
 pub fn explore(model: &mut Model, start: &World, states_max: usize) -> Result<Explored, Violation> {
     let mut search = Search::new();
     let mut explored = Explored { complete: true, ..Explored::default() };
@@ -74,18 +74,18 @@ pub fn explore(model: &mut Model, start: &World, states_max: usize) -> Result<Ex
 
 struct State {
     world: World,
-    /// The world's messages, as its cluster's canonical names name them.
+    /// The world's messages under the cluster's canonical renaming.
     letters: Letters,
     origin: Option<(u32, Event)>,
-    /// Another state of the same cluster can do all that this one can.
+    /// Another state of the same cluster covers this state.
     covered: bool,
 }
 
 struct Search {
     states: Vec<State>,
-    /// Of each cluster, the states that no other covers.
+    /// For each cluster, the states that no other state covers.
     clusters: Map<Digest, Vec<u32>>,
-    /// States to look at, by age; none is younger than `youngest`.
+    /// States waiting to be expanded, indexed by age. None is younger than `youngest`.
     waiting: Vec<Vec<u32>>,
     youngest: usize,
 }
@@ -99,7 +99,7 @@ impl Search {
         &self.states[number as usize]
     }
 
-    /// Notes a state. False: another one covers it.
+    /// Adds a state to the search. Returns false if an existing state covers it.
     fn reach(&mut self, model: &Model, world: &World, origin: Option<(u32, Event)>) -> bool {
         let (cluster, letters) = model.canonical(world);
         let (left, states) = (world.left, &mut self.states);
@@ -123,7 +123,7 @@ impl Search {
         true
     }
 
-    /// The next state to look at.
+    /// Returns the next state to expand.
     fn pop(&mut self) -> Option<u32> {
         loop {
             match self.waiting.get_mut(self.youngest)?.pop() {

@@ -1,6 +1,6 @@
-//! What was seen once and has a number since: nodes, messages, and what becomes of a node when something happens to it.
+//! Interns node states and messages as numbers, and caches the transitions between node states.
 //!
-//! A node depends on nothing but itself and what it is told, so the real `Raft` runs once for each pair of the two, and a
+//! A node's next state depends only on its current state and its input. The real `Raft` therefore runs once for each such pair, and the
 //! search over whole clusters only looks up numbers.
 #![allow(clippy::disallowed_types, reason = "looked up by digest, never iterated")]
 
@@ -18,28 +18,28 @@ use super::letters::{Letter, Letters, LETTERS_MAX};
 use super::members::{Cast, Change};
 use super::node::{Node, Step};
 
-/// An entry, as far as it can differ, by its number.
+/// The number of an interned entry. Entries are distinguished by id and chain.
 pub type Held = u16;
 
-/// What happens to a node.
+/// An input to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Happening {
     Hears(Letter),
     Takes(Step),
 }
 
-/// What becomes of it.
+/// The result of an input: the node's new state and the messages that it sends.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub node: u32,
     pub sent: Letters,
 }
 
-/// A node as it once was, with what whole clusters ask of it.
+/// An interned node state, with the properties that the cluster-level search needs.
 pub struct Known {
     node: Node,
     pub digests: Vec<Digest>,
-    /// How much had happened to it when it was first seen.
+    /// The number of inputs that led to this state when it was first seen.
     pub age: usize,
     pub term: u64,
     pub disk_term: u64,
@@ -50,18 +50,18 @@ pub struct Known {
     pub commit: usize,
     pub log: Vec<Held>,
     pub disk: Vec<Held>,
-    /// Of each write under way: whether it brings a term or vote *and* entries.
+    /// For each pending write, whether it carries both a hard state and entries.
     pub writes: Vec<bool>,
-    /// The disks with a vote, as far as it knows.
+    /// The disks that are voters in this node's configuration.
     pub voters: Vec<usize>,
-    /// Of a leader: what it may be asked for.
+    /// The membership changes that can be requested, if this node leads.
     pub changes: Vec<Change>,
 }
 
-/// A message that was sent once.
+/// An interned message.
 pub struct Sent {
     pub envelope: Envelope,
-    /// What it is under each of the names. Such a number may be of a message that was never sent.
+    /// The message's class number under each renaming. The renamed message may never have been sent.
     pub classes: Vec<Letter>,
     pub from: usize,
     pub to: usize,
@@ -72,7 +72,7 @@ pub struct Everything {
     pub nodes: Vec<Known>,
     pub letters: Vec<Sent>,
     pub entries: Vec<(EntryId, Chain)>,
-    /// As what nodes may be seen: the first keeps their names.
+    /// The node renamings under which states count as equivalent. The first is the identity.
     names: Vec<Names>,
     nodes_by_digest: Map<Digest, u32>,
     letters_by_digest: Map<Digest, Letter>,
@@ -80,10 +80,10 @@ pub struct Everything {
     outcomes: Map<u64, Result<Outcome, String>>,
 }
 
-/// For keys that are digests, or as good.
+/// A hash map for keys that are digests or other plain numbers.
 pub type Map<K, V> = HashMap<K, V, BuildHasherDefault<Plain>>;
 
-/// The key's low half, spread.
+/// A cheap hasher. It uses the low half of a digest, and mixes a `u64` key with one multiplication.
 #[derive(Default)]
 pub struct Plain(u64);
 
@@ -107,7 +107,7 @@ impl Hasher for Plain {
 }
 
 impl Everything {
-    /// Nothing, seen under these names.
+    /// Creates empty tables for the given renamings.
     pub fn new(names: Vec<Names>) -> Self {
         assert_eq!(names[0], OWN_NAMES);
         let (nodes, letters, entries) = (Vec::new(), Vec::new(), Vec::new());
@@ -130,7 +130,7 @@ impl Everything {
         &self.letters[usize::from(letter)]
     }
 
-    /// What becomes of a node. Err: what does not hold afterwards; an assertion of the code under test is such a thing too.
+    /// Returns the result of giving a node an input. The error describes a violated invariant or a failed assertion in the code under test.
     pub fn outcome(&mut self, node: u32, happening: Happening) -> Result<&Outcome, String> {
         let key = u64::from(node) << 32 | u64::from(code(happening));
         if !self.outcomes.contains_key(&key) {
@@ -164,7 +164,7 @@ impl Everything {
         Ok(Outcome { node: self.number_node(node, self.node(number).age + 1), sent })
     }
 
-    /// The number of a node, to which so much has happened.
+    /// Interns a node state that was reached after `age` inputs, and returns its number.
     pub fn number_node(&mut self, node: Node, age: usize) -> u32 {
         let writes = node.writes();
         let text = text(&(&node.raft, &writes, &node.disk));
@@ -204,7 +204,7 @@ impl Everything {
         number
     }
 
-    /// The numbers of all that a disk sends, once for each disk that it may reach.
+    /// Interns the messages that a disk sends, once for each disk that they may reach.
     fn number_letters(&mut self, from: usize, asker: Option<usize>, sent: Vec<Envelope>) -> Letters {
         let mut letters = Letters::default();
         for envelope in sent {
@@ -250,9 +250,9 @@ impl Everything {
 }
 
 impl Known {
-    /// Whether a message from `sender` to this node may still change anything, if no term is higher than `last_term`. Terms on
-    /// disks do not fall. So whoever knows of a later term, durably, does not look at answers about an earlier one; who does not
-    /// lead or campaign in its durable term never will; and what could only be answered matters as the answer would.
+    /// Whether a message from `sender` can still affect this node, given that no term exceeds `last_term`. Durable terms never decrease,
+    /// so a node with a later durable term ignores replies for an earlier one, and a node that neither leads nor campaigns in its durable
+    /// term never will. A request that can only trigger a reply matters only if that reply would.
     pub fn may_mind(&self, envelope: &Envelope, sender: &Known, last_term: u64) -> bool {
         let (durable, term) = (self.disk_term, envelope.term.0);
         let in_durable = term == durable && self.term == durable;
@@ -261,7 +261,7 @@ impl Known {
             Message::PreVoteReply { .. } => term > durable || term == durable && durable < last_term,
             Message::RequestVoteReply { .. } => term > durable || in_durable && self.campaigns,
             Message::AppendReply(_) => term > durable || in_durable && self.leads,
-            // In the last term, nobody asks for another one.
+            // No node campaigns for a term after the last one.
             Message::PreVote { .. } => sender.disk_term < last_term,
             Message::RequestVote { .. } => {
                 let voted = term < durable || term == durable && self.disk_voted;

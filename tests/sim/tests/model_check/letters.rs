@@ -1,14 +1,14 @@
 //! Sets of messages.
 
-/// A message, by its number.
+/// The number of an interned message.
 pub type Letter = u16;
 
 const WORDS: usize = 16;
 
-/// Different messages in one search.
+/// Maximum number of distinct messages in one search.
 pub const LETTERS_MAX: usize = WORDS * 64;
 
-/// Which messages there are.
+/// A bit set of messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Letters([u64; WORDS]);
 
@@ -33,7 +33,7 @@ impl Letters {
         self.0.iter().zip(&other.0).all(|(own, other)| own & !other == 0)
     }
 
-    /// Ascending.
+    /// Iterates in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Letter> + '_ {
         self.0.iter().enumerate().flat_map(|(position, word)| {
             let mut left = *word;

@@ -1,4 +1,4 @@
-//! Which disks take part, how the members may change, and what a node must make of it.
+//! The disks of a search, the possible membership changes, and the membership invariants of a node.
 
 use std::sync::Arc;
 
@@ -10,29 +10,29 @@ use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId};
 
 use super::node::Node;
 
-/// Disks in one search, at most.
+/// Maximum number of disks in one search.
 pub const DISKS_MAX: usize = 4;
 
-/// The disks of a search. Each belongs to the node of its number, except the last one of [`Cast::Replaced`].
+/// The disks of a search. Disk `i` belongs to node `i`, except for the last disk of [`Cast::Replaced`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Cast {
     /// Three voters.
     #[default]
     Three,
-    /// Three voters, and node 3, which is no member yet.
+    /// Three voters, and node 3, which is not a member yet.
     ThreeAndOne,
     /// Four voters.
     Four,
-    /// Three voters, and disk 3, a second one of node 2. Disks take no time, so that each answer leaves when it is asked for.
+    /// Three voters, and disk 3, which is a second disk of node 2. Writes are instant, so every reply is sent as soon as its request arrives.
     Replaced,
 }
 
-/// What a leader may be asked for, of a disk.
+/// A membership change for one disk that can be requested from the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It becomes a learner, in place of the node's other disk.
+    /// Adds the disk as a learner, replacing its node's other disk.
     Admit(u8),
-    /// The learner gets its vote.
+    /// Promotes a learner to a voter.
     Promote(u8),
     Remove(u8),
 }
@@ -46,15 +46,15 @@ impl Cast {
         }
     }
 
-    /// Whose disk it is.
+    /// Returns the member that a disk represents.
     pub fn member(self, disk: usize) -> Member {
         let (id, incarnation) = if (self, disk) == (Self::Replaced, 3) { (2, 2) } else { (disk as u32, 1) };
         let (client_address, peer_address) = (String::new(), String::new());
         Member { id: NodeId(id), incarnation: Incarnation(incarnation), client_address, peer_address }
     }
 
-    /// The disks that a message may reach. A connection belongs to a disk (C-31), so an answer finds the one that has asked; anything
-    /// else goes to whichever disk of the node is connected then.
+    /// Returns the disks that a message may reach. A connection belongs to one disk (C-31), so a reply goes to the disk that sent the
+    /// request. Any other message may go to either disk of the node.
     pub fn receivers(self, envelope: &Envelope, asker: Option<usize>) -> impl Iterator<Item = usize> {
         let node = envelope.to;
         let is_answer = matches!(
@@ -70,13 +70,13 @@ impl Cast {
         Format { cluster: ClusterId(1), members: (0..founders).map(|disk| self.member(disk)).collect() }
     }
 
-    /// The disks with a vote.
+    /// Returns the disks that are voters.
     pub fn voters(self, configuration: &Configuration) -> Vec<usize> {
         let votes = |disk: &usize| configuration.voters.contains(&self.member(*disk));
         (0..self.disks()).filter(votes).collect()
     }
 
-    /// Every change that can follow while `leader` leads, which stays.
+    /// Returns every valid change that keeps `leader` as a voter.
     pub fn changes(self, leader: usize, current: &Configuration) -> Vec<Change> {
         let disks = (0..self.disks() as u8).filter(|disk| usize::from(*disk) != leader);
         let changes = disks.flat_map(|disk| [Change::Admit(disk), Change::Promote(disk), Change::Remove(disk)]);
@@ -88,7 +88,7 @@ impl Cast {
 }
 
 impl Change {
-    /// The configuration that it makes. None: it changes nothing, or is refused.
+    /// Returns the configuration after the change, or `None` if the change has no effect or is refused.
     pub fn after(self, cast: Cast, current: &Configuration) -> Option<Configuration> {
         let of = |disk: u8| cast.member(disk.into());
         let change = match self {
@@ -100,7 +100,7 @@ impl Change {
     }
 }
 
-/// The configurations of a log, ascending.
+/// Iterates over the configurations in a log, in index order.
 pub fn configurations(log: &[Entry]) -> impl DoubleEndedIterator<Item = (Index, Arc<Configuration>)> + '_ {
     let changes = log.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
     changes.map(|entry| {
@@ -110,8 +110,8 @@ pub fn configurations(log: &[Entry]) -> impl DoubleEndedIterator<Item = (Index, 
 }
 
 impl Node {
-    /// The newest configuration of the log counts (C-28), that of the committed part decides who is told of a removal (C-35), and
-    /// only a voter campaigns (C-30).
+    /// Checks that the node uses the newest configuration in its log (C-28), that its committed configuration, which decides on removal
+    /// notices, matches the committed log (C-35), and that it campaigns only as a voter (C-30).
     pub fn check_members(&self) -> Result<(), String> {
         let newest = |end: Index| {
             let found = configurations(&self.log).rfind(|(index, _)| *index <= end);

@@ -1,19 +1,20 @@
-//! The real `Raft`, three or four nodes of it, in *every* order of events within bounds, until nothing is left.
+//! A model checker that runs three or four real `Raft` nodes through *every* order of events within given bounds.
 //!
-//! Events are the delivery of any message that was ever sent (in any order, late, again and again, or never: there is no bound
-//! on loss, duplication and reordering), the completion of the oldest append of any node, a crash with any part of its appends
-//! written, a restart on what is durable, timeouts, heartbeats, lost connections, proposals. After each: one leader per term,
-//! matching logs, complete leaders, and nothing committed that is not durable on a majority or is ever another entry. In
-//! [`changes`] the members change, too.
+//! The events are: the delivery of any message that was ever sent (loss, duplication and reordering are unbounded), the completion of a
+//! node's oldest append, a crash with any prefix of the pending appends written followed by a restart from the durable state, timeouts,
+//! heartbeats, lost connections and proposals. After each event the checker verifies one leader per term, log matching, leader
+//! completeness, and that every committed entry is durable on a majority and never changes. [`changes`] adds membership changes.
 //!
-//! What is merged, and why nothing is lost by it: a node depends on nothing but itself and what it is told ([`known`]); a
-//! state covers those with fewer messages ([`explore`]); fields that decide nothing, moments and numbers that count only by
-//! comparison, and names of nodes that are alike at the start do not make another state ([`digest`]); an append that changes
-//! nothing on the disk is complete with the one before it ([`node`]); a message that its receiver will never look at again is
-//! forgotten ([`known::Known::may_mind`]).
+//! These reductions shrink the state space without losing any behaviour:
 //!
-//! The bounds stand below; in a run of the tests they are narrow, with `RAFTKV_MODEL=deep` wide. Each search runs to its end or
-//! fails.
+//! * A node's next state depends only on its current state and its input ([`known`]).
+//! * A state covers otherwise equal states that have fewer messages ([`explore`]).
+//! * States are merged if they differ only in irrelevant fields, in times and numbers that compare equally, or in the names of nodes
+//!   that were symmetric at the start ([`digest`]).
+//! * An append that changes nothing on disk completes together with the append before it ([`node`]).
+//! * A message that can no longer affect its receiver is dropped ([`known::Known::may_mind`]).
+//!
+//! The tests below set the bounds. They are narrow by default and wide with `RAFTKV_MODEL=deep`. A search that cannot finish fails.
 
 mod changes;
 mod digest;
@@ -33,23 +34,23 @@ use explore::{explore, Explored, Violation};
 use members::Cast;
 use world::{Bounds, Left, Model, World, ANY};
 
-/// States in one search: 3 GB.
+/// Maximum number of states in one search, which takes about 3 GB.
 const STATES_MAX: usize = 10_000_000;
 
-/// Names of three nodes.
+/// All renamings of three nodes.
 const ALL_NAMES: [Names; 6] = [OWN_NAMES, [0, 2, 1, 3], [1, 0, 2, 3], [1, 2, 0, 3], [2, 0, 1, 3], [2, 1, 0, 3]];
 
-/// A way to a start of interest.
+/// A function that builds an initial state.
 type Start = fn(&mut Model) -> World;
 
-/// Searches from a start, within bounds.
+/// Searches all states that are reachable from `start` within `bounds`.
 fn search(start: Start, bounds: Bounds, commit_notice: Span) -> Result<Explored, Violation> {
-    // Nodes that are alike at the start: whatever happens to one may happen to the other.
+    // Find the nodes that are symmetric at the start. Any event at one of them is also possible at the others.
     let mut model = Model::new(bounds, commit_notice, &ALL_NAMES);
     let world = start(&mut model);
     let digests: Vec<_> = model.digests(&world).collect();
     let alike = ALL_NAMES.iter().zip(&digests).filter(|(_, digest)| **digest == digests[0]);
-    // An entry that changes the members has names in its body, and so in the chain: then every node keeps its own.
+    // A configuration entry has node ids in its body, and hence in the chain. Nodes cannot be renamed in searches with such entries.
     let changes = model.known.cast != Cast::Three || bounds.left.changes > 0;
     let names: Vec<Names> = alike.map(|(names, _)| *names).take(if changes { 1 } else { ALL_NAMES.len() }).collect();
     let mut model = Model::new(bounds, commit_notice, &names);
@@ -57,7 +58,7 @@ fn search(start: Start, bounds: Bounds, commit_notice: Span) -> Result<Explored,
     explore(&mut model, &world, STATES_MAX)
 }
 
-/// Looks at everything within the narrow bounds, and within the wide ones if the environment says so. What was seen last.
+/// Searches within the narrow bounds, and with `RAFTKV_MODEL=deep` also within the wide bounds. Returns the last search's statistics.
 fn holds(name: &str, start: Start, narrow: Bounds, wide: &[Bounds]) -> Explored {
     let deep = std::env::var("RAFTKV_MODEL").is_ok_and(|depth| depth == "deep");
     let mut seen = Explored::default();
@@ -79,14 +80,14 @@ fn formed(model: &mut Model) -> World {
     model.formed(Cast::Three)
 }
 
-/// Node 0 leads term 1; its first entry is on its way.
+/// Node 0 leads term 1, and its first entry is in flight.
 fn led(model: &mut Model) -> World {
     let mut world = model.formed(Cast::Three);
     starts::elect(model, &mut world, 0, &[0, 1, 2]);
     world
 }
 
-/// That entry is committed on nodes 0 and 1; node 2 knows nothing.
+/// The leader's first entry is committed on nodes 0 and 1. Node 2 has not received it.
 fn committed(model: &mut Model) -> World {
     let mut world = led(model);
     starts::replicate(model, &mut world, &[0, 1]);
@@ -101,7 +102,7 @@ fn figure_8(model: &mut Model) -> World {
     world
 }
 
-/// Nothing but messages and completions.
+/// A budget that allows only message deliveries and write completions.
 const QUIET: Left = Left { timeouts: 0, heartbeats: 0, crashes: 0, reconnects: 0, changes: 0 };
 
 #[test]
@@ -152,7 +153,7 @@ fn the_start_is_what_it_is_meant_to_be() {
     assert_eq!((model.commits(&other), model.leaders(&other)), (1, 1), "the first entry");
 }
 
-/// It must see what it is for.
+/// Checks that the model checker finds planted bugs.
 #[cfg(debug_assertions)]
 mod sabotage {
     use engine::sabotage::{arm, Bug};

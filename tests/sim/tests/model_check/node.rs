@@ -1,4 +1,4 @@
-//! One node: the real `Raft`, its disk, and what can happen to it.
+//! One node of the model: the real `Raft`, its disk, and the events that affect it.
 
 use std::collections::VecDeque;
 
@@ -14,65 +14,65 @@ use protocol::{Entry, EntryId, EntryKind, NodeId, Sequence, SessionId, UserId};
 use super::digest::{HEARTBEAT, LONG, NOTICE, PATIENCE};
 use super::members::{configurations, Cast, Change};
 
-/// What can happen to a node beside a message.
+/// An event at a node other than the arrival of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The oldest append is durable.
+    /// The oldest pending append becomes durable.
     Persist,
-    /// The process ends, with so many of its appends written, and if `meta` the next one's term and vote (C-7); it starts on
-    /// what is durable.
+    /// The process crashes and restarts from its durable state. The first `written` pending writes survive, and if `meta` is set, so do
+    /// the term and vote of the next write (C-7).
     Crash {
         written: u8,
         meta: bool,
     },
-    /// It hears nothing for long: it does what it does by itself. Appends under way have got on meanwhile.
+    /// All timers fire after a long silence. The disk has made progress meanwhile.
     Timeout,
-    /// The same, and the disk hangs (C-13).
+    /// Like `Timeout`, but the disk hangs (C-13).
     TimeoutOnHungDisk,
-    /// It hears nothing for long enough to lose faith in its leader, and does not move yet.
+    /// Enough time passes for the node to stop trusting its leader, but no timer fires yet.
     Silence,
-    /// A leader's heartbeat; a candidate asks again.
+    /// A leader sends heartbeats, or a candidate repeats its vote requests.
     Heartbeat,
-    /// The time that a risen commit index waits has passed.
+    /// The delay before announcing a new commit index has passed.
     Notice,
     Propose,
-    /// The leader is asked for other members.
+    /// The leader receives a request for a membership change.
     Change(Change),
-    /// The connection with a peer is lost, and there is another one.
+    /// The connection to a peer is lost and established again.
     Reconnect(u8),
 }
 
-/// What the nodes of a search have in common.
+/// The settings shared by all nodes of a search.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
     pub cast: Cast,
-    /// How long a risen commit index waits for a message that goes anyway.
+    /// How long a new commit index waits for a message to piggyback on.
     pub commit_notice: Span,
-    /// Disks take no time: no append is ever under way.
+    /// Disk writes complete instantly, so no append is ever pending.
     pub is_prompt: bool,
 }
 
 #[derive(Clone)]
 pub struct Node {
     pub setting: Setting,
-    /// The number of its disk.
+    /// The number of the node's disk.
     pub id: usize,
     pub raft: Raft,
     pub clock: Time,
-    /// As it was handed over.
+    /// The log as handed to the disk, including pending appends.
     pub log: Vec<Entry>,
     appends: VecDeque<Append>,
     pub disk: Disk,
 }
 
-/// An append under way that changes the disk, with all that leaves when it is complete: those behind it that change nothing
-/// are complete with it.
+/// A pending append that changes the disk, with the messages that are sent when it completes. Following appends that change nothing
+/// complete together with it.
 #[derive(Clone, Debug)]
 pub struct Write {
     pub sequence: AppendSequence,
     pub hard_state: Option<HardState>,
     pub entries: Vec<EntryId>,
-    /// What leaves with an earlier one is not named again: it is under way from then on.
+    /// The messages waiting for this write. Those that an earlier write already sends are omitted, since they stay in flight.
     waiting: Vec<Envelope>,
 }
 
@@ -83,7 +83,7 @@ pub struct Disk {
 }
 
 impl Node {
-    /// As it starts on a disk.
+    /// Starts a node from the contents of a disk.
     pub fn boot(setting: Setting, id: usize, clock: Time, disk: Disk) -> Self {
         let raft = Raft::new(clock, settings(setting, id), disk.recovered(setting.cast));
         let (log, appends) = (disk.log.clone(), VecDeque::new());
@@ -94,7 +94,7 @@ impl Node {
         matches!(self.raft.role(), Role::PreCandidate(_) | Role::Candidate(_))
     }
 
-    /// The appends under way.
+    /// Returns the pending writes.
     pub fn writes(&self) -> Vec<Write> {
         let mut writes: Vec<Write> = Vec::new();
         for append in &self.appends {
@@ -112,12 +112,12 @@ impl Node {
         writes
     }
 
-    /// A message arrives. Err: why that cannot be.
+    /// Delivers a message. The error describes a violated invariant.
     pub fn hear(&mut self, envelope: Envelope, sent: &mut Vec<Envelope>) -> Result<(), String> {
         self.step(Span::ZERO, Input::Message(envelope), sent)
     }
 
-    /// Something else happens. Err: why that cannot be.
+    /// Applies an event other than a message. The error describes a violated invariant.
     pub fn take(&mut self, step: Step, sent: &mut Vec<Envelope>) -> Result<(), String> {
         match step {
             Step::Persist => self.persist(sent),
@@ -125,7 +125,7 @@ impl Node {
             Step::Timeout => {
                 self.clock += LONG;
                 if let Some(append) = self.appends.front() {
-                    // As if the one before it had been completed just now.
+                    // Show disk progress by reporting the previous append as completed just now.
                     let sequence = AppendSequence(append.sequence.0 - 1);
                     self.raft.step(self.clock, Input::Persisted { sequence, queue_us: 0, sync_us: 0 });
                 }
@@ -191,7 +191,7 @@ impl Node {
         self.settle(sent)
     }
 
-    /// Takes everything that follows from the inputs.
+    /// Processes all output that results from the inputs so far.
     fn settle(&mut self, sent: &mut Vec<Envelope>) -> Result<(), String> {
         let (id, mut ready) = (self.id, Ready::default());
         loop {
@@ -213,7 +213,7 @@ impl Node {
             let Some(last) = ready.committed.last() else { break };
             self.raft.applied(last.header.id.index);
         }
-        // What changes nothing on the disk only lets messages go, and those may be late and lost: so it is complete at once.
+        // An append that changes nothing only releases messages, which may be delayed or lost anyway, so complete it at once.
         if self.appends.front().is_some_and(|append| self.setting.is_prompt || !changes(append)) {
             return self.persist(sent);
         }
@@ -225,7 +225,7 @@ fn changes(append: &Append) -> bool {
     append.hard_state.is_some() || !append.entries.is_empty()
 }
 
-/// Writes entries over a log (C-1).
+/// Writes entries to a log, replacing the suffix from their first index on (C-1).
 fn replace(log: &mut Vec<Entry>, entries: &[Entry]) {
     if let Some(first) = entries.first() {
         log.truncate(first.header.id.index.previous().0 as usize);
@@ -272,7 +272,7 @@ fn settings(setting: Setting, id: usize) -> Settings {
             election_timeout_min: PATIENCE,
             heartbeat: HEARTBEAT,
             commit_notice,
-            // One entry a message: the less at once, the more can come between.
+            // One entry per message allows the most interleavings.
             append_bytes_max: 1,
             inflight_bytes_max: 1 << 20,
             inflight_messages_max: 2,

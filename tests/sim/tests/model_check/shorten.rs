@@ -1,9 +1,9 @@
-//! A way to a violation, without what it does not need.
+//! Minimises the sequence of events that leads to a violation.
 
 use super::world::{Event, Model, World};
 
-/// Leaves out ever smaller parts of the way while something is violated at its end; says what. The search goes far before it
-/// goes wide, so the way that it found is long.
+/// Removes successively smaller chunks of events while the path still leads to a violation, and returns the path and the violation.
+/// The search tends to go deep first, so the paths that it finds are long.
 pub fn shorten(model: &mut Model, start: &World, mut way: Vec<Event>) -> (Vec<Event>, String) {
     let (_, mut what) = follow(model, start, &way).expect("the way leads to a violation");
     let mut part = way.len();
@@ -25,7 +25,7 @@ pub fn shorten(model: &mut Model, start: &World, mut way: Vec<Event>) -> (Vec<Ev
     (way, what)
 }
 
-/// Up to where the way can be gone, and what is violated there. None: it cannot be gone, or nothing is violated.
+/// Replays events and returns how many led to a violation, with its description. `None` if an event is impossible or nothing is violated.
 fn follow(model: &mut Model, start: &World, way: &[Event]) -> Option<(usize, String)> {
     let (mut world, mut next, mut possible) = (*start, World::default(), Vec::new());
     for (position, event) in way.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Ways to a start of interest. They cost nothing of the bounds.
+//! Helpers that build initial states. Their events are not charged to the search's budget.
 
 use protocol::message::{Envelope, Message};
 
@@ -7,8 +7,8 @@ use super::members::Change;
 use super::node::Step;
 use super::world::{Event, Left, Model, World, ANY};
 
-/// Makes a node the leader with the help of some; nobody else hears of it, and all is lost that was under way but what the new
-/// leader sends first.
+/// Elects `leader` with the votes of the `reachable` nodes, without contacting the others. Drops all messages in flight except the new
+/// leader's first appends.
 pub fn elect(model: &mut Model, world: &mut World, leader: usize, reachable: &[usize]) {
     let left = std::mem::replace(&mut world.left, Left { timeouts: ANY, ..Left::default() });
     world.network = Letters::default();
@@ -30,7 +30,7 @@ pub fn elect(model: &mut Model, world: &mut World, leader: usize, reachable: &[u
     panic!("node {leader} is not elected");
 }
 
-/// Everything arrives among some nodes. A heartbeat sends it once more.
+/// Sends heartbeats and delivers all messages among the `reachable` nodes, twice. Then drops all other messages.
 pub fn replicate(model: &mut Model, world: &mut World, reachable: &[usize]) {
     let left = std::mem::replace(&mut world.left, Left { heartbeats: ANY, ..Left::default() });
     for _ in 0..2 {
@@ -45,7 +45,7 @@ pub fn replicate(model: &mut Model, world: &mut World, reachable: &[usize]) {
     world.left = left;
 }
 
-/// The leader appends other members; it has them on its disk, and nobody else hears of them.
+/// Makes the leader append a membership change and persist it, without delivering it to any other node.
 pub fn change(model: &mut Model, world: &mut World, leader: usize, change: Change) {
     let left = std::mem::replace(&mut world.left, Left { changes: ANY, ..Left::default() });
     step(model, world, leader, Step::Change(change));
@@ -53,21 +53,21 @@ pub fn change(model: &mut Model, world: &mut World, leader: usize, change: Chang
     world.left = left;
 }
 
-/// The leader speaks to everybody; that is under way.
+/// Makes the leader send a heartbeat to all peers, and leaves the messages in flight.
 pub fn speak(model: &mut Model, world: &mut World, leader: usize) {
     let left = std::mem::replace(&mut world.left, Left { heartbeats: ANY, ..Left::default() });
     step(model, world, leader, Step::Heartbeat);
     world.left = left;
 }
 
-/// These have not heard their leader for long.
+/// Lets enough time pass for `followers` to stop trusting their leader.
 pub fn silence(model: &mut Model, world: &mut World, followers: &[usize]) {
     let left = std::mem::replace(&mut world.left, Left { timeouts: ANY, ..Left::default() });
     followers.iter().for_each(|id| step(model, world, *id, Step::Silence));
     world.left = left;
 }
 
-/// A leader has heard nobody for long, and follows.
+/// Makes a leader step down after a long silence from its followers.
 pub fn step_down(model: &mut Model, world: &mut World, leader: usize) {
     let left = std::mem::replace(&mut world.left, Left { timeouts: ANY, ..Left::default() });
     step(model, world, leader, Step::Timeout);

@@ -1,4 +1,4 @@
-//! Some nodes, the messages under way, and what must always hold.
+//! A state of the model (nodes and messages in flight) and its invariants.
 
 use std::fmt;
 
@@ -12,22 +12,22 @@ use super::letters::{Letter, Letters};
 use super::members::{Cast, DISKS_MAX};
 use super::node::{Disk, Node, Setting, Step};
 
-/// As often as anybody likes.
+/// An unlimited budget.
 pub const ANY: u8 = u8::MAX;
 
-/// How much of everything there may be, on any way. Messages may be late and lost without any bound.
+/// The limits on any path of a search. Message delay and loss are always unbounded.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Bounds {
-    /// No campaign for a higher term.
+    /// The highest term for which a node may campaign.
     pub term: u64,
-    /// No command behind this index. The entry with which a term begins may lie one behind, and so may each change of the members.
+    /// The highest index for a command. A leader's first entry and each membership change may exceed it by one.
     pub index: u64,
-    /// Appends of a node under way that change its disk: what would make another one waits, or is lost. 0: disks take no time.
+    /// Maximum number of pending writes per node. An event that would add another is delayed or lost. If 0, writes complete instantly.
     pub writes: usize,
     pub left: Left,
 }
 
-/// How often each of these may still happen.
+/// The remaining budget for each kind of event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Left {
     /// Timeouts and silences.
@@ -35,40 +35,40 @@ pub struct Left {
     pub heartbeats: u8,
     pub crashes: u8,
     pub reconnects: u8,
-    /// Of the members.
+    /// Membership changes.
     pub changes: u8,
 }
 
-/// What can happen next.
+/// A transition of the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A message arrives; a copy stays under way.
+    /// A message arrives, and a copy of it stays in flight.
     Deliver(Letter),
-    /// Something else happens to a node.
+    /// An event other than a message occurs at a node.
     Step { node: u8, step: Step },
 }
 
-/// A cluster, by numbers that [`Model`] knows.
+/// The state of a cluster, expressed in numbers that [`Model`] has interned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct World {
-    /// One for each disk of the [`Cast`].
+    /// One node state for each disk of the [`Cast`].
     pub nodes: [u32; DISKS_MAX],
     pub history: u32,
     pub left: Left,
-    /// All that was ever sent and can still matter: any of it may arrive at any time, again and again, or never.
+    /// Every message that was sent and can still matter. Each may arrive at any time, repeatedly or never.
     pub network: Letters,
 }
 
-/// What was, and must stay so.
+/// The past facts that later states must not contradict.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct History {
-    /// Who led each term.
+    /// The leader of each term.
     led: Vec<Option<usize>>,
-    /// What was seen committed, from index 1 on, and in which term it was seen first.
+    /// The committed entries from index 1 on, each with the term in which it was first seen committed.
     committed: Vec<(Held, u64)>,
 }
 
-/// All that can be said about worlds.
+/// The transitions and invariants of the model, and its interned states.
 pub struct Model {
     pub known: Everything,
     bounds: Bounds,
@@ -78,7 +78,7 @@ pub struct Model {
 }
 
 impl Model {
-    /// Worlds within bounds, in which nodes may be seen under these names.
+    /// Creates a model with the given bounds, in which states are equivalent under the renamings in `names`.
     pub fn new(bounds: Bounds, commit_notice: Span, names: &[Names]) -> Self {
         let (histories, histories_by_digest) = (Vec::new(), Map::default());
         let known = Everything::new(names.to_vec());
@@ -107,7 +107,7 @@ impl Model {
         self.history(world).committed.len()
     }
 
-    /// All nodes that take part.
+    /// Iterates over the nodes of a world.
     fn nodes<'a>(&'a self, world: &'a World) -> impl Iterator<Item = &'a Known> {
         world.nodes.iter().take(self.known.cast.disks()).map(|node| self.known.node(*node))
     }
@@ -116,17 +116,17 @@ impl Model {
         &self.histories[world.history as usize].0
     }
 
-    /// How much has happened to its nodes, about.
+    /// Returns roughly how many inputs the world's nodes have processed.
     pub fn age(&self, world: &World) -> usize {
         self.nodes(world).map(|node| node.age).sum()
     }
 
-    /// How many different histories there were.
+    /// Returns the number of distinct histories seen.
     pub fn histories(&self) -> usize {
         self.histories.len()
     }
 
-    /// The digest of nodes and history under each of the names.
+    /// Returns the digest of the nodes and the history under each renaming.
     pub fn digests<'a>(&'a self, world: &'a World) -> impl Iterator<Item = Digest> + 'a {
         (0..self.known.names().len()).map(move |position| {
             let nodes = self.nodes(world).map(|node| node.digests[position]);
@@ -134,14 +134,14 @@ impl Model {
         })
     }
 
-    /// Of all worlds that differ in names only, one: its nodes and history, and its messages.
+    /// Returns the canonical form among all renamings of a world: the digest of its nodes and history, and its messages.
     pub fn canonical(&self, world: &World) -> (Digest, Letters) {
         let digests = self.digests(world).enumerate();
         let (position, digest) = digests.min_by_key(|(_, digest)| *digest).expect("nodes have names");
         (digest, world.network.iter().map(|letter| self.known.letter(letter).classes[position]).collect())
     }
 
-    /// Everything that can happen next.
+    /// Fills `events` with all events that are possible in `world`.
     pub fn events(&self, world: &World, events: &mut Vec<Event>) {
         events.clear();
         events.extend(world.network.iter().map(Event::Deliver));
@@ -187,8 +187,8 @@ impl Model {
         }
     }
 
-    /// Lets something happen to `before`, which makes `after`. False: it leads nowhere new, since nothing happened but that a
-    /// message is gone, or a bound is nearer; all of it may as well be late. Err: what does not hold afterwards.
+    /// Applies `event` to `before` and stores the result in `after`. Returns false if the event changes nothing but a budget or would
+    /// exceed the bound on writes; such an event can equally be delayed. The error describes a violated invariant.
     pub fn take(&mut self, before: &World, event: Event, after: &mut World) -> Result<bool, String> {
         let (id, happening) = match event {
             Event::Deliver(letter) => (self.known.letter(letter).to, Happening::Hears(letter)),
@@ -223,7 +223,7 @@ impl Model {
         });
     }
 
-    /// What an event is, in words.
+    /// Describes an event for a counterexample.
     pub fn describe(&self, event: Event) -> String {
         let letter = match event {
             Event::Step { node, step } => return format!("node {node}: {step:?}"),
@@ -308,8 +308,8 @@ impl Model {
         Ok(())
     }
 
-    /// A node is the first one to commit the entry at a position. It is durable on a majority of the voters, and no later leader lacks
-    /// it: the quorum that elected one and that of the commit have a node in common, whatever members each counts with.
+    /// Checks an entry that `node` is the first to commit. It must be durable on a majority of the voters, and no later leader may lack it,
+    /// because an election quorum and the commit quorum overlap whichever configurations they use.
     fn check_quorum(&self, world: &World, node: &Known, position: usize) -> Result<(), String> {
         let entry = node.log.get(position);
         let holds = |voter: &&usize| self.known.node(world.nodes[**voter]).disk.get(position) == entry;
@@ -359,7 +359,7 @@ impl fmt::Display for Bounds {
 }
 
 impl Left {
-    /// Whether everything may happen at least as often as with `other`.
+    /// Whether every budget is at least as large as in `other`.
     pub fn covers(&self, other: &Self) -> bool {
         self.amounts().iter().zip(other.amounts()).all(|(own, other)| *own >= other)
     }

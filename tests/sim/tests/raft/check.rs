@@ -1,4 +1,4 @@
-//! What must hold after each step, whatever happened (paper figure 3, and the durability rules of C-7, C-10, C-11, C-18).
+//! The invariants checked after each step: figure 3 of the Raft paper and the durability rules C-7, C-10, C-11 and C-18.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,15 @@ use super::node::Node;
 
 #[derive(Debug, Default)]
 pub struct Checker {
-    /// Who led which term.
+    /// The leader of each term.
     pub leaders: BTreeMap<Term, NodeId>,
-    /// Every entry that ever was handed to a disk: the chain covers all before it, so this is log matching.
+    /// The chain of every entry ever handed to a disk. A chain covers all earlier entries, so comparing chains checks log matching.
     chains: BTreeMap<EntryId, Chain>,
-    /// What was committed, and the term of whoever first knew.
+    /// The committed entries, each with the term of the first node that saw it committed.
     pub committed: Vec<(EntryId, Term)>,
-    /// Each node's commit index and term as last seen, in this life.
+    /// Each node's last observed commit index, term and process generation.
     seen: BTreeMap<NodeId, (Index, Term, u64)>,
-    /// Reads under way: who was asked, and the commit index at that moment.
+    /// Pending reads by token, each with its node and the cluster's commit index at the time of the request.
     pub asked: BTreeMap<u64, (u32, Index)>,
 }
 
@@ -32,7 +32,7 @@ impl Checker {
         assert_eq!(known, chain, "log matching: {id:?} is two different entries");
     }
 
-    /// After a node was run.
+    /// Checks a node after it has taken a step.
     pub fn node(&mut self, node: &Node, all: &[Node]) {
         let Some(raft) = &node.raft else { return };
         let id = node.settings.id;
@@ -48,7 +48,7 @@ impl Checker {
         assert!(raft.applied_index() <= commit && commit <= raft.last().index, "node {id}: applied <= commit <= last");
         assert!(raft.durable_index() <= node.durable.last().index, "node {id} calls durable what is not");
         let durable = raft.durable_index();
-        // While a restart of the log is on its way to the disk, what was committed before it is durable.
+        // Skip this while a log restart is being written. The entries committed before the restart are durable.
         if durable >= node.handed.base.id.index && durable >= node.durable.base.id.index {
             let (on_disk, handed) = (node.durable.position(durable), node.handed.position(durable));
             assert_eq!(on_disk, handed, "node {id}: what counts as durable is on disk");
@@ -72,7 +72,7 @@ impl Checker {
         if !news {
             return;
         }
-        // Leader completeness: whatever was committed in an earlier term.
+        // Leader completeness: the leader holds every entry committed in an earlier term.
         for (index, (entry, _)) in self.committed.iter().enumerate().filter(|(_, (_, by))| *by < term) {
             let index = Index(index as u64 + 1);
             if index >= node.handed.base.id.index {
@@ -85,11 +85,11 @@ impl Checker {
     fn committed_prefix(&mut self, node: &Node, raft: &Raft, term: Term, all: &[Node]) {
         let (id, commit) = (node.settings.id, raft.commit_index());
         for index in self.top().0 + 1..=commit.0 {
-            // In the log, or in the snapshot that has taken its place.
+            // The entry is in the log, or in the snapshot that replaced it.
             let applied = || node.applied.get(usize::try_from(index - 1).expect("small"));
             let entry = node.handed.at(Index(index)).or_else(applied).expect("committed entries are here").header.id;
             self.committed.push((entry, term));
-            // Whoever knows first is the leader, which counts by the members in force.
+            // The first node to see a commit is the leader, which counts with its active configuration.
             let configuration = raft.configuration();
             let counts = |node: &&Node| configuration.is_voter(node.settings.id) && node.holds(entry);
             let holders = all.iter().filter(counts).count();
@@ -109,7 +109,7 @@ impl Checker {
         }
     }
 
-    /// A message leaves: what it says must already be on its sender's disk.
+    /// Checks that the state reported by an outgoing message is already on its sender's disk.
     pub fn leaves(&self, envelope: &Envelope, all: &[Node]) {
         let sender = &all[envelope.from.0 as usize];
         let disk = &sender.durable.hard_state;
@@ -153,7 +153,7 @@ impl Checker {
         assert!(disk.term >= term, "speaks in a term that is not durable: {envelope:?}");
     }
 
-    /// A read index covers everything that was committed when it was asked for (C-18).
+    /// Checks that a read index covers every entry that was committed when the read was requested (C-18).
     pub fn read_answered(&mut self, node: NodeId, read: &ReadState) {
         let (_, asked) = self.asked.remove(&read.token).expect("each read is answered once");
         if let Ok(index) = read.result {

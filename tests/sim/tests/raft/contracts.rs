@@ -1,4 +1,4 @@
-//! The schedules of `docs/contracts.md` that concern the core, one by one.
+//! Tests for the counterexamples in `docs/contracts.md` that concern the Raft core.
 
 use engine::raft::{Input, ProposeError};
 use engine::time::Span;
@@ -13,7 +13,7 @@ fn grants(mail: &[Envelope], term: u64) -> usize {
     mail.iter().filter(|envelope| envelope.message == granted && envelope.term == Term(term)).count()
 }
 
-/// Power is lost before, in, and after the write of a vote: two candidates of that term never both get it.
+/// Two candidates of one term never both get the vote, whether power is lost before, during or after the vote is written.
 #[test]
 fn c07_one_vote_per_term_across_power_cuts() {
     for survives in [None, Some(0), Some(9)] {
@@ -35,7 +35,7 @@ fn c07_one_vote_per_term_across_power_cuts() {
     }
 }
 
-/// Entries of a new term travel with the term, in one append, so that no replay finds them without it.
+/// Entries of a new term are written in the same append as the term, so recovery never finds them without it.
 #[test]
 fn c07_the_term_is_written_with_its_entries() {
     let mut net = Net::lone(3, Image::of_terms(&[1]));
@@ -49,7 +49,7 @@ fn c07_the_term_is_written_with_its_entries() {
     assert_eq!(net.node(0).pending[1].1.hard_state, None, "all others cost one sync");
 }
 
-/// Entries that do not continue the chain are not taken; logs whose chains differ at one id stop the node.
+/// Entries that do not continue the chain are rejected. The node stops if two logs have different chains at the same entry id.
 #[test]
 fn c08_the_chain_is_verified() {
     let log = Image::of_terms(&[1, 1, 1, 1]);
@@ -72,7 +72,7 @@ fn c08_the_chain_is_verified() {
     let mut net = Net::lone(3, Image::of_terms(&[1]));
     net.say(1, 0, 1, broken(0, true));
     assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains("chains differ")));
-    // The same id, and another entry behind it.
+    // A different entry with the same id.
     let mut other = Image::of_terms(&[1]);
     let mut entry = log.entries[1].clone();
     entry.header.log_time = LogTime(77);
@@ -83,7 +83,7 @@ fn c08_the_chain_is_verified() {
     assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains("chains differ")));
 }
 
-/// The schedule of C-10: (1,5) in flight, overwritten by (2,5), appended again as (1,5) under term 3.
+/// The counterexample of C-10: (1,5) is being written, is overwritten by (2,5), and is appended again as (1,5) in term 3.
 #[test]
 fn c10_the_first_completion_moves_nothing() {
     let (one, two, three) = (Image::of_terms(&[1; 5]), Image::of_terms(&[1, 1, 1, 1, 2]), Image::of_terms(&[1; 5]));
@@ -110,7 +110,7 @@ fn last_reply(mail: &[Envelope]) -> protocol::message::AppendReply {
     replies.expect("a reply")
 }
 
-/// The schedule of C-11: a durable divergent tail to (10,t2), agreement with the t3 leader up to 5, asked with prev = 5.
+/// The counterexample of C-11: the log has a durable divergent tail up to (10,t2), matches the t3 leader up to 5, and gets prev = 5.
 #[test]
 fn c11_a_divergent_tail_is_not_acknowledged() {
     let leader = Image::of_terms(&[1, 1, 1, 1, 1, 3, 3, 3, 3, 3]);
@@ -121,7 +121,7 @@ fn c11_a_divergent_tail_is_not_acknowledged() {
     assert_eq!(net.commit(0), 5);
 }
 
-/// What was verified against one leader is nothing to the next: the mark starts at 0 in each term.
+/// Entries verified against one leader do not count for the next: the matched index restarts at 0 in each term.
 #[test]
 fn c11_matched_starts_anew_in_each_term() {
     let log = Image::of_terms(&[1, 1, 2, 2]);
@@ -143,8 +143,8 @@ fn appends(net: &mut Net, puppet: u32) -> Vec<protocol::message::AppendEntries> 
     appends.collect()
 }
 
-/// A probing peer gets one checked AppendEntries, repeated each heartbeat; other rounds reach it as flagged heartbeats,
-/// whose commit index is at most what it has acknowledged, and which raise no mark.
+/// A peer that is being probed gets one AppendEntries with a consistency check per heartbeat interval. Other rounds reach it as flagged
+/// heartbeats, which do not raise its matched index and whose commit index is capped at the index it has acknowledged.
 #[test]
 fn c12_heartbeats_to_probing_peers() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |_| {});
@@ -167,7 +167,7 @@ fn c12_heartbeats_to_probing_peers() {
     }
     net.settle();
     assert_eq!(net.commit(0), 7);
-    // The receiving side: an echo, and no mark.
+    // The receiver echoes the round without raising its matched index.
     let mut net = Net::lone(3, Image::of_terms(&[1, 1, 1]));
     net.say(1, 0, 2, heartbeat(5, 3));
     net.settle();
@@ -175,7 +175,7 @@ fn c12_heartbeats_to_probing_peers() {
     assert_eq!((marks.round.0, marks.matched, net.commit(0)), (5, Index(0), 0));
 }
 
-/// A full window holds entries back and never a round; the peer's echoes keep the leader.
+/// A full window delays entries but never a heartbeat round, so the peer's echoes keep the leader in office.
 #[test]
 fn c12_a_full_window_never_holds_heartbeats() {
     let mut net = Net::lone_leader(3, Image::default(), |settings| settings.tuning.inflight_messages_max = 2);
@@ -216,8 +216,8 @@ fn c12_a_round_is_echoed_at_once() {
     assert!(net.mail(1).is_empty(), "no mark rose");
 }
 
-/// When each node of a cluster begins a campaign after its leader's connection was lost, in milliseconds. All other
-/// messages are lost.
+/// Returns the times in milliseconds at which each follower begins a campaign after losing its connection to the leader. All other
+/// messages are dropped.
 fn attempts(n: u32, span: u64) -> Vec<Vec<u64>> {
     let mut net = Net::cluster(n);
     net.elect(0);
@@ -239,7 +239,7 @@ fn attempts(n: u32, span: u64) -> Vec<Vec<u64>> {
     attempts.split_off(1)
 }
 
-/// Whoever loses the leader's connection asks by rank, again three times after 50 to 100 ms, and then no more than usual.
+/// Nodes that lose the leader's connection campaign in rank order, retry three times after 50 to 100 ms, and then use the normal timeout.
 #[test]
 fn c15_rank_and_retries() {
     for (rank, times) in (0..).zip(attempts(7, 999)) {
@@ -251,7 +251,7 @@ fn c15_rank_and_retries() {
     }
 }
 
-/// A lost connection clears "has a leader" at once, for PreVotes and votes; granting one postpones the own attempt.
+/// A lost connection to the leader allows PreVotes and votes at once. Granting one postpones the node's own campaign.
 #[test]
 fn c15_a_lost_connection_clears_the_leader() {
     let mut net = Net::lone(3, Image::default());
@@ -275,7 +275,7 @@ fn c15_a_lost_connection_clears_the_leader() {
     assert_eq!(net.raft(0).campaigns(), 1);
 }
 
-/// The leader is heard again before the early attempt: there is none.
+/// The early campaign is cancelled if a message from the leader arrives first.
 #[test]
 fn c15_a_leader_that_is_back_ends_the_attempt() {
     let mut net = Net::lone(3, Image::default());
@@ -288,7 +288,7 @@ fn c15_a_leader_that_is_back_ends_the_attempt() {
     assert_eq!((net.raft(0).campaigns(), net.raft(0).leader()), (0, Some(NodeId(1))));
 }
 
-/// A link that flaps, at any rhythm, does not depose a leader that a quorum hears, and raises no term.
+/// A flapping link neither deposes a leader that reaches a quorum nor raises any term, at any flap rate.
 #[test]
 fn c15_a_flapping_link_deposes_nobody() {
     for down in [1, 10, 30, 200] {
@@ -333,7 +333,7 @@ fn c15_boot() {
     assert_eq!(net.raft(0).campaigns(), 1);
 }
 
-/// The first entry of each term is a no-op, and before it is committed the new leader commits and reads nothing.
+/// The first entry of each term is a no-op. Until it is committed, the new leader commits nothing else and serves no reads.
 #[test]
 fn c29_nothing_before_an_entry_of_the_own_term_is_committed() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1]), |_| {});
@@ -348,7 +348,7 @@ fn c29_nothing_before_an_entry_of_the_own_term_is_committed() {
     assert_eq!(net.commit(0), 3);
 }
 
-/// Log time follows elapsed time within a tenth, whatever the wall clocks of successive leaders say, and never runs back.
+/// Log time follows elapsed time to within a tenth and never decreases, whatever the wall clocks of successive leaders show.
 #[test]
 fn c25_log_time_across_leaders_and_wall_clocks() {
     const HOUR_MS: u64 = 3_600_000;
@@ -383,7 +383,7 @@ fn c25_log_time_across_leaders_and_wall_clocks() {
     assert!(times.is_sorted());
 }
 
-/// A leader's uncommitted bytes have a bound, and commits make room again.
+/// A leader's uncommitted bytes are bounded, and commits free up capacity.
 #[test]
 fn c26_uncommitted_bytes_are_bounded() {
     let mut net = Net::lone_leader(3, Image::default(), |settings| settings.tuning.uncommitted_bytes_max = 10 * 164);
@@ -401,7 +401,7 @@ fn c26_uncommitted_bytes_are_bounded() {
     net.propose_bytes(0, body).expect("room again");
 }
 
-/// What the followers have committed still waits for the leader's own slow disk, in its memory: that is bounded, too.
+/// Entries committed by the followers stay in the leader's memory until its own slow disk has them. These bytes are bounded too.
 #[test]
 fn c26_bytes_that_wait_for_the_own_disk_are_bounded() {
     let mut net = Net::lone_leader(3, Image::default(), |settings| settings.tuning.uncommitted_bytes_max = 10 * 164);
@@ -423,7 +423,7 @@ fn c26_bytes_that_wait_for_the_own_disk_are_bounded() {
     net.propose_bytes(0, body).expect("room again");
 }
 
-/// Each heartbeat's echo comes after the next one was sent.
+/// Each heartbeat's echo arrives after the next heartbeat was sent.
 #[test]
 fn c51_log_time_goes_on_where_a_round_trip_takes_longer_than_a_heartbeat() {
     let mut net = Net::cluster(3);
@@ -434,7 +434,7 @@ fn c51_log_time_goes_on_where_a_round_trip_takes_longer_than_a_heartbeat() {
     net.run(ET.times(3));
     let before = log_time(&net);
     net.run(ET.times(20));
-    // Without a wall clock it goes a tenth slower.
+    // Without a wall clock, log time runs a tenth slower.
     let passed = log_time(&net) - before;
     assert!(passed * 10 >= ET.times(20).as_millis() * 8, "{passed} ms");
 }

@@ -1,4 +1,4 @@
-//! Elections end. Seven nodes whose timers run alike, and a leader that crashes again and again.
+//! Tests that elections converge, using seven nodes with identical timer settings whose leader crashes repeatedly.
 
 use engine::time::Span;
 use protocol::Term;
@@ -7,11 +7,11 @@ use super::net::Net;
 use super::node::{Image, ET, HB};
 
 struct Tally {
-    /// Terms that each crash cost.
+    /// Number of terms used after each crash.
     elections: Vec<u64>,
-    /// Campaigns, PreVotes included, that each crash cost.
+    /// Number of campaigns after each crash, including PreVotes.
     campaigns: Vec<u64>,
-    /// How long there was no leader, in milliseconds.
+    /// Time without a leader after each crash, in milliseconds.
     took: Vec<u64>,
 }
 
@@ -67,7 +67,7 @@ fn l13_elections_converge_after_lost_connections() {
     assert!(tally.took[500] <= 50 && tally.took[999] <= 2 * ET.as_millis());
 }
 
-/// The same with leaders that fall silent: only the election timeout tells.
+/// Leaders fall silent without closing their connections, so only the election timeout detects the failure.
 #[test]
 fn l13_elections_converge_after_silence() {
     let tally = crash_leaders(200, false);

@@ -1,4 +1,4 @@
-//! Replicas whose states differ (C-43). What a node's state is, the script says: the digest that it hands to its core.
+//! Tests for detecting replicas whose states differ (C-43). Each test defines a node's state by the digest that it hands to the core.
 
 use engine::raft::Digest;
 use protocol::message::{Message, Room};
@@ -7,10 +7,10 @@ use protocol::{Index, NodeId};
 use super::net::Net;
 use super::node::{ET, HB};
 
-/// More than a comparison may take.
+/// A number of seconds that exceeds the timeout of a comparison.
 const PATIENCE: u64 = 11;
 
-/// The node's state at `index`, as a number.
+/// Gives a node a digest for `index`, derived from the number `state`.
 fn keep(net: &mut Net, id: u32, index: u64, state: u64) {
     net.node_mut(id).raft.as_mut().expect("it runs").keep_digest(Index(index), Digest::new(state << 32));
     net.turn(id);
@@ -58,7 +58,7 @@ fn c43_a_node_that_differs_from_the_majority_stops_and_names_the_index() {
         assert_eq!((stopped(&net), net.raft(wrong).diverged_index()), (vec![wrong], Some(Index(128))));
         let text = net.node(wrong).stop.as_ref().expect("it stopped");
         assert!(text.contains("at index 128 (") && text.contains("at index 64 they were equal"), "{text}");
-        // Also without its leader the majority goes on.
+        // The majority continues even if the stopped node was its leader.
         net.crash(wrong);
         net.run(ET.times(4));
         let leader = net.leader().expect("a majority is left");
@@ -70,7 +70,7 @@ fn c43_a_node_that_differs_from_the_majority_stops_and_names_the_index() {
 
 #[test]
 fn c43_without_a_majority_nobody_is_stopped() {
-    // All differ, and say so: known at once.
+    // All three report different digests, so the result is known at once.
     let mut net = Net::cluster(3);
     net.elect(0);
     keep_all(&mut net, 64, &[7, 8, 9]);
@@ -79,7 +79,7 @@ fn c43_without_a_majority_nobody_is_stopped() {
     let said = warnings(&mut net, 0);
     assert!(said.len() == 1 && said[0].contains("differ at index 64") && said[0].contains("node 2 has"), "{said:?}");
 
-    // Two differ, and the third is silent: once it has had its time, with the next comparison.
+    // Two differ and the third is silent. The warning comes with the next comparison, after the timeout.
     let mut net = Net::cluster(3);
     net.elect(0);
     net.crash(2);
@@ -112,7 +112,7 @@ fn c43_who_is_far_behind_is_compared_when_it_gets_there() {
     assert_eq!(stopped(&net), [2], "by the first verdict that it heard");
 }
 
-/// What a node had before it took another one's state does not count.
+/// A node is not compared at indexes that it skipped by installing another node's snapshot.
 #[test]
 fn c43_only_the_own_state_is_compared() {
     let mut net = Net::cluster(3);
@@ -120,12 +120,12 @@ fn c43_only_the_own_state_is_compared() {
     keep(&mut net, 0, 64, 7);
     keep(&mut net, 1, 64, 7);
     net.run(HB.times(4));
-    // Its first digest is of an index behind the verdict: the state came from a snapshot.
+    // Its first digest is for an index after the decided one, because its state came from a snapshot.
     keep(&mut net, 2, 128, 8);
     assert!(stopped(&net).is_empty());
 }
 
-/// Versions that know of no digests leave the fields 0, and read a follower's room from a reply without a digest index.
+/// Versions without digests leave the fields 0, and read a follower's free space from a reply that has no digest index.
 #[test]
 fn c43_older_versions_are_left_alone() {
     let has_digest = |message: &Message| match message {
@@ -133,14 +133,14 @@ fn c43_older_versions_are_left_alone() {
         Message::AppendReply(reply) => reply.digest_index > Index(0),
         _ => false,
     };
-    // The leader is an old one: it keeps no digests and asks for none.
+    // The leader runs an old version, so it keeps no digests and requests none.
     let mut net = Net::cluster(3);
     net.elect(0);
     keep(&mut net, 1, 64, 7);
     keep(&mut net, 2, 64, 8);
     net.run(HB.times(4));
     assert!(!net.sent.iter().any(|envelope| has_digest(&envelope.message)));
-    // Two of three are old: they never answer, and one node is no majority.
+    // Two of three nodes run an old version and never answer, and one node is not a majority.
     let mut net = Net::cluster(3);
     net.elect(0);
     for index in [64, 128] {
@@ -158,7 +158,7 @@ fn c43_a_follower_says_what_it_has_room_for_beside_its_digest() {
     keep(&mut net, 1, 64, 8);
     net.crash(2);
     net.run(HB);
-    // Nobody can decide: the leader goes on asking node 2, and node 1 has answered.
+    // No majority agrees yet: node 1 has answered, and the leader keeps asking node 2.
     net.node_mut(1).raft.as_mut().expect("it runs").set_room(Room::Removals);
     net.run(ET.times(2));
     assert_eq!(net.raft(0).room(), Room::Removals, "node 2 is silent, so node 1 and the leader are the majority");

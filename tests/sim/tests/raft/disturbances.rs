@@ -8,7 +8,7 @@ use protocol::{NodeId, Term};
 use super::net::Net;
 use super::node::{heartbeat, id, Image, ET, HB};
 
-/// A node that misses entries loses the PreVote and disturbs nobody; one that has them wins.
+/// A node that lacks entries loses the PreVote without raising any term. A node that has them wins.
 #[test]
 fn t18_a_node_that_is_behind_cannot_win_a_pre_vote() {
     let mut net = Net::cluster(3);
@@ -26,7 +26,7 @@ fn t18_a_node_that_is_behind_cannot_win_a_pre_vote() {
     net.elect(1);
 }
 
-/// A node of an older term and the others do not ignore each other: when the leader dies, there is a new one soon.
+/// A node in an older term and the other nodes do not ignore each other, so a new leader is elected soon after the leader dies.
 #[test]
 fn t19_smaller_term_node_unblocks() {
     for announced in [true, false] {
@@ -46,7 +46,7 @@ fn t19_smaller_term_node_unblocks() {
     }
 }
 
-/// Two nodes whose timeouts run out together split the vote, and agree soon.
+/// Two nodes that time out together split the vote, and soon elect a leader anyway.
 #[test]
 fn t20_split_votes_resolve() {
     for seed in 0..50 {
@@ -86,7 +86,7 @@ fn t21_free_stuck_candidate() {
     assert_eq!(net.checker.leaders.len(), 2, "and then peace");
 }
 
-/// The leader is linked to A only, and A to everyone: A, the only one with a quorum, leads.
+/// The leader is linked only to node 1, which is linked to all nodes. Node 1 becomes leader, since only it reaches a quorum.
 #[test]
 fn t26_quorum_loss_leader() {
     for announced in [true, false] {
@@ -111,7 +111,7 @@ fn t26_quorum_loss_leader() {
     }
 }
 
-/// Links 0-1 and 1-2 only, 0 leads: stable, 2 disturbs nobody.
+/// With only the links 0-1 and 1-2, node 0 stays leader and node 2 does not disrupt it.
 #[test]
 fn t27_chain_of_three() {
     for announced in [true, false] {
@@ -131,8 +131,8 @@ fn t27_chain_of_three() {
     }
 }
 
-/// Cloudflare, November 2020: a switch fails in part, and one node is linked to both sides. Nobody is deposed, whether the
-/// ends notice their lost links or not; when the leader dies, one of the rest leads, and stays.
+/// Cloudflare, November 2020: a switch partly fails, and one node is linked to both sides. The leader is not deposed, whether or not
+/// the nodes notice their lost links. When the leader dies, another node is elected and stays leader.
 #[test]
 fn t25_partial_partition() {
     for announced in [true, false] {
@@ -153,7 +153,7 @@ fn t25_partial_partition() {
             assert_eq!((net.leader(), net.commit(old)), (Some(old), net.last_index(old).0), "{announced} {old}");
             assert!(net.ids().all(|node| net.term(node) == term), "{announced} {old}: no term rises");
             if old == 2 {
-                continue; // without the middle there is no majority
+                continue; // Without the bridging node there is no majority.
             }
             net.crash(old);
             let took = net.run_until(ET.times(10), "next leader", |net| {
@@ -167,7 +167,7 @@ fn t25_partial_partition() {
     }
 }
 
-/// Only A is linked to all, and its log is stale: no leader is possible, no term rises; one more link heals it.
+/// Only node 0 is linked to all nodes, and its log is stale, so no leader can be elected and no term rises. One more link fixes that.
 #[test]
 fn t28_constrained_election() {
     let mut net = Net::with_logs(&[&[1], &[1, 2], &[1, 2], &[1, 2], &[1, 2]]);
@@ -185,8 +185,8 @@ fn t28_constrained_election() {
     assert!(net.terms(0).starts_with(&[1, 2]));
 }
 
-/// While a leader was heard within an election timeout, a request of a higher term is refused and raises no term; unless
-/// the leader itself asked for that campaign.
+/// Within an election timeout of a message from the leader, a vote request for a higher term is refused and does not raise the term.
+/// The exception is a campaign for a leadership transfer.
 #[test]
 fn t29_sticky_voters() {
     let request = Message::RequestVote { last: id(9, 9), transfer: false };
@@ -213,7 +213,7 @@ fn t29_sticky_voters() {
     assert!(matches!(net.raft(0).role(), Role::Leader(_)), "a healthy leader insists");
 }
 
-/// After a power cycle nobody insists on a leader of before.
+/// After a power cycle, no node refuses votes because of its previous leader.
 #[test]
 fn t30_restart_of_all_nodes_with_sticky_voters() {
     for linked in [true, false] {
@@ -235,7 +235,7 @@ fn t30_restart_of_all_nodes_with_sticky_voters() {
     }
 }
 
-/// A leader that hears no quorum steps down within two election timeouts, and a cut follower's return deposes nobody.
+/// A leader without a quorum steps down within two election timeouts. A follower that returns from a partition deposes no leader.
 #[test]
 fn t29_check_quorum() {
     let mut net = Net::cluster(3);

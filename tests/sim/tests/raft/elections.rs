@@ -22,7 +22,7 @@ fn t01_single_node_bootstrap() {
     assert_eq!(net.commit(0), 1);
 }
 
-/// A core that has asked for votes in term 1, with its own vote durable.
+/// Returns a net whose node 0 has requested votes in term 1 and has made its own vote durable.
 fn candidate(n: u32) -> Net {
     let mut net = Net::lone(n, Image::default());
     net.time_out(0);
@@ -33,8 +33,8 @@ fn candidate(n: u32) -> Net {
     net
 }
 
-/// Every subset of grants and refusals, for 1, 3, 5 and 7 nodes: leads with a majority of grants, gives up with a majority
-/// of refusals, waits otherwise.
+/// Tries every combination of grants and refusals for 1, 3, 5 and 7 nodes. The candidate wins with a majority of grants, gives up with
+/// a majority of refusals, and waits otherwise.
 #[test]
 fn t02_one_round_win_table() {
     for n in [1, 3, 5, 7_u32] {
@@ -66,7 +66,7 @@ fn t02_a_repeated_grant_is_one_vote() {
     assert!(net.raft(0).is_leader());
 }
 
-/// Two candidates of one term, requests repeated, in every order: one of them gets the vote, and always the same answer.
+/// Two candidates of one term repeat their requests in every order. Only one gets the vote, and each always gets the same answer.
 #[test]
 fn t03_one_vote_per_term() {
     for order in 0..64_u32 {
@@ -89,7 +89,7 @@ fn t03_one_vote_per_term() {
     }
 }
 
-/// A vote, and a PreVote, goes to logs that are at least as new: term first, then index.
+/// Votes and PreVotes are granted only to logs that are at least as up to date, compared by term and then by index.
 #[test]
 fn t04_up_to_date_rule() {
     let table = [
@@ -116,8 +116,7 @@ fn t04_up_to_date_rule() {
     }
 }
 
-/// A request of a higher term gets its vote from a follower, pre-candidate, candidate and leader, and the grant leaves when
-/// the vote is durable.
+/// A follower, pre-candidate, candidate or leader grants a vote request for a higher term, and sends the grant once the vote is durable.
 #[test]
 fn t05_vote_from_any_state() {
     for state in ["follower", "pre-candidate", "candidate", "leader"] {
@@ -132,7 +131,7 @@ fn t05_vote_from_any_state() {
         net.settle();
         net.mail.clear();
         net.node_mut(0).disk_held = true;
-        // A healthy leader insists unless another one's leader asks for the campaign (T-29).
+        // A healthy leader refuses the vote unless the campaign is for a leadership transfer (T-29).
         net.say(1, 0, 9, Message::RequestVote { last: id(1, 5), transfer: state == "leader" });
         assert!(matches!(net.raft(0).role(), Role::Follower(_)), "{state}");
         assert_eq!(net.raft(0).hard_state().vote, Some(NodeId(1)), "{state}");
@@ -144,7 +143,7 @@ fn t05_vote_from_any_state() {
     }
 }
 
-/// The same where the term is durable already and only the vote is new.
+/// The grant also waits for the disk when the term is already durable and only the vote is new.
 #[test]
 fn t05_a_grant_in_a_durable_term_waits_for_the_vote() {
     let mut image = Image::of_terms(&[1]);
@@ -186,7 +185,7 @@ fn t06_stale_term_messages() {
     }
 }
 
-/// Any reply with a higher term ends a leadership: no vote is recorded, and reads that wait fail.
+/// Any reply with a higher term makes a leader step down. No vote is recorded, and pending reads fail.
 #[test]
 fn t07_higher_term_response_demotes() {
     let replies = [
@@ -207,7 +206,7 @@ fn t07_higher_term_response_demotes() {
     }
 }
 
-/// A candidate that hears the leader of its own term follows it, and its log is repaired.
+/// A candidate that receives a message from the leader of its own term follows that leader, and its log is repaired.
 #[test]
 fn t08_candidate_meets_equal_term_leader() {
     for flagged in [true, false] {
@@ -225,7 +224,7 @@ fn t08_candidate_meets_equal_term_leader() {
     }
 }
 
-/// First timeouts lie evenly in [ET, 2 ET), the two earliest of five are rarely close, and each election draws anew.
+/// Initial timeouts are uniform in [ET, 2 ET), the two earliest of five are rarely close, and each election draws a new timeout.
 #[test]
 fn t09_randomised_timeouts() {
     let (mut buckets, mut close) = ([0_u32; 10], 0);
@@ -250,7 +249,7 @@ fn t09_randomised_timeouts() {
     assert!(close * 10 <= runs, "{close} of {runs} are closer than a hundredth of ET");
 }
 
-/// Who has heard a leader waits for [ET, 1.5 ET), drawn anew for each sign of life; who has campaigned then, for [ET, 2 ET).
+/// A follower waits for [ET, 1.5 ET), drawn anew after each message from the leader. After a campaign it waits for [ET, 2 ET).
 #[test]
 fn t09_a_silent_leader_is_waited_for_one_and_a_half_timeouts_at_most() {
     let image = Image::of_terms(&[1, 2, 2]);
@@ -267,7 +266,7 @@ fn t09_a_silent_leader_is_waited_for_one_and_a_half_timeouts_at_most() {
     assert!(buckets.iter().all(|count| count.abs_diff(even) < even / 3), "{buckets:?}");
 }
 
-/// Two candidates that do not see each other: the one with the shorter log yields when they meet, and terms only rise.
+/// Two candidates cannot reach each other. When they reconnect, the candidate with the shorter log yields. Terms never decrease.
 #[test]
 fn t10_duelling_candidates_longer_log_wins() {
     let mut net = Net::cluster(3);
@@ -287,7 +286,7 @@ fn t10_duelling_candidates_longer_log_wins() {
     net.assert_converged();
 }
 
-/// Each of five nodes can lead in turn; what was committed stays.
+/// Each of five nodes can lead in turn, and committed entries are preserved.
 #[test]
 fn t11_leader_cycle() {
     let mut net = Net::cluster(5);
@@ -303,10 +302,10 @@ fn t11_leader_cycle() {
     net.assert_converged();
 }
 
-/// Figures 7 and 8 of the paper: whoever may lead overwrites what was never committed, and keeps what was.
+/// Figures 7 and 8 of the paper: any eligible leader overwrites uncommitted entries and keeps committed ones.
 #[test]
 fn t12_overwrite_newer_uncommitted_logs() {
-    /// Logs, who leads, and the terms of the log that all have afterwards, without the new leader's no-op.
+    /// The initial logs, the node to elect, and the terms of the resulting log without the new leader's no-op.
     type Row = (&'static [&'static [u64]], u32, &'static [u64]);
     let table: [Row; 3] = [
         (&[&[1, 2], &[1, 2], &[1, 3], &[1], &[1]], 2, &[1, 3]),
@@ -328,7 +327,7 @@ fn t12_overwrite_newer_uncommitted_logs() {
     }
 }
 
-/// A term and the own vote are durable before anyone hears of the campaign, and before the vote counts.
+/// A candidate's term and own vote are durable before it sends vote requests, and before its own vote counts.
 #[test]
 fn t14_term_bump_persisted_before_campaign() {
     let mut net = Net::lone(3, Image::of_terms(&[1, 5]));
@@ -347,7 +346,7 @@ fn t14_term_bump_persisted_before_campaign() {
     assert_eq!(net.term(0), 5, "as if it had never campaigned");
 }
 
-/// A vote leaves after it is durable, with the term it belongs to, and power cuts at any point before let nobody have two
+/// A vote is sent only after it and its term are durable, so a power cut at any earlier point cannot lead to two votes
 /// (nodedb#161, tikv#1610).
 #[test]
 fn t13_a_vote_is_durable_before_it_leaves() {
@@ -375,7 +374,7 @@ fn t13_a_vote_is_durable_before_it_leaves() {
     }
 }
 
-/// A request for a vote that is lost, or whose answer is, is repeated after a heartbeat, to those that have not answered.
+/// A candidate repeats its vote request after each heartbeat interval to the nodes that have not answered.
 #[test]
 fn a_candidate_asks_again() {
     let mut net = candidate(5);
@@ -388,7 +387,7 @@ fn a_candidate_asks_again() {
     assert_eq!((asked(&mut net, 1), asked(&mut net, 2)), (1, 0));
     net.run(HB.times(3));
     assert_eq!((asked(&mut net, 1), asked(&mut net, 2), net.term(0)), (3, 0, 1));
-    // With a vote that is not durable, nobody was asked, and nobody is asked again.
+    // While the candidate's own vote is not durable, it neither sends nor repeats requests.
     let mut net = Net::lone(3, Image::default());
     net.time_out(0);
     net.node_mut(0).disk_held = true;
@@ -399,7 +398,7 @@ fn a_candidate_asks_again() {
     assert_eq!(asked(&mut net, 2), 1);
 }
 
-/// Grants of PreVotes that arrive when the real campaign has begun are not votes, and the other way round.
+/// PreVote grants that arrive during the real campaign do not count as votes, and vice versa.
 #[test]
 fn t15_pre_votes_are_not_votes() {
     let mut net = candidate(5);

@@ -1,4 +1,4 @@
-//! C-14: promises, and the lease that a leader makes of them.
+//! Tests for read leases and the followers' promises on which they rest (C-14).
 
 use engine::limits;
 use engine::raft::Input;
@@ -16,7 +16,7 @@ const RELIED: Span = Span(SPAN.0 / 5 * 4);
 const RENEWAL: Span = Span(SPAN.0 / 3);
 const ALMOST: Span = Span(SPAN.0 - 1);
 
-/// Reads have arrived at node 0.
+/// Signals to node 0 that reads have arrived, so that it requests a read lease.
 fn want(net: &mut Net) {
     net.node_mut(0).raft.as_mut().expect("alive").want_lease();
     net.turn(0);
@@ -27,18 +27,18 @@ fn has_lease(net: &Net) -> bool {
     net.raft(0).lease_until() > Some(net.clock(0))
 }
 
-/// Node 0 leads, and has just got its lease.
+/// Returns a cluster whose leader, node 0, has just obtained a read lease.
 fn leased(n: u32) -> Net {
     let mut net = Net::cluster(n);
     net.elect(0);
-    want(&mut net); // the followers store the span
+    want(&mut net); // The followers store the promise duration.
     net.run(RENEWAL);
     want(&mut net);
     assert!(has_lease(&net));
     net
 }
 
-/// Puppet 1 leads term 1 and asks node 0 for a promise; returns the span of the echo.
+/// Makes puppet 1, the leader of term 1, ask node 0 for a promise. Returns the duration that the reply promises.
 fn ask(net: &mut Net, round: u64, lease_span_us: u64) -> Span {
     let Message::AppendEntries(append) = heartbeat(round, 0) else { unreachable!("it is one") };
     net.say(1, 0, 1, Message::AppendEntries(AppendEntries { lease_span_us, ..append }));
@@ -49,7 +49,7 @@ fn ask(net: &mut Net, round: u64, lease_span_us: u64) -> Span {
     }
 }
 
-/// Node 0 among puppets: it has just promised, and then lost its leader's connection.
+/// Returns a net of puppets in which node 0 has just made a promise and then lost its connection to the leader.
 fn promised() -> Net {
     let mut net = Net::lone(3, Image::of_terms(&[1]));
     ask(&mut net, 1, SPAN.as_micros());
@@ -58,7 +58,7 @@ fn promised() -> Net {
     net
 }
 
-/// Whether node 0 grants puppet 2 a PreVote, or else a vote, in this term.
+/// Whether node 0 grants puppet 2 a PreVote or a vote for `term`.
 fn grants(net: &mut Net, term: u64) -> bool {
     net.say(2, 0, term, Message::PreVote { last: id(1, 1) });
     net.say(2, 0, term, Message::RequestVote { last: id(1, 1), transfer: false });
@@ -77,7 +77,7 @@ fn asking_rounds(net: &Net) -> Vec<Round> {
     .collect()
 }
 
-/// Puppet 1 answers the first request of a leader among puppets.
+/// Makes puppet 1 answer the leader's first request for a promise.
 fn echo(net: &mut Net, matched: u64, lease_span_us: u64) {
     let (round, matched) = (asking_rounds(net)[0], Index(matched));
     let reply = AppendReply { round, matched, lease_span_us, ..AppendReply::default() };
@@ -190,7 +190,7 @@ fn c39_a_transfer_does_not_wait_for_promises() {
     assert!(took < RENEWAL, "{took:?}");
 }
 
-/// TIMEOUT_NOW is still on its way when the leader gives the transfer up.
+/// TIMEOUT_NOW is still in flight when the leader abandons the transfer.
 #[test]
 fn c39_there_is_no_lease_for_the_rest_of_the_term() {
     let mut net = leased(3);

@@ -1,4 +1,4 @@
-//! C-28 to C-35, as far as consensus decides them: who counts, and from when on.
+//! Tests for membership changes in the Raft core: which nodes count, and from which point on (C-28 to C-35).
 
 use engine::raft::{ChangeRefused, Input};
 use protocol::configuration::{Configuration, Learner};
@@ -8,7 +8,7 @@ use protocol::{Incarnation, NodeId, Term};
 use super::net::{spoken, Net};
 use super::node::{member, members, reply, Image, CLUSTER, ET, HB};
 
-/// Lets `id` change the members; only where these nodes vote, and these learn.
+/// Makes node `id` propose a configuration with exactly these voters and learners.
 pub fn change(net: &mut Net, id: u32, voters: &[u32], learners: &[u32]) -> Result<(), ChangeRefused> {
     let now = net.clock(id);
     let learners = learners.iter().map(|id| Learner { member: member(*id), is_to_vote: true }).collect();
@@ -18,7 +18,7 @@ pub fn change(net: &mut Net, id: u32, voters: &[u32], learners: &[u32]) -> Resul
     changed.map(drop)
 }
 
-/// Who votes, as a node sees it.
+/// Returns the voters in a node's active configuration.
 fn voters(net: &Net, id: u32) -> Vec<u32> {
     net.raft(id).configuration().voters.iter().map(|voter| voter.id.0).collect()
 }
@@ -61,8 +61,8 @@ fn c28_a_start_finds_the_members_in_its_log() {
     }
 }
 
-/// Raft's bug of 2015: of four voters, A appends a removal and is gone; B appends another one before it has committed anything, and
-/// both have a majority of their own.
+/// Raft's 2015 membership bug: with four voters, leader A appends a removal and fails. Leader B appends another removal before it has
+/// committed anything, and the two configurations have disjoint majorities.
 #[test]
 fn c29_a_new_leader_changes_nothing_before_it_has_committed_in_its_term() {
     let mut net = Net::lone_leader(4, Image::of_terms(&[1, 1]), |_| {});
@@ -105,7 +105,7 @@ fn t76_a_read_that_waits_is_confirmed_by_the_smaller_quorum() {
     assert!(net.answer(0, read).expect("two of three").result.is_ok());
 }
 
-/// A change in the log that the new leader has not committed: whatever is asked next waits for it.
+/// If a new leader finds an uncommitted change in its log, any further change waits until that change is committed.
 #[test]
 fn c29_a_new_leader_first_commits_the_change_that_it_finds_in_its_log() {
     let mut log = Image::of_terms(&[1]);
@@ -126,7 +126,7 @@ fn c29_a_new_leader_first_commits_the_change_that_it_finds_in_its_log() {
     change(&mut net, 0, &[0, 1, 2], &[]).expect("all of it is committed");
 }
 
-/// Of two members, the one that is left leads nobody after an election timeout, so it cannot remove the other one.
+/// In a two-member cluster, the surviving member steps down after an election timeout, so it cannot remove the other member.
 #[test]
 fn c29_one_of_two_members_removes_nobody_alone() {
     let mut net = led(2, 2);
@@ -143,7 +143,7 @@ fn c29_one_of_two_members_removes_nobody_alone() {
     assert_eq!((net.leader(), net.commit(leader)), (Some(leader), net.last_index(leader).0));
 }
 
-/// F is behind and knows {F, 1, 2a}. The cluster is {F, 1, 2b}, and 2b leads.
+/// Follower F lags and has the members {F, 1, 2a}, where 2a and 2b are disks of node 2. The cluster is {F, 1, 2b}, and 2b leads.
 #[test]
 fn c30_a_leader_is_followed_whoever_is_known_and_answers_count_only_of_members() {
     let of_new_disk = |message| {
@@ -156,7 +156,7 @@ fn c30_a_leader_is_followed_whoever_is_known_and_answers_count_only_of_members()
     net.settle();
     assert_eq!((net.raft(0).leader(), net.commit(0)), (Some(NodeId(2)), 2));
 
-    // It asks for votes; the other disk of node 2 has none to give.
+    // Node 0 campaigns. A grant from the other disk of node 2 does not count.
     net.time_out(0);
     let Input::Message(granted) = of_new_disk(Message::PreVoteReply { granted: true }) else { unreachable!() };
     net.input(0, Input::Message(Envelope { term: Term(6), ..granted }));
@@ -179,7 +179,7 @@ fn c32_a_learner_gets_everything_and_decides_nothing() {
     net.run_until(ET.times(4), "it has caught up", |net| net.raft(0).has_caught_up(net.clock(0), NodeId(3)));
     net.assert_converged();
 
-    // Its word makes no majority: 0 and 3 alone commit nothing.
+    // The learner does not count towards a majority, so nodes 0 and 3 alone commit nothing.
     net.silence(1);
     net.silence(2);
     let commit = net.commit(0);
@@ -199,8 +199,8 @@ fn c32_a_learner_gets_everything_and_decides_nothing() {
     assert!(net.ids().all(|id| voters(&net, id) == [0, 1, 2, 3]));
 }
 
-/// Voters 1 to 4; the leader's "remove 4" has reached only 4, and the leader is gone. Node 4 has the longest log, so it refuses the
-/// others its vote; but it does not start an election itself.
+/// With four voters, the entry that removes node 0 has reached only node 0, and the leader has failed. Node 0 has the longest log and
+/// refuses to vote for the others, but it does not start an election itself.
 #[test]
 fn c35_who_is_removed_as_far_as_it_knows_starts_no_election() {
     let mut net = Net::lone(4, Image::default());
@@ -213,7 +213,7 @@ fn c35_who_is_removed_as_far_as_it_knows_starts_no_election() {
     assert_eq!((net.raft(0).campaigns(), net.term(0)), (0, 1));
 }
 
-/// Node 3 has a vote now, and does not know it. The leader is gone, and the others need that vote.
+/// Node 3 has become a voter but has not received that entry. The leader fails, and the other nodes need node 3's vote.
 #[test]
 fn c30_a_member_that_does_not_know_of_its_vote_gives_it() {
     let mut net = led(3, 4);
@@ -232,8 +232,8 @@ fn c30_a_member_that_does_not_know_of_its_vote_gives_it() {
     assert_eq!(voters(&net, 3), [0, 1, 2, 3]);
 }
 
-/// A node campaigns because its time is up, because its leader's connection ends, and because its leader lets it lead. The members in its
-/// log count for all three, though the change is not committed and not applied.
+/// A campaign starts on an election timeout, a lost connection to the leader, or a leadership transfer. In all three cases the newest
+/// configuration in the log applies, even if it is neither committed nor applied.
 #[test]
 fn c30_who_has_no_vote_campaigns_on_no_path() {
     for path in ["time", "connection", "transfer"] {

@@ -1,5 +1,5 @@
-//! Scenarios of consensus: scripts and tables over the pure core. No threads, no clock, no disk: a [`net::Net`] holds nodes,
-//! their links and their disks in virtual time, and checks the safety of all of them after each step.
+//! Scripted and table-driven tests of the pure Raft core, without threads, clocks or disks. A [`net::Net`] holds the nodes, their links
+//! and their disks in virtual time, and checks the safety invariants after each step.
 #![allow(missing_docs)]
 #![allow(clippy::needless_pass_by_value, reason = "scripts hand messages over as they are")]
 

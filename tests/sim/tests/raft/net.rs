@@ -1,8 +1,8 @@
 //! Nodes, links and disks in virtual time.
 //!
-//! Nothing happens by itself: [`Net::settle`] delivers and completes everything that is due now, [`Net::run`] lets time pass.
-//! Each node may have its own clock (only differences matter to the core), so a script can let one node's election timeout
-//! pass and no other's: [`Net::time_out`]. A *puppet* has no core: the script speaks for it.
+//! The test drives everything: [`Net::settle`] delivers and completes all work that is due now, and [`Net::run`] advances time. Each
+//! node has its own clock (the core uses only time differences), so [`Net::time_out`] can fire the election timeout of a single node.
+//! A *puppet* is a node without a core, whose messages the test sends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,25 +19,25 @@ use super::node::{members, settings, Fetch, Image, Node, Snapshot, CLUSTER, ET};
 pub struct Net {
     pub now: Time,
     pub nodes: Vec<Node>,
-    /// On the way: when it arrives, and what.
+    /// Messages in flight, each with its arrival time.
     pub flight: Vec<(Time, Envelope)>,
-    /// How long a message takes, and a write to disk.
+    /// The latency of a message. `disk_latency` is that of a disk write.
     pub latency: Span,
     pub disk_latency: Span,
-    /// How long a snapshot travels.
+    /// The duration of a snapshot transfer.
     pub transfer: Span,
-    /// Links that are down; both ends were told.
+    /// Links that are down. Both ends have been notified.
     pub cut: BTreeSet<(u32, u32)>,
-    /// Directions in which messages vanish; nobody is told.
+    /// Directed links that silently drop messages.
     pub lossy: BTreeSet<(u32, u32)>,
-    /// Directions in which messages wait.
+    /// Directed links whose messages are held in `waiting`.
     pub held: BTreeSet<(u32, u32)>,
     pub waiting: Vec<Envelope>,
-    /// What was sent to puppets.
+    /// The messages sent to each puppet.
     pub mail: BTreeMap<u32, Vec<Envelope>>,
-    /// Everything that was sent, for scripts that look.
+    /// All sent messages, for tests to inspect.
     pub sent: Vec<Envelope>,
-    /// What became of the snapshots that were fetched.
+    /// The results of all snapshot installations.
     pub installed: Vec<Installed>,
     pub checker: Checker,
     tokens: u64,
@@ -48,7 +48,7 @@ fn pair(a: u32, b: u32) -> (u32, u32) {
     (a.min(b), a.max(b))
 }
 
-/// A message as an input.
+/// Wraps a message in an envelope, as an input for the core.
 pub fn spoken(from: u32, to: u32, term: u64, message: Message) -> Input {
     let incarnation = Incarnation(u64::from(from) + 100);
     let (from, to) = (NodeId(from), NodeId(to));
@@ -56,18 +56,18 @@ pub fn spoken(from: u32, to: u32, term: u64, message: Message) -> Input {
 }
 
 impl Net {
-    /// `n` new nodes, all linked.
+    /// Creates `n` empty nodes, all linked.
     pub fn cluster(n: u32) -> Self {
         Self::with(&vec![Image::default(); n as usize], |_| {})
     }
 
-    /// Nodes with these terms in their logs.
+    /// Creates nodes whose log entries have the given terms.
     pub fn with_logs(logs: &[&[u64]]) -> Self {
         let images: Vec<Image> = logs.iter().map(|terms| Image::of_terms(terms)).collect();
         Self::with(&images, |_| {})
     }
 
-    /// Nodes with these disks and tuned settings, all linked and started.
+    /// Creates, starts and links nodes with the given disks and adjusted settings.
     pub fn with(images: &[Image], tune: impl Fn(&mut Settings)) -> Self {
         let mut net = Self::stopped(images, tune);
         for id in 0..net.size() {
@@ -79,7 +79,7 @@ impl Net {
         net
     }
 
-    /// As [`Net::cluster`], where only the first `voters` of the nodes are members.
+    /// Like [`Net::cluster`], but only the first `voters` nodes are members.
     pub fn cluster_and_others(voters: u32, n: u32) -> Self {
         let mut net = Self::stopped(&vec![Image::default(); n as usize], |_| {});
         for id in 0..n {
@@ -92,7 +92,7 @@ impl Net {
         net
     }
 
-    /// A core among puppets: node 0 is real, with this log; the script speaks for all others.
+    /// Creates one real node (node 0) with the given disk. All other nodes are puppets.
     pub fn lone(n: u32, image: Image) -> Self {
         Self::lone_tuned(n, image, |_| {})
     }
@@ -109,7 +109,7 @@ impl Net {
         net
     }
 
-    /// A core that leads puppets, in the term after its log's; its no-op is durable, and nobody has acknowledged it.
+    /// Like [`Net::lone`], but node 0 leads the next term. Its no-op is durable and not yet acknowledged by any puppet.
     pub fn lone_leader(n: u32, image: Image, tune: impl Fn(&mut Settings)) -> Self {
         let mut net = Self::lone_tuned(n, image, tune);
         net.time_out(0);
@@ -192,27 +192,27 @@ impl Net {
         self.raft(id).commit_index().0
     }
 
-    /// The leader of the highest term among the living, if one leads it.
+    /// Returns the running leader with the highest term, if there is one.
     pub fn leader(&self) -> Option<u32> {
         let living = self.ids().filter(|id| self.node(*id).alive());
         living.filter(|id| self.raft(*id).is_leader()).max_by_key(|id| self.term(*id))
     }
 
-    /// The terms of a node's log, as handed to its disk.
+    /// Returns the terms of the entries in a node's log, as handed to its disk.
     pub fn terms(&self, id: u32) -> Vec<u64> {
         self.node(id).handed.entries.iter().map(|entry| entry.header.id.term.0).collect()
     }
 
     // --- inputs ---
 
-    /// One input for one node, and all that follows from it.
+    /// Gives a node one input and processes the resulting output.
     pub fn input(&mut self, id: u32, input: Input) {
         let now = self.clock(id);
         self.node_mut(id).raft.as_mut().expect("alive").step(now, input);
         self.turn(id);
     }
 
-    /// Several inputs before the core is asked what follows, as a thread hands them in.
+    /// Gives a node several inputs before processing any output, as the raft thread does.
     pub fn inputs(&mut self, id: u32, inputs: Vec<Input>) {
         let now = self.clock(id);
         for input in inputs {
@@ -221,12 +221,12 @@ impl Net {
         self.turn(id);
     }
 
-    /// The script says something in a puppet's name.
+    /// Sends a message on behalf of a puppet.
     pub fn say(&mut self, from: u32, to: u32, term: u64, message: Message) {
         self.input(to, spoken(from, to, term, message));
     }
 
-    /// What a puppet has received since it last looked.
+    /// Takes the messages that a puppet has received since the last call.
     pub fn mail(&mut self, puppet: u32) -> Vec<Envelope> {
         self.mail.remove(&puppet).unwrap_or_default()
     }
@@ -250,7 +250,7 @@ impl Net {
         result
     }
 
-    /// Asks for a read index; the token finds the answer.
+    /// Requests a read index. Returns the token for [`Net::answer`].
     pub fn read(&mut self, id: u32) -> u64 {
         self.tokens += 1;
         let token = self.tokens;
@@ -263,9 +263,9 @@ impl Net {
         self.node(id).reads.iter().find(|read| read.token == token).copied()
     }
 
-    // --- what follows ---
+    // --- outputs ---
 
-    /// Takes everything out of a core that follows from its inputs.
+    /// Processes all pending output of a node's core.
     pub fn turn(&mut self, id: u32) {
         let mut ready = std::mem::take(&mut self.ready);
         loop {
@@ -344,7 +344,7 @@ impl Net {
         }
     }
 
-    /// Lets a message arrive, if there is someone to receive it.
+    /// Delivers a message if its receiver is running.
     pub fn arrive(&mut self, envelope: Envelope) {
         let to = envelope.to.0;
         if self.node(to).alive() && self.node(to).stop.is_none() {
@@ -352,7 +352,7 @@ impl Net {
         }
     }
 
-    /// What was held in this direction goes on its way; later messages are not held.
+    /// Releases the messages held on a directed link, and stops holding new ones.
     pub fn release(&mut self, from: u32, to: u32) {
         self.held.remove(&(from, to));
         let now = self.now;
@@ -361,7 +361,7 @@ impl Net {
         self.flight.extend(released.into_iter().map(|envelope| (now, envelope)));
     }
 
-    /// Completes the oldest write of a node: what waited for it leaves, and the core is to be told.
+    /// Completes a node's oldest write and sends the messages that waited for it. Returns the input that notifies the core.
     pub fn complete(&mut self, id: u32) -> Option<Input> {
         let node = self.node_mut(id);
         let (_, append) = node.pending.pop_front()?;
@@ -376,20 +376,20 @@ impl Net {
         Some(Input::Persisted { sequence, queue_us: 0, sync_us: 0 })
     }
 
-    /// Completes the oldest write of a node, and tells its core.
+    /// Completes a node's oldest write and notifies its core.
     pub fn persist(&mut self, id: u32) -> bool {
         let Some(input) = self.complete(id) else { return false };
         self.input(id, input);
         true
     }
 
-    /// Completes everything that waits for a node's disk, and holds it no more.
+    /// Stops holding a node's disk and completes all its pending writes.
     pub fn release_disk(&mut self, id: u32) {
         self.node_mut(id).disk_held = false;
         while self.persist(id) {}
     }
 
-    /// Answers the oldest wish for old entries.
+    /// Answers a node's oldest request to read old entries from its log.
     pub fn answer_wish(&mut self, id: u32) -> bool {
         let Some(wish) = self.node_mut(id).wishes.pop_front() else { return false };
         let read = self.node(id).durable.read(&wish);
@@ -397,7 +397,7 @@ impl Net {
         true
     }
 
-    /// A node takes a snapshot of what it has applied; it is durable at once. False: there is nothing new.
+    /// Makes a node take an immediately durable snapshot of its applied state. Returns false if nothing was applied since the last one.
     pub fn snapshot(&mut self, id: u32) -> bool {
         let node = self.node_mut(id);
         let newest = node.snapshots.last().map_or(0, |newest| newest.state.len());
@@ -411,7 +411,7 @@ impl Net {
         true
     }
 
-    /// Two snapshots of two states: the log is cut off behind the older one, if nobody needs it.
+    /// Takes two snapshots of different states, so that the log is compacted up to the older one unless a follower still needs it.
     pub fn snapshot_twice(&mut self, id: u32) {
         for _ in 0..2 {
             self.propose(id, "between two snapshots").expect("leads");
@@ -421,7 +421,7 @@ impl Net {
         self.settle();
     }
 
-    /// Bytes of the snapshot that a node fetches arrive.
+    /// Reports progress on the snapshot that node `id` is fetching to the node that serves it.
     pub fn serve(&mut self, id: u32) {
         let Some(Fetch { wanted: FetchSnapshot { from, offer }, .. }) = self.node(id).fetch.clone() else { return };
         let now = self.clock(from.0);
@@ -430,7 +430,7 @@ impl Net {
         }
     }
 
-    /// The fetch of a node ends: well, if whoever has the file is there and has it still.
+    /// Finishes a node's snapshot fetch. It succeeds if the source is reachable and had the file when the fetch began.
     pub fn end_fetch(&mut self, id: u32) -> bool {
         let Some(Fetch { wanted, file, .. }) = self.node(id).fetch.clone() else { return false };
         let source = self.node(wanted.from.0);
@@ -453,12 +453,12 @@ impl Net {
         self.turn(id);
     }
 
-    /// A verified, durable file is there, wanted or not.
+    /// Gives a node a verified, durable snapshot file, whether or not the node requested it.
     pub fn deliver_snapshot(&mut self, id: u32, file: Snapshot) -> Installed {
         self.deliver_snapshot_with(id, file, None)
     }
 
-    /// The same, with another input before the core is asked what follows.
+    /// Like [`Net::deliver_snapshot`], with one more input before the core's output is processed.
     pub fn deliver_snapshot_with(&mut self, id: u32, file: Snapshot, input: Option<Input>) -> Installed {
         let now = self.clock(id);
         let node = self.node_mut(id);
@@ -489,7 +489,7 @@ impl Net {
         node.restored = node.applied.len();
     }
 
-    /// One thing that is due: a message, else a write, else a read of the log.
+    /// Performs one due action: a message delivery if there is one, otherwise a write, a log read or a snapshot fetch.
     fn one_due(&mut self) -> bool {
         let now = self.now;
         if let Some(position) = self.flight.iter().position(|(due, _)| *due <= now) {
@@ -512,7 +512,7 @@ impl Net {
         false
     }
 
-    /// Everything that is due now happens. No time passes, no timer runs.
+    /// Performs all actions that are due now, without advancing time or firing timers.
     pub fn settle(&mut self) {
         let mut steps = 0;
         while self.one_due() {
@@ -521,7 +521,7 @@ impl Net {
         }
     }
 
-    /// Time passes: messages, disks, and timers when they are due. At each moment, timers come last (C-15).
+    /// Advances time, delivering messages, completing writes and firing timers as they become due. At each instant, timers come last (C-15).
     pub fn run(&mut self, span: Span) {
         let end = self.now + span;
         let mut still = 0;
@@ -561,7 +561,7 @@ impl Net {
         arrivals.chain(timers).chain(disks).chain(fetches).min().unwrap_or(Time::NEVER)
     }
 
-    /// Runs until the condition holds; tells how long that took. Panics after `limit`.
+    /// Runs until the condition holds and returns the elapsed time. Panics after `limit`.
     pub fn run_until(&mut self, limit: Span, what: &str, condition: impl Fn(&Net) -> bool) -> Span {
         let start = self.now;
         while !condition(self) {
@@ -571,9 +571,9 @@ impl Net {
         self.now.since(start)
     }
 
-    // --- links and lives ---
+    // --- links, crashes and restarts ---
 
-    /// The connection is lost, and what was under way on it; both ends notice.
+    /// Breaks a connection and drops its messages in flight. Both ends are notified.
     pub fn cut(&mut self, a: u32, b: u32) {
         if !self.cut.insert(pair(a, b)) {
             return;
@@ -587,7 +587,7 @@ impl Net {
         }
     }
 
-    /// The connection is there again.
+    /// Restores a connection.
     pub fn heal(&mut self, a: u32, b: u32) {
         if !self.cut.remove(&pair(a, b)) || !self.node(a).alive() || !self.node(b).alive() {
             return;
@@ -596,7 +596,7 @@ impl Net {
         self.input(b, Input::Connected(NodeId(a)));
     }
 
-    /// Cuts a node off from everyone.
+    /// Cuts all links of a node.
     pub fn isolate(&mut self, id: u32) {
         for other in self.ids().filter(|other| *other != id) {
             self.cut(id, other);
@@ -609,7 +609,7 @@ impl Net {
         }
     }
 
-    /// Messages to and from the node vanish, and nobody is told.
+    /// Silently drops all messages to and from a node.
     pub fn silence(&mut self, id: u32) {
         for other in self.ids().filter(|other| *other != id) {
             self.lossy.extend([(id, other), (other, id)]);
@@ -620,14 +620,14 @@ impl Net {
         self.lossy.retain(|(from, to)| *from != id && *to != id);
     }
 
-    /// kill -9: what was not durable is lost, and peers see the connection close.
+    /// Crashes a node. Writes that were not durable are lost, and peers see their connections close.
     pub fn crash(&mut self, id: u32) {
         self.crash_with(id, 0, None);
     }
 
-    /// Of what was on the way to the disk, the first appends survive, and the first entries of the next one.
+    /// Like [`Net::crash`], but the first `appends` pending appends survive, and so do the first `entries` entries of the next.
     pub fn crash_with(&mut self, id: u32, appends: usize, entries: Option<usize>) {
-        // Whoever asked the crashed node gets no answer.
+        // Reads pending at the crashed node are never answered.
         self.checker.asked.retain(|_, (asked, _)| *asked != id);
         self.node_mut(id).crash(appends, entries);
         self.flight.retain(|(_, envelope)| envelope.to.0 != id && envelope.from.0 != id);
@@ -660,17 +660,17 @@ impl Net {
         }
     }
 
-    // --- elections by hand ---
+    // --- scripted elections ---
 
-    /// This node's clock jumps to its next deadline, and the timer runs.
+    /// Advances a node's clock to its next deadline and fires the timer.
     pub fn time_out(&mut self, id: u32) {
         let wait = self.raft(id).next_deadline().since(self.clock(id));
         self.node_mut(id).ahead = self.node(id).ahead + wait;
         self.input(id, Input::Tick);
     }
 
-    /// The clocks of followers run ahead by an election timeout, so that none insists on a leader; then `id` times out. It
-    /// leads if a majority may elect it.
+    /// Advances the other followers' clocks by an election timeout, so that they are free to vote, and then times out node `id`. The node
+    /// becomes leader if a majority can vote for it.
     pub fn campaign(&mut self, id: u32) {
         for other in self.ids().filter(|other| *other != id) {
             if self.node(other).alive() && !self.raft(other).is_leader() {
@@ -681,19 +681,19 @@ impl Net {
         self.settle();
     }
 
-    /// [`Net::campaign`], which must succeed.
+    /// Like [`Net::campaign`], but panics unless the node wins.
     pub fn elect(&mut self, id: u32) {
         self.campaign(id);
         assert!(self.raft(id).is_leader(), "node {id} was to lead");
     }
 
-    /// All living nodes have the same log, and all of it is committed and applied.
+    /// Asserts that all running nodes have the same log and have committed and applied all of it.
     pub fn assert_converged(&self) {
         let living: Vec<u32> = self.ids().filter(|id| self.node(*id).alive()).collect();
         self.assert_converged_among(&living);
     }
 
-    /// As [`Net::assert_converged`], for some of them.
+    /// Like [`Net::assert_converged`], for the given nodes only.
     pub fn assert_converged_among(&self, living: &[u32]) {
         let first = self.node(living[0]);
         for id in living {

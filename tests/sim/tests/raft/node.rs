@@ -1,4 +1,4 @@
-//! One node of a scenario: its core, what is on its disk, what is on the way there, and its state machine.
+//! One node of a test: its core, its disk, its pending writes and its state machine.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ pub const CLUSTER: ClusterId = ClusterId(7);
 pub const ET: Span = Span::millis(1000);
 pub const HB: Span = Span::millis(100);
 
-/// A log and a hard state: on disk, or as handed to the disk.
+/// A log and a hard state, either as stored on disk or as handed to the disk.
 #[derive(Clone, Debug)]
 pub struct Image {
     pub hard_state: HardState,
-    /// Where the entries begin.
+    /// The position just before the first entry.
     pub base: Position,
     pub entries: Vec<Entry>,
 }
@@ -34,7 +34,7 @@ impl Default for Image {
     }
 }
 
-/// A snapshot's file: the state machine is what was applied.
+/// A snapshot file. The state machine in these tests is simply the list of applied entries.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     pub end: Position,
@@ -55,12 +55,12 @@ impl Snapshot {
     }
 }
 
-/// The position behind an entry.
+/// Returns the base of a log that starts after `entry`.
 pub fn base_at(entry: &Entry) -> Position {
     entry.header.position()
 }
 
-/// The log begins behind the newest snapshot (C-5): exit 78.
+/// The error for a log that starts after the end of the newest snapshot (C-5). A real node exits with code 78.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap;
 
@@ -76,7 +76,7 @@ impl Image {
         image
     }
 
-    /// These are the members from its next entry on, which is of this term.
+    /// Appends a configuration entry in `term`.
     pub fn append_members(&mut self, term: u64, members: &Configuration) {
         let last = self.entries.last().expect("a log").header.position();
         let mut body = Vec::new();
@@ -96,7 +96,7 @@ impl Image {
         self.entries.get(usize::try_from(index.0.checked_sub(self.base.id.index.0 + 1)?).ok()?)
     }
 
-    /// Identity and chain of the entry at `index`, or of the base.
+    /// Returns the id and chain of the entry at `index`, which may be the base.
     pub fn position(&self, index: Index) -> Option<(EntryId, Chain)> {
         if index == self.base.id.index {
             return Some((self.base.id, self.base.chain));
@@ -104,13 +104,13 @@ impl Image {
         self.at(index).map(|entry| (entry.header.id, entry.header.chain))
     }
 
-    /// The position before the entry at `index`: identity and chain.
+    /// Returns the id and chain of the entry before `index`.
     pub fn before(&self, index: Index) -> (EntryId, Chain) {
         self.position(index.previous()).expect("the log, or its base, goes up to there")
     }
 
-    /// Takes an append, or its first `records` only (a Base is one), as replay would (C-1): the first entry replaces what
-    /// is there.
+    /// Applies the first `records` records of an append (a Base counts as one), as recovery would. The first entry replaces the log from
+    /// its index on (C-1).
     pub fn write(&mut self, append: &Append, mut records: usize) {
         if let Some(hard_state) = append.hard_state {
             assert!(hard_state.term >= self.hard_state.term, "terms on disk do not fall");
@@ -131,7 +131,7 @@ impl Image {
         }
     }
 
-    /// The log begins behind `to`: once an append is durable that says so.
+    /// Compacts the log as a durable append requests.
     pub fn compact(&mut self, append: &Append) {
         if let Some(to) = append.compact.filter(|to| to.id.index > self.base.id.index) {
             assert_eq!(self.position(to.id.index), Some((to.id, to.chain)), "the log is cut off at one of its entries");
@@ -140,7 +140,7 @@ impl Image {
         }
     }
 
-    /// Lays the newest snapshot over the log, as a start does (C-5).
+    /// Reconciles the log with the newest snapshot, as a starting node does (C-5).
     pub fn lay(&mut self, snapshot: Option<Position>) -> Result<(), Gap> {
         let Some(end) = snapshot else {
             return if self.base.id.index == Index(0) { Ok(()) } else { Err(Gap) };
@@ -154,7 +154,7 @@ impl Image {
         Ok(())
     }
 
-    /// What a start finds, with the newest `tail` entries in memory and the state machine at `applied`, where these were the members.
+    /// Returns the recovered state for a start. The newest `tail` entries are in memory, and `members` is the configuration at `applied`.
     pub fn recovered(&self, applied: Option<Position>, tail: usize, members: &Arc<Configuration>) -> Recovered {
         let mut runs: Vec<TermRun> = Vec::new();
         for entry in &self.entries {
@@ -175,7 +175,7 @@ impl Image {
         }
     }
 
-    /// Answers a wish for old entries (C-9).
+    /// Answers a request to read old entries (C-9).
     pub fn read(&self, wish: &ReadLog) -> LogRead {
         let result = if wish.from <= self.base.id.index { LogReadResult::Compacted } else { self.entries_from(wish) };
         LogRead { purpose: wish.purpose, term: wish.term, from: wish.from, result }
@@ -202,65 +202,65 @@ impl Image {
     }
 }
 
-/// Those among the entries, with their indexes.
+/// Returns the configurations among the entries, with their indexes.
 fn configurations(entries: &[Entry]) -> Vec<(Index, Arc<Configuration>)> {
     let changes = entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
     let read = |entry: &Entry| Arc::new(Configuration::decode(&entry.body).expect("sound"));
     changes.map(|entry| (entry.header.id.index, read(entry))).collect()
 }
 
-/// The entry of `term` that follows.
+/// Creates an entry of `term` that follows `last`.
 pub fn entry_after(last: EntryId, chain: Chain, term: Term, body: &'static [u8]) -> Entry {
     let previous = Position { id: last, chain, log_time: LogTime(last.index.0) };
     Entry::after(&previous, term, EntryKind::Command, body)
 }
 
-/// A fetch under way.
+/// A snapshot fetch in progress.
 #[derive(Clone, Debug)]
 pub struct Fetch {
-    /// When it ends.
+    /// The time at which the fetch completes.
     pub due: Time,
     pub wanted: FetchSnapshot,
-    /// Its source opened it when the fetch began, so it stays readable when its name is gone.
+    /// The file, which the source opened when the fetch began. It stays readable even if it is deleted meanwhile.
     pub file: Option<Snapshot>,
 }
 
 #[derive(Debug)]
 pub struct Node {
     pub settings: Settings,
-    /// Of the cluster when it was formed.
+    /// The initial members of the cluster.
     pub members: Arc<Configuration>,
-    /// None: crashed, or a puppet that the script speaks for.
+    /// `None` if the node has crashed or is a puppet.
     pub raft: Option<Raft>,
     pub puppet: bool,
-    /// Each node's clock runs ahead of the net's by its own offset.
+    /// The offset of this node's clock from the net's clock.
     pub ahead: Span,
     pub durable: Image,
-    /// Everything that was handed to the disk.
+    /// The disk's contents including all pending writes.
     pub handed: Image,
     pub pending: VecDeque<(Time, Append)>,
     pub disk_held: bool,
-    /// Entries of the newest that a start finds in memory.
+    /// Number of newest entries that are in memory after a start.
     pub tail: usize,
     pub wishes: VecDeque<ReadLog>,
     pub wishes_held: bool,
-    /// The state machine: all that was applied, or came with a snapshot.
+    /// The state machine: all entries that were applied or restored from a snapshot.
     pub applied: Vec<Entry>,
-    /// How many of them came with the snapshot that this life began with, or installed last.
+    /// Number of entries in `applied` that came from a snapshot, at the last start or installation.
     pub restored: usize,
-    /// Durable snapshots, oldest first: the two newest.
+    /// The two newest durable snapshots, oldest first.
     pub snapshots: Vec<Snapshot>,
-    /// The newest snapshot has rotted: a start finds the one before it.
+    /// The newest snapshot is corrupt, so the next start uses the previous one.
     pub newest_rotten: bool,
     pub fetch: Option<Fetch>,
     pub fetch_held: bool,
-    /// Where the log was told to be cut off.
+    /// The indexes up to which the core has requested log compaction.
     pub cuts: Vec<u64>,
-    /// Fetches that were begun, and when.
+    /// All snapshot fetches, each with its start time.
     pub fetches: Vec<(Time, FetchSnapshot)>,
     pub reads: Vec<ReadState>,
     pub stop: Option<String>,
-    /// Starts so far.
+    /// Number of starts so far.
     pub lives: u64,
 }
 
@@ -297,7 +297,7 @@ impl Node {
         self.try_start(now).expect("the log reaches back to the newest snapshot");
     }
 
-    /// Starts on what is on the disk, unless the log has a gap (C-5).
+    /// Starts the node from its disk. Fails if there is a gap between the snapshot and the log (C-5).
     pub fn try_start(&mut self, now: Time) -> Result<(), Gap> {
         assert!(self.raft.is_none() && !self.puppet, "starts once");
         if std::mem::take(&mut self.newest_rotten) {
@@ -322,12 +322,12 @@ impl Node {
         Ok(())
     }
 
-    /// The members once these entries are applied.
+    /// Returns the configuration after the given entries are applied.
     pub fn members_after(&self, applied: &[Entry]) -> Arc<Configuration> {
         configurations(applied).pop().map_or(self.members.clone(), |(_, members)| members)
     }
 
-    /// Keeps a file that has become durable; the two newest stay.
+    /// Adds a durable snapshot, and keeps only the two newest.
     pub fn keep(&mut self, snapshot: Snapshot) {
         self.snapshots.push(snapshot);
         self.snapshots.sort_by_key(|snapshot| snapshot.end.id.index);
@@ -337,7 +337,7 @@ impl Node {
         }
     }
 
-    /// Whether its disk holds the entry, in the log or in a snapshot.
+    /// Whether the node's disk holds the entry, in the log or in a snapshot.
     pub fn holds(&self, entry: EntryId) -> bool {
         let index = entry.index;
         let covered = self.snapshots.iter().any(|snapshot| snapshot.end.id.index >= index);
@@ -346,7 +346,7 @@ impl Node {
             || self.durable.position(index).is_some_and(|(id, _)| id == entry)
     }
 
-    /// Power is lost: of what was on the way, the first `appends` survive, and the first `entries` of the next.
+    /// Cuts the power. The first `appends` pending appends survive, and so do the first `entries` entries of the next.
     pub fn crash(&mut self, appends: usize, entries: Option<usize>) {
         self.raft = None;
         let pending = std::mem::take(&mut self.pending);
@@ -371,7 +371,7 @@ impl Node {
     }
 }
 
-/// Where nodes of these numbers vote.
+/// Returns a configuration with the given voters.
 pub fn members(voters: impl IntoIterator<Item = u32>) -> Arc<Configuration> {
     Arc::new(Configuration { voters: voters.into_iter().map(member).collect(), ..Configuration::default() })
 }
@@ -401,10 +401,10 @@ pub fn settings(id: u32, seed: u64) -> Settings {
     }
 }
 
-// --- messages that scripts say ---
+// --- messages for tests to send ---
 
 impl Image {
-    /// A checked AppendEntries with this log's entries `first..=last`; none if `last < first`.
+    /// Builds an AppendEntries with a consistency check and this log's entries `first..=last`. It has no entries if `last < first`.
     pub fn append(&self, first: u64, last: u64, round: u64, commit: u64) -> Message {
         let (previous, previous_chain) = self.before(Index(first));
         let entries = (first..=last).map(|index| self.at(Index(index)).expect("in the log").clone()).collect();

@@ -8,7 +8,7 @@ use protocol::{Index, NodeId, Round};
 use super::net::{spoken, Net};
 use super::node::{id, reply, Image, ET, HB};
 
-/// Marks of the replies that a puppet has received: rounds and matches.
+/// Takes a puppet's replies and returns the round and matched index of each.
 fn marks(net: &mut Net, puppet: u32) -> Vec<(Round, Index)> {
     let mail = net.mail(puppet);
     let marks = mail.iter().filter_map(|envelope| match &envelope.message {
@@ -18,7 +18,7 @@ fn marks(net: &mut Net, puppet: u32) -> Vec<(Round, Index)> {
     marks.collect()
 }
 
-/// A follower whose disk holds: no acknowledgement, while its echoes keep the leader.
+/// A follower with a blocked disk acknowledges no entries, but its echoes keep the leader in office.
 #[test]
 fn t45_ack_gated_on_sync() {
     let mut net = Net::cluster(3);
@@ -50,7 +50,7 @@ fn t46_leader_outside_its_own_quorum() {
     assert_eq!(net.raft(0).durable_index(), Index(2));
 }
 
-/// An entry in flight, overwritten, and appended again: the first completion says nothing about the last writing (C-10).
+/// An entry is overwritten and appended again while it is being written. The first completion must not count for the last write (C-10).
 #[test]
 fn t47_append_aba_race() {
     let (a, b, c) = (Image::of_terms(&[1, 1]), Image::of_terms(&[2, 2]), Image::of_terms(&[1, 1, 3]));
@@ -69,7 +69,7 @@ fn t47_append_aba_race() {
     assert_eq!(marks(&mut net, 1), vec![]);
 }
 
-/// Each point of the same race, with the write in pieces: what counts as durable is on disk (the net checks it).
+/// Runs the overwrite race at every depth, with the write split in two. The net checks that entries counted as durable are on disk.
 #[test]
 fn t47_overwrites_at_every_depth() {
     for keep in 0..6_usize {
@@ -109,7 +109,7 @@ fn t47_overwrite_and_completion_in_one_batch() {
     assert_eq!(net.raft(0).durable_index(), Index(5));
 }
 
-/// A leader that lost its leadership and has it again: completions of the first time say nothing about the second.
+/// When a node loses and regains leadership, write completions from its first term as leader do not count for the second.
 #[test]
 fn t48_leader_self_ack_after_term_change() {
     let mut net = Net::lone_leader(3, Image::default(), |_| {});
@@ -118,7 +118,7 @@ fn t48_leader_self_ack_after_term_change() {
     net.node_mut(0).disk_held = true;
     net.propose(0, "two").expect("leads");
     net.propose(0, "three").expect("leads");
-    // Another leader replaces what is in flight, and is lost.
+    // Another leader replaces the entries being written, and then disappears.
     let other = Image { entries: net.node(0).handed.entries[..1].to_vec(), ..Image::default() };
     let mut longer = other.clone();
     for _ in 0..2 {
@@ -126,7 +126,7 @@ fn t48_leader_self_ack_after_term_change() {
     }
     net.say(1, 0, 2, longer.append(2, 3, 1, 0));
     assert_eq!(net.terms(0), [1, 2, 2]);
-    // The oldest two complete: entries 2 and 3 of term 1, which are not there any more.
+    // The two oldest writes complete. They hold entries 2 and 3 of term 1, which have been replaced.
     net.persist(0);
     net.persist(0);
     assert_eq!(net.raft(0).durable_index(), Index(1));
@@ -145,8 +145,8 @@ fn t48_leader_self_ack_after_term_change() {
     assert_eq!(net.commit(0), 4);
 }
 
-/// A conflict truncates while writes are under way, and power is lost at each point: whatever survives, what was
-/// acknowledged is there, and all become equal.
+/// A conflict truncates the log while writes are pending, and power is lost at each possible point. Acknowledged entries always
+/// survive, and all nodes converge.
 #[test]
 fn t49_truncate_while_sync_in_progress() {
     for appends in 0..5 {
@@ -164,7 +164,7 @@ fn t49_truncate_while_sync_in_progress() {
             net.isolate(0);
             net.heal(1, 2);
             net.propose(0, "only at 0").expect("still leads");
-            // 1 needs another disk than 2's: it campaigns with 2's vote, which is held. So let that much complete.
+            // Node 1 needs node 2's vote, which waits for node 2's held disk. Complete just enough writes to release it.
             net.campaign(1);
             while !net.raft(1).is_leader() && net.persist(2) {
                 net.settle();
@@ -186,7 +186,7 @@ fn t49_truncate_while_sync_in_progress() {
     }
 }
 
-/// The same with the conflict for certain: the follower's writes 2 to 6 are under way when the next leader replaces 4 to 7.
+/// Forces the conflict: the follower is still writing entries 2 to 6 when the next leader overwrites its log with entries 4 to 7.
 #[test]
 fn t49_crash_between_write_and_overwrite() {
     let old = Image::of_terms(&[1, 1, 1, 1, 1, 1]);
@@ -214,7 +214,7 @@ fn t49_crash_between_write_and_overwrite() {
     }
 }
 
-/// An entry that others made durable is applied before the own write completes; after a crash it comes again.
+/// An entry that is durable on other nodes is applied before the local write completes. After a crash it is replicated again.
 #[test]
 fn t50_apply_before_local_durability() {
     let mut net = Net::cluster(3);
@@ -233,8 +233,8 @@ fn t50_apply_before_local_durability() {
     net.assert_converged();
 }
 
-/// A leader whose log makes no progress for an election timeout steps down, although its rounds are echoed; another leads
-/// and the old one, still hung, disturbs nobody (C-13; etcd#13527: heartbeats kept a leader that could do nothing).
+/// A leader whose log makes no progress for an election timeout steps down, although its rounds are echoed. Another node takes over,
+/// and the hung node does not disrupt it (C-13; in etcd#13527, heartbeats kept a stuck leader in office).
 #[test]
 fn t101_a_leader_with_a_hung_disk_steps_down() {
     let mut net = Net::cluster(3);
@@ -267,7 +267,7 @@ fn c13_a_follower_with_a_hung_disk_echoes_rounds() {
     assert_eq!(net.answer(0, token).expect("rounds are enough").result, Ok(Index(1)));
 }
 
-/// etcd#14370: alone, a leader has its majority at once, and still commits nothing before its own sync, over restarts too.
+/// A single node is its own majority, but commits nothing before its own sync, even across restarts (etcd#14370).
 #[test]
 fn t102_alone_nothing_is_acknowledged_before_the_sync() {
     let mut net = Net::cluster(1);
@@ -293,8 +293,8 @@ fn t102_alone_nothing_is_acknowledged_before_the_sync() {
     assert_eq!(net.commit(0), 3);
 }
 
-/// Slow is not hung: writes that complete one after the other, each well within the timeout, keep the leader, although the
-/// oldest one under way was always handed over long ago.
+/// A leader with a slow disk stays in office if each write completes well within the timeout of the previous one, even though the
+/// oldest pending write is always much older than that.
 #[test]
 fn c13_a_slow_disk_is_not_a_hung_disk() {
     let mut net = Net::cluster(3);
@@ -310,7 +310,7 @@ fn c13_a_slow_disk_is_not_a_hung_disk() {
     }
 }
 
-/// A follower whose disk hangs does not campaign, and does not go on to name a leader that is gone.
+/// A follower with a hung disk does not campaign, and stops reporting a leader that has gone silent.
 #[test]
 fn c13_a_hung_follower_forgets_a_leader_that_fell_silent() {
     let mut net = Net::cluster(3);

@@ -1,4 +1,4 @@
-//! T-68 to T-71, C-18: reads by rounds.
+//! T-68 to T-71, C-18: reads confirmed by heartbeat rounds.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ fn ready_leader() -> Net {
     net
 }
 
-/// The last round that a puppet was sent.
+/// Returns the last round that was sent to a puppet.
 fn round(net: &Net, puppet: u32) -> u64 {
     let newest = net.sent.iter().rev().find_map(|envelope| match &envelope.message {
         Message::AppendEntries(append) if envelope.to == NodeId(puppet) => Some(append.round.0),
@@ -24,7 +24,7 @@ fn round(net: &Net, puppet: u32) -> u64 {
     newest.expect("sent one")
 }
 
-/// Echoes of a round that began before the read arrived confirm nothing; those of a later one do.
+/// Only echoes of a round that began after a read arrived can confirm that read.
 #[test]
 fn t68_quorum_round_started_after_the_read() {
     let mut net = ready_leader();
@@ -56,8 +56,7 @@ fn contexts(net: &mut Net, puppet: u32) -> Vec<u64> {
     contexts.collect()
 }
 
-/// A follower's question carries a new context each time it is asked, and an answer to an older one, from whatever term or
-/// life, finds nothing.
+/// Each ReadIndex request of a follower has a new context. Replies to older requests are ignored, from whichever term or process.
 #[test]
 fn t69_context_never_reused() {
     let mut net = Net::lone(3, Image::default());
@@ -88,7 +87,7 @@ fn t69_context_never_reused() {
     assert_eq!(net.answer(0, token), None);
     net.say(1, 0, 3, Message::ReadIndexReply { context: third_term, index: Some(Index(0)) });
     assert_eq!(net.answer(0, token).expect("answered").result, Ok(Index(0)));
-    // Contexts of a node's lives differ, too.
+    // Contexts also differ across restarts.
     let mut seen = BTreeSet::from([first, again[0], second_term, third_term]);
     for life in 0..20 {
         net.crash(0);
@@ -105,7 +104,7 @@ fn t69_context_never_reused() {
     assert!(seen.len() > 400);
 }
 
-/// Echoes from an earlier leadership, with higher rounds, confirm nothing in this one.
+/// Echoes from an earlier term confirm no read in this term, even if their round numbers are higher.
 #[test]
 fn t69_rounds_of_an_earlier_term_do_not_confirm() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |_| {});
@@ -119,7 +118,7 @@ fn t69_rounds_of_an_earlier_term_do_not_confirm() {
     assert_eq!(net.answer(0, token), None);
 }
 
-/// A leader that steps down, or a follower that changes or loses its leader, fails the reads that wait.
+/// Pending reads fail when a leader steps down, or when a follower changes or loses its leader.
 #[test]
 fn t70_leader_change_while_read_waits() {
     let mut net = ready_leader();
@@ -143,7 +142,7 @@ fn t70_leader_change_while_read_waits() {
     assert!(net.answer(0, token).expect("at once").result.is_err(), "nobody to ask");
 }
 
-/// A leader that lost its quorum answers no read, and fails those that wait when it steps down.
+/// A leader that has lost its quorum answers no reads, and fails the pending reads when it steps down.
 #[test]
 fn t70_a_cut_off_leader_answers_no_read() {
     let mut net = Net::cluster(3);
@@ -158,7 +157,7 @@ fn t70_a_cut_off_leader_answers_no_read() {
     assert_eq!(net.commit(leader), net.last_index(leader).0);
 }
 
-/// The index that a reader waits for may lie ahead of what its node has applied; it is reached when commits arrive.
+/// A read index may be ahead of the node's applied index. The node reaches it once the commits arrive.
 #[test]
 fn t71_apply_lag() {
     let mut net = Net::cluster(3);
@@ -186,8 +185,8 @@ fn t71_apply_lag() {
     assert_eq!(net.raft(2).applied_index(), Index(11));
 }
 
-/// No read index before an entry of the own term is committed: the commit index may be behind (C-18, C-29; etcd#7331,
-/// tikv#9208).
+/// A leader grants no read index until it has committed an entry of its own term, because its commit index may be out of date
+/// (C-18, C-29; etcd#7331, tikv#9208).
 #[test]
 fn t67_no_read_before_an_entry_of_the_own_term_is_committed() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |_| {});
@@ -210,7 +209,7 @@ fn t67_no_read_before_an_entry_of_the_own_term_is_committed() {
     assert!(net.mail(2).iter().any(|envelope| envelope.message == answer));
 }
 
-/// A round that is lost delays a read until the next heartbeat, not longer; a question or an answer that is lost, by two.
+/// A lost round delays a read by at most one heartbeat interval. A lost ReadIndex request or reply delays it by two.
 #[test]
 fn c18_a_lost_round_delays_a_read_by_a_heartbeat() {
     let mut net = Net::cluster(3);
@@ -231,7 +230,7 @@ fn c18_a_lost_round_delays_a_read_by_a_heartbeat() {
     }
 }
 
-/// A follower serves only what the leader has committed, and a read at the leader later misses nothing of it.
+/// A follower serves only entries that the leader has committed, and a later read at the leader sees all of them.
 #[test]
 fn c18_a_followers_read_and_a_later_one_at_the_leader() {
     let mut net = Net::cluster(3);
@@ -249,7 +248,7 @@ fn c18_a_followers_read_and_a_later_one_at_the_leader() {
     }
 }
 
-/// Questions without an end are refused, not kept, while no index can be had.
+/// While no read index is available, reads beyond a limit are refused instead of queued.
 #[test]
 fn c18_reads_that_wait_are_bounded() {
     let mut net = Net::lone_leader(3, Image::default(), |_| {});
@@ -262,7 +261,7 @@ fn c18_reads_that_wait_are_bounded() {
     assert!(refused.count() > 0, "the no-op is not committed, and reads pile up");
 }
 
-/// Reads of a single node, a cluster of its own.
+/// A single-node cluster serves reads on its own.
 #[test]
 fn c18_single_node_reads() {
     let mut net = Net::cluster(1);
@@ -272,7 +271,7 @@ fn c18_single_node_reads() {
     assert_eq!(net.answer(0, token).expect("answered").result, Ok(Index(1)));
 }
 
-/// Three of four voters had to confirm the read; one echo is there when one of them is removed, and two of three are enough.
+/// A read needs three of four voters and has two. When one voter is removed, the same two are a majority of three and confirm it.
 #[test]
 fn c28_a_read_is_confirmed_by_the_members_that_are_left() {
     let mut net = Net::lone_leader(4, Image::default(), |_| {});

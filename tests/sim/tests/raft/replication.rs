@@ -26,8 +26,8 @@ fn t31_only_the_current_term_commits_by_counting() {
     assert_eq!(net.commit(0), 4);
 }
 
-/// Figure 8 with real nodes: an old entry on a majority may be replaced (d), and may not once an entry of the leader's own
-/// term is behind it on a majority (e).
+/// Figure 8 with real nodes: an old entry on a majority may be replaced (d), but not once a later entry of the leader's own term is on
+/// a majority (e).
 #[test]
 fn t31_figure_8() {
     let d: [&[u64]; 5] = [&[1, 2, 4], &[1, 2], &[1, 2], &[1], &[1, 3]];
@@ -97,7 +97,7 @@ fn t33_figure_7_repair() {
     net.assert_converged();
 }
 
-/// Thousands of entries of a few terms that differ cost a refusal per term, whichever side holds the higher ones.
+/// Repairing thousands of divergent entries costs one rejection per term, whichever side has the higher terms.
 #[test]
 fn t33_a_long_divergence_costs_round_trips_per_term() {
     let long = |terms: &[u64]| -> Vec<u64> {
@@ -121,7 +121,7 @@ fn t33_a_long_divergence_costs_round_trips_per_term() {
     }
 }
 
-/// A full window arrives in any order, some of it twice: the log is right, and nothing that was matched is lost.
+/// A full window of appends arrives in any order, with duplicates. The log stays correct and never loses matched entries.
 #[test]
 fn t34_reordered_and_duplicated_appends() {
     for seed in 0..200 {
@@ -156,7 +156,7 @@ fn t34_reordered_and_duplicated_appends() {
     }
 }
 
-/// A late append that the log already holds removes nothing behind it.
+/// A late append whose entries are already in the log does not truncate the entries after them.
 #[test]
 fn t35_old_append_must_not_truncate() {
     let log = Image::of_terms(&[1, 1, 2, 2, 2, 2, 2, 2, 2, 2]);
@@ -171,7 +171,7 @@ fn t35_old_append_must_not_truncate() {
     }
 }
 
-/// A conflict removes exactly what conflicts, and the durable mark falls before anything is acknowledged.
+/// A conflict removes exactly the conflicting entries, and the durable index drops before anything is acknowledged.
 #[test]
 fn t36_conflict_truncates_exactly() {
     let leader = Image::of_terms(&[1, 1, 2, 3, 3, 3]);
@@ -191,7 +191,7 @@ fn t36_conflict_truncates_exactly() {
     assert_eq!(net.node(0).durable.last(), id(3, 6));
 }
 
-/// However large the leader's commit index, a follower's goes no further than what was verified against that leader.
+/// A follower's commit index never passes the last entry verified against the leader, however high the leader's commit index is.
 #[test]
 fn t37_commit_is_at_most_what_matched() {
     let leader = Image::of_terms(&[1, 1, 3, 3]);
@@ -213,7 +213,7 @@ fn t37_commit_is_at_most_what_matched() {
     }
 }
 
-/// The commit index never falls while a node lives; a restart begins lower and applies the same again.
+/// The commit index never decreases while a node runs. After a restart it starts lower, and the same entries are applied again.
 #[test]
 fn t38_commit_never_decreases() {
     let log = Image::of_terms(&[1, 1, 1]);
@@ -232,7 +232,7 @@ fn t38_commit_never_decreases() {
     assert_eq!(net.node(0).applied, before);
 }
 
-/// A follower that missed the news of a commit learns it within a heartbeat and half a round trip.
+/// A follower that missed a commit notification learns of the commit within one heartbeat interval and half a round trip.
 #[test]
 fn t39_lagging_commit_is_bounded() {
     let mut net = Net::cluster(3);
@@ -250,7 +250,7 @@ fn t39_lagging_commit_is_bounded() {
     assert!(took <= HB + Span::millis(5 + 1), "{} ms", took.as_millis());
 }
 
-/// An acknowledgement counts once, however often it comes.
+/// An acknowledgement counts once, however often it arrives.
 #[test]
 fn t40_acks_counted_once() {
     let mut net = Net::lone_leader(5, Image::default(), |_| {});
@@ -262,7 +262,7 @@ fn t40_acks_counted_once() {
     assert_eq!(net.commit(0), 1);
 }
 
-/// Acknowledgements of strangers, of other terms, of what was never sent, change nothing.
+/// Acknowledgements from unknown nodes, from other terms, or for entries that were never sent are ignored.
 #[test]
 fn t41_ack_of_a_stranger_is_ignored() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[4]), |_| {});
@@ -288,7 +288,7 @@ fn appends_to(net: &Net, node: u32) -> Vec<usize> {
     net.sent.iter().filter_map(entries).collect()
 }
 
-/// A window of four, all lost: empty probes keep going, and when messages arrive again the window is sent anew at once.
+/// When a whole window of four messages is lost, empty probes continue. Once the link recovers, the entries are resent at once.
 #[test]
 fn t43_full_pipeline_pause_and_resume() {
     let mut net = Net::with(&vec![Image::default(); 3], |settings| settings.tuning.inflight_messages_max = 4);
@@ -312,7 +312,7 @@ fn t43_full_pipeline_pause_and_resume() {
     assert_eq!(appends.iter().sum::<usize>(), 10, "each entry again, once: {appends:?}");
 }
 
-/// A follower that lacks nothing is streamed to again after its link was lost, without a new entry.
+/// After a reconnect, the leader resumes streaming to an up-to-date follower without needing a new entry to probe it.
 #[test]
 fn t44_recover_from_probing_when_idle() {
     let mut net = Net::cluster(3);
@@ -320,7 +320,7 @@ fn t44_recover_from_probing_when_idle() {
     net.run(HB.times(2));
     net.cut(0, 2);
     net.heal(0, 2);
-    // Not even a heartbeat is needed: the follower tells its marks again, as the last answer may be lost.
+    // No heartbeat is needed: the follower resends its round and matched index, since its last reply may have been lost.
     net.settle();
     net.sent.clear();
     net.held.insert((2, 0));
@@ -330,7 +330,7 @@ fn t44_recover_from_probing_when_idle() {
     assert_eq!(appends_to(&net, 2), [1, 1, 1], "a probe would have waited for its answer");
 }
 
-/// What was lost with a connection is sent again as soon as there is a new one, without a heartbeat.
+/// Entries lost with a connection are resent as soon as there is a new connection, without waiting for a heartbeat.
 #[test]
 fn t43_a_window_that_was_lost_with_its_connection() {
     let mut net = Net::cluster(3);
@@ -348,7 +348,7 @@ fn t43_a_window_that_was_lost_with_its_connection() {
     assert_eq!((net.last_index(2), net.commit(2)), (Index(4), 4));
 }
 
-/// A refusal that comes twice is answered once: a probing peer has one checked message outstanding.
+/// A duplicated rejection triggers only one probe, because a probed peer has at most one consistency check outstanding.
 #[test]
 fn t33_a_repeated_refusal_starts_no_second_probe() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 2, 3, 4]), |_| {});
@@ -363,7 +363,7 @@ fn t33_a_repeated_refusal_starts_no_second_probe() {
     assert_eq!(appends_to(&net, 1).last(), Some(&4));
 }
 
-/// Entries that are not in memory are read from the log, by pieces, with the chain of the entry before.
+/// Entries that are not in memory are read from the log in pieces, together with the chain of the preceding entry.
 #[test]
 fn c09_a_lagging_follower_gets_old_entries_from_the_log() {
     let mut net = Net::with(&vec![Image::default(); 3], |settings| {
@@ -413,7 +413,7 @@ fn entries_stay_in_memory_only_while_a_follower_lacks_them() {
 
 static BIG: [u8; 300_000] = [7; 300_000];
 
-/// So many entries of term 1.
+/// Returns a log with the given number of entries of term 1.
 fn log_of(entries: usize, body: &'static [u8]) -> Image {
     let mut log = Image::default();
     for _ in 0..entries {
@@ -423,8 +423,8 @@ fn log_of(entries: usize, body: &'static [u8]) -> Image {
     log
 }
 
-/// A read of the log that was asked for before a refusal moved the follower's mark back brings nothing that fits: it is
-/// asked for anew, and only entries that continue the previous one are sent.
+/// A rejection can move the follower's next index back while a log read is pending. The read is then repeated for the new position,
+/// and only entries that directly follow the previous entry are sent.
 #[test]
 fn c09_a_read_that_no_longer_fits_is_not_sent() {
     let mut net = Net::lone_leader(3, log_of(12, &BIG), |settings| {
@@ -434,14 +434,14 @@ fn c09_a_read_that_no_longer_fits_is_not_sent() {
     net.say(1, 0, 2, reply(1, 13));
     net.settle();
     assert_eq!(net.commit(0), 13, "everything is durable, applied and out of memory");
-    // Node 2 holds nothing. Three entries come with one read, and are sent; the read of the next ones is under way.
+    // Node 2's log is empty. One read returns three entries, which are sent. The read of the next entries is pending.
     net.say(2, 0, 2, rejection(1, 12, id(0, 0)));
     net.settle();
     net.say(2, 0, 2, reply(1, 0));
     net.node_mut(0).wishes_held = true;
     net.run(HB.times(5));
     assert_eq!(net.node(0).wishes.front().map(|wish| wish.from), Some(Index(4)));
-    // They were lost.
+    // The three entries were lost.
     net.say(2, 0, 2, rejection(2, 3, id(0, 0)));
     net.mail.clear();
     net.node_mut(0).wishes_held = false;
@@ -459,8 +459,8 @@ fn c09_a_read_that_no_longer_fits_is_not_sent() {
 
 static HALF: [u8; 1_100_000] = [7; 1_100_000];
 
-/// The place where a follower's log agrees lies between two entries that no single read brings together: the chain of the
-/// first must not be forgotten while the second is read, or the follower waits for ever.
+/// The follower's log matches up to an entry that is too large to be read together with the next. The leader must keep the first
+/// entry's chain while it reads the second, or the follower waits forever.
 #[test]
 fn c09_a_chain_is_kept_while_the_entry_behind_it_is_read() {
     let mut net = Net::lone_leader(3, log_of(4, &HALF), |settings| settings.tuning.tail_bytes_max = 0);
@@ -482,8 +482,8 @@ fn c09_a_chain_is_kept_while_the_entry_behind_it_is_read() {
     assert!(appends_to(&net, 2).contains(&1), "entry 3 follows");
 }
 
-/// A read that was asked for in an earlier leadership may bring entries that were replaced since: it is dropped (the net
-/// checks that a leader sends its own log).
+/// A log read requested in an earlier term may return entries that have since been replaced, so it is dropped. The net checks that a
+/// leader sends only entries of its own log.
 #[test]
 fn c09_a_read_of_an_earlier_term_is_dropped() {
     let mut net = Net::stopped(&[Image::of_terms(&[1; 5]), Image::default(), Image::default()], |_| {});
@@ -520,7 +520,7 @@ fn c09_a_read_of_an_earlier_term_is_dropped() {
     assert_eq!(net.mail(2).len(), 1);
 }
 
-/// An answer that arrives between a read of the log and the next message does not throw the read away.
+/// A reply that arrives between a log read and the next message does not discard the result of the read.
 #[test]
 fn c09_a_read_for_the_chain_survives_an_answer() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1; 20]), |settings| settings.tuning.tail_bytes_max = 0);
@@ -542,7 +542,7 @@ fn c09_a_read_for_the_chain_survives_an_answer() {
     assert_eq!(net.mail(2).len(), 1, "the entries go out");
 }
 
-/// What a leader says to node 1 about its commit index, since the last call.
+/// Returns the commit index and entry count of each append sent to node 1 since the last call.
 fn told_commits(net: &mut Net) -> Vec<(u64, usize)> {
     let appends = net.mail(1).into_iter().filter_map(|envelope| match envelope.message {
         Message::AppendEntries(append) if !append.heartbeat => Some((append.commit.0, append.entries.len())),
@@ -551,7 +551,7 @@ fn told_commits(net: &mut Net) -> Vec<(u64, usize)> {
     appends.collect()
 }
 
-/// A risen commit index rides on the next entries; without any it is told on its own, once, after a moment.
+/// A new commit index piggybacks on the next entries. If there are none, it is sent alone, once, after a short delay.
 #[test]
 fn a_commit_is_told_with_entries_or_alone_after_a_moment() {
     let notice = Span::micros(500);
@@ -573,7 +573,7 @@ fn a_commit_is_told_with_entries_or_alone_after_a_moment() {
     assert_eq!(told_commits(&mut net), [], "once");
 }
 
-/// One follower cannot be told yet, because its previous entry is still being read from the log: the others hear as soon as ever.
+/// A commit notification to one follower waits for a log read of its previous entry. The other followers are notified without delay.
 #[test]
 fn a_follower_that_cannot_be_told_a_commit_holds_up_no_other() {
     let notice = Span::micros(500);

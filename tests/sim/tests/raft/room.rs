@@ -1,4 +1,4 @@
-//! Nodes that lack room (C-41).
+//! Tests for nodes that are short of free space (C-41).
 
 use protocol::message::Room;
 
@@ -40,11 +40,11 @@ fn c41_a_follower_without_room_votes_and_catches_up_when_it_has_some() {
     }
     assert_eq!(net.last_index(2), before, "it is sent nothing");
     assert!(net.commit(0) >= before.0 + 5);
-    // The other two cannot do without its vote.
+    // After the leader crashes, node 1 needs node 2's vote.
     net.crash(0);
     net.run(ET.times(4));
     assert_eq!(net.leader(), Some(1));
-    // Nor without its log: whoever is needed is sent everything, and takes it out of its reserve.
+    // Node 2's log is needed too. A follower that is needed for a majority is sent all entries and stores them in its reserve.
     set_room(&mut net, 1, Room::None);
     net.run(HB.times(3));
     set_room(&mut net, 1, Room::Enough);
@@ -62,7 +62,7 @@ fn c41_a_leader_without_room_makes_way_for_those_who_have_some() {
     net.run(HB.times(3));
     assert_eq!(net.raft(0).room(), Room::Enough, "its reserve lasts until then");
     net.run_until(ET.times(12), "another leader", |net| net.leader().is_some_and(|leader| leader != 0));
-    // All are short: nobody would be better.
+    // When all nodes are short of space, no other leader would be better.
     let leader = net.leader().expect("just seen");
     for id in 0..3 {
         set_room(&mut net, id, Room::NoGrowth);

@@ -1,4 +1,4 @@
-//! T-81 to T-89: snapshots, compaction and restarts on what they leave.
+//! T-81 to T-89: snapshots, log compaction, and restarts from snapshots.
 
 use engine::limits;
 use engine::raft::{Input, Installed, LogRead, LogReadResult, ReadPurpose, Role};
@@ -16,12 +16,12 @@ fn three(tune: impl Fn(&mut engine::raft::Settings)) -> Net {
     net
 }
 
-/// Node 0 leads and node 1 follows; node 2 is away, and lacks what is no longer in the leader's log.
+/// Returns a cluster in which node 0 leads and node 2 is isolated and needs entries that the leader has compacted.
 fn left_behind() -> Net {
     left_behind_for(HB)
 }
 
-/// The same, with this much patience.
+/// Like [`left_behind`], with the given snapshot timeout.
 fn left_behind_for(patience: Span) -> Net {
     let mut net = three(|settings| settings.tuning.snapshot_patience = patience);
     net.isolate(2);
@@ -31,12 +31,12 @@ fn left_behind_for(patience: Span) -> Net {
     net
 }
 
-/// Where a node's log begins.
+/// Returns the index of a node's log base.
 fn base(net: &Net, node: u32) -> u64 {
     net.node(node).handed.base.id.index.0
 }
 
-/// Offers among messages.
+/// Returns the last index of each snapshot offer among the messages.
 fn offers(mail: &[Envelope]) -> Vec<u64> {
     let offers = mail.iter().filter_map(|envelope| match &envelope.message {
         Message::InstallSnapshot(offer) => Some(offer.last.index.0),
@@ -45,7 +45,7 @@ fn offers(mail: &[Envelope]) -> Vec<u64> {
     offers.collect()
 }
 
-/// The marks `matched` of the replies that a puppet has received.
+/// Takes a puppet's replies and returns the matched index of each.
 fn marks(net: &mut Net, puppet: u32) -> Vec<u64> {
     let mail = net.mail(puppet);
     let marks = mail.iter().filter_map(|envelope| match &envelope.message {
@@ -55,7 +55,7 @@ fn marks(net: &mut Net, puppet: u32) -> Vec<u64> {
     marks.collect()
 }
 
-/// A follower with this log and commit index, and puppet 1, whose log is `theirs` and whose snapshot ends at `end`.
+/// Creates a follower with the log `own`, and gives puppet 1 a snapshot of the first `end` entries of `theirs`.
 fn follower(own: Image, theirs: &Image, end: usize) -> (Net, Snapshot) {
     let mut net = Net::lone(3, own);
     let snapshot = Snapshot::of(&theirs.entries[..end]);
@@ -74,7 +74,7 @@ fn offer(net: &mut Net, term: u64, snapshot: &Snapshot) {
 
 // --- T-82 ---
 
-/// An empty follower takes the snapshot; it acknowledges it when the log's restart is durable, and goes on behind it.
+/// An empty follower installs the snapshot, acknowledges it once the log restart is durable, and continues with later entries.
 #[test]
 fn t82_snapshot_to_an_empty_follower() {
     let theirs = Image::of_terms(&[1, 1, 1, 2, 2, 2, 2]);
@@ -92,7 +92,7 @@ fn t82_snapshot_to_an_empty_follower() {
     assert_eq!(net.node(0).applied, theirs.entries);
 }
 
-/// C-10, C-11: nothing of it is acknowledged before the Base is durable, whatever completes before.
+/// A snapshot is not acknowledged before its Base is durable, even if earlier writes complete (C-10, C-11).
 #[test]
 fn t82_a_snapshot_is_acknowledged_when_its_base_is_durable() {
     let theirs = Image::of_terms(&[1, 1, 1, 2, 2, 2, 2]);
@@ -101,7 +101,7 @@ fn t82_a_snapshot_is_acknowledged_when_its_base_is_durable() {
     net.node_mut(0).fetch_held = true;
     net.settle();
     net.node_mut(0).disk_held = true;
-    // Entries of the old log are on their way to the disk when the snapshot takes its place.
+    // Entries of the old log are still being written when the snapshot replaces that log.
     net.say(1, 0, 2, theirs.append(2, 3, 1, 0));
     net.node_mut(0).fetch_held = false;
     net.settle();
@@ -117,7 +117,7 @@ fn t82_a_snapshot_is_acknowledged_when_its_base_is_durable() {
     assert_eq!((marks(&mut net, 1), net.raft(0).durable_index()), (vec![7], Index(7)));
 }
 
-/// C-10: completions of the old log's writes, longer than the snapshot, say nothing about the new log.
+/// Completed writes to an old log that was longer than the snapshot do not count for the new log (C-10).
 #[test]
 fn t82_writes_of_the_old_log_do_not_count_for_the_new_one() {
     let (theirs, old) = (Image::of_terms(&[1, 1, 2, 2, 2, 2]), Image::of_terms(&[1; 10]));
@@ -139,7 +139,7 @@ fn t82_writes_of_the_old_log_do_not_count_for_the_new_one() {
     assert_eq!((net.raft(0).durable_index(), marks(&mut net, 1).last().copied()), (Index(5), Some(5)));
 }
 
-/// A log that ends before the snapshot, or conflicts with it, is dropped, whatever length it has.
+/// A log that is shorter than the snapshot is dropped, and so is a conflicting log of any length.
 #[test]
 fn t82_snapshot_to_a_lagging_or_conflicting_follower() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
@@ -157,7 +157,7 @@ fn t82_snapshot_to_a_lagging_or_conflicting_follower() {
     }
 }
 
-/// A log that holds the snapshot's last entry needs no file: the offer alone says that so much is committed.
+/// A follower that holds the snapshot's last entry fetches no file. The offer alone shows that the entry is committed.
 #[test]
 fn t82_a_log_that_matches_needs_no_snapshot() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
@@ -169,7 +169,7 @@ fn t82_a_log_that_matches_needs_no_snapshot() {
     assert_eq!(marks(&mut net, 1).last(), Some(&5));
 }
 
-/// The entries come while the file travels: the tail behind the snapshot stays.
+/// If the entries arrive while the snapshot is being fetched, the log tail after the snapshot is kept.
 #[test]
 fn t82_a_tail_that_matches_stays() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
@@ -189,7 +189,7 @@ fn t82_a_tail_that_matches_stays() {
     assert_eq!(net.node(0).applied, theirs.entries);
 }
 
-/// A follower that has committed more ignores the snapshot and says what it has, verified by nothing else in this term.
+/// A follower that has committed more ignores the snapshot and acknowledges its commit index, with no other check in this term.
 #[test]
 fn t82_an_older_snapshot_is_ignored_and_answered_with_the_commit_index() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
@@ -206,7 +206,7 @@ fn t82_an_older_snapshot_is_ignored_and_answered_with_the_commit_index() {
     assert_eq!((net.node(0).applied.len(), net.raft(0).last()), (6, id(2, 6)));
 }
 
-/// A damaged log is not taken for the leader's.
+/// A corrupt log is not mistaken for a match with the leader's log.
 #[test]
 fn t82_chains_that_differ_stop_the_node() {
     let theirs = Image::of_terms(&[1, 1, 2]);
@@ -217,7 +217,7 @@ fn t82_chains_that_differ_stop_the_node() {
     assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains("chains differ")));
 }
 
-/// An AppendEntries from before the log's beginning concerns only what is committed: it is answered with that.
+/// An AppendEntries that starts before the log's base concerns committed entries, so the reply acknowledges the commit index.
 #[test]
 fn t82_an_append_below_the_base_is_answered_with_the_commit_index() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
@@ -233,8 +233,8 @@ fn t82_an_append_below_the_base_is_answered_with_the_commit_index() {
 
 // --- T-81 ---
 
-/// Power is lost between any two steps of an installation: the file, then term and vote, the Base, entries. Whatever
-/// is left can be started, holds the snapshot from the moment it was durable, and keeps the vote.
+/// Power is lost between any two steps of an installation: the file, the term and vote, the Base, and the entries. The node can always
+/// restart, has the snapshot once the file is durable, and keeps its vote.
 #[test]
 fn t81_crash_between_the_steps_of_one_persist_batch() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2, 2]);
@@ -282,7 +282,7 @@ fn t81_crash_between_the_steps_of_one_persist_batch() {
 
 // --- T-84, T-85 ---
 
-/// etcd#18055: a second snapshot while the first is on its way, a file twice, and one's own that is finished too late.
+/// Covers a second snapshot during the transfer of the first, a duplicate file, and a local snapshot that finishes late (etcd#18055).
 #[test]
 fn t84_two_snapshots_at_once() {
     let theirs = Image::of_terms(&[1, 1, 1, 1, 1, 1, 1]);
@@ -311,7 +311,7 @@ fn t84_two_snapshots_at_once() {
     assert_eq!((both.commit(0), base(&both, 0), both.node(0).stop.clone()), (7, 7, None));
 }
 
-/// Both arrive before the log has taken the first: only the second counts, and both Bases are one write.
+/// Two snapshots arrive before the log has written the first. Only the second counts, and both Bases go into one write.
 #[test]
 fn t84_two_files_in_one_batch() {
     let theirs = Image::of_terms(&[1, 1, 1, 1, 1, 1, 1]);
@@ -330,7 +330,7 @@ fn t84_two_files_in_one_batch() {
     assert_eq!(net.node(0).applied, theirs.entries);
 }
 
-/// What a node said, and was told, in its last life arrives after its restart: marks, rounds, entries, offers.
+/// Replies, heartbeats, entries and offers sent to or by a node before its restart have no effect when they arrive after it.
 #[test]
 fn t85_messages_of_an_earlier_life_change_nothing() {
     let mut net = left_behind();
@@ -361,8 +361,8 @@ fn t85_messages_of_an_earlier_life_change_nothing() {
 
 // --- T-86 ---
 
-/// A follower whose entries are cut off while the leader reads them for it: the read says so, the follower is offered a
-/// snapshot, and gets what is behind it as entries.
+/// The leader compacts entries while it is reading them for a follower. The read reports the compaction, and the follower gets a
+/// snapshot followed by the later entries.
 #[test]
 fn t86_slow_follower_and_compaction_race() {
     let mut net = Net::with(&vec![Image::default(); 3], |settings| {
@@ -400,8 +400,8 @@ fn t86_slow_follower_and_compaction_race() {
     net.assert_converged();
 }
 
-/// The leader takes three snapshots while one travels, and as long as it travels, keeps the entries behind it: the
-/// follower needs no second one.
+/// The leader compacts three times during one transfer, but keeps the entries after the transferred snapshot until the transfer is
+/// done. The follower therefore needs no second snapshot.
 #[test]
 fn t86_three_compactions_during_a_transfer_make_no_loop() {
     let mut net = left_behind_for(HB.times(3));
@@ -423,8 +423,7 @@ fn t86_three_compactions_during_a_transfer_make_no_loop() {
     assert!(base(&net, 0) > end, "and goes when it is not needed any more");
 }
 
-/// A transfer that gets nowhere holds nothing up: the log is cut off after the patience, and the follower needs another
-/// snapshot, which it gets.
+/// A stalled transfer delays compaction only until the snapshot timeout. The follower then needs a second snapshot, and gets it.
 #[test]
 fn l10_a_transfer_that_stands_still_is_not_waited_for() {
     let mut net = left_behind();
@@ -441,7 +440,7 @@ fn l10_a_transfer_that_stands_still_is_not_waited_for() {
     net.assert_converged();
 }
 
-/// A transfer that goes on for ever is waited for during so many snapshots, and no longer.
+/// A transfer that never finishes delays compaction for at most `SNAPSHOTS_HELD_MAX` snapshots.
 #[test]
 fn l10_the_log_does_not_grow_without_end_for_a_slow_follower() {
     let mut net = left_behind();
@@ -463,7 +462,7 @@ fn l10_the_log_does_not_grow_without_end_for_a_slow_follower() {
     }
 }
 
-/// A follower that is behind by entries alone, and gets on, keeps the log for itself; when it is gone for long, it does not.
+/// The leader keeps entries for a lagging follower that has made recent progress, but not for one that has been away for long.
 #[test]
 fn l10_entries_are_kept_for_a_follower_that_gets_on() {
     let mut net = three(|settings| settings.tuning.snapshot_patience = HB.times(5));
@@ -483,7 +482,7 @@ fn l10_entries_are_kept_for_a_follower_that_gets_on() {
 
 // --- T-87 ---
 
-/// Fetches that fail are begun again after pauses that grow; nobody else is held up, and the last one succeeds.
+/// Failed fetches are retried with growing pauses. The other nodes are not delayed, and the last attempt succeeds.
 #[test]
 fn t87_failed_transfers_are_retried_with_back_off() {
     let mut net = left_behind();
@@ -511,7 +510,7 @@ fn t87_failed_transfers_are_retried_with_back_off() {
     net.assert_converged();
 }
 
-/// The connection breaks and the leader changes while a file travels: the next leader offers its own.
+/// If the leader fails during a snapshot transfer, the next leader offers its own snapshot.
 #[test]
 fn t87_the_next_leader_offers_its_own() {
     let mut net = left_behind();
@@ -530,7 +529,7 @@ fn t87_the_next_leader_offers_its_own() {
     net.assert_converged();
 }
 
-/// What a leader says to a follower in need of a snapshot: heartbeats that check nothing, and the offer once per heartbeat.
+/// A follower that needs a snapshot gets heartbeats without a consistency check, and one snapshot offer per heartbeat.
 #[test]
 fn c12_heartbeats_and_offers_to_a_peer_that_needs_a_snapshot() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |settings| settings.tuning.snapshot_patience = HB);
@@ -562,7 +561,7 @@ fn c12_heartbeats_and_offers_to_a_peer_that_needs_a_snapshot() {
 
 // --- T-88, T-89, C-5 ---
 
-/// A start whose log begins behind the newest snapshot is refused (the wal says so: exit 78); the core would not run either.
+/// The wal refuses to start if the log begins after the end of the newest snapshot (exit code 78). The core refuses such a gap too.
 #[test]
 #[should_panic(expected = "the state machine is at a place in the log")]
 fn t88_the_core_does_not_run_with_a_gap() {
@@ -575,7 +574,7 @@ fn t88_the_core_does_not_run_with_a_gap() {
     engine::raft::Raft::new(engine::time::Time(0), super::node::settings(0, 1), recovered);
 }
 
-/// A state at 90 and a log up to 100: 91 to 100 are applied once, the rest not at all.
+/// With a snapshot at 90 and a log up to 100, a restart applies entries 91 to 100 exactly once and no earlier entry.
 #[test]
 fn t89_restart_replays_exactly_once() {
     let mut net = three(|_| {});
@@ -602,7 +601,7 @@ fn t89_restart_replays_exactly_once() {
     net.assert_converged();
 }
 
-/// The newest snapshot rots: the start finds the older one, to which the log reaches back, and nothing is lost.
+/// If the newest snapshot is corrupt, the node starts from the older one. The log still reaches back to it, so nothing is lost.
 #[test]
 fn c05_a_rotten_newest_snapshot_costs_nothing() {
     let mut net = three(|settings| settings.tuning.snapshot_patience = HB);
@@ -624,7 +623,7 @@ fn c05_a_rotten_newest_snapshot_costs_nothing() {
     }
 }
 
-/// Everybody restarts on what snapshots have left of the logs, and goes on.
+/// All nodes restart from their snapshots and compacted logs, and the cluster keeps working.
 #[test]
 fn c05_a_cluster_restarts_behind_its_snapshots() {
     let mut net = left_behind();
@@ -646,8 +645,8 @@ fn c05_a_cluster_restarts_behind_its_snapshots() {
     net.assert_converged();
 }
 
-/// C-9: a read of entries that leave meanwhile is answered "compacted", for a peer and after an installation for the own
-/// state machine, and neither is an impossible state.
+/// A log read whose entries are removed meanwhile gets the answer "compacted" (C-9). This is a valid result, both in a read for a peer
+/// and, after an installation, in a read for the node's own state machine.
 #[test]
 fn c09_a_read_that_an_installation_overtakes_is_dropped() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
@@ -671,7 +670,7 @@ fn c09_a_read_that_an_installation_overtakes_is_dropped() {
     assert_eq!((net.node(0).stop.clone(), net.node(0).applied.clone()), (None, theirs.entries));
 }
 
-/// C-9: the log's beginning may move between the two looks of a reader. Entries right behind it are asked for again.
+/// The log's base may move between a reader's two checks of it. A read of the entries directly after the base is then repeated (C-9).
 #[test]
 fn c09_compacted_right_behind_the_base_is_asked_again() {
     let mut net = left_behind();
@@ -693,8 +692,8 @@ fn c09_compacted_right_behind_the_base_is_asked_again() {
     assert!(net.node(0).stop.is_some(), "further behind it is a hole");
 }
 
-/// C-7: the file is not asked for before the term that it was offered in is durable: a crash must not leave a log of a term
-/// that the node does not know of.
+/// A snapshot is not fetched until the term of its offer is durable, because a crash must not leave a log with a later term than the
+/// hard state (C-7).
 #[test]
 fn t81_a_snapshot_is_fetched_when_its_term_is_durable() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2]);
@@ -706,8 +705,8 @@ fn t81_a_snapshot_is_fetched_when_its_term_is_durable() {
     assert_eq!(net.node(0).fetches.len(), 1);
 }
 
-/// A log of a later term than the hard state's, as a crash between a snapshot's file and the hard state may leave it: that
-/// term was led, so the node is in it and has no vote left in it; and nothing leaves before that is durable.
+/// A crash between writing a snapshot file and the hard state can leave a log with a later term than the hard state. That term had a
+/// leader, so the node adopts it and grants no vote in it. The node sends nothing until this is durable.
 #[test]
 fn t81_a_log_of_a_later_term_raises_the_term() {
     let mut own = Image::of_terms(&[1, 2]);
@@ -721,7 +720,7 @@ fn t81_a_log_of_a_later_term_raises_the_term() {
     assert_eq!(net.node(0).durable.hard_state.term, Term(2));
 }
 
-/// C-8: a log that holds the snapshot's last entry with another chain is damaged, or the file is.
+/// If the log holds the snapshot's last entry with a different chain, then the log or the snapshot is corrupt (C-8).
 #[test]
 fn t82_a_snapshot_whose_chain_differs_stops_the_node() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
@@ -734,7 +733,7 @@ fn t82_a_snapshot_whose_chain_differs_stops_the_node() {
     assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains("chains differ")));
 }
 
-/// A leader offers nothing of a file that is damaged, until it has another one.
+/// A leader does not offer a damaged snapshot, and resumes offers once it has taken a new one.
 #[test]
 fn c05_a_damaged_snapshot_is_not_offered() {
     let mut net = left_behind();
@@ -750,8 +749,8 @@ fn c05_a_damaged_snapshot_is_not_offered() {
     assert!(offered(&net).contains(&newest.end.id.index.0), "a new file of the same place");
 }
 
-/// A log that begins where its only snapshot ends is cut off there once there is another: files from before that were kept
-/// for the snapshot before may leave then, and not one snapshot later.
+/// If the log's base is at the only snapshot, the next snapshot triggers a compaction at that same base. Older files that were kept as
+/// a fallback can then be removed at once, not one snapshot later.
 #[test]
 fn c05_a_log_is_cut_off_where_it_begins() {
     let mut net = left_behind();
@@ -768,7 +767,7 @@ fn c05_a_log_is_cut_off_where_it_begins() {
     assert_eq!(net.node(2).cuts, [begins, begins, begins + 1], "once more there, and then at the next");
 }
 
-/// A log entry whose body nobody needs any more is not kept in memory either.
+/// A compacted log still knows the term of its base, but not of earlier entries.
 #[test]
 fn a_log_that_is_cut_off_answers_for_its_base() {
     let mut net = left_behind();
@@ -783,7 +782,7 @@ fn a_log_that_is_cut_off_answers_for_its_base() {
     assert_eq!(net.commit(0), last.index.0 + 1);
 }
 
-/// What the member that is to lead lacks has left the leader's log.
+/// The target of a leadership transfer needs entries that the leader has compacted.
 #[test]
 fn c39_who_is_to_lead_gets_the_snapshot_first() {
     let mut net = left_behind();

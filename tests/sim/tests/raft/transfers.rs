@@ -1,4 +1,4 @@
-//! C-39: a leader lets another member lead.
+//! Tests for leadership transfer (C-39).
 
 use engine::raft::ProposeError;
 use engine::time::Span;
@@ -14,7 +14,7 @@ fn led(n: u32) -> Net {
     net
 }
 
-/// Tells node 0 to let `to` lead.
+/// Asks node 0 to transfer leadership to node `to`. Returns whether the transfer started.
 pub fn transfer(net: &mut Net, to: u32) -> bool {
     let now = net.clock(0);
     let begun = net.node_mut(0).raft.as_mut().expect("alive").transfer(now, protocol::NodeId(to));
@@ -22,7 +22,7 @@ pub fn transfer(net: &mut Net, to: u32) -> bool {
     begun
 }
 
-/// All others hear a healthy leader, and vote all the same.
+/// The other nodes vote for the target even though they have a healthy leader.
 #[test]
 fn c39_the_chosen_member_leads_long_before_an_election_timeout() {
     for n in [2, 3, 5, 7] {
@@ -69,7 +69,7 @@ fn c39_a_transfer_that_leads_nowhere_ends_and_writes_go_on() {
     assert_eq!((net.leader(), net.raft(0).transferring()), (Some(0), None));
     net.propose(0, "again").expect("it leads on");
 
-    // A member whose connection ends is not waited for.
+    // The transfer is abandoned as soon as the target's connection closes.
     net.unsilence(2);
     net.run(ET);
     net.silence(2);
@@ -80,7 +80,7 @@ fn c39_a_transfer_that_leads_nowhere_ends_and_writes_go_on() {
     assert!(!transfer(&mut net, 2), "it is not there");
 }
 
-/// Only the leader that a node follows can tell it to campaign.
+/// A node obeys TIMEOUT_NOW only from its current leader.
 #[test]
 fn c39_nobody_else_lets_a_node_campaign() {
     let mut net = led(3);
@@ -91,7 +91,7 @@ fn c39_nobody_else_lets_a_node_campaign() {
     assert_eq!((net.leader(), net.term(1)), (Some(0), term));
 }
 
-/// The leader gave up, and leads on: a message that was read late does not depose it.
+/// The leader has abandoned the transfer and is still leading. A TIMEOUT_NOW that is processed late does not depose it.
 #[test]
 fn c39_a_leader_that_leads_on_is_heard_before_its_earlier_word() {
     let mut net = led(3);
