@@ -1,4 +1,4 @@
-//! The replica's side of permissions: writes that are kept out of the log, and the users by which connections are judged.
+//! Access control in the replica: keeps unauthorised writes out of the log, and publishes the user table for checking connections.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,27 +12,27 @@ use super::Replica;
 use crate::kv::{Outcome, Users};
 use crate::raft::Proposal;
 
-/// The newest users that a node knows of. Logins, status and administration go by them; reads and writes go by the state.
+/// The newest user table that a node knows. Logins, status and administration use this table; reads and writes use the state machine's.
 #[derive(Clone, Debug, Default)]
 pub struct KnownUsers {
-    /// The table.
+    /// The user table.
     pub users: Arc<Users>,
-    /// The table includes changes that the log held at the start and that are not applied again yet (C-59). They may never be, so
-    /// its ids must not reach the log.
+    /// The table includes changes that were in the log at startup and are not applied again yet (C-59). Those changes may never be
+    /// applied, so user ids from this table must not be written to the log.
     pub are_foreseen: bool,
     generation: u64,
 }
 
-/// [`KnownUsers`] for any thread.
+/// [`KnownUsers`], shared with all threads.
 #[derive(Debug, Default)]
 pub struct PublishedUsers {
-    /// Of `known`; the lock orders the rest.
+    /// The generation of `known`. The lock provides the memory ordering.
     generation: AtomicU64,
     known: Mutex<KnownUsers>,
 }
 
 impl PublishedUsers {
-    /// The users now.
+    /// The current user table.
     pub fn known(&self) -> KnownUsers {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -55,8 +55,8 @@ impl PublishedUsers {
 }
 
 impl Replica {
-    /// At the start. The state is that of the last snapshot until a leader says what is committed, and may be from before `default`
-    /// was restricted.
+    /// Publishes the users at startup, including changes that are only in the log. Until a leader reports the commit index, the state is that
+    /// of the last snapshot, which may predate a restriction of the user `default`.
     pub(super) fn foresee_users(&mut self, logged: &[protocol::Entry]) {
         if let Some(users) = sabotage!(StartForgetsUsers, self.store.foresee_users(logged), None) {
             self.known_users = self.published.users.set(Arc::new(users), true);
@@ -75,8 +75,8 @@ impl Replica {
         }
     }
 
-    /// Refuses the write of a user without any permission before it takes room in the log. Only the log can tell whether a numbered
-    /// write is the copy of an executed one: where its session is gone or foreign, the client is told that.
+    /// Refuses a write from a user who has no permissions at all, before it uses log space. Only the log can show whether a write with a
+    /// sequence number repeats an executed one. If its session is gone or belongs to another user, the reply is "session expired".
     #[inline]
     pub(super) fn screen(&self, proposal: &Proposal) -> Option<WriteResult> {
         let Proposal { user, session, sequence, .. } = *proposal;
@@ -94,14 +94,14 @@ impl Replica {
         outcome.map(|outcome| WriteResult::Done(outcome, Index(0)))
     }
 
-    /// Whether the user may keep these leases. Their entry is shared by many users, so the leader decides; a lease's user never changes.
+    /// Whether the user may renew these leases. Many users share one renewal entry, so the leader checks this; a lease's user never changes.
     pub(super) fn may_keep(&self, user: UserId, mut leases: Leases<'_>) -> bool {
         let (users, sessions) = (self.store.users(), self.store.sessions());
         let may_write = users.may_somewhere(user, Rights::WRITE) || !self.has_applied_its_term();
         users.are_initial() || may_write && leases.all(|lease| sessions.is_open_to(user, lease, Sequence(0)))
     }
 
-    /// This node leads, and its state holds all that earlier leaders have committed.
+    /// Whether this node is the leader and has applied everything that earlier leaders committed.
     fn has_applied_its_term(&self) -> bool {
         self.raft().and_then(|raft| raft.leads_from()).is_some_and(|first| self.store.applied() >= first)
     }

@@ -1,4 +1,4 @@
-//! From raft's ready to the state machine, and from there to the answers.
+//! Applies committed entries to the state machine and replies to the clients that wait for them.
 
 use protocol::command::Command;
 use protocol::configuration::Configuration;
@@ -16,7 +16,7 @@ use crate::raft::Raft;
 use crate::time::Time;
 
 impl Replica {
-    /// Takes raft's ready apart: hands on what others do, and applies what is committed.
+    /// Processes Raft's `Ready`: moves the I/O work into `effects` and applies the committed entries.
     pub(super) fn take_ready(&mut self, now: Time, effects: &mut Effects) {
         let holds_too_much = self.snapshot_holds_too_much();
         let Phase::Member(raft) = &mut self.phase else { return };
@@ -52,8 +52,8 @@ impl Replica {
         self.ready = ready;
     }
 
-    /// Applies committed entries and publishes them together (C-19). Their answers are among the effects, so nobody hears
-    /// one before that. Returns the entries that are left once [`limits::APPLIED_BYTES_MAX`] is reached.
+    /// Applies committed entries and publishes them together (C-19). The replies go into `effects`, so no client receives one before
+    /// publication. Returns the entries that remain once [`limits::APPLIED_BYTES_MAX`] is reached.
     fn apply_all<'e>(&mut self, entries: &'e [Entry], effects: &mut Effects) -> &'e [Entry] {
         let at_a_time = limits::APPLIED_BYTES_MAX.min(2 * self.settings.budgets.batch as u64);
         let (bytes_max, mut result_bytes, mut count) = (self.store.bytes() + at_a_time, 0, 0);
@@ -64,7 +64,7 @@ impl Replica {
             self.store.warm(commands.iter().flatten().filter_map(first_key));
             for (entry, command) in some.iter().zip(&commands) {
                 if effects.stop.is_some() {
-                    return &[]; // the process ends: nothing is published, and nobody is answered
+                    return &[]; // the process exits without publishing or replying
                 }
                 let id = entry.header.id;
                 assert_eq!(id.index, applied.next(), "entries are applied in order, each once");
@@ -82,7 +82,7 @@ impl Replica {
         &entries[count..]
     }
 
-    /// Applies one committed entry, and says how whoever waited for its index is answered. Returns the bytes of its results.
+    /// Applies one committed entry and replies to the request that waited for its index. Returns the size of its results in bytes.
     fn apply(&mut self, entry: &Entry, command: Option<&Command<'_>>, effects: &mut Effects) -> usize {
         let id = entry.header.id;
         let reply = match self.execute(entry, command) {
@@ -136,7 +136,7 @@ impl Replica {
     }
 }
 
-/// Executes one committed entry: what every replica does with it, whatever else it does. The reply is that of a command.
+/// Executes one committed entry on the store, identically on every replica. Returns a reply if the entry is a command.
 fn execute(
     store: &mut Store,
     header: EntryHeader,
@@ -149,10 +149,10 @@ fn execute(
             store.pass(log_time);
             Ok(None)
         }
-        // Raft has counted with the members since the entry was appended.
+        // Raft has used this configuration since the entry was appended.
         (EntryKind::Configuration, _) => {
             let configuration = Configuration::decode(body)
-                .map_err(|error| format!("the committed entry {id:?} is no configuration: {error}"))?;
+                .map_err(|error| format!("the committed entry {id:?} is not a valid configuration: {error}"))?;
             store.pass(log_time);
             store.reach_level(id.index, configuration.level);
             Ok(None)
@@ -161,12 +161,12 @@ fn execute(
             Ok(Some(store.execute(id.index, Origin { session, sequence, user, log_time }, command)))
         }
         (EntryKind::Command, None) => {
-            Err(format!("the committed entry {id:?} is no command: {:?}", Command::decode(body).err()))
+            Err(format!("the committed entry {id:?} is not a valid command: {:?}", Command::decode(body).err()))
         }
     }
 }
 
-/// Executes entries that follow the store's state, without a replica and without answers.
+/// Executes the entries that follow the store's applied index, without a replica and without replies.
 pub fn replay(store: &mut Store, entries: &[Entry]) -> Result<(), String> {
     for entry in entries {
         let index = entry.header.id.index;
@@ -177,7 +177,7 @@ pub fn replay(store: &mut Store, entries: &[Entry]) -> Result<(), String> {
     Ok(())
 }
 
-/// The key that a command of one operation, or a program, looks for first.
+/// The first key that a single-operation command or a program looks up.
 fn first_key<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
     match command {
         Command::Program(program) => program.instructions().next().map(|first| first.key),
@@ -185,7 +185,7 @@ fn first_key<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
     }
 }
 
-/// The entry's command, if it is one.
+/// Decodes the entry's command, if it holds one.
 fn command(entry: &Entry) -> Option<Command<'_>> {
     if entry.header.kind != EntryKind::Command {
         return None;
@@ -193,7 +193,7 @@ fn command(entry: &Entry) -> Option<Command<'_>> {
     Command::decode(&entry.body).ok()
 }
 
-/// How whoever waited for the entry at `index` is answered.
+/// The result for the client that waited for the entry at `index`.
 fn result(reply: Reply, index: Index) -> WriteResult {
     match reply {
         Reply::Executed(executed) => WriteResult::Done(executed.outcome, executed.revision),

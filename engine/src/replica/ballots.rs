@@ -1,7 +1,7 @@
-//! Answers to requests for votes that have not left this node yet (C-31).
+//! Tracks replies to vote requests that this node has not sent yet (C-31).
 //!
-//! A message is addressed to a node's number, but a vote is given to one disk, for its log. While an answer is on its way out, no
-//! other disk of that node may get the connection.
+//! A message is addressed to a node id, but a vote is granted to one disk, based on that disk's log. While a reply is unsent, no
+//! other disk of that node may take over the connection.
 
 use std::collections::BTreeMap;
 
@@ -10,21 +10,21 @@ use protocol::{Incarnation, NodeId};
 
 use crate::raft::{Append, AppendSequence};
 
-/// The candidates that are owed an answer.
+/// The candidates with an unsent reply.
 #[derive(Debug, Default)]
 pub(super) struct Ballots(BTreeMap<NodeId, Ballot>);
 
 #[derive(Debug)]
 struct Ballot {
     disk: Incarnation,
-    /// Raft has an answer that it has not handed out.
+    /// Raft has not returned the reply in a `Ready` yet.
     is_in_raft: bool,
-    /// The newest append that holds an answer until the vote is durable (C-7).
+    /// The newest append that holds a reply back until the vote is durable (C-7).
     append: Option<AppendSequence>,
 }
 
 impl Ballots {
-    /// Call it for each message that Raft gets.
+    /// Call this for each message that is passed to Raft.
     pub(super) fn received(&mut self, envelope: &Envelope) {
         if matches!(envelope.message, Message::PreVote { .. } | Message::RequestVote { .. }) {
             let append = self.0.get(&envelope.from).and_then(|ballot| ballot.append);
@@ -32,7 +32,7 @@ impl Ballots {
         }
     }
 
-    /// Raft has handed out all its messages. Those that are not in `append` are sent before the next input.
+    /// Records that Raft has returned all its messages. Messages that do not wait in `append` are sent before the next input.
     pub(super) fn handed_out(&mut self, append: Option<&Append>) {
         self.0.retain(|node, ballot| {
             let holder = append.filter(|append| append.waiting.iter().any(|envelope| envelope.to == *node));
@@ -42,7 +42,7 @@ impl Ballots {
         });
     }
 
-    /// The appends up to `sequence` are durable, and their messages sent.
+    /// Records that the appends up to `sequence` are durable and their messages sent.
     pub(super) fn persisted(&mut self, sequence: AppendSequence) {
         self.0.retain(|_, ballot| {
             ballot.append.take_if(|append| *append <= sequence);
@@ -50,7 +50,7 @@ impl Ballots {
         });
     }
 
-    /// Whether another disk of this node is owed an answer.
+    /// Whether a reply to another disk of `node` is still unsent.
     pub(super) fn owes_other_disk(&self, node: NodeId, disk: Incarnation) -> bool {
         self.0.get(&node).is_some_and(|ballot| ballot.disk != disk)
     }

@@ -1,4 +1,4 @@
-//! Deliberate bugs (`sabotage.rs`) that take more than an expression. No release build has this file.
+//! Planted bugs (`sabotage.rs`) that need more than one expression. Release builds exclude this file.
 
 use protocol::command::Command;
 use protocol::{Index, NodeId};
@@ -7,7 +7,7 @@ use super::effects::Effects;
 use super::Replica;
 
 impl Replica {
-    /// Captures a snapshot's sessions once more was applied than its view shows.
+    /// Captures a snapshot's sessions too late, after entries beyond its view have been applied.
     pub(super) fn capture_late(&mut self, effects: &mut Effects) {
         let applied = self.store.applied();
         if let Some(mut late) = self.snapshots.late.take_if(|late| late.view.revision < applied) {
@@ -16,7 +16,7 @@ impl Replica {
         }
     }
 
-    /// Node 1 writes what it has just written once more, so that only the key's version differs.
+    /// Makes node 1 repeat the write that it has just applied, so that only the key's version differs.
     pub(super) fn count_again(&mut self, index: Index, command: &Command<'_>) {
         let Some(operation) = command.operation().filter(|_| index.0 % 128 == 100) else { return };
         let value = self.store.get(operation.key()).map(|found| found.value.to_vec());

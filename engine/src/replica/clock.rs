@@ -1,7 +1,7 @@
-//! The offset between log time and the wall clock, with which Unix times are converted both ways (C-72).
+//! The offset between log time and the wall clock, used to convert to and from Unix times (C-72).
 //!
-//! Each entry that logs the time carries the offset. It is no part of the state: the log holds only relative times, so a node that lacks the
-//! offset after a restart executes the same, and estimates what it reports until the leader logs the offset again.
+//! Each entry that logs the time carries the offset. The offset is not part of the state, because the log holds only relative times. A node
+//! that lacks the offset after a restart executes entries identically, and reports estimates until the leader logs the offset again.
 
 use bytes::Bytes;
 use protocol::command::Command;
@@ -16,13 +16,13 @@ use crate::time::Time;
 /// The wall clock, and the offsets that the log holds. An offset is the wall clock minus log time, in milliseconds.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
-    /// The last reading of the wall clock, and its moment.
+    /// The last reading of the wall clock, and the monotonic time at which it was taken.
     reading: (LogTime, Time),
     /// The offset of the newest applied entry that has one.
     pub(super) applied: Option<i64>,
     /// The newest offset that this node has appended as the leader of this term.
     appended: Option<(Term, i64)>,
-    /// A member may have lost the offset.
+    /// A member may have lost the offset, so the leader should log it again.
     pub(super) is_wanted: bool,
 }
 
@@ -36,29 +36,29 @@ impl Clock {
         LogTime(self.reading.0 .0.saturating_add(now.since(self.reading.1).as_millis()))
     }
 
-    /// An entry that logs the time was applied.
+    /// Records the offset of an applied entry that logs the time.
     pub(super) fn note_applied(&mut self, header: &EntryHeader) {
         if header.sequence != Sequence(0) {
             self.applied = Some(header.sequence.0.wrapping_sub(header.log_time.0).cast_signed());
         }
     }
 
-    /// Leader: an entry with this Unix time was appended.
+    /// Leader only: records that an entry with this Unix time was appended.
     pub(super) fn note_appended(&mut self, term: Term, log_time: LogTime, unix_ms: u64) {
         (self.appended, self.is_wanted) = (Some((term, unix_ms.wrapping_sub(log_time.0).cast_signed())), false);
     }
 
-    /// Leader: the Unix time that `log_time`, which is now, stands for.
+    /// Leader only: converts `log_time`, which must be the current log time, to Unix time.
     pub(super) fn unix_ms(&self, now: Time, term: Term, log_time: LogTime) -> u64 {
         self.by_logged_offset(now, term, log_time).unwrap_or(self.wall(now).0)
     }
 
-    /// Leader: whether the log has an offset, and it is time to log another one.
+    /// Leader only: whether the log has an offset and a new one should be logged.
     pub(super) fn is_due(&self, now: Time, term: Term, log_time: LogTime) -> bool {
         self.applied.is_some() && (self.is_wanted || self.by_logged_offset(now, term, log_time).is_none())
     }
 
-    /// None: the log has no offset, or it is too far off.
+    /// Converts `log_time` with the logged offset. Returns `None` if there is no offset, or the result is too far from the wall clock.
     fn by_logged_offset(&self, now: Time, term: Term, log_time: LogTime) -> Option<u64> {
         let appended = self.appended.filter(|(then, _)| *then == term).map(|(_, offset)| offset);
         let unix_ms = log_time.0.wrapping_add_signed(appended.or(self.applied)?);
@@ -67,7 +67,7 @@ impl Clock {
 }
 
 impl Replica {
-    /// As [`Replica::propose`], for a [`Command::DatedProgram`]. A write that has to wait keeps its Unix times.
+    /// Like [`Replica::propose`], for a [`Command::DatedProgram`]. A write that has to wait keeps its Unix times.
     #[cold]
     pub(super) fn propose_dated(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
         let leading = self.raft().and_then(|raft| Some((raft.term(), raft.log_time(now)?)));
@@ -81,7 +81,7 @@ impl Replica {
     }
 }
 
-/// The encoded program that an encoded [`Command::DatedProgram`] is at `unix_ms`.
+/// Converts an encoded [`Command::DatedProgram`] to an encoded program whose times are relative to `unix_ms`.
 pub fn as_of(dated: &[u8], unix_ms: u64) -> Bytes {
     let Ok(Command::DatedProgram(program)) = Command::decode(dated) else {
         unreachable!("it was decoded when it arrived")

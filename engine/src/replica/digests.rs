@@ -1,4 +1,4 @@
-//! The digests of this node's state: taken for the comparison with the others (C-43), and shown to who asks.
+//! Digests of this node's state, which are compared with those of the other nodes (C-43) and reported on request.
 
 use std::sync::atomic::{fence, AtomicU64, Ordering};
 
@@ -11,13 +11,13 @@ use crate::raft::{Digest, Raft};
 const _: () = assert!(limits::DIGEST_INTERVAL.is_power_of_two());
 
 impl Replica {
-    /// How many entries lie between two digests that are compared, a power of two: for those who want comparisons in a short log.
+    /// Sets the number of entries between two digest comparisons, which must be a power of two. Allows comparisons in a short log.
     pub fn set_digest_interval(&mut self, interval: u64) {
         assert!(interval.is_power_of_two(), "an interval of {interval}");
         self.digest_interval = interval;
     }
 
-    /// The state machine is the one after the entry at `index`. Every node takes its digests at the same indexes.
+    /// Takes a digest if one is due at `index`, which must be the last applied entry. Every node takes its digests at the same indexes.
     #[inline]
     pub(super) fn take_digest_if_due(&mut self, index: Index) {
         if index.0 & (self.digest_interval - 1) != 0 || index == Index(0) {
@@ -38,7 +38,7 @@ impl Replica {
     }
 }
 
-/// What any thread may read of the digests.
+/// The digests that any thread may read.
 #[derive(Debug, Default)]
 pub struct PublishedDigests {
     newest: Pair,
@@ -48,25 +48,24 @@ pub struct PublishedDigests {
 }
 
 impl PublishedDigests {
-    /// The digest of the state as it is, and the last one at an index where all nodes take one; each with its index. One that is
-    /// being changed is left out.
+    /// The digest of the current state and the last periodic digest, each with its index. A digest that is being updated is omitted.
     pub fn own(&self) -> impl Iterator<Item = (Index, u64)> {
         let (newest, kept) = (self.newest.get(), self.kept.get());
         newest.into_iter().chain(kept.filter(|_| kept != newest))
     }
 
-    /// The last index at which this node's state is known to be that of a majority; 0 = none since it started.
+    /// The last index at which this node's state is known to match a majority, or 0 if there has been none since startup.
     pub fn equal(&self) -> Index {
         Index(self.equal.load(Ordering::Relaxed))
     }
 
-    /// Comparisons of this leader in which nodes differed and no majority agreed.
+    /// The number of comparisons led by this node in which the digests differed and no majority agreed.
     pub fn undecided(&self) -> u64 {
         self.undecided.load(Ordering::Relaxed)
     }
 }
 
-/// An index and its digest, read together: the index is 0 while they are changed, by one thread.
+/// An index and its digest, read consistently. The single writer sets the index to 0 during an update.
 #[derive(Debug, Default)]
 struct Pair {
     index: AtomicU64,
@@ -75,7 +74,7 @@ struct Pair {
 
 impl Pair {
     fn set(&self, index: Index, digest: Digest) {
-        // Plain loads: nobody else writes.
+        // Relaxed loads suffice, because no other thread writes.
         if (self.index.load(Ordering::Relaxed), self.digest.load(Ordering::Relaxed)) == (index.0, digest.number()) {
             return;
         }

@@ -1,4 +1,4 @@
-//! The whole contract of the replica: what goes in, what comes out, and what each field's holder owes.
+//! The replica's interface: its inputs, its outputs, and what the caller must do with each output.
 
 use std::sync::Arc;
 
@@ -20,64 +20,65 @@ use crate::raft::{self, Tuning};
 use crate::replica::history::History;
 use crate::time::{Span, Time};
 
-/// What the replica is told once, at boot.
+/// The replica's settings, fixed at startup.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node.
+    /// This node's id.
     pub id: NodeId,
-    /// The life of its disk; already durable in meta, because the first HELLO carries it (C-17).
+    /// The id of this node's disk. It must already be durable in the meta files, because the first HELLO carries it (C-17).
     pub incarnation: Incarnation,
-    /// The member list of the flags, this node included. In place of incarnations it has zeroes, or on a restored node the mark
-    /// of its backup (C-42). Counts only until the node has a Format.
+    /// The member list from the settings, including this node. The incarnations are zero, or on a restored node the mark of its
+    /// backup (C-42). The list is used only until the node has a cluster identity.
     pub initial_members: Vec<Member>,
-    /// The non-zero identity that a new cluster gets if this node is the one that forms it: random, or on a restored node the
-    /// provisional one that its snapshot names.
+    /// The non-zero id that a new cluster gets if this node forms it. The id is random, except on a restored node, which uses the
+    /// provisional id in its snapshot.
     pub cluster_if_formed: ClusterId,
-    /// The node never forms a cluster: it waits until one admits it (C-32).
+    /// The node never forms a cluster, and waits until an existing cluster admits it (C-32).
     pub joins: bool,
-    /// What its disk has lived through. A node that names a former one belongs to `cluster_if_formed` and to no other (C-34).
+    /// The history of this node's disk. A node that names a former disk belongs to `cluster_if_formed` and to no other cluster (C-34).
     pub life: Life,
     /// The newest start of each other member, as far as this disk knows (C-38).
     pub seen: Vec<Seen>,
-    /// A voter's disk counts as lost when its node has been here with another one for so long (C-33); none: only when an
-    /// operator says so.
+    /// A voter's disk is considered lost once its node has been present with another disk for this long (C-33). With `None`, only an
+    /// operator can replace a disk.
     pub replace_lost_after: Option<Span>,
-    /// Random, new for every process: marks its views, so that a restarted node knows none of them (C-21).
+    /// A random number, new for every process. View ids include it, so a restarted node rejects the views of its earlier process (C-21).
     pub boot: u64,
-    /// Raft's randomness.
+    /// The seed for Raft's random numbers.
     pub seed: u64,
-    /// Raft's patience and bounds.
+    /// Raft's timeouts and limits.
     pub tuning: Tuning,
-    /// The shares of the memory; those of Raft are in `tuning`.
+    /// The memory budgets. Raft's budgets are in `tuning`.
     pub budgets: Budgets,
-    /// Bytes of entries between two snapshots at least.
+    /// The minimum number of log bytes between two snapshots.
     pub snapshot_log_bytes_min: u64,
-    /// The same, in per cent of the state's bytes; the larger of both counts.
+    /// The minimum log size between two snapshots, as a percentage of the state size. The larger of the two minimums applies.
     pub snapshot_state_percent: u64,
-    /// Bytes of old versions that the view of a patient snapshot may hold back before writes are held back (C-21).
+    /// The bytes of old versions that a blocking snapshot (one that is never abandoned) may pin before writes are held back (C-21).
     pub snapshot_held_bytes_max: u64,
 }
 
-/// The newest start of another node's disk that this one has met.
+/// The newest start of another node's disk that this node has recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// Whose disk.
+    /// The node that owns the disk.
     pub node: NodeId,
-    /// Which of them.
+    /// The disk id.
     pub incarnation: Incarnation,
-    /// Its start.
+    /// The recorded start.
     pub start: Start,
 }
 
-/// What the disk held at boot.
+/// The state recovered from disk at startup.
 #[derive(Clone, Debug)]
 pub struct Recovered {
-    /// The cluster's Format, if the node belongs to one.
+    /// The cluster identity, if the node belongs to a cluster.
     pub format: Option<Format>,
-    /// The log and the hard state. Without a Format the log is empty, and only looked at if there is a snapshot.
+    /// The log and the hard state. Without a cluster identity the log is empty, and is used only if there is a snapshot.
     pub log: raft::Recovered,
-    /// The snapshot that the state machine was restored from; it ends at the log's [`applied`](raft::Recovered::applied).
-    /// Without a Format: the beginning of a restored cluster, at its provisional position. None once that cluster has drawn its id.
+    /// The snapshot that the state machine was restored from, which ends at the log's [`applied`](raft::Recovered::applied).
+    /// Without a cluster identity, this is the initial snapshot of a restored cluster, at its provisional position. That snapshot is omitted
+    /// once the cluster has chosen its id.
     pub snapshot: Option<SnapshotFile>,
     /// The entries of the log that change users.
     pub user_changes: Vec<protocol::Entry>,
@@ -86,22 +87,22 @@ pub struct Recovered {
 /// A durable snapshot of this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotFile {
-    /// Where it ends.
+    /// The position of the last entry that the snapshot covers.
     pub position: Position,
-    /// Bytes of the file.
+    /// The file size in bytes.
     pub bytes: u64,
 }
 
-/// Names one life of one slot in an io loop's connection slab.
+/// Identifies a connection by its slot in an io loop's connection slab and the slot's generation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ConnectionId {
     /// Position in the slab.
     pub slot: u32,
-    /// Rises each time the slot is reused, which makes a late completion harmless.
+    /// Incremented each time the slot is reused, so that a late completion cannot reach a newer connection.
     pub generation: u32,
 }
 
-/// Where an answer goes; opaque to the replica but for the loop's number.
+/// The destination of a reply. The replica reads only the io loop's number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ReplyTo {
     /// The io loop that holds the connection and lent the credit.
@@ -112,138 +113,138 @@ pub struct ReplyTo {
     pub request: RequestId,
 }
 
-/// What an io loop asks. Every request holds one credit of its loop from decoding to answer (C-26).
+/// A request from an io loop. Every request holds one of its loop's credits from decoding until the reply (C-26).
 #[derive(Clone, Debug)]
 pub enum Request {
     /// A write.
     Propose {
-        /// Who waits for it.
+        /// The destination of the reply.
         reply_to: ReplyTo,
         /// The encoded command.
         body: Bytes,
         /// CRC-32C of `body`, computed by the io thread (C-8).
         body_checksum: u32,
-        /// Session, or 0.
+        /// The session id, or 0.
         session: SessionId,
         /// Sequence within the session, or 0.
         sequence: Sequence,
-        /// The user who asks.
+        /// The requesting user.
         user: UserId,
         /// When the client stops waiting; never [`Time::NEVER`].
         deadline: Time,
     },
-    /// A write that is taken to the leader, wherever that is (C-69). Such writes are executed and answered in the order in which they come.
+    /// A write that this node forwards to the leader (C-69). Forwarded writes are executed and answered in arrival order.
     Relay {
-        /// Who waits for it.
+        /// The destination of the reply.
         reply_to: ReplyTo,
         /// The write.
         write: Write,
         /// CRC-32C of its body.
         body_checksum: u32,
-        /// The end of its wait for a leader.
+        /// The time at which the write stops waiting for a leader.
         deadline: Time,
     },
-    /// Permission for all linearizable reads of one io-loop iteration (C-18).
+    /// Requests one read permit for all linearizable reads of an io-loop iteration (C-18).
     Read {
-        /// Who asks.
+        /// The requesting io loop.
         io_loop: u16,
-        /// Echoed in [`Completion::Read`]; unique among the loop's reads and views under way.
+        /// Echoed in [`Completion::Read`]. Unique among the loop's pending read and view requests.
         token: u64,
-        /// The latest of the deadlines of the reads it stands for.
+        /// The latest deadline of the reads that the permit covers.
         deadline: Time,
     },
-    /// Opens a view for a scan in pages, at once: the scan has its permission already, or needs none.
+    /// Opens a view for a paged scan immediately. The scan already has its read permit, or needs none.
     OpenView {
-        /// Who asks.
+        /// The requesting io loop.
         io_loop: u16,
         /// Echoed in [`Completion::View`].
         token: u64,
     },
-    /// A page was read from the view: its 30 s idle time starts again. Sent once per iteration and view at most.
+    /// Restarts a view's 30 s idle timeout after a page was read. Sent at most once per iteration and view.
     TouchView {
         /// The view.
         view: ViewId,
     },
-    /// Takes a snapshot of everything that is applied by now.
+    /// Takes a snapshot of everything applied so far.
     TakeSnapshot {
-        /// Who waits for it.
+        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// When the client stops waiting; the snapshot is finished all the same.
+        /// When the client stops waiting. The snapshot is still completed after that.
         deadline: Time,
     },
-    /// This member is to lead instead of this node, or whoever suits best.
+    /// Transfers leadership to another member.
     Lead {
-        /// Who waits for it.
+        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// Who is to lead.
+        /// The new leader, or `None` for the most suitable member.
         member: Option<NodeId>,
     },
-    /// One page of the leases, for a read that has its permission.
+    /// Lists one page of leases, for a read that already has its read permit.
     Leases {
-        /// Who waits for it.
+        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// Only ids above this one.
+        /// Only leases with a higher id are listed.
         after: SessionId,
-        /// The user who asks.
+        /// The requesting user.
         user: UserId,
     },
-    /// The cluster's members are to change.
+    /// Changes the cluster membership.
     Change {
-        /// Who waits for it.
+        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// How.
+        /// The requested change.
         change: Change,
     },
-    /// This io loop has watches, or none any more.
+    /// Reports that an io loop has gained its first watch or lost its last one.
     Watch {
-        /// Which.
+        /// The reporting io loop.
         io_loop: u16,
-        /// It has some.
+        /// Whether the loop has watches.
         is_on: bool,
     },
-    /// The last page was read, or the client gave the view back.
+    /// Closes a view, because its last page was read or the client released it.
     CloseView {
         /// The view.
         view: ViewId,
     },
 }
 
-/// What is to become of the members.
+/// A request to change the cluster membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// The change.
     pub change: MemberChange,
-    /// Only say whether it can be made.
+    /// Only checks whether the change can be made.
     pub is_rehearsal: bool,
 }
 
-/// One change of the members. Each names the disk that it means (C-29).
+/// One membership change. Each variant names the disk that it applies to (C-29).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// A node becomes a member without a vote, in place of its former disk if that was one.
+    /// Adds a node as a learner, replacing its former disk if that disk is a member.
     Admit {
-        /// Who.
+        /// The new member.
         member: Member,
-        /// It is to vote as soon as it has caught up.
+        /// Whether to promote the learner as soon as it has caught up.
         is_to_vote: bool,
     },
-    /// A member is none any more.
+    /// Removes a member.
     Remove {
-        /// Who.
+        /// The member's node id.
         node: NodeId,
-        /// Its disk.
+        /// The member's disk id.
         incarnation: Incarnation,
     },
-    /// A member gets its vote.
+    /// Promotes a learner to a voter.
     Promote {
-        /// Who.
+        /// The learner's node id.
         node: NodeId,
-        /// Its disk.
+        /// The learner's disk id.
         incarnation: Incarnation,
     },
-    /// A member is reached elsewhere.
+    /// Changes a member's addresses.
     Move {
-        /// With its new addresses.
+        /// The member, with its new addresses.
         member: Member,
     },
 }
@@ -271,9 +272,9 @@ impl From<protocol::members::MemberChange<'_>> for Change {
     }
 }
 
-/// What happens to a replica.
+/// An input to the replica.
 pub enum Input {
-    /// Run due timers; all socket input of the batch is handed in before it (C-15).
+    /// Runs the timers that are due. All socket input of the batch must be delivered first (C-15).
     Tick,
     /// A peer's message, from an admitted connection.
     Peer(Envelope),
@@ -284,60 +285,60 @@ pub enum Input {
         /// The report.
         report: StartReport,
     },
-    /// A connection to a peer is up: its HELLO was admitted and ours was sent. A second one replaces the first.
+    /// A peer connection is up: the peer's HELLO was admitted and ours was sent. A second connection replaces the first.
     Connected(Hello),
-    /// The peer has no connection any more.
+    /// The connection to the peer has closed.
     Disconnected(NodeId),
-    /// One end refused the other ([`Replica::admit`](super::Replica::admit), or the peer's answer to our HELLO). Shown by
-    /// status until the peer connects.
+    /// This node refused a peer's HELLO, or the peer's reply to ours ([`Replica::admit`](super::Replica::admit)). Status shows the
+    /// refusal until the peer connects.
     Refused {
-        /// What the peer says of itself.
+        /// The peer's HELLO.
         hello: Hello,
-        /// Why, in words for the operator.
+        /// The reason, as text for the operator.
         text: String,
     },
-    /// A peer refused this node's HELLO, or its answer to the peer's. Shown by status until the peer connects.
+    /// A peer refused this node's HELLO, or this node's reply to the peer's HELLO. Status shows the refusal until the peer connects.
     TurnedAway {
-        /// The peer; none where only its address is known.
+        /// The peer, or `None` if only its address is known.
         by: Option<NodeId>,
-        /// Why, for a program.
+        /// The machine-readable reason.
         reason: Reason,
-        /// Why, in words for the operator.
+        /// The reason, as text for the operator.
         text: String,
     },
-    /// Somebody has reached a connected node where it says that it is (C-37).
+    /// This node has reached a connected peer at the address that the peer advertises (C-37).
     Reached(Hello),
-    /// From an io loop.
+    /// A request from an io loop.
     Request(Request),
     /// An append is durable; its `waiting` envelopes may be sent now. Completions come in order.
     Persisted {
-        /// Which append.
+        /// The append's sequence number.
         sequence: raft::AppendSequence,
-        /// How long it waited for the wal thread, in microseconds.
+        /// How long the append waited for the wal thread, in microseconds.
         queue_us: u32,
         /// How long its sync took, in microseconds.
         sync_us: u32,
     },
     /// The bulk worker's answer to one of [`Effects::read_log`].
     LogRead(raft::LogRead),
-    /// What the disk has room for from now on (C-41).
+    /// The kinds of writes that the disk has free space for from now on (C-41).
     Room(Room),
-    /// What became of [`Effects::take_snapshot`].
+    /// The result of [`Effects::take_snapshot`].
     SnapshotTaken(Result<SnapshotFile, NotTaken>),
-    /// What became of [`Effects::fetch_snapshot`]: the state, verified, and the bytes of its file, which is durable here; or
-    /// why not, in words for the operator.
+    /// The result of [`Effects::fetch_snapshot`]: the verified state and the size of its file, which is now durable on this node, or an
+    /// error text for the operator.
     SnapshotFetched(Result<(Box<Restored>, u64), String>),
-    /// The snapshot of [`Effects::fetch_snapshot`] is durable here, and does not fit into memory beside this node's state.
+    /// The snapshot of [`Effects::fetch_snapshot`] is durable on this node, but does not fit into memory beside the current state.
     SnapshotStored,
-    /// The file of this node's snapshot cannot be read, or was found damaged when a member's doubts had it read through: it is offered to
-    /// nobody any more, and another one is taken. Ignored unless it is the newest.
+    /// This node's snapshot file is unreadable, or a check after a member's repeated fetches found it damaged. The snapshot is no longer
+    /// offered, and a new one is taken. Ignored unless it is the newest snapshot.
     SnapshotDamaged {
         /// The last index that the snapshot covers.
         last: Index,
-        /// What was found, in words for the operator.
+        /// A description of the damage, for the operator.
         why: String,
     },
-    /// The bulk worker has sent bytes of a snapshot to a peer, which therefore is getting on.
+    /// The bulk worker has sent part of a snapshot to a peer, which shows that the peer is making progress.
     SnapshotServed {
         /// The peer.
         to: NodeId,
@@ -346,269 +347,269 @@ pub enum Input {
     },
 }
 
-/// Why there is no snapshot.
+/// The reason why a snapshot was not taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotTaken {
-    /// Its view was closed because it held back too many bytes, or because another state took the list's place (C-21).
+    /// The snapshot's view was closed, because it pinned too many bytes or because an installed snapshot replaced the state (C-21).
     Abandoned,
-    /// There is no room for its file; in words for the operator.
+    /// The disk has no space for the file. Holds a text for the operator.
     NoSpace(String),
-    /// It could not be written; in words for the operator.
+    /// The file could not be written. Holds a text for the operator.
     Failed(String),
 }
 
-/// A snapshot to be taken of the published state.
+/// A request to take a snapshot of the published state.
 #[derive(Clone, Debug)]
 pub struct TakeSnapshot {
-    /// What is no key, as of the view.
+    /// Everything in the snapshot except the keys, as of the view's revision.
     pub contents: Contents,
-    /// What the keys are read from. The replica closes it when it hears of the end.
+    /// The view from which the keys are read. The replica closes it on [`Input::SnapshotTaken`].
     pub view: ViewId,
 }
 
-/// A snapshot to be fetched.
+/// A request to fetch a snapshot from a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchSnapshot {
-    /// Who has it.
+    /// The node that has the snapshot.
     pub from: NodeId,
-    /// Where that node listens for peers.
+    /// That node's peer address.
     pub address: String,
-    /// The last entry that it covers.
+    /// The last entry that the snapshot covers.
     pub last: EntryId,
-    /// Its chain.
+    /// The chain value of that entry.
     pub chain: Chain,
-    /// Bytes of the file.
+    /// The file size in bytes.
     pub bytes: u64,
-    /// The memory that its state may take beside this node's, in bytes. A larger one is only stored ([`Input::SnapshotStored`]).
+    /// The bytes of memory that the fetched state may use beside the current one. A larger snapshot is only stored ([`Input::SnapshotStored`]).
     pub memory_max: u64,
 }
 
-/// What follows from the inputs so far. Every vector keeps its capacity from batch to batch.
+/// The work that results from the inputs so far. The vectors are reused from batch to batch.
 #[derive(Default)]
 pub struct Effects {
-    /// For the wal, in order. Its `waiting` envelopes come back with the completion and are sent only then.
+    /// The next append for the wal. Its `waiting` envelopes come back with the completion and are sent only then.
     pub append: Option<raft::Append>,
-    /// May be sent at once.
+    /// Messages that may be sent at once.
     pub messages: Vec<Envelope>,
     /// Reports of starts, each with its receiver. They may be sent at once.
     pub start_reports: Vec<(NodeId, StartReport)>,
-    /// Answers, with the io loop that each belongs to. What they speak of is already published.
+    /// Replies, each with its io loop. The state that they refer to is already published.
     pub completions: Vec<(u16, Completion)>,
-    /// For the bulk worker.
+    /// Log reads for the bulk worker.
     pub read_log: Vec<raft::ReadLog>,
-    /// For the bulk worker, which answers with [`Input::SnapshotTaken`]. One at a time.
+    /// A snapshot for the bulk worker to take, one at a time. The worker answers with [`Input::SnapshotTaken`].
     pub take_snapshot: Option<TakeSnapshot>,
-    /// For the bulk worker, which answers with [`Input::SnapshotFetched`]. One at a time.
+    /// A snapshot for the bulk worker to fetch, one at a time. The worker answers with [`Input::SnapshotFetched`].
     pub fetch_snapshot: Option<FetchSnapshot>,
-    /// A list that a snapshot's has replaced; the bulk worker frees it when its readers have left (C-20).
+    /// The state that an installed snapshot has replaced. The bulk worker frees it once it has no readers (C-20).
     pub retired: Option<Retired>,
-    /// A state that was fetched and is not needed; the bulk worker drops it, because that takes long.
+    /// A fetched state that is not needed. The bulk worker drops it, because dropping is slow.
     pub discarded: Option<Box<Restored>>,
-    /// These are the members from now on, this node included: there is to be a connection with each.
+    /// The new member list, including this node. The caller keeps a connection to each other member.
     pub members: Option<Vec<Member>>,
-    /// For the disk, which may take its time: the newest start of each other member (C-38).
+    /// The newest start of each other member (C-38), to be written to disk. The write need not be immediate.
     pub seen: Option<Vec<Seen>>,
-    /// Close these peers' connections; [`Input::Disconnected`] is expected afterwards.
+    /// Peers whose connections the caller must close, and then report with [`Input::Disconnected`].
     pub disconnect: Vec<NodeId>,
-    /// For the text log: things an operator should know, each said once.
+    /// Warnings for the server log, each reported once.
     pub warnings: Vec<String>,
-    /// For the server log: changes that the cluster makes by itself.
+    /// Notices for the server log, about changes that the cluster makes automatically.
     pub notices: Vec<String>,
-    /// An impossible state: say it and end the process.
+    /// A fatal condition: the caller must report it and exit.
     pub stop: Option<Stop>,
-    /// There is more to do without further input: call again after handing these on.
+    /// More work is possible without further input. Call again after handling these effects.
     pub more: bool,
 }
 
-/// Why the process must end.
+/// The reason why the process must exit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stop {
     /// The process's exit code.
     pub exit_code: i32,
-    /// What was seen.
+    /// The message for the operator.
     pub text: String,
     /// The consequence for the data directory.
     pub mark: Option<Mark>,
 }
 
-/// Why a process cannot go on with its data directory.
+/// The reason why a process cannot continue with its data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
-    /// Its state differs from the majority's: until it has another one (C-43).
+    /// The state differs from the majority's. The mark holds until the state is replaced (C-43).
     Diverged,
     /// The cluster has removed this disk (C-35).
     Removed,
-    /// The cluster has replaced this disk: the node goes on with a new one (C-33).
+    /// The cluster has replaced this disk, and the node continues with a new one (C-33).
     Replaced,
     /// The data directory is a copy, or was rolled back (C-38).
     Stale,
-    /// Its log lacks what it has acknowledged. If this start has cut a torn tail off, that was damage (C-34); otherwise it is stale.
+    /// The log lacks acknowledged entries. If this start truncated a torn tail, the cause is damage (C-34); otherwise the directory is stale.
     ShortLog,
-    /// The directory is sound, and has a newer snapshot, which only fits into the memory of a new process.
+    /// The directory is intact and holds a newer snapshot, which fits into memory only after a restart.
     Reload,
 }
 
-/// An answer to an io loop.
+/// A reply or notification for an io loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Completion {
-    /// The end of a write, as far as its client is concerned.
+    /// The final reply to a write.
     Write {
-        /// Who waits for it.
+        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// What became of it.
+        /// The result of the write.
         result: WriteResult,
-        /// Whether the request's credit comes back with it. If not, a [`Completion::Credit`] brings it later (C-26).
+        /// Whether this reply returns the request's credit. If not, a later [`Completion::Credit`] returns it (C-26).
         credit: bool,
     },
-    /// A transaction was executed. The request's credit comes back with it.
+    /// A transaction was executed. Returns the request's credit.
     Decided {
-        /// Who waits for it.
+        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// All conditions held.
+        /// Whether all conditions held.
         held: bool,
-        /// The entry that executed it.
+        /// The index of the entry that executed the transaction.
         revision: Index,
-        /// What its steps brought, encoded as in the reply.
+        /// The results of the steps, encoded as in the reply.
         results: Arc<[u8]>,
     },
-    /// The end of a [`Request::Relay`], whose credit its loop returns as it answers.
+    /// The result of a [`Request::Relay`]. The io loop returns the credit when it replies.
     Relayed {
-        /// Who waits for it.
+        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// What became of it.
+        /// The result of the write.
         verdict: Verdict,
     },
-    /// Entries were applied; all that they did to keys.
+    /// All key changes made by newly applied entries.
     Changes(Arc<Changes>),
-    /// What is known of earlier changes: in answer to [`Request::Watch`], or because another state was installed.
+    /// The retained history of key changes, sent in reply to [`Request::Watch`] and after a snapshot is installed.
     History(Box<History>),
-    /// So many credits of requests that were answered at their deadline have come back (C-26).
+    /// Returns this many credits, from requests that were already answered at their deadline (C-26).
     Credit(u32),
-    /// The permission, or why not. The credits of reads stay with their loop, which returns them as it answers.
+    /// The result of a [`Request::Read`]. The io loop holds the credits of reads, and returns them when it replies.
     Read {
-        /// As asked.
+        /// The request's token.
         token: u64,
-        /// Ok: what is published now is at or after this index and may be shown.
+        /// On success, the read index. The published state is at or after this index and may be read.
         result: Result<Index, (Reason, Option<NodeId>)>,
     },
-    /// The view, or why not.
+    /// The result of a [`Request::OpenView`].
     View {
-        /// As asked.
+        /// The request's token.
         token: u64,
         /// The view, ready to be read by every io thread.
         result: Result<ViewId, (Reason, Option<NodeId>)>,
     },
-    /// The snapshot that was asked for is durable, or why there is none. The request's credit comes back with it.
+    /// The result of a [`Request::TakeSnapshot`]. Returns the request's credit.
     Snapshot {
-        /// Who waits for it.
+        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// What it is. [`Reason::None`]: it could not be written.
+        /// The durable snapshot, or the error. [`Reason::None`] means that the file could not be written.
         result: Result<SnapshotFile, Reason>,
     },
-    /// The members have changed, or why not. The request's credit comes back with it.
+    /// The result of a [`Request::Change`]. Returns the request's credit.
     Changed {
-        /// Who waits for it.
+        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// Ok: the change is committed.
+        /// `Ok` means that the change is committed.
         result: Result<(), NotChanged>,
     },
-    /// Who leads now, or why nobody else does. The request's credit comes back with it.
+    /// The result of a leadership transfer. Returns the request's credit.
     Led {
-        /// Who waits for it.
+        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// The leader.
+        /// The new leader, or the reason why the transfer failed.
         result: Result<NodeId, NotLed>,
     },
     /// The answer to [`Request::Leases`]; the read still holds its credit.
     Leases {
-        /// Who waits for it.
+        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// The state that they are of.
+        /// The revision at which the leases were read.
         revision: Index,
-        /// By id.
+        /// The leases, sorted by id.
         leases: Vec<OpenLease>,
     },
 }
 
-/// Why the members have not changed.
+/// The reason why a membership change failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotChanged {
-    /// This node does not lead; who does, as far as it knows.
+    /// This node is not the leader. Holds the leader, if known.
     NotLeader(Option<NodeId>),
     /// The cluster is not formed.
     Forming,
     /// There is no such member.
     NoMember,
-    /// The node has another disk by now.
+    /// The member has a different disk than the request names.
     OtherDisk,
     /// The disk that is to be replaced is connected.
     IsHere,
-    /// This disk was removed for good.
+    /// This disk was removed permanently.
     Removed,
-    /// Another change is under way, or this leader is new.
+    /// Another change is in progress, or the leader was only just elected.
     Busy,
-    /// This member's version does not know that members change (C-36).
+    /// This member runs a version that does not support the change (C-36).
     OldVersion(NodeId),
     /// The change needs a higher feature level, and the leader has `cluster-level = hold`.
     LevelHeld,
-    /// Of those who would vote, a majority is not here and up to date.
+    /// A majority of the resulting voters is not connected and up to date.
     NoQuorum,
-    /// Another member is at one of these addresses.
+    /// This other member already uses one of the addresses.
     Taken(NodeId),
-    /// It is not here, or lacks a part of the log.
+    /// The learner is not connected, or has not caught up.
     Behind,
     /// There would be more members than a cluster can have.
     TooMany,
-    /// It leads, and nobody else can.
+    /// The member is the leader, and no other member can take over.
     LeadsAlone,
-    /// The leader has changed meanwhile: it may have been made.
+    /// The leader changed during the request, so the change may or may not have been made.
     Unknown,
 }
 
-/// Why a member has not taken over the lead.
+/// The reason why a leadership transfer failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotLed {
-    /// This node does not lead; who does, as far as it knows.
+    /// This node is not the leader. Holds the leader, if known.
     NotLeader(Option<NodeId>),
     /// The cluster is not formed.
     Forming,
-    /// There is no such member, or no other one.
+    /// There is no such member, or the cluster has no other member.
     NoMember,
-    /// It has not been heard lately, is behind, or lacks room.
+    /// The target has not responded recently, is behind, or is short of disk space or memory.
     Unfit,
-    /// This node has just been elected, and does not know yet who can lead.
+    /// This node has just been elected, and does not know yet which members can lead.
     TooEarly,
-    /// Its version cannot be told to lead.
+    /// The target runs a version that does not support leadership transfer.
     OldVersion,
-    /// Another change is under way.
+    /// Another transfer or change is in progress.
     Busy,
-    /// It has not taken over in time, and may yet. Until then this node leads on, or others have elected somebody.
+    /// The target did not take over in time, but still may. Meanwhile this node remains the leader, or another member has been elected.
     TooSlow,
 }
 
-/// What became of a write (C-23).
+/// The result of a write (C-23).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteResult {
-    /// Executed, or refused by the state machine, at this revision; either way committed. Of a copy: the first result.
+    /// The write was committed, and the state machine executed or refused it at this revision. A repeated write gets the original result.
     Done(Outcome, Index),
-    /// What became of another request, asked at this revision.
+    /// The outcome of another request, queried at this revision.
     Fate(Fate, Index),
-    /// Certainly not executed, and never will be.
+    /// The write was not executed and never will be.
     NotExecuted {
-        /// Why.
+        /// The reason for the refusal.
         reason: Reason,
-        /// Whom to ask instead.
+        /// The leader to retry at, if known.
         leader: Option<NodeId>,
     },
-    /// May have been executed, or may yet be.
+    /// The write may have been executed, or may still be executed.
     Unknown {
-        /// Why nothing more can be said.
+        /// The reason why the outcome is unknown.
         reason: Reason,
     },
 }
 
 impl Effects {
-    /// Empties everything and keeps the capacities.
+    /// Clears the effects and keeps the vectors' allocations.
     pub fn clear(&mut self) {
         self.append = None;
         self.messages.clear();
@@ -629,7 +630,7 @@ impl Effects {
 }
 
 impl Settings {
-    /// Raft's part, once the members are known.
+    /// The settings for Raft, once the cluster identity is known.
     pub(super) fn raft(&self, format: &Format) -> raft::Settings {
         raft::Settings {
             id: self.id,
@@ -640,7 +641,7 @@ impl Settings {
         }
     }
 
-    /// Small bounds and short timers.
+    /// Settings with small limits and short timers.
     #[cfg(test)]
     pub(crate) fn for_tests() -> Self {
         Self {

@@ -1,5 +1,5 @@
-//! Keys and leases come to their end by entries that the leader appends when it is time (C-50), and log time goes on in the log while
-//! somebody waits for it (C-51).
+//! Expiry of keys and leases. The leader appends an entry to remove them when they are due (C-50). While any expiry is pending, it also
+//! logs the time periodically (C-51).
 
 use protocol::command::Command;
 use protocol::{EntryId, EntryKind, LogTime, Sequence};
@@ -10,12 +10,12 @@ use crate::limits;
 use crate::raft::{Proposal, Raft};
 use crate::time::{Span, Time};
 
-/// Removals that the leader appends.
+/// The leader's schedule for entries that remove expired keys and leases.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ending {
-    /// The last two, the newest first. Each is under way until it is applied, or another leader's entry is in its place.
+    /// The last two such entries, newest first. Each is pending until it is applied or replaced by another leader's entry.
     last: [Option<EntryId>; 2],
-    /// When to look again.
+    /// The time of the next check.
     pub(super) next: Time,
 }
 
@@ -26,7 +26,7 @@ impl Default for Ending {
 }
 
 impl Replica {
-    /// Leader: appends an entry that removes what has come to its end, or only says what time it is. True: it did.
+    /// Leader only: if due, appends an entry that logs the time and removes any expired keys and leases. Returns whether it appended one.
     pub(super) fn remove_ended_if_due(&mut self, now: Time) -> bool {
         self.ending.next = Time::NEVER;
         let (Phase::Member(raft), Some(end)) = (&self.phase, self.store.next_end()) else { return false };
@@ -34,14 +34,14 @@ impl Replica {
         let is_under_way = |id: &EntryId| id.term == raft.term() && id.index > self.store.applied();
         let may_append = match self.ending.last.map(|id| id.filter(is_under_way)) {
             [None, _] => true,
-            // A second one, a sync apart, lets the leader apply one while its followers apply the other.
+            // A second entry, one sync later, lets the leader apply one entry while its followers apply the other.
             [Some(id), None] => id.index <= raft.durable_index() && self.store.has_expiry_backlog(log_time),
             [Some(_), Some(_)] => false,
         };
         if !may_append {
             return false;
         }
-        // A few that end together go together.
+        // Wait briefly, so that one entry removes keys that expire close together.
         let removal = LogTime(end.0.saturating_add(limits::KEYS_ENDED_WAIT_MS));
         let last = raft.last_log_time().0;
         let (least, most) = limits::LOG_TIME_SILENCE_MS.into_inner();
@@ -64,7 +64,7 @@ impl Replica {
         self.raft().zip(self.ending.last[0]).is_some_and(is_pending)
     }
 
-    /// Leader: appends the entry. False: it cannot now.
+    /// Leader only: appends an entry that logs the time and removes expired keys and leases. Returns false if that is not possible now.
     pub(super) fn tell_time(&mut self, now: Time) -> bool {
         let command = Command::RemoveEnded;
         if !matches!(self.raise_level(now, command.level()), Ok(Raised::IsThere)) {

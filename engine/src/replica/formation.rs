@@ -1,9 +1,9 @@
-//! Formation (C-17): who belongs to the cluster, and how a cluster comes to be, once and knowingly.
+//! Cluster formation (C-17): decides which peers belong to the cluster, and ensures that a cluster is formed only once.
 //!
-//! The lowest id creates the Format while it has open connections to all members, every one unformatted and with an
-//! identical member list. Whoever has a Format gives it to each unformatted member that it names, until that one is seen
-//! to have it. HELLO says "formatted" as soon as a Format is *being* stored: a node that is about to belong to one cluster
-//! must not be counted into another.
+//! The node with the lowest id creates the cluster identity once it is connected to all initial members, and all of them are uninitialised
+//! and have identical member lists. A node that has the identity resends it to each uninitialised member until that member is seen to
+//! have it. HELLO reports the cluster as soon as the identity is *being* stored, because a node that is about to belong to one cluster
+//! must not be counted as a founder of another.
 
 mod rivals;
 mod starts;
@@ -26,63 +26,63 @@ use crate::limits::{ADDRESS_BYTES_MAX, FORMAT_RESEND_MS, MEMBERS_MAX, WAITING_KE
 use crate::time::{Span, Time};
 use rivals::Rivals;
 
-/// This node's part in the formation, and what it knows of its peers' part.
+/// This node's formation state, and its knowledge of its peers' state.
 #[derive(Debug)]
 pub(super) struct Formation {
     id: NodeId,
     incarnation: Incarnation,
-    /// Sorted by id; as [`Settings::initial_members`].
+    /// [`Settings::initial_members`], sorted by id.
     initial_members: Vec<Member>,
     cluster_if_formed: ClusterId,
-    /// It is to be admitted to a cluster, and never forms one (C-32).
+    /// The node waits to be admitted to a cluster, and never forms one (C-32).
     joins: bool,
     lives: Lives,
     stage: Formed,
-    /// The members in force, committed or not (C-28); empty without a cluster.
+    /// The current configuration, committed or not (C-28). Empty without a cluster.
     configuration: Arc<Configuration>,
-    /// Those that are certainly committed.
+    /// The newest configuration known to be committed.
     committed: Arc<Configuration>,
-    /// All of the members in force by id, or those of the flags.
+    /// The current members sorted by id, or the initial members while there is no cluster.
     members: Vec<Member>,
     links: BTreeMap<NodeId, Connection>,
     /// The newest refusal of each node that has no connection now.
     refusals: BTreeMap<NodeId, (Time, String)>,
-    /// What each node that refuses this one says.
+    /// The refusal text from each peer that refuses this node.
     turned_away: BTreeMap<Option<NodeId>, String>,
-    /// Another cluster counts with a former disk of this node, which has formed one of its own meanwhile (C-40).
+    /// Set, with an explanation, if this node has formed a second cluster while the original cluster still lists its former disk (C-40).
     shadowed_by: Option<String>,
     rivals: Rivals,
-    /// Members that were reached at other addresses than the cluster knows.
+    /// Members that were reached at addresses other than those in the configuration.
     moved: Vec<Member>,
-    /// Who was refused and may be admitted, the last one last.
+    /// Refused nodes that could be admitted, the most recent last.
     waiting: Vec<Waiting>,
 }
 
-/// A disk that is no member and could be one.
+/// A node whose disk is not a member but could be admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// Node, disk and addresses.
+    /// The node id, disk id and addresses.
     pub member: Member,
-    /// It holds a log of this cluster.
+    /// Whether the disk holds a log of this cluster.
     pub has_data: bool,
-    /// The disk that the node had before, if it says that this one is no more (C-34).
+    /// The node's former disk, if the node reports that disk as lost (C-34).
     pub(super) former: Incarnation,
-    /// When it appeared.
+    /// When the node first asked to connect.
     pub(super) since: Time,
-    /// When it was last refused.
+    /// When the node was last refused.
     pub(super) seen: Time,
 }
 
 #[derive(Debug)]
 enum Formed {
     Unformatted,
-    /// Decided, and on the way to the disk.
+    /// The identity is chosen but not durable yet.
     Storing(Format),
     Formatted(Format),
 }
 
 impl Waiting {
-    /// It has asked lately.
+    /// Whether the node has tried to connect recently.
     pub(super) fn is_current(&self, now: Time) -> bool {
         now.since(self.seen) < Span::millis(WAITING_KEPT_MS)
     }
@@ -92,23 +92,23 @@ impl Waiting {
 #[derive(Debug)]
 struct Connection {
     hello: Hello,
-    /// 0 until the peer is seen to be formatted, by its HELLO or by any message.
+    /// The peer's cluster, or 0 until its HELLO or any message shows that it is initialised.
     cluster: ClusterId,
-    /// When it is due to be given the Format (again).
+    /// When to send or resend the cluster identity to the peer.
     gift_due: Time,
-    /// This node's start was reported over it, and the peer's was recorded if this node led (C-38).
+    /// Whether this node's start was reported on this connection. The next flag: whether this node, as leader, recorded the peer's start (C-38).
     is_start_reported: bool,
     is_start_accepted: bool,
 }
 
-/// What a peer's message is to this node.
+/// The classification of a message's sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sender {
-    /// A member of this node's cluster that was known as one.
+    /// A known member of this node's cluster.
     Member,
-    /// A member that had been taken for unformatted until this message.
+    /// A member that was considered uninitialised until this message.
     NewMember,
-    /// Not of this cluster, or of another life: the message is to be dropped.
+    /// A node of another cluster or with another incarnation. The message must be dropped.
     Stranger,
 }
 
@@ -141,7 +141,7 @@ impl Formation {
         formation
     }
 
-    /// From now on this node belongs to a cluster.
+    /// Adopts a cluster identity.
     fn decide(&mut self, stage: Formed) {
         self.stage = stage;
         self.rivals = Rivals::default();
@@ -149,7 +149,7 @@ impl Formation {
         self.set_configuration(&first, &first);
     }
 
-    /// The members have changed, or a change is committed. Returns the connected nodes that belong to the cluster no more.
+    /// Updates the current and the committed configuration. Returns the connected nodes that no longer belong to the cluster.
     pub(super) fn set_configuration(
         &mut self,
         configuration: &Arc<Configuration>,
@@ -172,7 +172,7 @@ impl Formation {
         self.links.values().filter(is_removed).map(|link| link.hello.node).collect()
     }
 
-    /// A disk that was a member when it connected, and is none any more, waits to be one again: it says nothing anew (C-33).
+    /// Lists connected disks that are no longer members as waiting for admission, because they will not send a new HELLO (C-33).
     fn note_connected_strangers(&mut self) {
         let is_stranger = |link: &&Connection| {
             let (node, incarnation) = (link.hello.node, link.hello.incarnation);
@@ -185,12 +185,12 @@ impl Formation {
         }
     }
 
-    /// Whether these are the members that this was told last.
+    /// Whether these are the configurations that were set last.
     pub(super) fn knows(&self, configuration: &Arc<Configuration>, committed: &Arc<Configuration>) -> bool {
         Arc::ptr_eq(&self.configuration, configuration) && Arc::ptr_eq(&self.committed, committed)
     }
 
-    /// A connected node was reached where it says that it is.
+    /// Records that a connected node was reached at the address that it advertises.
     pub(super) fn reached(&mut self, hello: &Hello) {
         let said = hello.initial_members.iter().find(|member| member.id == hello.node);
         let moved = said.map(|said| Member { incarnation: hello.incarnation, ..said.clone() });
@@ -198,34 +198,34 @@ impl Formation {
         self.moved.extend(moved.filter(|moved| self.members.iter().any(|known| is_elsewhere(known, moved))));
     }
 
-    /// A member whose addresses the cluster should know.
+    /// A member whose new addresses should be written to the configuration.
     pub(super) fn moved(&self) -> Option<&Member> {
         self.moved.first()
     }
 
-    /// This node's settings name other addresses for it than the cluster knows.
+    /// Whether this node's own addresses in its settings differ from those in the configuration.
     pub(super) fn has_moved(&self) -> bool {
         let own = self.initial_members.iter().find(|member| member.id == self.id);
         let own = own.map(|own| Member { incarnation: self.incarnation, ..own.clone() });
         own.zip(self.configuration.member(self.id)).is_some_and(|(own, known)| is_elsewhere(known, &own))
     }
 
-    /// The members in force.
+    /// The current configuration.
     pub(super) fn configuration(&self) -> &Arc<Configuration> {
         &self.configuration
     }
 
-    /// Those who were refused and may be admitted, whether they still ask or not.
+    /// Refused nodes that could be admitted, including those that have stopped trying to connect.
     pub(super) fn waiting(&self) -> &[Waiting] {
         &self.waiting
     }
 
-    /// The last change of the members is certainly committed.
+    /// Whether the last membership change is known to be committed.
     pub(super) fn is_settled(&self) -> bool {
         Arc::ptr_eq(&self.configuration, &self.committed)
     }
 
-    /// The Format that counts for HELLO and for refusals: durable, or on the way to be.
+    /// The cluster identity used for HELLO and refusals. It is durable or being stored.
     pub(super) fn format(&self) -> Option<&Format> {
         match &self.stage {
             Formed::Unformatted => None,
@@ -237,7 +237,7 @@ impl Formation {
         self.format().map_or(ClusterId(0), |format| format.cluster)
     }
 
-    /// The members in force by id, or those of the flags while there is no cluster.
+    /// The current members sorted by id, or the initial members while there is no cluster.
     pub(super) fn members(&self) -> &[Member] {
         &self.members
     }
@@ -251,7 +251,7 @@ impl Formation {
             cluster: self.cluster(),
             node: self.id,
             incarnation: self.incarnation,
-            // A member says where it is reached itself; earlier versions do not look at that.
+            // A member advertises its own addresses. Older versions ignore them.
             initial_members: match self.format() {
                 Some(_) => self.initial_members.iter().filter(|member| member.id == self.id).cloned().collect(),
                 None => self.initial_members.clone(),
@@ -273,7 +273,7 @@ impl Formation {
         }
     }
 
-    /// Members, and whoever belongs to the cluster and is no member as far as this node knows: this node may be behind (C-30).
+    /// Admits members, and also nodes of this cluster that are not in this node's configuration, because this node may be behind (C-30).
     fn admit_to_cluster(&self, format: &Format, hello: &Hello) -> Result<(), Refusal> {
         let Hello { node, incarnation, cluster, .. } = *hello;
         let member = self.configuration.member(node);
@@ -286,7 +286,7 @@ impl Formation {
                 return Err(Refusal::OtherCluster { node, theirs, own: self.id, ours: format.cluster });
             }
             _ if is_removed => {
-                // A retired machine, whose number has gone to another one, must keep its data and stay out.
+                // A retired machine whose node id now belongs to another machine must keep its data and stay out.
                 let is_here = |member: &&Member| {
                     hello
                         .initial_members
@@ -330,14 +330,14 @@ impl Formation {
         }
     }
 
-    /// A connection is up; a former one of the same peer is forgotten. Its HELLO must be admissible.
+    /// Records a new connection, replacing any earlier one from the same peer. The HELLO must be admissible.
     pub(super) fn connected(&mut self, now: Time, hello: &Hello) {
         assert_eq!(self.admit(hello), Ok(()), "a refused peer is not connected");
         self.refusals.remove(&hello.node);
         self.turned_away.remove(&Some(hello.node));
         self.turned_away.remove(&None);
         if self.format().is_some() && !self.configuration.names(hello.node, hello.incarnation) {
-            // It may be a member of which this node has not heard yet, or one whose disk was replaced while it was away.
+            // The peer may be a member that this node does not know yet, or its disk may have been replaced while it was down.
             self.note_waiting(now, hello);
         }
         let (cluster, gift_due) = (hello.cluster, now);
@@ -354,7 +354,7 @@ impl Formation {
         self.links.remove(&id).is_some()
     }
 
-    /// Remembers a refusal, and who may be admitted. Returns whether it is news.
+    /// Records a refusal, and whether the node could be admitted. Returns whether the published state has changed.
     pub(super) fn refused(&mut self, now: Time, hello: &Hello, text: String) -> bool {
         let node = hello.node;
         if self.look_for_shadow(hello) {
@@ -367,9 +367,9 @@ impl Formation {
             && !self.configuration.names(node, hello.incarnation);
         if may_join && self.note_waiting(now, hello) {
             self.refusals.insert(node, (now, text));
-            return true; // it still waits
+            return true; // the node is still waiting
         }
-        // A stranger's number is not remembered: only so many refusals are kept as there are members.
+        // Refusals of unknown node ids are not kept, which limits the map to one refusal per member.
         if !self.members().iter().any(|member| member.id == node) {
             return false;
         }
@@ -382,8 +382,8 @@ impl Formation {
         self.refusals.values().cloned().collect()
     }
 
-    /// A member of another cluster calls a node with this number and another disk: this one was lost, and the node has formed a
-    /// cluster of its own since, because its settings name nobody else.
+    /// Detects that this node has formed a second cluster: a member of another cluster dials this node's id, but expects another disk. That
+    /// disk was lost, and this node then formed its own cluster because its settings name no other member.
     fn look_for_shadow(&mut self, hello: &Hello) -> bool {
         let is_alone = self.format().is_some() && self.configuration.members().count() == 1;
         let is_meant = |member: &Member| member.id == self.id && member.incarnation != self.incarnation;
@@ -393,8 +393,8 @@ impl Formation {
         let is_shadow = sabotage!(SecondClusterServes, is_shadow, false);
         if is_shadow {
             self.shadowed_by = Some(format!(
-                "this node is alone in a cluster of its own, and cluster {:016x} knows it as a member with another disk: that was \
-                 lost, and the settings name nobody else. It serves nobody. Stop it, remove its data directory, start it with \
+                "this node is alone in a cluster of its own, and cluster {:016x} lists it as a member with another data directory. \
+                 That directory was lost, and the settings name no other node. This node serves no clients. Stop it, remove its data directory, start it with \
                  --join and the address of node {}, and admit it with `raftkv member replace {}`",
                 hello.cluster.0, hello.node, self.id
             ));
@@ -402,12 +402,12 @@ impl Formation {
         is_shadow
     }
 
-    /// The node serves nobody, because another cluster is meant.
+    /// Whether this node has formed a second cluster by mistake, and therefore serves no clients.
     pub(super) fn is_shadow(&self) -> bool {
         self.shadowed_by.is_some()
     }
 
-    /// The disk may be admitted. False: what it says of itself makes no member.
+    /// Lists the disk as waiting for admission. Returns false if its HELLO lacks a valid disk id or addresses.
     fn note_waiting(&mut self, now: Time, hello: &Hello) -> bool {
         let fits = |address: &str| address.contains(':') && address.len() <= ADDRESS_BYTES_MAX;
         let is_its =
@@ -426,19 +426,19 @@ impl Formation {
         true
     }
 
-    /// Remembers that another node refuses this one. Returns whether it is news.
+    /// Records that a peer refuses this node. Returns whether the refusal is new.
     pub(super) fn turned_away(&mut self, by: Option<NodeId>, text: String) -> bool {
         let is_known = by.is_none_or(|by| self.members().iter().any(|member| member.id == by));
         is_known && self.turned_away.insert(by, text.clone()) != Some(text)
     }
 
-    /// Why this node belongs to no cluster, if others refuse it.
+    /// The reason why this node cannot become a working member: a second cluster, a rival cluster, or a peer's refusal.
     pub(super) fn obstacle(&self) -> Option<&String> {
         let refused = self.turned_away.values().next().filter(|_| self.format().is_none());
         self.shadowed_by.as_ref().or(self.rivals.reason()).or(refused)
     }
 
-    /// Where a node listens for others: as the cluster knows, or of a node that this one does not know yet, as it says itself (C-31).
+    /// A node's peer address, from the configuration or, for a node that is not listed there yet, from its HELLO (C-31).
     pub(super) fn peer_address(&self, id: NodeId) -> Option<&String> {
         let link = self.links.get(&id);
         let is_its =
@@ -454,22 +454,22 @@ impl Formation {
         cluster != ClusterId(0) && self.links.get(&id).is_some_and(|link| link.cluster == cluster)
     }
 
-    /// Its version knows TIMEOUT_NOW (feature level 1).
+    /// Whether the peer is connected and its version supports TIMEOUT_NOW (feature level 1).
     pub(super) fn can_be_told_to_lead(&self, id: NodeId) -> bool {
         self.knows_level(id, 1)
     }
 
-    /// This very disk of the member is connected.
+    /// Whether the member is connected with exactly this disk.
     pub(super) fn is_here(&self, member: &Member) -> bool {
         self.links.get(&member.id).is_some_and(|link| link.hello.incarnation == member.incarnation)
     }
 
-    /// Who may be admitted and asks for it, or is connected.
+    /// The nodes that could be admitted and are connected or have recently tried to connect.
     pub(super) fn waits_now(&self, now: Time) -> impl Iterator<Item = &Waiting> {
         self.waiting.iter().filter(move |waiting| waiting.is_current(now) || self.is_here(&waiting.member))
     }
 
-    /// It is connected, and its version knows this feature level.
+    /// Whether the peer is connected and its version supports this feature level.
     pub(super) fn knows_level(&self, id: NodeId, level: u32) -> bool {
         self.links.get(&id).is_some_and(|link| link.hello.feature_level >= level)
     }
@@ -483,10 +483,10 @@ impl Formation {
         self.links.keys().copied()
     }
 
-    /// Looks at a message's sender. Every message of a formatted peer shows that it is formatted.
+    /// Classifies a message's sender. Any message from this cluster also shows that the sender is initialised.
     pub(super) fn sender(&mut self, envelope: &Envelope) -> Sender {
         let Some(format) = self.format() else { return Sender::Stranger };
-        // Or by a connected node that belongs to the cluster, though this node does not know it as a member (C-30).
+        // Also accept a connected node of this cluster that this node does not know as a member yet (C-30).
         let is_linked =
             |link: &Connection| link.hello.incarnation == envelope.incarnation && link.cluster == format.cluster;
         let is_member = self.configuration.names(envelope.from, envelope.incarnation);
@@ -504,42 +504,42 @@ impl Formation {
         }
     }
 
-    /// A Format has arrived at an unformatted node. Taken only over a current connection, and only if it names this life of
-    /// this node's disk.
+    /// Handles a cluster identity received by an uninitialised node. The identity is accepted only over a current connection, and only if it
+    /// names this node's current disk or the node was admitted later.
     pub(super) fn offered(&mut self, envelope: &Envelope, format: &Format) -> Result<Format, &'static str> {
         let unformatted = matches!(self.stage, Formed::Unformatted);
         if !sabotage!(SecondFormatTaken, unformatted, true) {
-            return Err("this node has one");
+            return Err("this node already has a cluster identity");
         }
         let is_restored_for_other = self.is_restored_for_other_than(format.cluster);
         let link = self.links.get_mut(&envelope.from).ok_or("its sender is not connected")?;
         if link.hello.incarnation != envelope.incarnation {
-            return Err("it was sent by another life of its sender");
+            return Err("it was sent from another data directory of its sender");
         }
         if format.cluster == ClusterId(0) || envelope.cluster != format.cluster {
-            return Err("it is not its sender's own");
+            return Err("it does not match its sender's cluster");
         }
         if is_restored_for_other {
             return Err("this node was restored for another cluster");
         }
         if format.cluster != self.cluster_if_formed && self.lives.own.former != NEW {
-            return Err("this node's damaged data is another cluster's");
+            return Err("this node's damaged data belongs to another cluster");
         }
-        // Who was admitted later is not named: a member that knows of that gives the Format only then (C-32).
+        // The identity lists only the founders. A member sends it to a later node only once that node's admission is committed (C-32).
         let is_admitted = link.hello.feature_level >= MEMBERS_LEVEL && link.hello.cluster == format.cluster;
         let names_both = names(format, self.id, self.incarnation) && names(format, envelope.from, envelope.incarnation);
         if !names_both && !is_admitted {
-            return Err("it does not name both ends");
+            return Err("it does not list both nodes");
         }
         if !is_sound(format) {
-            return Err("its members are not sorted, each once, each with its disk");
+            return Err("its member list is unsorted, has a duplicate, or lacks a disk id");
         }
         link.cluster = format.cluster;
         self.decide(Formed::Storing(format.clone()));
         Ok(format.clone())
     }
 
-    /// Creates the cluster's Format if it is this node's turn and all have met. `drawn`: the id for a restored cluster (C-42).
+    /// Creates the cluster identity if this node has the lowest id and all founders are connected. `drawn` is the id for a restored cluster (C-42).
     pub(super) fn create(&mut self, drawn: Option<ClusterId>) -> Option<Format> {
         if self.joins || !matches!(self.stage, Formed::Unformatted) || !self.is_lowest() || !self.all_met_unformatted()
         {
@@ -560,12 +560,12 @@ impl Formation {
         Some(format)
     }
 
-    /// The peers whose connections end because they do not belong to the Format that was just decided.
+    /// The connected peers that are not admissible under the newly chosen cluster identity, and must be disconnected.
     pub(super) fn strangers(&self) -> Vec<(Hello, Refusal)> {
         self.links.values().filter_map(|link| Some((link.hello.clone(), self.admit(&link.hello).err()?))).collect()
     }
 
-    /// What waits for the Format's durability: it goes to everybody, so that all learn that this node has it.
+    /// The messages that announce the cluster identity to all connected peers. They are sent once the identity is durable.
     pub(super) fn announcement(&mut self, now: Time) -> Vec<Envelope> {
         for link in self.links.values_mut() {
             link.gift_due = now + Span::millis(FORMAT_RESEND_MS);
@@ -574,7 +574,7 @@ impl Formation {
         ids.into_iter().map(|to| self.gift(to)).collect()
     }
 
-    /// The Format is durable.
+    /// Records that the cluster identity is durable.
     pub(super) fn stored(&mut self) -> &Format {
         self.stage = match std::mem::replace(&mut self.stage, Formed::Unformatted) {
             Formed::Storing(format) => Formed::Formatted(format),
@@ -583,7 +583,7 @@ impl Formation {
         self.format().expect("it was just set")
     }
 
-    /// Gives the Format to every connected peer that is not seen to have it and whose turn it is.
+    /// Sends the cluster identity to every connected member that is not known to have it and whose resend time has come.
     pub(super) fn give(&mut self, now: Time, messages: &mut Vec<Envelope>) {
         let durable = matches!(self.stage, Formed::Formatted(_));
         if !sabotage!(FormatLeavesEarly, durable, self.format().is_some()) {
@@ -606,13 +606,13 @@ impl Formation {
         unformatted.map(|link| link.gift_due).min().unwrap_or(Time::NEVER)
     }
 
-    /// It is a member that has no Format yet, and certainly remains one: its admission may still be taken back (C-32).
+    /// Whether the peer is an uninitialised member whose admission is committed. An uncommitted admission may still be undone (C-32).
     fn awaits_format(&self, link: &Connection) -> bool {
         let certain = sabotage!(AdmittedEarly, &self.committed, &self.configuration);
         link.cluster == ClusterId(0) && certain.names(link.hello.node, link.hello.incarnation)
     }
 
-    /// The missing members, and why they are missing.
+    /// The findings about formation: missing members, unsafe settings and refusals.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let missing: Vec<NodeId> = self
             .members()
@@ -623,10 +623,10 @@ impl Formation {
         let mut findings = Vec::new();
         let mut find = |kind, text: &str| findings.push(Finding::new(kind, text));
         match (self.format(), missing.is_empty()) {
-            // They do not come, however long it waits.
+            // Waiting will not help, and the obstacle is reported below.
             (None, _) if self.obstacle().is_some() => {}
             (None, _) if self.joins => {
-                find(Kind::NotFormed, "waiting for a member of the cluster: none of --join answers")
+                find(Kind::NotFormed, "waiting for a member of the cluster: no --join address answers")
             }
             (None, false) => find(
                 Kind::NotFormed,
@@ -634,7 +634,7 @@ impl Formation {
             ),
             (None, true) => find(
                 Kind::NotFormed,
-                &format!("all nodes are here: waiting for node {} to form the cluster", self.lowest()),
+                &format!("all nodes are connected: waiting for node {} to form the cluster", self.lowest()),
             ),
             (Some(_), false) => find(Kind::NotConnected, &format!("not connected: {}", nodes(&missing))),
             (Some(_), true) => {}
@@ -648,7 +648,7 @@ impl Formation {
         if self.lives.own.former != NEW && self.format().is_none() {
             find(
                 Kind::Replacement,
-                "its data was damaged or outdated, and is set aside: the cluster's leader gives it a new copy",
+                "its data was damaged or outdated, and is set aside: the cluster's leader will send it a new copy",
             );
         }
         let refusals = self.shadowed_by.as_ref().or(self.rivals.reason()).into_iter().chain(self.turned_away.values());
@@ -656,7 +656,7 @@ impl Formation {
         findings
     }
 
-    /// How the flags differ from the Format, which rules.
+    /// Warnings about differences between the `peers` setting and the stored member list, which takes precedence.
     pub(super) fn flag_warnings(&self) -> Vec<String> {
         if self.format().is_none() || self.joins {
             return Vec::new();
@@ -672,7 +672,7 @@ impl Formation {
                         && is_elsewhere(member, &Member { incarnation: member.incarnation, ..flag.clone() }) =>
                 {
                     warnings.push(format!(
-                        "this node is at {}/{} now, and the cluster knows it at {}/{}: a member looks for it there, and tells the others",
+                        "this node is at {}/{} now, and the cluster knows it at {}/{}: the cluster records the new addresses once a member has reached them",
                         flag.client_address, flag.peer_address, member.client_address, member.peer_address
                     ));
                 }
@@ -680,7 +680,7 @@ impl Formation {
                     if (&member.client_address, &member.peer_address) != (&flag.client_address, &flag.peer_address) =>
                 {
                     warnings.push(format!(
-                        "--peers puts node {} at {}/{}, the cluster knows it at {}/{}: the latter counts",
+                        "--peers puts node {} at {}/{}, the cluster knows it at {}/{}: the cluster's addresses are used",
                         flag.id, flag.client_address, flag.peer_address, member.client_address, member.peer_address
                     ));
                 }
@@ -701,12 +701,12 @@ impl Formation {
         self.envelope(to, Message::Format(format))
     }
 
-    /// A message that is no part of Raft, and has no term.
+    /// Wraps a message that is not part of Raft and has no term.
     pub(super) fn envelope(&self, to: NodeId, message: Message) -> Envelope {
         Envelope { cluster: self.cluster(), incarnation: self.incarnation, from: self.id, to, term: Term(0), message }
     }
 
-    /// Nodes without a Format form a cluster only if their lists are identical, marks included.
+    /// Checks that an uninitialised peer has the same member list, including backup marks. Only such nodes may form a cluster.
     fn compare_lists(&self, hello: &Hello) -> Result<(), Refusal> {
         let mut members = hello.initial_members.clone();
         members.sort();
@@ -718,7 +718,7 @@ impl Formation {
                 let difference = peers_difference((self.id, &peers(&self.initial_members)), (node, &peers(&members)));
                 Err(Refusal::OtherMembers {
                     node,
-                    difference: difference.unwrap_or_else(|| "one has a node twice".to_owned()),
+                    difference: difference.unwrap_or_else(|| "one list has a node twice".to_owned()),
                 })
             }
         }
@@ -745,10 +745,10 @@ impl Formation {
     }
 }
 
-/// In an initial list of nodes that were not restored.
+/// The incarnation in the initial member list of nodes that were not restored from a backup.
 pub(super) const NEW: Incarnation = Incarnation(0);
 
-/// What stands in place of the incarnations in an initial list: the mark of the backup from which its sender was restored.
+/// The mark of the backup from which a node was restored. An initial member list carries the mark in place of the incarnations.
 fn mark(initial_members: &[Member]) -> Incarnation {
     initial_members.first().map_or(NEW, |member| member.incarnation)
 }
@@ -757,24 +757,24 @@ fn peers(members: &[Member]) -> Vec<Peer<'_>> {
     members.iter().map(|member| (member.id, &*member.client_address, &*member.peer_address)).collect()
 }
 
-/// The same disk at another address.
+/// Whether both describe the same disk, at different addresses.
 fn is_elsewhere(known: &Member, moved: &Member) -> bool {
     (known.id, known.incarnation) == (moved.id, moved.incarnation) && known != moved
 }
 
-/// Whether this can be a configuration at all: stored once, it would be believed at every start.
+/// Whether the identity is a valid configuration. Once stored, an invalid one would be trusted at every start.
 fn is_sound(format: &Format) -> bool {
     format.members.windows(2).all(|pair| pair[0].id < pair[1].id)
         && format.members.iter().all(|member| member.incarnation != Incarnation(0))
 }
 
-/// Whether the Format names this life of this node's disk.
+/// Whether the cluster identity lists this node with this disk.
 pub(super) fn names(format: &Format, id: NodeId, incarnation: Incarnation) -> bool {
     let same = |theirs| sabotage!(IncarnationIgnored, theirs == incarnation, true);
     format.members.iter().any(|member| member.id == id && same(member.incarnation))
 }
 
-/// "node 4" or "nodes 4, 5, 6".
+/// Formats node ids as "node 4" or "nodes 4, 5, 6".
 fn nodes(ids: &[NodeId]) -> String {
     let list: Vec<String> = ids.iter().map(NodeId::to_string).collect();
     format!("node{} {}", if ids.len() == 1 { "" } else { "s" }, list.join(", "))

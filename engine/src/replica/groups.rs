@@ -1,17 +1,17 @@
-//! Group commit: when a leader proposes the writes that wait (D-23, D-42).
+//! Group commit: decides when the leader proposes queued writes (D-23, D-42).
 //!
-//! A group costs a sync on every node and a turn of every thread on its way, whatever its size. So writes wait while a group is *under
-//! way*. That alone splits clients with one write each into two or three crowds that wait for each other's commits for ever. So after a
-//! commit the leader *gathers*: it waits for the next writes of the clients that it has just answered.
+//! Whatever its size, a group costs one sync on every node and one loop iteration on every thread that handles it. Writes therefore wait while
+//! a group is in flight. That rule alone splits clients with one outstanding write each into two or three cohorts, which wait for each other's
+//! commits indefinitely. So after a commit the leader *gathers*: it waits for the next writes of the clients that it has just answered.
 //!
 //! ```text
 //! without   | A commits | B commits | A commits | B commits |
 //! with      | A+B commit |gather| A+B commit |gather| A+B commit |
 //! ```
 //!
-//! Writes that arrive at their own pace, or from far away, would only be delayed. Each gathering is therefore judged, and after a few
-//! that did not pay there is a pause. A wait that is shorter than a commit pays by itself. Whether a longer one does depends on what
-//! groups cost on this machine, so it has to beat the pace that was measured in the last pause. Timing only: no guarantee depends on this file.
+//! Gathering only delays writes that arrive independently of replies, or from distant clients. Each gathering is therefore evaluated, and
+//! after a few unprofitable ones, gathering is paused. A wait shorter than a commit always pays off. A longer wait pays off only if groups are
+//! costly on this machine, so it must beat the throughput measured during the last pause. This module affects timing only, not correctness.
 
 use std::collections::VecDeque;
 
@@ -21,48 +21,48 @@ use crate::limits;
 use crate::time::{Span, Time};
 
 const WAIT_MAX: Span = Span::micros(limits::PROPOSALS_WAIT_US);
-/// A gathering may last so many times as long as the commit before it, or half as long again as the last one that was complete. The
-/// thread's timer rounds that up to milliseconds.
+/// A gathering may last this multiple of the preceding commit's duration, or 1.5 times the last complete gathering if that is longer. The
+/// thread's timer rounds the wait up to milliseconds.
 const COMMITS_WAITED: u64 = 2;
-/// One of so many answered clients is not waited for: the slowest would set the pace.
+/// One in this many answered clients is not waited for, so that the slowest clients do not delay the group.
 const STRAGGLERS: usize = 32;
-/// A gathering pays if writes arrive so many times as fast as during the commit before it.
+/// A gathering pays off only if writes arrive at least this many times faster than during the preceding commit.
 const RUSH: u64 = 2;
-/// Writers are expected only if they were there at each of so many commits: an occasional one does not come back.
+/// Writers are expected only if they were present at each of this many commits, because an occasional writer does not return.
 const COMMITS_REMEMBERED: usize = 4;
-/// Trust after a pause: crowds take a few gatherings to merge.
+/// The trust score after a pause. Cohorts need a few gatherings to merge.
 const TRUST_MIN: u64 = 8;
-/// Trust after many gatherings that paid: one stall of the clients is no reason for a pause.
+/// The maximum trust score, high enough that a single stall of the clients does not cause a pause.
 const TRUST_MAX: u64 = 32;
-/// Commits without a gathering in the first pause. Each further pause is twice as long.
+/// The length of the first pause, in commits. Each further pause is twice as long.
 const PAUSE_MIN: u32 = 32;
-/// In the longest pause, so that trials delay fewer than one group in a hundred.
+/// The length of the longest pause, in commits, chosen so that trials delay fewer than one group in a hundred.
 const PAUSE_MAX: u32 = 2048;
-/// A pace is measured anew after it has justified so many gatherings: the load may have changed.
+/// The throughput is measured again after it has justified this many gatherings, because the load may have changed.
 const PACE_USES: u32 = 1024;
 
-/// The condition on which waiting writes are proposed: whichever comes first.
+/// The limits of a wait for more writes. Queued writes are proposed when either limit is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hold {
-    /// This moment.
+    /// The time at which the wait ends.
     pub until: Time,
-    /// So many more writes; at least one.
+    /// The number of further writes that ends the wait; at least one.
     pub missing: usize,
 }
 
-/// A leader's uncommitted groups, and its experience with its clients.
+/// A leader's uncommitted groups, and its statistics about client behaviour.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
-    /// The last entry and the number of the writes that were proposed in this turn.
+    /// The last index and the number of the writes proposed in this iteration of the event loop.
     open: Option<(Index, usize)>,
     under_way: VecDeque<Group>,
-    /// Only while no group is under way.
+    /// Set only while no group is in flight.
     gathering: Option<Gathering>,
-    /// Writes that were answered or waited at each of the last commits, the newest first.
+    /// The number of answered plus queued writes at each recent commit, newest first.
     writers: [usize; COMMITS_REMEMBERED],
     /// When the last group was seen committed.
     committed: Time,
-    /// How long the last gathering took, if all expected writes came; else zero.
+    /// How long the last gathering took if all expected writes arrived, otherwise zero.
     returned_in: Span,
     trust: Trust,
 }
@@ -78,54 +78,54 @@ struct Group {
 struct Gathering {
     begun: Time,
     until: Time,
-    /// How long the group before it took to commit.
+    /// How long the preceding group took to commit.
     commit: Span,
     /// Writes that arrived during that commit.
     early: usize,
-    /// Writes at which it ends, the early ones included.
+    /// The number of writes, including the early ones, that ends the gathering.
     expected: usize,
 }
 
-/// Whether gathering is worth a try.
+/// A score that decides whether gathering is worth trying.
 #[derive(Debug)]
 struct Trust {
-    /// Rises by one with each gathering that pays, and falls by the loss of any other. At 0 a pause begins.
+    /// Rises by one with each profitable gathering, and falls by the loss of each unprofitable one. A pause begins at 0.
     left: u64,
     /// Commits until the pause is over.
     pause: u32,
     next_pause: u32,
-    /// Of the last commits of the last pause.
+    /// The throughput without gathering, measured over the final commits of the last pause.
     without: Pace,
-    /// Gatherings that have paid by beating it.
+    /// The number of gatherings that were profitable because they beat `without`.
     pace_uses: u32,
 }
 
-/// Writes that were committed in a span of time.
+/// Throughput: the number of writes committed in a span of time.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pace {
     writes: u64,
     took: Span,
 }
 
-/// How a gathering has ended.
+/// The outcome of a gathering.
 #[derive(Clone, Copy, Debug)]
 enum Verdict {
-    /// The clients were back within a commit's time.
+    /// The clients returned in less time than a commit takes.
     Quick,
-    /// They were back later, and sooner than crowds would have been served.
+    /// The clients took longer, but the throughput was still higher than without gathering.
     Faster,
-    /// It has cost so many commits' time.
+    /// The gathering wasted the time of this many commits.
     Loss(u64),
 }
 
 impl Groups {
-    /// A write was proposed as this entry.
+    /// Adds the write proposed at `index` to the open group.
     #[inline]
     pub(super) fn add(&mut self, index: Index) {
         self.open = Some((index, self.open.map_or(1, |(_, writes)| writes + 1)));
     }
 
-    /// The writes that were added since the last call make a group.
+    /// Closes the group of the writes added since the last call.
     pub(super) fn close(&mut self, now: Time) {
         if let Some((last, writes)) = self.open.take() {
             self.under_way.push_back(Group { last, writes, proposed: now });
@@ -133,7 +133,7 @@ impl Groups {
         }
     }
 
-    /// This node does not lead: nothing waits for company.
+    /// Forgets all groups, so that no write is delayed. Called when this node is not the leader.
     pub(super) fn clear(&mut self) {
         self.under_way.clear();
         (self.open, self.gathering) = (None, None);
@@ -169,7 +169,7 @@ impl Groups {
         }
     }
 
-    /// What so many waiting writes still wait for; none: they are due.
+    /// The wait that applies to `waiting` queued writes, or `None` if they should be proposed now.
     #[inline]
     pub(super) fn hold(&self, now: Time, waiting: usize) -> Option<Hold> {
         let enough = self.gathering.map_or(limits::PROPOSALS_WAITING_MAX, |gathering| gathering.expected);
@@ -177,7 +177,7 @@ impl Groups {
         (now < until && waiting < enough).then(|| Hold { until, missing: enough - waiting })
     }
 
-    /// No write waits for company beyond this moment.
+    /// The latest time until which writes wait for a larger group.
     #[inline]
     pub(super) fn held_until(&self) -> Time {
         match (self.under_way.back(), &self.gathering) {
@@ -189,7 +189,7 @@ impl Groups {
 }
 
 impl Gathering {
-    /// It can pay only if the writes came in time, and in a rush, as an effect of the answers.
+    /// Evaluates the gathering. It can pay off only if the writes arrived in time and in a burst, which shows that the replies triggered them.
     fn verdict(&self, now: Time, waiting: usize, without: Pace) -> Verdict {
         let (early, late, waited) =
             (self.early as u64, waiting.saturating_sub(self.early) as u64, now.since(self.begun));
@@ -201,13 +201,13 @@ impl Gathering {
         } else if (Pace { writes: waiting as u64, took: waited + self.commit }).beats(without) {
             Verdict::Faster
         } else {
-            Verdict::Loss(1) // the least: crowds that are still merging are no faster yet
+            Verdict::Loss(1) // the minimum loss, because cohorts that are still merging are not faster yet
         }
     }
 }
 
 impl Pace {
-    /// False if `other` was never measured.
+    /// Whether this throughput is higher than `other`. False if `other` was never measured.
     fn beats(self, other: Pace) -> bool {
         other.took.times(self.writes) > self.took.times(other.writes)
     }
@@ -220,13 +220,13 @@ impl Default for Trust {
 }
 
 impl Trust {
-    /// Counts a commit. False during a pause.
+    /// Counts a commit and returns whether gathering is allowed, which it is not during a pause.
     fn allows(&mut self, commit: Pace) -> bool {
         if self.pause == 0 {
             return true;
         }
         if self.pause == PAUSE_MIN {
-            // This commit may have been gathered.
+            // Skip this commit, which may have followed a gathering.
             (self.without, self.pace_uses) = (Pace::default(), 0);
         } else if self.pause < PAUSE_MIN {
             self.without = Pace { writes: self.without.writes + commit.writes, took: self.without.took + commit.took };

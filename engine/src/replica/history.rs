@@ -1,6 +1,6 @@
-//! The newest changes of keys, kept for those who watch: a client that lost its node goes on at another one where it was (C-45, C-46).
-//! A node records them from its first watch on, and tells the others to do so. All nodes record once the cluster has a lease or a key
-//! with a deadline: a waiter for a lock watches from a revision that it has read before.
+//! Recent key changes, retained so that a watcher that loses its node can resume at another node (C-45, C-46).
+//! A node starts recording at its first watch, and asks the other nodes to record too. All nodes record once the cluster has a lease or a key
+//! with a deadline, because a client that waits for a lock watches from a revision that it read earlier.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,24 +13,24 @@ use super::Replica;
 use crate::kv::Changes;
 use crate::limits;
 
-/// Changes behind a revision, in blocks, the oldest first. Each io loop that watches has one of its own, which shares the blocks.
+/// The changes after a revision, in blocks, oldest first. Each io loop with watches has its own copy, and the copies share the blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     blocks: VecDeque<Arc<Changes>>,
     bytes: usize,
     bytes_max: usize,
-    /// Nothing is known of what happened up to here.
+    /// Changes up to and including this revision are not available.
     after: Index,
     up_to: Index,
 }
 
 impl History {
-    /// Knows nothing of what happened up to this revision.
+    /// Creates an empty history that starts after `revision`.
     pub fn after(revision: Index) -> History {
         History { after: revision, up_to: revision, bytes_max: limits::WATCH_HISTORY_BYTES, ..History::default() }
     }
 
-    /// Adds what follows; the oldest go when there are too many.
+    /// Appends the next block of changes, and drops the oldest blocks if the history exceeds its size limit.
     pub fn push(&mut self, changes: Arc<Changes>) {
         self.up_to = self.up_to.max(changes.up_to());
         if changes.is_empty() {
@@ -45,12 +45,12 @@ impl History {
         }
     }
 
-    /// All changes up to here are in it, or were.
+    /// The newest revision that the history has recorded.
     pub fn up_to(&self) -> Index {
         self.up_to
     }
 
-    /// Whether it has all changes after this revision.
+    /// Whether the history has all changes after `revision`.
     pub fn goes_back_to(&self, revision: Index) -> bool {
         revision >= sabotage!(ResetLeftOut, self.after, Index(0))
     }
@@ -62,18 +62,18 @@ impl History {
     }
 }
 
-/// Who is told.
+/// The recorded history and its subscribers.
 #[derive(Debug, Default)]
 pub(super) struct Watching {
     history: Option<History>,
     /// Io loops with watches.
     loops: Vec<u16>,
-    /// Connected nodes that were told to record changes.
+    /// Connected nodes that were asked to record changes.
     pub(super) told: BTreeSet<NodeId>,
 }
 
 impl Replica {
-    /// An io loop has its first watch, or none any more.
+    /// Records that an io loop has gained its first watch or lost its last one.
     pub(super) fn watch_asked(&mut self, io_loop: u16, is_on: bool) {
         self.watching.loops.retain(|other| *other != io_loop);
         if is_on {
@@ -84,7 +84,7 @@ impl Replica {
         }
     }
 
-    /// While clients watch here, each other node is told so once per connection.
+    /// While this node has watches, asks each other node, once per connection, to record changes.
     pub(super) fn announce_watches(&mut self, effects: &mut Effects) {
         if self.watching.loops.is_empty() {
             return;
@@ -111,7 +111,7 @@ impl Replica {
         }
     }
 
-    /// Entries were applied and published.
+    /// Adds the changes of newly published entries to the history, and sends them to the io loops with watches.
     pub(super) fn note_changes(&mut self, effects: &mut Effects) {
         let Some(history) = &mut self.watching.history else {
             if self.store.next_end().is_some() {
@@ -126,7 +126,7 @@ impl Replica {
         }
     }
 
-    /// Another state has taken the place of this one: what led to it is not known.
+    /// Resets the history after a snapshot has replaced the state, because the changes that led to the new state are unknown.
     pub(super) fn forget_changes(&mut self) {
         let Some(history) = &mut self.watching.history else { return };
         *history = History { bytes_max: history.bytes_max, ..History::after(self.store.applied()) };

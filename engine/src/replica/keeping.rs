@@ -1,5 +1,5 @@
-//! Leases are kept alive together (C-44): what clients ask within a tenth of a second becomes one entry, so that thousands of sessions
-//! cost no more than ten syncs a second. Each asker is answered for its own leases.
+//! Batches lease renewals (C-44). The requests of a tenth of a second become one entry, so that thousands of leases cost at most ten
+//! syncs a second. Each request gets the result for its own leases.
 
 use std::collections::VecDeque;
 
@@ -15,16 +15,16 @@ use crate::limits;
 use crate::raft::Proposal;
 use crate::time::{Span, Time};
 
-/// Whoever wants leases to last longer.
+/// Pending lease renewals.
 #[derive(Debug)]
 pub(super) struct Keeping {
-    /// Not in the log yet.
+    /// The requests that are not in the log yet.
     gathered: Vec<Asker>,
-    /// Their leases.
+    /// The leases of those requests.
     leases: Vec<SessionId>,
-    /// When the first of them has waited long enough.
+    /// When the collected requests must be proposed.
     pub(super) due: Time,
-    /// In the log and not applied, in its order.
+    /// The entries that are in the log but not applied, in log order, each with its requests.
     under_way: VecDeque<(EntryId, Vec<Asker>)>,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Keeping {
 struct Asker {
     reply_to: ReplyTo,
     deadline: Time,
-    /// How many of the entry's leases are its own; they come in the order of the askers.
+    /// The number of the entry's leases that belong to this request. The entry lists leases in request order.
     leases: usize,
 }
 
@@ -43,7 +43,7 @@ impl Default for Keeping {
 }
 
 impl Keeping {
-    /// How many of the askers fit the next entry, the first ones, and their leases: each asker names no more than an entry holds.
+    /// The number of leading requests that fit into the next entry, and the number of their leases. A single request always fits.
     fn next_entry(&self) -> (usize, usize) {
         let (mut askers, mut leases) = (0, 0);
         for asker in &self.gathered {
@@ -61,7 +61,7 @@ impl Keeping {
 }
 
 impl Replica {
-    /// A client wants its leases to last longer.
+    /// Handles a client's request to renew leases.
     pub(super) fn keep_asked(
         &mut self,
         now: Time,
@@ -70,7 +70,7 @@ impl Replica {
         deadline: Time,
         leases: Leases<'_>,
     ) {
-        // Before the permission: a follower's io threads may have named the user by an older table than the state's.
+        // This precedes the permission check, because a follower's io threads may have resolved the user with an outdated table.
         if let Some(result) = self.refusal_to_keep() {
             return self.answer_keeper(&Asker { reply_to, deadline, leases: 0 }, result);
         }
@@ -91,12 +91,12 @@ impl Replica {
         self.keeping.gathered.push(Asker { reply_to, deadline, leases });
     }
 
-    /// Puts what was gathered into the log, if it is time; or says why it is not done.
+    /// Proposes the collected renewals if they are due, or refuses them if this node cannot renew leases.
     pub(super) fn keep_gathered(&mut self, now: Time) {
         while self.keep_some(now) {}
     }
 
-    /// Why this node keeps nobody's leases now.
+    /// The refusal to send if this node cannot renew leases now.
     fn refusal_to_keep(&self) -> Option<WriteResult> {
         let (reason, leader) = match &self.phase {
             Phase::Forming => (Reason::Forming, None),
@@ -108,7 +108,7 @@ impl Replica {
         Some(WriteResult::NotExecuted { reason, leader })
     }
 
-    /// One entry's worth. False: there is nothing more to do now.
+    /// Proposes one entry of renewals. Returns false if there is nothing more to do now.
     fn keep_some(&mut self, now: Time) -> bool {
         let leads = matches!(&self.phase, Phase::Member(raft) if raft.is_leader());
         let waits = leads && now < self.keeping.due && !self.keeping.is_full();
@@ -145,7 +145,7 @@ impl Replica {
         true
     }
 
-    /// The log takes nothing now. Those whose deadline has passed are told; the others wait.
+    /// Postpones the renewals because the log accepts no entry now. Requests whose deadline has passed are refused.
     fn keep_later(&mut self, now: Time) {
         self.keeping.due = now + Span::millis(limits::LEASES_GATHERED_MS);
         let mut leases = std::mem::take(&mut self.keeping.leases).into_iter();
@@ -164,7 +164,7 @@ impl Replica {
         }
     }
 
-    /// All that were gathered are told the same.
+    /// Answers all collected requests with the same result.
     fn keep_none(&mut self, result: WriteResult) {
         let askers = std::mem::take(&mut self.keeping.gathered);
         self.keeping.leases.clear();
@@ -172,7 +172,7 @@ impl Replica {
         askers.iter().for_each(|asker| self.answer_keeper(asker, result));
     }
 
-    /// An entry was applied; if it keeps leases, `kept` has a byte for each, 0 for one that is gone.
+    /// Answers the renewals that waited for the applied entry `id`. For a renewal entry, `kept` has one byte per lease, 0 if the lease is gone.
     pub(super) fn kept(&mut self, id: EntryId, kept: Option<&[u8]>) {
         if self.keeping.under_way.front().is_none_or(|(entry, _)| entry.index > id.index) {
             return;
@@ -192,8 +192,8 @@ impl Replica {
         }
     }
 
-    /// What this node has put into the log before `term` and above `commit`, or what a snapshot up to `covered` has taken the place of,
-    /// may have been applied or not.
+    /// Answers "unknown" for renewals that may or may not have been applied: entries above `commit` from a term that this node no longer
+    /// leads, and entries up to `covered`, which an installed snapshot has replaced.
     pub(super) fn forget_keepers(&mut self, leads: Option<Term>, commit: Index, covered: Index) {
         let is_lost =
             |id: &EntryId| id.index <= covered || id.index > commit && leads.is_none_or(|term| term != id.term);

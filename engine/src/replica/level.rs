@@ -1,4 +1,4 @@
-//! The cluster's feature level rises before the log holds anything that older versions do not know (C-36, C-49).
+//! Raises the cluster's feature level before the log holds an entry that older versions cannot read (C-36, C-49).
 
 use protocol::command::KEEP_LEASES_LEVEL;
 use protocol::configuration::Configuration;
@@ -11,28 +11,28 @@ use super::{Phase, Replica};
 use crate::raft::ChangeRefused;
 use crate::time::Time;
 
-/// Whether the members have a feature level.
+/// The result of an attempt to raise the feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Raised {
-    /// The log says so, if only in an entry that is not committed: what follows it is read by those who have read that.
+    /// The log records the level. The entry need not be committed, because a node reads later entries only after reading that one.
     IsThere,
-    /// It can be tried again when something is committed.
+    /// The level cannot be raised yet. Retry after the next commit.
     Soon,
 }
 
 impl Replica {
-    /// With `cluster-level = hold` this node does not raise the level, so that an upgrade can be taken back.
+    /// Applies `cluster-level = hold`, which stops this node from raising the level so that an upgrade can be rolled back.
     pub fn set_level_held(&mut self, is_held: bool) {
         self.is_level_held = is_held;
     }
 
-    /// Leader: makes sure that the log says that its members need this feature level, before it holds anything that only those know
-    /// (C-36, C-49). Err: why a write that needs it is not executed.
+    /// Leader only: ensures that the log records `level` before it holds an entry that needs that level (C-36, C-49). An error is the
+    /// reason why the write that needs the level is not executed.
     pub(super) fn raise_level(&mut self, now: Time, level: u32) -> Result<Raised, Reason> {
         let Phase::Member(raft) = &self.phase else { return Ok(Raised::IsThere) };
         let current = raft.configuration();
         if sabotage!(LevelNotRaised, current.level >= level, true) || !raft.is_leader() {
-            return Ok(Raised::IsThere); // who does not lead proposes nothing
+            return Ok(Raised::IsThere); // a node that is not the leader proposes nothing
         }
         let next = Configuration { level, ..Configuration::clone(current) };
         self.check_versions(current, &next).map_err(|_| Reason::Version)?;
@@ -44,10 +44,10 @@ impl Replica {
         }
     }
 
-    /// C-36: a change that raises the level needs all members that are here to know of it, except one that it takes out. Those that are not can
-    /// elect nobody: of any majority that they have, one has the change, refuses their version, and has the longer log.
+    /// Checks that all connected members, except one that the change removes, support the new level (C-36). Disconnected old members cannot
+    /// elect a leader: every majority includes a node that has the change, refuses their version, and has the longer log.
     pub(super) fn check_versions(&self, current: &Configuration, next: &Configuration) -> Result<(), NotChanged> {
-        // A restored state may be beyond older versions already; its keys must still expire, and its users must write.
+        // A restored state may already need a higher level: its keys must still expire, and its users must be able to write.
         let is_needed = next.level <= KEEP_LEASES_LEVEL && self.store.next_end().is_some()
             || next.level <= USERS_LEVEL && !self.store.users().are_initial();
         if self.is_level_held && !is_needed {

@@ -1,5 +1,5 @@
-//! The newest start of each member's disk that a leader has accepted (C-38). A data directory that was copied, or restored from a backup, has
-//! forgotten what was acknowledged since: it must not vote.
+//! Records the newest start of each member's disk that a leader has accepted (C-38). A data directory that was copied, or restored from a
+//! backup, lacks everything that was acknowledged since, so it must not vote.
 
 use protocol::configuration::Configuration;
 use protocol::format::{Hello, Life, Start};
@@ -7,7 +7,7 @@ use protocol::NodeId;
 
 use super::effects::Seen;
 
-/// What this disk has lived through, and what is known of the others'.
+/// The start history of this disk, and the recorded starts of the other members.
 #[derive(Debug)]
 pub(super) struct Lives {
     pub(super) own: Life,
@@ -20,23 +20,23 @@ impl Lives {
         Self { own, seen, is_news: false }
     }
 
-    /// The recorded start of this disk, if the process lacks it: then the disk is a copy, or was restored from a backup.
+    /// The recorded start of the peer's disk, if the peer's history lacks it. Such a disk is a copy, or was restored from a backup.
     pub(super) fn missing_start(&self, hello: &Hello) -> Option<Seen> {
         let missing = self.of(hello).filter(|seen| lacks(&hello.life, seen.start));
         sabotage!(OldDiskAccepted, missing, None)
     }
 
-    /// Whether the disk is known, and this is another process than the recorded one.
+    /// Whether the peer's disk is recorded with a different start than the peer's current one.
     pub(super) fn is_another_start(&self, hello: &Hello) -> bool {
         self.of(hello).is_some_and(|known| hello.life.now().is_some_and(|now| now != known.start))
     }
 
-    /// Whether this process is the recorded one.
+    /// Whether the peer's current start is the recorded one.
     pub(super) fn is_recorded(&self, hello: &Hello) -> bool {
         self.of(hello).is_some_and(|known| hello.life.now() == Some(known.start))
     }
 
-    /// Records the start of a process that a leader has accepted. A start that the process lacks is never overwritten.
+    /// Records the start of a process that a leader has accepted. A recorded start that the process lacks is never overwritten.
     pub(super) fn accept(&mut self, hello: &Hello, configuration: &Configuration) {
         if configuration.names(hello.node, hello.incarnation) && self.missing_start(hello).is_none() {
             let seen = hello.life.now().map(|start| Seen { node: hello.node, incarnation: hello.incarnation, start });
@@ -44,7 +44,7 @@ impl Lives {
         }
     }
 
-    /// Replaces what is recorded of a member. None: its version counts no starts, so nothing is to be expected of its next one.
+    /// Replaces a member's record. `None` means that the member's version does not count starts, so its next start is not checked.
     pub(super) fn record(&mut self, node: NodeId, seen: Option<Seen>, configuration: &Configuration) {
         if seen == self.seen.iter().find(|seen| seen.node == node).copied() {
             return;
@@ -64,7 +64,7 @@ impl Lives {
     }
 }
 
-/// Whether a disk has provably not had this start. A list of one start was begun anew, and proves nothing.
+/// Whether a disk's history provably lacks `start`. A history of a single start was reset, and proves nothing.
 pub(super) fn lacks(life: &Life, start: Start) -> bool {
     life.numbers.len() > 1 && !life.includes(start)
 }

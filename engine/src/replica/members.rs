@@ -1,5 +1,5 @@
-//! The cluster's members change (C-29, C-32, C-33, C-35): what an operator wants, and what a leader does by itself. Each change is
-//! one entry, and the next one waits until it is committed.
+//! Membership changes (C-29, C-32, C-33, C-35), both those that an operator requests and those that the leader makes automatically. Each
+//! change is one entry, and the next change waits until that entry is committed.
 
 use protocol::configuration::{Configuration, Learner, RemovedDisk, MEMBERS_LEVEL};
 use protocol::format::Member;
@@ -12,25 +12,25 @@ use crate::limits;
 use crate::raft::{ChangeRefused, Raft};
 use crate::time::{Span, Time};
 
-/// What is under way.
+/// The state of membership changes in progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Changing {
-    /// The entry of a change that somebody waits for.
+    /// The entry of a requested change, and the client that waits for it.
     asked: Option<(EntryId, ReplyTo)>,
-    /// This node is to be removed, and lets another one lead first, which removes it.
+    /// A request to remove this node, the leader. The node first transfers leadership, and the new leader then removes it.
     leaves: Option<ReplyTo>,
-    /// How often this node may still give up the lead because it was started at new addresses.
+    /// How many more leadership transfers this node may attempt because it was started at new addresses.
     pub(super) move_attempts: u32,
-    /// Not before this: the others need time to reach it there.
+    /// The earliest time for the next such transfer. The other nodes need time to reach the new addresses.
     next_move_attempt: Time,
     /// When the countdown of a replacement is logged next.
     next_countdown: Time,
-    /// The log says that `cluster-level = hold` keeps a change from being made.
+    /// The server log already has a warning that `cluster-level = hold` blocks a change.
     has_warned_of_hold: bool,
 }
 
 impl Replica {
-    /// An operator wants a change of the members.
+    /// Handles an operator's request for a membership change.
     pub(super) fn change_asked(&mut self, now: Time, reply_to: ReplyTo, change: &Change) {
         let result = match change.change {
             MemberChange::Remove { node, incarnation } if self.leads_as(node, incarnation) => {
@@ -54,7 +54,7 @@ impl Replica {
         }
     }
 
-    /// Looks what has become of what was asked, and does what a leader does by itself.
+    /// Answers completed change requests and, on the leader, makes the automatic changes that are due.
     pub(super) fn tend_members(&mut self, now: Time, effects: &mut Effects) {
         self.take_configuration(effects);
         self.answer_changes();
@@ -68,7 +68,7 @@ impl Replica {
                 let is_held = was_made == Err(NotChanged::LevelHeld);
                 if !std::mem::replace(&mut self.changing.has_warned_of_hold, is_held) && is_held {
                     let text =
-                        "a member has a new disk or address, which `cluster-level = hold` keeps out: set it to `auto`";
+                        "`cluster-level = hold` blocks a member's new data directory or address: set it to `auto`";
                     effects.warnings.push(text.to_owned());
                 }
             } else {
@@ -78,8 +78,8 @@ impl Replica {
         effects.completions.append(&mut self.outbox.completions);
     }
 
-    /// Only a leader that has reached this node at its new addresses may append them (C-37). They may be wrong, so attempts are few.
-    /// True: a transfer has begun.
+    /// Transfers leadership if this node has moved, because only a leader that has reached it at the new addresses may append them (C-37). The
+    /// addresses may be wrong, so the attempts are limited. Returns whether a transfer has begun.
     fn hand_over_if_moved(&mut self, now: Time) -> bool {
         let Changing { move_attempts, next_move_attempt, .. } = self.changing;
         if move_attempts == 0 || now < next_move_attempt || self.is_level_held || self.is_handing_over() {
@@ -98,7 +98,7 @@ impl Replica {
         has_begun
     }
 
-    /// Leader: the new disks that wait to replace a voter's lost one, each with the earliest time for that (C-33).
+    /// Leader only: the new disks that wait to replace a voter's lost disk, each with the earliest time of replacement (C-33).
     pub(super) fn replacements(&self, now: Time) -> impl Iterator<Item = (&Waiting, Time)> {
         let delay = self.settings.replace_lost_after.filter(|_| self.raft().is_some_and(Raft::is_leader));
         self.formation.waits_now(now).filter_map(move |waiting| {
@@ -109,7 +109,7 @@ impl Replica {
         })
     }
 
-    /// Leader: logs the countdown for a node with a new disk, once a minute.
+    /// Leader only: logs the countdown for a node with a new disk, once a minute.
     pub(super) fn announce_replacement(&mut self, now: Time, node: NodeId) {
         let due = self.replacements(now).find(|(waiting, _)| waiting.member.id == node).map(|(_, due)| due);
         if let Some(due) = due.filter(|_| now >= self.changing.next_countdown) {
@@ -118,7 +118,7 @@ impl Replica {
         }
     }
 
-    /// Raft counts with other members than the formation knows of.
+    /// Passes Raft's configuration to the formation if it has changed.
     fn take_configuration(&mut self, effects: &mut Effects) {
         let Phase::Member(raft) = &self.phase else { return };
         let (configuration, committed) = (raft.configuration(), raft.committed_configuration());
@@ -134,8 +134,8 @@ impl Replica {
         self.names_changed = true;
     }
 
-    /// What the leader does without being asked: a learner that has caught up gets its vote, a member that was reached elsewhere is
-    /// known there, and a disk that was lost is replaced by the one that the node has now.
+    /// The next automatic change: promoting a learner that has caught up, recording the new addresses of a member that has moved, or
+    /// replacing a lost disk with the node's current disk.
     fn change_due(&self, now: Time, raft: &Raft) -> Option<MemberChange> {
         let configuration = raft.configuration();
         let is_due = |learner: &&Learner| learner.is_to_vote && raft.has_caught_up(now, learner.member.id);
@@ -147,7 +147,7 @@ impl Replica {
         }
         let is_lost = |waiting: &Waiting, member: &Member| {
             if waiting.former == member.incarnation {
-                // The node itself says so (C-34). If that is a copy, the member is silent for a moment at most.
+                // The node itself reports the loss (C-34). If the reporter is a copy, the real member is silent only briefly.
                 let patience = Span::millis(limits::DAMAGED_SILENCE_MS);
                 return !self.formation.is_here(member) && raft.is_silent(now, member.id, patience);
             }
@@ -157,20 +157,20 @@ impl Replica {
                     .settings
                     .replace_lost_after
                     .filter(|delay| sabotage!(ReplacedWithoutDelay, now.since(waiting.since) >= *delay, true)),
-                false => Some(self.settings.tuning.election_timeout_min), // it has no vote to lose
+                false => Some(self.settings.tuning.election_timeout_min), // a learner has no vote to lose
             };
             !self.formation.is_here(member) && patience.is_some_and(|patience| raft.is_silent(now, member.id, patience))
         };
         let mut replaced = self.formation.waits_now(now).filter_map(|waiting| {
             let known = configuration.member(waiting.member.id).filter(|member| is_lost(waiting, member))?;
-            // Nobody has reached it where it says that it is: if it has moved, that is found out once it is a member (C-37).
+            // Keep the recorded addresses, because the advertised ones are unverified. A move is detected once the disk is a member (C-37).
             Some(Member { incarnation: waiting.member.incarnation, ..known.clone() })
         });
         let replaced = sabotage!(LostDiskStays, replaced.next(), None);
         replaced.map(|member| MemberChange::Admit { member, is_to_vote: true })
     }
 
-    /// Leader: appends the change, unless all is as it is to be already (none), or it is only rehearsed.
+    /// Leader only: appends the change. Returns `None` without appending if the configuration already matches, or for a dry run.
     pub fn change_members(&mut self, now: Time, change: &Change) -> Result<Option<EntryId>, NotChanged> {
         let Phase::Member(raft) = &self.phase else { return Err(NotChanged::Forming) };
         if !raft.is_leader() {
@@ -223,7 +223,7 @@ impl Replica {
         (node, incarnation) == (self.settings.id, self.settings.incarnation) && self.raft().is_some_and(Raft::is_leader)
     }
 
-    /// Nobody leads a cluster that it does not belong to: another one leads, and removes this node when it is asked again.
+    /// Starts the removal of this node, the leader, by transferring leadership. The new leader removes it when the client retries.
     fn leave(&mut self, now: Time, reply_to: ReplyTo) {
         let is_alone = self.formation.configuration().voters.len() == 1;
         if is_alone || self.changing.leaves.is_some() {
@@ -285,7 +285,7 @@ fn describe(change: &MemberChange) -> String {
     }
 }
 
-/// The configuration after a change. None: the current one is that already.
+/// The configuration that results from `change`, or `None` if the current configuration already matches.
 pub fn changed(current: &Configuration, change: &MemberChange) -> Result<Option<Configuration>, NotChanged> {
     let mut next = current.clone();
     next.level = next.level.max(MEMBERS_LEVEL);
@@ -337,7 +337,7 @@ pub fn changed(current: &Configuration, change: &MemberChange) -> Result<Option<
     }
 }
 
-/// The member is none any more; its disk is remembered. `is_final`: so that it does not come back.
+/// Removes a member and records its disk as removed. With `is_final`, the disk can never be admitted again.
 fn take_out(configuration: &mut Configuration, node: NodeId, is_final: bool) {
     let Some(member) = configuration.member(node) else { return };
     let disk = RemovedDisk { node, incarnation: member.incarnation, is_final: false };
@@ -351,7 +351,7 @@ fn take_out(configuration: &mut Configuration, node: NodeId, is_final: bool) {
     configuration.removed.drain(..surplus);
 }
 
-/// The disks of this node that were replaced do not come back any more.
+/// Marks all removed disks of `node` as final, so that they cannot be admitted again.
 fn settle(configuration: &mut Configuration, node: NodeId) {
     configuration.removed.iter_mut().filter(|disk| disk.node == node).for_each(|disk| disk.is_final = true);
 }

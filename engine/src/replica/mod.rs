@@ -1,21 +1,21 @@
-//! The replica: consensus, state machine and the answers that wait, in one pure machine.
+//! The replica: Raft, the state machine and the pending requests, combined in one deterministic component.
 //!
-//! It has no clock, thread, socket or file. `step` takes what happened, `effects` says what follows; between the two, one
-//! batch of inputs becomes one append, at most one AppendEntries per peer and one batch of answers per io loop. The
-//! simulator drives this very struct.
+//! The replica has no clock, thread, socket or file. `step` accepts an input, and `effects` returns the work that results. One batch of
+//! inputs becomes one append, at most one AppendEntries per peer and one batch of replies per io loop. The simulator drives the same
+//! struct as the server.
 //!
 //! ```text
 //!  io loops --Request--> +---------------------------------------------+ --Completion--> io loops
-//!  peers ---Envelope---> |  formation: until the Format is durable     | --Envelope----> peers
+//!  peers ---Envelope---> |  formation: until the identity is durable   | --Envelope----> peers
 //!  wal ----Persisted---> |  raft + kv::Store + pending, waiting, reads,| --Append------> wal
 //!  bulk -----LogRead---> |  views                                      | --ReadLog-----> bulk worker
 //!                        +---------------------------------------------+ published: any thread
 //! ```
 //!
-//! Credits and the bound of uncommitted bytes (C-26): a write that raft has no room for waits outside the log, with its credit out
-//! and its deadline running; [`Published::paused`] tells the io loops to stop reading clients at once, and without that they would
-//! stop when their credits are all out. It is proposed as soon as something commits, and answered "not executed" at its deadline or
-//! when this node is no longer leader. Others wait for a moment, to be proposed together (`groups.rs`).
+//! Backpressure (C-26): when Raft has reached its limit of uncommitted bytes, a write waits outside the log. The write keeps its credit,
+//! and its deadline still applies. [`Published::paused`] makes the io loops stop reading from clients at once; without the flag they
+//! would stop when they run out of credits. The write is proposed as soon as an entry commits. It is answered "not executed" at its
+//! deadline or when this node loses leadership. Other writes wait briefly to be proposed together (`group_commit.rs`).
 #![forbid(unsafe_code)]
 
 mod access;
@@ -95,16 +95,16 @@ use transfer::Transfer;
 use views::Views;
 use waiting::WaitingWrites;
 
-/// The number of the append that stores the Format; raft's own begin above it.
+/// The sequence number of the append that stores the cluster identity. Raft's own appends start above it.
 const FORMAT_SEQUENCE: raft::AppendSequence = raft::AppendSequence(0);
 
-/// One node's consensus, state machine and waiting answers. See the module's head.
+/// One node's Raft instance, state machine and pending requests. See the module documentation.
 pub struct Replica {
     settings: Settings,
     formation: Formation,
     phase: Phase,
     ballots: Ballots,
-    /// Of a restored node whose cluster is not formed: where log and state begin.
+    /// The initial log and snapshot of a restored node whose cluster is not formed yet.
     beginning: Option<(raft::Recovered, SnapshotFile)>,
     store: Store,
     pending: Pending,
@@ -117,31 +117,31 @@ pub struct Replica {
     snapshots: Snapshots,
     reclaim: Reclaim,
     room: OwnRoom,
-    /// Somebody else is to lead.
+    /// The leadership transfer in progress.
     transfer: Option<Transfer>,
-    /// Changes of the members.
+    /// Membership changes in progress.
     changing: Changing,
-    /// Keys and leases that come to their end.
+    /// Schedules the removal of expired keys and leases.
     ending: Ending,
-    /// Leases that clients keep alive.
+    /// Lease renewals that clients have requested.
     keeping: Keeping,
     /// The users that were published last.
     known_users: KnownUsers,
-    /// Changes of keys, and who is told.
+    /// Recent key changes and the io loops that watch them.
     watching: Watching,
-    /// It does not become the leader any more.
+    /// The node is shutting down and no longer accepts a leadership transfer.
     is_stopping: bool,
-    /// The operator does not let the feature level rise.
+    /// The operator has forbidden raising the feature level (`cluster-level = hold`).
     is_level_held: bool,
-    /// Entries between two digests that are compared.
+    /// The number of entries between two digest comparisons.
     digest_interval: u64,
-    /// As of the last [`Replica::effects`].
+    /// The leader as of the last call to [`Replica::effects`].
     leader: Option<NodeId>,
     clock: Clock,
     published: Arc<Published>,
-    /// Names or notes have changed since they were published.
+    /// Membership details or findings have changed since they were last published.
     names_changed: bool,
-    /// What `step` already knows; `effects` hands it on.
+    /// Effects produced by `step`, which the next call to `effects` returns.
     outbox: Effects,
     /// Reused from batch to batch.
     ready: raft::Ready,
@@ -149,13 +149,13 @@ pub struct Replica {
 }
 
 enum Phase {
-    /// No durable Format: there is no Raft, nothing is served.
+    /// The cluster identity is not durable yet. There is no Raft instance, and no request is served.
     Forming,
     /// A member of a cluster.
     Member(Box<Raft>),
 }
 
-/// Vectors that keep their capacity.
+/// Scratch vectors, reused to avoid allocations.
 #[derive(Debug, Default)]
 struct Scratch {
     tokens: Vec<u64>,
@@ -168,7 +168,7 @@ struct Scratch {
 }
 
 impl Replica {
-    /// A replica as it was left on the disk. Call [`Replica::effects`] before the first input: it may have something to say.
+    /// Creates a replica from the state recovered from disk. Call [`Replica::effects`] before the first input, because there may already be effects.
     pub fn new(now: Time, settings: Settings, recovered: Recovered, store: Store) -> Self {
         assert_ne!(settings.incarnation, Incarnation(0), "the incarnation is durable before there is a replica (C-17)");
         let formation = Formation::new(&settings, recovered.format.clone());
@@ -224,7 +224,7 @@ impl Replica {
         replica
     }
 
-    /// What this node says first on a peer connection.
+    /// The HELLO that this node sends first on a peer connection.
     pub fn hello(&self) -> Hello {
         let mut hello = self.formation.hello();
         if let Some(raft) = self.raft() {
@@ -233,14 +233,14 @@ impl Replica {
         hello
     }
 
-    /// The same for a member that this node dials: it also lists the members, by which empty founders notice their cluster (C-40).
+    /// The HELLO for a member that this node dials. It also lists the members, so that founders with empty disks can detect their cluster (C-40).
     pub fn hello_to(&self, node: NodeId) -> Hello {
         let mut hello = self.hello();
         self.formation.address(&mut hello, node, self.raft().and_then(Raft::leader));
         hello
     }
 
-    /// A node has dialled this one, whether it is admitted or not.
+    /// Records the HELLO of a node that has dialled this node, whether or not the caller is admitted.
     pub fn called(&mut self, now: Time, hello: &Hello) {
         if self.formation.note_caller(now, hello) {
             self.outbox.warnings.extend(self.formation.obstacle().cloned());
@@ -248,24 +248,24 @@ impl Replica {
         }
     }
 
-    /// Whether this life of a node's disk is a member, as far as this node knows.
+    /// Whether `node` is a member with this incarnation, as far as this node knows.
     pub fn is_member(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.formation.configuration().names(node, incarnation)
     }
 
-    /// Whether a vote for another disk of this node has yet to leave: a connection with this disk would carry it (C-31).
+    /// Whether a vote for another disk of the connecting node is still unsent. A connection with this disk would receive that vote (C-31).
     pub fn owes_other_disk(&self, hello: &Hello) -> bool {
         self.ballots.owes_other_disk(hello.node, hello.incarnation)
     }
 
-    /// The node has a vote, and nobody can take back that it was admitted.
+    /// Whether this node is a voter in a committed configuration, so that its admission cannot be undone.
     pub fn votes_for_good(&self) -> bool {
         let configuration = self.formation.configuration();
         let Settings { id, incarnation, .. } = self.settings;
         self.formation.is_settled() && configuration.is_voter(id) && configuration.names(id, incarnation)
     }
 
-    /// The wall clock, once per batch. Log time takes it only for a cluster's first entry (C-25).
+    /// Sets the wall clock, once per batch. Log time uses the wall clock only for a cluster's first entry (C-25).
     pub fn set_wall_clock(&mut self, now: Time, wall_clock: LogTime) {
         self.clock.set(now, wall_clock);
         if let Phase::Member(raft) = &mut self.phase {
@@ -273,7 +273,7 @@ impl Replica {
         }
     }
 
-    /// Something happened. Call [`Replica::effects`] after a batch of these.
+    /// Processes one input. Call [`Replica::effects`] after each batch of inputs.
     pub fn step(&mut self, now: Time, input: Input) {
         match input {
             Input::Tick => self.tick(now),
@@ -315,9 +315,9 @@ impl Replica {
         }
     }
 
-    /// Everything that follows from the inputs so far. Clears `effects` first. While `more` is set, call again.
+    /// Clears `effects` and fills it with the work that results from the inputs so far. Call again while `more` is set.
     ///
-    /// `now` is read after all messages so far were received (C-14).
+    /// `now` must be read after all messages so far were received (C-14).
     pub fn effects(&mut self, now: Time, effects: &mut Effects) {
         effects.clear();
         self.keep_gathered(now);
@@ -352,7 +352,7 @@ impl Replica {
         effects.more |= self.names_changed;
     }
 
-    /// Takes the vector of an append or of a message back once its entries are written or sent
+    /// Returns the entry vector of an append or a message for reuse, once its entries are written or sent
     /// ([`Raft::give_back`](crate::raft::Raft::give_back)).
     pub fn give_back(&mut self, entries: Vec<Entry>) {
         if let Phase::Member(raft) = &mut self.phase {
@@ -360,7 +360,7 @@ impl Replica {
         }
     }
 
-    /// An empty vector for the entries of a message that is read, if one came back.
+    /// An empty vector for the entries of an incoming message. Reuses a returned vector if there is one.
     pub fn spare(&mut self) -> Vec<Entry> {
         match &mut self.phase {
             Phase::Member(raft) => raft.spare(),
@@ -368,7 +368,7 @@ impl Replica {
         }
     }
 
-    /// When to hand in [`Input::Tick`] at the latest.
+    /// The latest time at which the caller must deliver [`Input::Tick`].
     pub fn next_deadline(&self) -> Time {
         let raft = match &self.phase {
             Phase::Member(raft) => raft.next_deadline(),
@@ -395,12 +395,12 @@ impl Replica {
         !self.waiting.is_empty()
     }
 
-    /// What any thread may read.
+    /// The state that any thread may read.
     pub fn published(&self) -> Arc<Published> {
         self.published.clone()
     }
 
-    /// The consensus underneath; none while the cluster is forming. For tests and the simulator's oracle.
+    /// The Raft instance, or `None` while the cluster is forming. For tests and the simulator's oracle.
     pub fn raft(&self) -> Option<&Raft> {
         match &self.phase {
             Phase::Member(raft) => Some(raft),
@@ -408,7 +408,7 @@ impl Replica {
         }
     }
 
-    /// The state machine. For tests and for what must know its readers.
+    /// The state machine. For tests and for code that needs its readers.
     pub fn store(&self) -> &Store {
         &self.store
     }
@@ -426,7 +426,7 @@ impl Replica {
             Sender::Stranger => return self.published.count_refused_message(),
             Sender::NewMember => {
                 raft.step(now, raft::Input::Connected(envelope.from));
-                // A request for a promise tells the new disk that this cluster uses leases.
+                // A request for a promise shows the new member that this cluster uses read leases.
                 if raft.is_leader() {
                     self.published.read_lease.want();
                 }
@@ -448,7 +448,7 @@ impl Replica {
         let node = hello.node;
         self.disconnected(now, node);
         if let Err(refusal) = self.formation.admit(hello) {
-            // It was admitted, and then the Format came in between.
+            // The peer was admitted before this node received its cluster identity.
             self.outbox.disconnect.push(node);
             return self.refused(now, hello, refusal.to_string());
         }
@@ -480,13 +480,13 @@ impl Replica {
         self.announce_replacement(now, hello.node);
     }
 
-    /// Another node's Format has arrived and this node has none.
+    /// Handles a cluster identity received from a peer while this node has none.
     fn offered(&mut self, now: Time, envelope: &Envelope, format: &Format) {
         match self.formation.offered(envelope, format) {
             Ok(format) => self.store_format(now, format),
             Err(why) => {
                 self.published.count_refused_message();
-                self.outbox.warnings.push(format!("ignored the Format of node {}: {why}", envelope.from));
+                self.outbox.warnings.push(format!("ignored the cluster identity sent by node {}: {why}", envelope.from));
             }
         }
     }
@@ -506,7 +506,7 @@ impl Replica {
         }
     }
 
-    /// The Format is decided: it goes to the disk, and what depends on it waits there (C-10, C-17).
+    /// Writes the chosen cluster identity to disk. Messages that depend on the identity wait until it is durable (C-10, C-17).
     fn store_format(&mut self, now: Time, format: Format) {
         self.formation.note_founded(now);
         for (hello, refusal) in self.formation.strangers() {
@@ -523,7 +523,7 @@ impl Replica {
         self.names_changed = true;
     }
 
-    /// The Format is durable: this node is a member now.
+    /// Makes this node a member, once the cluster identity is durable.
     fn formatted(&mut self, now: Time) {
         let format = self.formation.stored().clone();
         let (log, newest) = match self.beginning.take() {
@@ -533,7 +533,7 @@ impl Replica {
                 if base.id.index > self.store.applied() {
                     self.store.publish(base.id.index);
                 }
-                // A file with a provisional position is offered to nobody.
+                // A snapshot with a provisional position is never offered to peers.
                 let newest = Some(file).filter(|file| file.position == base);
                 (raft::Recovered { configuration, applied: base, base, last: base, ..log }, newest)
             }
@@ -549,7 +549,7 @@ impl Replica {
         }
     }
 
-    /// Where the log of a restored cluster begins (C-42).
+    /// The position at which the log of a restored cluster begins (C-42).
     fn first_position(&self, restored: &SnapshotFile, format: &Format) -> Position {
         provisional::position((self.settings.cluster_if_formed, restored.position), format.cluster)
     }

@@ -12,7 +12,7 @@ use crate::kv::Outcome;
 use crate::raft::Proposal;
 use crate::time::Time;
 
-/// The answer to [`Command::OfferSession`].
+/// The leader's choice in reply to [`Command::OfferSession`].
 enum Offer {
     Single,
     /// The first entry of the term, or the one that raises the feature level, is not applied yet.
@@ -21,7 +21,7 @@ enum Offer {
 }
 
 impl Replica {
-    /// Answers [`Command::OfferSession`], or proposes an ordinary session in its place; gives it back if it has to wait.
+    /// Answers [`Command::OfferSession`], or proposes an ordinary session instead. Returns the write if it has to wait.
     pub(super) fn offer_session(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
         match self.choose_offer(now) {
             Offer::Single => {
@@ -43,18 +43,18 @@ impl Replica {
     fn choose_offer(&mut self, now: Time) -> Offer {
         let Some(raft) = self.raft() else { return Offer::Ordinary };
         match raft.leads_from() {
-            None => return Offer::Ordinary, // and is redirected
+            None => return Offer::Ordinary, // the client is then redirected
             Some(first) if self.store.applied() < first => return Offer::Soon,
             Some(_) => {}
         }
-        // Without a majority the write's outcome would be unknown; behind a session that cannot be opened it is "not applied".
+        // Without a majority, a single write's outcome would be unknown. If a session fails to open, the write is certainly not applied.
         if raft.room() != Room::Enough || !raft.would_have_quorum(now, raft.configuration()) {
             return Offer::Ordinary;
         }
         if self.store.sessions().has_room_for_single() {
             return Offer::Single;
         }
-        // An ordinary write must not shut out a member that is away, and may run an older version.
+        // An ordinary write must not raise the level and lock out a disconnected member, which may run an older version.
         let is_here = |member: &Member| member.id == self.settings.id || self.formation.is_here(member);
         let are_all_here = raft.configuration().members().all(is_here);
         let may_rise = are_all_here && raft.applied_configuration().level < SINGLE_WRITE_LEVEL;

@@ -1,12 +1,12 @@
-//! Writes that wait for their log index: a deque aligned with the log, and what each end of a wait means (C-23, C-26).
+//! Proposed writes that wait for their log index to be applied, in a deque aligned with the log (C-23, C-26).
 //!
-//! | what happens | answer | credit |
+//! | event | reply | credit is returned |
 //! |---|---|---|
-//! | the entry is applied | done, with the outcome | with the answer |
-//! | another term's entry is committed at its index | not executed: replaced | with the answer |
-//! | a snapshot that covers its index takes the state machine's place | unknown: leader changed | with the answer |
-//! | its leader steps down, and the index is not committed | unknown: leader changed | with the answer |
-//! | the deadline passes | unknown: deadline | later, by one of the four above |
+//! | the entry is applied | done, with the outcome | with the reply |
+//! | another term's entry is committed at the write's index | not executed: replaced | with the reply |
+//! | a snapshot that covers the index is installed | unknown: leader changed | with the reply |
+//! | the leader steps down, and the index is not committed | unknown: leader changed | with the reply |
+//! | the deadline passes | unknown: deadline | later, on one of the four events above |
 
 use std::collections::VecDeque;
 
@@ -20,9 +20,9 @@ use crate::time::Time;
 pub(super) struct Pending {
     base: Index,
     slots: VecDeque<Option<Write>>,
-    /// No unanswered write has an earlier deadline. It may be too early, never too late.
+    /// A lower bound for the deadlines of all unanswered writes.
     deadline_floor: Time,
-    /// Slots that are not empty.
+    /// The number of occupied slots.
     count: usize,
 }
 
@@ -31,25 +31,25 @@ struct Write {
     term: Term,
     reply_to: ReplyTo,
     deadline: Time,
-    /// Its client was told "unknown" at the deadline; only the credit is still owed.
+    /// The client was answered "unknown" at the deadline, and only the credit remains to be returned.
     answered: bool,
 }
 
-/// How one wait ended.
+/// The action to take when a write leaves the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// The client still waits: answer it, and return the credit with the answer.
+    /// The client is still waiting. Reply, and return the credit with the reply.
     Answer(ReplyTo),
-    /// The client was answered at its deadline: only this loop's credit comes back.
+    /// The client was answered at its deadline. Only return the credit to this io loop.
     Credit(u16),
 }
 
-/// What the entry committed at an index means for the write that waited there.
+/// The relation between a committed entry and the write that waited for its index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Committed {
-    /// It is the write's own entry.
+    /// The entry is the write's own.
     Own(End),
-    /// It is another term's entry: the write will never be executed.
+    /// The entry is from another term, so the write will never be executed.
     Other(End),
 }
 
@@ -58,7 +58,7 @@ impl Pending {
         Self { base: Index(1), slots: VecDeque::new(), deadline_floor: Time::NEVER, count: 0 }
     }
 
-    /// A write was proposed as `id`.
+    /// Adds a write that was proposed as entry `id`.
     pub(super) fn push(&mut self, id: EntryId, reply_to: ReplyTo, deadline: Time) {
         if self.count == 0 {
             self.slots.clear();
@@ -74,7 +74,7 @@ impl Pending {
         self.count += 1;
     }
 
-    /// The entry `id` was applied. Indexes come in order.
+    /// Removes the write that waited for the index of the applied entry `id`. Must be called in index order.
     pub(super) fn pop(&mut self, id: EntryId) -> Option<Committed> {
         if id.index < self.base || self.slots.is_empty() {
             return None;
@@ -87,7 +87,7 @@ impl Pending {
         Some(committed(write.end()))
     }
 
-    /// The state machine has become that of a snapshot which ends at `index`: what waited up to there may be in it, or not.
+    /// Removes the writes up to `index`, where an installed snapshot ends. The snapshot may or may not include them.
     pub(super) fn cover(&mut self, index: Index, ends: &mut Vec<End>) {
         while self.base <= index && !self.slots.is_empty() {
             self.base = self.base.next();
@@ -98,7 +98,7 @@ impl Pending {
         }
     }
 
-    /// The leader of everything above `commit` stepped down. What is committed waits on: its end will be known for certain.
+    /// Removes the writes above `commit` after the leader has stepped down. Committed writes stay, because their outcome will be known.
     pub(super) fn step_down(&mut self, commit: Index, ends: &mut Vec<End>) {
         let keep = (commit.0 + 1).saturating_sub(self.base.0).min(self.slots.len() as u64);
         let keep = usize::try_from(keep).expect("not more than the deque holds");
@@ -108,7 +108,7 @@ impl Pending {
         }
     }
 
-    /// Finds the writes whose deadline has passed: they are to be answered "unknown" and go on holding their credits.
+    /// Collects the writes whose deadline has passed. They must be answered "unknown", and keep their credits.
     pub(super) fn expire(&mut self, now: Time, expired: &mut Vec<ReplyTo>) {
         if now < self.deadline_floor {
             return;
@@ -124,7 +124,7 @@ impl Pending {
         }
     }
 
-    /// When [`Pending::expire`] may have something to do.
+    /// The earliest time at which [`Pending::expire`] may find a write.
     pub(super) fn next_deadline(&self) -> Time {
         if self.count == 0 {
             Time::NEVER
@@ -133,7 +133,7 @@ impl Pending {
         }
     }
 
-    /// The term of the newest write; none if nothing waits.
+    /// The term of the newest pending write, if any.
     pub(super) fn newest_term(&self) -> Option<Term> {
         self.slots.iter().rev().flatten().next().map(|write| write.term)
     }
@@ -163,7 +163,7 @@ mod tests {
         ReplyTo { io_loop: n as u16, request: RequestId(n), ..ReplyTo::default() }
     }
 
-    /// Writes 1, 2, 4 wait at indexes 5, 6, 8 of term 1; index 7 has nobody.
+    /// Writes 1, 2, 4 wait at indexes 5, 6, 8 of term 1. No write waits at index 7.
     fn three() -> Pending {
         let mut pending = Pending::new();
         pending.push(id(1, 5), who(1), Time(100));

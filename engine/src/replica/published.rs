@@ -1,4 +1,4 @@
-//! What any thread may read of a replica: numbers in atomics, names behind a lock that is held only to take hold of them.
+//! The replica state that any thread may read. Numbers are atomics; membership details are behind a lock that is held only to clone or swap an `Arc`.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
@@ -21,9 +21,9 @@ use crate::kv::Deadlines;
 use crate::limits;
 use crate::time::{Span, Time};
 
-/// The raft thread stores, every other thread loads. Each number is true by itself; two of them may be of different moments,
-/// so nothing is decided by them: they are for status, for redirects and for metrics. (What makes a *read* correct is the
-/// state machine's own publication, C-19.)
+/// Replica state that the raft thread stores and all other threads load. Each value is valid on its own, but two values may be from different
+/// moments, so they are used only for status, redirects and metrics. The correctness of *reads* rests on the state machine's own
+/// publication (C-19).
 #[derive(Debug)]
 pub struct Published {
     role: AtomicU8,
@@ -38,7 +38,7 @@ pub struct Published {
     log_time: AtomicU64,
     log_time_at: AtomicU64,
     applied_log_time: AtomicU64,
-    /// [`NO_OFFSET`] until an entry has told it.
+    /// [`NO_OFFSET`] until an entry with an offset is applied.
     clock_offset: AtomicI64,
     applied: AtomicU64,
     durable: AtomicU64,
@@ -57,36 +57,36 @@ pub struct Published {
     room: AtomicU8,
     is_state_full: AtomicBool,
     writes_refused: AtomicU64,
-    /// Of the state (C-43).
+    /// The digests of the state (C-43).
     pub digests: PublishedDigests,
-    /// The exception: it decides whether a read needs a round (C-14).
+    /// The read lease. Unlike the other fields it affects correctness: it decides whether a read needs a round trip to a majority (C-14).
     pub read_lease: ReadLease,
-    /// For logins, status and administration (C-59).
+    /// The user table for logins, status and administration (C-59).
     pub users: PublishedUsers,
     names: Mutex<Arc<Names>>,
 }
 
-/// The part that changes only when a connection comes or goes, or the cluster is formed.
+/// The published state that changes rarely: when a connection opens or closes, or the membership changes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Names {
     pub(crate) members: Vec<Member>,
-    /// What [`Published::membership`] tells of votes; empty without a cluster.
+    /// The source of the votes in [`Published::membership`]. Empty without a cluster.
     pub(crate) configuration: Arc<Configuration>,
-    /// The last change of the members is committed.
+    /// Whether the last membership change is committed.
     pub(crate) is_settled: bool,
     pub(crate) waiting: Vec<Waiting>,
-    /// With their disks; this node among them.
+    /// The connected nodes with their disks, including this node.
     pub(crate) connected: Vec<(NodeId, Incarnation)>,
-    /// Who was refused, and when.
+    /// The time and text of each refusal of a peer.
     pub(crate) refusals: Vec<(Time, String)>,
-    /// New disks that replace lost ones, and when.
+    /// New disks that will replace lost ones, each with the time of replacement.
     pub(crate) replacements: Vec<(Waiting, Time)>,
     pub(crate) findings: Vec<Finding>,
-    /// Why this node cannot become a member, if others refuse it.
+    /// The reason why this node cannot become a working member, if any.
     pub(crate) obstacle: Option<String>,
 }
 
-/// The numbers that follow every batch.
+/// The values that are published after every batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Numbers {
     pub(crate) role: Role,
@@ -109,15 +109,15 @@ pub(crate) struct Numbers {
     pub(crate) refused: u64,
 }
 
-/// What a node can say of keys that it does not find.
+/// Whether a node's state is recent enough to conclude that a missing key does not exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
-    /// Nothing: the leader may know more.
+    /// The node is not the leader, so it can conclude nothing.
     #[default]
     Follows,
-    /// It leads, and has not applied all that was committed before.
+    /// The node is the leader, but has not applied all entries committed in earlier terms.
     CatchesUp,
-    /// It leads and has applied that: a key that it does not find does not exist, unless it is being created.
+    /// The node is the leader and has applied all entries of earlier terms. A missing key does not exist, unless it is being created.
     Leads,
 }
 
@@ -125,19 +125,19 @@ pub enum Standing {
 const NOBODY: u64 = u64::MAX;
 const NO_OFFSET: i64 = i64::MIN;
 
-/// How large the state machine is, and how far its newest snapshot is behind it.
+/// The size of the state machine, and the amount of log since its newest snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StateSize {
-    /// Bytes of keys, values and what waits to be freed.
+    /// Bytes of keys, values and old versions that are not freed yet.
     pub bytes: u64,
-    /// Where the newest snapshot ends; 0 = there is none.
+    /// The last index of the newest snapshot, or 0 if there is none.
     pub snapshot: Index,
-    /// Bytes of entries applied since it was begun.
+    /// Bytes of entries applied since the newest snapshot was started.
     pub log_bytes: u64,
 }
 
 impl Published {
-    /// Of a node that knows nothing yet.
+    /// Creates the state of a node that has no cluster and no leader yet.
     pub fn new(now: Time) -> Self {
         Self {
             role: AtomicU8::new(Role::Follower as u8),
@@ -176,7 +176,7 @@ impl Published {
         }
     }
 
-    /// Its role.
+    /// The node's role.
     pub fn role(&self) -> Role {
         match self.role.load(Ordering::Relaxed) {
             role if role == Role::Leader as u8 => Role::Leader,
@@ -186,7 +186,7 @@ impl Published {
         }
     }
 
-    /// Look at it before the state is pinned: what it vouches for is published by then.
+    /// The node's [`Standing`]. Load it before pinning the state, so that the pinned state is at least as recent.
     pub fn standing(&self) -> Standing {
         match self.standing.load(Ordering::Acquire) {
             standing if standing == Standing::Leads as u8 => Standing::Leads,
@@ -195,48 +195,48 @@ impl Published {
         }
     }
 
-    /// Its term.
+    /// The current term.
     pub fn term(&self) -> Term {
         Term(self.term.load(Ordering::Relaxed))
     }
 
-    /// The leader it knows.
+    /// The current leader, if known.
     pub fn leader(&self) -> Option<NodeId> {
         u32::try_from(self.leader.load(Ordering::Relaxed)).ok().map(NodeId)
     }
 
-    /// What the leader has committed, as far as it was heard in this term; the own commit index on a leader.
+    /// The leader's commit index, as last received in this term. On a leader, its own commit index.
     pub fn leader_commit(&self) -> Option<Index> {
         Some(Index(self.leader_commit.load(Ordering::Relaxed))).filter(|index| *index > Index(0))
     }
 
-    /// The leader's log has left it behind: it fetches a snapshot, or will.
+    /// Whether the leader has compacted entries that this node lacks, so that it must fetch a snapshot.
     pub fn needs_snapshot(&self) -> bool {
         self.needs_snapshot.load(Ordering::Relaxed)
     }
 
-    /// Its commit index.
+    /// The commit index.
     pub fn commit(&self) -> Index {
         Index(self.commit.load(Ordering::Relaxed))
     }
 
-    /// Its applied index.
+    /// The index of the last applied entry.
     pub fn applied(&self) -> Index {
         Index(self.applied.load(Ordering::Relaxed))
     }
 
-    /// Its durable index.
+    /// The index of the last durable entry.
     pub fn durable(&self) -> Index {
         Index(self.durable.load(Ordering::Relaxed))
     }
 
-    /// About the cluster's time (C-25). A follower goes by the last entry that it has applied and its own clock since.
+    /// An estimate of the cluster's log time (C-25). A follower uses the time of the last applied entry plus the local time since then.
     pub fn log_time(&self, now: Time) -> LogTime {
         let since = now.since(Time(self.log_time_at.load(Ordering::Relaxed)));
         LogTime(self.log_time.load(Ordering::Relaxed).saturating_add(since.as_millis()))
     }
 
-    /// `leader`: as a leader tells it; `applied`: of the last applied entry.
+    /// Updates the log time. `leader` is the current log time if this node leads, and `applied` is the time of the last applied entry.
     pub(super) fn set_log_time(&self, now: Time, leader: Option<LogTime>, applied: LogTime) {
         // The estimate may have to go back: log time stands still without a majority, and a new leader resumes it at the last entry.
         if leader.is_some() || applied.0 != self.applied_log_time.load(Ordering::Relaxed) {
@@ -246,7 +246,7 @@ impl Published {
         }
     }
 
-    /// Unix time minus log time, in milliseconds, as the log has it (C-72).
+    /// Unix time minus log time, in milliseconds, as recorded in the log (C-72).
     pub fn clock_offset(&self) -> Option<i64> {
         Some(self.clock_offset.load(Ordering::Relaxed)).filter(|offset| *offset != NO_OFFSET)
     }
@@ -255,23 +255,23 @@ impl Published {
         self.clock_offset.store(offset.unwrap_or(NO_OFFSET), Ordering::Relaxed);
     }
 
-    /// Its cluster; 0 = not formed yet.
+    /// The cluster id, or 0 if the cluster is not formed yet.
     pub fn cluster(&self) -> ClusterId {
         ClusterId(self.cluster.load(Ordering::Relaxed))
     }
 
-    /// Keys that exist.
+    /// The number of keys.
     pub fn keys(&self) -> u64 {
         self.keys.load(Ordering::Relaxed)
     }
 
-    /// Its keys that expire at a deadline.
+    /// The number of keys that expire at a deadline, and their mean deadline.
     pub fn deadlines(&self) -> Deadlines {
         let [keys, mean] = self.deadlines.each_ref().map(|number| number.load(Ordering::Relaxed));
         Deadlines { keys, mean: LogTime(mean) }
     }
 
-    /// Its sessions: open, expired since it started, and requests that got their first result again.
+    /// The counts of open sessions, sessions expired since startup, and repeated requests that got their original result.
     pub fn sessions(&self) -> SessionCounts {
         SessionCounts {
             open: self.sessions.load(Ordering::Relaxed),
@@ -280,7 +280,7 @@ impl Published {
         }
     }
 
-    /// Its state machine and its newest snapshot.
+    /// The size of the state machine and the position of its newest snapshot.
     pub fn state(&self) -> StateSize {
         StateSize {
             bytes: self.state_bytes.load(Ordering::Relaxed),
@@ -294,13 +294,13 @@ impl Published {
         self.refused_messages.load(Ordering::Relaxed)
     }
 
-    /// The bound of uncommitted bytes is reached: io loops leave clients' sockets unread (C-26). Without this flag the same
-    /// happens a little later, when the credits of the parked requests are missed.
+    /// Whether writes are blocked, as at the limit of uncommitted bytes, so that io loops should stop reading from clients (C-26). Without
+    /// this flag they would stop a little later, when the parked requests have used up their credits.
     pub fn paused(&self) -> bool {
         self.paused.load(Ordering::Relaxed)
     }
 
-    /// Whether the node serves, and the next one may be stopped: it has caught up, and has its vote if it is due to get one. Err: why not.
+    /// Checks that the node is ready, so that the next node may be stopped: it has caught up, and has its vote if it is due to get one.
     pub fn ready(&self) -> Result<(), Finding> {
         self.caught_up()?;
         match self.awaits_vote.load(Ordering::Relaxed) {
@@ -309,14 +309,14 @@ impl Published {
         }
     }
 
-    /// Whether a leader is known, and nearly everything that it has committed is applied here.
+    /// Checks that a leader is known, and that this node has applied nearly all entries that the leader has committed.
     fn caught_up(&self) -> Result<(), Finding> {
         let catching_up = |why: &str| Err(Finding::new(Kind::CatchingUp, format!("catching up: {why}")));
         match self.behind() {
             _ if self.cluster().0 == 0 => Err(Finding::new(Kind::NotFormed, self.why_not_formed())),
             _ if self.leader().is_none() => Err(Finding::new(Kind::NoLeader, "no leader is known")),
-            _ if self.needs_snapshot() => catching_up("this node needs a snapshot of the leader"),
-            _ if self.leader_commit().is_none() => catching_up("nothing was heard of the leader's log yet"),
+            _ if self.needs_snapshot() => catching_up("this node needs a snapshot from the leader"),
+            _ if self.leader_commit().is_none() => catching_up("the leader's commit index is not known yet"),
             behind if behind > limits::READY_BEHIND_ENTRIES_MAX => {
                 catching_up(&format!("{behind} entries behind the leader"))
             }
@@ -324,18 +324,18 @@ impl Published {
         }
     }
 
-    /// Whether the node has no vote yet and is catching up: its state may be from any time in the cluster's past.
+    /// Whether the node is a learner that is still catching up. Its state may then be arbitrarily old.
     pub fn is_joining(&self) -> bool {
         self.role() == Role::Learner && self.leader().is_some() && self.caught_up().is_err()
     }
 
-    /// Entries that the leader has committed and this node has not applied; 0 while that is not known.
+    /// The number of entries that the leader has committed and this node has not applied, or 0 if unknown.
     pub fn behind(&self) -> u64 {
         self.leader_commit().map_or(0, |index| index.0.saturating_sub(self.applied().0))
     }
 
-    /// What it takes in: less than everything where its disk or its memory is short, on a leader also where a majority's is
-    /// (C-41).
+    /// The kinds of writes that the node accepts. Writes are restricted when its disk space or memory is low, and on a leader also when
+    /// that is true of a majority (C-41).
     pub fn room(&self) -> Room {
         match self.room.load(Ordering::Relaxed) {
             0 => Room::Enough,
@@ -345,17 +345,17 @@ impl Published {
         }
     }
 
-    /// The state has reached the bound of its bytes.
+    /// Whether the state has reached its size limit.
     pub fn is_state_full(&self) -> bool {
         self.is_state_full.load(Ordering::Relaxed)
     }
 
-    /// Writes that were refused for want of room.
+    /// The number of writes refused for lack of disk space or memory.
     pub fn writes_refused(&self) -> u64 {
         self.writes_refused.load(Ordering::Relaxed)
     }
 
-    /// All members by id, with whether there is a connection; the node itself counts as connected.
+    /// All members sorted by id, each with its connection status. This node counts as connected.
     pub fn members(&self) -> Vec<MemberStatus> {
         let names = self.names();
         let status = |member: &Member| MemberStatus {
@@ -367,7 +367,7 @@ impl Published {
         names.members.iter().map(status).collect()
     }
 
-    /// The members with their votes, and who waits to be one. What only the leader knows is missing.
+    /// The members with their votes, and the nodes that wait for admission. Replication progress, which only the leader knows, is omitted.
     pub fn membership(&self, now: Time) -> Members {
         let names = self.names();
         let state = |member: &Member| {
@@ -395,15 +395,15 @@ impl Published {
         self.names().configuration.level
     }
 
-    /// Where clients reach a node, for a redirect.
+    /// A node's client address, for a redirect.
     pub fn client_address(&self, id: NodeId) -> Option<String> {
         let names = self.names();
         names.members.iter().find(|member| member.id == id).map(|member| member.client_address.clone())
     }
 
-    /// Why there is no cluster here yet, for a person.
+    /// A human-readable explanation of why this node has no cluster yet.
     pub fn why_not_formed(&self) -> String {
-        let unmet = || "the cluster is not formed yet: not all of its nodes have met".to_owned();
+        let unmet = || "the cluster is not formed yet: not all of its nodes have connected".to_owned();
         self.names().obstacle.clone().unwrap_or_else(unmet)
     }
 
@@ -412,7 +412,7 @@ impl Published {
         let names = self.names();
         let mut findings = names.findings.clone();
         let mut find = |kind, text: &str| findings.push(Finding::new(kind, text));
-        // A node that asks no more is forgotten.
+        // Omit the refusals of nodes that have stopped trying to connect.
         let refused = names.refusals.iter().filter(|(at, _)| now.since(*at) < Span::millis(limits::WAITING_KEPT_MS));
         refused.for_each(|(_, text)| find(Kind::Refused, text));
         let replacements = names.replacements.iter().filter(|(waiting, _)| waiting.is_current(now));
@@ -422,7 +422,7 @@ impl Published {
             find(Kind::NoLeader, &format!("no leader for {:.1} s", now.since(Time(since)).as_millis() as f64 / 1e3));
         }
         if self.paused() {
-            find(Kind::Paused, "too many bytes wait for a majority: clients are not read for now");
+            find(Kind::Paused, "too many bytes are waiting for a majority: client requests are paused");
         }
         if self.is_state_full() {
             find(Kind::StateFull, "the state has reached state-bytes-max");
@@ -434,9 +434,9 @@ impl Published {
             Room::None => Some("all writes"),
         };
         if let Some(writes) = refused.filter(|_| self.role() == Role::Leader) {
-            find(Kind::WritesRefused, &format!("{writes} are refused until there is more room"));
+            find(Kind::WritesRefused, &format!("{writes} are refused until disk space or memory is freed"));
         }
-        // A lag of some entries passes by itself; clients judge it by comparing the nodes.
+        // A small lag resolves itself and is not reported. Clients detect lag by comparing the nodes.
         if self.needs_snapshot() || self.awaits_vote.load(Ordering::Relaxed) {
             findings.extend(self.ready().err().filter(|finding| finding.kind == Kind::CatchingUp));
         }
@@ -482,7 +482,7 @@ impl Published {
         }
     }
 
-    /// False: somebody is taking hold of the names right now, and is not waited for; try again with the next batch.
+    /// Publishes the membership details without blocking. Returns false if a reader holds the lock; retry with the next batch.
     pub(crate) fn set_names(&self, cluster: ClusterId, names: Names) -> bool {
         self.cluster.store(cluster.0, Ordering::Relaxed);
         let mut names = Arc::new(names);
@@ -494,7 +494,7 @@ impl Published {
         true
     }
 
-    /// While the cluster forms, and there are no other numbers.
+    /// Sets only the pause flag, for use while the cluster is forming.
     pub(super) fn set_paused(&self, is_paused: bool) {
         self.paused.store(is_paused, Ordering::Relaxed);
     }
@@ -503,13 +503,13 @@ impl Published {
         self.refused_messages.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The names of this moment. Nothing is copied, allocated or freed under the lock, so nobody waits for a reader.
+    /// The current membership details. Nothing is copied, allocated or freed under the lock, so a reader holds it only briefly.
     fn names(&self) -> Arc<Names> {
         Arc::clone(&self.lock())
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Arc<Names>> {
-        // A panic under this lock cannot leave the names half written: they are replaced in one assignment.
+        // A panic under this lock cannot leave the value half written, because it is replaced in one assignment.
         self.names.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }
@@ -561,7 +561,7 @@ mod tests {
         assert_eq!(published.notes(Time(0) + Span::secs(5)), ["no leader for 2.0 s"]);
     }
 
-    /// What a formed node says that published these numbers.
+    /// The readiness of a formed node that has published these numbers.
     fn said(numbers: &Numbers) -> Result<(), String> {
         let published = Published::new(Time(0));
         published.set_names(ClusterId(1), Names::default());
@@ -584,9 +584,9 @@ mod tests {
         let why = refused(Numbers { applied: Index(6), ..good });
         assert_eq!(why, format!("catching up: {} entries behind the leader", most + 1));
         let why = refused(Numbers { leader_commit: None, ..good });
-        assert_eq!(why, "catching up: nothing was heard of the leader's log yet");
+        assert_eq!(why, "catching up: the leader's commit index is not known yet");
         let why = refused(Numbers { needs_snapshot: true, applied: Index(most + 7), ..good });
-        assert_eq!(why, "catching up: this node needs a snapshot of the leader");
+        assert_eq!(why, "catching up: this node needs a snapshot from the leader");
         let leader = Numbers { role: Role::Leader, leader_commit: Some(Index(most + 8)), ..good };
         assert!(refused(leader).starts_with("catching up"), "a leader that restores is no exception");
     }

@@ -1,4 +1,4 @@
-//! The read lease beside consensus (C-14, C-18): whether this node takes part, with which peers, and what its io threads are told.
+//! The replica's part of the read lease (C-14, C-18): decides whether and with which peers to use it, and publishes it to the io threads.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -12,30 +12,30 @@ use crate::time::Time;
 /// How a leader permits linearizable reads: the setting `reads`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadsBy {
-    /// Leases if the disk has a lease span, from the cluster's formation, a promise or a lease; else rounds.
+    /// Use read leases if the disk records a lease span (stored at formation, or with a promise or a read lease). Otherwise use round trips.
     Auto,
-    /// A round trip to a majority. The node gives no promises either.
+    /// Always use a round trip to a majority. The node also gives no promises to a leader.
     Round,
-    /// A lease while one runs; else a round trip.
+    /// Use the read lease while it is valid, and a round trip otherwise.
     Lease,
 }
 
-/// Whether this process has founded its cluster together with versions that all know leases.
+/// Whether this process founded its cluster together with nodes that all support read leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Founded {
     No,
-    /// Only the creator of the Format is sure to have met all founders.
+    /// Not all founders have connected yet. Only the creator of the cluster identity is certain to have met them all.
     Unsure,
     WithLeases,
 }
 
-/// The lease as the raft thread and the io threads share it.
+/// The read lease, shared between the raft thread and the io threads.
 #[derive(Debug, Default)]
 pub struct ReadLease {
-    /// Before this moment the published state holds every entry that anybody knows to be committed; 0 = no lease.
-    /// SeqCst: a revocation is ordered before a read by way of other machines, which no release and acquire pair describes.
+    /// Until this time, the published state holds every entry that any node knows to be committed. Zero means no read lease.
+    /// SeqCst is needed because a revocation is ordered before a read through other machines, which no release/acquire pair expresses.
     until: AtomicU64,
-    /// Reads have arrived since the raft thread last looked. A hint: it decides about renewals only.
+    /// Reads have arrived since the raft thread last checked. This is only a hint for renewals.
     is_wanted: AtomicBool,
 }
 
@@ -45,7 +45,7 @@ impl ReadLease {
         now.0 < self.until.load(Ordering::SeqCst)
     }
 
-    /// Asks for the lease to be taken or renewed.
+    /// Asks the raft thread to acquire or renew the read lease.
     pub fn want(&self) {
         if !self.is_wanted.load(Ordering::Relaxed) {
             self.is_wanted.store(true, Ordering::Relaxed);
@@ -66,12 +66,12 @@ impl ReadLease {
 }
 
 impl Replica {
-    /// Takes the setting `reads`; it may change at any time. Promises that were given are kept.
+    /// Applies the setting `reads`, which may change at any time. Promises already given remain valid.
     pub fn set_reads_by(&mut self, reads_by: ReadsBy) {
         self.reads_by = reads_by;
     }
 
-    /// This node has just stored the Format.
+    /// Starts enabling read leases if this node is a founder. Called when the cluster identity has just been stored.
     pub(super) fn found_with_leases(&mut self, format: &Format) {
         if formation::names(format, self.settings.id, self.settings.incarnation) && self.may_promise() {
             self.founded = Founded::Unsure;
@@ -79,7 +79,7 @@ impl Replica {
         }
     }
 
-    /// Marks a founder's disk for leases once it has met all others, unless an older version is among them.
+    /// Enables read leases on a founder's disk once all other founders are connected, unless one of them runs an older version.
     fn meet_founders(&mut self) {
         if self.has_older_peer() || !self.may_promise() {
             self.founded = Founded::No;
@@ -97,7 +97,7 @@ impl Replica {
         self.formation.connected_ids().any(|id| !self.formation.knows_level(id, READ_LEASE_LEVEL))
     }
 
-    /// Strikes out a request for a promise that this node does not give, and the echo of an older version, which promises nothing.
+    /// Clears the lease span in a request for a promise that this node will not give, and in an older version's reply, which only echoes it.
     pub(super) fn screen_promise(&self, envelope: &mut Envelope) {
         let keeps_promises = |id| sabotage!(OldVersionPromises, self.formation.knows_level(id, READ_LEASE_LEVEL), true);
         match &mut envelope.message {
@@ -107,7 +107,7 @@ impl Replica {
         }
     }
 
-    /// Passes the io threads' wish on to raft.
+    /// Passes the io threads' request for a read lease on to Raft.
     pub(super) fn renew_read_lease(&mut self) {
         if self.founded == Founded::Unsure {
             self.meet_founders();
@@ -117,14 +117,14 @@ impl Replica {
         if self.published.read_lease.take_wanted() {
             raft.want_lease();
         }
-        // A leader promises nothing, but its disk must tell `auto` that the cluster uses leases, as those of its followers do.
+        // A leader gives no promises, but like its followers it must record on disk that the cluster uses read leases, for `auto`.
         if !has_span && raft.lease_until().is_some() {
             raft.store_lease_span();
         }
     }
 
-    /// Tells the io threads. This precedes the departure of `effects`, which may hold a vote, TIMEOUT_NOW, other members, or a commit
-    /// index that a follower applies sooner than this node.
+    /// Publishes the read lease to the io threads. This must happen before `effects` are sent, because they may hold a vote, TIMEOUT_NOW, a
+    /// new configuration, or a commit index that a follower applies sooner than this node.
     pub(super) fn publish_read_lease(&self, effects: &Effects) {
         let serves = self.uses_leases() && effects.stop.is_none() && !self.formation.is_shadow();
         let until = self.raft().filter(|_| serves).and_then(|raft| {
@@ -134,13 +134,14 @@ impl Replica {
         self.published.read_lease.set(until);
     }
 
-    /// The first promise closes a disk to older versions, so none is asked for beside one of these (C-36).
+    /// Whether this node uses read leases. Older versions cannot open a disk after its first promise, so none is requested while one is
+    /// connected (C-36).
     pub(super) fn uses_leases(&self) -> bool {
         let is_wished = self.reads_by == ReadsBy::Lease || self.founded == Founded::WithLeases;
         self.may_promise() && (self.has_lease_span() || is_wished && !self.has_older_peer())
     }
 
-    /// Older versions refuse a disk with a lease span, so a held level keeps the first one out (C-36).
+    /// Whether this node may give promises. Older versions refuse a disk with a lease span, so a held level prevents the first promise (C-36).
     fn may_promise(&self) -> bool {
         self.reads_by != ReadsBy::Round && (!self.is_level_held || self.has_lease_span())
     }

@@ -1,6 +1,6 @@
-//! Permissions to read (C-18) on their way: asked of raft, granted with an index, waiting until that index is applied.
+//! Pending read permits (C-18). Each is requested from Raft, granted with a read index, and released once that index is applied.
 //!
-//! A read has no effect, so a refusal is not passed on while there is time: it is asked for again, until the deadline.
+//! A read has no side effects, so a refused request is retried until its deadline.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use protocol::{Index, NodeId};
 use crate::limits::READ_RETRY_MS;
 use crate::time::{Span, Time};
 
-/// An io loop's name for a permission.
+/// Identifies an io loop's request for a read permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reader {
     pub(super) io_loop: u16,
     pub(super) token: u64,
 }
 
-/// A permission that cannot be given in time.
+/// A request for a read permit that reached its deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Refused {
     pub(super) reader: Reader,
@@ -25,13 +25,13 @@ pub(super) struct Refused {
     pub(super) leader: Option<NodeId>,
 }
 
-/// All permissions under way. Bounded by the io loops' credits.
+/// All pending read permits. The io loops' credits bound their number.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    /// By raft's token: unique for the process and never reused.
+    /// The requests by Raft token. Tokens are never reused within a process.
     waiting: BTreeMap<u64, Read>,
     next_token: u64,
-    /// Of those in `waiting`, how many are granted.
+    /// The number of granted requests in `waiting`.
     granted: usize,
 }
 
@@ -44,22 +44,22 @@ struct Read {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// To be asked for (again) at this time: it is new, or was refused.
+    /// The request is new or was refused, and is passed to Raft at this time.
     AskAt(Time),
-    /// Raft has the question, and answers it or refuses it: it repeats what is lost on the way by itself.
+    /// Raft has the request and will grant or refuse it. Raft resends lost messages itself.
     Asked,
-    /// What must be applied before it is read.
+    /// The read may proceed once this index is applied.
     Granted(Index),
 }
 
 impl Reads {
-    /// A new reader; its permission is asked for by the next [`Reads::ask`].
+    /// Adds a request, which the next call to [`Reads::ask`] returns.
     pub(super) fn add(&mut self, now: Time, reader: Reader, deadline: Time) {
         self.waiting.insert(self.next_token, Read { reader, deadline, state: State::AskAt(now) });
         self.next_token += 1;
     }
 
-    /// The tokens to ask raft for now.
+    /// Collects the tokens of the requests to pass to Raft now.
     pub(super) fn ask(&mut self, now: Time, tokens: &mut Vec<u64>) {
         for (token, read) in &mut self.waiting {
             if matches!(read.state, State::AskAt(at) if at <= now) {
@@ -69,14 +69,14 @@ impl Reads {
         }
     }
 
-    /// There is a new leader: what was refused is asked for again at once.
+    /// Makes refused requests due at once, because there is a new leader.
     pub(super) fn leader_changed(&mut self, now: Time) {
         for read in self.waiting.values_mut().filter(|read| matches!(read.state, State::AskAt(_))) {
             read.state = State::AskAt(now);
         }
     }
 
-    /// Raft's answer; none is a refusal.
+    /// Records Raft's answer: a read index, or `None` for a refusal.
     pub(super) fn answered(&mut self, now: Time, token: u64, index: Option<Index>) {
         let Some(read) = self.waiting.get_mut(&token) else { return };
         read.state = match index {
@@ -86,7 +86,7 @@ impl Reads {
         self.granted += usize::from(index.is_some());
     }
 
-    /// Takes out what may be read now that everything up to `applied` is published.
+    /// Removes and collects the granted requests whose read index is at most `applied`, which must be published.
     pub(super) fn take_ready(&mut self, applied: Index, ready: &mut Vec<(Reader, Index)>) {
         if self.granted == 0 {
             return;
@@ -101,7 +101,7 @@ impl Reads {
         self.count_granted();
     }
 
-    /// Takes out what has waited until its deadline.
+    /// Removes and collects the requests whose deadline has passed.
     pub(super) fn expire(&mut self, now: Time, leader: Option<NodeId>, refused: &mut Vec<Refused>) {
         if !self.waiting.values().any(|read| read.deadline <= now) {
             return;

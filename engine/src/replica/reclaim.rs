@@ -1,5 +1,4 @@
-//! When old versions are freed though nothing is applied (C-20): a closed view leaves all that it held, and an idle store would
-//! keep it.
+//! Frees old versions while no entries are applied (C-20). An idle store would otherwise keep the versions that a closed view had pinned.
 
 use protocol::Index;
 
@@ -7,11 +6,11 @@ use crate::kv::Store;
 use crate::limits;
 use crate::time::{Span, Time};
 
-/// When to look next.
+/// The timer for freeing old versions in an idle store.
 #[derive(Debug)]
 pub(super) struct Reclaim {
     due: Time,
-    /// At the last look. Every entry that is applied frees some itself.
+    /// The applied index at the last check. Applying an entry frees some old versions anyway.
     applied: Index,
 }
 
@@ -22,7 +21,7 @@ impl Default for Reclaim {
 }
 
 impl Reclaim {
-    /// Frees a bounded part if it is time to.
+    /// Frees a bounded number of old versions if the store is idle and the timer has expired.
     pub(super) fn look(&mut self, now: Time, store: &mut Store) {
         let applied = store.applied();
         let is_idle = std::mem::replace(&mut self.applied, applied) == applied;

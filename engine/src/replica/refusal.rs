@@ -1,4 +1,4 @@
-//! Why a node is not admitted, in words for both ends.
+//! The reasons for refusing a peer connection, with the messages that both nodes show.
 
 use std::fmt;
 
@@ -7,104 +7,104 @@ use protocol::{ClusterId, Incarnation, NodeId};
 
 use super::formation::NEW;
 
-/// Why a peer is not admitted. Shown by both ends: in the text log and in status.
+/// The reason why a peer is not admitted. Both nodes show it in the server log and in status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// It claims this node's own number.
+    /// The peer has the same node id as this node.
     OwnNumber(NodeId),
-    /// Its number is not in the member list of a node without a cluster.
+    /// This node has no cluster yet, and the peer's id is not in its initial member list.
     NotAMember(NodeId),
-    /// The cluster is formed, and it waits to be admitted (C-32).
+    /// The cluster is formed, and the peer has not been admitted yet (C-32).
     Waits(NodeId),
-    /// Its disk was removed from the cluster (C-35).
+    /// The peer's disk was removed from the cluster (C-35).
     Removed(NodeId),
-    /// Its disk was replaced by another one, which votes (C-33).
+    /// The peer's disk was replaced by another disk, which is now a voter (C-33).
     Replaced {
         /// The refused node.
         node: NodeId,
         /// The member's disk.
         by: Incarnation,
     },
-    /// Its disk lacks a start that this node has recorded, and only a leader decides what follows (C-38).
+    /// The peer's disk lacks a start that this node has recorded. Only a leader may declare the disk stale (C-38).
     MissingStart(NodeId),
-    /// Another process with its disk answers at the member's recorded address (C-77).
+    /// Another process with the peer's disk id answers at the member's recorded address (C-77).
     Copy(NodeId),
-    /// The cluster has come to need what its version does not know (C-36).
+    /// The peer's version does not support the cluster's feature level (C-36).
     OldVersion(NodeId),
-    /// The disk has forgotten what it acknowledged: it was copied, or restored from a backup (C-38).
+    /// The peer's disk lacks data that it acknowledged, because it was copied or restored from a backup (C-38).
     Outrun(NodeId),
-    /// The same, but nothing speaks for a copy: the end of its log may have been damaged (C-34).
+    /// The peer's log lacks acknowledged entries, with no evidence of a copy. The end of the log may have been damaged (C-34).
     ShortLog(NodeId),
-    /// Its data is damaged, and its leader gives it a new copy (C-34).
+    /// The peer's data was damaged, and the leader will send it a new copy (C-34).
     Heals(NodeId),
-    /// It has lost its data and belongs to a cluster all the same (C-34); this node belongs to none.
+    /// The peer has lost its data but still belongs to a cluster (C-34), and this node belongs to none.
     HasCluster {
-        /// Who.
+        /// The refused node.
         node: NodeId,
         /// This node.
         own: NodeId,
     },
-    /// It belongs to no cluster, and this node waits to be admitted to one.
+    /// The peer belongs to no cluster, and this node waits to be admitted to one.
     NoCluster {
-        /// Who.
+        /// The refused node.
         node: NodeId,
         /// This node.
         own: NodeId,
     },
-    /// It belongs to another cluster.
+    /// The peer belongs to another cluster.
     OtherCluster {
-        /// Who.
+        /// The refused node.
         node: NodeId,
-        /// The cluster it belongs to.
+        /// The peer's cluster.
         theirs: ClusterId,
         /// This node.
         own: NodeId,
         /// The cluster this node belongs to.
         ours: ClusterId,
     },
-    /// It belongs to a cluster, and this node was restored to form a new one (C-42).
+    /// The peer belongs to a cluster, and this node was restored to form a new one (C-42).
     NotRestored {
-        /// Who.
+        /// The refused node.
         node: NodeId,
-        /// The cluster it belongs to.
+        /// The peer's cluster.
         theirs: ClusterId,
         /// This node.
         own: NodeId,
     },
-    /// Another life of its disk belongs to the cluster.
+    /// The cluster lists the peer's node id with a different disk.
     OtherIncarnation {
-        /// Who.
+        /// The refused node.
         node: NodeId,
-        /// What it says.
+        /// The peer's disk id.
         theirs: Incarnation,
-        /// That of the member.
+        /// The member's disk id.
         expected: Incarnation,
     },
-    /// Neither side has a Format, and the member lists differ.
+    /// Neither node has a cluster identity, and their member lists differ.
     OtherMembers {
-        /// Who.
+        /// The refused node.
         node: NodeId,
-        /// The first entry that differs, in words.
+        /// A description of the first difference.
         difference: String,
     },
-    /// Neither side has a Format, and they were not restored from the same backup (C-42).
+    /// Neither node has a cluster identity, and they were not restored from the same backup (C-42).
     OtherBackup {
-        /// Who.
+        /// The refused node.
         node: NodeId,
-        /// The mark of its backup; 0 if it is a new node.
+        /// The mark of the peer's backup, or 0 if the peer is a new node.
         theirs: Incarnation,
         /// This node.
         own: NodeId,
-        /// The mark of its backup.
+        /// The mark of this node's backup, or 0 if this node is new.
         ours: Incarnation,
     },
 }
 
-/// Marks the text of a refusal that is to be stored (C-38). Followers of older versions give the same reason on weaker evidence.
+/// Marks a refusal that the refused node must store (C-38). Followers of older versions send the same reason code on weaker evidence.
 pub(super) const FOR_GOOD: &str = "That directory is refused for good";
 
 impl Refusal {
-    /// Why, for a program.
+    /// The machine-readable reason.
     pub fn reason(&self) -> Reason {
         match self {
             Refusal::OtherCluster { .. } | Refusal::NotRestored { .. } => Reason::WrongCluster,
@@ -117,7 +117,7 @@ impl Refusal {
         }
     }
 
-    /// Who was refused.
+    /// The refused node.
     pub fn node(&self) -> NodeId {
         match *self {
             Refusal::OwnNumber(node)
@@ -142,23 +142,23 @@ impl Refusal {
     }
 }
 
-/// Shown at both ends, so nodes have numbers: "this node" would be another one at each.
+/// Both nodes show this text, so it names nodes by id and never says "this node".
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Refusal::OwnNumber(node) => write!(
                 f,
-                "refused node {node}: it connected to a node of the same number; each machine needs an `id` and an address in \
-                 `peers` of its own"
+                "refused node {node}: it connected to a node with the same id; each machine needs its own `id` and its own \
+                 address in `peers`"
             ),
             Refusal::NotAMember(node) => write!(f, "refused node {node}: it is not a member of this cluster"),
             Refusal::Waits(node) => write!(
                 f,
-                "refused node {node}: it is no member of this cluster yet; `raftkv member add {node}` admits it"
+                "refused node {node}: it is not a member of this cluster yet; `raftkv member add {node}` admits it"
             ),
             Refusal::Removed(node) => write!(
                 f,
-                "refused node {node}: its disk was removed from the cluster; to have the node back, start it with a new data directory \
+                "refused node {node}: it was removed from the cluster; to add it again, start it with a new data directory \
                  and --join, and admit it with `raftkv member add {node}`"
             ),
             Refusal::Replaced { node, by } => write!(
@@ -170,7 +170,7 @@ impl fmt::Display for Refusal {
             Refusal::MissingStart(node) => write!(
                 f,
                 "refused node {node} for now: its data directory lacks a start that the cluster has accepted, so it may be a copy or \
-                 a backup. A leader that was elected without it decides"
+                 a backup. A leader that was elected without its vote will decide"
             ),
             Refusal::Copy(node) => write!(
                 f,
@@ -184,22 +184,22 @@ impl fmt::Display for Refusal {
                 f,
                 "refused node {node}: its data directory is a copy, or was restored from a backup, and lacks what node {node} has \
                  acknowledged since. {FOR_GOOD}. Start the node with the directory that it last ran with. If that is lost, remove \
-                 this one: `raftkv member replace {node}` then admits the new disk"
+                 this one: `raftkv member replace {node}` then admits the new data directory"
             ),
             Refusal::ShortLog(node) => write!(
                 f,
                 "refused node {node}: its log lacks entries that it has acknowledged. If the log's end was damaged, the node gets a new \
                  copy by itself. If its data directory is a copy, or was restored from a backup, start it with the original, or \
-                 remove the directory: `raftkv member replace {node}` then admits the new disk"
+                 remove the directory: `raftkv member replace {node}` then admits the new data directory"
             ),
             Refusal::Heals(node) => write!(
                 f,
-                "refused node {node}: its data was damaged; the leader admits its new disk and gives it a copy, which takes some seconds"
+                "refused node {node}: its data was damaged; the leader will admit it again and send it a copy, which takes a few seconds"
             ),
             Refusal::HasCluster { node, own } => write!(
                 f,
                 "refused node {node}: it belongs to a cluster and waits for a new copy of its data, and node {own} belongs to none; \
-                 look at the `data` of node {own}"
+                 check the `data` setting of node {own}"
             ),
             Refusal::NoCluster { node, own } => write!(
                 f,
@@ -207,7 +207,7 @@ impl fmt::Display for Refusal {
             ),
             Refusal::OtherMembers { node, difference } => write!(
                 f,
-                "refused node {node}: its --peers differ: {difference}; all nodes of a new cluster need the same"
+                "refused node {node}: its --peers differ: {difference}; all nodes of a new cluster need the same list"
             ),
             Refusal::OtherBackup { node, theirs: NEW, own, .. } => write!(
                 f,
@@ -223,7 +223,7 @@ impl fmt::Display for Refusal {
             ),
             Refusal::OtherCluster { node, theirs, own, ours } => write!(
                 f,
-                "refused node {node}: it belongs to cluster {:016x}, node {own} to {:016x}; look at `peers` and `data` of both",
+                "refused node {node}: it belongs to cluster {:016x}, node {own} to {:016x}; check `peers` and `data` on both",
                 theirs.0, ours.0
             ),
             Refusal::NotRestored { node, theirs, own } => write!(
@@ -234,9 +234,9 @@ impl fmt::Display for Refusal {
             ),
             Refusal::OtherIncarnation { node, theirs, expected } => write!(
                 f,
-                "refused node {node}: its disk {:016x} is not the one that joined the cluster, {:016x}; start it with the data \
-                 directory that it had. If that is lost, `raftkv member replace {node}` admits the new disk; without a majority, see \
-                 `raftkv recover`",
+                "refused node {node}: its data directory (disk id {:016x}) is not the one that joined the cluster ({:016x}); start it \
+                 with its original data directory. If that is lost, `raftkv member replace {node}` admits the new one; without a \
+                 majority, see `raftkv recover`",
                 theirs.0, expected.0
             ),
         }

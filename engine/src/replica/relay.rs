@@ -1,4 +1,4 @@
-//! Writes of clients that cannot be redirected: they wait for a leader and are taken there (C-68, C-69).
+//! The relay for forwarded writes, whose clients cannot be redirected. This node queues the writes and sends them to the leader (C-68, C-69).
 //!
 //! ```text
 //! Request::Relay --> queue --FORWARD, or a call--> the leader's ordinary write path, for the pseudo io loop RELAY
@@ -21,15 +21,16 @@ use crate::limits::redis::WRITE_MS;
 use crate::time::{Span, Time};
 use queue::{Queue, Route};
 
-/// The io loop in the [`ReplyTo`] of a relayed write. The connection's slot is the node that relays it, the request its number there.
+/// The pseudo io loop in the [`ReplyTo`] of a forwarded write. The connection slot holds the forwarding node, and the request id its
+/// number for the write.
 pub(super) const RELAY: u16 = u16::MAX;
 
 #[derive(Debug)]
 pub(super) struct Relay {
     queue: Queue,
-    /// Relayed writes, of any node, that are in this node's write path.
+    /// The number of forwarded writes, from any node, in this node's write path.
     proposed: usize,
-    /// Clients are paused while the queue has so many bytes.
+    /// Clients are paused while the queue holds at least this many bytes.
     bytes_max: usize,
 }
 
@@ -60,7 +61,7 @@ impl Relay {
 }
 
 impl Replica {
-    /// Takes the waiting writes to the leader, if there is one.
+    /// Sends the queued writes to the leader, if there is one.
     pub(super) fn send_relayed(&mut self, now: Time) {
         if self.relay.queue.is_empty() {
             return;
@@ -83,7 +84,8 @@ impl Replica {
         }
     }
 
-    /// Another node forwards a write to the leader of `term`. A later term must not take it: the write before it may have been refused.
+    /// Handles a write that a peer has forwarded to the leader of `term`. A later term must refuse it, because the preceding write may
+    /// have been refused.
     pub(super) fn forwarded(&mut self, now: Time, from: NodeId, term: Term, number: u64, write: Write) {
         let reason = match Command::decode(&write.body) {
             _ if self.route() != Some(Route { leader: self.settings.id, term }) => Reason::NotLeader,
@@ -103,7 +105,7 @@ impl Replica {
         self.outbox.messages.push(self.formation.envelope(from, reply));
     }
 
-    /// Turns the completions for [`RELAY`] into verdicts, and answers this node's own relayed writes.
+    /// Converts the completions for [`RELAY`] into results for the forwarding nodes, and answers this node's own forwarded writes.
     pub(super) fn answer_relayed(&mut self, now: Time, effects: &mut Effects) {
         if self.relay.proposed > 0 {
             for (_, completion) in effects.completions.extract_if(.., |(io_loop, _)| *io_loop == RELAY) {

@@ -1,4 +1,4 @@
-//! What io loops ask, and the timers and answers of what they asked.
+//! Handles requests from the io loops, including their deadlines and replies.
 
 use protocol::command::{self, Command};
 use protocol::reply::Reason;
@@ -54,7 +54,7 @@ impl Replica {
         }
     }
 
-    /// Runs due timers. All input of the batch is in.
+    /// Runs the timers that are due, after all other input of the batch.
     pub(super) fn tick(&mut self, now: Time) {
         if let Phase::Member(raft) = &mut self.phase {
             raft.step(now, raft::Input::Tick);
@@ -67,7 +67,7 @@ impl Replica {
         }
     }
 
-    /// Proposes the writes that wait, unless they wait for company. Returns whether none are left.
+    /// Proposes the queued writes, unless group commit is holding them. Returns whether the queue is empty.
     pub fn propose_waiting(&mut self, now: Time) -> bool {
         self.send_relayed(now);
         let commit = self.leading().map(Raft::commit_index);
@@ -78,8 +78,8 @@ impl Replica {
         self.waiting.is_empty()
     }
 
-    /// Proposes the writes that wait, as many as fit, company or not. Timers may not have run yet: those whose deadline has passed
-    /// are answered instead.
+    /// Proposes as many queued writes as fit, regardless of group commit. Timers may not have run yet, so writes whose deadline has passed
+    /// are first answered "not executed".
     pub fn propose_all(&mut self, now: Time) {
         self.expire_waiting(now);
         while let Some(write) = self.waiting.pop() {
@@ -89,19 +89,19 @@ impl Replica {
         }
     }
 
-    /// What a write that came now would wait for; none: it would be proposed.
+    /// The group-commit wait that would apply to a write arriving now, or `None` if the write would be proposed at once.
     pub fn hold(&self, now: Time) -> Option<Hold> {
         self.leading().and_then(|_| self.waiting.hold(now))
     }
 
-    /// After Raft's ready is taken: whoever waits for an index that a former leadership of this node left
-    /// uncommitted gets "unknown" (C-23), and with it the credit.
+    /// Handles leader changes, after Raft's `Ready` is processed. Writes that this node left uncommitted when it lost leadership are
+    /// answered "unknown" (C-23), which returns their credits.
     pub(super) fn settle_leadership(&mut self, now: Time, effects: &mut Effects) {
         let Phase::Member(raft) = &self.phase else { return };
         let leads = raft.is_leader().then(|| raft.term());
         let (leader, commit) = (raft.leader(), raft.commit_index());
         self.forget_keepers(leads, commit, Index(0));
-        // All that waits above the commit index was proposed in one term, the newest.
+        // All pending writes above the commit index were proposed in the same term, the newest.
         if self.pending.newest_term().is_some_and(|term| leads != Some(term)) {
             let mut ends = std::mem::take(&mut self.scratch.ends);
             self.pending.step_down(commit, &mut ends);
@@ -154,7 +154,7 @@ impl Replica {
         }
     }
 
-    /// Asks raft for the permissions whose time has come.
+    /// Asks Raft for the read permits that are due.
     pub(super) fn ask_reads(&mut self, now: Time) {
         let Phase::Member(raft) = &mut self.phase else { return };
         self.reads.ask(now, &mut self.scratch.tokens);
@@ -163,7 +163,7 @@ impl Replica {
         }
     }
 
-    /// Hands on what raft permitted and this node has applied.
+    /// Delivers the read permits that Raft has granted and whose read index is applied.
     pub(super) fn answer_reads(&mut self, effects: &mut Effects) {
         let mut granted = std::mem::take(&mut self.scratch.granted);
         let applied = sabotage!(ReadBeforeApplied, self.store.applied(), protocol::Index(u64::MAX));
@@ -194,7 +194,7 @@ impl Replica {
         self.raft().filter(|raft| raft.is_leader())
     }
 
-    /// Puts the write into the log, or answers it; gives it back if raft has no room.
+    /// Appends the write to the log, or answers it. Returns the write if it has to wait.
     pub(super) fn propose(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
         if Command::is_dated(&write.proposal.body) {
             return self.propose_dated(now, write);
@@ -212,7 +212,7 @@ impl Replica {
             self.not_executed(write.reply_to, Reason::NoSpace, None);
             return None;
         }
-        // A restored cluster has users before it has their level.
+        // A restored cluster can have users before it has the feature level for users.
         let of_user = if write.proposal.user == UserId::ANONYMOUS { 0 } else { USERS_LEVEL };
         let level = command::level_of(&write.proposal.body).max(of_user);
         if level > 0 {
@@ -238,7 +238,7 @@ impl Replica {
                 self.pending.push(id, write.reply_to, write.deadline);
             }
             Err(ProposeError::Full) => return Some(write),
-            // Who takes over is known in a moment.
+            // A leadership transfer is in progress, so the new leader will be known shortly.
             Err(ProposeError::NotLeader { leader: None }) if self.transfer.is_some() => return Some(write),
             Err(ProposeError::NotLeader { leader }) => {
                 let reason = if leader.is_some() { Reason::NotLeader } else { Reason::NoLeader };
@@ -266,7 +266,7 @@ impl Replica {
         self.outbox.completions.push((io_loop, Completion::Read { token, result: Err((reason, leader)) }));
     }
 
-    /// Of the published state, which is at or after every permission that was given.
+    /// Opens a view of the published state, which is at or after the index of every read permit delivered so far.
     fn open_view(&mut self, now: Time) -> Result<ViewId, (Reason, Option<NodeId>)> {
         if matches!(self.phase, Phase::Forming) {
             return Err((Reason::Forming, None));
@@ -291,7 +291,7 @@ impl Replica {
         self.expire_waiting(now);
     }
 
-    /// What has waited until its deadline was never in the log.
+    /// Answers "not executed" for queued writes whose deadline has passed. They were never in the log.
     fn expire_waiting(&mut self, now: Time) {
         let mut expired = std::mem::take(&mut self.scratch.expired);
         let reason = if self.waiting.is_blocked() { Reason::Overload } else { Reason::Deadline };

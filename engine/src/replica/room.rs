@@ -1,5 +1,5 @@
-//! Which writes are taken while there is little room, on disks or in memory (C-41). Only a leader asks; what is in the log is
-//! applied whatever it does to the state.
+//! Decides which writes are accepted while disk space or memory is low (C-41). Only the leader checks: an entry in the log is
+//! applied regardless of its effect on the state size.
 
 use bytes::Bytes;
 use protocol::command::{Command, Operation};
@@ -11,18 +11,18 @@ use super::{Phase, Replica};
 use crate::kv::Store;
 use crate::limits::VIEWS_MAX;
 
-/// What this node has room for.
+/// This node's own capacity for writes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OwnRoom {
-    /// As the disk has it.
+    /// The capacity according to free disk space.
     disk: Room,
-    /// The bound of the state's bytes.
+    /// The size limit of the state, in bytes.
     state_bytes_max: u64,
-    /// It was reached, and too little was removed since.
+    /// The size limit was reached, and too little has been removed since.
     is_state_full: bool,
-    /// The state and its old versions have used up the overdraft: each view may hold only so many bytes.
+    /// The bytes that each view may pin. Set only while the state and its old versions have used up the overdraft budget.
     view_bytes_max: Option<u64>,
-    /// Writes that were refused.
+    /// The number of refused writes.
     refused: u64,
 }
 
@@ -34,35 +34,35 @@ impl Default for OwnRoom {
 
 impl OwnRoom {
     fn look(&mut self, state_bytes: u64) -> Room {
-        // A little less does not end it, so that it does not change to and fro.
+        // Hysteresis: the state must shrink by a margin before it stops counting as full.
         let margin = if self.is_state_full { self.state_bytes_max / 32 } else { 0 };
         self.is_state_full = state_bytes >= self.state_bytes_max - margin;
         self.disk.max(if self.is_state_full { Room::NoGrowth } else { Room::Enough })
     }
 
-    /// The state has reached its bound.
+    /// Whether the state has reached its size limit.
     pub(super) fn is_state_full(&self) -> bool {
         self.is_state_full
     }
 
-    /// The bytes of old versions that a view may hold, as far as memory is concerned.
+    /// The bytes of old versions that a view may pin, given the available memory.
     pub(super) fn view_bytes_max(&self) -> u64 {
         self.view_bytes_max.unwrap_or(u64::MAX)
     }
 
-    /// Writes that were refused so far.
+    /// The number of writes refused so far.
     pub(super) fn refused(&self) -> u64 {
         self.refused
     }
 
-    /// The disk has little room: what can be made smaller is.
+    /// Whether disk space is low, in which case the log is compacted sooner.
     pub(super) fn is_disk_short(&self) -> bool {
         self.disk != Room::Enough
     }
 }
 
 impl Replica {
-    /// What the disk has room for.
+    /// Sets the capacity according to free disk space.
     pub(super) fn set_disk_room(&mut self, room: Room) {
         self.room.disk = room;
         if room == Room::Enough {
@@ -70,18 +70,18 @@ impl Replica {
         }
     }
 
-    /// The bound of the state's bytes from now on; writes that enlarge the state are refused beyond it.
+    /// Sets the size limit of the state. Beyond it, writes that enlarge the state are refused.
     pub fn set_state_bytes_max(&mut self, bytes: u64) {
         self.room.state_bytes_max = bytes;
     }
 
-    /// The bytes that the state may have together with its old versions, or with a received snapshot.
+    /// The maximum bytes for the state together with its old versions, or together with a received snapshot.
     pub(super) fn memory_ceiling(&self) -> u64 {
         let budgets = &self.settings.budgets;
         self.room.state_bytes_max.max(budgets.state).saturating_add(budgets.overdraft)
     }
 
-    /// Once per batch of inputs.
+    /// Recomputes the capacity and passes it to Raft. Called once per batch of inputs.
     pub(super) fn look_at_room(&mut self) {
         let bytes = self.store.bytes() + self.store.sessions().bytes();
         let room = self.room.look(bytes);
@@ -93,7 +93,7 @@ impl Replica {
         }
     }
 
-    /// Whether there is room for this command. Costs a comparison while there is enough for all.
+    /// Whether there is capacity for this command. Costs one comparison while writes are unrestricted.
     pub(super) fn has_room_for(&mut self, body: &Bytes) -> bool {
         let Phase::Member(raft) = &self.phase else { return true };
         let room = raft.room();
@@ -196,7 +196,7 @@ mod tests {
         let grows = Operation::Put { key: new, value: b"1" };
         let remove = Operation::Remove { key };
         let (both, only, two) = (batch(&[grows, remove]), batch(&[grows]), batch(&[remove, remove]));
-        // What is refused from which room on.
+        // Each command, with the first capacity level at which it is refused.
         let table = [
             (Command::Put { key: new, value: b"" }, Room::NoGrowth),
             (Command::Put { key, value: six }, Room::Removals),

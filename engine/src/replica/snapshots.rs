@@ -1,5 +1,5 @@
-//! This replica's snapshots: when one is due and what is captured for it (C-21, C-22), and how one that was fetched takes
-//! the place of the state machine (C-19, C-23).
+//! The replica's snapshots: decides when to take one and captures its contents (C-21, C-22), and installs a fetched snapshot in
+//! place of the state machine (C-19, C-23).
 
 use std::sync::Arc;
 
@@ -18,46 +18,46 @@ use crate::limits;
 use crate::raft::{self, Installed, Raft};
 use crate::time::{Span, Time};
 
-/// Abandoned in a row after which the next snapshot is patient: it is never abandoned, and holds writes back instead (C-21).
+/// After this many abandoned snapshots in a row, the next one is blocking: it is never abandoned, and holds writes back instead (C-21).
 const ABANDONED_MAX: u32 = 2;
 
-/// What has been taken, what is being taken, and who waits for it.
+/// The newest snapshot, the snapshot in progress, and the clients that wait for one.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     /// The last applied entry.
     applied: Position,
     newest: Option<SnapshotFile>,
-    /// The newest one was found damaged, and there is no other since.
+    /// The newest snapshot was found damaged and has not been replaced yet.
     damaged: bool,
-    /// Bytes of entries applied since the newest snapshot was captured, or the one that is being taken.
+    /// Bytes of entries applied since the newest snapshot, finished or in progress, was started.
     log_bytes: u64,
     taking: Option<Taking>,
-    /// How many were abandoned since the last one that was finished.
+    /// The number of snapshots abandoned since the last successful one.
     abandoned: u32,
-    /// After a failure.
+    /// The earliest time for the next attempt after a failure.
     not_before: Option<Time>,
-    /// How many failed since the last one that was finished.
+    /// The number of snapshots that failed since the last successful one.
     failures: u32,
-    /// When another one is due because the last one failed, whatever was logged since.
+    /// When to retry a failed snapshot, regardless of how much was logged since.
     owed_at: Option<Time>,
-    /// It is due.
+    /// A snapshot is due, regardless of how much was logged.
     is_owed: bool,
-    /// Who wants one that is captured after this; bounded by the io loops' credits.
+    /// The clients that wait for the next snapshot to start. The io loops' credits bound their number.
     asked: Vec<Asker>,
-    /// See `broken.rs`.
+    /// See `planted_bugs.rs`.
     #[cfg(debug_assertions)]
     pub(super) late: Option<TakeSnapshot>,
 }
 
-/// A snapshot under way.
+/// A snapshot in progress.
 #[derive(Debug)]
 struct Taking {
     view: ViewId,
     patient: bool,
-    /// What to count again if it comes to nothing.
+    /// The log bytes to add back to the counter if the snapshot fails.
     log_bytes: u64,
     askers: Vec<Asker>,
-    /// Another state has taken the state machine's place: however it ends, it counts for nothing.
+    /// An installed snapshot has replaced the state, so this snapshot does not become the newest even if it succeeds.
     void: bool,
 }
 
@@ -68,17 +68,17 @@ struct Asker {
 }
 
 impl Snapshots {
-    /// Of the last applied entry.
+    /// The log time of the last applied entry.
     pub(super) fn log_time(&self) -> LogTime {
         self.applied.log_time
     }
 
-    /// As found at boot: `applied` is where `newest` ends, if there is one. A restored state has none, and gets one at once.
+    /// Creates the state at startup. `applied` is where `newest` ends, if it exists. A restored state has no snapshot, and gets one at once.
     pub(super) fn new(applied: Position, newest: Option<SnapshotFile>) -> Self {
         Self { applied, newest, is_owed: newest.is_none() && applied.id.index > Index(0), ..Self::default() }
     }
 
-    /// For everybody to see, beside the state's bytes.
+    /// The [`StateSize`] to publish for a state of `bytes` bytes.
     pub(super) fn size(&self, bytes: u64) -> StateSize {
         let snapshot = self.newest.map_or(Index(0), |newest| newest.position.id.index);
         StateSize { bytes, snapshot, log_bytes: self.log_bytes }
@@ -90,7 +90,7 @@ impl Snapshots {
         self.not_before.into_iter().chain(self.owed_at).fold(next, Time::min)
     }
 
-    /// One that failed may succeed now.
+    /// Retries a failed snapshot without waiting for its retry time, because disk space is available again.
     pub(super) fn space_is_back(&mut self) {
         self.is_owed |= self.owed_at.take().is_some();
     }
@@ -109,13 +109,13 @@ impl Snapshots {
 }
 
 impl Replica {
-    /// An entry was applied and published.
+    /// Counts an applied entry towards the next snapshot.
     pub(super) fn note_applied(&mut self, entry: &Entry) {
         self.snapshots.applied = entry.header.position();
         self.snapshots.log_bytes += entry.encoded_len() as u64;
     }
 
-    /// A client wants a snapshot of everything that is applied by now.
+    /// Handles a client's request for a snapshot of everything applied so far.
     pub(super) fn snapshot_asked(&mut self, reply_to: ReplyTo, deadline: Time) {
         match self.phase {
             Phase::Forming => self.answer_asker(reply_to, Err(Reason::Forming)),
@@ -126,7 +126,7 @@ impl Replica {
         }
     }
 
-    /// Begins a snapshot if enough was logged since the last one, or somebody wants one.
+    /// Starts a snapshot if enough was logged since the last one, or a client has requested one.
     pub(super) fn take_snapshot_if_due(&mut self, now: Time, effects: &mut Effects) {
         sabotage!(SessionsCapturedLate: { self.capture_late(effects) });
         self.answer_with_newest();
@@ -140,24 +140,24 @@ impl Replica {
         let state = bytes.saturating_mul(self.settings.snapshot_state_percent) / 100;
         let due = self.settings.snapshot_log_bytes_min.max(state);
         snapshots.is_owed |= snapshots.owed_at.take_if(|at| *at <= now).is_some();
-        // On a full disk the log has to be cut off sooner.
+        // When disk space is low, the log must be compacted sooner.
         let due_now = if self.room.is_disk_short() { due / limits::SNAPSHOT_SHORT_SHARE } else { due };
         let enough = snapshots.damaged || snapshots.is_owed || snapshots.log_bytes >= due_now;
         if !enough && snapshots.asked.is_empty() {
             return;
         }
-        // The others may commit what this node's disk does not hold yet. After a loss of power the log would restart behind a
-        // snapshot of that, and one file would be all that covers it (C-5). A disk that is always behind is not waited for.
+        // The other nodes may commit entries that are not durable here yet. After a power loss the log would restart after a snapshot of those
+        // entries, and that one file would be their only local copy (C-5). So wait for the disk, unless it is always behind.
         if self.is_ahead_of_disk() && self.snapshots.log_bytes < due.saturating_mul(2) {
             return;
         }
         let patient = self.snapshots.abandoned >= ABANDONED_MAX;
         let Ok(view) = self.store.open_snapshot_view(self.settings.boot, patient) else {
-            // The last one's view is still being taken down.
+            // The previous snapshot's view is still being closed.
             self.snapshots.not_before = Some(now + Span::millis(limits::SNAPSHOT_VIEW_RETRY_MS));
             return;
         };
-        // All of it belongs to the view's revision: nothing is applied in between (C-22).
+        // All contents match the view's revision, because no entry is applied in between (C-22).
         let configuration = self.raft().map(Raft::applied_configuration).filter(|members| members.level > 0).cloned();
         let contents = Contents {
             position: self.snapshots.applied,
@@ -168,7 +168,7 @@ impl Replica {
             users: self.store.users().clone(),
         };
         assert_eq!(contents.position.id.index, self.store.applied(), "a view shows what is published");
-        (self.snapshots.is_owed, self.snapshots.owed_at) = (false, None); // this is the one
+        (self.snapshots.is_owed, self.snapshots.owed_at) = (false, None); // this snapshot serves as the retry
         let log_bytes = std::mem::take(&mut self.snapshots.log_bytes);
         let askers = std::mem::take(&mut self.snapshots.asked);
         self.snapshots.taking = Some(Taking { view, patient, log_bytes, askers, void: false });
@@ -181,7 +181,7 @@ impl Replica {
         durable < self.snapshots.applied.id.index
     }
 
-    /// The bulk worker has finished, or given up.
+    /// Handles the bulk worker's result for the snapshot in progress.
     pub(super) fn snapshot_taken(&mut self, now: Time, result: Result<SnapshotFile, NotTaken>) {
         let Some(taking) = self.snapshots.taking.take() else { return };
         self.store.close_view(taking.view);
@@ -197,7 +197,7 @@ impl Replica {
                 }
                 self.answer_askers(taking.askers, Ok(file));
             }
-            // Nobody is told: the next one is begun for them.
+            // The clients get no reply yet, and wait for the next attempt.
             Err(NotTaken::Abandoned) => {
                 self.snapshots.abandoned += u32::from(!taking.void);
                 self.snapshots.asked.extend(taking.askers);
@@ -207,8 +207,8 @@ impl Replica {
         }
     }
 
-    /// It is tried again after a pause that grows, also if only a client wanted it: status tells of the failure until then.
-    /// Whoever waits for the next one is told, too, instead of waiting for the pause.
+    /// Schedules a retry with exponential backoff, even if only a client requested the snapshot, because status reports the failure until a
+    /// retry succeeds. Clients that wait for the next snapshot also get the error, so that they do not wait for the backoff.
     fn snapshot_failed(&mut self, now: Time, mut askers: Vec<Asker>, reason: Reason, text: &str) {
         self.outbox.warnings.push(format!("no snapshot could be taken: {text}"));
         let snapshots = &mut self.snapshots;
@@ -220,21 +220,21 @@ impl Replica {
         self.answer_askers(askers, Err(reason));
     }
 
-    /// The newest snapshot's file is damaged, if it is the one that ends at `last`.
+    /// Marks the newest snapshot as damaged, if it ends at `last`.
     pub(super) fn snapshot_damaged(&mut self, last: Index, why: &str) {
         let snapshots = &mut self.snapshots;
         if snapshots.newest.take_if(|newest| newest.position.id.index == last).is_none() {
             return;
         }
         snapshots.damaged = true;
-        self.outbox.warnings.push(format!("the snapshot at index {last} is damaged ({why}): another one is taken"));
+        self.outbox.warnings.push(format!("the snapshot at index {last} is damaged ({why}): taking a new one"));
         if let Phase::Member(raft) = &mut self.phase {
             raft.snapshot_damaged(last);
         }
     }
 
-    /// Whether a snapshot that is never abandoned keeps too many old versions (C-21). A leader holds writes back then; any other node goes on
-    /// logging entries, and applies none.
+    /// Whether a blocking snapshot pins too many old versions (C-21). A leader then holds writes back. Any other node continues to
+    /// append entries, but applies none.
     pub(super) fn snapshot_holds_too_much(&self) -> bool {
         let bytes_max = self.settings.snapshot_held_bytes_max.min(self.room.view_bytes_max());
         self.snapshots.taking.as_ref().is_some_and(|taking| taking.patient)
@@ -255,7 +255,7 @@ impl Replica {
         }
     }
 
-    /// Raft wants a snapshot of another node.
+    /// Passes Raft's request for a peer's snapshot on to the bulk worker.
     pub(super) fn fetch_snapshot(&mut self, now: Time, wanted: raft::FetchSnapshot, effects: &mut Effects) {
         let raft::FetchSnapshot { from, offer } = wanted;
         // A restart is worth it only if it frees something.
@@ -271,14 +271,14 @@ impl Replica {
         }
     }
 
-    /// The snapshot that was wanted is here and durable, or not.
+    /// Handles the result of a fetch, and installs the snapshot if the fetch succeeded.
     pub(super) fn snapshot_fetched(&mut self, now: Time, result: Result<(Box<Restored>, u64), String>) {
         let Phase::Member(raft) = &mut self.phase else { return };
         let failure = match result {
-            // The first members are only marked in the file with which a cluster was restored (C-42).
+            // Compare only the cluster id: the file from which a cluster was restored has backup marks in place of disk ids (C-42).
             Ok((restored, _)) if restored.format.cluster != self.formation.cluster() => {
                 self.outbox.discarded = Some(restored);
-                "it is of another cluster".to_owned()
+                "it belongs to another cluster".to_owned()
             }
             Ok((restored, bytes)) => return self.install(now, restored, bytes),
             Err(text) => text,
@@ -287,7 +287,7 @@ impl Replica {
         self.outbox.warnings.push(format!("no snapshot could be fetched: {failure}"));
     }
 
-    /// The snapshot that was wanted is durable here, and a new process is to load it (C-5).
+    /// Stops the process, so that a new process can load the fetched snapshot, which is durable on this node (C-5).
     pub(super) fn snapshot_stored(&mut self) {
         let text = "the leader's snapshot does not fit into memory beside this node's state, so the process restarts to load it";
         self.outbox.stop = Some(Stop { exit_code: exit::TRY_AGAIN, text: text.to_owned(), mark: Some(Mark::Reload) });
@@ -311,7 +311,7 @@ impl Replica {
         }
     }
 
-    /// The state machine is where the snapshot ends: what waited for an index up to there may have been executed (C-23).
+    /// Updates the bookkeeping after an installation. Pending writes that the snapshot covers may have been executed, and get "unknown" (C-23).
     fn note_installed(&mut self, file: SnapshotFile) {
         let snapshots = &mut self.snapshots;
         (snapshots.applied, snapshots.newest, snapshots.log_bytes) = (file.position, Some(file), 0);
@@ -329,7 +329,7 @@ impl Replica {
         (self.outbox, self.scratch.ends) = (effects, ends);
     }
 
-    /// Whoever wants a snapshot while nothing was applied since the newest one has it.
+    /// Answers snapshot requests with the newest snapshot if no entry was applied since it was taken.
     fn answer_with_newest(&mut self) {
         let Some(newest) = self.snapshots.newest else { return };
         if newest.position == self.snapshots.applied && !self.snapshots.asked.is_empty() {

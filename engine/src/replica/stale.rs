@@ -1,5 +1,5 @@
-//! Data directories that have forgotten what they acknowledged: copies, backups and rollbacks (C-38, C-78). Only a leader declares one stale
-//! by its history; `node/links/originals.rs` does so by the address.
+//! Detects stale data directories, which lack data that they acknowledged: copies, backups and rollbacks (C-38, C-78). Only a leader declares
+//! a directory stale based on its history. `node/links/copy_check.rs` detects copies by address.
 
 use protocol::format::Hello;
 use protocol::reply::Reason;
@@ -12,7 +12,7 @@ use super::{Phase, Refusal, Replica};
 use crate::exit;
 use crate::raft::Raft;
 
-/// The feature level of nodes that end on [`Refusal::ShortLog`].
+/// The feature level from which nodes exit on [`Refusal::ShortLog`].
 const SHORT_LOG_LEVEL: u32 = 3;
 
 impl Replica {
@@ -30,16 +30,16 @@ impl Replica {
         }
     }
 
-    /// Whether a leader has accepted this very process, as far as this node knows.
+    /// Whether a leader has accepted the process that sent this HELLO, as far as this node knows.
     pub fn is_accepted(&self, hello: &Hello) -> bool {
         self.formation.is_recorded(hello)
     }
 
-    /// Leader: whether the disk lacks entries that it has acknowledged in this term. A low HELLO of the known process proves nothing, because
-    /// it may have been sent before the acknowledgement.
+    /// Leader only: whether the disk lacks entries that it acknowledged in this term. A low index in a HELLO from the known process proves
+    /// nothing, because the HELLO may have been sent before the acknowledgement.
     fn has_forgotten(&self, hello: &Hello) -> bool {
         let Some(raft) = self.raft().filter(|_| self.is_member(hello.node, hello.incarnation)) else { return false };
-        // In a later term than this leader's, it may have replaced what it acknowledged here.
+        // A peer in a later term than this leader's may have legitimately replaced the entries that it acknowledged.
         let has_less = hello.life.durable < raft.acknowledged_by(hello.node) && hello.life.term <= raft.term();
         match self.formation.is_another_start(hello) {
             true => has_less,
@@ -53,19 +53,19 @@ impl Replica {
         if raft.leader().is_some() {
             self.formation.report_start(raft.is_leader(), &mut effects.start_reports);
         }
-        // It gets the refusal when it connects again.
+        // A rolled-back peer receives the refusal when it reconnects.
         effects.disconnect.extend(raft.rolled_back().filter(|node| self.formation.knows_level(*node, SHORT_LOG_LEVEL)));
         if let Some(follower) = raft.outrun_by() {
             let text = format!(
                 "node {follower} holds entries that this node wrote as the leader of term {} and does not have any more: its data \
-                 directory, or its whole machine, was rolled back. This node ends",
+                 directory, or its whole machine, was rolled back. This node exits",
                 raft.term()
             );
             effects.stop = Some(Stop { exit_code: exit::REFUSED, text, mark: Some(Mark::Stale) });
         }
     }
 
-    /// A peer reports a start that a leader has accepted.
+    /// Handles a peer's report of a start that a leader has accepted.
     pub(super) fn start_reported(&mut self, from: NodeId, report: StartReport) {
         let StartReport { cluster, node, incarnation, start } = report;
         if cluster != self.formation.cluster() {
@@ -80,23 +80,23 @@ impl Replica {
         }
     }
 
-    /// This node has refused a process. If that lacks a recorded start, the leader learns of it.
+    /// Reports a refused process to the leader if the process lacks a recorded start.
     pub(super) fn report_refused(&mut self, hello: &Hello) {
         let leader = self.raft().and_then(Raft::leader);
         self.outbox.start_reports.extend(leader.and_then(|leader| self.formation.report_missing_start(hello, leader)));
     }
 
-    /// Another node has refused this one. A disk that is stale, replaced or removed must not vote, so the process ends.
+    /// Handles a peer's refusal of this node. A disk that is stale, replaced or removed must not vote, so the process exits.
     pub(super) fn stop_if_unfit(&mut self, reason: Reason, text: &str) {
-        // At other addresses it is a copy, which must not take the member's place as a new disk.
+        // A process at other addresses is a copy, which must not take the member's place as a new disk.
         let may_renew = !self.formation.has_moved();
         let (mark, outcome) = match reason {
             Reason::Outrun | Reason::ShortLog if self.formation.format().is_none() => return,
-            Reason::ShortLog if may_renew => (Some(Mark::ShortLog), ". This node ends"),
-            Reason::Outrun if !text.contains(FOR_GOOD) => (None, ". This node ends"),
-            Reason::Outrun | Reason::ShortLog => (Some(Mark::Stale), ". This node ends"),
+            Reason::ShortLog if may_renew => (Some(Mark::ShortLog), ". This node exits"),
+            Reason::Outrun if !text.contains(FOR_GOOD) => (None, ". This node exits"),
+            Reason::Outrun | Reason::ShortLog => (Some(Mark::Stale), ". This node exits"),
             Reason::Replaced if may_renew && self.raft().is_some() => (Some(Mark::Replaced), ""),
-            Reason::Replaced | Reason::Removed => (Some(Mark::Removed), ". This node ends; its data is kept"),
+            Reason::Replaced | Reason::Removed => (Some(Mark::Removed), ". This node exits; its data is kept"),
             _ => return,
         };
         self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text: format!("{text}{outcome}"), mark });

@@ -1,4 +1,4 @@
-//! Replicas among themselves: three in memory, messages and appends delivered at once unless a test holds them.
+//! Tests with in-memory clusters of replicas. Messages and appends are delivered at once unless a test holds them.
 
 use std::collections::BTreeSet;
 
@@ -31,16 +31,16 @@ struct Rig {
     disk_held: BTreeSet<usize>,
     unwritten: Vec<(usize, raft::Append)>,
     done: Vec<Completion>,
-    /// All entries that any of them handed to its log.
+    /// All entries that any replica has appended.
     handed: Vec<Entry>,
-    /// Snapshots that are to be taken or fetched, and by whom.
+    /// Requests to take or fetch a snapshot, each with its node.
     takes: Vec<(usize, TakeSnapshot)>,
     fetches: Vec<(usize, FetchSnapshot)>,
     retired: Vec<Retired>,
     /// States that were fetched and not needed.
     discarded: usize,
     warnings: Vec<String>,
-    /// Of the writes that are proposed.
+    /// The user of the proposed writes.
     user: protocol::UserId,
 }
 
@@ -109,7 +109,7 @@ impl Rig {
         rig
     }
 
-    /// Forms, and lets node 0 become the leader by time alone.
+    /// Forms a cluster, and advances time until node 0 is the leader.
     fn led(n: u32) -> Self {
         let mut rig = Self::unformed(n);
         rig.lead();
@@ -137,7 +137,7 @@ impl Rig {
         self.settle();
     }
 
-    /// Everything that follows, until nothing does.
+    /// Processes effects until no replica has any left.
     fn settle(&mut self) {
         let mut effects = Effects::default();
         let mut busy = true;
@@ -219,7 +219,7 @@ fn write(request: u64, result: WriteResult, credit: bool) -> Completion {
 
 const PATIENCE: Span = Span::secs(5);
 
-/// The commit index of one write rides on the AppendEntries of the next.
+/// The AppendEntries for one write carries the commit index of the previous write.
 #[test]
 fn a_follower_hands_new_entries_to_its_log_before_it_applies_the_committed_ones() {
     let mut rig = Rig::unformed_with(3, |settings| settings.tuning.commit_notice = PATIENCE);
@@ -305,13 +305,13 @@ fn a_read_waits_for_a_leader_until_its_deadline() {
     assert_eq!(rig.take_done(), [Completion::Read { token: 1, result: Err((Reason::NoLeader, None)) }]);
 }
 
-/// The no-op that a leader of this term would write behind this entry.
+/// The no-op that a leader of `term` would append after `last`.
 fn noop_after(last: &EntryHeader, term: Term) -> Entry {
     Entry::after(&last.position(), term, EntryKind::Noop, "")
 }
 
 impl Rig {
-    /// Node 0, which is cut off, hears of an entry from the leader of another term.
+    /// Delivers an entry from the leader of another term to node 0, which is cut off.
     fn append_to_node_0(&mut self, from: u32, term: Term, previous: &EntryHeader, commit: Index, entry: Entry) {
         let message = Message::AppendEntries(AppendEntries {
             round: Round(1),
@@ -344,8 +344,8 @@ fn c23_step_down_answers_unknown() {
     assert_eq!(rig.take_done(), [write(1, unknown, true)]);
 }
 
-/// The contract's schedule, as node A of five sees it, who was asked: A and B hold an entry; C leads the next term, overwrites A
-/// and dies; B wins the term after that and commits the entry. Whoever called its loss "not executed" was wrong.
+/// The contract's counterexample, seen from node A of five, which received the write. A and B hold an entry. C leads the next term, overwrites
+/// the entry on A and dies. B wins the following term and commits the entry, so "not executed" would have been the wrong reply.
 #[test]
 fn c23_an_entry_that_was_overwritten_may_be_committed_all_the_same() {
     let mut rig = Rig::led(5);
@@ -378,7 +378,7 @@ fn c23_another_terms_entry_committed_at_the_index_means_never() {
     rig.write(0, 2, PATIENCE);
     rig.write(0, 3, PATIENCE);
     rig.settle();
-    // In one batch: node 1 leads the next term and has committed its own entry at index 3; of index 4 nothing is known.
+    // In one batch, node 1 leads the next term and commits its own entry at index 3. The fate of index 4 is unknown.
     let last = rig.handed.iter().find(|entry| entry.header.id.index == Index(2)).expect("written").header;
     let term = last.id.term.next();
     rig.append_to_node_0(1, term, &last, Index(3), noop_after(&last, term));
@@ -387,8 +387,7 @@ fn c23_another_terms_entry_committed_at_the_index_means_never() {
     assert_eq!(rig.take_done(), [write(2, replaced, true), write(3, unknown, true)]);
 }
 
-/// An entry that cannot be read, with another one behind it: the process ends with the reason, and nothing
-/// is published or answered.
+/// An unreadable entry is followed by another entry. The process exits with the reason, and nothing is published or answered.
 #[test]
 fn an_entry_that_cannot_be_applied_stops_with_its_reason_whatever_follows() {
     let mut rig = Rig::led(3);
@@ -460,7 +459,7 @@ fn c26_parked_writes_are_proposed_in_order_when_something_commits() {
     assert_eq!(rig.take_done(), done);
 }
 
-/// The raft thread lets writes into the log before it runs timers.
+/// The raft thread proposes writes before it runs timers.
 #[test]
 fn c26_a_write_that_has_waited_until_its_deadline_does_not_come_into_the_log() {
     let mut rig = Rig::led(3);
@@ -517,7 +516,7 @@ fn c21_a_view_that_was_abandoned_makes_room_for_another() {
         let opened = |completion: &Completion| matches!(completion, Completion::View { result: Ok(_), .. });
         assert!(done.iter().any(opened), "round {round}: {done:?}");
         let mut pins = rig.replicas[0].store().reader();
-        // What the view shows is overwritten: it holds more than it may. Then its readers are seen to be gone.
+        // The view's keys are overwritten until it pins too many bytes. Then the store notices that its readers are gone.
         for _ in 0..3 {
             rig.write(0, 1, PATIENCE);
             rig.take_done();

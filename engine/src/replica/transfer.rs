@@ -1,4 +1,4 @@
-//! Another member is to lead instead of this node: an operator wants it, or this node is about to stop (C-39).
+//! Leadership transfer, on an operator's request or before this node stops (C-39).
 
 use protocol::NodeId;
 
@@ -7,39 +7,39 @@ use super::{Phase, Replica};
 use crate::raft::Raft;
 use crate::time::Time;
 
-/// A change of the leader that this node has begun.
+/// A leadership transfer that this node has started.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transfer {
     to: NodeId,
-    /// Somebody is to be known as the leader by then.
+    /// The transfer fails if no leader is known by this time.
     pub(super) until: Time,
     asker: Option<ReplyTo>,
 }
 
 impl Replica {
-    /// This node is about to stop: whoever suits best is to lead, and not this node again.
+    /// Prepares for shutdown: transfers leadership to the most suitable member, and ignores any later transfer to this node.
     pub fn about_to_stop(&mut self, now: Time) {
         self.is_stopping = true;
         self.hand_over(now);
-        // Without a successor, too, the next leader continues from the last entry (C-51).
+        // Log the time even without a successor, because the next leader resumes log time from the last entry (C-51).
         if !self.is_handing_over() && self.raft().is_some_and(Raft::is_leader) && self.store.next_end().is_some() {
             self.tell_time(now);
         }
     }
 
-    /// Whether everything that [`Replica::about_to_stop`] began has ended.
+    /// Whether the work started by [`Replica::about_to_stop`] is complete.
     pub fn may_stop(&self) -> bool {
         !self.is_handing_over() && !self.is_logging_time()
     }
 
-    /// Lets whoever suits best lead. Watch [`Replica::is_handing_over`].
+    /// Starts a transfer to the most suitable member. Poll [`Replica::is_handing_over`] for its completion.
     pub fn hand_over(&mut self, now: Time) {
         if let Ok(Some(transfer)) = self.begin_transfer(now, None) {
             self.transfer = Some(transfer);
         }
     }
 
-    /// This node has led, and the next leader is not known yet.
+    /// Whether a leadership transfer from this node is in progress.
     pub fn is_handing_over(&self) -> bool {
         self.transfer.is_some()
     }
@@ -52,7 +52,7 @@ impl Replica {
         }
     }
 
-    /// None: it leads already.
+    /// Starts a transfer. Returns `None` if the target is this node, which already leads.
     fn begin_transfer(&mut self, now: Time, member: Option<NodeId>) -> Result<Option<Transfer>, NotLed> {
         let Phase::Member(raft) = &mut self.phase else { return Err(NotLed::Forming) };
         if !raft.is_leader() {
@@ -69,7 +69,7 @@ impl Replica {
         }
         let fit: Vec<_> = raft.successors(now).filter(|(id, _)| member.is_none_or(|member| member == *id)).collect();
         let able = fit.iter().filter(|(id, _)| self.formation.can_be_told_to_lead(*id));
-        // Of those that have as much, the lowest id.
+        // Choose the longest log, and the lowest id in a tie.
         let Some(&(to, _)) = able.max_by_key(|(id, matched)| (*matched, std::cmp::Reverse(*id))) else {
             return Err(match fit.is_empty() {
                 true if raft.is_meeting_voters(now) => NotLed::TooEarly,
@@ -88,14 +88,14 @@ impl Replica {
         Ok(Some(Transfer { to, until, asker: None }))
     }
 
-    /// Looks what has become of the change that is under way.
+    /// Checks whether the transfer in progress has finished, and reports its result.
     pub(super) fn settle_transfer(&mut self, now: Time, effects: &mut Effects) {
         let (Some(transfer), Phase::Member(raft)) = (self.transfer, &self.phase) else { return };
         let is_there = self.formation.has_member(transfer.to);
         let Some(result) = transfer.outcome(now, raft, is_there) else { return };
         if raft.has_renounced_lease() && self.uses_leases() {
             effects.warnings.push(format!(
-                "node {} did not take the lead: reads take a round trip until the leader changes; run `raftkv member lead` again",
+                "node {} did not take over leadership: reads take a round trip until the leader changes; run `raftkv member lead` again",
                 transfer.to
             ));
         }
@@ -104,7 +104,7 @@ impl Replica {
             self.answer_lead(asker, result);
         }
         effects.completions.append(&mut self.outbox.completions);
-        effects.more = true; // writes have waited for it
+        effects.more = true; // writes were queued during the transfer
     }
 
     fn answer_lead(&mut self, reply_to: ReplyTo, result: Result<NodeId, NotLed>) {
@@ -113,7 +113,7 @@ impl Replica {
 }
 
 impl Transfer {
-    /// None: it is under way. `is_there`: the chosen member is connected.
+    /// The result of the transfer, or `None` while it is in progress. `is_there` is whether the target is connected.
     fn outcome(&self, now: Time, raft: &Raft, is_there: bool) -> Option<Result<NodeId, NotLed>> {
         match raft.leader() {
             Some(leader) if leader == self.to => Some(Ok(leader)),

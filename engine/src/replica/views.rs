@@ -1,4 +1,4 @@
-//! Which client views are open, and when they were last read (C-21). The state machine pins; this only keeps the time.
+//! Idle timeouts of the open client views (C-21). The state machine pins the data; this module only tracks the time.
 
 use protocol::request::ViewId;
 
@@ -17,31 +17,31 @@ impl Views {
         self.open.push((view, now + Span::millis(VIEW_IDLE_MS)));
     }
 
-    /// Its idle time starts again. A view that is gone stays gone.
+    /// Restarts a view's idle timeout. Does nothing if the view is closed.
     pub(super) fn touched(&mut self, now: Time, view: ViewId) {
         if let Some((_, expiry)) = self.open.iter_mut().find(|(open, _)| *open == view) {
             *expiry = now + Span::millis(VIEW_IDLE_MS);
         }
     }
 
-    /// Forgets those that the store has ended on its own, because they held too much.
+    /// Forgets the views that the store has closed because they pinned too many bytes.
     pub(super) fn keep(&mut self, is_open: impl Fn(ViewId) -> bool) {
         self.open.retain(|(view, _)| is_open(*view));
     }
 
-    /// All have ended with the state that they showed.
+    /// Forgets all views, after the state that they showed has been replaced.
     pub(super) fn clear(&mut self) {
         self.open.clear();
     }
 
-    /// Returns whether it was open.
+    /// Forgets a view. Returns whether it was open.
     pub(super) fn closed(&mut self, view: ViewId) -> bool {
         let before = self.open.len();
         self.open.retain(|(open, _)| *open != view);
         self.open.len() < before
     }
 
-    /// Takes out one view that nobody has read for too long.
+    /// Removes and returns one view whose idle timeout has expired.
     pub(super) fn expired(&mut self, now: Time) -> Option<ViewId> {
         let position = self.open.iter().position(|(_, expiry)| *expiry <= now)?;
         Some(self.open.swap_remove(position).0)

@@ -1,9 +1,9 @@
-//! Writes that are not in the log yet, in order, with their credits out and their deadlines running.
+//! The queue of writes that are not in the log yet. Each write holds its credit, and its deadline applies.
 //!
-//! They wait for company, to be proposed as one group (`groups.rs`).
+//! Writes normally wait here briefly, to be proposed as one group (`group_commit.rs`).
 //!
-//! While the leader's uncommitted bytes are at their bound Raft takes none (C-26): then they wait until something commits, and
-//! soon no client of any loop is read. Nothing is refused for lack of space, and the queue is bounded by the credits there are.
+//! At the limit of uncommitted bytes, Raft accepts no writes (C-26). They then wait until an entry commits, and the io loops soon stop
+//! reading from clients. The queue never refuses a write for lack of capacity, because the credits bound its length.
 
 use std::collections::VecDeque;
 
@@ -23,15 +23,15 @@ pub(super) struct Waiting {
     pub(super) deadline: Time,
 }
 
-/// First come, first proposed.
+/// A FIFO queue of writes that were not proposed yet.
 #[derive(Debug)]
 pub(super) struct WaitingWrites {
     queue: VecDeque<Waiting>,
-    /// Of their commands.
+    /// The total size of the queued commands.
     bytes: usize,
-    /// No deadline is before this.
+    /// A lower bound for the deadlines of the queued writes.
     next_deadline: Time,
-    /// Raft has no room for the first of them.
+    /// The first write could not be proposed, for example because Raft is at its limit.
     is_blocked: bool,
     pub(super) groups: Groups,
 }
@@ -49,7 +49,7 @@ impl Default for WaitingWrites {
 }
 
 impl WaitingWrites {
-    /// `commit`: a leader's; none if this node does not lead.
+    /// Updates group commit with the leader's commit index. `commit` is `None` if this node is not the leader.
     pub(super) fn note_commit(&mut self, now: Time, commit: Option<Index>) {
         match commit {
             Some(commit) => self.groups.look(now, commit, self.queue.len()),
@@ -57,7 +57,7 @@ impl WaitingWrites {
         }
     }
 
-    /// What these writes, and those that come now, wait for; none: they are due.
+    /// The group-commit wait for queued and newly arriving writes, or `None` if they should be proposed now.
     #[inline]
     pub(super) fn hold(&self, now: Time) -> Option<Hold> {
         self.groups.hold(now, self.queue.len()).filter(|_| self.bytes < limits::PROPOSALS_WAITING_BYTES_MAX)
@@ -76,7 +76,7 @@ impl WaitingWrites {
         write
     }
 
-    /// Raft has no room for it, the first of all.
+    /// Puts back a write that could not be proposed, at the front of the queue, and marks the queue as blocked.
     pub(super) fn block(&mut self, write: Waiting) {
         self.bytes += write.proposal.body.len();
         self.next_deadline = self.next_deadline.min(write.deadline);
@@ -84,7 +84,7 @@ impl WaitingWrites {
         self.is_blocked = true;
     }
 
-    /// Raft has had no room for the first of them.
+    /// Whether the last attempt to propose the first write failed.
     pub(super) fn is_blocked(&self) -> bool {
         self.is_blocked
     }
@@ -94,7 +94,7 @@ impl WaitingWrites {
         self.queue.is_empty()
     }
 
-    /// Takes out what has waited until its deadline; it was never in the log.
+    /// Removes and collects the writes whose deadline has passed. They were never in the log.
     pub(super) fn expire(&mut self, now: Time, expired: &mut Vec<ReplyTo>) {
         if now < self.next_deadline {
             return;
@@ -112,7 +112,7 @@ impl WaitingWrites {
         self.is_blocked &= !self.queue.is_empty();
     }
 
-    /// When one of them expires, or those that wait for company are proposed at the latest.
+    /// The next time at which a write expires or the group-commit wait ends.
     pub(super) fn next_deadline(&self) -> Time {
         match (self.queue.is_empty(), self.is_blocked) {
             (true, _) => Time::NEVER,
@@ -144,7 +144,7 @@ mod tests {
         Waiting { reply_to, proposal, deadline: AT + Span::secs(request) }
     }
 
-    /// With a group up to entry 5 under way, and two writes that wait.
+    /// A queue with two writes, and a group up to entry 5 in flight.
     fn waiting() -> WaitingWrites {
         let mut writes = WaitingWrites::default();
         writes.groups.add(Index(5));

@@ -1,7 +1,7 @@
-//! Founders that start with empty data directories must not form a second cluster beside the one that has grown from them (C-40).
+//! Prevents founders that start with empty data directories from forming a second cluster beside the one that they founded earlier (C-40).
 //!
-//! A member that dials lists the members of its cluster in HELLO. It is a *rival* if that list has a majority of the founders' numbers and
-//! addresses, with other disks.
+//! A member that dials lists the members of its cluster in HELLO. The caller is a *rival* if that list has the ids and addresses of a
+//! majority of the founders, but with other disks.
 
 use protocol::format::{Hello, Member};
 use protocol::{ClusterId, NodeId};
@@ -13,14 +13,14 @@ use crate::time::{Span, Time};
 /// A founder's record of calls from an older cluster.
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
-    /// Until when no cluster is formed, and why.
+    /// The time until which formation is blocked, and the reason.
     claim: Option<(Time, String)>,
     /// When this process joined a newly formed cluster.
     founded: Option<Time>,
 }
 
 impl Rivals {
-    /// Why no cluster is formed now.
+    /// The reason why formation is blocked, if it is.
     pub(super) fn reason(&self) -> Option<&String> {
         self.claim.as_ref().map(|(_, why)| why)
     }
@@ -31,7 +31,7 @@ impl Rivals {
 }
 
 impl Formation {
-    /// The HELLO for a member that this node dials. It lists this node, that member, all others, and the leader once more.
+    /// Completes the HELLO for a member that this node dials. The list holds this node, that member, all others, and then the leader again.
     pub(in crate::replica) fn address(&self, hello: &mut Hello, to: NodeId, leader: Option<NodeId>) {
         let member = |id| self.members.iter().find(move |member| member.id == id);
         let Some(called) = member(to).filter(|_| self.format().is_some()) else { return };
@@ -39,13 +39,13 @@ impl Formation {
         hello.initial_members.extend([called].into_iter().chain(others).chain(leader.and_then(member)).cloned());
     }
 
-    /// This process has just got its cluster.
+    /// Records the time at which this process received its cluster identity, if it is a founder.
     pub(in crate::replica) fn note_founded(&mut self, now: Time) {
         let is_founder = self.configuration.names(self.id, self.incarnation);
         self.rivals.founded = is_founder.then_some(now);
     }
 
-    /// Looks at the HELLO of a node that has dialled. True: it is a rival, and something has changed.
+    /// Checks the HELLO of a node that has dialled. Returns true if the caller is a rival that blocks formation or stops this node from serving.
     pub(in crate::replica) fn note_caller(&mut self, now: Time, hello: &Hello) -> bool {
         if !sabotage!(FoundersIgnoreRival, self.is_rival(hello), false) {
             return false;
@@ -68,19 +68,20 @@ impl Formation {
         let is_new = self.rivals.founded.is_some_and(|at| now.since(at) < Span::millis(limits::FOUNDED_LATELY_MS));
         if is_new && names_leader(&hello.initial_members) {
             self.shadowed_by = Some(format!(
-                "this node has formed a second cluster, and serves nobody: {caller}. Stop the nodes of this cluster, and mount \
+                "this node has formed a second cluster, and serves no clients: {caller}. Stop the nodes of this cluster, and mount \
                  their volumes, or remove their data directories and start them with --join"
             ));
         }
         self.is_shadow()
     }
 
-    /// Forgets a rival that has stopped calling. True: there was one.
+    /// Forgets a rival that has stopped calling. Returns whether one was forgotten.
     pub(in crate::replica) fn forget_rival(&mut self, now: Time) -> bool {
         self.rivals.claim.take_if(|(until, _)| *until <= now).is_some()
     }
 
-    /// A founder that has a cluster keeps the others from forming one anyway (C-17). Restored nodes replace a cluster on purpose.
+    /// Whether the caller is a rival. A founder is not, because it blocks formation anyway (C-17). Restored nodes have no rivals: they
+    /// replace a cluster on purpose.
     fn is_rival(&self, hello: &Hello) -> bool {
         let founders = &self.initial_members;
         let is_claimed = |founder: &&Member| {

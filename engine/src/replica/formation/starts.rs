@@ -1,4 +1,4 @@
-//! The starts of connected peers (C-38): which of them are recorded, and what is reported to whom.
+//! Decides which starts of connected peers are recorded, and which are reported to other nodes (C-38).
 
 use protocol::format::Hello;
 use protocol::starts::{StartReport, START_REPORT_LEVEL};
@@ -9,12 +9,12 @@ use crate::replica::lives::lacks;
 use crate::replica::Seen;
 
 impl Formation {
-    /// Whether a member's disk is recorded with another process than this one.
+    /// Whether the peer's disk is recorded with a different start than the peer's current one.
     pub(in crate::replica) fn is_another_start(&self, hello: &Hello) -> bool {
         self.lives.is_another_start(hello)
     }
 
-    /// Whether this process is the one that is recorded with its disk.
+    /// Whether the peer's current start is the one recorded for its disk.
     pub(in crate::replica) fn is_recorded(&self, hello: &Hello) -> bool {
         self.lives.is_recorded(hello)
     }
@@ -24,7 +24,7 @@ impl Formation {
         self.lives.take_news()
     }
 
-    /// A leader has accepted this process, which reports its start once per connection. A leader also records the starts of its peers.
+    /// Reports this process's start once per connection, after a leader has accepted it. A leader also records the starts of its peers.
     pub(in crate::replica) fn report_start(&mut self, leads: bool, reports: &mut Vec<(NodeId, StartReport)>) {
         let mut uninformed = Vec::new(); // allocates only after a new connection
         for (node, link) in self.links.iter_mut().filter(|(_, link)| link.cluster.0 != 0) {
@@ -51,14 +51,14 @@ impl Formation {
         self.report(leader, self.lives.missing_start(hello)?)
     }
 
-    /// A peer reports that a leader has accepted its own start.
+    /// Handles a peer's report that a leader has accepted the peer's own start.
     pub(in crate::replica) fn take_own_report(&mut self, seen: Seen) {
         if let Some(link) = self.links.get(&seen.node).filter(|link| link.hello.life.now() == Some(seen.start)) {
             self.lives.accept(&link.hello, &self.configuration);
         }
     }
 
-    /// A peer reports another member's start. True: the connected process with that disk lacks it, and is refused from now on.
+    /// Handles a peer's report of another member's start. Returns true if that member's connected process lacks the start, and is now refused.
     pub(in crate::replica) fn take_evidence(&mut self, seen: Seen) -> bool {
         let hello = self.links.get(&seen.node).map(|link| &link.hello);
         let is_stale =

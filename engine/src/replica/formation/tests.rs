@@ -45,7 +45,7 @@ fn envelope(format: &Format, from: u32, disk: u64, to: u32) -> Envelope {
     }
 }
 
-/// The Format of three nodes with disks 10, 11, 12.
+/// The cluster identity of three nodes with disks 10, 11, 12.
 fn format_of_three() -> Format {
     let mut lowest = node(0, 10, 3, None);
     connect(&mut lowest, &mut node(1, 11, 3, None));
@@ -64,7 +64,7 @@ fn c17_the_lowest_forms_only_when_all_have_met() {
     assert_eq!(notes(zero), ["waiting for 1 of 3: node 2"]);
     connect(one, two);
     assert_eq!(one.create(None), None, "it is not the lowest");
-    assert_eq!(notes(one), ["all nodes are here: waiting for node 0 to form the cluster"]);
+    assert_eq!(notes(one), ["all nodes are connected: waiting for node 0 to form the cluster"]);
     connect(zero, two);
     zero.disconnected(NodeId(1));
     assert_eq!(zero.create(None), None, "a connection that was there does not count");
@@ -87,7 +87,7 @@ fn a_single_node_forms_by_itself() {
 
 #[test]
 fn c17_a_formatted_peer_keeps_the_lowest_from_forming() {
-    // The schedule: 0 and 1 are formatted, the copy of 2 was lost, the disk of 0 is replaced (10 becomes 20).
+    // The counterexample: nodes 0 and 1 are initialised, the identity sent to node 2 was lost, and disk 10 of node 0 is replaced by disk 20.
     let old = format_of_three();
     let mut zero = node(0, 20, 3, None);
     let mut one = node(1, 11, 3, Some(&old));
@@ -236,7 +236,7 @@ fn differing_flags_are_named_and_the_format_counts() {
     assert_eq!(
         zero.flag_warnings(),
         [
-            "--peers puts node 1 at host:7410/elsewhere:1, the cluster knows it at host:7410/host:7411: the latter counts",
+            "--peers puts node 1 at host:7410/elsewhere:1, the cluster knows it at host:7410/host:7411: the cluster's addresses are used",
             "--peers names node 3, which the cluster does not know: ignored",
             "--peers leaves out node 2, which belongs to the cluster",
         ]
@@ -259,7 +259,7 @@ fn refusals_are_shown_until_the_peer_connects() {
     assert_eq!((notes(&zero), zero.refusals()), (vec!["waiting for 1 of 3: node 2".to_owned()], Vec::new()));
 }
 
-/// Node `id` of three, restored for cluster `cluster` from the backup with this mark; 0: a new node.
+/// Node `id` of three, restored for `cluster` from the backup with this mark. Mark 0 gives a new node.
 fn restored(id: u32, mark: u64, cluster: u64) -> Formation {
     let initial_members = members(3).into_iter().map(|member| Member { incarnation: Incarnation(mark), ..member });
     let settings = Settings {
@@ -305,7 +305,7 @@ fn c42_another_backup_a_new_node_and_another_cluster_are_refused_by_name() {
         why(&ours, &other.hello()),
         "refused node 2: it was restored from another snapshot than node 0; restore both from the same file"
     );
-    // As a node of an older version says it, too.
+    // The HELLO of a new node, which an older version sends too.
     let new = node(2, 12, 3, None);
     assert!(why(&ours, &new.hello()).starts_with("refused node 2: it is a new node"));
     assert!(
@@ -326,7 +326,7 @@ fn c42_a_restored_node_takes_no_other_cluster_s_format() {
     assert_eq!(why, "this node was restored for another cluster");
 }
 
-/// The schedule of C-34: all nodes lose a sector in the same power failure.
+/// The counterexample of C-34: all nodes lose a sector in the same power failure.
 #[test]
 fn c34_nodes_that_have_lost_their_data_form_no_cluster() {
     let damaged = |id: u32| {
@@ -360,7 +360,7 @@ fn sabotage_of_the_formation_is_noticed() {
     must_fail(c34_nodes_that_have_lost_their_data_form_no_cluster, Bug::DamagedFormsCluster);
 }
 
-/// Its connection is older than the change, so it says nothing anew.
+/// The disk connected before the change, so it sends no new HELLO.
 #[test]
 fn c33_a_connected_disk_that_is_no_member_any_more_waits_to_be_one() {
     let format = format_of_three();

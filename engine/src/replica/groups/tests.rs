@@ -1,4 +1,4 @@
-//! The policy against modelled clients, in virtual time.
+//! Tests the group-commit policy against modelled clients, in virtual time.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -16,9 +16,9 @@ fn at(us: u64) -> Time {
 #[derive(Default)]
 struct Leader {
     groups: Groups,
-    /// What each returning client takes beyond the usual 3 us, one after the other.
+    /// The extra time that each returning client needs, in sequence, beyond the usual 3 us.
     client_us: u64,
-    /// Processor time that each group takes from the clients that are on their way back.
+    /// The processor time that each group takes away from returning clients.
     shared_us: u64,
     now_us: u64,
     last: u64,
@@ -27,7 +27,7 @@ struct Leader {
 #[derive(Debug, Default)]
 struct Tally {
     groups: u64,
-    /// Groups whose first write waited while none was under way.
+    /// The number of groups whose first write waited although no group was in flight.
     delayed: u64,
     writes: u64,
 }
@@ -39,7 +39,7 @@ impl Leader {
         leader
     }
 
-    /// Ten seconds of `clients` with one write each, so far away, and of so many other writes a second at random moments.
+    /// Simulates ten seconds of `clients` with one outstanding write each and this round-trip time, plus `per_second` writes at random times.
     fn serve(&mut self, clients: u64, round_trip_us: u64, per_second: u64) -> Tally {
         let mut random = SplitMix64::new(per_second);
         let once = (0..10 * per_second).map(|_| (random.below(10_000_000), false));
@@ -64,7 +64,7 @@ impl Leader {
             }
             self.groups.look(now, Index(self.last - group.len() as u64), waiting.len());
             let hold = self.groups.hold(now, waiting.len());
-            // As epoll's.
+            // The timer has epoll's resolution.
             timer = hold.map_or(u64::MAX, |hold| self.now_us + hold.until.since(now).0.div_ceil(1_000_000) * 1_000);
             if waiting.is_empty() || hold.is_some() {
                 is_delayed |= !waiting.is_empty() && group.is_empty();
@@ -109,7 +109,7 @@ fn clients_that_write_again_at_once_share_a_group() {
     }
 }
 
-/// The gatherings that merge their crowds hold only some of them, and are slower than the crowds.
+/// The gatherings that merge the cohorts include only some of the clients, and are slower than separate cohorts.
 #[test]
 fn clients_that_are_a_commit_or_two_away_share_a_group_too() {
     for (clients, round_trip_us) in [(8, 500), (32, 500), (32, 1_030), (64, 1_030)] {
@@ -142,7 +142,7 @@ fn no_mix_of_near_distant_and_occasional_writers_loses_much() {
             for per_second in [0, 30, 300, 3_000].into_iter().filter(|_| is_tried.next() == Some(true)) {
                 let serve = |mut leader: Leader| leader.serve(clients, round_trip_us, per_second).writes;
                 let percent = 100 * serve(Leader::default()) / serve(Leader::without_gathering());
-                // The price that D-42 names: where groups cost no processor time, a wait of about a commit or more is a loss.
+                // The cost described in D-42: if groups use no processor time, a wait of about one commit or more is a loss.
                 let least =
                     if (COMMIT_US * 9 / 10..=2 * COMMIT_US).contains(&(round_trip_us + 3 * clients)) { 85 } else { 90 };
                 losers.extend((percent < least).then_some((clients, round_trip_us, per_second, percent)));
@@ -161,7 +161,8 @@ fn the_leader_follows_a_change_of_the_load() {
     }
 }
 
-/// Fifty clients of one process, which needs about so many commits' time for them, in per cent of the writes without gathering.
+/// The throughput of fifty clients in one process, as a percentage of that without gathering. The process needs `commits_percent` of a
+/// commit's time for them.
 fn slow_clients(leader: &mut Leader, commits_percent: u64, shared_us: u64) -> u64 {
     let mut without = Leader::without_gathering();
     let [with, without] = [leader, &mut without].map(|leader| {
@@ -180,7 +181,7 @@ fn slow_clients_are_waited_for_only_where_groups_take_their_processor() {
     }
 }
 
-/// Gathering goes on at the same pace, so only a new measurement tells that crowds have become faster.
+/// Gathering continues at the same throughput, so only a new measurement shows that separate cohorts have become faster.
 #[test]
 fn a_pace_is_measured_anew() {
     let mut leader = Leader::default();

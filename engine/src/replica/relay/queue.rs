@@ -1,7 +1,7 @@
-//! The relayed writes of one node, in the order in which they came (C-65, C-68, C-69).
+//! The queue of one node's forwarded writes, in arrival order (C-65, C-68, C-69).
 //!
-//! A write is sent again only after the verdict that it was not executed. All writes without a verdict are with one leader of one term,
-//! and nothing goes to another before they have ended: so a write that is sent again is overtaken by none.
+//! A write is resent only after the leader has reported it as not executed. All writes in flight go to one leader in one term, and no
+//! write is sent to another leader until they have completed. A resent write is therefore never overtaken by a later one.
 
 use std::collections::VecDeque;
 
@@ -28,13 +28,13 @@ pub(super) struct Queue {
     first: u64,
     /// No slot before this position waits to be sent.
     next: usize,
-    /// The leader of the writes that are sent.
+    /// The leader to which the writes in flight were sent.
     route: Option<Route>,
     /// Whether the last [`Queue::tend`] knew a leader.
     has_leader: bool,
-    /// The route has refused a write, and is not used before this time.
+    /// The leader has refused a write, so nothing is sent to it before this time.
     paused_until: Option<Time>,
-    /// Another leader is known; missing verdicts are awaited until this time.
+    /// Set when a new leader is known. Missing results from the old leader are awaited until this time.
     given_up_at: Option<Time>,
     bytes: usize,
     sent_bytes: usize,
@@ -45,10 +45,10 @@ pub(super) struct Slot {
     pub(super) write: Write,
     pub(super) body_checksum: u32,
     reply_to: ReplyTo,
-    /// The end of the wait for a leader.
+    /// The time at which the write stops waiting for a leader.
     deadline: Time,
     state: State,
-    /// Its share of the window while it is sent.
+    /// The bytes of the send window that the write uses while it is in flight.
     weight: usize,
 }
 
@@ -60,7 +60,7 @@ enum State {
 }
 
 impl Queue {
-    /// Numbers begin at a random place, so that a verdict for an earlier process of this node finds no write.
+    /// Creates a queue. Numbering starts at a random value, so that a result meant for an earlier process of this node matches no write.
     pub(super) fn new(random: u64) -> Queue {
         Queue {
             slots: VecDeque::new(),
@@ -91,7 +91,7 @@ impl Queue {
         self.slots.push_back(slot);
     }
 
-    /// Takes note of the current leader. True if [`Queue::send`] may have a write for it.
+    /// Updates the current leader. Returns true if [`Queue::send`] may have a write for that leader.
     pub(super) fn tend(&mut self, now: Time, route: Option<Route>) -> bool {
         self.has_leader = route.is_some();
         if route.is_none() || route == self.route {
@@ -121,7 +121,7 @@ impl Queue {
         None
     }
 
-    /// A leader's verdict. One for a write that was given up is ignored.
+    /// Records a leader's result for a write. The result is ignored if the write was already given up.
     pub(super) fn judge(&mut self, now: Time, from: NodeId, number: u64, verdict: Verdict) {
         let Ok(position) = usize::try_from(number.wrapping_sub(self.first)) else { return };
         let is_awaited = self.leads(from);
@@ -139,14 +139,14 @@ impl Queue {
         };
     }
 
-    /// The connection with a node is lost, and with it the verdicts that it owes.
+    /// Gives up the writes in flight if `node` is their leader, because the results are lost with the connection.
     pub(super) fn disconnected(&mut self, node: NodeId) {
         if self.leads(node) {
             self.give_up();
         }
     }
 
-    /// Takes out the oldest write if it has ended, or its time has.
+    /// Removes and returns the oldest write if it has completed or timed out.
     pub(super) fn pop(&mut self, now: Time) -> Option<(ReplyTo, Verdict)> {
         if now < self.end_of(self.slots.front()?) {
             return None;
@@ -229,7 +229,7 @@ mod tests {
         std::iter::from_fn(|| queue.pop(now)).map(|(_, verdict)| verdict).collect()
     }
 
-    /// Writes 0 and 1 are with the old leader, write 2 waits.
+    /// Writes 0 and 1 are in flight to the old leader, and write 2 is queued.
     fn under_way() -> Queue {
         let mut queue = Queue::new(0);
         (0..2).for_each(|_| push(&mut queue));

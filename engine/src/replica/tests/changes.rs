@@ -1,4 +1,4 @@
-//! Random sequences of changes of the members, compared with a small model.
+//! Random sequences of membership changes, compared with a small model.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::replica::{MemberChange, NotChanged};
 const LENGTH: usize = limits::REMOVED_DISKS_KEPT;
 const SEQUENCES: u64 = 4_000;
 
-/// Who a node is to the cluster.
+/// A member in the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Known {
     disk: u64,
@@ -24,7 +24,7 @@ struct Known {
     port: u64,
 }
 
-/// The cluster by node, and the disks that have left it: true = for good.
+/// The members by node id, and the removed disks, each with whether its removal is final.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Model {
     members: BTreeMap<u32, Known>,
@@ -32,7 +32,7 @@ struct Model {
 }
 
 impl Model {
-    /// None: nothing is to change.
+    /// The model after `change`, or `None` if nothing changes.
     fn after(&self, change: &MemberChange) -> Result<Option<Model>, NotChanged> {
         let mut next = self.clone();
         match change {
@@ -82,7 +82,7 @@ impl Model {
         }
     }
 
-    /// The node's former disks never come back.
+    /// Makes the removal of the node's former disks final.
     fn settle(&mut self, node: u32) {
         self.left.iter_mut().filter(|((id, _), _)| *id == node).for_each(|(_, is_final)| *is_final = true);
     }
@@ -113,7 +113,7 @@ fn port(member: &Member) -> u64 {
     port.parse().expect("a number")
 }
 
-/// Voters and learners are disjoint, somebody always votes, and one vote at most comes or goes with each change.
+/// Voters and learners are disjoint, there is always a voter, and each change adds or removes at most one voter.
 #[test]
 fn c29_random_changes_are_those_of_a_small_model() {
     let (mut random, mut made, mut refused) = (SplitMix64::new(29), 0, 0);

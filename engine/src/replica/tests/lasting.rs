@@ -1,4 +1,4 @@
-//! Keys and sessions that end, and the entries that a leader appends for them.
+//! Expiry of keys and leases, and the entries that a leader appends for it.
 
 use protocol::command::{Leases, Operation, KEEP_LEASES_LEVEL};
 use protocol::transaction::{Lasts, Step, TransactionBuilder};
@@ -14,7 +14,7 @@ impl Rig {
         self.take_done()
     }
 
-    /// Time passes, with all that happens meanwhile.
+    /// Advances time and processes all resulting effects.
     fn wait(&mut self, span: Span) {
         let until = self.now + span;
         while self.now < until {
@@ -31,7 +31,7 @@ impl Rig {
         }
     }
 
-    /// A key that ends after so long.
+    /// Writes a key with a TTL of `ms` milliseconds.
     fn write_lasting(&mut self, key: &[u8], ms: u64) {
         let mut builder = TransactionBuilder::default();
         let step = Step::change(Operation::Update { key, value: b"v" }).lasting(Lasts::For(ms));
@@ -260,7 +260,7 @@ fn c45_all_nodes_record_changes_once_one_has_a_watcher() {
     assert!(!history.goes_back_to(unwatched), "nothing is recorded without watchers");
 }
 
-/// The schedule: a follower's io thread takes the owner for nobody, and its raft thread then applies the user and the lease.
+/// The counterexample: a follower's io thread does not know the lease's user yet, and its raft thread then applies the user and the lease.
 #[test]
 fn c59_only_the_leader_denies_a_keep_alive() {
     let mut rig = Rig::led(3);

@@ -1,11 +1,11 @@
-//! Changes of the members, from the wish to the vote.
+//! Membership changes, from the request to the promotion.
 
 use protocol::configuration::RemovedDisk;
 
 use super::*;
 use crate::replica::{Change, MemberChange, NotChanged, NotLed};
 
-/// How node `id` with disk `disk` is known.
+/// The member record of node `id` with disk `disk`.
 fn member(id: u32, disk: u64) -> Member {
     Member {
         id: NodeId(id),
@@ -22,12 +22,12 @@ impl Rig {
         self.take_done()
     }
 
-    /// Another replica that waits for a cluster; nobody is connected with it.
+    /// Adds an unconnected replica that waits for admission.
     fn waiting(&mut self, id: u32, disk: u64) {
         self.waiting_at(member(id, disk));
     }
 
-    /// The same, at these addresses as far as it knows.
+    /// Adds an unconnected replica that waits for admission and advertises these addresses.
     fn waiting_at(&mut self, member: Member) {
         let (id, disk) = (member.id.0, member.incarnation.0);
         let settings = Settings {
@@ -51,7 +51,7 @@ impl Rig {
         }
     }
 
-    /// Both ends greet each other. Err: what the first says to the second.
+    /// Exchanges HELLOs between two nodes. An error is the text with which the first refuses the second.
     fn connect(&mut self, a: usize, b: usize) -> Result<(), String> {
         let (to_b, to_a) = (self.replicas[a].hello(), self.replicas[b].hello());
         if let Err(refusal) = self.replicas[a].admit(&to_a) {
@@ -104,7 +104,7 @@ fn c32_a_node_waits_is_admitted_catches_up_and_votes() {
     rig.waiting(3, 103);
     assert_eq!(
         rig.connect(0, 3).expect_err("not yet"),
-        "refused node 3: it is no member of this cluster yet; `raftkv member add 3` admits it"
+        "refused node 3: it is not a member of this cluster yet; `raftkv member add 3` admits it"
     );
     rig.take_done();
     let waiting = rig.replicas[0].published().membership(rig.now).waiting;
@@ -128,7 +128,7 @@ fn c32_a_node_waits_is_admitted_catches_up_and_votes() {
     assert_eq!(rig.replicas[3].store().digest(), rig.replicas[0].store().digest());
 }
 
-/// The admission entry never reaches anybody else, and is replaced.
+/// The admission entry reaches no other node, and is replaced.
 #[test]
 fn c32_nobody_joins_by_an_admission_that_may_be_taken_back() {
     let mut rig = Rig::led(3);
@@ -219,7 +219,7 @@ fn c32_a_node_that_is_due_to_vote_is_ready_only_with_its_vote() {
     }
 }
 
-/// Node 5 of a cluster that has grown from nodes 0 to 2 calls node 0. `claimed`: the founders that are its members.
+/// The HELLO to node 0 from node 5 of a cluster that nodes 0 to 2 founded. `claimed` lists the founders that are still its members.
 fn rival(claimed: &[u32], has_leader: bool) -> Hello {
     let founders = claimed.iter().map(|id| member(*id, 500 + u64::from(*id)));
     let members = [member(5, 0)].into_iter().chain(founders).chain(has_leader.then(|| member(5, 505)));
@@ -277,7 +277,7 @@ fn c35_a_removed_node_is_told_and_ends() {
     assert_eq!((stop.exit_code, stop.mark), (78, Some(Mark::Removed)));
 }
 
-/// C-39: a member without a vote leads nobody.
+/// A learner cannot become the leader (C-39).
 #[test]
 fn c39_a_learner_is_not_asked_to_lead() {
     let mut rig = Rig::led(3);
@@ -296,7 +296,7 @@ fn c39_a_learner_is_not_asked_to_lead() {
     assert!(rig.leads(0));
 }
 
-/// The removal never reaches anybody else, and is replaced.
+/// The removal entry reaches no other node, and is replaced.
 #[test]
 fn c35_nobody_is_told_of_a_removal_that_may_be_taken_back() {
     let mut rig = Rig::led(3);
@@ -306,7 +306,7 @@ fn c35_nobody_is_told_of_a_removal_that_may_be_taken_back() {
     assert_eq!(rig.replicas[0].admit(&rig.replicas[2].hello()), Ok(()));
 }
 
-/// It was a member, and has never heard so.
+/// The node is removed before it learns that it was admitted.
 #[test]
 fn c35_who_is_removed_before_it_has_any_data_ends_too() {
     let mut rig = Rig::led(3);
@@ -348,7 +348,7 @@ fn what_would_leave_no_majority_is_refused() {
     assert_eq!(rig.change(0, remove(2)), done(Ok(())), "the one that does not");
 }
 
-/// The removal of a leader is repeated at its successor at once, when that has heard from a bare majority.
+/// The request to remove a leader is retried at once at its successor, which has received replies from only a bare majority.
 #[test]
 fn a_new_leader_asks_for_patience_until_it_has_heard_its_voters() {
     let mut rig = Rig::led(3);
@@ -378,7 +378,7 @@ fn c38_a_short_log_counts_as_damage_only_at_the_members_own_addresses() {
     }
 }
 
-/// C-36: a member that does not know of changes would count by the first members.
+/// A member whose version lacks membership changes would compute majorities from the initial members (C-36).
 #[test]
 fn c36_the_first_change_waits_for_all_versions() {
     let mut rig = Rig::led(3);
@@ -397,7 +397,7 @@ fn c36_the_first_change_waits_for_all_versions() {
     assert!(refused.to_string().contains("older than this cluster allows"), "{refused}");
 }
 
-/// A node whose disk was lost comes back with wrong settings: nobody reaches it where it says that it is.
+/// A node that lost its disk returns with wrong settings, and is unreachable at the addresses that it advertises.
 #[test]
 fn c37_a_new_disk_is_known_at_the_address_of_the_lost_one() {
     let mut rig = Rig::unformed_with(3, |settings| settings.replace_lost_after = Some(Span::secs(5)));
@@ -413,7 +413,7 @@ fn c37_a_new_disk_is_known_at_the_address_of_the_lost_one() {
     let configuration = rig.replicas[0].raft().expect("formed").configuration().clone();
     assert_eq!(configuration.member(NodeId(2)), Some(&known));
 
-    // It has moved, and somebody reaches it there.
+    // The node has moved, and a member reaches it at the new address.
     rig.connect(0, 2).expect("a member without a vote");
     let hello = rig.replicas[2].hello();
     rig.replicas[0].step(rig.now, Input::Reached(hello));
@@ -421,7 +421,7 @@ fn c37_a_new_disk_is_known_at_the_address_of_the_lost_one() {
     assert_eq!(rig.replicas[1].published().client_address(NodeId(2)).as_deref(), Some("localhost:7400"));
 }
 
-/// C-33's schedule: the node is started without its volume, and the volume returns after its vote was given away.
+/// The counterexample of C-33: the node starts without its volume, and the volume returns after its disk was replaced.
 #[test]
 fn c33_a_disk_that_comes_back_is_a_member_again() {
     let mut rig = Rig::unformed_with(3, |settings| settings.replace_lost_after = Some(Span::secs(5)));
@@ -464,7 +464,7 @@ fn c40_who_is_missed_elsewhere_serves_nobody() {
     let refused = WriteResult::NotExecuted { reason: Reason::Forming, leader: None };
     assert_eq!(alone.take_done(), [write(1, refused, true)]);
     let why = alone.replicas[0].published().why_not_formed();
-    assert!(why.contains("knows it as a member with another disk"), "{why}");
+    assert!(why.contains("lists it as a member with another data directory"), "{why}");
 }
 
 #[test]

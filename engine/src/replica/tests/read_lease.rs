@@ -1,4 +1,4 @@
-//! C-14: which clusters and peers use the read lease, and when the io threads are told of it.
+//! Tests which clusters and peers use the read lease, and when it is published to the io threads (C-14).
 
 use protocol::message::{AppendReply, READ_LEASE_LEVEL};
 
@@ -9,7 +9,7 @@ impl Rig {
         self.replicas.iter_mut().for_each(|replica| replica.set_reads_by(reads_by));
     }
 
-    /// Reads arrive at node 0 for two spans. Returns whether it has a lease then.
+    /// Sends reads to node 0 for two lease spans. Returns whether the node then has a read lease.
     fn gets_lease(&mut self) -> bool {
         for _ in 0..2 {
             self.replicas[0].published.read_lease.want();
@@ -26,7 +26,7 @@ impl Rig {
         self.replicas.iter().filter_map(Replica::raft).filter(|raft| raft.hard_state().lease_span_us > 0).count()
     }
 
-    /// Node `at` takes node `old` for an older version.
+    /// Makes node `old` appear to node `at` as an older version.
     fn meet_older(&mut self, at: usize, old: usize) {
         let hello = Hello { feature_level: READ_LEASE_LEVEL - 1, ..self.replicas[old].hello() };
         self.replicas[at].step(self.now, Input::Connected(hello));
@@ -119,7 +119,7 @@ fn c14_the_echo_of_an_older_version_is_no_promise() {
     assert!(!rig.gets_lease());
 }
 
-/// More is committed at once than one batch applies; the followers are told all of it.
+/// More entries are committed at once than one batch applies, and the followers receive the full commit index.
 #[test]
 fn c18_the_lease_rests_while_committed_entries_are_not_applied() {
     let mut rig = Rig::unformed_with(3, |settings| {
@@ -152,7 +152,7 @@ fn c39_the_lease_is_withdrawn_before_timeout_now_leaves() {
     assert!(!rig.has_lease(0));
     rig.cut.insert(1);
     assert!((0..20).all(|_| !rig.gets_lease()) && rig.leads(0), "the transfer has failed");
-    assert!(rig.warnings.iter().any(|warning| warning.contains("did not take the lead")), "{:?}", rig.warnings);
+    assert!(rig.warnings.iter().any(|warning| warning.contains("did not take over leadership")), "{:?}", rig.warnings);
 }
 
 #[cfg(debug_assertions)]

@@ -1,4 +1,4 @@
-//! Relayed writes and programs between replicas (C-66, C-69).
+//! Forwarded writes and programs between replicas (C-66, C-69).
 
 use protocol::forward::{Verdict, Write};
 use protocol::program::{Instruction, Op, ProgramBuilder, When};
@@ -100,7 +100,7 @@ fn c69_a_patient_snapshot_holds_forwarded_writes_back() {
     assert_eq!(rig.settled(), [relayed(StepResult::Removed)]);
 }
 
-/// The raft thread judges a group before it derives effects: relayed writes must count by then (D-42).
+/// The raft thread evaluates a group before it computes effects, so forwarded writes must be counted by then (D-42).
 #[test]
 fn relayed_writes_are_among_those_that_wait_for_company() {
     let mut rig = Rig::unformed_with(1, |_| {});

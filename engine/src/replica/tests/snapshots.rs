@@ -1,4 +1,4 @@
-//! Snapshots: when one is taken, what is captured, who waits for it, and what an installation ends.
+//! Snapshot scheduling, contents, requests and installation.
 
 use protocol::message::SnapshotOffer;
 use protocol::reply::{Item, Versioned};
@@ -27,7 +27,7 @@ impl Rig {
         self.settle();
     }
 
-    /// The only snapshot that is to be taken.
+    /// Returns the only pending request to take a snapshot.
     fn only_take(&mut self) -> TakeSnapshot {
         assert_eq!(self.takes.len(), 1);
         self.takes.pop().expect("one").1
@@ -113,7 +113,7 @@ fn c22_snapshots_do_not_come_later_and_later() {
     assert!(taken >= 190, "{taken}");
 }
 
-/// C-5: what this node has applied and not synced would be covered by one file alone after a loss of power.
+/// After a power loss, the snapshot would be the only local copy of entries that were applied but not synced (C-5).
 #[test]
 fn c05_a_snapshot_waits_for_the_own_log() {
     let takes = |rig: &Rig| rig.takes.iter().filter(|(node, _)| *node == 0).count();
@@ -161,7 +161,7 @@ fn who_asks_for_a_snapshot_waits_for_one_of_everything_before() {
     assert_eq!(rig.take_done(), [answer(52, Ok(file(second.contents.position)))], "nothing is new since");
 }
 
-/// Each holds a credit for as long as a snapshot takes: they must not hold all of them.
+/// Each request holds a credit until the snapshot is finished, so snapshot requests must not use up all credits.
 #[test]
 fn more_than_so_many_do_not_wait_for_a_snapshot() {
     let mut rig = led_with(1, u64::MAX);
@@ -208,7 +208,7 @@ fn a_snapshot_that_fails_is_said_and_one_that_takes_too_long_is_not_waited_for()
     rig.take_done();
 }
 
-/// The repetition of one that failed is due while another one, which was asked for earlier, is being written.
+/// The retry of a failed snapshot becomes due while another snapshot, requested earlier, is being written.
 #[test]
 fn a_repetition_that_another_snapshot_has_replaced_is_not_waited_for() {
     let mut rig = led_with(1, u64::MAX);
@@ -231,7 +231,7 @@ fn a_repetition_that_another_snapshot_has_replaced_is_not_waited_for() {
     assert!(rig.takes.is_empty(), "nothing is owed");
 }
 
-/// After two that were given up, the third view is kept whatever it holds, and writes are held back instead.
+/// After two abandoned snapshots, the third view stays open however much it pins, and writes are held back instead.
 #[test]
 fn c21_the_third_attempt_holds_writes_back() {
     let mut rig = Rig::unformed_with(1, |settings| {
@@ -256,7 +256,7 @@ fn c21_the_third_attempt_holds_writes_back() {
     assert!(!published.paused(), "the next one is an ordinary one again");
 }
 
-/// A follower cannot hold anything back: its writes are the leader's, and its clients are not to wait.
+/// A follower cannot hold writes back, because they come from the leader, and its clients must not wait.
 #[test]
 fn c21_a_patient_snapshot_of_a_follower_holds_no_client_back() {
     let mut rig = Rig::unformed_with(3, |settings| {
@@ -282,7 +282,7 @@ fn c21_a_patient_snapshot_of_a_follower_holds_no_client_back() {
     assert_eq!((paused.as_slice(), held), ([true, false, false].as_slice(), true));
 }
 
-/// C-20: what a view held is freed when it is closed, also if nothing is written any more, a part at each look.
+/// The versions that a view pinned are freed in steps after it is closed, even if there are no more writes (C-20).
 #[test]
 fn c20_an_idle_store_frees_what_a_closed_view_held() {
     let mut rig = led_with(1, u64::MAX);
@@ -317,7 +317,7 @@ fn c20_an_idle_store_frees_what_a_closed_view_held() {
     assert!(rig.replicas[0].next_deadline().since(rig.now) > Span::millis(limits::RECLAIM_IDLE_MS), "nothing is due");
 }
 
-/// A file that cannot be read is offered to nobody and answers nobody; another one is taken at once.
+/// An unreadable snapshot file is not offered to peers or returned to clients, and a new snapshot is taken at once.
 #[test]
 fn c22_a_snapshot_that_is_damaged_is_not_offered_and_taken_anew() {
     let mut rig = led_with(1, u64::MAX);
@@ -342,8 +342,8 @@ fn c22_a_snapshot_that_is_damaged_is_not_offered_and_taken_anew() {
     assert!(rig.take_done().contains(&answer(52, Ok(file(second.contents.position)))));
 }
 
-/// A node that led, and now needs a snapshot: nobody can say what became of the writes that it covers. Their credits come
-/// back, answered or not, and views of the old state end.
+/// A former leader installs a snapshot, so the outcome of the writes that the snapshot covers is unknown. Their credits are returned,
+/// whether or not they were already answered, and the views of the old state are closed.
 #[test]
 fn c23_an_installation_answers_unknown_and_returns_credits() {
     let mut rig = led_with(3, u64::MAX);
@@ -356,7 +356,7 @@ fn c23_an_installation_answers_unknown_and_returns_credits() {
     rig.pass(Span::millis(1));
     let deadline = WriteResult::Unknown { reason: Reason::Deadline };
     assert_eq!(rig.take_done(), [write(1, deadline, false)]);
-    // In one batch: node 1 leads a newer term, and the snapshot that it offered is here.
+    // In one batch, node 1 becomes the leader of a newer term and its snapshot arrives.
     let term = rig.replicas[0].raft().expect("formed").term().next();
     let id = EntryId { term, index: Index(10) };
     let position = Position { id, chain: Chain(77), log_time: LogTime(5) };
@@ -386,7 +386,7 @@ fn a_snapshot_of_another_cluster_is_not_installed() {
     rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, 4711))));
     rig.settle();
     assert_eq!((rig.replicas[2].store().applied(), rig.discarded, rig.warnings.len()), (Index(1), 1, 1));
-    // The file with which a cluster was restored only marks its members (C-42).
+    // The file from which a cluster was restored has backup marks in place of disk ids (C-42).
     let mut state = restored(&rig, position, 5);
     state.format.members.iter_mut().for_each(|member| member.incarnation = Incarnation(77));
     rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, 4711))));
@@ -399,7 +399,7 @@ fn a_snapshot_of_another_cluster_is_not_installed() {
     );
 }
 
-/// The whole way: a follower that was away is sent to the leader's snapshot, takes its state, and goes on with entries.
+/// End to end: a follower that was disconnected fetches the leader's snapshot, installs it, and continues with entries.
 #[test]
 fn a_follower_that_was_away_too_long_fetches_a_snapshot() {
     let mut rig = led_with(3, 3_000);

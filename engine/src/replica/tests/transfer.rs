@@ -1,4 +1,4 @@
-//! C-39 as clients see it: who asks is answered, and writes wait for the next leader.
+//! Leadership transfer as clients see it: the request is answered, and writes wait for the next leader (C-39).
 
 use super::*;
 use crate::replica::NotLed;
@@ -24,7 +24,7 @@ fn c39_the_asker_hears_who_leads_and_writes_that_waited_are_sent_there() {
     let redirected = WriteResult::NotExecuted { reason: Reason::NotLeader, leader: Some(NodeId(2)) };
     assert!(done.contains(&Completion::Write { reply_to: reply_to(2), result: redirected, credit: true }), "{done:?}");
     assert!(!rig.replicas[0].is_handing_over());
-    // Now it is node 2 that can let another one lead.
+    // Now node 2 is the leader and can transfer leadership.
     rig.ask(0, lead(3, None));
     assert_eq!(rig.take_done(), [led(3, Err(NotLed::NotLeader(Some(NodeId(2)))))]);
     rig.ask(2, lead(4, Some(2)));
@@ -36,7 +36,7 @@ fn c39_who_cannot_lead_is_not_asked_to() {
     let mut rig = Rig::led(3);
     rig.ask(0, lead(1, Some(9)));
     assert_eq!(rig.take_done(), [led(1, Err(NotLed::NoMember))]);
-    // Of an older version: it would not hear.
+    // An older version would not understand TIMEOUT_NOW.
     for node in [1, 2] {
         let hello = protocol::format::Hello { feature_level: 0, ..rig.replicas[node].hello() };
         rig.replicas[0].step(rig.now, Input::Connected(hello));
@@ -46,7 +46,7 @@ fn c39_who_cannot_lead_is_not_asked_to() {
     rig.done.clear();
     rig.ask(0, lead(2, None));
     assert_eq!(rig.take_done(), [led(2, Err(NotLed::OldVersion))]);
-    // The other two are gone: nobody takes over, and this node can stop at once.
+    // The other two nodes are gone, so there is no successor and this node can stop at once.
     for node in [1, 2] {
         rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(node)));
     }
@@ -55,7 +55,7 @@ fn c39_who_cannot_lead_is_not_asked_to() {
     assert!(!rig.replicas[0].is_handing_over());
 }
 
-/// A node that stops does not lead again, and one that is alone stops at once.
+/// A stopping node does not become the leader again, and a node without peers stops at once.
 #[test]
 fn c39_who_stops_is_not_elected_by_a_transfer() {
     let mut rig = Rig::led(3);
@@ -64,7 +64,7 @@ fn c39_who_stops_is_not_elected_by_a_transfer() {
     rig.ask(0, lead(1, Some(1)));
     rig.pass(Span::millis(100));
     assert!(!rig.leads(1));
-    // Its connection ends with its process: nobody is waited for.
+    // The target's connection closes when its process exits, so the transfer does not wait for it.
     rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(1)));
     rig.settle();
     assert!(rig.leads(0) && !rig.replicas[0].is_handing_over());
