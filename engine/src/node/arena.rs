@@ -1,4 +1,4 @@
-//! Memory for small bodies that came over a socket, until their entries leave memory.
+//! An arena for small request and entry bodies read from sockets. The bodies stay in it until their entries are dropped.
 
 use std::collections::VecDeque;
 
@@ -6,24 +6,24 @@ use bytes::{Bytes, BytesMut};
 
 use crate::limits::{ARENA_BLOCKS_MAX, ARENA_BYTES, COPIED_COMMAND_BYTES_MAX};
 
-/// Blocks that are looked at before another one is allocated: the oldest are free first, unless somebody holds on to one.
+/// The number of oldest blocks checked for reuse before a new one is allocated. The oldest blocks usually become free first.
 const LOOKS: usize = 4;
 
-/// One thread's: bytes lie one behind the other in blocks of [`ARENA_BYTES`]. A block whose contents were all dropped, by
-/// whichever threads, is filled again.
+/// A per-thread arena that stores bodies consecutively in blocks of [`ARENA_BYTES`]. A block is reused once all its contents have been
+/// dropped, on any thread.
 #[derive(Debug, Default)]
 pub struct Arena {
-    /// Being filled.
+    /// The block being filled.
     block: Option<BytesMut>,
-    /// Filled, oldest first; each knows whether anything in it is held.
+    /// The full blocks, oldest first. Each block's reference count shows whether it is still in use.
     filled: VecDeque<BytesMut>,
-    /// Blocks that were begun since the arena settled last.
+    /// The number of blocks started since the last call to [`Arena::settle`].
     begun: usize,
 }
 
 impl Arena {
-    /// Copies bytes out of a read buffer: small ones into a block, so that they pin neither the buffer nor an allocation
-    /// of their own (C-27).
+    /// Copies bytes out of a read buffer. Small bodies go into a block, so that they neither pin the buffer nor need their own
+    /// allocation (C-27).
     pub fn keep(&mut self, bytes: &[u8]) -> Bytes {
         if bytes.len() > COPIED_COMMAND_BYTES_MAX {
             return Bytes::copy_from_slice(bytes);
@@ -38,7 +38,7 @@ impl Arena {
         kept
     }
 
-    /// Call it about once a second: of the blocks that lie free, as many stay as were begun since the last call, and one.
+    /// Releases surplus free blocks. Keeps one more than were started since the last call. Call this about once a second.
     pub fn settle(&mut self) {
         let most = std::mem::take(&mut self.begun) + 1;
         let mut free = 0;
@@ -49,12 +49,12 @@ impl Arena {
         });
     }
 
-    /// Keeps nothing: blocks are freed when the last of what lies in them is dropped.
+    /// Gives up all blocks. Each block is freed when its last body is dropped.
     pub fn release(&mut self) {
         *self = Arena::default();
     }
 
-    /// A block to fill, in the place of one that is full.
+    /// Replaces the full block with a reused or newly allocated one.
     #[cold]
     fn next(&mut self, full: Option<BytesMut>) -> BytesMut {
         self.begun += 1;
@@ -68,7 +68,7 @@ impl Arena {
     }
 }
 
-/// Whether nothing in it is held; then all of it can be filled.
+/// Whether the block has no live bodies, and so can be reused in full.
 fn is_free(block: &mut BytesMut) -> bool {
     block.try_reclaim(ARENA_BYTES)
 }
@@ -77,7 +77,7 @@ fn is_free(block: &mut BytesMut) -> bool {
 mod tests {
     use super::*;
 
-    /// Bytes of which so many fill a block.
+    /// A body that fills 1/32 of a block.
     const PART: [u8; ARENA_BYTES / 32] = [7; ARENA_BYTES / 32];
 
     fn fill(arena: &mut Arena) -> Vec<Bytes> {

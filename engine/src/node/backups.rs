@@ -1,6 +1,6 @@
-//! Snapshots that clients are fetching. Newer ones may take their place on the disk meanwhile: they stay readable for a
-//! moment after the last bytes were sent, so that a client whose connection broke can go on where it was, even before this side
-//! has noticed the end of the old connection. Until then they take room on the disk.
+//! Keeps the snapshot files that clients are fetching open, even if newer snapshots replace them on disk. A file stays readable for a short
+//! time after its last chunk was sent, so that a client can resume after a broken connection, even before this node has noticed the
+//! break. The file uses disk space until it is closed.
 
 use std::sync::Arc;
 
@@ -10,20 +10,20 @@ use crate::limits;
 use crate::snapshot::Serving;
 use crate::time::{Span, Time};
 
-/// The files, at most as many as clients may fetch at a time.
+/// The open backup files, at most [`limits::BACKUPS_SERVED_MAX`].
 #[derive(Debug, Default)]
 pub(super) struct Backups {
-    /// The one that was read last comes last; with the time at which each is closed.
+    /// The files with their closing times, the most recently read last.
     files: Vec<(Time, Arc<Serving>)>,
 }
 
 impl Backups {
-    /// The one that ends at `index`.
+    /// The open snapshot that ends at `index`.
     pub(super) fn find(&self, index: Index) -> Option<Arc<Serving>> {
         self.files.iter().map(|(_, file)| file).find(|file| file.summary().position.id.index == index).cloned()
     }
 
-    /// Bytes of `file` were sent. Also after the last ones, which may be lost on their way.
+    /// Keeps `file` open after a chunk was sent. Call this for the last chunk too, because it may be lost in transit.
     pub(super) fn note(&mut self, now: Time, file: &Arc<Serving>) {
         self.files.retain(|(_, other)| other.summary() != file.summary());
         self.files.push((now + Span::millis(limits::BACKUP_RESUME_MS), file.clone()));
@@ -32,7 +32,7 @@ impl Backups {
         }
     }
 
-    /// Closes those that nobody reads. Returns when the next one is due.
+    /// Closes the idle files. Returns the next closing time.
     pub(super) fn expire(&mut self, now: Time) -> Time {
         self.files.retain(|(until, _)| *until > now);
         self.files.first().map_or(Time::NEVER, |(until, _)| *until)

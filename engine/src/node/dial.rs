@@ -1,39 +1,39 @@
-//! When to try the next connection to a peer: soon at first, then less often, never in step with others.
+//! Schedules connection attempts to a peer, with exponential backoff and jitter.
 
 use crate::limits;
 use crate::random::SplitMix64;
 use crate::time::{Span, Time};
 
-/// The attempts to reach one peer.
+/// The retry state for connecting to one peer.
 #[derive(Debug)]
 pub struct Dial {
-    /// `host:port`, and where else the peer may be.
+    /// The peer's possible addresses, each as `host:port`.
     addresses: Vec<String>,
-    /// Which of them is tried next.
+    /// The index of the address to try next.
     next: usize,
-    /// The next attempt; [`Time::NEVER`] while one is under way or a connection is open.
+    /// The time of the next attempt, or [`Time::NEVER`] while an attempt is in progress or a connection is open.
     due: Time,
-    /// What the next failure will wait, before jitter.
+    /// The delay after the next failure, before jitter.
     delay: Span,
-    /// The last attempt came to nothing.
+    /// The last attempt failed.
     has_failed: bool,
-    /// The other side dials first: this one waits so much longer.
+    /// An extra delay that lets the peer dial first.
     yields: Span,
-    /// State of a small generator (SplitMix64): only spreads attempts.
+    /// The random number generator for jitter.
     random: SplitMix64,
 }
 
-/// An attempt that begins.
+/// A connection attempt.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Attempt {
-    /// `host:port`: numbers, or a name to be looked up first.
+    /// The address as `host:port`, where the host is an IP address or a name to resolve.
     pub address: String,
-    /// The address that was found last led nowhere: another one, if the name has several.
+    /// The previous attempt failed, so another IP address should be tried if the name has several.
     pub again: bool,
 }
 
 impl Dial {
-    /// The first attempt is due at once, or when the other side should have dialled (`yields`).
+    /// Creates the state. The first attempt is due at once or, with `yields`, after the peer has had time to dial.
     pub fn new(now: Time, address: String, yields: bool, seed: u64) -> Dial {
         let (delay, random) = (Span::millis(limits::PEER_RETRY_MS_MIN), SplitMix64::new(seed));
         let yields = if yields { Span::millis(limits::PEER_YIELD_MS) } else { Span::ZERO };
@@ -41,14 +41,14 @@ impl Dial {
         Dial { addresses, next: 0, due: now + yields, delay, has_failed: false, yields, random }
     }
 
-    /// These are the peer's addresses from now on; the first that leads to it is taken.
+    /// Replaces the peer's addresses. They are tried in order until one works.
     pub fn set_addresses(&mut self, addresses: Vec<String>) {
         if self.addresses != addresses {
             (self.addresses, self.next, self.has_failed) = (addresses, 0, false);
         }
     }
 
-    /// Whether the attempt under way goes to the first address.
+    /// Whether the current attempt uses the first address.
     pub fn is_at_first_address(&self) -> bool {
         self.next == 0
     }
@@ -58,44 +58,44 @@ impl Dial {
         self.due
     }
 
-    /// Whether it is.
+    /// Whether the next attempt is due at `now`.
     pub fn is_due(&self, now: Time) -> bool {
         self.due <= now
     }
 
-    /// An attempt begins; [`Dial::failed`] or [`Dial::succeeded`] must follow.
+    /// Starts an attempt. A call to [`Dial::failed`] or [`Dial::succeeded`] must follow.
     pub fn start(&mut self) -> Attempt {
         self.due = Time::NEVER;
         Attempt { address: self.addresses[self.next].clone(), again: self.has_failed }
     }
 
-    /// The next attempt follows later than the last time.
+    /// Records a failed attempt, and schedules one to the next address with a longer delay.
     pub fn failed(&mut self, now: Time) {
         self.next = (self.next + 1) % self.addresses.len();
         self.has_failed = true;
         self.wait(now);
     }
 
-    /// The peer is there, and one side refuses the other.
+    /// Schedules the next attempt after the peer was reached but one side refused the other.
     pub fn refused(&mut self, now: Time) {
         self.delay = Span::millis(limits::PEER_REFUSED_RETRY_MS);
         self.has_failed = true;
         self.due = now + self.jittered();
     }
 
-    /// Nothing changes soon: the next attempt has time.
+    /// Schedules the next attempt after a long delay, because no change is expected soon.
     pub fn rest(&mut self, now: Time) {
         self.delay = Span::millis(limits::PEER_CHECK_MS);
         self.due = now + self.jittered();
     }
 
-    /// An open connection was lost: try soon.
+    /// Schedules an early attempt after an open connection was lost.
     pub fn lost(&mut self, now: Time) {
         self.delay = Span::millis(limits::PEER_RETRY_MS_MIN);
         self.wait(now);
     }
 
-    /// A connection is open.
+    /// Records that a connection is open, and resets the backoff.
     pub fn succeeded(&mut self) {
         self.due = Time::NEVER;
         self.delay = Span::millis(limits::PEER_RETRY_MS_MIN);
@@ -107,7 +107,7 @@ impl Dial {
         self.delay = Span(self.delay.times(2).0.min(Span::millis(limits::PEER_RETRY_MS_MAX).0));
     }
 
-    /// The delay, less up to a quarter.
+    /// The delay, reduced by a random amount of up to a quarter.
     fn jittered(&mut self) -> Span {
         Span(self.delay.0 - self.random.below(self.delay.0 / 4))
     }

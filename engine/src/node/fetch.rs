@@ -1,5 +1,5 @@
-//! Fetching another node's snapshot: say HELLO, ask what file it is, pull it, load it. Frame in, frame out; the caller has the
-//! connection. Whatever goes wrong is told to the replica, and what was received stays: the next attempt goes on behind it.
+//! Fetches another node's snapshot: sends HELLO, requests the file's size and hash, downloads the file and loads it. The caller owns the
+//! connection and passes frames in and out. Failures are reported to the replica. Received bytes are kept, and the next attempt resumes after them.
 
 use std::fmt;
 
@@ -15,28 +15,28 @@ use crate::replica::{FetchSnapshot, Input};
 use crate::snapshot::{Loading, Offer, Progress, Receiving, Summary};
 use crate::time::{Span, Time};
 
-/// Chunks that are asked for and not here: keeps a link busy while the receiver writes.
+/// The maximum number of outstanding chunk requests, which keep the link busy while the receiver writes.
 const CHUNKS_ASKED_MAX: u64 = limits::SNAPSHOT_FETCH_BYTES_MAX / limits::SNAPSHOT_CHUNK_BYTES_MAX as u64;
 
 /// The bytes that a key takes in memory beyond those in a file, rounded up.
 const KEY_OVERHEAD_BYTES: u64 = 64;
 
-/// What is to be fetched, and from whom.
+/// A snapshot to fetch, and its source.
 #[derive(Clone, Debug)]
 pub struct Wanted {
-    /// Who has offered it.
+    /// The node that offered the snapshot.
     from: NodeId,
     /// This node's HELLO on the connection.
     hello: Hello,
-    /// The file's hash is known once the other side has described it.
+    /// The offered snapshot. Its hash is known only after the sender has described the file.
     offer: Offer,
-    /// A state that would take more bytes is stored, and not loaded.
+    /// A snapshot that would need more bytes of memory than this is stored but not loaded.
     memory_max: u64,
 }
 
 /// Fetches one snapshot at a time.
 pub struct SnapshotFetcher {
-    /// Bytes of the file that are asked for in one frame.
+    /// The number of bytes requested per frame.
     chunk_bytes: usize,
     active: Option<Active>,
     /// Frames for the connection, in order.
@@ -46,29 +46,29 @@ pub struct SnapshotFetcher {
 struct Active {
     wanted: Wanted,
     stage: Step,
-    /// Given up when nothing arrives until then.
+    /// The fetch fails if no frame arrives before this time.
     deadline: Time,
 }
 
 enum Step {
     /// There is no connection yet.
     Connecting,
-    /// The answer to HELLO is missing.
+    /// Waiting for the reply to HELLO.
     Greeting,
-    /// What file it is was asked.
+    /// Waiting for the file's size and hash.
     Describing,
-    /// What an earlier attempt left is being checked. When the other side has heard from this one last.
+    /// Verifying the partial file of an earlier attempt. Holds the time of the last request to the sender.
     Resuming(Receiving, Time),
-    /// Bytes come; all up to this offset are asked for.
+    /// Receiving chunks. All bytes up to this offset have been requested.
     Pulling(Receiving, u64),
-    /// All bytes are here and durable; the state is being made of them. The connection is needed no more.
+    /// The file is complete and durable, and the state is being loaded from it. The connection is no longer needed.
     Loading(Box<Loading>, Summary),
-    /// All bytes are here and durable, and their state does not fit into memory.
+    /// The file is complete and durable, but its state does not fit into memory.
     Stored,
 }
 
 impl Wanted {
-    /// As the replica wants it; `hello` is what it says to peers.
+    /// Converts the replica's request. `hello` is the HELLO that the replica sends to peers.
     pub fn new(wanted: &FetchSnapshot, hello: Hello) -> Wanted {
         let FetchSnapshot { from, last, chain, bytes, memory_max, .. } = *wanted;
         let offer = Offer { last, chain, bytes, hash: None };
@@ -81,33 +81,33 @@ impl SnapshotFetcher {
         SnapshotFetcher { chunk_bytes, active: None, output: Vec::new() }
     }
 
-    /// Begins; what is under way is given up for it. The caller connects, and then calls [`SnapshotFetcher::connected`].
+    /// Starts a fetch, abandoning any fetch in progress. The caller connects, and then calls [`SnapshotFetcher::connected`].
     pub fn begin(&mut self, now: Time, wanted: Wanted) {
         self.output.clear();
         let deadline = now + Span::millis(limits::PEER_GREETING_MS);
         self.active = Some(Active { wanted, stage: Step::Connecting, deadline });
     }
 
-    /// The connection is open.
+    /// Queues the HELLO once the connection is open.
     pub fn connected(&mut self) {
         let Some(active) = &mut self.active else { return };
         active.wanted.hello.encode(&mut self.output);
         active.stage = Step::Greeting;
     }
 
-    /// The connection has ended, or there is none. Ignored once it is not needed any more.
+    /// Fails the fetch because the connection has closed or could not be opened. Does nothing if the connection is no longer needed.
     pub fn disconnected(&mut self, why: &str, shared: &mut Shared) {
         if let Some(active) = self.active.take_if(|active| active.needs_connection()) {
             self.fail(&active.wanted, why, shared);
         }
     }
 
-    /// Whether the connection is to stay open.
+    /// Whether the connection must stay open.
     pub fn needs_connection(&self) -> bool {
         self.active.as_ref().is_some_and(Active::needs_connection)
     }
 
-    /// The largest frame that may come now.
+    /// The maximum size of the next incoming frame.
     pub fn frame_bytes_max(&self) -> usize {
         match &self.active {
             Some(Active { stage: Step::Greeting, .. }) => Hello::FRAME_BYTES_MAX,
@@ -115,19 +115,19 @@ impl SnapshotFetcher {
         }
     }
 
-    /// Frames to be sent; they are not given twice.
+    /// Removes and returns the frames to send.
     pub fn take_output(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.output)
     }
 
-    /// A frame has come.
+    /// Handles an incoming frame.
     pub fn receive(&mut self, now: Time, frame: &Frame<'_>, shared: &mut Shared) {
         let Some(Active { mut wanted, stage, .. }) = self.active.take() else { return };
         let stage = self.take_frame(now, &mut wanted, stage, frame, shared);
         self.go_on(now, wanted, stage, shared);
     }
 
-    /// Checks or loads one block, or gives up. Returns when to call this again.
+    /// Verifies or loads one block, or fails the fetch on a timeout. Returns when to call this again.
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
         match self.active.take() {
             Some(Active { wanted, stage: Step::Resuming(receiving, heard), .. }) => {
@@ -142,7 +142,7 @@ impl SnapshotFetcher {
                 Ok(_) => self.go_on(now, wanted, Ok(Step::Loading(loading, summary)), shared),
                 Err(error) => self.go_on(now, wanted, Err(error.to_string()), shared),
             },
-            Some(active) if now >= active.deadline => self.fail(&active.wanted, "it was silent for too long", shared),
+            Some(active) if now >= active.deadline => self.fail(&active.wanted, "the sender timed out", shared),
             waiting => self.active = waiting,
         }
         match &self.active {
@@ -180,13 +180,13 @@ impl SnapshotFetcher {
                 shared.recorder.add(Counter::SnapshotBytesReceived, chunk.bytes.len() as u64);
                 self.pull(wanted, receiving, asked, shared)
             }
-            Step::Connecting | Step::Resuming(..) => Err("it sent what was not asked for".to_owned()),
+            Step::Connecting | Step::Resuming(..) => Err("it sent data that was not requested".to_owned()),
             Step::Loading(..) | Step::Stored => Ok(stage),
         }
     }
 
-    /// Checks one block of what an earlier attempt left; then asks for the rest. Meanwhile the other side is asked again what
-    /// file it is, or it would take this one for gone: a large part takes longer to check than a sender waits.
+    /// Verifies one block of an earlier attempt's partial file, and requests the rest after the last block. Verifying a large file takes longer
+    /// than the sender's idle timeout, so the request for the file's description is repeated as a keep-alive.
     fn resume(
         &mut self,
         now: Time,
@@ -205,12 +205,12 @@ impl SnapshotFetcher {
         if offset > 0 {
             crate::mark!("node: transfer resumed");
             shared.recorder.add(Counter::SnapshotBytesKept, offset);
-            info!("{offset} bytes of the snapshot at index {} are here already", wanted.offer.last.index);
+            info!("{offset} bytes of the snapshot at index {} were kept from an earlier attempt", wanted.offer.last.index);
         }
         self.pull(wanted, receiving, offset, shared)
     }
 
-    /// Asks for more, as much as may be under way; finishes when all is there.
+    /// Requests more chunks, up to the limit of outstanding requests. Finishes the file once it is complete.
     fn pull(
         &mut self,
         wanted: &Wanted,
@@ -263,7 +263,7 @@ impl Active {
 }
 
 impl Wanted {
-    /// The other side is the node that made the offer, in this node's cluster.
+    /// Checks that the peer is the node that made the offer, and belongs to this node's cluster.
     fn check_greeting(&self, reply: HelloReply) -> Result<(), String> {
         let theirs = match reply {
             HelloReply::Accepted(hello) => hello,
@@ -279,7 +279,7 @@ impl Wanted {
         Ok(())
     }
 
-    /// The frame, if it is a part of the wanted file.
+    /// Decodes the frame, and checks that it is a chunk of the requested file.
     fn chunk<'a>(&self, frame: &Frame<'a>) -> Result<Chunk<'a>, String> {
         let Offer { last, hash, .. } = self.offer;
         match Transfer::decode(frame).map_err(text)? {

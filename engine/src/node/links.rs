@@ -1,5 +1,5 @@
-//! Connections between nodes: who dials whom, what their first frames decide, and which connection of a node counts (C-15, C-17,
-//! C-31). The caller has the connections themselves, each under a key.
+//! Manages connections between nodes: dialling, the HELLO handshake, and the choice of one active connection per peer (C-15, C-17,
+//! C-31). The caller owns the sockets, and identifies each by a key.
 //!
 //! ```text
 //!  this node dials:   Connecting --TCP answers, HELLO--> Asked --HELLO_REPLY--> Up
@@ -7,8 +7,8 @@
 //!                                                       and Doubted if it has refused this node lately
 //! ```
 //!
-//! Of two nodes that have no connection the one with the higher id dials at once, the other one a second later: it may be the only
-//! one that knows of the other. If their attempts cross, that of the higher id counts.
+//! When two nodes are not connected, the one with the higher id dials at once. The other dials a second later, because the first may not
+//! know about it. If both attempts succeed at the same time, the connection dialled by the higher id wins.
 
 mod originals;
 
@@ -26,33 +26,33 @@ use crate::replica::{Input, Replica};
 use crate::time::{Span, Time};
 use originals::{Claim, Probed};
 
-/// All connections of a node with others, by `K`.
+/// All of a node's peer connections, identified by keys of type `K`.
 #[derive(Debug)]
 pub struct Links<K> {
     own: NodeId,
     seed: u64,
     connections: BTreeMap<K, Connection>,
-    /// To the other members, by id, then to what `--join` names.
+    /// The routes to the other members, sorted by id, followed by those to the `--join` addresses.
     routes: Vec<Route<K>>,
-    /// As the cluster knows them.
+    /// The other members, as listed in the cluster's configuration.
     members: Vec<Member>,
-    /// As this node's settings name them, which may know better where they are.
+    /// The members in this node's settings, whose addresses may be more recent.
     configured: Vec<Member>,
     /// Processes that were checked against their member's recorded address, or wait for that (C-77).
     claims: Vec<Claim>,
 }
 
-/// Whom this node connects with.
+/// The destination of an outgoing connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
-    /// This node.
+    /// The node with this id.
     Node(NodeId),
-    /// Whoever is at this address of `--join`.
+    /// The node at the `--join` address with this index.
     Join(u16),
-    /// The same node, where it says that it is: the cluster knows another address of it, and takes this one only once somebody has
-    /// reached it there (C-37).
+    /// A connected node, at the new address that it advertises. The cluster records a new address only after a member has reached the
+    /// node there (C-37).
     Check(NodeId),
-    /// Whichever process answers at this member's recorded address: that one has the original disk (C-77).
+    /// The process that answers at this member's recorded address, which has the original disk (C-77).
     Original(NodeId),
 }
 
@@ -67,14 +67,14 @@ impl fmt::Display for Target {
     }
 }
 
-/// The way to another node.
+/// The dialling state and the active connection for one target.
 #[derive(Debug)]
 struct Route<K> {
     target: Target,
     dial: Dial,
     /// The admitted connection.
     connection: Option<K>,
-    /// The node has refused this one lately: it may do so again before a connection counts.
+    /// The peer has refused this node recently, so a new connection first waits for another refusal.
     is_doubted: bool,
     /// When the last attempt began.
     called: Time,
@@ -83,67 +83,67 @@ struct Route<K> {
 #[derive(Debug)]
 struct Connection {
     stage: Stage,
-    /// This node has dialled.
+    /// Whether this node dialled the connection.
     is_dialled: bool,
-    /// When one that is not up is given up; when it came up.
+    /// The handshake deadline or, once the connection is up, the time at which it came up.
     at: Time,
-    /// What the other side has said of itself.
+    /// The peer's HELLO.
     hello: Option<Hello>,
 }
 
-/// How far a connection is.
+/// The handshake stage of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// This node dials; TCP has not answered.
+    /// This node has dialled, and the TCP connection is not established yet.
     Connecting(Target),
-    /// This node has said HELLO; the answer is missing.
+    /// This node has sent HELLO and waits for the reply.
     Asked(Target),
-    /// Somebody has connected; the HELLO is missing.
+    /// An incoming connection has not sent its HELLO yet.
     Accepted,
-    /// The other side has said HELLO, and the answer waits for a probe of its recorded address (C-77).
+    /// The peer has sent HELLO, and the reply waits for a probe of the peer's recorded address (C-77).
     Held,
-    /// The other side has said HELLO and may refuse the answer.
+    /// The peer has sent HELLO and may still refuse this node's reply.
     Doubted,
     /// Admitted in both directions.
     Up(NodeId),
-    /// To be closed once all is sent.
+    /// The connection closes once its output is sent.
     Closing,
 }
 
-/// What the caller does with a connection.
+/// The action that the caller must take on a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict<K> {
-    /// Nothing more.
+    /// Keep the connection open and wait.
     Wait,
-    /// It carries Raft from now on. The other one is to be closed.
+    /// Use the connection for Raft from now on, and close the connection that it replaces.
     Up {
-        /// With whom.
+        /// The peer.
         node: NodeId,
         /// A former connection of the same node.
         instead_of: Option<K>,
     },
-    /// It is to carry a snapshot, and is none of these any more.
+    /// Use the connection for a snapshot transfer. [`Links`] no longer tracks it.
     Snapshot(NodeId),
-    /// It ends when all is sent.
+    /// Close the connection once its output is sent.
     Close,
-    /// It ends at once.
+    /// Close the connection at once, for this reason.
     Drop(&'static str),
 }
 
-/// An answer, and what to do then.
+/// An optional reply to send, and the action to take afterwards.
 pub type Answered<K> = (Option<HelloReply>, Verdict<K>);
 
 /// A connection to be opened.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Call {
-    /// To whom.
+    /// The destination.
     pub target: Target,
-    /// Where.
+    /// The address to dial.
     pub attempt: Attempt,
 }
 
 impl<K: Copy + Ord> Links<K> {
-    /// A node without connections. `configured`: the members of its settings; `join`: addresses at which it looks for a cluster.
+    /// Creates the state without connections. `configured` are the members in the node's settings, and `join` the `--join` addresses.
     pub fn new(own: NodeId, configured: Vec<Member>, join: &[String], seed: u64) -> Self {
         let (connections, routes, members) = (BTreeMap::new(), Vec::new(), Vec::new());
         let mut links = Self { own, seed, connections, routes, members, configured, claims: Vec::new() };
@@ -153,12 +153,12 @@ impl<K: Copy + Ord> Links<K> {
         links
     }
 
-    /// These are the members from now on; this node may be among them.
+    /// Replaces the member list, which may include this node.
     pub fn set_members(&mut self, now: Time, members: &[Member]) {
         self.members = members.iter().filter(|member| member.id != self.own).cloned().collect();
         self.forget_strangers();
         for member in self.members.clone() {
-            // If all have moved at once, nobody can tell the cluster.
+            // Also try the address in the settings: if all nodes move at once, the configuration has no working address.
             let configured = self.configured.iter().find(|configured| configured.id == member.id);
             let configured = configured.map(|configured| &configured.peer_address);
             let mut addresses = vec![member.peer_address.clone()];
@@ -170,7 +170,7 @@ impl<K: Copy + Ord> Links<K> {
         }
     }
 
-    /// The next connection that is to be opened now. [`Links::dialled`] or [`Links::dial_failed`] must follow.
+    /// The next connection to open now, if any. A call to [`Links::dialled`] or [`Links::dial_failed`] must follow.
     pub fn call(&mut self, now: Time) -> Option<Call> {
         let has_cluster = self.has_cluster();
         let route = self.routes.iter_mut().find(|route| route.wants_call(has_cluster) && route.dial.is_due(now))?;
@@ -178,7 +178,7 @@ impl<K: Copy + Ord> Links<K> {
         Some(Call { target: route.target, attempt: route.dial.start() })
     }
 
-    /// No connection could be opened.
+    /// Records that a connection attempt failed.
     pub fn dial_failed(&mut self, now: Time, target: Target) {
         if let Some(route) = self.route(target) {
             route.dial.failed(now);
@@ -188,17 +188,17 @@ impl<K: Copy + Ord> Links<K> {
         }
     }
 
-    /// One is being opened.
+    /// Registers an outgoing connection that is being opened.
     pub fn dialled(&mut self, now: Time, key: K, target: Target) {
         self.add(now, key, Stage::Connecting(target), true);
     }
 
-    /// Somebody has connected.
+    /// Registers an incoming connection.
     pub fn accepted(&mut self, now: Time, key: K) {
         self.add(now, key, Stage::Accepted, false);
     }
 
-    /// TCP has answered: this is to be said first.
+    /// Records that an outgoing TCP connection is established. Returns the HELLO to send.
     pub fn connected(&mut self, key: K, replica: &Replica) -> Option<Hello> {
         let connection = self.connections.get_mut(&key)?;
         let Stage::Connecting(target) = connection.stage else { return None };
@@ -206,17 +206,17 @@ impl<K: Copy + Ord> Links<K> {
         Some(match target {
             Target::Node(node) => replica.hello_to(node),
             Target::Join(_) => replica.hello(),
-            // Asks without taking the place of the connection that counts.
+            // The snapshot purpose lets a probe get a reply without replacing the active connection.
             Target::Check(_) | Target::Original(_) => Hello { purpose: Purpose::Snapshot, ..replica.hello() },
         })
     }
 
-    /// How far the connection is.
+    /// The handshake stage of the connection.
     pub fn stage(&self, key: K) -> Option<Stage> {
         self.connections.get(&key).map(|connection| connection.stage)
     }
 
-    /// The node's connection.
+    /// The active connection to `node`.
     pub fn of(&self, node: NodeId) -> Option<K> {
         self.routes.iter().find(|route| route.target == Target::Node(node)).and_then(|route| route.connection)
     }
@@ -229,9 +229,9 @@ impl<K: Copy + Ord> Links<K> {
         })
     }
 
-    /// The HELLO of a node that has connected.
+    /// Handles the HELLO of an incoming connection.
     pub fn hello(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> Answered<K> {
-        // A HELLO may be waiting before the process's first turn, and the check for copies needs the recorded addresses (C-77).
+        // A HELLO may arrive before the event loop's first iteration, and the check for copies needs the recorded addresses (C-77).
         if let Some(raft) = replica.raft().filter(|_| self.members.is_empty()) {
             self.set_members(now, &Vec::from_iter(raft.configuration().members().cloned()));
         }
@@ -279,7 +279,7 @@ impl<K: Copy + Ord> Links<K> {
         (Some(answer), self.up(now, key, hello, replica))
     }
 
-    /// The answer to this node's own HELLO.
+    /// Handles the reply to this node's HELLO.
     pub fn answer(&mut self, now: Time, key: K, answer: HelloReply, replica: &mut Replica) -> Answered<K> {
         let Some(Stage::Asked(asked)) = self.stage(key) else { return (None, Verdict::Wait) };
         match asked {
@@ -292,7 +292,7 @@ impl<K: Copy + Ord> Links<K> {
             HelloReply::Refused(refusal) => return (None, self.turned_away(now, key, &refusal, replica)),
         };
         if let Err(refusal) = self.refuse_copy(&hello).and_then(|()| check_answer(asked, &hello, replica)) {
-            // The other side has taken this node for a peer: it is told why that ends.
+            // The peer has already admitted this node, so send it the reason for closing.
             let connection = self.connections.get_mut(&key).expect("it has a stage");
             connection.stage = Stage::Closing;
             if let Some(route) = self.route(asked) {
@@ -308,15 +308,15 @@ impl<K: Copy + Ord> Links<K> {
             return (None, Verdict::Drop(why));
         }
         if self.is_surplus(now, key, &hello, replica).is_some() {
-            return (None, Verdict::Drop("another connection counts"));
+            return (None, Verdict::Drop("another connection to this node is active"));
         }
         if let Some(route) = self.route(asked) {
-            route.dial.lost(now); // again when nobody is connected any more
+            route.dial.lost(now); // a `--join` address is dialled again when no peer is connected
         }
         (None, self.up(now, key, hello, replica))
     }
 
-    /// Somebody has answered where a connected node says that it is.
+    /// Handles the reply to a probe of the new address that a connected node advertises.
     fn checked(&mut self, now: Time, node: NodeId, answer: &HelloReply, replica: &mut Replica) -> Verdict<K> {
         let known = self.of(node).and_then(|key| self.connections.get(&key)).and_then(|up| up.hello.clone());
         let is_it = |known: &Hello| match answer {
@@ -334,16 +334,16 @@ impl<K: Copy + Ord> Links<K> {
                 }
             }
         }
-        Verdict::Drop("it has answered")
+        Verdict::Drop("the probe is complete")
     }
 
-    /// What follows the HELLO of a doubted node is no refusal, or has not come in time.
+    /// Admits a connection in [`Stage::Doubted`], because its next frame is not a refusal or has not arrived in time.
     pub fn trusted(&mut self, now: Time, key: K, replica: &mut Replica) -> Verdict<K> {
         let hello = self.connections.get_mut(&key).and_then(|connection| connection.hello.take());
         hello.map_or(Verdict::Wait, |hello| self.up(now, key, hello, replica))
     }
 
-    /// Decides a connection that [`Links::late`] has named.
+    /// Handles the timeout of a connection that [`Links::late`] has returned.
     pub fn time_out(&mut self, now: Time, key: K, replica: &mut Replica) -> Answered<K> {
         match self.connections.get_mut(&key) {
             // The other side has not refused this node again.
@@ -357,18 +357,18 @@ impl<K: Copy + Ord> Links<K> {
         }
     }
 
-    /// The other side has refused this node, at once or after this node's answer.
+    /// Handles the peer's refusal of this node's HELLO, or of this node's reply.
     pub fn turned_away(&mut self, now: Time, key: K, refusal: &Refusal, replica: &mut Replica) -> Verdict<K> {
         let Some(connection) = self.connections.get_mut(&key) else { return Verdict::Wait };
         let by = match (connection.stage, &connection.hello) {
             (Stage::Asked(target), _) => target,
             (Stage::Up(node), _) => Target::Node(node),
             (_, Some(hello)) => Target::Node(hello.node),
-            (_, None) => return Verdict::Drop("refused by somebody unknown"),
+            (_, None) => return Verdict::Drop("refused by an unknown node"),
         };
         self.closed(now, key, replica);
         if matches!(by, Target::Node(node) if self.of(node).is_some()) {
-            return Verdict::Drop("another connection counts");
+            return Verdict::Drop("another connection to this node is active");
         }
         if let Some(route) = self.route(by) {
             route.is_doubted = true;
@@ -384,7 +384,7 @@ impl<K: Copy + Ord> Links<K> {
         Verdict::Drop("it refuses this node")
     }
 
-    /// A connection has ended, or is to. Returns how far it was.
+    /// Removes a connection that has closed or is about to close. Returns its last stage.
     pub fn closed(&mut self, now: Time, key: K, replica: &mut Replica) -> Option<Stage> {
         let stage = self.connections.remove(&key)?.stage;
         match stage {
@@ -402,18 +402,18 @@ impl<K: Copy + Ord> Links<K> {
         Some(stage)
     }
 
-    /// Connections whose wait is over; each is for [`Links::time_out`].
+    /// The connections whose handshake deadline has passed. Pass each to [`Links::time_out`].
     pub fn late(&self, now: Time) -> Vec<K> {
         let is_late = |connection: &Connection| !matches!(connection.stage, Stage::Up(_)) && connection.at <= now;
         self.connections.iter().filter(|(_, connection)| is_late(connection)).map(|(key, _)| *key).collect()
     }
 
-    /// One that has said nothing is closed.
+    /// Removes a connection that was closed before its handshake.
     pub fn forget(&mut self, key: K) {
         self.connections.remove(&key);
     }
 
-    /// The oldest of those that have not been answered, if there are too many (C-26).
+    /// The oldest incoming connection that has no reply yet, if their number has reached the limit (C-26).
     pub fn surplus_stranger(&self) -> Option<K> {
         let strangers = || {
             self.connections.iter().filter(|(_, connection)| matches!(connection.stage, Stage::Accepted | Stage::Held))
@@ -422,7 +422,7 @@ impl<K: Copy + Ord> Links<K> {
         strangers().min_by_key(|(_, connection)| connection.at).map(|(key, _)| *key).filter(|_| is_full)
     }
 
-    /// When [`Links::call`] or [`Links::late`] has something next.
+    /// The next time at which [`Links::call`] or [`Links::late`] returns something.
     pub fn next_deadline(&self) -> Time {
         let has_cluster = self.has_cluster();
         let calls = |route: &&Route<K>| route.wants_call(has_cluster);
@@ -432,14 +432,14 @@ impl<K: Copy + Ord> Links<K> {
         dials.chain(late).min().unwrap_or(Time::NEVER)
     }
 
-    /// Admitted: from here on the connection carries Raft.
+    /// Makes an admitted connection the peer's active connection for Raft.
     fn up(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> Verdict<K> {
         if sabotage!(VoteReachesOtherDisk, replica.owes_other_disk(&hello), false) {
-            return Verdict::Drop("another disk of this node is owed the answer to a request for a vote");
+            return Verdict::Drop("a vote reply to another data directory of this node is still pending");
         }
         let (node, target) = (hello.node, Target::Node(hello.node));
         if self.route(target).is_none() {
-            // It belongs to the cluster, and this node is behind (C-30). It says itself where it is.
+            // The peer belongs to the cluster, and this node's configuration is behind (C-30). Use the address that the peer advertises.
             let address = hello.initial_members.iter().find(|member| member.id == node);
             let address = address.map(|member| member.peer_address.clone()).unwrap_or_default();
             self.add_route(target, &address, now);
@@ -461,7 +461,7 @@ impl<K: Copy + Ord> Links<K> {
         Verdict::Up { node, instead_of }
     }
 
-    /// The node says that it is elsewhere than the cluster thinks: it is looked for there.
+    /// Schedules a probe of the peer's advertised address if its addresses differ from those in the configuration.
     fn check_address(&mut self, now: Time, hello: &Hello) {
         let places = |member: &Member| (member.client_address.clone(), member.peer_address.clone());
         let said = hello.initial_members.iter().find(|member| member.id == hello.node);
@@ -472,7 +472,7 @@ impl<K: Copy + Ord> Links<K> {
         }
     }
 
-    /// Why the node's other connection counts and not this one, if so.
+    /// The reason to keep the peer's existing connection instead of this one, if any.
     fn is_surplus(&self, now: Time, key: K, hello: &Hello, replica: &Replica) -> Option<&'static str> {
         let old = self.of(hello.node).and_then(|key| self.connections.get(&key))?;
         let new = self.connections.get(&key)?;
@@ -481,11 +481,11 @@ impl<K: Copy + Ord> Links<K> {
             // A stray disk does not take the place of a member's (C-31).
             let is_member = |hello: &Hello| replica.is_member(hello.node, hello.incarnation);
             let is_stray = is_member(known) && !is_member(hello);
-            return sabotage!(StrayTakesPlace, is_stray, false).then_some("another disk of this node is connected");
+            return sabotage!(StrayTakesPlace, is_stray, false).then_some("this node is already connected with another data directory");
         }
         let of_higher = |connection: &Connection| connection.is_dialled == (self.own > hello.node);
         let have_crossed = now.since(old.at) < Span::millis(limits::PEER_CROSSING_MS);
-        (have_crossed && of_higher(old) && !of_higher(new)).then_some("the attempts to connect have crossed")
+        (have_crossed && of_higher(old) && !of_higher(new)).then_some("both nodes connected at the same time")
     }
 
     fn add(&mut self, now: Time, key: K, stage: Stage, is_dialled: bool) {
@@ -508,7 +508,7 @@ impl<K: Copy + Ord> Links<K> {
         self.routes.iter_mut().find(|route| route.target == target)
     }
 
-    /// Who belongs to the cluster no more, or not yet as far as this node knows, is remembered as long as it is connected.
+    /// Removes the routes to nodes that are neither members nor connected, and the probes that are no longer needed.
     fn forget_strangers(&mut self) {
         let Self { routes, members, .. } = self;
         let is_connected = |node| {
@@ -526,7 +526,7 @@ impl<K: Copy + Ord> Links<K> {
         routes.retain(|_| stay.next().expect("one for each"));
     }
 
-    /// Some node is connected: the addresses of `--join` are not needed.
+    /// Whether any peer is connected, in which case the `--join` addresses are not needed.
     fn has_cluster(&self) -> bool {
         self.routes.iter().any(|route| route.connection.is_some())
     }

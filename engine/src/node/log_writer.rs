@@ -1,5 +1,5 @@
-//! The log's writer: what is queued joins a group, a group costs one sync, and what waits for a sync leaves after it (C-10). Then the
-//! files go that durable snapshots cover (C-5). A full disk is waited for (C-41); after any other error the process ends (C-6).
+//! The log writer. Queued appends form a group that costs one sync, and messages that depend on the sync are sent after it (C-10). Log files
+//! covered by durable snapshots are then removed (C-5). On a full disk the writer waits (C-41); on any other error the process exits (C-6).
 
 use protocol::{Entry, Position};
 
@@ -8,25 +8,25 @@ use crate::raft::Append;
 use crate::time::{Span, Time};
 use crate::wal::{Preparer, Synced, Wal, WalError, WriteStats};
 
-/// Writes what Raft wants to be durable. All of it is called on one thread.
+/// Makes Raft's appends durable, in groups. All methods are called on one thread.
 #[derive(Debug)]
 pub struct LogWriter {
     wal: Wal,
     /// Bytes of entries in the group.
     bytes: usize,
-    /// Where the log may be cut off once the group is durable.
+    /// The position up to which the log may be compacted once the group is durable.
     compact: Option<Position>,
-    /// The group restarts the log: nothing is cut off before that is durable.
+    /// The group restarts the log at a new base, so nothing is compacted until the group is durable.
     restarts: bool,
 }
 
 impl LogWriter {
-    /// A writer without a group.
+    /// Creates a writer with an empty group.
     pub fn new(wal: Wal) -> LogWriter {
         LogWriter { wal, bytes: 0, compact: None, restarts: false }
     }
 
-    /// The append joins the group; nothing is written yet. An error means a broken rule.
+    /// Adds an append to the group without writing it. An error means that an invariant of the log was violated.
     pub fn join(&mut self, append: &Append) -> Result<(), WalError> {
         let Append { hard_state, format, base, entries, compact, .. } = append;
         self.wal.push(*hard_state, format.as_ref(), &[])?;
@@ -40,20 +40,20 @@ impl LogWriter {
         Ok(())
     }
 
-    /// The group is as large as one sync should carry.
+    /// Whether the group has reached the size limit for one sync.
     pub fn is_full(&self) -> bool {
         self.bytes >= limits::WAL_GROUP_BYTES_MAX
     }
 
-    /// Makes the group durable. Without space it stays, and others may join it: commit again later.
+    /// Makes the group durable. If the disk is full, the group is kept and can still grow; call this again later.
     pub fn commit(&mut self) -> Result<Synced, WalError> {
         let synced = self.wal.commit()?;
         (self.bytes, self.restarts) = (0, false);
         Ok(synced)
     }
 
-    /// What a durable snapshot covers leaves: at most one file, so that the next group does not wait long. To be called after a
-    /// commit, and while the next one waits for space.
+    /// Removes at most one log file that a durable snapshot covers, so that the next group does not wait long. Call this after a
+    /// commit, and while the next commit waits for disk space.
     pub fn shorten(&mut self) -> Result<(), WalError> {
         if self.restarts {
             return Ok(());
@@ -69,12 +69,12 @@ impl LogWriter {
         self.wal.wants_idle().then(|| last_commit + Span::millis(limits::WAL_QUIET_MS))
     }
 
-    /// After a quiet while, an empty Batch shows that the last one was whole (C-3).
+    /// Writes an empty batch after an idle period, which proves to recovery that the previous batch was written completely (C-3).
     pub fn confirm(&mut self) -> Result<(), WalError> {
         self.wal.idle().map(drop)
     }
 
-    /// Makes the next segments on another thread.
+    /// The handle with which another thread prepares the next segments.
     pub fn preparer(&self) -> Preparer {
         self.wal.preparer()
     }
@@ -84,7 +84,7 @@ impl LogWriter {
         self.wal.write_stats()
     }
 
-    /// The log itself, to be looked at.
+    /// The underlying log, for inspection.
     pub fn wal(&self) -> &Wal {
         &self.wal
     }

@@ -1,10 +1,10 @@
-//! Reads of old log entries, for followers that lag behind what Raft has in memory, and for replicas that apply them (C-9).
+//! Reads entries that Raft no longer has in memory from the log, to send them to lagging followers or to apply them (C-9).
 
 use crate::raft::{LogRead, LogReadResult, ReadLog};
 use crate::wal::{LogReader, ReadResult, WalError};
 
-/// What Raft has asked for, or why there is nothing. What a mismatch means is Raft's to say: its term may have changed
-/// meanwhile.
+/// Reads the entries that Raft has requested. A mismatch is returned for Raft to interpret, because the term may have changed since
+/// the request.
 pub fn read(reader: &LogReader, wanted: ReadLog) -> Result<LogRead, WalError> {
     let ReadLog { purpose, term, from, bytes_max, previous, previous_chain } = wanted;
     let result = match reader.read(from, bytes_max, previous, previous_chain)? {

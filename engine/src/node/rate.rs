@@ -1,27 +1,27 @@
-//! So many bytes a second, and no more: what is not urgent leaves disk and network to what is.
+//! A byte rate limit, which keeps background work from taking disk and network bandwidth from urgent work.
 
 use crate::time::{Span, Time};
 
-/// A limit that saves nothing up: after a pause it begins anew.
+/// A rate limiter without bursts: idle time earns no credit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rate {
     bytes_per_second: u64,
-    /// When the next bytes may move.
+    /// The earliest time for the next transfer.
     due: Time,
 }
 
 impl Rate {
-    /// At least one byte a second.
+    /// Creates a limiter. A rate of zero is raised to one byte a second.
     pub(super) fn new(bytes_per_second: u64) -> Rate {
         Rate { bytes_per_second: bytes_per_second.max(1), due: Time(0) }
     }
 
-    /// When the next bytes may move.
+    /// The earliest time for the next transfer.
     pub(super) fn due(&self) -> Time {
         self.due
     }
 
-    /// So many bytes were moved now.
+    /// Records that `bytes` were transferred at `now`.
     pub(super) fn spend(&mut self, now: Time, bytes: u64) {
         let nanoseconds = u128::from(bytes) * 1_000_000_000 / u128::from(self.bytes_per_second);
         self.due = self.due.max(now) + Span(u64::try_from(nanoseconds).unwrap_or(u64::MAX / 2));

@@ -1,5 +1,5 @@
-//! Follows one explained request at a time through this node, from the batch in which it came to the answer that goes back,
-//! for the receipt in that answer. While none is followed, it costs a look at an option per batch, and no look at the clock.
+//! Traces one explained request at a time through this node, from its arrival to its reply, to build the reply's receipt (a timing breakdown).
+//! While no request is traced, the cost is one `Option` check per batch, and the clock is not read.
 
 use protocol::message::{Envelope, Message};
 use protocol::receipt::{MemberTimes, Receipt, Stage};
@@ -10,40 +10,40 @@ use crate::raft::{Append, AppendSequence};
 use crate::replica::{Completion, ReplyTo};
 use crate::time::{Span, Time};
 
-/// An explained request on its way from an io thread to the raft thread.
+/// A request that asks for a receipt, as passed from an io thread to the raft thread.
 #[derive(Clone, Copy, Debug)]
 pub struct Explained {
-    /// Whom to answer.
+    /// The destination of the reply.
     pub reply_to: ReplyTo,
-    /// What it is.
+    /// The kind of request.
     pub what: What,
-    /// Its place in its batch.
+    /// The request's position in its batch.
     pub position: usize,
-    /// When its io thread woke for it.
+    /// When the io thread woke up to read the request.
     pub woken: Time,
-    /// When it was decoded there.
+    /// When the io thread had decoded the request.
     pub decoded: Time,
 }
 
-/// How its answer will be known.
+/// The kind of a traced request, which determines the completion that answers it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
-    /// With the write's own answer.
+    /// A write, answered by its own completion.
     Write,
-    /// The permission with this token of its io loop.
+    /// A read, answered by the read permit with this token on its io loop.
     Read(u64),
 }
 
-/// A receipt on its way back, without its last stage.
+/// A receipt that is being returned to the io thread, and still lacks its last stage.
 #[derive(Debug)]
 pub struct OpenReceipt {
-    /// Whose it is.
+    /// The request that the receipt belongs to.
     pub reply_to: ReplyTo,
     receipt: Receipt,
     released: Time,
 }
 
-/// The raft thread's part.
+/// The raft thread's tracing state.
 #[derive(Debug)]
 pub struct Trace {
     own: NodeId,
@@ -54,11 +54,11 @@ pub struct Trace {
 struct Followed {
     explained: Explained,
     taken: Time,
-    /// Of a write.
+    /// The log entry, if the request is a write.
     entry: Option<EntryId>,
-    /// The append that holds it, and when that went to the log and the followers.
+    /// The append that holds the entry, and the time at which it was passed to the log and the followers.
     handed: Option<(AppendSequence, Time)>,
-    /// Who has it on disk, in the order in which that became known; each member once.
+    /// The members that have the entry on disk, each once, in the order of their acknowledgements.
     acks: Vec<Ack>,
     answered: Option<Answered>,
 }
@@ -71,22 +71,22 @@ struct Ack {
     sync_us: u32,
 }
 
-/// Its answer is kept for a moment, so that the other members' times can stand in the receipt.
+/// A reply that is held back briefly, so that the receipt can include the other members' times.
 #[derive(Debug)]
 struct Answered {
     completion: Completion,
-    /// When the iteration in which it was answered began to derive what follows from its inputs.
+    /// When the loop iteration that produced the reply started to compute its effects.
     derives: Time,
     at: Time,
 }
 
 impl Trace {
-    /// Follows nothing.
+    /// Creates the state with no traced request.
     pub fn new(own: NodeId) -> Trace {
         Trace { own, followed: None }
     }
 
-    /// Follows this request from now on. False: another one is followed, and this one gets no receipt.
+    /// Starts tracing a request. Returns false if another request is being traced, in which case this one gets no receipt.
     pub fn begin(&mut self, explained: Explained, taken: Time) -> bool {
         let longest = Span::millis(limits::REQUEST_DEADLINE_MS_MAX);
         let is_lost = |other: &Followed| other.answered.is_none() && taken.since(other.taken) > longest;
@@ -98,12 +98,12 @@ impl Trace {
         is_free
     }
 
-    /// Whether a request is followed: its receipt needs each event's own time.
+    /// Whether a request is being traced. Its receipt needs a separate timestamp for each event.
     pub fn is_following(&self) -> bool {
         self.followed.is_some()
     }
 
-    /// The followed write stands in the log as this entry; none: it does not, and is followed no longer.
+    /// Records the log entry of the traced write. `None` means that the write was not appended, and stops the trace.
     pub fn proposed(&mut self, entry: Option<EntryId>) {
         match (&mut self.followed, entry) {
             (Some(followed), Some(_)) => followed.entry = entry,
@@ -111,7 +111,7 @@ impl Trace {
         }
     }
 
-    /// An append went to the log.
+    /// Records that an append was passed to the log.
     pub fn handed(&mut self, append: &Append, now: impl Fn() -> Time) {
         let Some(followed) = &mut self.followed else { return };
         let holds = |id: EntryId| append.entries.iter().any(|entry| entry.header.id == id);
@@ -120,7 +120,7 @@ impl Trace {
         }
     }
 
-    /// An append of this node is durable.
+    /// Records that an append of this node is durable.
     pub fn persisted(&mut self, sequence: AppendSequence, queue_us: u32, sync_us: u32, now: impl Fn() -> Time) {
         let own = self.own;
         let Some(followed) = &mut self.followed else { return };
@@ -129,7 +129,7 @@ impl Trace {
         }
     }
 
-    /// A peer has said something.
+    /// Records a peer's message if it acknowledges the traced entry.
     pub fn received(&mut self, envelope: &Envelope, now: impl Fn() -> Time) {
         let Some(followed) = &mut self.followed else { return };
         let (Message::AppendReply(reply), Some(entry)) = (&envelope.message, followed.entry) else { return };
@@ -139,17 +139,17 @@ impl Trace {
         }
     }
 
-    /// Whether this is the answer to the followed request; then it is kept here until [`Trace::release`] gives it.
+    /// Keeps `completion` if it answers the traced request, until [`Trace::release`] returns it. Returns whether it was kept.
     pub fn keep(&mut self, io_loop: u16, completion: &Completion, derives: Time, now: impl Fn() -> Time) -> bool {
         let Some(followed) = &mut self.followed else { return false };
         let Explained { reply_to, what, .. } = followed.explained;
-        // A client may number several requests alike: the first answer is kept, and no other takes its place, or the credit in it
-        // were lost (C-26).
+        // A client may give several requests the same id. Only the first reply is kept, because replacing it would lose its
+        // credit (C-26).
         let is_its = followed.answered.is_none()
             && match completion {
                 Completion::Write { reply_to: answered, .. } => what == What::Write && *answered == reply_to,
                 Completion::Read { token, .. } => what == What::Read(*token) && io_loop == reply_to.io_loop,
-                // Its steps' results cost more than their way.
+                // Transactions and watch events get no receipt.
                 Completion::Decided { .. } | Completion::Changes(_) | Completion::History(_) => false,
                 Completion::Relayed { .. }
                 | Completion::Credit(_)
@@ -165,14 +165,14 @@ impl Trace {
         is_its
     }
 
-    /// When [`Trace::release`] has something to give at the latest.
+    /// The latest time at which [`Trace::release`] returns the kept reply.
     pub fn next_deadline(&self) -> Time {
         let answered = self.followed.as_ref().and_then(|followed| followed.answered.as_ref());
         answered.map_or(Time::NEVER, |answered| answered.at + Span::millis(limits::RECEIPT_HELD_MS))
     }
 
-    /// The kept answer and its receipt, once all connected members have acknowledged it or time is up. `others`: the other
-    /// members, and whether they are connected.
+    /// Returns the kept reply and its receipt, once all connected members have acknowledged the entry or the wait has timed out. `others`
+    /// yields each other member and whether it is connected.
     pub fn release(
         &mut self,
         now: Time,
@@ -199,7 +199,7 @@ impl Followed {
         }
     }
 
-    /// None: it never came as far as the log, so there is nothing to tell.
+    /// Builds the receipt. Returns `None` for a write that never reached the log.
     fn open_receipt(&self, own: NodeId, members: Vec<NodeId>, now: Time) -> Option<OpenReceipt> {
         let Explained { reply_to, what, woken, decoded, .. } = self.explained;
         let answered = self.answered.as_ref()?;
@@ -220,7 +220,7 @@ impl Followed {
         Some(OpenReceipt { reply_to, receipt, released: now })
     }
 
-    /// Whose ack made the majority, before it was acted on.
+    /// The member whose acknowledgement completed the majority, if it arrived before the reply was computed.
     fn closed_by(&self, quorum: usize, derives: Time) -> Option<NodeId> {
         self.acks.get(quorum - 1).filter(|ack| ack.at <= derives).map(|ack| ack.node)
     }
@@ -240,7 +240,7 @@ impl Followed {
 }
 
 impl OpenReceipt {
-    /// The receipt as it travels: its last stage ends now.
+    /// Ends the last stage at `now`, and encodes the receipt as a reply trailer.
     pub fn into_trailer(mut self, now: Time) -> Vec<u8> {
         self.receipt.stages.push((Stage::Reply, between(self.released, now)));
         let mut trailer = Vec::new();
@@ -249,7 +249,7 @@ impl OpenReceipt {
     }
 }
 
-/// The encoded receipt of a read under the lease. The read never leaves its io thread, so the stages between threads take no time.
+/// The encoded receipt of a read under the read lease. The read never leaves its io thread, so the stages between threads take no time.
 pub(super) fn of_lease_read(node: NodeId, woken: Time, permitted: Time) -> Vec<u8> {
     let mut stages = vec![(Stage::Decode, between(woken, permitted))];
     stages.extend([Stage::Queue, Stage::Permission, Stage::Reply].map(|stage| (stage, 0)));

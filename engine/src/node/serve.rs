@@ -1,6 +1,6 @@
-//! Sending this node's snapshots to other nodes, and to clients that make a backup: frame in, frame out. One chunk is queued for
-//! a connection at a time: the next frame is taken when it has left, so a receiver that does not read holds one chunk of memory
-//! and nothing else.
+//! Serves this node's snapshots to other nodes, and to clients that take a backup. The caller owns the connections and passes frames in and
+//! out. A connection's next request is handled only after its previous chunk is sent, so a receiver that stops reading holds only one
+//! chunk of memory.
 
 use std::sync::Arc;
 
@@ -17,33 +17,33 @@ use crate::replica::Input;
 use crate::snapshot::{Checked, Rechecks, Serving, Snapshots, Summary};
 use crate::time::{Span, Time};
 
-/// Answers everybody who fetches a snapshot from this node.
+/// Answers snapshot fetches from peers and clients.
 pub struct SnapshotServer {
-    /// Open connections of nodes.
+    /// The number of open peer connections.
     peers: usize,
-    /// Open connections of clients.
+    /// The number of open client connections.
     clients: usize,
-    /// Of all nodes' connections together.
+    /// The rate limit shared by all peer connections.
     rate: Rate,
-    /// Of all clients' connections together: a backup slows no follower down.
+    /// The rate limit shared by all client connections. It is separate, so that a backup does not slow down a follower.
     backup_rate: Rate,
     rechecks: Rechecks,
     backups: Backups,
 }
 
-/// A connection over which somebody fetches. [`SnapshotServer::close`] takes it back.
+/// The state of one connection that fetches a snapshot. Return it to [`SnapshotServer::close`].
 #[derive(Debug)]
 #[must_use]
 pub struct Connection {
-    /// None: a client.
+    /// The fetching node, or `None` for a client.
     peer: Option<NodeId>,
     /// The snapshot that was asked for last.
     file: Option<Arc<Serving>>,
-    /// Ends once what is queued has left.
+    /// The connection was refused, and closes once its output is sent.
     is_refused: bool,
-    /// Ends when nothing is asked for, or nothing is taken, until then.
+    /// The connection closes if no further request is handled before this time.
     deadline: Time,
-    /// When the replica was told last that this goes on.
+    /// When progress was last reported to the replica.
     told: Time,
 }
 
@@ -54,37 +54,37 @@ impl SnapshotServer {
         SnapshotServer { peers: 0, clients: 0, rate, backup_rate: rate, rechecks, backups }
     }
 
-    /// A node that was admitted, or a client (none), is going to ask. If too many do already, it is refused.
+    /// Registers a connection from an admitted node, or from a client if `peer` is `None`. Beyond the connection limit, writes a refusal.
     pub fn open(&mut self, now: Time, peer: Option<NodeId>, output: &mut Vec<u8>) -> Connection {
         let max = if peer.is_some() { limits::SNAPSHOTS_SERVED_MAX } else { limits::BACKUPS_SERVED_MAX };
         let open = self.open_like(peer);
         let is_refused = *open >= max;
         *open += 1;
         if is_refused {
-            refuse(output, GoneReason::Busy, "as many snapshots are being fetched from here as may be");
+            refuse(output, GoneReason::Busy, "too many snapshots are being fetched from this node");
         }
         let deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
         Connection { peer, file: None, is_refused, deadline, told: Time(0) }
     }
 
-    /// The connection has ended.
+    /// Unregisters a closed connection.
     pub fn close(&mut self, connection: Connection) {
         *self.open_like(connection.peer) -= 1;
     }
 
-    /// When the connection's next frame may be answered; a time that has come: now. `is_flushed`: all that was queued for it has
-    /// left. Err: it is to be closed, and why.
+    /// The time, possibly past, from which the connection's next frame may be answered. `is_flushed` means that all its output has been
+    /// sent. An error is the reason to close the connection.
     pub fn next(&self, now: Time, connection: &Connection, is_flushed: bool) -> Result<Time, &'static str> {
         let rate = if connection.peer.is_some() { &self.rate } else { &self.backup_rate };
         match is_flushed {
-            _ if now >= connection.deadline => Err("it was silent for too long"),
+            _ if now >= connection.deadline => Err("the connection was idle for too long"),
             false => Ok(connection.deadline),
             true if connection.is_refused => Err("it was refused"),
             true => Ok(rate.due().min(connection.deadline)),
         }
     }
 
-    /// Answers one frame. Err: the connection is to be closed, and why.
+    /// Answers one frame. An error is the reason to close the connection.
     pub fn answer(
         &mut self,
         now: Time,
@@ -116,7 +116,7 @@ impl SnapshotServer {
                     shared.inputs.push(Input::SnapshotServed { to: peer, last: fetch.last.index });
                 }
             }
-            // A client is no member, whose progress would keep the log from being cut off.
+            // A client's progress is not reported, because a backup does not delay log compaction.
             (None, file) => {
                 self.backup_rate.spend(now, bytes);
                 file.iter().for_each(|file| self.backups.note(now, file));
@@ -125,7 +125,7 @@ impl SnapshotServer {
         Ok(())
     }
 
-    /// Reads on in a file that somebody doubts, and closes files that no client reads any more.
+    /// Continues verifying a file that a peer has fetched repeatedly, and closes idle backup files. Returns when to call this again.
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
         let next = self.backups.expire(now);
         if !self.rechecks.is_checking() {
@@ -138,7 +138,7 @@ impl SnapshotServer {
                 Some(Checked { member, last, result: Ok(()) }) => {
                     crate::mark!("node: doubted snapshot is good");
                     warn!(
-                        "node {member} began to fetch the snapshot at index {last} {} times; the file here is good: \
+                        "node {member} began to fetch the snapshot at index {last} {} times; the file on this node is intact: \
                          is that node's disk full, or failing?",
                         limits::SNAPSHOT_BEGUN_MAX
                     );
@@ -163,7 +163,7 @@ impl SnapshotServer {
 }
 
 impl Connection {
-    /// A client asks for the newest snapshot with index 0, and for one that it has begun with its index.
+    /// Resolves a client's request: index 0 means the newest snapshot, and any other index a snapshot that the client has started to fetch.
     fn find_backup(&mut self, fetch: &mut Fetch, snapshots: &Snapshots, backups: &Backups) {
         if fetch.last.index == Index(0) {
             fetch.last.index = snapshots.newest().map_or(Index(0), |newest| newest.position.id.index);
@@ -172,7 +172,7 @@ impl Connection {
         self.file = self.file.take().or_else(|| backups.find(fetch.last.index));
     }
 
-    /// Writes the chunk, or why there is none. Returns how many bytes of the file that is.
+    /// Writes the requested chunk or a refusal to `output`. Returns the number of file bytes written.
     fn answer(&mut self, fetch: &Fetch, shared: &mut Shared, output: &mut Vec<u8>) -> u64 {
         match self.read(fetch, &shared.snapshots) {
             Ok((Summary { position, bytes: total, hash, .. }, bytes)) => {
@@ -210,7 +210,7 @@ impl Connection {
         Ok((summary, bytes))
     }
 
-    /// Whether this is the snapshot that is asked for. Clients need not know its term and its chain.
+    /// Whether `summary` describes the requested snapshot. Clients may omit the term and the chain.
     fn is_wanted(&self, fetch: &Fetch, summary: &Summary) -> bool {
         let (id, chain) = (summary.position.id, summary.position.chain);
         let any = self.peer.is_none();

@@ -1,5 +1,5 @@
-//! All work on a node's snapshot files: one is written, one is fetched, several are served. Each call of
-//! [`SnapshotWorker::step`] reads or writes one block of each, so whoever calls it can do other work in between.
+//! The worker that writes, fetches and serves a node's snapshot files. Each call to [`SnapshotWorker::step`] reads or writes one block
+//! per task, so the caller can do other work in between.
 
 use log::warn;
 use protocol::Index;
@@ -14,43 +14,43 @@ use crate::replica::Input;
 use crate::snapshot::{Snapshots, Taker};
 use crate::time::{Span, Time};
 
-/// How snapshots are written and sent.
+/// Options for writing and transferring snapshots.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotOptions {
-    /// Who writes this node's snapshots.
+    /// The author recorded in this node's snapshots.
     pub taker: Taker,
-    /// Bytes that are written in a second, at most; as many may be sent to nodes, and as many to clients.
+    /// The rate limit in bytes per second. It applies separately to writing, to sending to nodes and to sending to clients.
     pub bytes_per_second: u64,
-    /// Bytes of a file that are asked for at a time; [`limits::SNAPSHOT_CHUNK_BYTES_MAX`] at most.
+    /// The number of bytes per fetch request, at most [`limits::SNAPSHOT_CHUNK_BYTES_MAX`].
     pub chunk_bytes: usize,
 }
 
-/// A node's snapshot files and everything that is being done with them.
+/// A node's snapshot files and all tasks that work on them.
 pub struct SnapshotWorker {
-    /// What the three below work on.
+    /// The state shared by the writer, the server and the fetcher.
     pub shared: Shared,
     /// Writes this node's snapshots.
     pub writer: SnapshotWriter,
-    /// Sends them to other nodes and to clients.
+    /// Sends snapshots to other nodes and to clients.
     pub server: SnapshotServer,
-    /// Fetches another node's.
+    /// Fetches another node's snapshot.
     pub fetcher: SnapshotFetcher,
-    /// Replaced states in which there may be readers (C-20).
+    /// Replaced states that may still have readers (C-20).
     retired: Vec<Retired>,
 }
 
-/// The files, and where results go.
+/// The snapshot files, and the outputs of the tasks that work on them.
 pub struct Shared {
     /// The snapshots on this node's disk.
     pub snapshots: Snapshots,
-    /// Counts bytes.
+    /// Records metrics.
     pub recorder: Recorder,
-    /// For the replica, in order. The caller takes them.
+    /// Inputs for the replica, in order. The caller drains them.
     pub inputs: Vec<Input>,
 }
 
 impl SnapshotWorker {
-    /// Nothing is under way. Snapshots are written from the state that `reader` reads.
+    /// Creates an idle worker. Snapshots are written from the state that `reader` reads.
     pub fn new(snapshots: Snapshots, reader: Reader, options: SnapshotOptions, recorder: Recorder) -> SnapshotWorker {
         SnapshotWorker {
             shared: Shared { snapshots, recorder, inputs: Vec::new() },
@@ -61,14 +61,14 @@ impl SnapshotWorker {
         }
     }
 
-    /// One step of everything that waits for no connection. Returns when to call this again; a time that has come: at once.
+    /// Runs one step of each task that is not waiting for a connection. Returns when to call this again; a past time means at once.
     pub fn step(&mut self, now: Time) -> Time {
         let Self { shared, writer, server, fetcher, .. } = self;
         let next = [writer.step(now, shared), server.step(now, shared), fetcher.step(now, shared)];
         next.into_iter().fold(self.free_retired(now), Time::min)
     }
 
-    /// Frees a replaced state once no reader is in it (C-20).
+    /// Frees a replaced state once it has no readers (C-20).
     pub fn free(&mut self, state: Retired) {
         self.retired.push(state);
     }
@@ -85,13 +85,13 @@ impl SnapshotWorker {
 }
 
 impl Shared {
-    /// The file of the snapshot that ends at `last` cannot be read, or is not what it should be.
+    /// Reports that the file of the snapshot that ends at `last` is unreadable or damaged.
     pub(super) fn damaged(&mut self, last: Index, why: String) {
         self.snapshots.doubt(last);
         self.inputs.push(Input::SnapshotDamaged { last, why });
     }
 
-    /// Removes all but the newest snapshots. If that fails, there is one more than there need be.
+    /// Removes all but the newest snapshots. A failure only leaves a surplus file, and is logged.
     pub(super) fn prune(&mut self) {
         if let Err(error) = self.snapshots.prune(limits::SNAPSHOTS_KEPT) {
             warn!("an old snapshot cannot be removed: {error}");

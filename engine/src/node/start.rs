@@ -1,5 +1,5 @@
-//! A start: what a node finds on its disk. Identity first, then the newest snapshot that can be read, then the log, over which
-//! the snapshot is laid (C-5).
+//! Recovers a node's state from disk at startup: first the identity, then the newest readable snapshot, then the log, which is
+//! reconciled with that snapshot (C-5).
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -20,34 +20,34 @@ use crate::wal::{self, Directory, Wal, WalError};
 
 use super::starts::Starts;
 
-/// What a node goes on with.
+/// A node's storage after recovery.
 pub struct Storage {
-    /// The log, open.
+    /// The open log.
     pub wal: Wal,
-    /// Its snapshots.
+    /// The snapshot files.
     pub snapshots: Snapshots,
     /// The state of the newest snapshot; empty without one.
     pub store: Store,
-    /// For the replica.
+    /// The recovered state for the replica.
     pub recovered: replica::Recovered,
-    /// This disk's.
+    /// The id of this disk.
     pub incarnation: Incarnation,
-    /// What it remembers of starts. This one is to begin before the node speaks with others.
+    /// The start history. Call [`Starts::begin`] before the node contacts any peer.
     pub starts: Starts,
-    /// Of a restored node that belongs to no cluster yet: what it was restored for (C-42).
+    /// The provisional cluster identity from the backup, if the node was restored and belongs to no cluster yet (C-42).
     pub beginning: Option<Format>,
-    /// This start has cut a torn tail off the log.
+    /// Whether this start truncated a torn tail of the log.
     pub is_torn: bool,
 }
 
-/// Why a node cannot go on with what its disk holds.
+/// The reason why a node cannot start from its data directory.
 #[derive(Debug)]
 pub enum StorageError {
-    /// Identity or log.
+    /// The identity or the log could not be opened.
     Wal(WalError),
     /// The log does not begin where a snapshot ends, and newer snapshots were set aside because they are damaged.
     SnapshotsDamaged(WalError),
-    /// A snapshot.
+    /// A snapshot could not be opened.
     Snapshot(SnapshotError),
     /// There is a snapshot, and the meta files say that the node belongs to no cluster.
     StraySnapshot(Summary),
@@ -55,7 +55,7 @@ pub enum StorageError {
     NotRestored(PathBuf),
 }
 
-/// Opens the node's files in `dir`: log and snapshots may have disks of their own.
+/// Opens the node's files in `dir`. The log and the snapshots may use separate `Disk` handles.
 pub fn open(log: &Disk, snapshots: &Disk, dir: &Path, mut options: wal::Options) -> Result<Storage, StorageError> {
     let directory = Directory::open(log, dir, &options).map_err(StorageError::Wal)?;
     let mut snapshots = Snapshots::open(snapshots, dir).map_err(StorageError::Snapshot)?;
@@ -64,7 +64,7 @@ pub fn open(log: &Disk, snapshots: &Disk, dir: &Path, mut options: wal::Options)
     let beginning = loaded.as_ref().filter(|_| is_restored).map(|(_, restored)| restored.format.clone());
     let applied = loaded.as_ref().map(|(_, restored)| restored.position);
     let file = loaded.as_ref().map(|(summary, _)| SnapshotFile { position: summary.position, bytes: summary.bytes });
-    // A file with a provisional position is offered to nobody.
+    // A snapshot with a provisional position is never offered to peers.
     let file = file.filter(|file| Some(file.position) == applied);
     options.snapshot = applied;
     let configuration = loaded.as_ref().and_then(|(_, restored)| restored.configuration.clone());
@@ -76,7 +76,7 @@ pub fn open(log: &Disk, snapshots: &Disk, dir: &Path, mut options: wal::Options)
     Ok(Storage { wal, snapshots, store, recovered, incarnation, starts, beginning, is_torn })
 }
 
-/// The newest snapshot that can be read. A node without a cluster has one if it was restored, and only then.
+/// Loads the newest readable snapshot. A node without a cluster must have a snapshot if and only if it was restored.
 fn load(
     directory: &Directory,
     snapshots: &mut Snapshots,
@@ -99,8 +99,8 @@ fn load(
     Ok(loaded)
 }
 
-/// What the log holds, in the replica's words: the two do not know each other.
-/// `configuration`: that of the snapshot, if the members had changed.
+/// Converts the log's recovered state to the replica's types, so that neither module depends on the other.
+/// `configuration` is the snapshot's configuration, if the membership had changed.
 fn for_replica(
     found: wal::Recovered,
     applied: Option<Position>,
@@ -121,9 +121,9 @@ fn for_replica(
     replica::Recovered { format: found.meta.format, log, snapshot, user_changes: found.user_changes }
 }
 
-/// A log that begins behind the snapshot needs one that is newer; if those were set aside as damaged, that is why.
+/// Classifies a log error. If the log begins after the loaded snapshot and snapshots were set aside as damaged, that damage is the cause.
 fn of_log(error: WalError, disk: &Disk, dir: &Path) -> StorageError {
-    let names = disk.list(dir).unwrap_or_default(); // only for words
+    let names = disk.list(dir).unwrap_or_default(); // only affects the error message
     let damaged = names.iter().any(|name| name.extension().is_some_and(|end| end == "damaged"));
     if matches!(error, WalError::Uncovered { .. }) && damaged {
         StorageError::SnapshotsDamaged(error)
@@ -133,7 +133,7 @@ fn of_log(error: WalError, disk: &Disk, dir: &Path) -> StorageError {
 }
 
 impl StorageError {
-    /// The node has lost what it acknowledged, or a part of it (C-34).
+    /// Whether the node has lost data that it acknowledged (C-34).
     pub fn is_loss(&self) -> bool {
         match self {
             StorageError::Wal(error) | StorageError::SnapshotsDamaged(error) => error.is_loss(),
@@ -141,7 +141,7 @@ impl StorageError {
         }
     }
 
-    /// The process's.
+    /// The exit code for the process.
     pub fn exit_code(&self) -> i32 {
         match self {
             StorageError::Wal(error) | StorageError::SnapshotsDamaged(error) => error.exit_code(),
@@ -154,17 +154,17 @@ impl StorageError {
 impl fmt::Display for StorageError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            StorageError::Wal(error) if error.is_no_space() => write!(f, "{error}; free some and start again"),
+            StorageError::Wal(error) if error.is_no_space() => write!(f, "{error}; free some disk space and start again"),
             StorageError::Wal(error) => error.fmt(f),
             StorageError::SnapshotsDamaged(error) => write!(
                 f,
-                "{error}. Newer snapshots are damaged and were set aside (snapshot-*.damaged). Bring an undamaged one back"
+                "{error}. Newer snapshots are damaged and were set aside (snapshot-*.damaged). Restore an undamaged copy of one"
             ),
             StorageError::Snapshot(error) => error.fmt(f),
             StorageError::StraySnapshot(stray) => write!(
                 f,
                 "the data directory has a snapshot of cluster {:016x}, but its meta files say that this node belongs to no \
-                 cluster yet: they are from another time or place. `raftkv snapshot restore` makes a new cluster of a snapshot",
+                 cluster yet: the files do not belong together. To create a new cluster from a snapshot, use `raftkv snapshot restore`",
                 stray.cluster.0
             ),
             StorageError::NotRestored(dir) => write!(
@@ -186,7 +186,7 @@ mod tests {
     use super::*;
     use crate::disk::VirtualDisk;
 
-    /// Snapshots that were set aside are kept for good: they do not explain everything that is wrong later.
+    /// Damaged snapshots are kept forever, so their presence must not be blamed for every later error.
     #[test]
     fn snapshots_are_blamed_only_for_a_log_that_lacks_one() {
         let (disk, dir) = (Disk::virtual_(VirtualDisk::new()), Path::new("/data"));

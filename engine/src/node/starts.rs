@@ -1,17 +1,17 @@
-//! What a node's disk remembers of starts (C-38): its own, and the newest of every other member. They tell a copy of a data
-//! directory, or one that was restored from a backup, from the disk itself.
+//! The start history on a node's disk (C-38): the disk's own recent starts, and the newest start of every other member. The history
+//! distinguishes the original data directory from a copy or a restored backup.
 //!
-//! The file is text, for people too:
+//! The file is human-readable text:
 //!
 //! ```text
 //! raftkv starts 1
-//! own 1797803235 6f3a52c11d08e9b4 0b1c7714c2aa9f03      which start this is, and the numbers of the last
+//! own 1797803235 6f3a52c11d08e9b4 0b1c7714c2aa9f03      the start count, and the random numbers of the recent starts
 //! node 2 9c01f6ae33d47b58 1797801725 c4e1a90b7d6632f8    another member's disk, and its newest start
 //! end 5f1d22ab                                            CRC-32C of the lines above
 //! ```
 //!
-//! The first start gets the time in seconds as its count: if the file is lost, the next one is far above all that others have met,
-//! so that nothing is compared.
+//! The count begins at the Unix time in seconds. If the file is lost, the new count is therefore far above any that other nodes have
+//! recorded, and no starts are compared.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,12 +26,12 @@ use crate::replica::Seen;
 const NAME: &str = "starts";
 const UNFINISHED: &str = "starts.tmp";
 const HEAD: &str = "raftkv starts 1\n";
-/// How many of its own starts a disk remembers. A node that cannot go on after its start may try for long.
+/// The number of its own starts that a disk remembers. A node that fails right after starting may be restarted many times.
 const KEPT: usize = 256;
-/// A longer file is none of ours.
+/// The maximum size of a valid file.
 const BYTES_MAX: u64 = 64 * 1024;
 
-/// The file, and what it holds.
+/// The `starts` file and its contents.
 #[derive(Debug)]
 pub struct Starts {
     disk: Disk,
@@ -41,14 +41,13 @@ pub struct Starts {
 }
 
 impl Starts {
-    /// What is remembered.
+    /// Reads the start history, or begins an empty one if the file is missing or damaged.
     pub fn open(disk: &Disk, dir: &Path) -> Starts {
         let (own, seen) = read(disk, dir).unwrap_or_default();
         Starts { disk: disk.clone(), dir: dir.to_owned(), own, seen }
     }
 
-    /// This process is about to speak with others: notes its start, whose number is `random`. Durable when this returns.
-    /// `seconds`: the wall clock.
+    /// Durably records this process's start under the number `random`. Call this before contacting any peer. `seconds` is the Unix time.
     pub fn begin(&mut self, random: u64, seconds: u64) -> Result<(), Failed> {
         self.own.starts = if self.own.starts == 0 { seconds.max(1) } else { self.own.starts + 1 };
         self.own.numbers.push(random);
@@ -57,7 +56,7 @@ impl Starts {
         self.write()
     }
 
-    /// For HELLO.
+    /// This disk's own history, for HELLO.
     pub fn own(&self) -> &Life {
         &self.own
     }
@@ -67,11 +66,11 @@ impl Starts {
         &self.seen
     }
 
-    /// Remembers others' starts, as soon as the disk allows.
+    /// Stores the other members' starts. If the write fails, a warning is logged and the next write includes them.
     pub fn remember(&mut self, seen: Vec<Seen>) {
         self.seen = seen;
         if let Err(error) = self.write() {
-            warn!("the starts of the other nodes are not remembered: {error}");
+            warn!("cannot record the starts of the other nodes: {error}");
         }
     }
 
@@ -84,7 +83,7 @@ impl Starts {
         }
         text.push_str(&format!("end {:08x}\n", crc32c::crc32c(text.as_bytes())));
         let (path, unfinished) = (self.dir.join(NAME), self.dir.join(UNFINISHED));
-        let _ = self.disk.unlink(&unfinished); // of an interrupted one
+        let _ = self.disk.unlink(&unfinished); // left by an interrupted write
         let file = self.disk.create(&unfinished).map_err(Failed::to("create", &unfinished))?;
         file.write_at(0, text.as_bytes()).map_err(Failed::to("write", &unfinished))?;
         file.sync().map_err(Failed::to("sync", &unfinished))?;
@@ -93,7 +92,7 @@ impl Starts {
     }
 }
 
-/// What the file holds; none if there is none that can be read.
+/// Reads and parses the file. Returns `None` if it is missing, unreadable or damaged.
 fn read(disk: &Disk, dir: &Path) -> Option<(Life, Vec<Seen>)> {
     let path = dir.join(NAME);
     let bytes = || -> io::Result<Vec<u8>> {
@@ -107,7 +106,7 @@ fn read(disk: &Disk, dir: &Path) -> Option<(Life, Vec<Seen>)> {
         Err(error) => Err(error.to_string()),
         Ok(bytes) => std::str::from_utf8(&bytes).ok().and_then(parse).ok_or_else(|| "it is damaged".to_owned()),
     };
-    found.inspect_err(|why| warn!("{} is begun anew: {why}", path.display())).ok()
+    found.inspect_err(|why| warn!("{} is reset: {why}", path.display())).ok()
 }
 
 fn parse(text: &str) -> Option<(Life, Vec<Seen>)> {
@@ -163,7 +162,7 @@ mod tests {
         assert!(!first.includes(last.now().expect("it has started")), "an old backup");
     }
 
-    /// Nobody refuses a disk because this file is gone, or because an earlier version ran with it.
+    /// Peers do not refuse a disk because this file is gone, or because an older version ran with the disk.
     #[test]
     fn a_lost_or_damaged_file_is_begun_anew() {
         let disk = VirtualDisk::new();

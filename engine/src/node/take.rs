@@ -1,5 +1,5 @@
-//! Writing a snapshot while the state changes: one block per step, at a bounded rate, so that the log's syncs and the look-ups
-//! of clients keep disk and processors.
+//! Writes a snapshot while the state keeps changing. Each step writes one block, at a limited rate, which leaves disk and CPU time for
+//! log syncs and client reads.
 
 use log::{info, warn};
 
@@ -24,7 +24,7 @@ impl SnapshotWriter {
         SnapshotWriter { reader, taker, rate: Rate::new(bytes_per_second), active: None }
     }
 
-    /// Begins a snapshot. The replica wants one at a time.
+    /// Starts a snapshot. Panics if one is in progress; the replica requests only one at a time.
     pub fn begin(&mut self, wanted: TakeSnapshot, shared: &mut Shared) {
         assert!(self.active.is_none(), "one snapshot is taken at a time");
         match Taking::begin(&shared.snapshots, self.taker, wanted.contents, wanted.view) {
@@ -33,7 +33,7 @@ impl SnapshotWriter {
         }
     }
 
-    /// Bytes of the unfinished file.
+    /// The current size of the unfinished file, in bytes.
     pub fn bytes(&self) -> u64 {
         self.active.as_ref().map_or(0, Taking::bytes)
     }
@@ -54,7 +54,7 @@ impl SnapshotWriter {
             Ok(Progress::Done(summary)) => Ok(finished(&summary, shared)),
             Ok(Progress::Abandoned) => {
                 shared.recorder.count(Counter::SnapshotsAbandoned);
-                warn!("a snapshot was abandoned: what was overwritten meanwhile took too much memory");
+                warn!("a snapshot was abandoned: values overwritten while it was being written used too much memory");
                 Err(NotTaken::Abandoned)
             }
             Err(error) => Err(not_taken(&error)),
@@ -65,7 +65,7 @@ impl SnapshotWriter {
     }
 }
 
-/// The log reaches back to the older one of the two snapshots that stay.
+/// Records a finished snapshot and removes old ones. Two snapshots are kept, and the log reaches back to the older one.
 fn finished(summary: &Summary, shared: &mut Shared) -> SnapshotFile {
     let Summary { position, bytes, keys, .. } = *summary;
     crate::mark!("node: snapshot taken");

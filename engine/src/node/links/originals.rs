@@ -1,8 +1,8 @@
-//! The check for copies by address (C-77): the original disk is that of the process which answers at the member's recorded address.
+//! Detects copies of a data directory by address (C-77). The process that answers at the member's recorded address has the original disk.
 //!
-//! A process opens a *claim* if no leader is known to have accepted it, if it names another address, or if another process with its disk is
-//! connected. It is not admitted while the recorded address is probed. If another process answers there, the claimant is a copy, or has ended: it cannot be the successor of a
-//! process that answered after it had called.
+//! A process opens a *claim* if no leader is known to have accepted it, if it advertises another address, or if another process with its disk
+//! is connected. The claimant is not admitted while the recorded address is probed. If another process answers there, the claimant is a copy
+//! or has exited: it cannot be the successor of a process that answered after the claimant connected.
 
 use protocol::format::{Hello, HelloReply, Member, Refusal, Start};
 use protocol::reply::Reason;
@@ -34,7 +34,7 @@ fn progress(hello: &Hello) -> Progress {
 enum State {
     /// The claim has waited for a probe since this time.
     Open(Time),
-    /// No other process answered at the recorded address then.
+    /// At this time, no other process answered at the recorded address.
     Upheld(Time),
     Copy,
 }
@@ -42,15 +42,15 @@ enum State {
 /// The result of a probe.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Probed {
-    /// A process with the member's disk answered. Older versions name no start.
+    /// A process with the member's disk answered. Older versions do not report a start.
     Answered(Option<Start>, Progress),
-    /// The address refuses connections, or has another disk.
+    /// The address refuses connections, or the node there has another disk.
     Vacant,
     Silent,
 }
 
 impl<K: Copy + Ord> Links<K> {
-    /// A copy stays out once it is known, also while the original is gone.
+    /// Refuses a known copy, even while the original is down.
     pub(super) fn refuse_copy(&self, hello: &Hello) -> Result<(), Refusal> {
         match self.state_of(hello) {
             Some(State::Copy) => Err(refused_as(&replica::Refusal::Copy(hello.node))),
@@ -58,7 +58,7 @@ impl<K: Copy + Ord> Links<K> {
         }
     }
 
-    /// Why this process must wait for a probe, if it must. `is_at_recorded_address`: this node has just reached it there.
+    /// The reason why this process must wait for a probe, if any. `is_at_recorded_address` means that this node has just reached it there.
     pub(super) fn is_unproven(
         &mut self,
         now: Time,
@@ -71,7 +71,7 @@ impl<K: Copy + Ord> Links<K> {
             Some(known) => {
                 let connected = known.life.now().filter(|connected| *connected != start)?;
                 self.open_claim(now, node, connected, progress(known));
-                "another process with this disk is connected: this one is taken when that has ended"
+                "another process with this disk id is connected: this one is admitted when that process has exited"
             }
             None => {
                 let said = hello.initial_members.iter().find(|member| member.id == node)?;
@@ -85,9 +85,9 @@ impl<K: Copy + Ord> Links<K> {
                     return None;
                 }
                 match has_moved {
-                    true => "it is at a new address, and is taken once nobody answers for it at the former one",
+                    true => "it is at a new address, and is admitted once no process answers at its former address",
                     false => {
-                        "it does not answer at its own peer address, and is taken once nobody else has answered there"
+                        "it does not answer at its own peer address, and is admitted once no other process answers there"
                     }
                 }
             }
@@ -99,7 +99,7 @@ impl<K: Copy + Ord> Links<K> {
         Some(why)
     }
 
-    /// The target's machine has refused the connection, so nobody listens there. No other failure proves that.
+    /// Records that the target's host refused the connection. No other failure proves that no process listens at the address.
     pub fn nobody_listens(&mut self, now: Time, target: Target) {
         if let Target::Original(node) = target {
             self.judge_claims(now, node, Probed::Vacant);
@@ -130,21 +130,21 @@ impl<K: Copy + Ord> Links<K> {
         let is_copy = self.connected_as(node).is_some_and(|known| self.state_of(known) == Some(State::Copy));
         if let Some(copy) = self.of(node).filter(|_| is_copy) {
             self.closed(now, copy, replica);
-            // `late` hands it to the caller, which closes it.
+            // `late` returns this connection to the caller, which closes it.
             self.connections
                 .insert(copy, Connection { stage: Stage::Closing, is_dialled: false, at: now, hello: None });
         }
-        Verdict::Drop("it has answered")
+        Verdict::Drop("the probe is complete")
     }
 
-    /// Decides the claims that were open when the probe began. Probes go on while any is open.
+    /// Decides the claims that were open when the probe began. Probing continues while any claim is open.
     pub(super) fn judge_claims(&mut self, now: Time, node: NodeId, probed: Probed) {
         let Some(began) = self.route(Target::Original(node)).map(|route| route.called) else { return };
         for claim in self.claims.iter_mut().filter(|claim| claim.node == node) {
             claim.state = match (claim.state, probed) {
                 (State::Open(since), _) if since > began => continue,
                 (State::Open(_), Probed::Answered(other, progress)) if other != Some(claim.start) => {
-                    // This node may have missed a move, and the former machine may run again: a claimant that is ahead only waits.
+                    // This node may have missed a move, and the former machine may be running again. So a claimant that is ahead keeps waiting.
                     if claim.progress > progress {
                         continue;
                     }
@@ -189,12 +189,12 @@ impl<K: Copy + Ord> Links<K> {
         self.claims.iter().find(is_its).map(|claim| claim.state)
     }
 
-    /// The member whose disk this is.
+    /// The member that has the node id and disk id in `hello`.
     fn member_with(&self, hello: &Hello) -> Option<&Member> {
         self.members.iter().find(|member| (member.id, member.incarnation) == (hello.node, hello.incarnation))
     }
 
-    /// The HELLO of the process that is connected as this node.
+    /// The HELLO of the process that is connected as `node`.
     fn connected_as(&self, node: NodeId) -> Option<&Hello> {
         self.connections.get(&self.of(node)?)?.hello.as_ref()
     }

@@ -1,4 +1,4 @@
-//! Connections between nodes, without sockets: node 1 of a cluster of three, and what others say to it.
+//! Tests of peer connections without sockets, from the view of node 1 in a cluster of three.
 
 use protocol::format::{Format, Life, Start};
 use protocol::message::{Envelope, Message};
@@ -47,7 +47,7 @@ impl Rig {
         Rig { now: Time(0), replica, links, next: 0 }
     }
 
-    /// What node `id` says, in the start of this number of its disk.
+    /// The HELLO of node `id` in start number `start` of its disk.
     fn hello(&self, id: u32, start: u64) -> Hello {
         let life = Life { starts: start, numbers: (1..=start).collect(), ..Life::default() };
         let (node, incarnation) = (NodeId(id), member(id).incarnation);
@@ -70,7 +70,7 @@ impl Rig {
         (self.next, self.links.hello(self.now, self.next, hello, &mut self.replica))
     }
 
-    /// Node 1 dials, and hears this.
+    /// Node 1 dials `target` and receives `hello` in reply.
     fn dial(&mut self, target: Target, hello: Hello) -> (Key, Answered<Key>) {
         self.next += 1;
         self.links.dialled(self.now, self.next, target);
@@ -112,27 +112,27 @@ fn of_two_attempts_that_cross_that_of_the_higher_id_counts() {
 
     let (theirs, _) = rig.accept(rig.hello(2, 1));
     let (_, answer) = rig.dial(Target::Node(NodeId(2)), rig.hello(2, 1));
-    assert_eq!(answer.1, Verdict::Drop("another connection counts"));
+    assert_eq!(answer.1, Verdict::Drop("another connection to this node is active"));
     assert_eq!(rig.links.of(NodeId(2)), Some(theirs));
-    // Later it is no crossing: the other side has lost the old one.
+    // A later attempt is not simultaneous, and means that the peer has lost the old connection.
     rig.now += Span::secs(10);
     let (newest, answer) = rig.accept(rig.hello(2, 1));
     assert_eq!(answer.1, Verdict::Up { node: NodeId(2), instead_of: Some(theirs) });
     assert_eq!(rig.links.of(NodeId(2)), Some(newest));
 }
 
-/// C-31: another disk with a member's number may wait for its admission, but not in the member's place.
+/// Another disk with a member's node id may wait for admission, but must not replace the member's connection (C-31).
 #[test]
 fn a_stray_disk_does_not_take_the_place_of_a_members() {
     let mut rig = Rig::new();
     let (member, _) = rig.accept(rig.hello(2, 1));
     let stray = Hello { incarnation: Incarnation(9), ..rig.hello(2, 1) };
     let (_, answer) = rig.accept(stray);
-    assert_eq!(refusal(&answer), "another disk of this node is connected");
+    assert_eq!(refusal(&answer), "this node is already connected with another data directory");
     assert_eq!(rig.links.of(NodeId(2)), Some(member));
 }
 
-/// Node 2 asks for a vote, its connection ends, and its former disk, whose log is shorter, connects before the answer has left.
+/// Node 2 requests a vote and disconnects. Its former disk, whose log is shorter, connects before the reply is sent.
 #[test]
 fn c31_a_vote_never_reaches_another_disk_of_the_candidate() {
     let last = EntryId::default();
@@ -234,7 +234,7 @@ fn c77_of_two_processes_the_one_that_answers_stays_whoever_called_first() {
     }
 }
 
-/// The process that answers may have ended since, and the later caller may be its successor.
+/// The process that answers may have exited since, and the later caller may be its successor.
 #[test]
 fn c77_a_probe_decides_nothing_about_a_process_that_called_after_it_began() {
     let mut rig = Rig::new();
@@ -256,7 +256,7 @@ fn c77_a_process_has_moved_once_the_recorded_address_refuses_or_stays_silent() {
             if is_refused {
                 rig.links.nobody_listens(rig.now, ORIGINAL);
             }
-            // Any other failure is silence, however fast it comes.
+            // Any other failure counts as no answer, however quickly it occurs.
             rig.links.dial_failed(rig.now, ORIGINAL);
             rig.now += Span::millis(2_600);
         }
@@ -281,7 +281,7 @@ fn c77_a_process_that_is_ahead_of_the_one_at_the_recorded_address_is_not_ended()
     assert!(refusal(&rig.accept(moved).1).contains("it is at a new address"));
 }
 
-/// A connection that a node refuses after its answer does not count again at once.
+/// After a peer has refused this node's reply, its next connection is not admitted at once.
 #[test]
 fn who_has_refused_this_node_is_doubted() {
     let mut rig = Rig::new();
@@ -293,7 +293,7 @@ fn who_has_refused_this_node_is_doubted() {
     assert_eq!(rig.links.trusted(rig.now, key, &mut rig.replica), Verdict::Up { node: NodeId(2), instead_of: None });
 }
 
-/// C-37: a node that says that it is elsewhere is looked for there, beside the connection that counts.
+/// A node that advertises a new address is probed there, without replacing the active connection (C-37).
 #[test]
 fn c37_a_node_is_looked_for_where_it_says_that_it_is() {
     let mut rig = Rig::new();
@@ -304,7 +304,7 @@ fn c37_a_node_is_looked_for_where_it_says_that_it_is() {
     let (key, _) = rig.accept(hello.clone());
     assert!(rig.calls().contains(&Target::Check(NodeId(2))));
     let (_, answer) = rig.dial(Target::Check(NodeId(2)), hello);
-    assert_eq!(answer, (None, Verdict::Drop("it has answered")));
+    assert_eq!(answer, (None, Verdict::Drop("the probe is complete")));
     assert!(!rig.calls().contains(&Target::Check(NodeId(2))), "it was found");
     assert_eq!(rig.links.of(NodeId(2)), Some(key));
 }
