@@ -394,8 +394,8 @@ impl Formation {
         if is_shadow {
             self.shadowed_by = Some(format!(
                 "this node is alone in a cluster of its own, and cluster {:016x} lists it as a member with another data directory. \
-                 That directory was lost, and the settings name no other node. This node serves no clients. Stop it, remove its data directory, start it with \
-                 --join and the address of node {}, and admit it with `raftkv member replace {}`",
+                 That directory was lost, and the settings name no other node. This node serves no clients. Stop it, remove its \
+                 data directory, start it with --join and the address of node {}, and admit it with `raftkv member replace {}`",
                 hello.cluster.0, hello.node, self.id
             ));
         }
