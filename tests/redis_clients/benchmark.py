@@ -1,4 +1,4 @@
-"""redis-benchmark against raftkv and a redis-server that syncs every write, in turns, on the disk of target/. Prints a Markdown table."""
+"""redis-benchmark against raftkv and a redis-server that syncs every write, alternately, on the disk of target/. Prints Markdown."""
 
 import csv
 from collections import defaultdict
@@ -10,7 +10,7 @@ from programs import output
 from servers import Cluster, Redis
 from wire import HOST
 
-# Nodes of raftkv; None is redis-server.
+# The number of raftkv nodes; None means redis-server.
 SERVERS = {"Redis": None, "raftkv, 1 node": 1, "raftkv, 3 nodes": 3}
 TESTS = ["ping_inline", "ping_mbulk", "set", "get", "incr", "mset"]
 FLAGS = ["-c", "50", "-r", "100000"]

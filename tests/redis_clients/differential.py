@@ -78,7 +78,7 @@ class Lane:
 
 
 def same(name, ours, theirs, queued=()):
-    """Equal to the byte, but for the cases named here."""
+    """Whether two replies are identical, apart from the exceptions listed here."""
     if ours == theirs:
         return True
     if ours.kind != theirs.kind or None in (ours.value, theirs.value):
@@ -112,7 +112,7 @@ def shrink(lane, protocol, steps, difference):
 
 
 def shorter(steps):
-    """The sequence without one of its halves, one step, or one command of a transaction."""
+    """Yields the sequence without one of its halves, one step, or one command of a transaction."""
     if half := len(steps) // 2:
         yield from (steps[:half], steps[half:])
     for at in range(len(steps)):

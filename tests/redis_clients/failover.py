@@ -1,4 +1,4 @@
-"""All libraries increment counters while the leader hands over or is killed. No increment is lost, and raftkv doubles none."""
+"""All libraries increment counters while the leader hands over or is killed. No increment is lost, and raftkv applies none twice."""
 
 import threading
 from contextlib import ExitStack, contextmanager
@@ -10,16 +10,16 @@ from wire import Connection
 
 # Increments per pipeline.
 DEPTH = 4
-# Libraries that subscribe to +switch-master. They drop their connection when it comes, and may repeat what was in flight.
+# Libraries that subscribe to +switch-master. They drop their connection when that message arrives, and may repeat what was in flight.
 SUBSCRIBERS = {"node-redis", "ioredis", "go-redis"}
 # Libraries that repeat a whole pipeline when one of its commands gets MOVED.
 REPEAT_PIPELINES = {("redis-rb-4", "cluster")}
-# Libraries whose RESP3 parser does not know MOVED, so that they follow no change of the master.
+# Libraries whose RESP3 parser does not know MOVED, so they do not follow a change of master.
 IGNORE_MOVED = {("redis-py-5", "cluster", 3), ("valkey-py", "cluster", 3)}
 
 
 class Writer(threading.Thread):
-    """An application that goes on after errors, and leaves reconnecting to its library."""
+    """An application that continues after errors, and leaves reconnecting to its library."""
 
     def __init__(self, client, mode, key):
         super().__init__(daemon=True)
@@ -41,7 +41,7 @@ class Writer(threading.Thread):
         self.ended_well = True
 
     def await_progress(self, since):
-        """Waits for more replies than can have been in flight when there were `since`."""
+        """Waits for a reply to a command that was sent after the reply count was `since`."""
         try:
             wait_for(f"replies to {self.key}", lambda: len(self.replies) > since + 3 * DEPTH)
         except AssertionError as error:
@@ -101,7 +101,7 @@ def kill_leader(cluster, clients, protocol):
 
 @contextmanager
 def writing(cluster, clients, protocol, plain_node, event):
-    """Running writers. Plain clients know `plain_node`, the others know all nodes."""
+    """Runs the writers. Plain clients know `plain_node`, the others know all nodes."""
     for client, mode in clients:
         client.connect(cluster, [plain_node] if mode == "plain" else range(cluster.size), mode, protocol)
     writers = [Writer(client, mode, f"{client.library.name}, {mode}, RESP{protocol}, {event}") for client, mode in clients]

@@ -1,4 +1,4 @@
-"""The client libraries, each behind a small program in drivers/, so that the checks are written once for all languages.
+"""The client libraries, each wrapped in a small program in drivers/, so that the checks are written once for all languages.
 
 A driver reads lines of `[operation, argument...]`, calls its library, and answers `{"result": ...}` or `{"error": "..."}`.
 """

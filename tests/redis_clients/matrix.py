@@ -44,7 +44,7 @@ def add_user(cluster, name, rights, prefixes):
 
 
 def roles(cluster, both):
-    """The nodes that clients are given. From a follower, cluster and Sentinel clients go on to the leader anyway."""
+    """The nodes to connect clients to. Cluster and Sentinel clients move from a follower to the leader anyway."""
     return ({"leader": cluster.leader()} if both else {}) | {"follower": cluster.follower()}
 
 
@@ -71,7 +71,7 @@ def run_cells(options, cluster, nodes, access, **login):
 
 
 def check_strings(client, prefix):
-    """Leaves keys behind, so it passes a second time only in another database."""
+    """Checks string commands. It does not remove its keys, so a second run needs another database."""
     text, missing, counters = prefix + "text", prefix + "missing", [f"{prefix}n{n}" for n in range(5)]
     equal(client("get", text), None)
     equal(client("create", text, VALUE, 1000), True)
@@ -87,7 +87,7 @@ def check_strings(client, prefix):
 
 
 def check_batches(client, prefix, library, mode):
-    """Each GET sees the INCR before it and not the one behind it."""
+    """Each GET sees the INCR before it and not the one after it."""
     equal(client("pipeline", prefix + "pipeline", 5), counted(5))
     # These two refuse transactions in cluster mode by themselves.
     if not (mode == "cluster" and library in ("redis-py-5", "valkey-py")):

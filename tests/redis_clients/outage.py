@@ -1,4 +1,4 @@
-"""Long pipelines meet an outage that outlasts `redis-leader-wait`. No reply makes a library repeat one that is partly executed."""
+"""Long pipelines during an outage longer than `redis-leader-wait`. No reply makes a library repeat a partly executed pipeline."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -11,13 +11,13 @@ from wire import Connection
 
 # Increments per pipeline: many read buffers.
 DEPTH = 2_000
-# An outage can miss a pipeline. Then that library meets another, longer one.
+# If an outage misses a library's pipeline, the test is repeated with a longer outage, up to this many times.
 OUTAGES_MAX = 6
 
 
 def run(options):
     with ExitStack() as stack:
-        # Left last: a driver that is closed ends its thread's wait.
+        # The pool is shut down last, because closing a driver is what unblocks its thread.
         pool = stack.enter_context(ThreadPoolExecutor(len(options.libraries)))
         cluster = stack.enter_context(Cluster(options.raftkv, ["--redis-leader-wait", "200ms"]))
         clients = [stack.enter_context(Driver(library)) for library in options.libraries]
@@ -37,7 +37,7 @@ def run(options):
 
 
 def interrupt(cluster, keys, pool, begins, waits):
-    """Each client's executed increments and error. Their node survives, so they lose no connection."""
+    """Returns each client's executed increments and error. Their node survives, so they lose no connection."""
     survivor = cluster.follower()
     others = cluster.children.keys() - {survivor}
     for client in keys:

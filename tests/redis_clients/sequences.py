@@ -134,7 +134,7 @@ class Generator(random.Random):
         return 1000 * self.at()
 
     def extension(self):
-        """Replaces a lock's time, or adds so much that the sum equals no other deadline."""
+        """Replaces a lock's TTL, or extends it so far that the sum equals no other deadline."""
         return self.choice([[self.ms(), 1], [1000 * TIME_STEP * 1000, 0]])
 
     def conditions(self):

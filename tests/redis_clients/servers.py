@@ -51,7 +51,7 @@ def take_ports():
 
 
 class Processes:
-    """Children with ports and a directory of their own. After a failure the directory stays and the logs' ends are printed."""
+    """Children with ports and a directory of their own. After a failure the directory stays and the last log lines are printed."""
 
     def __enter__(self):
         self.base, self.lock = take_ports()

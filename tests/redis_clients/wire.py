@@ -9,7 +9,7 @@ PATIENCE = 60
 
 
 class Reply(NamedTuple):
-    """The type byte, and bytes, an integer, a list of replies (maps are flat) or None."""
+    """The type byte and the value: bytes, an integer, a list of replies (maps are flat) or None."""
 
     kind: str
     value: object

@@ -1,4 +1,4 @@
-//! The admin port of real servers: what its pages say, and that nothing hostile at it reaches anybody else.
+//! The admin port of real servers: the contents of its pages, and that bad requests do not affect other clients.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, Read as _, Write as _};
@@ -22,7 +22,7 @@ fn connect(cluster: &Cluster, node: usize) -> TcpStream {
     stream
 }
 
-/// Sends all of it and reads until the server closes.
+/// Sends the request and reads until the server closes the connection.
 fn exchange(cluster: &Cluster, node: usize, request: &[u8]) -> String {
     let mut stream = connect(cluster, node);
     // The server may have answered and closed before it has read everything.
@@ -36,7 +36,7 @@ fn exchange(cluster: &Cluster, node: usize, request: &[u8]) -> String {
     String::from_utf8(answer).expect("answers are text")
 }
 
-/// First line and body of a page.
+/// Fetches a page, and returns its status line and body.
 fn get(cluster: &Cluster, node: usize, path: &str) -> (String, String) {
     let request = format!("GET {path} HTTP/1.1\r\nHost: raftkv\r\nConnection: close\r\n\r\n");
     let answer = exchange(cluster, node, request.as_bytes());
@@ -49,7 +49,7 @@ fn status_of(cluster: &Cluster, request: &[u8]) -> String {
     answer.split(' ').nth(1).unwrap_or_default().to_owned()
 }
 
-/// The value of a sample, by its name with its labels.
+/// Returns the value of a Prometheus sample. `name` includes the labels.
 fn sample(page: &str, name: &str) -> Option<f64> {
     let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
     Some(value.parse().expect("a number"))
@@ -151,7 +151,7 @@ fn status_is_what_the_command_line_shows_for_one_node() {
     }
 }
 
-/// Without a majority there is no leader: not ready, with the reason; alive all the same. It becomes ready again.
+/// Without a majority, a node is live but not ready, and reports why. It becomes ready again when the majority returns.
 #[test]
 fn readyz_follows_the_leader() {
     let mut cluster = Cluster::start("admin-ready", 3);
@@ -169,7 +169,7 @@ fn readyz_follows_the_leader() {
     wait_for(LONG, "ready again", || (get(&cluster, 0, "/readyz").1 == "ok\n").then_some(()));
 }
 
-/// Who grows asks for more than is ready at first, then it is there mostly.
+/// A growing state needs its first spans before they are prefaulted. After that, most spans are ready in time.
 #[test]
 fn a_state_that_grows_finds_memory_that_was_touched_before() {
     let cluster = Cluster::start("admin-memory", 1);
@@ -187,7 +187,7 @@ fn a_state_that_grows_finds_memory_that_was_touched_before() {
     assert!(spans("late") >= 1.0, "nothing is touched before somebody asks");
 }
 
-/// Every exported name is a heading of docs/metrics.md, with what to do, and every heading is exported.
+/// The metrics page lists exactly the exported metrics, each with advice on what to do.
 #[test]
 fn every_metric_is_documented() {
     let cluster = Cluster::start("admin-docs", 3);
@@ -283,7 +283,7 @@ fn requests_cut_anywhere_and_sent_together_are_answered_in_order() {
     assert!(slow.starts_with("HTTP/1.1 200 OK") && slow.contains("HTTP/1.1 404 Not Found"), "{slow}");
 }
 
-/// Heads that never end, and more connections than there may be: each costs itself only, and a newcomer is served.
+/// Incomplete request heads and excess connections affect only themselves, and a new client is still served.
 #[test]
 fn slow_and_many_connections_block_nobody() {
     let cluster = Cluster::start_with("admin-slow", 1, Setup::default().with_short_timeouts());
@@ -303,7 +303,7 @@ fn slow_and_many_connections_block_nobody() {
     assert!(sample(&page, "raftkv_admin_connections_closed_total") >= Some(300.0), "{page}");
 }
 
-/// A client that asks and never reads holds one answer, and loses its connection.
+/// A client that sends requests and never reads occupies one response buffer, and is disconnected.
 #[test]
 fn who_never_reads_is_closed() {
     let cluster = Cluster::start_with("admin-never-reads", 1, Setup::default().with_short_timeouts());
@@ -333,7 +333,7 @@ fn a_taken_port_matters_only_where_it_was_asked_for() {
     assert!(said.contains("cannot listen for admin requests on"), "{said}");
 }
 
-/// SIGHUP: what can be reloaded counts from then on, the rest is named, and a wrong file changes nothing.
+/// SIGHUP applies the reloadable settings and lists those that need a restart. An invalid file changes nothing.
 #[test]
 fn hangup_reloads_what_can_be_reloaded() {
     let mut cluster = Cluster::prepare("admin-reload", 1, Setup::default());
@@ -361,7 +361,7 @@ fn hangup_reloads_what_can_be_reloaded() {
     assert_eq!(put("longer than ten"), Some(0), "a wrong file changes nothing");
 }
 
-/// `status --watch` where no terminal is: one block after the other, without colour.
+/// Without a terminal, `status --watch` prints consecutive blocks without colour.
 #[test]
 fn status_watch_prints_blocks_into_a_pipe() {
     let cluster = Cluster::start("watch", 1);
@@ -374,7 +374,7 @@ fn status_watch_prints_blocks_into_a_pipe() {
     assert!(seen[1].starts_with("id  role") && seen[5].starts_with("id  role"), "{seen:?}");
 }
 
-/// On a terminal each look is drawn over the last one, in colour, on a screen that leaves nothing behind.
+/// On a terminal, each update replaces the previous one, in colour, on the alternate screen.
 #[test]
 fn status_watch_redraws_on_a_screen_of_its_own() {
     let cluster = Cluster::start("watch-terminal", 1);
@@ -406,7 +406,7 @@ fn a_terminal_without_control_sequences_gets_plain_text() {
     assert!(seen.starts_with("all is well") && !seen.contains('\x1b'), "{seen:?}");
 }
 
-/// How far something has come is drawn over what was there: not on a terminal that shows control sequences as letters.
+/// Progress is redrawn in place, except on a terminal that does not support control sequences.
 #[test]
 fn progress_is_drawn_only_where_it_can_be_redrawn() {
     let cluster = Cluster::start("progress", 1);
@@ -425,7 +425,7 @@ fn progress_is_drawn_only_where_it_can_be_redrawn() {
                 .stderr(terminal)
                 .status();
             let mut seen = Vec::new();
-            // A terminal that nobody writes to any more ends with an error.
+            // Reading a terminal fails once its last writer has closed it.
             let _ = screen.read_to_end(&mut seen);
             let seen = String::from_utf8_lossy(&seen);
             assert!(status.expect("it runs").success(), "{line:?}: {seen}");
@@ -434,7 +434,7 @@ fn progress_is_drawn_only_where_it_can_be_redrawn() {
     }
 }
 
-/// What a terminal shows, until that is enough.
+/// Reads a terminal's output until `is_enough` accepts it.
 fn read_until(screen: &mut std::fs::File, is_enough: impl Fn(&str) -> bool) -> String {
     let (mut seen, mut bytes) = (String::new(), [0; 4096]);
     while !is_enough(&seen) {
@@ -451,7 +451,7 @@ fn watching(cluster: &Cluster) -> Command {
     command
 }
 
-/// Both ends of a terminal: what is shown on it, and what a process writes to.
+/// Opens a pseudo-terminal. Returns the master, which the test reads, and the slave, which a process writes to.
 fn terminal() -> (std::fs::File, std::fs::File) {
     // Not `openpty`: a node that another test starts meanwhile would inherit both ends, and keep the terminal open.
     let screen = std::fs::File::options().read(true).write(true).custom_flags(libc::O_NOCTTY).open("/dev/ptmx");

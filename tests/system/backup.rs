@@ -1,5 +1,5 @@
-//! Backups between real processes: saved from a cluster under load, restored into new clusters, and compared with what the load
-//! knows of the revision at which the backup was taken.
+//! Backups with real processes. They are saved from a cluster under load and restored into new clusters, whose state is compared with
+//! the acknowledged writes up to the backup's revision.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -21,14 +21,14 @@ use crate::harness::{raftkv, Cluster, Setup};
 const LONG: Duration = Duration::from_secs(60);
 const KEYS: u64 = 400;
 
-/// A key with its value, revision, create revision and version.
+/// Maps each key to its value, revision, create revision and version.
 type State = BTreeMap<Vec<u8>, (Vec<u8>, u64, u64, u64)>;
 
-/// An acknowledged write: its revision, key and value; none: removed.
+/// An acknowledged write: its revision, key and value (`None` for a removal).
 type Write = (u64, Vec<u8>, Option<Vec<u8>>);
 
-/// Clients that write, replace and remove the same keys until they are stopped. Nobody else writes, and every write is
-/// acknowledged, so they know the state at each revision.
+/// Clients that write, replace and remove the same keys until they are stopped. They are the only writers, and every write is
+/// acknowledged, so their records determine the state at each revision.
 struct Writers {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
@@ -51,7 +51,7 @@ impl Writers {
         wait_for(LONG, "writes go on", || (self.done.load(Ordering::Relaxed) >= until).then_some(()));
     }
 
-    /// All writes in the order of their revisions.
+    /// Stops the clients, and returns all writes in revision order.
     fn finish(self) -> Vec<Write> {
         self.stop.store(true, Ordering::Relaxed);
         let written = self.threads.into_iter().flat_map(|thread| thread.join().expect("every write is acknowledged"));
@@ -83,7 +83,7 @@ fn write(endpoints: &str, number: u64, stop: &AtomicBool, done: &AtomicU64) -> V
     written
 }
 
-/// What the writes up to a revision leave.
+/// Computes the state after the writes up to `revision`.
 fn state_at(written: &[Write], revision: u64) -> State {
     let mut state = State::new();
     for (at, key, value) in written.iter().take_while(|(at, ..)| *at <= revision) {
@@ -100,7 +100,7 @@ fn state_at(written: &[Write], revision: u64) -> State {
     state
 }
 
-/// What one node has.
+/// Reads one node's local state.
 fn state_of(cluster: &Cluster, node: usize) -> State {
     let address = cluster.ports.client(node);
     let mut client = Client::new(Settings::new(vec![address.clone()])).expect("a client");
@@ -122,7 +122,7 @@ fn json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
-/// Saves a backup; gives the file and the revision up to which it has everything.
+/// Saves a backup. Returns the file and the backup's revision.
 fn save(cluster: &Cluster, name: &str) -> (PathBuf, u64) {
     let file = cluster.dir.join(name);
     let saved = json(&cluster.cli(&["snapshot", "save", &file.display().to_string(), "-o", "json"]));
@@ -138,7 +138,7 @@ fn offline(arguments: &[&str]) -> Command {
     command
 }
 
-/// Makes the directory of one node of `cluster`.
+/// Restores the backup into the data directory of one node of `cluster`.
 fn restore(cluster: &Cluster, node: usize, file: &Path) -> Output {
     let mut command = offline(&["snapshot", "restore", "--id", &node.to_string(), "--peers", &cluster.peers()]);
     command.arg("--data").arg(cluster.data(node)).arg(file).output().expect("it runs")
@@ -199,12 +199,12 @@ fn c42_a_backup_under_load_becomes_a_cluster_with_the_state_of_its_revision() {
     assert_eq!(again.status.code(), Some(4), "{}", text(&again.stderr));
     assert!(text(&again.stderr).contains("has data of a node"), "{}", text(&again.stderr));
 
-    // A disk that was wiped and restored is another one: it must not vote where it has forgotten its votes (C-17).
+    // A wiped and restored directory gets a new disk id: it has forgotten its votes, so it must not vote (C-17).
     std::fs::remove_dir_all(new.data(0)).expect("a directory");
     assert!(restore(&new, 0, &file).status.success());
     new.start_node(0);
     wait_for_words(&new, 1, "refused node 0: its disk");
-    // A backup of a restored cluster is one like any other.
+    // A restored cluster can itself be backed up and restored.
     let (second, _) = save(&new, "second.snap");
     let alone = restored("backup-second", 1, &second);
     check_states(&alone, &expected);
@@ -236,7 +236,7 @@ fn c42_a_second_restore_of_one_backup_is_another_cluster_with_later_revisions() 
     assert!(seen.is_sorted_by(|earlier, later| earlier.1 < later.1), "{seen:?}");
 }
 
-/// Waits until a node has logged these words.
+/// Waits until a node has logged this text.
 fn wait_for_words(cluster: &Cluster, node: usize, words: &str) {
     let log = cluster.dir.join(format!("node-{node}.err"));
     wait_for(LONG, words, || std::fs::read_to_string(&log).expect("a log").contains(words).then_some(()));
@@ -320,8 +320,8 @@ fn c42_a_restored_snapshot_that_rots_before_the_first_start_is_no_empty_cluster(
     }
 }
 
-/// The schedule: the node writes its state more slowly than a request may last. Each request to take a snapshot ends at its deadline,
-/// and the next one asks for a later state: the save must take the one that was finished in between.
+/// The node takes longer to write a snapshot than the request timeout allows. Each snapshot request times out, and the retry asks for
+/// a later state. The save must use the snapshot that was completed in between.
 #[test]
 fn a_state_that_takes_longer_to_write_than_a_request_may_last_is_saved_under_load() {
     let flags = ["--snapshot-bytes-per-second", "64KiB"].map(str::to_owned).to_vec();
@@ -338,23 +338,23 @@ fn a_state_that_takes_longer_to_write_than_a_request_may_last_is_saved_under_loa
     check_states(&new, &state_at(&written, revision));
 }
 
-/// Stands between a client and a node, and ends each connection after so many bytes from the node.
+/// A proxy between a client and a node that closes each connection after a given number of bytes from the node.
 struct Cutter {
     address: String,
-    /// Bytes that have come from the node.
+    /// Bytes received from the node.
     carried: Arc<AtomicU64>,
     cuts: Arc<AtomicU64>,
 }
 
 impl Cutter {
-    /// `on_cut` is called with the number of each cut before the client can notice it.
+    /// Starts the proxy. `on_cut` is called with the number of each cut before the client can notice it.
     fn start(node: String, bytes_max: u64, on_cut: impl FnMut(u64) + Send + 'static) -> Cutter {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
         let (carried, cuts) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
         let cutter = Cutter { address, carried: carried.clone(), cuts: cuts.clone() };
         let on_cut = Arc::new(Mutex::new(on_cut));
-        // Both threads end with the test's process.
+        // These threads run until the test process exits.
         std::thread::spawn(move || {
             for client in listener.incoming() {
                 let (mut client, mut server) =
@@ -399,7 +399,7 @@ fn a_save_goes_on_after_broken_connections_although_newer_snapshots_were_taken()
     let take = {
         let node = node.clone();
         move |cut: u64| {
-            // Three newer ones: the file that is being fetched loses its name.
+            // Three newer snapshots cause the file that is being fetched to be unlinked.
             for number in 0..if cut == 0 { 3 } else { 0 } {
                 let run = |arguments: &[&str]| {
                     assert!(offline(&["--endpoints", &node])

@@ -14,14 +14,14 @@ use crate::harness::{raftkv, Cluster, Setup};
 /// An election timeout that outlasts a stall: requests that meet an election count as failed.
 const ELECTION_TIMEOUT: &str = "4s";
 
-/// The binary under test; the servers that it starts keep their leader through a stall.
+/// Returns a command for the binary under test. The servers that it starts have election timeouts that outlast a stall.
 fn patient() -> Command {
     let mut command = Command::new(raftkv());
     command.env("RAFTKV_ELECTION_TIMEOUT", ELECTION_TIMEOUT).env("ETCD_ELECTION_TIMEOUT", "3000");
     command
 }
 
-/// Runs a load and gives its report.
+/// Runs a load and returns its report.
 fn report(cluster: &Cluster, arguments: &str) -> Value {
     let line = format!("bench {arguments} --warm-up 0.1 --keys 500 -o json");
     let output = cluster.cli(&line.split(' ').collect::<Vec<_>>());
@@ -105,7 +105,7 @@ fn the_speed_of_light_is_measured_without_a_server() {
     );
     for load in report["skeleton"].as_array().expect("loads") {
         assert!(load["completed"].as_u64() > Some(0) && load["failed"] == 0, "{load}");
-        // Processor time comes in ticks of 10 ms, of which a stalled run may have none.
+        // CPU time is counted in ticks of 10 ms, and a stalled run may get none.
         let run = &load["runs"][0];
         let seconds: Vec<f64> =
             run["server_cpu_seconds"].as_array().expect("a list").iter().filter_map(Value::as_f64).collect();
@@ -146,14 +146,14 @@ fn a_comparison_takes_turns_and_writes_a_page() {
     }
     let page = std::fs::read_to_string(page).expect("a page");
     assert!(page.contains("<svg") && page.contains("skeleton") && !page.contains("NaN"), "{page}");
-    // On a phone letters keep their size, and a wide table is moved by itself.
+    // On a phone the text keeps its size, and a wide table scrolls separately.
     assert!(page.contains("content=\"width=device-width") && page.contains("@media (max-width: 600px)"), "{page}");
     let tables = page.matches("<table").count();
     assert!(tables > 0 && page.matches("<div class=\"scroll\"><table").count() == tables, "{page}");
     assert!(!dir.path().join("files").exists(), "nothing is left behind");
 }
 
-/// Those of these programs that are installed here, as peers of a comparison.
+/// Returns the comparison peers whose programs are installed.
 fn installed(peers: &[(&'static str, &str)]) -> Vec<&'static str> {
     let is_there = |program: &str| Command::new(program).arg("--version").output().is_ok();
     peers.iter().filter(|(_, program)| is_there(program)).map(|(peer, _)| *peer).collect()
@@ -195,12 +195,12 @@ fn the_generator_stands_beside_redis_own_tool() {
     }
 }
 
-/// Runs a measurement that starts its own servers in a directory, which is gone afterwards, and gives its report.
+/// Runs a benchmark that starts its own servers, checks that it removes its directory, and returns its report.
 fn own_report(arguments: &str) -> Value {
     own_report_of(patient(), arguments)
 }
 
-/// The same of a command that ends as the binary under test.
+/// Like [`own_report`], for a command that eventually executes the binary under test.
 fn own_report_of(mut command: Command, arguments: &str) -> Value {
     let dir = tempfile::tempdir().expect("a directory");
     let files = dir.path().join("files");
@@ -217,7 +217,7 @@ fn own_report_of(mut command: Command, arguments: &str) -> Value {
     serde_json::from_slice(&output.stdout).expect("one object")
 }
 
-/// Every load of every edge was answered; the edges with their numbers of loads, and all facts.
+/// Checks that every load of every edge case succeeded. Returns each edge case with its number of loads, and the merged `facts` objects.
 fn edges(report: &Value) -> (Vec<(String, usize)>, Value) {
     let mut facts = serde_json::Map::new();
     let mut edges = Vec::new();
@@ -302,12 +302,12 @@ fn fail_over_and_starts_are_timed_at_every_peer() {
         }
         assert_eq!(event["ratios"].as_array().map(Vec::len), Some(usize::from(has_etcd)), "{event}");
     }
-    // A leader that stands still is missed after an election timeout; one that died is missed at once.
+    // A paused leader is detected after an election timeout; a killed leader is detected immediately.
     let stopped = events[1]["peers"][0]["ms"][0].as_f64().expect("a time");
     assert!(stopped > 500.0, "{report}");
 }
 
-/// One turn of raftkv, and of etcd if it is installed: the report, and how many peers it must have.
+/// Runs a benchmark once on raftkv, and on etcd if it is installed. Returns the report and the number of peers expected in it.
 fn beside_etcd(arguments: &str) -> (Value, usize) {
     let peers = [&["raftkv"][..], &installed(&[("etcd", "etcd")])].concat();
     (own_report(&format!("{arguments} --peers {} --repeats 1 --timeout 60s", peers.join(","))), peers.len())
@@ -362,7 +362,7 @@ fn sessions_are_kept_alive_at_every_peer() {
 #[test]
 fn a_sweep_ends_when_the_servers_no_longer_keep_up() {
     let cluster = Cluster::start("bench-sweep", 1);
-    // No machine sustains the third part. Whether it sustains the first two is its own matter.
+    // No machine sustains the third rate. The first two may or may not be sustained.
     let report = report(&cluster, "sweep update -c 4 -d 4 --parts 10,20,1e9,2e9 --duration 0.5");
     let figure = |of: &Value, name: &str| of[name].as_f64().expect("a figure");
     let steps = report["steps"].as_array().expect("steps");

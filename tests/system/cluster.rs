@@ -259,7 +259,7 @@ fn a_replaced_disk_is_refused_until_a_membership_change() {
     assert!(!alone.status.success(), "a replaced disk must not count for a majority");
 }
 
-/// Ports of the connection that a process has opened to this address, as the system knows them.
+/// Returns the local port of the connection that a process has opened to `address`, according to `/proc`.
 fn connection_to(pid: u32, address: &str) -> Option<u16> {
     let port: u16 = address.rsplit(':').next()?.parse().ok()?;
     let files = std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?;
@@ -275,7 +275,7 @@ fn connection_to(pid: u32, address: &str) -> Option<u16> {
     })
 }
 
-/// The system asks on each connection between nodes, from both sides, whether the other one is still there: `/proc/net/tcp` shows the timer.
+/// Both ends of each connection between nodes have TCP keep-alive enabled. `/proc/net/tcp` shows the timer.
 #[test]
 fn an_idle_connection_between_nodes_is_kept_alive_from_both_sides() {
     const KEEPALIVE_TIMER: &str = "02";
@@ -285,7 +285,7 @@ fn an_idle_connection_between_nodes_is_kept_alive_from_both_sides() {
     let ports: Vec<String> = (0..3)
         .map(|node| format!("{:04X}", port(&cluster.ports.peer(node)).parse::<u16>().expect("a number")))
         .collect();
-    // The ends of connections on which something is under way have another timer for that moment.
+    // A socket with data in flight shows a different timer for that moment.
     let mut kept_alive = BTreeSet::new();
     wait_for(LONG, "keep-alive on both sides of three connections", || {
         let table = std::fs::read_to_string("/proc/net/tcp").expect("the system tells");
@@ -303,8 +303,8 @@ fn an_idle_connection_between_nodes_is_kept_alive_from_both_sides() {
     });
 }
 
-/// Followers say nothing to each other. A firewall that forgets their connection drops what comes on it without a word, and the next
-/// election must not find that out.
+/// Connections between followers are idle. A firewall that forgets such a connection silently drops its packets. The nodes must
+/// replace the connection before an election needs it.
 #[test]
 #[ignore = "it waits for the kernel's keep-alive: .ci/long runs it"]
 fn an_idle_connection_that_a_firewall_forgets_is_replaced_before_it_is_needed() {
@@ -331,8 +331,8 @@ fn an_idle_connection_that_a_firewall_forgets_is_replaced_before_it_is_needed() 
     assert_eq!(connection_to(pid, &address), Some(renewed), "the election has used the connection that was there");
 }
 
-/// A log file is cut while it is mapped, and then read: the process ends with 74 instead of showing bytes that are not
-/// there. The other two go on.
+/// A mapped log file is truncated and then read. The process exits with code 74 instead of returning wrong data, and the other two
+/// nodes continue.
 #[test]
 fn a_log_that_is_cut_under_its_map_ends_the_process_with_74() {
     let mut cluster = Cluster::start("sigbus", 3);
@@ -348,7 +348,7 @@ fn a_log_that_is_cut_under_its_map_ends_the_process_with_74() {
     }
     for item in std::fs::read_dir(cluster.data(leader)).expect("the data directory") {
         let path = item.expect("a file").path();
-        // Not the one that is being made, which holds nothing and is about to get its name.
+        // Skip the segment that is being prepared: it is empty and about to be renamed.
         let is_segment = |name: &str| name.starts_with("log-") && !name.ends_with(".tmp");
         if path.file_name().is_some_and(|name| is_segment(&name.to_string_lossy())) {
             let file = std::fs::OpenOptions::new().write(true).open(path).expect("a segment");
@@ -360,7 +360,7 @@ fn a_log_that_is_cut_under_its_map_ends_the_process_with_74() {
     wait_for(LONG, "the others serve", || cluster.cli(&["update", "after", "1"]).status.success().then_some(()));
 }
 
-/// What comes out of a slow pipe is imported at once, not when the pipe ends or enough has come together.
+/// Records from a slow pipe are imported immediately, without waiting for a full batch or the end of input.
 #[test]
 fn an_import_does_not_wait_for_more_input() {
     let cluster = Cluster::start("slow-import", 1);
@@ -457,12 +457,12 @@ fn a_local_cluster_speaks_json() {
     assert!(!dir.exists());
 }
 
-/// What a node has logged.
+/// Returns a node's server log.
 fn log_of(cluster: &Cluster, node: usize) -> String {
     std::fs::read_to_string(cluster.dir.join(format!("node-{node}.err"))).expect("its log")
 }
 
-/// C-39. Each stop waits until another node leads: the one that stops has seen it.
+/// C-39. A stopping leader waits until another node leads, so its log names the new leader.
 #[test]
 fn a_leader_that_is_stopped_lets_another_node_lead_first() {
     let mut cluster = Cluster::start("handover", 3);

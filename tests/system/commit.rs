@@ -12,7 +12,7 @@ fn run(command: &mut Command) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// What the script says in this tree: the commit, and which files of git make it run again.
+/// Runs the build script in a tree. Returns the commit, and the number of git files that trigger a rerun.
 fn said(script: &Path, tree: &Path, profile: &str) -> (String, usize) {
     let mut command = Command::new(script);
     command.env("CARGO_MANIFEST_DIR", tree).env("PROFILE", profile).env_remove("RAFTKV_COMMIT");

@@ -56,7 +56,7 @@ fn c38_a_refused_copy_never_starts_again_and_the_original_does() {
     load.finish().check(&cluster);
 }
 
-/// The copy has every start and every entry that the original had, so only the address tells them apart.
+/// The copy has the same start records and entries as the original, so only the address distinguishes them.
 #[test]
 fn c77_a_drill_copy_ends_and_the_original_runs_on() {
     let mut cluster = Cluster::start_founders("drill", 3, 4);

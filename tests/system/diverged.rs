@@ -1,5 +1,5 @@
-//! A node that applies writes wrongly (C-43), between real processes: it stops and names the index, is refused at its next start, and
-//! comes back with a good state; the cluster goes on meanwhile.
+//! A real node that applies writes wrongly (C-43) stops and reports the index, refuses to start again, and rejoins after a good state
+//! is restored. The cluster keeps serving throughout.
 #![cfg(debug_assertions)]
 
 use std::fmt::Write as _;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::harness::{raftkv, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
-/// Armed on all nodes; only node 1 has the bug.
+/// The planted bug. It is enabled on all nodes, but affects only node 1.
 const BUG: (&str, &str) = ("RAFTKV_SABOTAGE", "write-counted-twice");
 
 fn text(bytes: &[u8]) -> String {
@@ -22,7 +22,7 @@ fn done(output: &Output) -> String {
     text(&output.stdout)
 }
 
-/// Writes keys of these numbers.
+/// Writes one key for each number in the range.
 fn import(cluster: &Cluster, numbers: std::ops::Range<u32>) {
     let mut records = String::new();
     for number in numbers {

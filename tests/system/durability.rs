@@ -1,5 +1,5 @@
-//! Synced before answered, as the kernel saw it: `strace` records the system calls of three nodes while one client writes,
-//! and no reply may leave before syncs that cover its entry have returned on two of them. (kill -9 cannot show this:
+//! Checks at the system-call level that writes are synced before they are answered. `strace` records three nodes while one client
+//! writes. No reply may be sent before syncs that cover its entry have returned on two nodes. (kill -9 cannot show this, because
 //! the page cache survives it.)
 
 use std::collections::BTreeMap;
@@ -18,19 +18,19 @@ const LONG: Duration = Duration::from_secs(30);
 /// One system call of one thread.
 #[derive(Debug)]
 struct Call {
-    /// Seconds, wall clock of this machine, when it was entered.
+    /// The wall-clock time at which the call was entered, in seconds.
     entered: f64,
-    /// The same, when it returned.
+    /// The wall-clock time at which the call returned, in seconds.
     returned: f64,
     name: String,
-    /// First argument, a descriptor for all calls that are recorded.
+    /// The first argument, which is a file descriptor for all traced calls.
     fd: i64,
     /// All arguments as strace prints them.
     arguments: String,
     ok: bool,
 }
 
-/// `1700000000.123456 pwrite64(7, "..."..., 512, 4096) = 512 <0.000123>`
+/// Parses a line such as `1700000000.123456 pwrite64(7, "..."..., 512, 4096) = 512 <0.000123>`.
 fn parse(line: &str) -> Option<Call> {
     let (stamp, rest) = line.split_once(' ')?;
     let entered: f64 = stamp.parse().ok()?;
@@ -60,7 +60,7 @@ fn threads(folder: &Path, node: usize) -> Vec<Vec<Call>> {
         .collect()
 }
 
-/// The keys that occur in a call's arguments. The keys are sorted, equally long and begin alike, so one pass finds all of them.
+/// Returns the keys that occur in a call's arguments. The keys are sorted and share their length and first byte, so one pass finds them all.
 fn keys_in<'a>(call: &'a Call, keys: &'a [String]) -> impl Iterator<Item = &'a String> {
     let key_at = move |(at, _): (usize, &str)| {
         let text = call.arguments.get(at..at + keys[0].len())?;
@@ -69,7 +69,7 @@ fn keys_in<'a>(call: &'a Call, keys: &'a [String]) -> impl Iterator<Item = &'a S
     call.arguments.match_indices(char::from(keys[0].as_bytes()[0])).filter_map(key_at)
 }
 
-/// For each key: when a sync that covers its log write had returned on this node.
+/// Returns, for each key, when the first sync that covers its log write returned on this node.
 fn synced_at(calls: &[Vec<Call>], keys: &[String]) -> BTreeMap<String, f64> {
     let mut synced = BTreeMap::new();
     for thread in calls {
@@ -91,8 +91,8 @@ fn synced_at(calls: &[Vec<Call>], keys: &[String]) -> BTreeMap<String, f64> {
     synced
 }
 
-/// For each key: when its reply left this node, if this node answered it. The reply is the next thing that the thread
-/// writes to the socket from which it read the request; the client has one request in flight.
+/// Returns, for each key that this node answered, when the reply was sent. The client has one request in flight, so the reply is
+/// the thread's next write to the socket from which it read the request.
 fn answered_at(calls: &[Vec<Call>], keys: &[String]) -> BTreeMap<String, f64> {
     let mut answered = BTreeMap::new();
     for thread in calls {
@@ -116,7 +116,7 @@ fn answered_at(calls: &[Vec<Call>], keys: &[String]) -> BTreeMap<String, f64> {
     answered
 }
 
-/// What the traces say about `keys`: how many replies, and which of them left too early.
+/// The result of checking the traces: the number of replies, and the keys whose replies were sent too early.
 #[derive(Debug)]
 struct Verdict {
     replies: usize,
@@ -126,7 +126,7 @@ struct Verdict {
 fn judge(folder: &Path, nodes: usize, leader: usize, keys: &[String]) -> Verdict {
     let calls: Vec<_> = (0..nodes).map(|node| threads(folder, node)).collect();
     let synced: Vec<_> = calls.iter().map(|calls| synced_at(calls, keys)).collect();
-    // Followers read the keys from the leader's socket and answer on it, too: the client's are those of the leader.
+    // Followers also read the keys from a socket and reply on it, so only the leader's replies go to the client.
     let answered = answered_at(&calls[leader], keys);
     let covered = |key: &String, time: f64| {
         synced.iter().filter(|synced| synced.get(key).is_some_and(|synced| *synced <= time)).count()
@@ -173,7 +173,7 @@ fn have_strace() -> bool {
     have
 }
 
-/// Writes `count` keys one after the other on a traced cluster of three and judges the traces.
+/// Writes `count` keys sequentially to a traced three-node cluster, and checks the traces.
 fn trace_writes(name: &str, count: usize, setup: Setup) -> Verdict {
     let mut cluster = Cluster::prepare(name, 3, setup);
     cluster.start_all();

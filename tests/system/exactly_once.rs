@@ -19,13 +19,13 @@ use crate::harness::Cluster;
 const LONG: Duration = Duration::from_secs(60);
 const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// A client without any sense: it sends what it is told, where it is told, as often as it is told.
+/// A raw client with no retry logic. It sends exactly the requests that the test gives it.
 struct Wire {
     stream: TcpStream,
     buffer: Vec<u8>,
 }
 
-/// A reply, owned.
+/// An owned copy of a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Told {
     request: u64,
@@ -45,7 +45,7 @@ enum Brought {
 }
 
 impl Wire {
-    /// A connection whose HELLO was answered; none if nobody is there.
+    /// Connects and completes the HELLO exchange. Returns `None` on failure.
     fn open(address: &str) -> Option<Wire> {
         let stream = TcpStream::connect(address).ok()?;
         stream.set_nodelay(true).ok()?;
@@ -68,7 +68,7 @@ impl Wire {
         self.stream.write_all(&frame).ok()
     }
 
-    /// The next reply; none if the connection has ended or nothing comes for half a second.
+    /// Reads the next reply. Returns `None` if the connection is closed or nothing arrives for half a second.
     fn next_reply(&mut self) -> Option<Told> {
         let bytes = self.next_frame()?;
         let (frame, _) = frame::split(&bytes, FRAME_BYTES_MAX).expect("a good frame").expect("a whole one");
@@ -99,7 +99,7 @@ impl Wire {
     }
 }
 
-/// Asks around until somebody answers the command for certain.
+/// Sends the command to each node in turn until it gets a final reply.
 fn ask(addresses: &[String], number: Number, command: Command<'_>) -> Told {
     let mut turn = 0;
     wait_for(LONG, "an answer", || {
@@ -111,7 +111,7 @@ fn ask(addresses: &[String], number: Number, command: Command<'_>) -> Told {
     })
 }
 
-/// It says what became of the request, not only of this attempt.
+/// Whether the reply gives the outcome of the request, and not only of this attempt.
 fn is_final(told: &Told) -> bool {
     !matches!(told.status, Status::Redirect | Status::NotExecuted | Status::Unknown)
 }
@@ -131,18 +131,18 @@ fn addresses(cluster: &Cluster) -> Vec<String> {
     (0..cluster.size).map(|node| cluster.ports.client(node)).collect()
 }
 
-/// One session's increments of one key, a window at a time, about every fifth request twice or to another node as well.
+/// Increments one key in one session, a window at a time. About every fifth request is duplicated, to the same node or another.
 struct Incrementer {
     addresses: Vec<String>,
     session: SessionId,
     key: &'static [u8],
-    /// By address; opened when wanted.
+    /// Connections by node, opened on demand.
     wires: BTreeMap<usize, Wire>,
     leader: usize,
     random: u64,
     requests: u64,
     copies: u64,
-    /// The first answer to each sequence.
+    /// The first answer for each sequence number.
     answers: BTreeMap<u64, (Brought, u64)>,
 }
 
@@ -156,7 +156,7 @@ impl Incrementer {
         Incrementer { addresses, session, key, wires, leader: 0, random: seed, requests: 0, copies: 0, answers }
     }
 
-    /// Sends `count` increments, and each again until it has its answer.
+    /// Sends `count` increments, and retries each until it is answered.
     fn run(&mut self, count: u64) {
         let first = self.answers.len() as u64 + 1;
         for begin in (first..first + count).step_by(WINDOW as usize) {
@@ -165,7 +165,7 @@ impl Incrementer {
         }
     }
 
-    /// Sends what has no answer, and takes what comes.
+    /// Sends the unanswered requests and reads the replies.
     fn round(&mut self, open: &[u64]) -> Option<()> {
         let missing: Vec<u64> = open.iter().copied().filter(|sequence| !self.answers.contains_key(sequence)).collect();
         let mut expected = 0;
@@ -203,7 +203,7 @@ impl Incrementer {
         sent.is_some()
     }
 
-    /// Reads until everything is answered or a connection says nothing more.
+    /// Reads until all requests are answered or the connection goes silent.
     fn take(&mut self, open: &[u64]) {
         let node = self.leader;
         while open.iter().any(|sequence| !self.answers.contains_key(sequence)) {
@@ -213,12 +213,12 @@ impl Incrementer {
                 return;
             };
             if is_final(&told) {
-                // Whatever comes of a copy is the first answer again.
+                // The reply to a duplicate must equal the first reply.
                 let answer = (told.body, told.revision);
                 assert_eq!(*self.answers.entry(told.request).or_insert(answer), answer, "sequence {}", told.request);
                 assert!(matches!(told.status, Status::Ok | Status::Created), "{told:?}");
             } else if let Some(leader) = told.leader {
-                // With what else it says: it would be taken for news when this node leads.
+                // Drop the connection with its unread replies, which would be mistaken for new ones if this node became leader.
                 self.wires.remove(&node);
                 self.leader = self.addresses.iter().position(|address| *address == leader).unwrap_or(node);
                 return;
@@ -319,8 +319,8 @@ fn t93_a_copy_after_a_leader_change_and_a_restart_of_all_gets_the_first_answer()
     assert_eq!(cluster.cli(&["get", "k"]).status.code(), Some(3), "nothing was executed again");
 }
 
-/// A request that is sent to every node over and over, each of which knows the leader, is executed once; the copies end as
-/// redirects or as the first answer, and nothing goes on by itself afterwards.
+/// A request that is sent repeatedly to every node is executed once. Each duplicate gets a redirect or the first answer, and no
+/// further entries are proposed afterwards.
 #[test]
 fn t94_a_request_that_is_sent_everywhere_over_and_over_does_not_circle() {
     let cluster = Cluster::start("circles", 3);
@@ -342,7 +342,7 @@ fn t94_a_request_that_is_sent_everywhere_over_and_over_does_not_circle() {
     let commit = |cluster: &Cluster| cluster.status().iter().filter_map(|node| node["commit_index"].as_u64()).max();
     cluster.wait_caught_up();
     let before = commit(&cluster);
-    // Each of these reads takes a round of the leader, or its lease.
+    // Each of these reads needs a heartbeat round or the read lease.
     (0..3).for_each(|_| cluster.wait_caught_up());
     assert_eq!(commit(&cluster), before, "nothing is proposed by itself");
 }
@@ -362,7 +362,7 @@ fn c24_outcome_tells_what_became_of_a_request_and_never_is_kept() {
     };
     assert_eq!(outcome(1), ("applied".to_owned(), Some(7), Some(0)));
     assert_eq!(outcome(2), ("never".to_owned(), None, Some(5)));
-    // A copy that was under way comes after all.
+    // A delayed duplicate arrives after the query.
     let late = wait_for(LONG, "an answer of the leader", || {
         let told = addresses.iter().find_map(|address| {
             let mut wire = Wire::open(address)?;
@@ -387,7 +387,7 @@ fn c53_a_write_of_the_command_line_is_one_entry() {
     };
     let writes: [&[&str]; 4] =
         [&["put", "k", "1"], &["update", "k", "2", "--ttl", "1h"], &["increment", "k"], &["remove", "k"]];
-    // The first write raises the feature level, and a sync that takes a second ends the term: both cost entries.
+    // The first write raises the feature level, and a one-second sync causes an election. Both add entries.
     wait_for(LONG, "four writes have four revisions in a row", || {
         writes.map(revision).windows(2).all(|pair| pair[1] == pair[0] + 1).then_some(())
     });
@@ -444,7 +444,7 @@ fn the_new_verbs_work_and_say_what_was_refused() {
     assert_eq!(sum_of(&cluster, "hits"), "0");
 }
 
-/// The library numbers on its own: four threads of it through kills of the leader, and the sum is exact.
+/// The library assigns sequence numbers itself. Four threads increment while leaders are killed, and the sum is exact.
 #[test]
 fn c24_the_librarys_increments_through_kills_are_exact_and_none_is_unknown() {
     let mut cluster = Cluster::start("library", 3);

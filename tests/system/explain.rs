@@ -1,4 +1,4 @@
-//! `raftkv explain` on real clusters: each stage of one request, each member's part, and who closed the quorum.
+//! `raftkv explain` on real clusters: the stages of one request, each member's timings, and the member that completed the quorum.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn explain(cluster: &Cluster, arguments: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).expect("one object")
 }
 
-/// The stages' names, and their sum in microseconds, which the round trip holds.
+/// Returns the stages' names and their total in microseconds. Asserts that the total does not exceed the round trip.
 fn stages(explained: &Value) -> (Vec<&str>, u64) {
     let stages = explained["receipt"]["stages_us"].as_object().unwrap_or_else(|| panic!("a receipt: {explained}"));
     let sum = stages.values().map(|us| us.as_u64().expect("a number")).sum();
@@ -29,7 +29,7 @@ fn stages(explained: &Value) -> (Vec<&str>, u64) {
     (names, sum)
 }
 
-/// After which times there was the word of a member, in microseconds.
+/// Returns the time until each member reported the entry durable, in microseconds.
 fn durable(explained: &Value) -> Vec<u64> {
     let members = explained["receipt"]["members"].as_array().expect("members");
     members.iter().filter_map(|member| member["durable_us"].as_u64()).collect()
@@ -62,7 +62,7 @@ fn a_write_tells_of_its_stages_and_of_every_member() {
         }
         assert!(receipt["stages_us"]["quorum"].as_u64() >= Some(durable[1]), "{explained}");
     }
-    // On a busy machine a disk may take longer than the answer waits.
+    // On a busy machine a sync may take longer than the reply waits for it.
     wait_for(LONG, "the times of all three", || {
         (durable(&explain(&cluster, &["update", "new", "w"])).len() == 3).then_some(())
     });
@@ -90,7 +90,7 @@ fn a_read_tells_of_its_permission_on_whichever_node() {
     assert_eq!(cluster.cli(&["explain", "get", "missing"]).status.code(), Some(3));
 }
 
-/// The answer waits for a member that is there, and not for one that is gone.
+/// The reply waits for connected members, but not for a member that is down.
 #[test]
 fn a_member_that_is_gone_has_no_times() {
     let mut cluster = Cluster::start("explain-gone", 3);

@@ -1,7 +1,7 @@
-//! Full disks and full memory (C-41). Each node has a small file system of its own, which is filled and freed again under load. Nothing that was
-//! acknowledged is lost, nothing that was refused is there, and no node ends.
+//! Full disks and full memory (C-41). Each node has its own small file system, which is filled and freed again under load. No acknowledged
+//! write is lost, no refused write is applied, and no node exits.
 //!
-//! Needs root, `mount` and `mkfs`; says what it skips for want of them.
+//! The tests need root, `mount` and `mkfs`. Without them, they report what was skipped.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -19,13 +19,13 @@ use crate::harness::{Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// A file system that can be made here.
+/// A type of file system to test on.
 #[derive(Clone, Copy, Debug)]
 struct Kind {
     name: &'static str,
-    /// The least that its `mkfs` and the reserves are content with.
+    /// The smallest size that suffices for `mkfs` and the node's reserves.
     mib: u64,
-    /// The log is written around its page cache.
+    /// Whether the log uses direct I/O on this file system.
     is_direct: bool,
 }
 
@@ -42,9 +42,9 @@ fn run(command: &mut Command) -> Result<(), String> {
     }
 }
 
-/// Gives this thread, and the processes that it starts, mounts of their own: they end with the last of them.
+/// Moves this thread and its future child processes into a private mount namespace, which disappears when the last of them exits.
 fn leave_mounts() -> Result<(), String> {
-    // SAFETY: the call takes a flag and touches no memory; only this thread leaves.
+    // SAFETY: the call takes a flag and touches no memory; it affects only this thread.
     if unsafe { libc::unshare(libc::CLONE_NEWNS) } != 0 {
         return Err(format!("mounts of its own: {} (root?)", std::io::Error::last_os_error()));
     }
@@ -65,19 +65,19 @@ impl Kind {
     }
 }
 
-/// Mounts, which have to go before the directory that they are in.
+/// Mount points that are unmounted on drop. This must happen before their parent directory is removed.
 struct Mounts(Vec<PathBuf>);
 
 impl Drop for Mounts {
     fn drop(&mut self) {
         for at in &self.0 {
-            // Lazily: the nodes still run.
+            // Unmount lazily, because the nodes are still running.
             let _ = run(Command::new("umount").arg("-l").arg(at));
         }
     }
 }
 
-/// Three nodes on file systems of this kind, with a leader; none if they cannot be had here.
+/// Starts three nodes on file systems of this kind and waits for a leader. Returns `None` if the file systems cannot be mounted.
 fn start(kind: Kind) -> Option<(Cluster, Mounts)> {
     let name = format!("full-{}", kind.name);
     let flags = ["--segment-bytes", "2MiB"].map(str::to_owned).to_vec();
@@ -97,7 +97,7 @@ fn filler(cluster: &Cluster, node: usize) -> PathBuf {
     cluster.data(node).join("somebody-else")
 }
 
-/// Another process takes all the space that there is.
+/// Fills a node's file system from another process.
 fn fill(cluster: &Cluster, node: usize) {
     let path = filler(cluster, node);
     let dd = Command::new("dd")
@@ -113,7 +113,7 @@ fn free(cluster: &Cluster, node: usize) {
     fs::remove_file(filler(cluster, node)).expect("it was filled");
 }
 
-/// What status says of a node, for people.
+/// Returns the notes in a node's status.
 fn notes(cluster: &Cluster, node: usize) -> String {
     let status = cluster.status();
     let own = status.iter().find(|status| status["id"].as_u64() == Some(node as u64));
@@ -146,7 +146,7 @@ fn filled_and_freed(kind: Kind) {
     load.wait_for_more(200, LONG);
     assert_eq!(cluster.has_direct_file(0), kind.is_direct, "direct I/O on {}", kind.name);
 
-    // One is no reason to refuse anything, and if it leads, another one takes over.
+    // One full disk causes no refusals. If it is the leader's, another node takes over.
     let leader = cluster.wait_for_leader();
     fill(&cluster, leader);
     wait_for(LONG, "the node says so", || notes(&cluster, leader).contains("the disk is nearly full").then_some(()));
@@ -154,10 +154,10 @@ fn filled_and_freed(kind: Kind) {
     load.wait_for_more(500, LONG);
     all_run(&mut cluster);
 
-    // All of them are.
+    // With all disks full, writes that enlarge the state are refused.
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     others.iter().for_each(|node| fill(&cluster, *node));
-    // Each with a key of its own: until the leader knows of the others' disks they are taken.
+    // Each attempt uses a new key, because writes succeed until the leader learns that the other disks are full.
     let mut keys = (0..).map(|number| format!("more-{number}"));
     wait_for(LONG, "growing writes are refused", || {
         let key = keys.next().expect("there is no last one");
@@ -203,14 +203,14 @@ fn said(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// Writes values of 100,000 bytes until `count` are there, or one is refused.
+/// Writes `count` values of 100,000 bytes, stopping at the first refusal.
 fn write_large(cluster: &Cluster, count: usize) -> Result<(), client::Error> {
     let settings = Settings { timeout: LONG, ..Settings::new(vec![cluster.ports.client(0)]) };
     let mut client = Client::new(settings).expect("a client");
     (0..count).try_for_each(|number| client.update(format!("k{number}").as_bytes(), &[b'v'; 100_000]).map(drop))
 }
 
-/// The cause is in the reply, in `status` and in a metric, until a snapshot is taken.
+/// The cause appears in the reply, in `status` and in a metric, until a snapshot succeeds.
 #[test]
 fn a_snapshot_without_room_names_the_cause_everywhere() {
     let flags = ["--segment-bytes", "2MiB"].map(str::to_owned).to_vec();
@@ -245,7 +245,7 @@ fn http_get(address: &str, path: &str) -> String {
     answer
 }
 
-/// The same for memory: what enlarges the state is refused, removals make room, and SIGHUP takes another bound over.
+/// At the memory limit, writes that enlarge the state are refused, removals free capacity, and SIGHUP applies a new limit.
 #[test]
 fn c41_a_state_that_has_reached_its_bound_grows_no_more() {
     let file = std::env::temp_dir().join(format!("raftkv-state-{}.toml", std::process::id()));

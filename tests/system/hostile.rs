@@ -1,5 +1,5 @@
-//! Hostile bytes against a real cluster: on the ports of clients and of peers. Nothing panics, nobody else is affected,
-//! memory stays bounded.
+//! Malformed input and misbehaving clients on the client and peer ports of a real cluster. No node panics, other clients are
+//! unaffected, and memory stays bounded.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -55,7 +55,7 @@ fn hostile_bytes() -> Vec<(&'static str, Vec<u8>)> {
 fn send_and_expect_close(address: &str, what: &str, bytes: &[u8]) {
     let mut stream = TcpStream::connect(address).expect("the port is open");
     stream.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
-    // The server may close before it has read everything; then the write, or the read below, says so.
+    // The server may close before it has read everything; then this write or the read below fails.
     let _ = stream.write_all(bytes);
     let mut said = Vec::new();
     match stream.read_to_end(&mut said) {
@@ -81,7 +81,7 @@ fn hostile_bytes_close_their_own_connection_and_nothing_else() {
     assert_eq!(cluster.cli(&["get", "before"]).stdout, b"1");
 }
 
-/// Who comes to the wrong port is one line in the log, with what to do, however often; `/metrics` has the number.
+/// Connections to the wrong port produce one log line with advice, however often they repeat. `/metrics` has the count.
 #[test]
 fn strangers_at_a_port_are_logged_once_and_counted() {
     let cluster = Cluster::start("strangers", 1);
@@ -104,7 +104,7 @@ fn strangers_at_a_port_are_logged_once_and_counted() {
             let sample = format!("raftkv_{port}_connections_turned_away_total{{cause=\"{cause}\"}} {times}\n");
             let page = admin_page(&cluster);
             assert!(page.contains(&sample), "{sample}{page}");
-            // The log is written beside the work.
+            // The server log is written asynchronously.
             let at = format!("at the port for {port}s: ");
             let lines = || {
                 let log = std::fs::read_to_string(cluster.dir.join("node-0.err")).expect("the node logs");
@@ -143,8 +143,8 @@ fn two_hundred_silent_and_slow_connections_cost_little_and_block_nobody() {
     assert!(grown < 64 * 1024, "200 silent connections cost {grown} KiB");
 }
 
-/// All clients of a leader that died come to the next one at once, while it is busy. One whose first packet is dropped for want of
-/// room would come again after a second.
+/// When a leader dies, all its clients connect to the next leader at once, while it is busy. The listen backlog must hold them all,
+/// because a client whose SYN is dropped retries only after a second.
 #[test]
 fn a_crowd_that_comes_while_the_server_is_busy_waits_and_is_served() {
     let cluster = Cluster::start("crowd", 1);
@@ -176,7 +176,7 @@ fn keys_and_values_over_the_limit_are_refused_and_those_at_it_are_kept() {
     assert_eq!(cluster.cli(&["put", "", "v"]).status.code(), Some(2), "an empty key is a bad request");
 }
 
-/// Lowered limits are for what is written anew: longer keys and values that exist stay usable, also after a restart from a snapshot.
+/// Lowered limits apply only to new writes. Existing longer keys and values stay usable, even after a restart from a snapshot.
 #[test]
 fn lowered_limits_leave_what_is_stored_usable() {
     let mut cluster = Cluster::start("lowered-limits", 3);
@@ -216,7 +216,7 @@ fn lowered_limits_leave_what_is_stored_usable() {
     assert_eq!(cluster.cli(&["get", &key]).stdout, b"short");
 }
 
-/// Status, effect and body of a reply, without what differs from run to run.
+/// Returns a reply's request id, status and body, omitting what differs between runs.
 fn summary(bytes: &[u8]) -> (u64, Status, String) {
     let (frame, _) = frame::split(bytes, FRAME_BYTES_MAX).expect("a sound frame").expect("a whole frame");
     let reply = Reply::decode(&frame).expect("a reply");
@@ -267,8 +267,7 @@ fn requests_cut_anywhere_are_answered_alike() {
     }
 }
 
-/// A session belongs to writes, with both of its numbers; anything else is refused, and the connection stays.
-/// The end of what a client sends may be told together with its last bytes: it is seen all the same, and answered by an end.
+/// A half-close may be reported together with the client's last bytes. The server still notices it, answers the requests, and closes.
 #[test]
 fn a_client_that_says_no_more_gets_its_answers_and_an_end() {
     let cluster = Cluster::start("half-closed", 1);
@@ -310,7 +309,7 @@ fn sessions_where_none_belongs_are_refused() {
         let told = summary(&read_frame(&mut stream).expect("an answer"));
         assert_eq!(told.1, Status::BadRequest, "{told:?}");
     }
-    // Of a session that nobody opened: a good request, and refused by the state machine.
+    // A session that was never opened: the request is well formed, and the state machine refuses it.
     let header = RequestHeader {
         request: RequestId(9),
         session: protocol::SessionId(u64::MAX),
@@ -323,14 +322,14 @@ fn sessions_where_none_belongs_are_refused() {
     assert_eq!(summary(&read_frame(&mut stream).expect("an answer")).1, Status::NotExecuted);
 }
 
-/// Where a HELLO says what its connection is for: behind the frame's head, the magic, two versions and the feature level.
+/// The offset of a HELLO's purpose field: after the frame header, the magic, two versions and the feature level.
 const HELLO_PURPOSE_AT: usize = frame::HEADER_BYTES + 8 + 2 + 2 + 4;
 
 #[test]
 fn an_unknown_kind_gets_an_error_and_the_connection_stays() {
     let cluster = Cluster::start("unknown-kind", 1);
     let mut stream = greeted(&cluster.ports.client(0));
-    // A sound GET whose kind is one that no version knows; its checksum is made to fit.
+    // A well-formed frame with a valid checksum, but of a kind that no version knows.
     let mut unknown = encoded(7, &Request::Get { key: b"k" });
     unknown[12] = 0x7f;
     with_fitting_checksum(&mut unknown);
@@ -358,7 +357,7 @@ fn a_version_that_nobody_speaks_is_refused_with_words() {
     assert_eq!(read_frame(&mut stream), None, "the connection is closed");
 }
 
-/// A client that asks for a gigabyte and reads nothing: what the server keeps for it is bounded, and others are served.
+/// Clients that request a gigabyte and read nothing use bounded server memory, and other clients are still served.
 #[test]
 fn a_client_that_never_reads_costs_bounded_memory() {
     let cluster = Cluster::start("never-reads", 1);
@@ -370,7 +369,7 @@ fn a_client_that_never_reads_costs_bounded_memory() {
     for stream in &mut greedy {
         stream.set_nonblocking(true).expect("a socket takes the mode");
         let requests: Vec<u8> = (0..250).flat_map(|n| encoded(n, &Request::Get { key: b"large" })).collect();
-        // What the server does not take stays with us: that is the back-pressure.
+        // Back-pressure may keep the server from accepting all of it.
         let _ = stream.write(&requests);
     }
     for number in 0..50 {
@@ -380,7 +379,7 @@ fn a_client_that_never_reads_costs_bounded_memory() {
     assert!(grown < 200 * 1024, "four clients that never read cost {grown} KiB");
 }
 
-/// Many that never read: what a loop keeps for all of them is bounded. Others wait meanwhile, and not for long.
+/// An io thread's total memory for clients that never read is bounded. Other clients wait only briefly.
 #[test]
 fn many_clients_that_never_read_cost_bounded_memory_and_are_disconnected() {
     let flags = ["--io-threads", "1"].map(str::to_owned).to_vec();
@@ -394,7 +393,7 @@ fn many_clients_that_never_read_cost_bounded_memory_and_are_disconnected() {
     let mut greedy: Vec<TcpStream> = (0..450).map(|_| greeted(&cluster.ports.client(0))).collect();
     let requests: Vec<u8> = (0..8).flat_map(|n| encoded(n, &Request::Get { key: b"large" })).collect();
     greedy.iter_mut().for_each(|stream| stream.write_all(&requests).expect("there is room in the socket"));
-    // It is answered when others are given up, and its own reads are not lost.
+    // This client is answered once the others are disconnected, and none of its reads is lost.
     let mut patient = greeted(&cluster.ports.client(0));
     patient.write_all(&requests).expect("there is room in the socket");
     let reader = std::thread::spawn(move || {
@@ -409,7 +408,7 @@ fn many_clients_that_never_read_cost_bounded_memory_and_are_disconnected() {
     assert!(largest < 350 * 1024, "they cost {largest} KiB");
 }
 
-/// Answers that were put off for want of room follow, in turns, when the client begins to read: all of them.
+/// Replies that were deferred for lack of buffer capacity are all sent once the client starts reading.
 #[test]
 fn a_client_that_reads_late_gets_all_that_was_put_off() {
     let cluster = Cluster::start("reads-late", 1);
@@ -419,7 +418,7 @@ fn a_client_that_reads_late_gets_all_that_was_put_off() {
     let count = 2000;
     let requests: Vec<u8> = (0..count).flat_map(|number| encoded(number, &Request::Get { key: b"k" })).collect();
     late.write_all(&requests).expect("the server takes requests");
-    // Meanwhile, the socket is full and the rest is put off.
+    // By now the socket is full and the remaining replies are deferred.
     let mut other = greeted(&cluster.ports.client(0));
     let mut seen = std::collections::BTreeSet::new();
     for round in 0..count {
@@ -457,8 +456,8 @@ fn c26_requests_beyond_the_credits_wait_and_are_answered() {
     writer.join().expect("all was sent");
 }
 
-/// What holds no credit, and scans that keep a thread busy, are bounded in one turn: the rest waits in its socket, and everything
-/// is answered in the end, to others meanwhile.
+/// Expensive scans, and requests that need no credit, are limited per iteration. The rest wait in the socket and are answered
+/// eventually, and other clients are served in the meantime.
 #[test]
 fn c26_more_than_one_turn_may_do_waits_and_is_answered() {
     const KEYS: u64 = 2_000;
@@ -498,7 +497,7 @@ fn c26_more_than_one_turn_may_do_waits_and_is_answered() {
     writer.join().expect("all was sent");
 }
 
-/// An answer that is kept for its receipt keeps no other: not of requests that a client gave the same number.
+/// Holding a reply back for its receipt does not hold back other replies, even if the client reused the request id.
 #[test]
 fn explained_requests_of_one_number_are_all_answered() {
     let cluster = Cluster::start("one-number", 1);
@@ -514,7 +513,7 @@ fn explained_requests_of_one_number_are_all_answered() {
     }
 }
 
-/// More connections than the process may open files: the log still gets its next segments, and known clients go on.
+/// With more connections than the open-file limit allows, the log can still create segments, and connected clients are still served.
 #[test]
 fn idle_connections_do_not_take_the_logs_files() {
     let flags = ["--segment-bytes", "80KiB", "--value-bytes-max", "4KiB"].map(str::to_owned).to_vec();
@@ -550,7 +549,7 @@ fn idle_connections_do_not_take_the_logs_files() {
     load.finish().check(&cluster);
 }
 
-/// A node without clients that has no file left for a new one accepts it as soon as there is one: no event tells of that.
+/// An idle node that ran out of file descriptors accepts a waiting client once a descriptor is free, although no event reports that.
 #[test]
 fn a_client_that_could_not_be_accepted_is_accepted_later() {
     let cluster = Cluster::start("no-files", 1);
@@ -572,7 +571,7 @@ fn a_client_that_could_not_be_accepted_is_accepted_later() {
     welcomed(stream);
 }
 
-/// Connections at the port of a node's clients, as the system knows them.
+/// Counts the connections to node 0's client port, according to `/proc/net/tcp`.
 fn open_clients(cluster: &Cluster) -> usize {
     let address: std::net::SocketAddr = cluster.ports.client(0).parse().expect("an address");
     let local = format!(":{:04X}", address.port());
@@ -586,10 +585,10 @@ fn open_clients(cluster: &Cluster) -> usize {
     table.lines().filter(is_open).count()
 }
 
-/// Bounds the numbers of a process's files from now on; the bound before.
+/// Sets a process's open-file limit, and returns the previous limit.
 fn set_files_max(pid: libc::pid_t, files: u64) -> u64 {
     let mut old = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: both pointers are to valid rlimits, or null where prlimit takes that.
+    // SAFETY: each pointer refers to a valid rlimit, or is null where prlimit allows that.
     unsafe {
         assert_eq!(libc::prlimit(pid, libc::RLIMIT_NOFILE, std::ptr::null(), &mut old), 0, "a child can be asked");
         let new = libc::rlimit { rlim_cur: files, ..old };
@@ -608,8 +607,8 @@ impl Drop for Killed {
     }
 }
 
-/// Frames that were begun hold all of the pool, and each needs a larger buffer to go on: those that wait so lose
-/// patience too, or nobody would ever be served again.
+/// Partial frames occupy the whole pool, and each needs a larger buffer to continue. Connections that wait for a buffer must time out
+/// too, or no client would ever be served again.
 #[test]
 fn connections_that_starve_each_other_of_buffers_are_closed() {
     let flags = ["--pool-bytes", "8MiB"].map(str::to_owned).to_vec();
@@ -619,7 +618,7 @@ fn connections_that_starve_each_other_of_buffers_are_closed() {
     let length = 1_000_000_u32.to_le_bytes();
     let mut begun: Vec<TcpStream> = (0..512).map(|_| greeted(&cluster.ports.client(0))).collect();
     begun.iter_mut().for_each(|stream| stream.write_all(&length[..3]).expect("it is read"));
-    // Once a newcomer finds no buffer, each of them holds a small one.
+    // Once a new client finds no buffer, each of these connections holds a small buffer.
     wait_for(LONG, "the pool is used up", || {
         (cluster.cli(&["--timeout", "1s", "get", "k"]).status.code() == Some(5)).then_some(())
     });
@@ -629,7 +628,7 @@ fn connections_that_starve_each_other_of_buffers_are_closed() {
     });
 }
 
-/// A HELLO that cannot be read, of a connection that had to wait for a buffer: no event follows that would end it.
+/// A connection waits for a buffer, and then its HELLO turns out to be malformed. It must be closed although no further event arrives.
 #[test]
 fn an_unreadable_hello_that_waited_for_a_buffer_closes_its_connection() {
     let flags = ["--pool-bytes", "8MiB", "--io-threads", "1"].map(str::to_owned).to_vec();
@@ -648,14 +647,14 @@ fn an_unreadable_hello_that_waited_for_a_buffer_closes_its_connection() {
     hello[HELLO_PURPOSE_AT] = 0x7f;
     with_fitting_checksum(&mut hello);
     stream.write_all(&hello).expect("there is room in the socket");
-    // The server has looked at it when another newcomer has waited in vain.
+    // Once a later client has timed out, the server has tried to read this connection.
     assert_eq!(cluster.cli(&["--timeout", "1s", "get", "k"]).status.code(), Some(5));
     drop(begun);
     assert_eq!(stream.read(&mut [0]).expect("an end, not silence"), 0);
 }
 
-/// C-27: clients have used up the pools of both followers, which cannot even read a `get` anymore; what the leader
-/// replicates is not read into those pools, and writes are committed as before.
+/// C-27: clients have exhausted the buffer pools of both followers, which cannot even read a `get`. Replication does not use those
+/// pools, so writes are still committed.
 #[test]
 fn c27_replication_goes_on_while_the_clients_pools_are_drained() {
     let flags = ["--pool-bytes", "8MiB"].map(str::to_owned).to_vec();
@@ -683,11 +682,11 @@ fn c27_replication_goes_on_while_the_clients_pools_are_drained() {
     assert!(followers.iter().all(|&follower| cluster.local_export(follower) == cluster.local_export(leader)));
 }
 
-/// One permission stands for all reads of an iteration; each keeps its own deadline (C-26).
+/// All reads of one iteration share a read permit, but each keeps its own deadline (C-26).
 #[test]
 fn c26_a_short_deadline_beside_a_long_one_is_kept() {
     let mut cluster = Cluster::prepare("read-deadlines", 3, Setup::default());
-    cluster.set_flags(&["--reads", "round"]); // a lease would outlast the followers, and answer both
+    cluster.set_flags(&["--reads", "round"]); // a read lease would outlast the followers, and answer both reads
     cluster.start_all();
     cluster.wait_caught_up();
     let leader = cluster.wait_for_leader();
@@ -701,7 +700,7 @@ fn c26_a_short_deadline_beside_a_long_one_is_kept() {
         Request::Get { key: b"k" }.encode(&header, &mut out);
         out
     };
-    // The socket gives up long before the server's maximum, which is the deadline of the first read.
+    // The socket's timeout is much shorter than the first read's deadline, which is the server's maximum.
     stream.write_all(&[get(1, 0), get(2, 300)].concat()).expect("the server reads");
     let (number, status, _) = summary(&read_frame(&mut stream).expect("an answer"));
     assert_eq!((number, status), (2, Status::NotExecuted), "the one with the short deadline");

@@ -16,13 +16,13 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// What a command says that succeeds.
+/// Asserts that a command succeeded, and returns its output.
 fn done(output: &Output) -> String {
     assert!(output.status.success(), "{}", text(&output.stderr));
     text(&output.stdout)
 }
 
-/// The client with something at its standard input.
+/// Runs the client with `input` on its standard input.
 fn piped(cluster: &Cluster, arguments: &[&str], input: &[u8]) -> Output {
     let mut child = Command::new(crate::harness::raftkv())
         .args(["--endpoints", &cluster.endpoints()])
@@ -32,7 +32,7 @@ fn piped(cluster: &Cluster, arguments: &[&str], input: &[u8]) -> Output {
         .stderr(Stdio::piped())
         .spawn()
         .expect("the client runs");
-    // The client may end before it has read everything.
+    // The client may exit before it has read everything.
     let _ = child.stdin.take().expect("a pipe").write_all(input);
     child.wait_with_output().expect("it ends")
 }
@@ -62,7 +62,7 @@ fn every_command_takes_what_another_one_prints() {
         done(&cluster.cli(&["put", key, value]));
     }
     assert_eq!(done(&cluster.cli(&["increment", "-7", "-3"])), "-3\n");
-    // A file's name in an older encoding is a key like any other.
+    // A file name in a legacy encoding is a valid key.
     let older = OsStr::from_bytes(b"caf\xe9");
     let mut client = Command::new(crate::harness::raftkv());
     done(&client.args(["--endpoints", &cluster.endpoints(), "put"]).args([older, older]).output().expect("it runs"));
@@ -107,7 +107,7 @@ fn a_key_from_a_pipe_or_a_file_loses_its_line_end_and_older_keys_stay_reachable(
     // A value keeps its bytes.
     done(&piped(&cluster, &["update", "mykey", "-"], b"two\n"));
     assert_eq!(done(&cluster.cli(&["get", "mykey"])), "two\n");
-    // A key that ends with a line end, as older versions made it.
+    // A key that ends with a newline, as older versions created.
     done(&cluster.cli(&["put", "hex:6d796b65790a", "old"]));
     assert_eq!(done(&piped(&cluster, &["get", "-"], b"mykey\n")), "two\n", "the shorter one comes first");
     assert!(done(&piped(&cluster, &["remove", "-"], b"mykey\n")).starts_with("removed mykey "));
@@ -135,7 +135,7 @@ fn a_file_is_looked_through_before_its_first_record_is_written() {
         assert!(words.contains("effect: not applied"), "{words}");
         assert_eq!(done(&cluster.cli(&["export"])), "");
     }
-    // A pipe cannot be read twice: what was written is said.
+    // A pipe cannot be validated first, so the error reports how many records were written.
     let partly = piped(&cluster, &["import"], lines);
     let words = text(&partly.stderr);
     assert_eq!(partly.status.code(), Some(2), "{words}");
@@ -186,7 +186,7 @@ fn the_survivor_of_a_lost_quorum_says_that_its_export_may_lack_writes() {
     let survivor = without_leader(&cluster);
     assert_eq!((survivor.status.code(), text(&survivor.stdout)), (Some(9), before));
     assert!(text(&survivor.stderr).contains("1 keys were exported"), "{}", text(&survivor.stderr));
-    // After a restart it does not even know what of its own log was committed.
+    // After a restart the node does not even know which of its entries were committed.
     cluster.kill(0);
     cluster.start_node(0);
     let restarted = without_leader(&cluster);
@@ -209,7 +209,7 @@ fn the_survivor_of_a_lost_quorum_says_that_its_backup_may_lack_writes() {
     let words = text(&saved.stderr);
     assert!(saved.status.code() == Some(9) && words.contains("later writes may be missing"), "{words}");
     done(&cluster.cli(&["snapshot", "verify", save[3]]));
-    // After a restart without a snapshot of its own it has nothing to save, and says so instead of waiting.
+    // After a restart without a snapshot the node has nothing to save, and reports that instead of waiting.
     cluster.kill(0);
     let files = fs::read_dir(cluster.data(0)).expect("its directory").map(|file| file.expect("a file").path());
     let is_snapshot =

@@ -1,4 +1,4 @@
-//! Keys that end by themselves, and what is built on sessions that own them, as it is used from a shell (C-50 to C-52).
+//! Expiring keys, leases, locks and elections, as used from a shell (C-50 to C-52).
 
 use std::fs;
 use std::os::unix::process::CommandExt as _;
@@ -13,7 +13,7 @@ use crate::harness::{raftkv, Cluster};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// `raftkv ARGUMENTS`, in a process group of its own, in the cluster's directory.
+/// Builds the command `raftkv ARGUMENTS`, to run in its own process group in the cluster's directory.
 pub fn command(cluster: &Cluster, arguments: &[&str]) -> Command {
     let mut command = Command::new(raftkv());
     command.args(["--endpoints", &cluster.endpoints()]).args(arguments).stdin(Stdio::null()).process_group(0);
@@ -25,7 +25,7 @@ pub fn start(cluster: &Cluster, arguments: &[&str]) -> Child {
     command(cluster, arguments).spawn().expect("the client runs")
 }
 
-/// A signal for raftkv's process group. Its command has a group of its own.
+/// Sends a signal to raftkv's process group. The command that raftkv runs has a separate group.
 pub fn signal(child: &Child, signal: i32) {
     // SAFETY: the group is that of a child that was not waited for.
     assert_eq!(unsafe { libc::kill(-child.id().cast_signed(), signal) }, 0);
@@ -58,7 +58,7 @@ fn c50_keys_end_at_their_time_and_with_their_owner() {
     say(&cluster, &["put", "own/1", "a", "--owner", &session]);
     say(&cluster, &["put", "own/2", "b", "--owner", &session]);
     wait_for(LONG, "its time has passed", || (!has(&cluster, "short")).then_some(()));
-    // Whoever leads next goes on with the time that is left.
+    // The next leader continues with the remaining TTL.
     let leader = cluster.wait_for_leader();
     cluster.kill(leader);
     let left = wait_for(LONG, "another node leads", || {
@@ -74,7 +74,7 @@ fn c50_keys_end_at_their_time_and_with_their_owner() {
     assert!(!has(&cluster, "own/3"), "a late write of the owner creates nothing");
 }
 
-/// Adds one to the file `counter`, which stands for something that knows nothing of locks but the tokens of those who write to it.
+/// A script that increments the file `counter`. The file models an external resource that checks only its writers' fencing tokens.
 const INCREMENT: &str = r#"
 refused() { [ "$RAFTKV_LOCK_TOKEN" -lt "$(cat fence)" ] && echo "$1" >> refused; }
 refused read && exit 0
@@ -91,7 +91,7 @@ fn prepare(directory: &Path) {
     fs::write(directory.join("fence"), "0").expect("a file");
 }
 
-/// A holder that stands still does not know that its lock is another's: its write is refused by its token.
+/// A paused holder does not know that it has lost the lock, but its write is refused because of its stale token.
 #[test]
 fn c52_a_holder_that_was_stopped_is_refused_by_its_token() {
     let cluster = Cluster::start("fence", 3);
@@ -111,8 +111,8 @@ fn c52_a_holder_that_was_stopped_is_refused_by_its_token() {
     assert_eq!((&*read(&cluster, "counter"), &*read(&cluster, "refused")), ("1", "write"));
 }
 
-/// Jepsen's test of etcd's locks: workers add one to a counter by a read and a write, while holders are stopped at random. Some
-/// stand still until their lock is another's. With the token as a condition, the counter equals the number of acknowledged writes.
+/// Jepsen's test of etcd's locks: workers increment a counter with a read and a write, while holders are paused at random, some until
+/// they lose the lock. With the token as a condition, the counter equals the number of acknowledged writes.
 #[test]
 fn c52_a_guarded_counter_is_right_while_holders_are_stopped_at_random() {
     let workers = support::amount(6, 16);
@@ -146,7 +146,7 @@ echo $? >> codes
         wait_for(LONG, "it has read the counter", || {
             let holds = cluster.dir.join(format!("holds-{number}")).exists();
             if !holds && worker.try_wait().expect("a child can be asked").is_some() {
-                worker = spawn(); // its session ended while it waited
+                worker = spawn(); // its lease expired while it waited
             }
             holds.then_some(())
         });
@@ -167,7 +167,7 @@ echo $? >> codes
     assert_eq!(say(&cluster, &["get", "sum"]), count("0").to_string(), "seed {seed}: exit codes {codes:?}");
 }
 
-/// One holder at a time, also while the leader is killed, and when a holder dies.
+/// A lock has one holder at a time, even when the leader is killed or a holder dies.
 #[test]
 fn c52_one_holds_a_lock_at_a_time() {
     let mut cluster = Cluster::start("locks", 3);

@@ -42,5 +42,5 @@ mod upgrade;
 mod users;
 mod watch;
 
-// The name under which the client's example knows it.
+// The client's example uses this crate name.
 extern crate client as raftkv_client;

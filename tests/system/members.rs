@@ -1,4 +1,4 @@
-//! A running cluster whose members change, as an operator changes them: real processes, and a client that writes all the time.
+//! Membership changes as an operator performs them, with real processes and a client that writes throughout.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::harness::Cluster;
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// `raftkv member ...`, which must succeed.
+/// Runs `raftkv member ...`, which must succeed.
 fn member(cluster: &Cluster, arguments: &[&str]) -> String {
     let said = cluster.cli(&[&["member"], arguments].concat());
     let (out, errors) = (String::from_utf8_lossy(&said.stdout), String::from_utf8_lossy(&said.stderr));
@@ -25,7 +25,7 @@ fn list(cluster: &Cluster) -> Value {
     serde_json::from_str(&member(cluster, &["list", "-o", "json"])).expect("one object")
 }
 
-/// Starts a node that is no member, and waits until the cluster knows of it.
+/// Starts a node that is not a member, and waits until the cluster lists it as waiting.
 fn start_waiting(cluster: &mut Cluster, node: usize) {
     cluster.start_node(node);
     wait_for(LONG, "it waits to be admitted", || {
@@ -71,7 +71,7 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
         (0..5).any(|node| log(node).contains(&format!("action=\"member replace {lost}"))).then_some(())
     });
 
-    // The leader goes, too: another one leads first.
+    // Remove the leader too. It transfers leadership first.
     let leader = cluster.wait_for_leader();
     for node in [leader, (0..5).find(|node| ![lost, leader].contains(node)).expect("there are more")] {
         let said = member(&cluster, &["remove", &node.to_string()]);
@@ -84,7 +84,7 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
     let ledger = load.finish();
     assert!(ledger.refused.is_empty() && ledger.unknown.is_empty(), "{:?} {:?}", ledger.refused, ledger.unknown);
 
-    // The three that are left hold all of it.
+    // The three remaining nodes have all writes.
     let rest: Vec<usize> = (0..5).filter(|node| cluster.is_running(*node)).collect();
     assert_eq!(rest.len(), 3);
     let leader = cluster.wait_for_leader();
@@ -115,7 +115,7 @@ fn c34_a_damaged_disk_heals_by_itself() {
     wait_for(LONG, "it votes again, and nothing of its old data is left", || (!aside.exists()).then_some(()));
     assert!(has_vote(&cluster, node));
     load.wait_for_more(500, LONG);
-    // Another start goes on with the new copy.
+    // After another restart the node uses the new copy.
     cluster.kill(node);
     cluster.start_node(node);
     load.wait_for_more(500, LONG);
@@ -124,8 +124,8 @@ fn c34_a_damaged_disk_heals_by_itself() {
     ledger.check(&cluster);
 }
 
-/// Wherever a disk of a follower is damaged, its node is whole again without an operator. `RAFTKV_DAMAGES` says how often;
-/// two of seven damages cut a file off, the others flip a bit.
+/// A follower recovers without an operator, wherever its files are damaged. `RAFTKV_DAMAGES` sets the number of rounds. Two rounds
+/// in seven truncate a file, and the others flip a bit.
 #[test]
 fn c34_damage_anywhere_heals() {
     let count = std::env::var("RAFTKV_DAMAGES").ok().and_then(|count| count.parse().ok()).unwrap_or(3);
@@ -155,7 +155,7 @@ fn wait_until_whole(cluster: &Cluster, node: usize, damage: &str) {
     });
 }
 
-/// No later record says that the last batch was synced, so a start takes its damage for a torn tail. The leader knows better.
+/// No later record shows that the last batch was synced, so recovery mistakes its damage for a torn tail. The leader detects the loss.
 #[test]
 fn c34_damage_of_the_last_acknowledged_entry_heals() {
     const VALUE: &str = "the last value in the log";
@@ -167,7 +167,7 @@ fn c34_damage_of_the_last_acknowledged_entry_heals() {
         let members = client.members(&cluster.ports.client(cluster.leader()?)).ok()?;
         (members.members[node].matched? >= client.get(b"k").ok()??.revision).then_some(())
     });
-    // A later leader knows nothing of the acknowledgement, and repairs the log as any other.
+    // A new leader would not know of the acknowledgement, and would repair the log normally.
     let mut disk_and_term = |cluster: &Cluster| {
         let address = cluster.ports.client(cluster.wait_for_leader());
         let disk = client.members(&address).expect("an answer").members[node].member.incarnation;
@@ -186,7 +186,7 @@ fn c34_damage_of_the_last_acknowledged_entry_heals() {
     assert_eq!(parse_export(&cluster.local_export(node))["k"], VALUE);
 }
 
-/// Flips a bit in the used part of a file, or cuts the file off. Says what was done.
+/// Flips a bit in the used part of a file, or truncates the file. Returns a description of the damage.
 fn damage(data: &Path, is_cut: bool, random: &mut SplitMix64) -> String {
     let files = std::fs::read_dir(data).expect("it is there").map(|file| file.expect("it can be listed").path());
     let is_nodes = |path: &PathBuf| {
@@ -229,7 +229,7 @@ fn one_node_grows_to_seven_one_by_one_and_three_leave() {
     assert!(holds(&cluster, &ledger.acknowledged));
 }
 
-/// Starts a node of three whose settings put the nodes below `moved` at the ports of slots 3 to 5.
+/// Starts one of three nodes, with settings in which the nodes below `moved` use the ports of slots 3 to 5.
 fn start_moved(cluster: &mut Cluster, node: usize, moved: usize) {
     let place = |other: usize| {
         let slot = if other < moved { other + 3 } else { other };
@@ -267,7 +267,7 @@ fn all_nodes_move_while_the_cluster_is_written_to() {
     assert!(holds(&cluster, &ledger.acknowledged));
 }
 
-/// One of them leads before its own move is known, and no leader can check its own address.
+/// One node becomes leader before its own move is recorded, and a leader cannot verify its own address.
 #[test]
 fn c37_all_nodes_move_at_once() {
     let mut cluster = Cluster::start_founders("all-moved", 3, 6);
@@ -284,7 +284,7 @@ fn c37_all_nodes_move_at_once() {
     }
 }
 
-/// The cluster has all of these.
+/// Whether the cluster has all the acknowledged writes.
 fn holds(cluster: &Cluster, acknowledged: &BTreeMap<String, String>) -> bool {
     let export = cluster.cli(&["export"]);
     assert!(export.status.success(), "{}", String::from_utf8_lossy(&export.stderr));

@@ -1,4 +1,4 @@
-//! A node with default settings stays within its memory. The kernel enforces the limit: an allocation beyond it ends the process.
+//! A node with default settings stays within its memory limit. The kernel enforces the limit, so exceeding it terminates the process.
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
@@ -42,7 +42,7 @@ fn segments(cluster: &Cluster, node: usize) -> Vec<String> {
     names
 }
 
-/// A watch command that ends with the test. One that is left would reach the next cluster at these ports.
+/// A `watch` process that is killed on drop. A leftover process would connect to the next cluster on these ports.
 struct Watcher(Child);
 
 impl Drop for Watcher {
@@ -51,7 +51,7 @@ impl Drop for Watcher {
     }
 }
 
-/// One watcher that takes all changes, and some that take none.
+/// Starts one watcher that reads all changes, and several whose output is never read.
 fn start_watchers(cluster: &Cluster) -> Vec<Watcher> {
     let watch = |output: Stdio| {
         let mut command = Command::new(raftkv());
@@ -61,7 +61,7 @@ fn start_watchers(cluster: &Cluster) -> Vec<Watcher> {
     [Stdio::null(), Stdio::piped(), Stdio::piped(), Stdio::piped()].into_iter().map(watch).collect()
 }
 
-/// Fills the store, replaces all of it while a follower is away, and has that follower install a snapshot beside its full state.
+/// Fills the store, overwrites all of it while a follower is down, and makes that follower install a snapshot while its state is full.
 fn stays_within(mib: u64, value_bytes: usize) {
     let mut cluster = Cluster::prepare("memory", 3, Setup::default());
     let mut records = BufWriter::new(File::create(cluster.dir.join("records")).expect("a file"));

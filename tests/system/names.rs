@@ -1,4 +1,4 @@
-//! Names of hosts as machines have them: each test runs in a network of its own, with its own `/etc/hosts` and no name server.
+//! Host name resolution. Each test runs in its own network namespace, with its own `/etc/hosts` and no name server.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
@@ -12,13 +12,13 @@ use crate::harness::again::in_own_network;
 use crate::harness::raftkv;
 
 const LONG: Duration = Duration::from_secs(30);
-/// 10.99.0.1 is this machine's; the others of its network are not there. Two files in the working directory replace those of `/etc`.
+/// Gives this machine the address 10.99.0.1, alone on its network, and mounts two files from the working directory over those in `/etc`.
 const SETUP: &str = "ip link add own type veth peer name other && ip addr add 10.99.0.1/24 dev own && \
                      ip link set own up && ip link set other up && \
                      echo 'hosts: files' > nsswitch && echo '127.0.0.1 localhost' > hosts && \
                      mount --bind hosts /etc/hosts && mount --bind nsswitch /etc/nsswitch.conf";
 
-/// The folder with the files of this run, if it has names of its own.
+/// Returns the working directory inside the test's namespace, or `None` in the original test process.
 fn inside() -> Option<PathBuf> {
     in_own_network(SETUP).then(|| std::env::current_dir().expect("a working directory"))
 }
@@ -37,7 +37,7 @@ fn learn(folder: &Path, names: &str) {
     hosts.write_all(names.as_bytes()).expect("written");
 }
 
-/// A process that ends with the test.
+/// A process that is killed on drop.
 struct Node(Child);
 
 impl Drop for Node {
@@ -75,7 +75,7 @@ fn a_node_whose_name_is_a_loopback_address_listens_where_the_others_reach_it() {
     let said = text(&run(&folder, &format!("{check} --insecure")).stdout);
     assert!(said.contains("warning: --peers: kv-0 is 127.0.1.1 on this machine"), "{said}");
     assert!(said.contains("peers    127.0.1.1:7401 and 10.99.0.1:7401"), "{said}");
-    // All of a cluster on one machine need no other address.
+    // A cluster that runs entirely on one machine needs no other address.
     let said = text(
         &run(&folder, "config check --id 0 --data d --peers 0=kv-0:1/kv-0:2,1=kv-0:3/kv-0:4,2=kv-0:5/kv-0:6").stdout,
     );

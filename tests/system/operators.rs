@@ -1,4 +1,4 @@
-//! Steps of an operator that must neither mislead nor lock anybody out.
+//! Operator tasks whose output must not mislead, and which must not lock users out.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::harness::{raftkv, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Exit code and all output of a line of `sh`, in which `$0` is the program.
+/// Runs a line of `sh` in which `$0` is the program. Returns the exit code and all output.
 fn shell(dir: &Path, line: &str) -> (i32, String) {
     let output = Command::new("sh").args(["-c", line, raftkv()]).current_dir(dir).stdin(Stdio::null()).output();
     let output = output.expect("the shell runs");

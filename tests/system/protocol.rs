@@ -1,4 +1,4 @@
-//! What docs/protocol.md tells the author of a client, asked of a real server frame by frame.
+//! Checks the claims of docs/protocol.md against a real server, frame by frame.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -13,12 +13,12 @@ use protocol::{Index, RequestId, Sequence, SessionId};
 use crate::harness::raw::{encoded, greeted, read_frame, with_fitting_checksum, FRAME_BYTES_MAX};
 use crate::harness::Cluster;
 
-/// As the page says: the largest frame of a client, its length field included.
+/// The documented size limit of a client's frame, including its length field.
 const CLIENT_FRAME_BYTES_MAX: usize = 1_060_368;
-/// As the page says: how many sequences of a session have answers.
+/// The documented number of answers that a session retains.
 const WINDOW: u64 = 256;
 
-/// The page's numbers are those that the tests here hold the server to.
+/// The page states the limits that these tests verify.
 #[test]
 fn the_page_names_these_limits() {
     let page = include_str!("../../docs/protocol.md");
@@ -33,7 +33,7 @@ fn the_page_names_these_limits() {
     }
 }
 
-/// Looks at the next reply.
+/// Reads the next reply and passes it to `look`.
 fn next<T>(stream: &mut TcpStream, look: impl FnOnce(&Reply<'_>) -> T) -> T {
     let bytes = read_frame(stream).expect("an answer");
     let (frame, _) = frame::split(&bytes, FRAME_BYTES_MAX).expect("a sound frame").expect("a whole frame");
@@ -44,7 +44,7 @@ fn outcome(reply: &Reply<'_>) -> (u64, u16, u16) {
     (reply.header.request.0, reply.header.status as u16, reply.header.reason as u16)
 }
 
-/// A GET whose frame has this many bytes. Its key is far too long, which is not looked at before the frame's length.
+/// Builds a GET frame of this size. Its key is far too long, but the server checks the frame's length first.
 fn get_of(bytes: usize) -> Vec<u8> {
     let heads = encoded(1, &Request::Get { key: b"" }).len();
     encoded(1, &Request::Get { key: &vec![b'k'; bytes - heads] })
@@ -57,7 +57,7 @@ fn the_frame_limit_includes_the_length_field_and_its_413_is_there_after_a_write_
     stream.write_all(&get_of(CLIENT_FRAME_BYTES_MAX)).expect("the server reads it");
     assert_eq!(next(&mut stream, outcome), (1, 413, Reason::KeyTooLarge as u16), "the frame is taken, the key is not");
     let frame = get_of(CLIENT_FRAME_BYTES_MAX + 1);
-    // The server closes while this is written: sooner or later a write fails.
+    // The server closes the connection during the writes, so one of them eventually fails.
     while stream.write_all(&frame).is_ok() {}
     assert_eq!(next(&mut stream, outcome).1, 413);
 }
@@ -72,7 +72,7 @@ fn a_request_with_id_0_is_answered() {
     }
 }
 
-/// A WRITE with these bytes as its command, and this checksum of them.
+/// Builds a WRITE frame with the given command bytes and command checksum.
 fn write_of(number: u64, command: &[u8], checksum: u32) -> Vec<u8> {
     let mut frame = encoded(number, &Request::Write(Command::Remove { key: b"k" }));
     let head = frame::HEADER_BYTES + 32 + 4;
@@ -129,7 +129,7 @@ fn keys_only_leaves_the_three_numbers_of_a_value() {
     });
 }
 
-/// One connection's sessions.
+/// A connection for session requests.
 struct Sessions(TcpStream);
 
 impl Sessions {
@@ -150,7 +150,7 @@ impl Sessions {
         next(&mut self.0, outcome)
     }
 
-    /// Whether the request was executed; false: it is marked as never executed.
+    /// Whether the request was executed. If not, the query marks it as never executed.
     fn was_executed(&mut self, session: u64, sequence: u64) -> bool {
         let asked = Command::QueryOutcome { session: SessionId(session), sequence: Sequence(sequence) };
         self.0.write_all(&encoded(3, &Request::Write(asked))).expect("open");
@@ -192,7 +192,7 @@ fn so_many_sessions_can_be_open() {
     assert!(answers.contains(&(1, 503, Reason::Overload as u16)));
 }
 
-/// The page's client, with nothing changed but the port.
+/// Runs the page's example client, with only the port changed.
 #[test]
 fn the_pages_client_puts_and_gets() {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/protocol.md")).expect("the page");

@@ -1,4 +1,4 @@
-//! `docs/protocol.md` says what the code does: its tables name every number, and its client works.
+//! `docs/protocol.md` matches the code: its tables list every wire value, and its example client works.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -78,7 +78,7 @@ fn every_file_of_vectors_is_named() {
     }
 }
 
-/// Runs the document's client against the vectors. Another language, and another implementation of every step.
+/// Runs the document's client, an independent implementation in another language, against the test vectors.
 #[test]
 fn the_documents_client_agrees_with_the_vectors() {
     let document = document();

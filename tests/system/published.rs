@@ -1,4 +1,4 @@
-//! What others install and depend on. The two crates for other programs can be packaged: `cargo package -p raftkv-protocol -p raftkv-client`.
+//! Checks the published crates and the install commands. `cargo package -p raftkv-protocol -p raftkv-client` must work.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,7 +14,7 @@ fn cargo(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// Without a version, a dependency by path ends with the workspace, and `cargo package` refuses it.
+/// A path dependency without a version works only inside the workspace, so `cargo package` refuses it.
 #[test]
 fn published_crates_depend_on_versions() {
     let metadata: Value =
@@ -45,8 +45,8 @@ fn published_crates_bring_their_licences_and_examples() {
     }
 }
 
-/// Without the lock file, cargo builds everything again with other versions; from a URL it needs the package's name, and does not read the flags of
-/// `.cargo/config.toml`.
+/// Without `--locked`, cargo builds with untested dependency versions. Installing from a URL needs the package name, and ignores the
+/// flags in `.cargo/config.toml`.
 #[test]
 fn commands_that_install_take_the_tested_versions_and_flags() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

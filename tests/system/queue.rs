@@ -60,7 +60,7 @@ fn each_job_is_finished_once_while_the_leader_is_killed() {
             cluster.kill(cluster.wait_for_leader());
         }
     }
-    // An empty job ends its worker.
+    // An empty job stops its worker.
     for _ in &workers {
         producer.push(b"").expect("an answer");
     }
@@ -69,7 +69,7 @@ fn each_job_is_finished_once_while_the_leader_is_killed() {
     assert_eq!(done, (0..JOBS).collect::<Vec<_>>());
 }
 
-/// The claim is held up on its way, ends as unknown, and arrives after the session's thread has cleaned up behind it.
+/// A claim is delayed in transit, so its outcome is unknown. It arrives after the lease's thread has cleaned up after it.
 #[test]
 fn a_claim_that_arrives_late_holds_no_job() -> Result<(), client::Error> {
     let cluster = Cluster::start("late-claim", 1);

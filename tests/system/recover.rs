@@ -1,4 +1,4 @@
-//! A cluster that has lost its majority for good, brought back from what is left of it.
+//! Recovering a cluster that has permanently lost its majority.
 
 use std::time::Duration;
 
@@ -16,8 +16,7 @@ fn said(cluster: &Cluster, arguments: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).expect("one object")
 }
 
-/// Two of three nodes are gone with their disks. The one that is left had all that was acknowledged, and a new cluster of three
-/// has it again.
+/// Two of three nodes are lost with their data. The survivor has every acknowledged write, and so does the new three-node cluster.
 #[test]
 fn a_lost_majority_costs_nothing_that_the_last_node_had() {
     let mut cluster = Cluster::start("recover", 3);

@@ -1,4 +1,4 @@
-//! Ordinary restarts never get a good data directory refused (C-38, C-77).
+//! Ordinary restarts never cause an intact data directory to be refused (C-38, C-77).
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::harness::{raftkv, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Ends and starts the nodes of a cluster of these programs under load: one, one twice in a row, all, and all at new addresses.
+/// Repeatedly restarts a cluster of these programs under load: one node, one node twice in a row, all nodes, and all nodes at new addresses.
 pub fn restart_again_and_again(name: &str, programs: [&str; 3], restarts: usize) {
     let (mut cluster, mut other_ports) = (Cluster::prepare(name, 3, Setup::default()), Ports::take());
     let start = |cluster: &mut Cluster, node: usize| {

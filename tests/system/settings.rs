@@ -1,4 +1,4 @@
-//! Settings of real processes: variables as compose files, files of variables and shells leave them, and where a node listens.
+//! Settings of real processes: environment variables as set by compose files, env files and shells, and listen addresses.
 
 use std::net::{TcpListener, TcpStream, ToSocketAddrs as _};
 use std::path::Path;
@@ -9,7 +9,7 @@ use support::{wait_for, Ports};
 
 const ALL: [&str; 4] = ["RAFTKV_HEARTBEAT", "RAFTKV_INSECURE", "RAFTKV_LOG", "RAFTKV_CREDITS"];
 
-/// Runs the binary with these variables of raftkv and no others.
+/// Runs the binary with only these `RAFTKV_` variables.
 fn raftkv(line: &str, variables: &[(&str, &str)]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raftkv"));
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("RAFTKV_")) {
@@ -24,7 +24,7 @@ fn shown(line: &str, variables: &[(&str, &str)]) -> String {
     String::from_utf8(output.stdout).expect("UTF-8")
 }
 
-/// The last words of a command that ends with this code.
+/// Asserts that a command exits with `code`, and returns its standard error.
 fn refused(line: &str, variables: &[(&str, &str)], code: i32) -> String {
     let output = raftkv(line, variables);
     let words = String::from_utf8(output.stderr).expect("UTF-8");
@@ -45,7 +45,7 @@ fn an_empty_variable_is_an_unset_one() {
     assert!(alone.starts_with("warning: RAFTKV_PEERS is empty: this node is a cluster of its own\n"), "{alone}");
     let words = refused("config check --id 0", &[("RAFTKV_DATA", "")], 2);
     assert!(words.contains("--data is missing: RAFTKV_DATA is set, but empty"), "{words}");
-    // A client's: the same words as without them, not "no endpoints".
+    // Empty client variables give the same error as unset variables, not "no endpoints".
     let words = refused("outcome 0/0", &[("RAFTKV_ENDPOINTS", ""), ("RAFTKV_TIMEOUT", "")], 2);
     assert!(words.contains("`0/0` is not SESSION/SEQUENCE"), "{words}");
 }
@@ -124,7 +124,7 @@ fn a_long_timeout_in_a_variable_needs_a_unit() {
     }
 }
 
-/// A process that ends with the test.
+/// A process that is killed on drop.
 struct Node(Child);
 
 impl Drop for Node {

@@ -1,5 +1,5 @@
-//! Snapshots between real processes: a follower whose entries are gone, transfers that are killed, files that rot, disks that
-//! must not fill up, and strangers at the port. Somebody writes during all of it, and nothing acknowledged is lost.
+//! Snapshots with real processes: a follower whose entries were compacted, interrupted transfers, corrupted files, bounded disk usage,
+//! and connections from unknown nodes. A client writes throughout, and no acknowledged write is lost.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -17,14 +17,14 @@ use crate::harness::load::{Ledger, Load};
 use crate::harness::{raftkv, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(60);
-/// No snapshots but those that a test asks for.
+/// Flags that prevent automatic snapshots.
 const BY_HAND: [&str; 2] = ["--snapshot-log-bytes", "1GiB"];
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Small segments, so that a log is soon cut off, and these flags.
+/// Starts a cluster with these flags and small segments, so that the log is compacted soon.
 fn cluster(name: &str, size: usize, flags: &[&str]) -> Cluster {
     let small = ["--segment-bytes", "80KiB", "--value-bytes-max", "4KiB"];
     let flags = small.iter().chain(flags).map(|flag| (*flag).to_owned()).collect();
@@ -65,7 +65,7 @@ fn counter(cluster: &Cluster, node: usize, name: &str) -> u64 {
     status.and_then(|status| status["counters"][name].as_u64()).unwrap_or(0)
 }
 
-/// Updates so many keys with values of 4,000 bytes.
+/// Writes `keys` keys with values of 4,000 bytes.
 fn fill(cluster: &Cluster, keys: u32) {
     let value = "v".repeat(4000);
     let lines: String =
@@ -76,8 +76,8 @@ fn fill(cluster: &Cluster, keys: u32) {
     assert!(imported.status.success(), "{}", text(&imported.stderr));
 }
 
-/// Takes snapshots on these nodes until nobody waits for a node that is down any more, so that their logs begin behind what
-/// it has seen; the last one is of two megabytes.
+/// Takes snapshots on these nodes until they stop retaining entries for the node that is down, so that their logs start after its
+/// last entry. The final snapshot has two megabytes.
 fn cut_off(cluster: &Cluster, nodes: &[usize]) {
     wait_for(LONG, "the logs are cut off", || {
         fill(cluster, 25);
@@ -92,7 +92,7 @@ fn cut_off(cluster: &Cluster, nodes: &[usize]) {
     }
 }
 
-/// Updates of a few keys, so that the log grows and the state does not; until it is dropped.
+/// Starts a load that updates a few keys, so that the log grows but the state does not. It runs until it is dropped.
 fn updates(cluster: &Cluster) -> Killed {
     let load = ["--endpoints", &cluster.endpoints(), "bench", "update", "-d", "16", "--keys", "200", "--value-bytes"];
     let mut command = Command::new(raftkv());
@@ -100,7 +100,7 @@ fn updates(cluster: &Cluster) -> Killed {
     Killed(command.spawn().expect("the load starts"))
 }
 
-/// The ledger's promises, without the keys that others wrote.
+/// Asserts that the ledger is not empty, and checks the cluster against it.
 fn check(ledger: &Ledger, cluster: &Cluster) {
     assert!(!ledger.acknowledged.is_empty(), "nothing was written meanwhile");
     ledger.check(cluster);
@@ -141,7 +141,7 @@ fn a_follower_whose_entries_are_gone_comes_back_through_a_snapshot() {
     assert!((1..3).all(|node| cluster.local_export(node) == first), "a restart changes nothing");
 }
 
-/// The receiver is killed in the middle; what it had is not fetched again.
+/// The receiver is killed during a transfer, and does not fetch again what it already has.
 #[test]
 fn a_receiver_that_is_killed_goes_on_where_it_was() {
     let mut cluster = cluster("snapshot-resume", 3, &[&BY_HAND[..], &["--snapshot-bytes-per-second", "1MiB"]].concat());
@@ -162,8 +162,7 @@ fn a_receiver_that_is_killed_goes_on_where_it_was() {
     check(&load.finish(), &cluster);
 }
 
-/// The sender is killed in the middle, and is the only one that can lead afterwards: the transfer goes on behind what had
-/// arrived before.
+/// The sender is killed during a transfer, and is the only possible leader after its restart. The transfer resumes where it stopped.
 #[test]
 fn a_sender_that_is_killed_serves_the_rest_when_it_is_back() {
     let flags = [&BY_HAND[..], &["--snapshot-bytes-per-second", "1MiB"]].concat();
@@ -186,7 +185,7 @@ fn a_sender_that_is_killed_serves_the_rest_when_it_is_back() {
     check(&load.finish(), &cluster);
 }
 
-/// The leader that offered the snapshot is gone for good; the next one offers its own.
+/// The leader that offered the snapshot stays down, and the next leader offers its own snapshot.
 #[test]
 fn a_change_of_the_leader_during_a_transfer_is_survived() {
     let flags = [&BY_HAND[..], &["--snapshot-bytes-per-second", "1MiB"]].concat();
@@ -282,8 +281,8 @@ fn bytes_in(dir: &Path) -> u64 {
     used.filter_map(|name| std::fs::metadata(dir.join(name)).ok()).map(|metadata| metadata.len()).sum()
 }
 
-/// Updates of the same keys, for many snapshot intervals: what a node keeps is bounded by its state and its settings, not by
-/// what was written. On a loaded machine an interval is longer than its setting, so all is measured in intervals.
+/// Updates the same keys for many snapshot intervals. A node's disk usage is bounded by its state and settings, not by the total
+/// written. On a loaded machine an interval exceeds its setting, so the bound is expressed in measured intervals.
 #[test]
 fn under_constant_load_the_disk_does_not_fill_up() {
     let intervals = support::amount(40, 90);
@@ -296,15 +295,15 @@ fn under_constant_load_the_disk_does_not_fill_up() {
         }
         (0..3).all(|node| counter(&cluster, node, "snapshots_taken") >= intervals).then_some(())
     });
-    // A leader keeps eight intervals for a slow follower (`SNAPSHOTS_HELD_MAX`), beside the one that grows; three snapshots
-    // and the segments at the log's ends are less than five more.
+    // A leader keeps eight intervals for a slow follower (`SNAPSHOTS_HELD_MAX`), plus the current interval. Three snapshots
+    // and the segments at both ends of the log add less than five more.
     for (node, largest) in largest.iter().enumerate() {
         let interval = counter(&cluster, node, "bytes_appended") / counter(&cluster, node, "snapshots_taken");
         assert!(*largest < 20 * interval, "node {node} kept {largest} bytes; a snapshot was taken each {interval}");
     }
 }
 
-/// Who is in the cluster, as node 0's meta file says: what a hostile peer could have overheard.
+/// Reads the cluster identity from node 0's meta file. An eavesdropper could have learned the same values.
 fn format_of(cluster: &Cluster) -> Format {
     let meta = std::fs::read(cluster.data(0).join("meta-a")).expect("a meta file");
     let len = u32::from_le_bytes(meta[64..68].try_into().expect("four bytes")) as usize;
@@ -324,7 +323,7 @@ fn hello(cluster: ClusterId, node: u32, incarnation: Incarnation) -> Vec<u8> {
     out
 }
 
-/// One frame, or none if the connection ends first.
+/// Reads one frame. Returns `None` if the connection closes first.
 fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
     let mut bytes = vec![0; 4];
     stream.read_exact(&mut bytes).ok()?;
@@ -405,7 +404,7 @@ fn strangers_on_a_snapshot_connection_harm_nobody() {
         assert_eq!(ask(beyond), GoneReason::BeyondEnd, "{offset}");
     }
 
-    // Silent ones take all the places; the others are told so, and Raft does not notice.
+    // Idle connections occupy all slots. Further connections are refused, and Raft is unaffected.
     let silent: Vec<TcpStream> = (0..40).map(|_| connect(&port)).collect();
     let members: Vec<TcpStream> = (0..8).map(|_| admitted()).collect();
     load.wait_for_more(50, LONG);
@@ -414,7 +413,7 @@ fn strangers_on_a_snapshot_connection_harm_nobody() {
     check(&load.finish(), &cluster);
 }
 
-/// Where a snapshot ends, as its header says (`engine/src/kv/snapshot`).
+/// Reads a snapshot's last entry and chain hash from its header (`engine/src/kv/snapshot`).
 fn position_in(file: &Path) -> (EntryId, Chain) {
     let bytes = std::fs::read(file).expect("a snapshot");
     let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));

@@ -1,10 +1,10 @@
-//! Transcripts: what is typed, and exactly what is said. `RAFTKV_BLESS=1 cargo test --workspace transcripts::` writes them anew; the
-//! difference is then read like any other.
+//! Transcripts of commands and their exact output. `RAFTKV_BLESS=1 cargo test --workspace transcripts::` regenerates them; review the
+//! diff like any other change.
 //!
 //! ```text
-//! > file.toml          a file in the working directory, its lines behind bars
+//! > file.toml          a file in the working directory; its lines follow, each after a bar
 //! | id = 0
-//! $ raftkv get k       a command; `>FILE` or `<FILE` behind it: where its standard output goes, its input comes from
+//! $ raftkv get k       a command; a trailing `>FILE` or `<FILE` redirects its standard output or input
 //! : text               what it writes to standard output,
 //! ! text               to standard error,
 //! ? 3                  and its exit code, if that is not 0
@@ -23,16 +23,16 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/transcripts")
 }
 
-/// Where commands run, and what differs from run to run in what they say.
+/// The environment in which commands run, with what is needed to normalise their output.
 struct Stage<'a> {
     dir: &'a Path,
     cluster: Option<&'a Cluster>,
-    /// The nodes as the transcript numbers them; the first one is asked.
+    /// The nodes in the transcript's numbering. Commands are sent to the first.
     order: &'a [usize],
 }
 
 impl Stage<'_> {
-    /// Runs one command line (split at spaces) and gives what it said, as a transcript does.
+    /// Runs one command line (split at spaces) and returns its output in transcript form.
     fn run(&self, line: &str) -> String {
         let mut words = line.split_whitespace();
         assert_eq!(words.next(), Some("raftkv"), "{line}");
@@ -67,7 +67,7 @@ impl Stage<'_> {
         said
     }
 
-    /// Ports as in the documentation, and durations as ...: whatever they are in this run.
+    /// Normalises output: replaces ports with those in the documentation, and durations with "...".
     fn steady(&self, text: &str) -> String {
         let text: String = text.split_inclusive('\n').map(|line| of_any_machine(timeless(line))).collect();
         let Some(cluster) = self.cluster else { return text };
@@ -78,7 +78,7 @@ impl Stage<'_> {
     }
 }
 
-/// "in 0.3 s (12345/s)" as "in ... s (.../s)".
+/// Replaces "in 0.3 s (12345/s)" with "in ... s (.../s)".
 fn timeless(line: &str) -> String {
     let parts = || {
         let (before, rest) = line.split_once(" in ")?;
@@ -90,7 +90,7 @@ fn timeless(line: &str) -> String {
     parts().unwrap_or_else(|| line.to_owned())
 }
 
-/// The default of `state-bytes-max`, which follows from the machine's memory, as "..."; so is what stands behind it in a table.
+/// Replaces the default of `state-bytes-max`, which depends on the machine's memory, with "...", and drops the padding after it.
 fn of_any_machine(mut line: String) -> String {
     let before_number =
         ["the state may have ", "\"state_bytes_max\":", "\"state-bytes-max\":{\"origin\":\"default\",\"value\":\""];
@@ -108,7 +108,7 @@ fn of_any_machine(mut line: String) -> String {
     }
 }
 
-/// Replays a transcript: the same files and commands, and what is said now.
+/// Replays a transcript's files and commands, and returns the transcript with the current output.
 fn replay(text: &str, stage: &Stage<'_>) -> String {
     let mut now = String::new();
     let mut file = None;
@@ -124,14 +124,14 @@ fn replay(text: &str, stage: &Stage<'_>) -> String {
             now.push_str(&stage.run(command));
             continue;
         } else if line.starts_with([':', '!', '?']) {
-            continue; // what was said before
+            continue; // the previously recorded output
         }
         let _ = writeln!(now, "{line}");
     }
     now
 }
 
-/// Compares with what is written down, or writes it down.
+/// Compares the output with the stored transcript, or stores it if `RAFTKV_BLESS` is set.
 fn settle(path: &Path, now: &str) {
     if std::env::var_os("RAFTKV_BLESS").is_some() {
         return std::fs::write(path, now).expect("written");
@@ -141,7 +141,7 @@ fn settle(path: &Path, now: &str) {
     assert_eq!(written, now, "{}: first difference: {differs:?}; RAFTKV_BLESS=1 writes it anew", path.display());
 }
 
-/// The transcript in this file; `order` names the nodes as it numbers them.
+/// Checks the transcript in the file `name`. `order` lists the nodes in the transcript's numbering.
 fn transcript(name: &str, cluster: Option<&Cluster>, order: &[usize]) {
     let (path, text) = read(name);
     let dir = tempfile::tempdir().expect("a directory");
@@ -174,7 +174,7 @@ fn errors_of_a_cluster() {
     transcript("errors.txt", Some(&cluster), &[0]);
 }
 
-/// A follower names the leader; without a majority nobody leads.
+/// A follower's errors name the leader. Without a majority there is no leader.
 #[test]
 fn errors_of_a_node_that_does_not_lead() {
     let mut cluster = Cluster::start("transcripts-follower", 3);
@@ -199,7 +199,7 @@ fn errors_of_a_cluster_that_waits_for_its_nodes() {
     transcript("forming.txt", Some(&cluster), &[0]);
 }
 
-/// The help of every command, found through the help itself; one file each.
+/// Checks the help of every command, one file each. The commands are discovered through the help itself.
 #[test]
 fn the_help_of_every_command() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -219,11 +219,11 @@ fn the_help_of_every_command() {
     assert_eq!(files, seen, "tests/transcripts/help has a file of a command that is gone");
 }
 
-/// The words in a help's list of commands.
+/// Returns the names in a help text's list of commands.
 fn commands(help: &str) -> impl Iterator<Item = &str> {
     let lines = help.lines().map(|line| line.strip_prefix(':').unwrap_or(line));
     let list = lines.skip_while(|line| line.trim() != "Commands:").skip(1).take_while(|line| !line.is_empty());
-    // A name stands two columns in, behind the mark's one; text that was wrapped stands further in.
+    // A name is indented by two columns after the transcript's prefix; wrapped text is indented further.
     let named = list.filter(|line| line.starts_with("   ") && !line.starts_with("    "));
     named.filter_map(|line| line.split_whitespace().next()).filter(|word| *word != "help")
 }

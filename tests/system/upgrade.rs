@@ -39,7 +39,7 @@ fn a_cluster_is_upgraded_and_taken_back_under_load() {
         cluster.start_as(node, old);
     }
     cluster.wait_for_leader();
-    // This version's commands ask for times to live, which that server does not know.
+    // This version's commands ask for TTLs, which the old server does not support.
     succeed(&first, &cluster, "put old stored");
     for line in ["get old -o json", "scan old -o json", "export old"] {
         assert!(succeed(crate::harness::raftkv(), &cluster, line).contains("stored"), "{line}");
@@ -50,8 +50,8 @@ fn a_cluster_is_upgraded_and_taken_back_under_load() {
         for node in 0..3 {
             load.wait_for_more(200, LONG);
             replace(&mut cluster, node, program, level);
-            // The command line of either version writes to any mixture of both, and a held level keeps the way back open.
-            // Not after the last upgrade: the change of the members below is to raise the level.
+            // The command line of either version can write to any mix of servers, and a held feature level allows a downgrade.
+            // Skip this after the last upgrade, so that the membership change below is what raises the level.
             for client in [crate::harness::raftkv(), &first].into_iter().filter(|_| level == "hold" || node < 2) {
                 let said = Command::new(client)
                     .args(["--endpoints", &cluster.endpoints(), "increment", "sum"])
@@ -63,11 +63,11 @@ fn a_cluster_is_upgraded_and_taken_back_under_load() {
         }
         load.wait_for_more(200, LONG);
     }
-    // What the first release does not know can be used as soon as all nodes are new.
+    // Features that the first release lacks can be used as soon as all nodes are upgraded.
     let next = (cluster.wait_for_leader() + 1) % 3;
     assert!(cluster.cli(&["member", "lead", &next.to_string()]).status.success());
     load.wait_for_more(200, LONG);
-    // So can a change of the members; from then on the first release refuses the data (C-36).
+    // That includes membership changes, after which the first release refuses the data (C-36).
     let lost = (cluster.wait_for_leader() + 1) % 3;
     cluster.kill(lost);
     std::fs::remove_dir_all(cluster.data(lost)).expect("it is there");

@@ -18,7 +18,7 @@ use crate::harness::{raftkv, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
 const PASSWORD: &str = "canary-password";
-/// Each is named after what it may do: with `k/`, and the last with all keys.
+/// Each user is named after its right, which applies to the prefix `k/`, or to all keys for `admin`.
 const USERS: [&str; 4] = ["none", "read", "write", "admin"];
 
 fn login(user: &str) -> Access {
@@ -30,7 +30,7 @@ fn client(endpoints: &str, access: Access) -> Client {
     Client::with_access(Settings { timeout: LONG, ..Settings::new(endpoints) }, access).expect("a poll")
 }
 
-/// A cluster with [`USERS`], whose `default` has nothing; and its administrator.
+/// Starts a cluster with [`USERS`], in which `default` has no rights. Also returns a client logged in as the administrator.
 fn restricted(name: &str, size: usize) -> (Cluster, Client) {
     restrict(Cluster::start(name, size))
 }
@@ -50,7 +50,7 @@ fn restrict(cluster: Cluster) -> (Cluster, Client) {
     (cluster, admin)
 }
 
-/// Status and reason of the next frame; events count as 200.
+/// Returns the status and reason of the next frame. Events count as 200.
 fn answer(stream: &mut TcpStream) -> Option<(Status, Reason)> {
     let bytes = read_frame(stream)?;
     let (frame, _) = protocol::split(&bytes, FRAME_BYTES_MAX).expect("a sound frame")?;
@@ -61,7 +61,7 @@ fn answer(stream: &mut TcpStream) -> Option<(Status, Reason)> {
     Some((header.status, header.reason))
 }
 
-/// Sends the request in one packet with the user's login.
+/// Sends the request in one packet with the user's login, and returns whether it was permitted.
 fn is_permitted(address: &str, user: Option<&str>, request: &Request<'_>) -> bool {
     let mut stream = greeted(address);
     let login = user.map(|user| encoded(1, &Request::Login { user, password: Password(PASSWORD.as_bytes()) }));
@@ -72,7 +72,7 @@ fn is_permitted(address: &str, user: Option<&str>, request: &Request<'_>) -> boo
     answer(&mut stream).expect("an answer").1 != Reason::Denied
 }
 
-/// A request of this kind, and who may send it: a stranger, then each of [`USERS`].
+/// Returns a request of this kind, and a `+` or `-` for whether an unauthenticated client and each of [`USERS`] may send it.
 fn sample(kind: Kind) -> (Request<'static>, &'static str) {
     let (key, from, to, node) = (b"k/1", b"k/", b"k0", NodeId(9));
     let removal = MemberChange { action: MemberAction::Remove, is_rehearsal: false, node, incarnation: Incarnation(1) };

@@ -1,4 +1,4 @@
-//! Watches against real processes: what clients are told of a range, while nodes are killed and while they do not listen (C-45, C-46).
+//! Watches against real processes: the events that clients receive while nodes are killed, or when they stop reading (C-45, C-46).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,10 +14,10 @@ use crate::harness::Cluster;
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// What one watcher knows.
+/// The state that one watcher has built from its events.
 #[derive(Debug, Default)]
 struct Told {
-    /// By key: value and revision.
+    /// The value and revision of each key.
     state: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
     events: u64,
     resets: u64,
@@ -25,7 +25,7 @@ struct Told {
 }
 
 impl Told {
-    /// Each change comes once, in order, between two resets.
+    /// Applies an event, and asserts that between resets each change arrives once and in order.
     fn take(&mut self, event: Event, is_resetting: &mut bool) {
         match event {
             Event::Reset => {
@@ -65,12 +65,12 @@ fn options(prefix: &str, start: Start) -> WatchOptions {
     options
 }
 
-/// Watches until it is told to stop and knows everything up to then.
+/// Spawns a thread that watches until it is complete up to the revision in `until`.
 fn watch(mut watch: Watch, until: Arc<AtomicU64>) -> JoinHandle<Told> {
     std::thread::spawn(move || {
         let (mut told, mut is_resetting) = (Told::default(), false);
         while told.up_to < until.load(Ordering::Acquire) {
-            // While no node can be asked, the next call asks again.
+            // If no node is reachable, the next call retries.
             if let Ok(Some(event)) = watch.next(Duration::from_millis(100)) {
                 told.take(event, &mut is_resetting);
             }
@@ -101,7 +101,7 @@ fn c45_each_watcher_is_told_every_change_once_whatever_is_killed() {
     }
     wait_for(10 * LONG, "the load", || (load.acknowledged() >= events).then_some(()));
     let ledger = load.finish();
-    // An entry behind all of them.
+    // A final write, after all others.
     let mut client = Client::new(Settings::new(endpoints(&cluster, 0))).expect("a client");
     let last = client.update(b"k/last", b"").expect("it is written");
     until.store(last.revision.0, Ordering::Release);
@@ -112,7 +112,7 @@ fn c45_each_watcher_is_told_every_change_once_whatever_is_killed() {
         let known: BTreeMap<String, String> =
             told.state.iter().map(|(key, (value, _))| (text(key), text(value))).collect();
         println!("watcher {number}: {} events, {} resets, {} keys", told.events, told.resets, known.len());
-        // Who has begun with `Now` may have been late for the first.
+        // A watcher that started with `Now` may have missed the first writes.
         assert!(known.iter().all(|(key, value)| state.get(key) == Some(value)), "it was told what is not so");
         let missed = state.keys().filter(|key| !known.contains_key(*key)).count();
         assert!(missed == 0 || number >= 3 && missed < state.len() / 10, "watcher {number} has missed {missed} keys");
@@ -123,7 +123,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).expect("the keys and values of these tests are text")
 }
 
-/// A command that has failed is run again, with all keys: else it would never hear of what it missed.
+/// A command that failed is run again with all keys, because it would otherwise never receive the changes it missed.
 #[test]
 fn a_command_that_follows_a_range_runs_until_it_has_taken_it_in() {
     let cluster = Cluster::start("follow", 1);
@@ -143,7 +143,7 @@ fn a_command_that_follows_a_range_runs_until_it_has_taken_it_in() {
     follower.kill().and_then(|()| follower.wait()).expect("it ends");
 }
 
-/// A client that does not read is sent nothing, and the newest changes are kept for a while only.
+/// A client that does not read is sent nothing, and the node keeps recent changes only for a while.
 #[test]
 fn c46_a_watcher_that_has_slept_for_too_long_is_told_the_whole_range() {
     let cluster = Cluster::start("sleeper", 1);

@@ -23,8 +23,8 @@ pub(super) fn text(process: &Process, now: Time) -> String {
         match (row.read)(process, now) {
             Value::Number(number) => page.value(&name, number),
             Value::Fraction(fraction) => page.value(&name, fraction),
-            Value::By(label, numbers) => {
-                numbers.iter().for_each(|(of, number)| page.value(&format!("{name}{{{label}=\"{of}\"}}"), number));
+            Value::By(label, values) => {
+                values.iter().for_each(|(of, number)| page.value(&format!("{name}{{{label}=\"{of}\"}}"), number));
             }
         }
     }

@@ -1,4 +1,4 @@
-// go-redis; lines.go has the loop.
+// The go-redis driver. The request loop is in lines.go.
 package main
 
 import (
@@ -64,7 +64,7 @@ func texts(list any) (texts []string) {
 func run(operation string, arguments []any) (any, error) {
 	switch operation {
 	case "close":
-		// The pool closes connections on +switch-master, and here a second time.
+		// The pool closes connections on +switch-master, so they may already be closed here.
 		if err := client.Close(); !errors.Is(err, net.ErrClosed) {
 			return nil, err
 		}

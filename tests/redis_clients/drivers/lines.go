@@ -1,4 +1,4 @@
-// The loop of the Go drivers; libraries.py describes the lines. It is built together with one driver, which provides `connect` and `run`.
+// The request loop of the Go drivers; libraries.py describes the protocol. Build it with one driver, which provides `connect` and `run`.
 package main
 
 import (
@@ -23,7 +23,7 @@ func (to target) addresses() (addresses []string) {
 	return addresses
 }
 
-// Nil without TLS.
+// Returns nil if TLS is off.
 func (to target) tlsConfig() (*tls.Config, error) {
 	if to.CA == "" {
 		return nil, nil

@@ -1,4 +1,4 @@
-// The loop of the Node.js drivers; libraries.py describes the lines.
+// The request loop of the Node.js drivers; libraries.py describes the protocol.
 const readline = require("node:readline");
 
 exports.serve = async (driver) => {

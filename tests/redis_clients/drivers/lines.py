@@ -1,4 +1,4 @@
-"""The loop of the Python drivers; libraries.py describes the lines."""
+"""The request loop of the Python drivers; libraries.py describes the protocol."""
 
 import json
 import sys

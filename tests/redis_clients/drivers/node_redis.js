@@ -26,7 +26,7 @@ function create(to) {
 }
 
 serve({
-  // The listener stays: without one, a lost connection ends the process.
+  // The error listener is needed: without it, a lost connection terminates the process.
   connect: (to) =>
     new Promise((resolve, reject) => {
       client = create(to).on("error", reject);

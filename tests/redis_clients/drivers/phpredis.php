@@ -1,5 +1,5 @@
 <?php
-// phpredis; libraries.py describes the lines.
+// The phpredis driver; libraries.py describes the protocol.
 
 class Driver
 {

@@ -1,4 +1,4 @@
-// redigo; lines.go has the loop.
+// The redigo driver. The request loop is in lines.go.
 package main
 
 import (
@@ -15,7 +15,7 @@ func connect(to target, config *tls.Config) (err error) {
 	return err
 }
 
-// An error of Send comes again from the Do that flushes.
+// Errors from Send are ignored, because the Do that flushes reports them again.
 func count(key, times any) {
 	for n := 0; n < int(times.(float64)); n++ {
 		connection.Send("INCR", key)
@@ -62,7 +62,7 @@ func call(operation string, arguments []any) (any, error) {
 	}
 }
 
-// The reply with strings for bytes, or the first error in it.
+// Returns the reply with byte slices converted to strings, or the first error in the reply.
 func decoded(reply any, err error) (any, error) {
 	switch reply := reply.(type) {
 	case redis.Error:

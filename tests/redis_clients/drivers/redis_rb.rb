@@ -1,4 +1,4 @@
-# redis-rb 5 and 4; libraries.py describes the lines.
+# The driver for redis-rb 5 and 4; libraries.py describes the protocol.
 require "json"
 
 OLD = ARGV[0] == "redis-rb-4"
@@ -38,7 +38,7 @@ class Driver
   def client5(to, nodes, access)
     options = { **access, protocol: to["protocol"], timeout: 30 }
     case to["mode"]
-    # Without this option the client forgets all nodes but the master, and has nobody to ask when that one dies.
+    # Without this option the client forgets all nodes but the master, and cannot find a new master when it dies.
     when "cluster" then Redis::Cluster.new(nodes: nodes, connect_with_original_config: true, **options)
     when "sentinel"
       login = { sentinel_username: to["user"], sentinel_password: to["password"] }

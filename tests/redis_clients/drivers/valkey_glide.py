@@ -1,4 +1,4 @@
-"""valkey-glide. Its Java, Go and Node.js clients share this one's core."""
+"""valkey-glide. Its Java, Go and Node.js clients use the same core."""
 
 from pathlib import Path
 

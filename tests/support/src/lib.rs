@@ -11,8 +11,7 @@ use std::time::{Duration, Instant};
 
 pub use ports::Ports;
 
-/// Polls `ready` until it has an answer; panics at the deadline. The longer it has waited the less often it polls, because a poll may start a
-/// process.
+/// Polls `ready` until it returns a value, and panics after `limit`. The interval grows over time, because a poll may start a process.
 pub fn wait_for<T>(limit: Duration, what: &str, mut ready: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
@@ -34,7 +33,7 @@ pub fn amount<T>(small: T, full: T) -> T {
     }
 }
 
-/// The seed of a test that draws at random. It is that of the property tests: fixed in `.cargo/config.toml`, fresh in `.ci/long`.
+/// The seed for randomised tests. The property tests use the same seed: fixed in `.cargo/config.toml`, fresh in `.ci/long`.
 pub fn seed() -> u64 {
     std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("PROPTEST_RNG_SEED is a number"))
 }

@@ -4,15 +4,16 @@ use std::fs::{File, OpenOptions};
 
 use rustix::fs::{flock, FlockOperation};
 
-/// Ten ports for each of up to nine nodes, below the range that the system hands out to outgoing connections. The lock
-/// on the slot's file keeps two tests, also of different processes, from sharing one.
+/// Ten ports for each of up to nine nodes, below the ephemeral port range. A file lock keeps two tests from sharing a range,
+/// even across processes.
 #[derive(Debug)]
 pub struct Ports {
     pub base: u16,
     _lock: File,
 }
 
-/// The probe does not listen: a child that another test is starting has a copy of it for a moment, and would keep a server from the port.
+/// Checks whether a port can be bound. The probe does not listen, because a child that another test is spawning briefly inherits the
+/// socket, and would then keep a server from binding the port.
 fn is_free(port: u16) -> bool {
     let probe = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
     probe.set_reuse_address(true).expect("an option");
@@ -41,7 +42,7 @@ impl Ports {
         format!("127.0.0.1:{}", self.base + 10 * u16::try_from(node).expect("a small cluster") + 1)
     }
 
-    /// The plain Redis port; the one for cluster clients is the next.
+    /// The plain Redis port. The port for cluster clients is one higher.
     pub fn redis(&self, node: usize) -> u16 {
         self.base + 10 * u16::try_from(node).expect("a small cluster") + 3
     }

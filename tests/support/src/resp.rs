@@ -1,4 +1,4 @@
-//! A Redis client of its own, so that tests do not read replies with the code that wrote them.
+//! An independent Redis client, so that tests do not parse replies with the code that wrote them.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -32,7 +32,7 @@ impl Resp {
         commands.iter().map(|_| self.reply().expect("a reply")).collect()
     }
 
-    /// In one write; words are separated by spaces.
+    /// Sends the commands in one write. Arguments are separated by spaces.
     pub fn send(&mut self, commands: &[&str]) -> io::Result<()> {
         self.0.get_mut().write_all(&packet(commands))
     }
@@ -58,7 +58,7 @@ pub fn encode(words: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// One reply on one line: `+OK`, `-ERR text`, `:7`, `text`, `nil` (RESP2), `_` (RESP3), `[a b]`, `{name value}`.
+/// Reads one reply and formats it on one line: `+OK`, `-ERR text`, `:7`, `text`, `nil` (RESP2), `_` (RESP3), `[a b]`, `{name value}`.
 pub fn reply(input: &mut impl BufRead) -> io::Result<String> {
     let mut line = String::new();
     input.read_line(&mut line)?;
@@ -79,7 +79,7 @@ pub fn reply(input: &mut impl BufRead) -> io::Result<String> {
     })
 }
 
-/// `...` in `expected` stands for any text.
+/// Asserts that the replies match `expected`, in which `...` matches any text.
 #[track_caller]
 pub fn assert_replies(replies: &str, expected: &str) {
     let pattern = expected.replace('[', "\\[").replace("...", "*");

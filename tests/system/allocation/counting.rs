@@ -1,5 +1,5 @@
-//! A global allocator that counts its calls by the kind of the calling thread, in a file that another process maps: who
-//! counts a server does not have to ask it anything meanwhile.
+//! A global allocator that counts its calls by kind of thread. The counts are in a shared file mapping, so that a test can read a
+//! server's counts without sending it a request.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 
 use memmap2::{MmapOptions, MmapRaw};
 
-/// The variable that says where a server counts.
+/// The environment variable that names a server's counts file.
 pub const COUNTS: &str = "ALLOCATION_COUNTS";
 
-/// Threads that answer clients, and the others.
+/// The kinds of thread that are counted separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Io = 1,
@@ -22,24 +22,24 @@ pub enum Kind {
     Other = 4,
 }
 
-/// Those that take part in every operation.
+/// The threads that take part in every operation.
 pub const HOT: [Kind; 3] = [Kind::Io, Kind::Raft, Kind::Wal];
 
-/// Calls of one kind of thread.
+/// The allocator calls of one kind of thread.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Calls {
-    /// Blocks taken, grown ones included.
+    /// Allocations, including reallocations.
     pub taken: u64,
-    /// Bytes of these.
+    /// The total size of those allocations.
     pub bytes: u64,
-    /// Blocks given back.
+    /// Deallocations.
     pub given: u64,
-    /// Mappings made: where the pool and the skip list's heap have their pages from.
+    /// Calls of `mmap`, from which the pool and the skip list's heap get their pages.
     pub mapped: u64,
 }
 
 impl Calls {
-    /// What has come since `before`.
+    /// Returns the calls made since `before`.
     pub fn since(&self, before: &Calls) -> Calls {
         Calls {
             taken: self.taken - before.taken,
@@ -51,30 +51,30 @@ impl Calls {
 }
 
 const NUMBERS: usize = 4;
-/// Kind 0 is nobody's.
+/// The size of the counts file. Kind 0 is unused.
 const FILE_BYTES: usize = 5 * NUMBERS * size_of::<AtomicU64>();
 
-/// Where this process counts; what comes before it is set, or in a process that does not count, is not counted.
+/// The mapping of this process's counts file. While it is null, nothing is counted there.
 static SHARED: AtomicPtr<AtomicU64> = AtomicPtr::new(ptr::null_mut());
 
 thread_local! {
-    /// Of this thread, once its name says so.
+    /// This thread's kind, once its name identifies it.
     static KIND: Cell<Option<Kind>> = const { Cell::new(None) };
     /// Blocks that this thread has allocated.
     static TAKEN: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The system's allocator, counting.
+/// Wraps the system allocator and counts its calls.
 struct Counting;
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-// SAFETY: every call is handed on to the system's allocator unchanged; counting takes no memory.
+// SAFETY: every call is forwarded unchanged to the system allocator, and counting does not allocate.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(Calls { taken: 1, bytes: layout.size() as u64, ..Calls::default() });
-        // SAFETY: the caller's promises are the system allocator's conditions.
+        // SAFETY: the caller upholds the system allocator's requirements.
         unsafe { System.alloc(layout) }
     }
 
@@ -97,10 +97,10 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// In the place of the C library's, which everything in this binary that is written in Rust calls.
+/// Replaces the C library's `mmap`, which all Rust code in this binary calls, and counts the calls.
 ///
 /// # Safety
-/// As the system call's.
+/// The requirements are those of the system call.
 #[no_mangle]
 unsafe extern "C" fn mmap(
     place: *mut libc::c_void,
@@ -111,7 +111,7 @@ unsafe extern "C" fn mmap(
     offset: libc::off_t,
 ) -> *mut libc::c_void {
     count(Calls { mapped: 1, ..Calls::default() });
-    // SAFETY: the caller's promises are the system call's conditions.
+    // SAFETY: the caller upholds the system call's requirements.
     let address = unsafe { libc::syscall(libc::SYS_mmap, place, bytes, protection, flags, file, offset) };
     ptr::with_exposed_provenance_mut(address as usize)
 }
@@ -125,13 +125,13 @@ fn count(calls: Calls) {
     let first = kind() as usize * NUMBERS;
     for (number, add) in [calls.taken, calls.bytes, calls.given, calls.mapped].into_iter().enumerate() {
         if add > 0 {
-            // SAFETY: the mapping is `FILE_BYTES` long, which a kind's numbers lie in, and is never unmapped.
+            // SAFETY: the mapping is `FILE_BYTES` long, which covers the counters of every kind, and is never unmapped.
             unsafe { &*shared.add(first + number) }.fetch_add(add, Ordering::Relaxed);
         }
     }
 }
 
-/// By the thread's name; asked for until it is one of the hot ones, because a thread allocates before it has its name.
+/// Derives the kind from the thread's name. The name is reread until it matches a hot thread, because a thread allocates before it is named.
 fn kind() -> Kind {
     KIND.try_with(|kind| {
         if kind.get().is_none() {
@@ -154,7 +154,7 @@ fn hot_by_name() -> Option<Kind> {
     }
 }
 
-/// From now on this process counts in the file that [`COUNTS`] names.
+/// Starts counting this process's calls in the file that [`COUNTS`] names.
 pub fn count_in_file() {
     let path = std::env::var_os(COUNTS).expect("the test has named a file");
     let file = OpenOptions::new().read(true).write(true).open(path).expect("the file is there");
@@ -169,18 +169,18 @@ pub fn allocated(work: impl FnOnce()) -> u64 {
     TAKEN.get() - before
 }
 
-/// What a server counts, seen from outside.
+/// The test's view of a server's counts file.
 pub struct Counts(MmapRaw);
 
 impl Counts {
-    /// A new file of zeroes.
+    /// Creates a zeroed counts file.
     pub fn create(path: &Path) -> Counts {
         let file = OpenOptions::new().create(true).truncate(true).read(true).write(true).open(path).expect("a file");
         file.set_len(FILE_BYTES as u64).expect("a length");
         Counts(map(&file))
     }
 
-    /// So far.
+    /// Returns the calls that threads of this kind have made so far.
     pub fn of(&self, kind: Kind) -> Calls {
         let number = |number: usize| {
             let place = self.0.as_ptr().cast::<AtomicU64>().wrapping_add(kind as usize * NUMBERS + number);

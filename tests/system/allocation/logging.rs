@@ -1,4 +1,4 @@
-//! A line of usual length costs the thread that logs no allocation.
+//! Logging a line of typical length does not allocate on the calling thread.
 
 use std::time::Duration;
 

@@ -21,17 +21,17 @@ const DEPTH: usize = 16;
 const KEYS: u64 = 1_000;
 const VALUE: [u8; 256] = [7; 256];
 const NODES: usize = 3;
-/// What is counted, by all connections; and what is done before.
+/// The number of measured operations across all connections, and the number of warm-up operations before them.
 static OPERATIONS: LazyLock<u64> = LazyLock::new(|| amount(20_000, 200_000));
 static WARM_UP: LazyLock<u64> = LazyLock::new(|| amount(20_000, 40_000));
-/// Values that are written first, more than recent entries ever take: arenas and queues grow with what is under way.
+/// The value for an initial fill that exceeds the in-memory log tail, so that arenas and queues reach their full size.
 const FILLING: [u8; 3_900] = [7; 3_900];
 const FILL: u64 = RAFT_TAIL_BYTES_MAX as u64 / FILLING.len() as u64 * 6 / 5;
 
-/// Digests of the state, of which there is one every 4,096 entries, cost some. And vectors that are used again and again meet a
-/// larger batch than any before: on a loaded machine later than on a calm one, but each of a few dozen doubles a few times only.
+/// The allowance for rare allocations. State digests, one every 4,096 entries, need a few. Reused vectors also grow when a batch is the
+/// largest so far. That happens later on a loaded machine, but there are only a few dozen vectors, and each doubles only a few times.
 const RARE: u64 = 300;
-/// Of the log: a chunk of marks for each 512 of them, of which there is one every 4 KiB; and what is made with a segment.
+/// The log keeps one mark per 4 KiB, and allocates a chunk for every 512 marks. Creating a segment also allocates.
 const MARKED_BYTES: u64 = 512 * 4096;
 const SEGMENT_BYTES: u64 = 16 << 20;
 const SEGMENT_CALLS: u64 = 8;
@@ -79,12 +79,12 @@ fn count(name: &str, cluster: &Counted, probe: &mut Client, work: impl FnOnce())
     (0..NODES).for_each(|node| seen(node).check(name, node));
 }
 
-/// What a node has counted.
+/// A node's counters at one moment.
 #[derive(Clone, Copy)]
 struct Seen {
     /// By kind, in the order of [`HOT`].
     calls: [Calls; 3],
-    /// Bytes of the log.
+    /// Bytes appended to the log.
     appended: u64,
 }
 
@@ -96,7 +96,7 @@ impl Seen {
         }
     }
 
-    /// Timing decides how many operations a message carries, not how many calls it costs.
+    /// Asserts that the calls are within the allowance. Timing affects how many operations a message carries, but not how many calls it costs.
     fn check(&self, name: &str, node: usize) {
         let segments = self.appended / SEGMENT_BYTES + 1;
         let most =
@@ -149,7 +149,7 @@ fn key(number: u64) -> [u8; 16] {
     key
 }
 
-/// A cluster whose nodes count.
+/// A cluster whose nodes count their allocations.
 struct Counted {
     cluster: Cluster,
     counts: Vec<Counts>,
@@ -184,12 +184,12 @@ impl Counted {
         Client::new(self.settings()).expect("a client")
     }
 
-    /// By node, in the order of [`HOT`].
+    /// Returns each node's calls, in the order of [`HOT`].
     fn calls(&self) -> Vec<[Calls; 3]> {
         self.counts.iter().map(|counts| HOT.map(|kind| counts.of(kind))).collect()
     }
 
-    /// Every node, with its calls behind those of its status.
+    /// Reads every node's counters. The calls are read after the status request, so they include its allocations.
     fn seen(&self, probe: &mut Client) -> Vec<Seen> {
         let mut status = |node: usize| probe.status_of(&self.cluster.ports.client(node)).expect("a status");
         let statuses: Vec<_> = (0..NODES).map(&mut status).collect();
@@ -200,13 +200,13 @@ impl Counted {
         self.calls().into_iter().zip(statuses).map(seen).collect()
     }
 
-    /// Connections that stay.
+    /// Opens the long-lived client connections.
     fn connections(&self) -> Vec<Pipeline> {
         (0..CONNECTIONS).map(|_| Pipeline::new(self.settings()).expect("a client")).collect()
     }
 }
 
-/// So many requests, spread over all connections; the first is number `first`.
+/// Runs `count` requests, numbered from `first`, spread over all connections.
 fn run_all(connections: &mut [Pipeline], first: u64, count: u64, make: Make) {
     std::thread::scope(|scope| {
         for (place, pipeline) in connections.iter_mut().enumerate() {

@@ -11,7 +11,7 @@ const LONG: Duration = Duration::from_secs(60);
 const ROOT: &str = "--user root --password-file secret";
 const APP: &str = "--tls-cert app1.crt";
 
-/// Stops its nodes when it is dropped.
+/// A `dev` cluster, whose nodes are stopped on drop.
 struct Dev {
     shell: Shell,
     ports: Ports,
@@ -26,7 +26,8 @@ impl Dev {
         Self { shell, ports }
     }
 
-    /// With TLS, the administrator `root`, `app1` with a certificate and the keys below `app1/`, and nothing for `default`.
+    /// Starts a TLS cluster with the administrator `root` and the user `app1`, which has a certificate and rights on `app1/`. `default`
+    /// has no rights.
     fn restricted(nodes: usize) -> Self {
         let mut dev = Self::new(nodes);
         let shell = &mut dev.shell;

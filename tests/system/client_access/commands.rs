@@ -1,4 +1,4 @@
-//! Certificates, flags and variables as they are typed.
+//! Certificates, flags and environment variables on the command line.
 
 use std::os::unix::fs::PermissionsExt as _;
 

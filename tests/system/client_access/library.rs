@@ -1,4 +1,4 @@
-//! The library beside scripted nodes.
+//! Tests of the client library against scripted nodes.
 
 use std::os::unix::net::UnixListener;
 use std::sync::mpsc;
@@ -22,7 +22,7 @@ fn client(endpoints: &[&str], access: &Access) -> Client {
         .expect("a client")
 }
 
-/// The error of a write, which a read must share. Neither may wait for its deadline.
+/// Returns the error with which both a write and a read are denied. Neither may wait for its deadline.
 fn denied(endpoints: &[&str], access: &Access) -> Error {
     let (mut client, (sender, ended)) = (client(endpoints, access), mpsc::channel());
     std::thread::spawn(move || sender.send((client.put(b"k", b"v"), client.get(b"k"))).is_ok());
@@ -84,7 +84,7 @@ fn each_denial_is_named_by_clients_watches_and_fetches() {
     assert_eq!(denied(&[&plain(Script::Leads)], &good).denial(), Some(Denial::TlsUnavailable));
 }
 
-/// A node whose certificate is from the shell's authority, names one host and ends in `year`.
+/// Starts a node whose certificate is from the shell's CA, names one host and expires in `year`.
 fn odd_node(shell: &Shell, host: &str, year: i32) -> String {
     let text = |name| String::from_utf8(shell.read(name)).expect("PEM");
     let issuer =

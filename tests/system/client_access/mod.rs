@@ -1,4 +1,4 @@
-//! The client's side of access control: the library beside scripted nodes, and the command line with real ones.
+//! The client's side of access control: the library against scripted nodes, and the command line against real nodes.
 
 mod cluster;
 mod commands;
@@ -13,7 +13,7 @@ use client::{Access, Tls};
 /// A password that no output may contain.
 const SECRET: &str = "canary-8f3a";
 
-/// A working directory and variables in which commands are typed.
+/// A working directory and environment in which commands are run.
 struct Shell {
     dir: tempfile::TempDir,
     variables: Vec<(&'static str, String)>,
@@ -24,7 +24,7 @@ impl Shell {
         Self { dir: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory"), variables: Vec::new() }
     }
 
-    /// With an authority, the node `db1` and the user `app1`.
+    /// Creates a shell with a CA, and certificates for the node `db1` and the user `app1`.
     fn with_certificates() -> Self {
         let shell = Self::new();
         for line in ["new-authority", "new db1 --node --host db1.example", "new app1"] {
@@ -40,7 +40,7 @@ impl Shell {
         command
     }
 
-    /// Runs `raftkv LINE`, which must end with `exit` and say `words`; gives all that it said.
+    /// Runs `raftkv LINE`, asserts that it exits with `exit` and prints `words`, and returns its output.
     #[track_caller]
     fn run(&self, line: &str, exit: i32, words: &str) -> String {
         let output = self.command(line).output().expect("it runs");

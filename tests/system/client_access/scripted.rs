@@ -1,4 +1,4 @@
-//! Nodes that answer as a test wants, over rustls' own streams.
+//! Fake nodes with scripted replies. They use rustls' own streams for TLS.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener};
@@ -18,20 +18,20 @@ use super::{Shell, SECRET};
 
 #[derive(Clone)]
 pub enum Script {
-    /// Takes every write and the password [`SECRET`]; a key's value is the key.
+    /// Accepts every write and the password [`SECRET`]. A read returns the key as its value.
     Leads,
     /// Redirects to this address.
     Follows(String),
-    /// Answers every request so, logins too.
+    /// Answers every request, including logins, with this status and reason.
     Refuses(Status, Reason),
 }
 
-/// A node without TLS; its address. It closes on bytes that are no frame, as versions before TLS do.
+/// Starts a node without TLS and returns its address. Like versions before TLS, it closes the connection on bytes that are not a frame.
 pub fn plain(script: Script) -> String {
     listen(script, None)
 }
 
-/// A node with the certificate `name` that requires one of its clients.
+/// Starts a node that presents the certificate `name` and requires client certificates.
 pub fn encrypted(shell: &Shell, name: &str, script: Script) -> String {
     let certificate = |name: &str| CertificateDer::from_pem_slice(&shell.read(&format!("{name}.crt"))).expect(name);
     let key = PrivateKeyDer::from_pem_slice(&shell.read(&format!("{name}.key"))).expect(name);

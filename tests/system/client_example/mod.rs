@@ -16,7 +16,7 @@ fn three_seats_are_reserved_once_each() {
     assert_eq!([left(), left(), left(), left()], [Some(2), Some(1), Some(0), None]);
 }
 
-/// A program that depends on `raftkv-client` alone can name all that an error says.
+/// A program that depends only on `raftkv-client` can name the types of all fields of an error.
 #[test]
 fn an_error_is_understood_with_the_client_crate_alone() {
     let cluster = Cluster::start("client-error", 1);

@@ -1,4 +1,4 @@
-//! Runs the current test once more, in a process of its own: for a test that needs its own logger, allocator or network.
+//! Reruns the current test in a separate process, for tests that need their own logger, allocator or network.
 
 use std::process::{Command, Stdio};
 
@@ -11,7 +11,7 @@ use super::Cluster;
 const ROLE: &str = "TEST_ROLE";
 const SERVE_ARGUMENTS: &str = "TEST_SERVE_ARGUMENTS";
 
-/// The role that [`again`] gave this process; none in the test run itself.
+/// The role that [`again`] gave this process; `None` in the original test process.
 pub fn role() -> Option<String> {
     std::env::var(ROLE).ok()
 }
@@ -33,7 +33,7 @@ fn must_pass(command: &mut Command) {
     assert!(output.status.success() && said.contains(" 1 passed"), "{said}");
 }
 
-/// Returns true in a process that runs only this test. In the test run it starts that process, and returns false once it has passed.
+/// Returns true in a process that runs only this test. In the original test process, starts such a process and returns false once it has passed.
 pub fn in_own_process() -> bool {
     if role().is_none() {
         must_pass(&mut again("alone"));
@@ -41,8 +41,8 @@ pub fn in_own_process() -> bool {
     role().is_some()
 }
 
-/// As [`in_own_process`], with a network and mounts of its own, and a working directory that is empty. The shell script `setup` runs there
-/// first. The test is skipped on a machine on which that fails.
+/// Like [`in_own_process`], but with private network and mount namespaces and an empty working directory. The shell script `setup`
+/// runs there first; if it fails, the test is skipped.
 pub fn in_own_network(setup: &str) -> bool {
     if role().is_some() {
         return true;

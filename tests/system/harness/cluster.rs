@@ -11,13 +11,13 @@ use client::{Client, Role, Settings};
 use serde_json::Value;
 use support::{wait_for, Ports};
 
-/// The binary under test: that of this build, or the one that `TEST_PROGRAM` names.
+/// The path of the binary under test: `TEST_PROGRAM` if set, otherwise this build's binary.
 pub fn raftkv() -> &'static str {
     static NAMED: std::sync::LazyLock<Option<String>> = std::sync::LazyLock::new(|| std::env::var("TEST_PROGRAM").ok());
     NAMED.as_deref().unwrap_or(env!("CARGO_BIN_EXE_raftkv"))
 }
 
-/// What surrounds a server process.
+/// The environment and flags of the server processes.
 #[derive(Clone, Debug, Default)]
 pub struct Setup {
     /// Environment variables for every node.
@@ -34,11 +34,11 @@ impl Setup {
     }
 }
 
-/// A cluster of children; all are killed and the directory is removed when it is dropped (kept after a failure).
+/// A cluster of child processes. Dropping it kills them and removes its directory, which is kept if the test failed.
 #[derive(Debug)]
 pub struct Cluster {
     pub size: usize,
-    /// The first members; the others wait until they are admitted.
+    /// The number of initial members. The other nodes wait until they are added.
     pub founders: usize,
     pub dir: PathBuf,
     pub ports: Ports,
@@ -49,7 +49,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Directory and ports, no process yet.
+    /// Creates the directory and reserves the ports, without starting any node.
     pub fn prepare(name: &str, size: usize, setup: Setup) -> Cluster {
         // Several tests hold hundreds of connections at once.
         raftkv::system::raise_file_limit();
@@ -68,7 +68,7 @@ impl Cluster {
         }
     }
 
-    /// Only the first `founders` run, and have a leader.
+    /// Starts only the first `founders` nodes, and waits for a leader.
     pub fn start_founders(name: &str, founders: usize, size: usize) -> Cluster {
         let mut cluster = Cluster::prepare(name, size, Setup::default());
         cluster.founders = founders;
@@ -77,12 +77,12 @@ impl Cluster {
         cluster
     }
 
-    /// A running cluster with a leader.
+    /// Starts a cluster and waits for a leader.
     pub fn start(name: &str, size: usize) -> Cluster {
         Cluster::start_with(name, size, Setup::default())
     }
 
-    /// The same, with flags or variables for every node.
+    /// Like [`Cluster::start`], with flags or environment variables for every node.
     pub fn start_with(name: &str, size: usize, setup: Setup) -> Cluster {
         let mut cluster = Cluster::prepare(name, size, setup);
         cluster.start_all();
@@ -90,7 +90,7 @@ impl Cluster {
         cluster
     }
 
-    /// Flags of every node from its next start on.
+    /// Sets the flags that every node gets from its next start on.
     pub fn set_flags(&mut self, flags: &[&str]) {
         self.setup.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
     }
@@ -124,7 +124,7 @@ impl Cluster {
         (0..self.size).map(|node| self.ports.client(node)).collect::<Vec<_>>().join(",")
     }
 
-    /// The command of node `node`, not started.
+    /// Builds the command that runs `node`, without starting it.
     pub fn command(&self, node: usize) -> Command {
         let mut command = Command::new(raftkv());
         command.args(["serve", "--id", &node.to_string(), "--data"]).arg(self.data(node));
@@ -148,7 +148,7 @@ impl Cluster {
         self.start_as(node, command);
     }
 
-    /// Starts a node by a command of the caller's, whose process is the server.
+    /// Starts a node with a custom command. The command's process must be the server itself.
     pub fn start_as(&mut self, node: usize, mut command: Command) {
         assert!(self.children[node].is_none(), "node {node} runs already");
         let log = |suffix: &str| {
@@ -163,7 +163,7 @@ impl Cluster {
         self.children[node].as_ref().expect("the node runs").id()
     }
 
-    /// Whether the node has a file open with O_DIRECT, as the kernel tells.
+    /// Whether the node has a file open with O_DIRECT, according to `/proc`.
     pub fn has_direct_file(&self, node: usize) -> bool {
         let descriptors = std::fs::read_dir(format!("/proc/{}/fdinfo", self.pid(node))).expect("the node runs");
         descriptors.filter_map(|descriptor| std::fs::read_to_string(descriptor.ok()?.path()).ok()).any(|info| {
@@ -179,7 +179,7 @@ impl Cluster {
         }
     }
 
-    /// SIGKILL, and waits until the process is gone.
+    /// Sends SIGKILL and waits until the process has exited.
     pub fn kill(&mut self, node: usize) {
         if let Some(mut child) = self.children[node].take() {
             let _ = child.kill();
@@ -193,14 +193,14 @@ impl Cluster {
         assert_eq!(unsafe { libc::kill(pid, signal) }, 0, "the node can be signalled");
     }
 
-    /// Waits for the process to end by itself and gives its exit code.
+    /// Waits for the process to exit by itself, and returns its exit code.
     pub fn wait_exit(&mut self, node: usize, limit: Duration) -> Option<i32> {
         let mut child = self.children[node].take().expect("the node runs");
         let status = wait_for(limit, "the server ends", || child.try_wait().expect("a child can be asked"));
         status.code()
     }
 
-    /// Runs the client and gives what it said.
+    /// Runs the command-line client and returns its output.
     pub fn cli(&self, arguments: &[&str]) -> Output {
         self.cli_at(&self.endpoints(), arguments)
     }
@@ -216,7 +216,7 @@ impl Cluster {
             .expect("the client runs")
     }
 
-    /// `status -o json`, one object a node.
+    /// Runs `status -o json` and returns one object per node.
     pub fn status(&self) -> Vec<Value> {
         let output = self.cli(&["status", "-o", "json", "--timeout", "1s"]);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -246,8 +246,8 @@ impl Cluster {
         wait_for(Duration::from_secs(20), "a leader", || self.leader())
     }
 
-    /// Waits until every running node has applied what was committed by now. A leader that was just elected knows little of that:
-    /// after a restart its commit index is where its snapshot ends. A linearizable read waits until it knows (C-18).
+    /// Waits until every node has applied all entries committed so far. A new leader's commit index may be stale (after a restart it is
+    /// the snapshot's last index), so this first performs a linearizable read, which waits until it is current (C-18).
     pub fn wait_caught_up(&self) {
         wait_for(Duration::from_secs(60), "a linearizable read", || {
             let code = self.cli(&["get", "no such key"]).status.code();
@@ -266,7 +266,7 @@ impl Cluster {
         });
     }
 
-    /// Each node's own state, as `export --local` prints it.
+    /// Returns a node's local state, as `export --local` prints it.
     pub fn local_export(&self, node: usize) -> Vec<u8> {
         let output = self.cli_at(&self.ports.client(node), &["export", "--local"]);
         assert!(output.status.success(), "export of node {node}: {}", String::from_utf8_lossy(&output.stderr));
@@ -287,7 +287,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Whether anything listens there.
+/// Whether anything listens at `address`.
 pub fn listens(address: &str) -> bool {
     TcpStream::connect(address).is_ok()
 }

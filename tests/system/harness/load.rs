@@ -1,4 +1,4 @@
-//! A writer in the background that remembers exactly what it was told, and a check of the nodes against it.
+//! A background writer that records the result of every write, and a check of the nodes against that record.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,16 +14,16 @@ use serde_json::Value;
 
 use super::Cluster;
 
-/// What a writer was told about each of its keys.
+/// The results of a writer's requests, by key.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    /// Acknowledged: must be everywhere, for ever.
+    /// Acknowledged writes, which every node must keep.
     pub acknowledged: BTreeMap<String, String>,
-    /// Unknown: may be there.
+    /// Writes with an unknown outcome, which may have been applied.
     pub unknown: BTreeMap<String, String>,
-    /// Refused for certain: must be nowhere.
+    /// Writes that were definitely refused, which no node may have.
     pub refused: BTreeMap<String, String>,
-    /// When each acknowledgement came.
+    /// When each acknowledgement arrived.
     pub times: Vec<Instant>,
 }
 
@@ -38,7 +38,7 @@ pub struct Load {
 struct Shared {
     stop: AtomicBool,
     acknowledged: AtomicU64,
-    /// The writer runs at full speed until so many writes are acknowledged. After that it sends one burst per [`PACE`].
+    /// The writer runs at full speed until this many writes are acknowledged. After that it sends one burst per [`PACE`].
     wanted: AtomicU64,
 }
 
@@ -56,7 +56,7 @@ impl Load {
         Load::paced_with(cluster, Access::default(), prefix, depth)
     }
 
-    /// The same, with TLS or a login.
+    /// Like [`Load::paced`], with TLS or a login.
     pub fn paced_with(cluster: &Cluster, access: Access, prefix: &str, depth: usize) -> Load {
         Load::spawn(cluster, access, prefix, depth, u64::MAX, support::amount(0, u64::MAX))
     }
@@ -74,7 +74,7 @@ impl Load {
         self.shared.acknowledged.load(Ordering::Acquire)
     }
 
-    /// Waits until more writes were acknowledged than now, `n` more; gives the time that took.
+    /// Waits until `n` more writes are acknowledged, and returns the elapsed time.
     pub fn wait_for_more(&self, n: u64, limit: Duration) -> Duration {
         let (start, before) = (Instant::now(), self.acknowledged());
         self.shared.wanted.fetch_max(before + n, Ordering::Release);
@@ -135,7 +135,7 @@ fn write(endpoints: Vec<String>, access: Access, prefix: &str, depth: usize, cou
     }
 }
 
-/// A node's own state as `export --local` says it.
+/// Parses the output of `export --local`.
 pub fn parse_export(text: &[u8]) -> BTreeMap<String, String> {
     let text = std::str::from_utf8(text).expect("the keys and values of these tests are text");
     let line = |line: &str| {
@@ -147,7 +147,7 @@ pub fn parse_export(text: &[u8]) -> BTreeMap<String, String> {
 }
 
 impl Ledger {
-    /// Every node holds every acknowledged write, no refused one, and all nodes hold the same.
+    /// Asserts that all nodes have the same state, with every acknowledged write and no refused write.
     pub fn check(&self, cluster: &Cluster) {
         cluster.wait_caught_up();
         let first = cluster.local_export(0);

@@ -1,4 +1,4 @@
-//! The protocol by hand: one connection, frame by frame.
+//! Helpers that speak the protocol directly, frame by frame.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -11,12 +11,12 @@ use protocol::RequestId;
 
 const LONG: Duration = Duration::from_secs(30);
 
-/// A raw connection that has said HELLO and was welcomed.
+/// Connects and completes the HELLO exchange.
 pub fn greeted(address: &str) -> TcpStream {
     welcomed(TcpStream::connect(address).expect("the port is open"))
 }
 
-/// Says HELLO and is welcomed.
+/// Sends a HELLO and asserts that it is accepted.
 pub fn welcomed(mut stream: TcpStream) -> TcpStream {
     stream.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
     stream.set_nodelay(true).expect("a socket takes the option");
@@ -29,10 +29,10 @@ pub fn welcomed(mut stream: TcpStream) -> TcpStream {
     stream
 }
 
-/// More than any frame of a server has.
+/// An upper bound on the size of any frame from a server.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
 
-/// The next whole frame; none at the end of the stream.
+/// Reads the next frame. Returns `None` at the end of the stream.
 pub fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
     let mut bytes = vec![0; 4];
     stream.read_exact(&mut bytes).ok()?;
@@ -42,14 +42,14 @@ pub fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// A request's frame.
+/// Encodes a request as a frame.
 pub fn encoded(number: u64, request: &Request<'_>) -> Vec<u8> {
     let mut out = Vec::new();
     request.encode(&RequestHeader { request: RequestId(number), ..RequestHeader::default() }, &mut out);
     out
 }
 
-/// Makes the checksum of a frame fit its bytes.
+/// Recomputes a frame's checksum after its bytes were changed.
 pub fn with_fitting_checksum(frame: &mut [u8]) {
     let length = u32::from_le_bytes(frame[..4].try_into().expect("four bytes"));
     let checksum = crc32c::crc32c_append(length, &frame[8..]);

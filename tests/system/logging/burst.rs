@@ -1,5 +1,5 @@
-//! A million lines beside puts: no put fails, and every line is written or counted as dropped. `src/benches/logging` measures how long the
-//! puts take.
+//! Logs a million lines during puts. No put fails, and every line is either written or counted as dropped. `src/benches/logging`
+//! measures the latency of the puts.
 
 use std::io::Write as _;
 use std::process::Stdio;

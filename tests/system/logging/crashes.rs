@@ -1,4 +1,4 @@
-//! The lines that a process has written when it ends or is killed. Each test starts itself again as the process that logs.
+//! Checks which lines a process has written when it exits or is killed. Each test reruns itself as the logging process.
 
 use std::io::Read as _;
 use std::os::fd::AsRawFd as _;
@@ -12,7 +12,7 @@ use support::wait_for;
 
 use crate::harness::again::{again, role};
 
-/// Logged by a process right before it dies; fewer than the queue holds.
+/// The number of lines that a process logs right before it dies. The queue can hold them all.
 const LAST_LINES: u64 = 5_000;
 
 #[test]
@@ -42,14 +42,14 @@ fn a_reader_that_does_not_read_holds_nobody_up() {
     }
 }
 
-/// The current test as the process that logs, and ends in this way.
+/// Returns a command that reruns the current test as the logging process. `end` selects how it exits.
 fn logger(end: &str) -> Command {
     let mut command = again(end);
     command.stderr(Stdio::null()).stdout(Stdio::piped());
     command
 }
 
-// --- ends ---
+// --- exits ---
 
 fn log_and_die(end: &str) {
     let path = std::env::var_os("LOGGING_FILE").expect("a file");
@@ -85,7 +85,7 @@ fn log_where_nobody_reads(end: &str) {
     println!("\ndropped {dropped}");
     match end {
         "stuck-panic" => panic!("on purpose"),
-        // As the log does when a sync has failed (C-6).
+        // Exit as the wal thread does after a failed sync (C-6).
         "stuck-at-once" => {
             logging::say(format_args!("the log cannot be written: on purpose"));
             logging::end_process_at_once(74)
@@ -94,8 +94,8 @@ fn log_where_nobody_reads(end: &str) {
     }
 }
 
-/// A full pipe stops the logging thread, which holds the lock of standard error meanwhile, and nobody else; the end of the
-/// process does not wait for it for long either.
+/// A full pipe blocks the logging thread while it holds the lock on standard error. No other thread blocks, and the process still
+/// exits promptly.
 fn check_full_pipe(end: &str, code: i32) {
     let mut child = logger(end).stderr(Stdio::piped()).spawn().expect("it starts");
     let ended = wait_for(Duration::from_secs(30), "it ends", || child.try_wait().expect("a child can be asked"));
@@ -106,7 +106,7 @@ fn check_full_pipe(end: &str, code: i32) {
 }
 
 fn read_what_may_not_be_read() {
-    // SAFETY: a new page that nobody may read; the read faults before it yields a value, which is what is wanted.
+    // SAFETY: the new page is unreadable, so the read faults as intended, before it yields a value.
     unsafe {
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         let page = libc::mmap(std::ptr::null_mut(), 4096, libc::PROT_NONE, flags, -1, 0);
@@ -114,7 +114,7 @@ fn read_what_may_not_be_read() {
     }
 }
 
-/// What a process has written that logs and ends so.
+/// Runs a logging process that exits in the way `end` names, and returns its log.
 fn log_of_one_that_ends(end: &str) -> String {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("log");
@@ -151,7 +151,7 @@ fn check_all_lines(end: &str) {
 
 // --- kill -9 ---
 
-/// Lines of equal length, as fast as they are taken.
+/// Logs lines of equal length as fast as possible.
 fn log_for_ever() {
     let path = std::env::var_os("LOGGING_FILE").expect("a file");
     logging::start(Options { sinks: vec![Sink::file(path.into())], ..Options::default() }).expect("it starts");
@@ -160,7 +160,7 @@ fn log_for_ever() {
     }
 }
 
-/// Killed when it is dropped, whatever becomes of the test: it would log for ever.
+/// A child that is killed on drop, even if the test fails, because it would otherwise log for ever.
 struct Killed(std::process::Child);
 
 impl Drop for Killed {
@@ -170,8 +170,8 @@ impl Drop for Killed {
     }
 }
 
-/// The file of the log is a pipe first: when it is full, the write that waits has given away a part of its lines, up to the
-/// middle of one. The kill ends it there, and what the pipe holds is what a file would hold.
+/// The log file is first a FIFO. When it is full, the blocked write has stopped in the middle of a line. After the kill, the FIFO
+/// holds the partial line that a regular file could hold.
 #[test]
 fn a_line_that_a_kill_cut_is_not_continued() {
     match role().as_deref() {
@@ -184,13 +184,13 @@ fn a_line_that_a_kill_cut_is_not_continued() {
     let name = std::ffi::CString::new(path.to_str().expect("UTF-8")).expect("no NUL");
     // SAFETY: mkfifo reads one path that ends with NUL.
     assert_eq!(unsafe { libc::mkfifo(name.as_ptr(), 0o600) }, 0, "a pipe with a name");
-    // Both ends, so that neither side waits for the other to open it.
+    // Open both ends, so that neither process blocks in `open`.
     let mut pipe = std::fs::OpenOptions::new().read(true).write(true).open(&path).expect("it opens");
     let child = Killed(logger("fixed-lines").env("LOGGING_FILE", &path).spawn().expect("it starts"));
     let full = wait_for(Duration::from_secs(30), "the pipe is full", || {
         let (held, room) = (bytes_in(&pipe), capacity(&pipe));
         if held < room && !is_writable(&pipe) {
-            // A short write has left a page that the next one did not fit: no more comes, and no line need be cut. Begin anew.
+            // A short write left part of a page that the next write does not fit into, so the writer may have stopped between lines. Start over.
             pipe.read_exact(&mut vec![0; held]).expect("as much as it holds");
         }
         (held == room).then_some(held)
@@ -221,7 +221,7 @@ fn bytes_in(pipe: &std::fs::File) -> usize {
     usize::try_from(held).expect("not negative")
 }
 
-/// There is a page for the next write.
+/// Whether the pipe has a free page for the next write.
 fn is_writable(pipe: &std::fs::File) -> bool {
     let mut asked = libc::pollfd { fd: pipe.as_raw_fd(), events: libc::POLLOUT, revents: 0 };
     // SAFETY: one entry, for one descriptor that is open.

@@ -1,4 +1,4 @@
-//! The text log of real servers: rotation by others, failing disks, levels at run time, kill -9, and what never stands in it.
+//! The server log of real nodes: external rotation, failing disks, changing levels at run time, kill -9, and data that must never be logged.
 
 mod burst;
 mod crashes;
@@ -16,7 +16,7 @@ use crate::harness::{Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
 
-/// One node that logs as the flags say, with a leader.
+/// Starts a one-node cluster with the given logging flags, and waits for a leader.
 fn one(name: &str, flags: impl FnOnce(&Path) -> Vec<String>) -> Cluster {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-logs-{}", std::process::id()));
     let _ = fs::remove_dir_all(&directory);
@@ -62,7 +62,7 @@ fn a_hangup_opens_the_files_anew() {
     fs::remove_dir_all(logs(name)).expect("removed");
 }
 
-/// What the kernel saw: a compressed copy is synced, renamed, its name synced, and only then the original leaves.
+/// Checks the order of system calls: the compressed copy is synced and renamed, the directory is synced, and only then is the original removed.
 #[test]
 fn a_rotated_file_leaves_when_its_compressed_copy_is_on_the_disk() {
     if Command::new("strace").arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status().is_err() {
@@ -78,7 +78,7 @@ fn a_rotated_file_leaves_when_its_compressed_copy_is_on_the_disk() {
     let mut cluster = Cluster::prepare(name, 1, Setup { flags, ..Setup::default() });
     let server = cluster.command(0);
     let mut traced = Command::new("strace");
-    // The tracer is a process of its own (-D): what is started here is the server.
+    // With -D the tracer detaches, so the process started here is the server.
     traced.args(["-D", "-ff", "-y", "-e", "trace=fsync,fdatasync,rename,renameat,renameat2,unlink,unlinkat", "-o"]);
     traced.arg(cluster.dir.join("trace")).arg(server.get_program()).args(server.get_args()).stdin(Stdio::null());
     cluster.start_as(0, traced);
@@ -147,7 +147,7 @@ fn levels_change_at_run_time_on_one_node() {
     let stderr = |node: usize| cluster.dir.join(format!("node-{node}.err"));
     (0..2).for_each(|node| send_garbage(&cluster.ports.peer(node)));
     wait_for_text(&stderr(1), " DEBUG ");
-    // What node 0 had to say of its garbage stands before its next line.
+    // Anything that node 0 logged about the garbage precedes its next line.
     assert_eq!(say(&["log", "level", "server=info", "--node", "0"]), "node 0: info,server=info\n");
     wait_for_text(&stderr(0), "a client changed what is logged");
     assert!(!read(&stderr(0)).contains(" DEBUG "), "the other node logs as before");
@@ -175,11 +175,11 @@ fn levels_change_at_run_time_on_one_node() {
     }
 }
 
-/// Bytes that are no frame; waits until the node has closed the connection because of them.
+/// Sends bytes that are not a frame, and waits until the node closes the connection.
 fn send_garbage(address: &str) {
     let mut stranger = TcpStream::connect(address).expect("it listens");
     stranger.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
-    // The node may have closed before it is given all.
+    // The node may close the connection before it has read everything.
     let _ = stranger.write_all(&b"canary-value-91bd ".repeat(20));
     match stranger.read_to_end(&mut Vec::new()) {
         Ok(_) => {}
@@ -188,7 +188,7 @@ fn send_garbage(address: &str) {
     }
 }
 
-/// What `log` says in the file counts from a SIGHUP on, also over what was changed at run time; without it, the default does.
+/// SIGHUP applies the file's `log` setting, or the default if there is none. This overrides changes made at run time.
 #[test]
 fn a_hangup_reloads_what_is_logged() {
     let mut cluster = Cluster::prepare("log-reload", 1, Setup::default());
@@ -229,7 +229,7 @@ fn a_server_goes_on_behind_half_a_line() {
     let log = logs(name).join("log");
     wait_for_text(&log, "leads in term");
     cluster.kill(0);
-    // As a power cut leaves it; that a kill leaves the same is shown by crashes.rs.
+    // Simulate a power failure in the middle of a line. crashes.rs shows that a kill can have the same effect.
     let text = read(&log);
     fs::write(&log, &text[..text.len() - 10]).expect("cut");
     cluster.start_node(0);
@@ -241,7 +241,7 @@ fn a_server_goes_on_behind_half_a_line() {
     fs::remove_dir_all(logs(name)).expect("removed");
 }
 
-/// Also at trace, lines name nodes and indexes, never what clients store.
+/// Even at trace level, lines mention nodes and indexes but never keys or values.
 #[test]
 fn no_key_and_no_value_stands_in_a_line() {
     let flags = ["--log", "trace", "--value-bytes-max", "4KiB"].map(String::from).to_vec();
@@ -271,8 +271,8 @@ fn no_key_and_no_value_stands_in_a_line() {
     }
 }
 
-/// Changes what is logged, and waits for the line in which each of these nodes says so: it stands behind all that they logged
-/// before. The command's exit code.
+/// Changes the log filter, and waits until each of `nodes` has logged the change, which follows all its earlier lines. Returns the
+/// command's exit code.
 fn say_something(cluster: &Cluster, filter: &str, nodes: &[usize]) -> Option<i32> {
     let changed = cluster.cli(&["log", "level", filter]);
     for node in nodes {
@@ -282,7 +282,7 @@ fn say_something(cluster: &Cluster, filter: &str, nodes: &[usize]) -> Option<i32
     changed.status.code()
 }
 
-/// Each verb that carries a key or a value, done and refused.
+/// Runs every command that carries a key or a value, both successfully and with a refusal.
 fn every_verb(cluster: &Cluster, key: &str, value: &str) {
     let write = |name: &str, lines: &str| {
         let path = cluster.dir.join(name);

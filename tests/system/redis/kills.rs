@@ -1,4 +1,4 @@
-//! Redis clients at every node while leaders are killed and replaced: one order explains all that they are told.
+//! Redis clients use every node while leaders are killed and replaced. Their history must be linearizable.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -11,7 +11,7 @@ use support::wait_for;
 
 use super::servers::{lead, start, start_node, PATIENCE};
 
-/// After so many operations the clients move on to other keys, which keeps each search short.
+/// The number of operations after which the clients switch to new keys, to keep the linearizability search short.
 const PER_KEY: u64 = 60;
 
 #[derive(Default)]
@@ -63,7 +63,7 @@ impl Run {
         }
     }
 
-    /// Two commands in one packet.
+    /// Sends two commands in one packet and records their results.
     fn pipeline(&self, client: u32, connection: &mut Resp, random: &mut SplitMix64) -> std::io::Result<()> {
         let history = || self.history.lock().expect("no panic");
         let asked = [(); 2].map(|()| choose(self.begun.fetch_add(1, Relaxed), random));

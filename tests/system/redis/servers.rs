@@ -1,4 +1,4 @@
-//! Real processes: forwarding, the ways to the leader, users, sockets, restarts.
+//! The Redis ports of real processes: forwarding, finding the leader, users, sockets and restarts.
 
 use std::io::Write as _;
 use std::net::Shutdown;
@@ -12,7 +12,7 @@ use support::wait_for;
 use crate::harness::{Cluster, Setup};
 
 pub const PATIENCE: Duration = Duration::from_secs(60);
-/// No command gives up on a leader, and no leader is deposed, because the machine is busy.
+/// Flags with timeouts long enough that a busy machine causes neither failed commands nor elections.
 pub const CALM: &[&str] = &["--redis-leader-wait", "30s", "--election-timeout", "3s", "--io-threads", "2"];
 
 pub fn start(name: &str, size: usize, flags: &[&str]) -> Cluster {
@@ -31,7 +31,7 @@ pub fn start_node(cluster: &mut Cluster, node: usize) {
     wait_for(PATIENCE, "the Redis port", || Resp::try_connect(port).ok());
 }
 
-/// Hands the lead to `node`.
+/// Transfers leadership to `node`.
 pub fn lead(cluster: &Cluster, node: usize) {
     wait_for(PATIENCE, "another leader", || {
         cluster.cli(&["member", "lead", &node.to_string()]);
@@ -120,7 +120,7 @@ fn c69_verdicts_with_large_values_reach_a_follower() {
     }
 }
 
-/// A formed cluster of three, of which only node 0 runs. Its commands wait briefly.
+/// Returns a formed three-node cluster in which only node 0 runs, with a short `redis-leader-wait`.
 fn leaderless(name: &str) -> Cluster {
     let mut cluster = start(name, 3, CALM);
     (0..3).for_each(|node| cluster.kill(node));
@@ -134,13 +134,13 @@ fn c68_commands_wait_for_a_leader_and_then_say_loading() {
     let mut cluster = leaderless("redis-leaderless");
     let mut hasty = Resp::connect(cluster.ports.redis(0));
     hasty.check("GET n; PING", "-ERR unavailable...; +PONG");
-    // It fills a read buffer to the last byte, so only the next read tells that its pipeline has ended.
+    // This command fills a read buffer exactly, so only the next read reveals that the pipeline has ended.
     hasty.check(&format!("ECHO {}", "v".repeat(16_360)), "v...");
     hasty.check("INCR n", "-LOADING...");
     hasty.check("GET n", "-LOADING...");
     hasty.check("INCR n; GET n; PING", "-ERR unavailable...; -ERR unavailable...; +PONG");
     let mut hasty = Resp::connect(cluster.ports.redis(0));
-    // Many read buffers.
+    // A pipeline that spans many read buffers.
     hasty.send(&["INCR n"; 3_000]).expect("it is open");
     (0..3_000).for_each(|_| assert_replies(&hasty.reply().expect("a reply"), "-ERR unavailable..."));
     cluster.kill(0);
@@ -203,7 +203,7 @@ fn c69_a_forwarded_write_is_its_users() {
     app.check("AUTH app wrong; GET secret; INFO; HELLO 3", "-WRONGPASS...; -NOAUTH...; -NOAUTH...; -NOAUTH...");
     let mut app = Resp::connect(port);
     app.check("HELLO 3 AUTH app app-password; MSET app/k v drop/k v; SCAN 0 MATCH app/*", "{...}; +OK; [0 [app/k]]");
-    // C-75: a denied key joins no series, and begins none.
+    // C-75: a write to a denied key neither joins nor starts a series.
     app.check(
         "SET app/a 1; SET drop/a 1; SET secret x; SET app/b 2; MGET app/a app/b",
         "+OK; +OK; -NOPERM...; +OK; [1 2]",

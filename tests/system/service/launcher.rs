@@ -1,5 +1,4 @@
-//! What systemd does for a service, as far as a node can tell: the system call filter, the user, the umask, and a socket that
-//! listens to what the node says of itself.
+//! Imitates the parts of systemd that a node can observe: the system call filter, the user, the umask and the notification socket.
 
 use std::ffi::CString;
 use std::fs;
@@ -16,18 +15,18 @@ use support::wait_for;
 
 use super::unit::Filter;
 
-/// Debug builds on a machine under load take their time.
+/// A generous timeout, because debug builds are slow on a loaded machine.
 pub const LONG: Duration = Duration::from_secs(60);
-/// So often a node has to be heard of. Its raft thread sleeps longer if it may.
+/// The watchdog interval. It is shorter than the time for which an idle raft thread would otherwise sleep.
 const WATCHDOG: Duration = Duration::from_millis(900);
 
 /// A service that can be started again and again.
 pub struct Service {
-    /// The command line, as it is below `root`.
+    /// The command line, with paths as seen inside `root`.
     pub command: Vec<String>,
-    /// The file system that it sees; `/` needs no privileges.
+    /// The service's root directory. Using `/` needs no privileges.
     pub root: PathBuf,
-    /// User and group; none: whoever runs the test.
+    /// The user and group ids; `None` keeps those of the test.
     pub user: Option<(u32, u32)>,
     pub filter: Filter,
 }
@@ -54,7 +53,7 @@ impl Service {
         Running { child: command.spawn().expect("the service starts"), manager, address }
     }
 
-    /// What it says if it cannot start.
+    /// Runs a service that is expected to refuse to start, and returns its output.
     pub fn refuse(&self) -> Output {
         self.confined().output().expect("the service starts")
     }
@@ -75,7 +74,7 @@ fn confine(root: Option<&CString>, user: Option<(u32, u32)>, program: &[libc::so
     let done = |result: libc::c_int| if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
     let length = u16::try_from(program.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
     let program = libc::sock_fprog { len: length, filter: program.as_ptr().cast_mut() };
-    // SAFETY: all pointers live over their calls, and the kernel only reads what they point to.
+    // SAFETY: all pointers are valid during their calls, and the kernel only reads through them.
     unsafe {
         if let Some(root) = root {
             done(libc::chroot(root.as_ptr()))?;
@@ -93,7 +92,7 @@ fn confine(root: Option<&CString>, user: Option<(u32, u32)>, program: &[libc::so
 }
 
 impl Running {
-    /// What the node says next.
+    /// Receives the node's next notification.
     pub fn said(&mut self) -> String {
         let mut bytes = [0; 256];
         let heard = self.manager.recv(&mut bytes);
@@ -102,15 +101,15 @@ impl Running {
         String::from_utf8_lossy(&bytes[..len]).into_owned()
     }
 
-    /// Waits until it has said this; gives what it has said before.
+    /// Waits for this notification, and returns those that preceded it.
     pub fn until_said(&mut self, message: &str) -> Vec<String> {
         std::iter::from_fn(|| Some(self.said()).filter(|said| said != message)).collect()
     }
 
-    /// As systemd stops it.
+    /// Stops the service as systemd does.
     pub fn stop(mut self) -> ExitStatus {
         let pid = i32::try_from(self.child.id()).expect("pids fit");
-        // SAFETY: the child is not reaped yet, so the number is its; no memory is touched.
+        // SAFETY: the child is not reaped yet, so the pid still refers to it; no memory is touched.
         assert_eq!(unsafe { libc::kill(pid, libc::SIGTERM) }, 0);
         self.until_said("STOPPING=1");
         wait_for(LONG, "the service ends", || self.child.try_wait().expect("a child can be asked"))

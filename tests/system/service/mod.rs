@@ -1,5 +1,5 @@
-//! A node as a service: under the system call filters that units install, it starts, says so, and starts again. With
-//! RAFTKV_SERVICE_ROOT=DIR (`.ci/package`) the same with the package that is installed in that root, as its unit says.
+//! A node as a systemd service: under common system call filters it starts, reports readiness, and restarts. With
+//! RAFTKV_SERVICE_ROOT=DIR (`.ci/package`), the package installed in that root is tested in the same way, using its unit file.
 
 mod launcher;
 mod unit;
@@ -28,7 +28,7 @@ fn shipped_unit() -> Unit {
     Unit::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/debian/raftkv.service"))
 }
 
-/// Runs the client as the service's command line names the program.
+/// Runs the client, using the same program path as the service.
 fn client(service: &Service, ports: &Ports, arguments: &[&str]) -> String {
     let mut command = match service.root.as_path() {
         root if root == Path::new("/") => Command::new(&service.command[0]),
@@ -44,7 +44,7 @@ fn client(service: &Service, ports: &Ports, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
 }
 
-/// Put, get, restart, get; what the node tells its supervisor meanwhile.
+/// Puts and gets a key, restarts the node and gets the key again, checking the node's notifications throughout.
 fn do_the_main_job(service: &Service, ports: &Ports) {
     for life in ["first", "second"] {
         let mut running = service.start();
@@ -53,13 +53,13 @@ fn do_the_main_job(service: &Service, ports: &Ports) {
             client(service, ports, &["put", "hello", "raftkv"]);
         }
         assert_eq!(client(service, ports, &["get", "hello"]), "raftkv", "in its {life} life");
-        // More than one, so the thread wakes up for it.
+        // Several notifications show that the idle thread wakes up to send them.
         (0..3).for_each(|_| assert_eq!(running.said(), "WATCHDOG=1"));
         assert_eq!(running.stop().code(), Some(0), "the end of its {life} life");
     }
 }
 
-/// Modes of everything in a directory, and of the directory.
+/// Returns the permission bits of a directory and of each of its entries.
 fn modes(dir: &Path) -> Vec<(PathBuf, u32)> {
     let files = fs::read_dir(dir).expect("the data directory").map(|file| file.expect("a file").path());
     let mode = |path: PathBuf| {
@@ -111,7 +111,7 @@ fn the_unit_says_what_the_node_keeps_to() {
     assert_eq!(watchdog * 1000, engine::limits::RAFT_SILENT_MS, "as /livez");
 }
 
-/// The shipped settings with what their comments ask for filled in.
+/// Fills in the values that the comments in the shipped settings file ask for.
 fn fill_in(settings: &str, ports: &Ports) -> String {
     let mut lines = settings.lines();
     let before: Vec<&str> = lines.by_ref().take_while(|line| !line.starts_with("peers = ")).collect();
@@ -145,7 +145,7 @@ fn the_installed_package_does_the_main_job() {
     let settings = root.join("etc/raftkv/raftkv.toml");
     let shipped = fs::read_to_string(&settings).expect("the shipped settings");
 
-    // As shipped, it says what to fill in, and no cluster is begun.
+    // With the unedited settings, the node reports what to fill in and forms no cluster.
     let refused = service.refuse();
     assert!(matches!(refused.status.code(), Some(2 | 78)), "{refused:?}");
     assert_eq!(fs::read_dir(&state).expect("the state directory").count(), 0, "nothing was written");
@@ -154,7 +154,7 @@ fn the_installed_package_does_the_main_job() {
     do_the_main_job(&service, &ports);
 }
 
-/// A command that may write files of so many bytes (`ulimit -f`, LimitFSIZE=).
+/// Builds a command whose file size is limited to `bytes` (`ulimit -f`, LimitFSIZE=).
 fn limited(bytes: u64, arguments: &[&str]) -> Command {
     let mut command = Command::new(crate::harness::raftkv());
     let limit = libc::rlimit { rlim_cur: bytes, rlim_max: bytes };

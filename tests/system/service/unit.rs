@@ -1,4 +1,4 @@
-//! A systemd unit read as text, and the system call filter that its lines mean, as `systemd-analyze syscall-filter` lists it.
+//! Parses a systemd unit file and builds its system call filter, expanding sets with `systemd-analyze syscall-filter`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +10,7 @@ use syscalls::Sysno;
 /// The `Key=value` lines of a unit file.
 pub struct Unit(Vec<(String, String)>);
 
-/// Which calls a process may make, and what the kernel does about others.
+/// The allowed system calls, and the kernel's action for all others.
 #[derive(Clone)]
 pub struct Filter {
     allowed: BTreeSet<i32>,
@@ -24,7 +24,7 @@ impl Unit {
         Unit(lines.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
     }
 
-    /// Every value of a key that may stand there several times.
+    /// Returns all values of a key that may be repeated.
     pub fn values<'u>(&'u self, key: &'u str) -> impl Iterator<Item = &'u str> {
         self.0.iter().filter(move |(name, _)| name == key).map(|(_, value)| value.as_str())
     }
@@ -40,8 +40,8 @@ impl Unit {
 }
 
 impl Filter {
-    /// Of lines as in `SystemCallFilter=`: the first allows, `~` takes away again. Without an error number a refused call ends the
-    /// process, which is systemd's default.
+    /// Builds a filter from `SystemCallFilter=` lines: a plain line allows calls, and a line with `~` removes them. Without an error
+    /// number, a refused call kills the process, which is systemd's default.
     pub fn new(lines: &[&str], error: Option<i32>) -> Filter {
         let mut allowed = calls("@default");
         for line in lines {
@@ -63,7 +63,7 @@ impl Filter {
         self.allowed.contains(&call.id())
     }
 
-    /// The filter as the kernel takes it: the call's number is loaded and compared with each one that is allowed.
+    /// Compiles the filter to a BPF program that compares the call's number with each allowed number.
     pub fn program(&self) -> Vec<libc::sock_filter> {
         let statement = |code: u32, jf: u8, k: u32| libc::sock_filter { code: code as u16, jt: 0, jf, k };
         let answer = |action: u32| statement(libc::BPF_RET | libc::BPF_K, 0, action);
@@ -77,7 +77,7 @@ impl Filter {
     }
 }
 
-/// The numbers of a call or of all calls in a set. Those that this architecture does not have are left out.
+/// Returns the number of a call, or the numbers of all calls in a set. Calls that this architecture lacks are omitted.
 fn calls(name: &str) -> BTreeSet<i32> {
     if !name.starts_with('@') {
         return name.parse::<Sysno>().map(|call| call.id()).into_iter().collect();

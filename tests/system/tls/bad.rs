@@ -4,10 +4,10 @@ use rcgen::{date_time_ymd, CertificateParams, ExtendedKeyUsagePurpose};
 
 use super::pki::{of_authority, of_node, params, Holder, IS_AUTHORITY, NAMES, P256};
 
-/// Serial numbers that the authority has to revoke.
+/// Serial numbers that the test's CA must revoke.
 pub const REVOKED: [u64; 2] = [0x81, 7];
 
-/// Bad at every port.
+/// Returns certificates that every port must refuse.
 pub fn anywhere(authority: &Holder) -> Vec<(&'static str, Holder)> {
     let node = |change: fn(&mut CertificateParams)| authority.issue(of_node(), change);
     let between = |change: fn(&mut CertificateParams)| authority.issue(of_authority("between"), change);
@@ -30,7 +30,7 @@ pub fn anywhere(authority: &Holder) -> Vec<(&'static str, Holder)> {
     ]
 }
 
-/// Good for clients, and bad at the port for peers.
+/// Returns certificates that the client port accepts and the peer port must refuse.
 pub fn for_peers(authority: &Holder) -> Vec<(&'static str, Holder)> {
     vec![
         ("a client's", authority.client()),

@@ -1,4 +1,4 @@
-//! Files and settings as people have them.
+//! TLS files and settings in the forms that users have them.
 
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
@@ -12,7 +12,7 @@ use crate::harness::{raftkv, Cluster};
 
 const DAY: i64 = 86_400;
 
-/// Exit code and words of `config check` for node 0. It opens no port.
+/// Runs `config check` for node 0, which opens no port. Returns the exit code and output.
 fn check(cluster: &Cluster, flags: &str) -> (i32, String) {
     let mut command = Command::new(raftkv());
     command.args(["config", "check", "--id=0", "--data=data"]).args(file_flags(cluster, "0"));

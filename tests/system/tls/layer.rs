@@ -1,4 +1,4 @@
-//! Both ends of a stream in one thread, turned by hand.
+//! Tests of the TLS layer that drive both ends of a stream from one thread.
 
 use std::io::{self, ErrorKind, IoSlice, Write as _};
 use std::net::{Shutdown, TcpListener};
@@ -13,7 +13,7 @@ use support::wait_for;
 use super::pki::{client_config, of_authority, of_node, openssl, params, server_config, Holder};
 use super::{bad, until, LONG};
 
-/// The dialled and the accepted end, after the handshake.
+/// Connects two streams and completes the handshake. Returns the dialled and the accepted end.
 fn join(
     dial: impl FnOnce(Stream) -> io::Result<Stream>,
     accept: impl FnOnce(Stream) -> io::Result<Stream>,
@@ -32,7 +32,7 @@ fn nodes(one: &Credentials, other: &Credentials) -> io::Result<(Stream, Stream)>
     join(|stream| one.dial(stream), |stream| other.accept(stream))
 }
 
-/// The accepted end, when `visitor` dials a node of `authority`.
+/// Dials a node of the CA `authority` with the certificate `visitor`, and returns the accepted end.
 fn visit(authority: &Holder, visitor: &Holder) -> io::Result<Stream> {
     let (config, name) = (client_config(authority, Some(visitor)), "localhost".try_into().expect("a name"));
     let node = authority.node().credentials(authority, None);
@@ -49,7 +49,7 @@ fn next(stream: &mut Stream, into: &mut [u8]) -> io::Result<Received> {
     wait_for(LONG, "input", || Some(stream.receive(into)).filter(|read| !matches!(read, Ok(Received::Nothing))))
 }
 
-/// Reads what is there, as a thread does after one event.
+/// Reads all available input, as a thread does after one poll event.
 fn drain(stream: &mut Stream, room: usize, all: &mut Vec<u8>) {
     let mut into = vec![0; room];
     loop {
@@ -96,7 +96,7 @@ fn c55_pending_ciphertext_counts_as_unsent() {
         drain(&mut other, 7_001, &mut received);
         received.len() >= sent.len() - 50_001
     });
-    // The rest leaves in vectored writes, as after the hand-over for a backup.
+    // The rest is sent with vectored writes, as after the hand-over for a backup.
     let mut one = one.hand_over();
     one.send_frames(vec![7; 300_000]);
     sent.extend(vec![7; 300_000]);
@@ -191,7 +191,7 @@ fn c58_a_renewed_node_works_with_both_authorities_until_the_former_is_retired() 
     assert_eq!(both_ways(&renewed, &revoked(&old).credentials(&old, None)), [false; 2], "it stays revoked");
 }
 
-/// `openssl ca` writes lists of version 1, which name their authority and not its key.
+/// `openssl ca` writes version 1 revocation lists, which identify their CA by name and not by key.
 #[test]
 fn c58_the_list_of_a_successor_with_the_same_name_undoes_no_revocation() {
     let list = |authority: &Holder, index: &str| {

@@ -23,7 +23,7 @@ use pki::Holder;
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// A cluster whose nodes and command line have certificates of `authority`; nothing runs yet.
+/// Prepares a cluster whose nodes and client have certificates from the CA `authority`, without starting it.
 fn prepare(name: &str, size: usize, authority: &Holder, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(name, size, Setup::default());
     (0..size).for_each(|node| authority.node().install(&cluster.dir, node, &authority.pem));
@@ -39,7 +39,7 @@ fn start(mut cluster: Cluster) -> Cluster {
     cluster
 }
 
-/// The nodes' files and `flags`, in which `DIR` is the cluster's directory.
+/// Sets the nodes' flags to their TLS files plus `flags`, in which `DIR` stands for the cluster's directory.
 fn set_flags(cluster: &mut Cluster, flags: &[&str]) {
     let mut all = file_flags(cluster, "{id}");
     all.extend(flags.iter().map(|flag| flag.replace("DIR", &cluster.dir.to_string_lossy())));
@@ -50,7 +50,7 @@ fn file_flags(cluster: &Cluster, name: &str) -> Vec<String> {
     ["cert", "key", "ca"].map(|kind| format!("--tls-{kind}={}/{name}.{kind}", cluster.dir.display())).into()
 }
 
-/// Runs a client command that must succeed, and gives its output.
+/// Runs a client command that must succeed, and returns its output.
 fn cli(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = cluster.cli(&[arguments, &["--timeout=60s"]].concat());
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -86,7 +86,7 @@ fn plain(address: &str) -> TcpStream {
     socket
 }
 
-/// The handshake happens with the first read or write.
+/// Opens a TLS connection. The handshake happens on the first read or write.
 fn secure(address: &str, authority: &Holder, own: Option<&Holder>) -> StreamOwned<ClientConnection, TcpStream> {
     let connection = ClientConnection::new(pki::client_config(authority, own), "localhost".try_into().expect("a name"));
     StreamOwned::new(connection.expect("a connection"), plain(address))
@@ -99,7 +99,7 @@ fn read_frame(stream: &mut impl Read) -> io::Result<Vec<u8>> {
     stream.read_exact(&mut frame[4..]).map(|()| frame)
 }
 
-/// The answer to a client's HELLO. The port for peers answers too, with a refusal.
+/// Sends a client's HELLO and returns the reply. The peer port replies too, with a refusal.
 fn greet(mut stream: impl Read + Write) -> io::Result<Vec<u8>> {
     stream.write_all(&hello())?;
     read_frame(&mut stream)
@@ -113,14 +113,14 @@ fn refusal(answer: &[u8]) -> Option<Reason> {
     }
 }
 
-/// The line that answers a Redis client's PING.
+/// Sends a Redis PING and returns the reply line.
 fn ping(mut stream: impl Read + Write) -> io::Result<String> {
     stream.write_all(b"*1\r\n$4\r\nPING\r\n")?;
     let mut line = String::new();
     io::BufReader::new(stream).read_line(&mut line).map(|_| line)
 }
 
-/// A whole HTTP answer. Over TLS it fails without `close_notify`.
+/// Sends an HTTP GET and returns the whole response. Over TLS this fails if the server sends no `close_notify`.
 fn get(mut stream: impl Read + Write, path: &str) -> io::Result<String> {
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
     io::read_to_string(stream)

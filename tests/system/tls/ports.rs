@@ -1,4 +1,4 @@
-//! Whom the ports of a running node let in.
+//! Tests of which connections the ports of a running node accept.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -102,7 +102,7 @@ fn clients_may_have_an_authority_of_their_own_and_be_revoked_while_the_node_runs
     read_frame(&mut open).expect("open connections continue");
 }
 
-/// The first requests travel with the end of the handshake, and the last ones wait for credits when the socket is empty already.
+/// The first requests arrive with the end of the handshake, and the last ones wait for credits after the socket is drained.
 #[test]
 fn c55_requests_that_share_a_record_and_wait_for_credits_are_all_answered() {
     let authority = Holder::authority();
@@ -168,7 +168,7 @@ fn c68_a_record_that_has_begun_continues_a_pipeline() {
     }
 }
 
-/// A connection from another address of loopback than the usual one.
+/// Connects from the loopback address 127.0.0.2.
 fn from_elsewhere(address: &str) -> TcpStream {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
     socket.bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into()).expect("loopback");

@@ -1,4 +1,4 @@
-//! Clusters under load: TLS is turned on, renewed, and listened to.
+//! Clusters under load: enabling TLS, rotating certificates, and checking that recorded traffic is encrypted.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -53,7 +53,7 @@ fn c54_from_off_to_require_without_a_failed_request() {
     plain.check(&cluster);
 }
 
-/// Gives a node new files that name only `authority`, and waits until it presents the new certificate.
+/// Gives a node new files that contain only the CA `authority`, and waits until it presents the new certificate.
 fn renew(cluster: &Cluster, node: usize, authority: &Holder) {
     let own = authority.node();
     own.install(&cluster.dir, node, &authority.pem);
@@ -79,7 +79,7 @@ fn c58_twenty_rotations_and_a_new_authority_without_a_failed_request() {
     let load = Load::paced_with(&cluster, clients.client().access(&both), "key", 2);
     (0..10).for_each(|_| rotate(&cluster, &old, &load));
 
-    // Node 2 knows only the old authority, and has to connect anew with nodes whose files name only the new one.
+    // Node 2 knows only the old CA, and must reconnect to nodes whose files contain only the new CA.
     for node in 0..2 {
         renew(&cluster, node, &new);
         restart(&mut cluster, 2);
@@ -150,7 +150,7 @@ impl Proxy {
     }
 }
 
-/// In pieces that end inside records.
+/// Forwards data in pieces that split TLS records.
 fn forward(mut from: &TcpStream, mut to: &TcpStream, record: &Mutex<Vec<u8>>) {
     let mut piece = [0; 1_399];
     let _ = to.set_nodelay(true);
@@ -163,7 +163,7 @@ fn forward(mut from: &TcpStream, mut to: &TcpStream, record: &Mutex<Vec<u8>>) {
     let _ = to.shutdown(Shutdown::Both);
 }
 
-/// What passes the ports for clients and those for peers during writes, a read, a snapshot's transfer and a backup.
+/// Records the traffic on the client ports and on the peer ports during writes, a read, a snapshot transfer and a backup.
 fn record(mode: &str) -> [String; 2] {
     let authority = Holder::authority();
     let flags = ["--tls", mode, "--segment-bytes=256KiB", "--value-bytes-max=128KiB", "--log=debug"];

@@ -1,4 +1,4 @@
-//! Other people's clients, and certificates in the shapes of other people's authorities.
+//! Third-party TLS clients, and certificates shaped like those from third-party CAs.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -20,7 +20,7 @@ fn s_client(cluster: &Cluster, address: &str, flags: &str) -> bool {
     answer.is_ok()
 }
 
-/// The status code; 000 without an answer.
+/// Fetches a page with curl and returns the status code, or 000 if there is no response.
 fn curl(cluster: &Cluster, path: &str, flags: &str) -> String {
     let common = "--disable --silent --noproxy 127.0.0.1 --output page --write-out %{http_code} --cacert client.ca";
     let arguments = format!("{common} {flags} https://{}{path}", cluster.ports.admin(0));
@@ -34,7 +34,7 @@ fn c56_openssl_and_curl_connect_with_the_versions_and_groups_that_are_allowed() 
         let cluster = start(prepare("tls-tools", 1, &Holder::authority(), &["--tls-version-min", version]));
         for (flags, answered) in [
             ("-groups X25519", [true, true]),
-            ("-groups P-384:P-256", [true, true]), // takes a HelloRetryRequest
+            ("-groups P-384:P-256", [true, true]), // needs a HelloRetryRequest
             ("-groups P-384", [false, false]),
             ("-ciphersuites TLS_CHACHA20_POLY1305_SHA256 -max_send_frag 512 -record_padding 256", [true, true]),
             ("-tls1_2", [has_tls12, false]),
@@ -48,7 +48,7 @@ fn c56_openssl_and_curl_connect_with_the_versions_and_groups_that_are_allowed() 
     }
 }
 
-/// Two nodes with this certificate replicate a write, and curl accepts them. `key_form`: an argument of `openssl pkey`.
+/// Asserts that two nodes with this certificate replicate a write, and that curl accepts them. `key_form` is an argument of `openssl pkey`.
 fn assert_works(name: &str, node: &Holder, key_form: &str, authority: &str, client: &Holder) {
     let cluster = prepare(name, 2, &Holder::authority(), &[]);
     node.install(&cluster.dir, 0, authority);
@@ -101,7 +101,7 @@ fn certificates_shaped_like_mkcert_s_work() {
     assert_works("tls-mkcert", &node, "", &root.pem, &leaf(&root, "-newkey ed25519 -subj /O=mkcert", "clientAuth"));
 }
 
-/// A chain that includes the root, no last line end, the issuing intermediate as the authority.
+/// A chain that includes the root and has no final newline. The issuing intermediate is the trusted CA.
 #[test]
 fn certificates_shaped_like_vault_s_work() {
     let root = authority(None, "-newkey rsa:2048", "/CN=Root");

@@ -1,4 +1,4 @@
-//! Files that are not as they were written.
+//! Fuzz targets for corrupted files.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -13,20 +13,20 @@ use super::Input;
 
 const DIR: &str = "/node";
 const CLUSTER: ClusterId = ClusterId(77);
-/// Places that one input overwrites.
+/// The maximum number of byte ranges that one input overwrites.
 const PATCHES_MAX: usize = 16;
 
-/// A log, patched at places of the input's choice and opened: an error in words, or a node that can write.
+/// Overwrites parts of a log as the input directs, and opens it. The result must be an error or a writable log.
 pub fn log_recovery(data: &[u8]) {
     open_patched(data, |name| name.starts_with("log-"));
 }
 
-/// The same with the two meta files.
+/// Like [`log_recovery`], but corrupts the two meta files.
 pub fn meta(data: &[u8]) {
     open_patched(data, |name| name.starts_with("meta-"));
 }
 
-/// Any bytes as a snapshot file.
+/// Decodes the input as a snapshot file.
 pub fn snapshot(data: &[u8]) {
     let mut decoder = Decoder::new();
     let mut rest = data;
@@ -64,7 +64,7 @@ fn open_patched(data: &[u8], chosen: impl Fn(&str) -> bool) {
         }
     }
     let Ok((mut wal, found)) = Wal::open(&Disk::virtual_(disk.clone()), Path::new(DIR), options(2)) else { return };
-    // What was accepted is a log that can go on, and says the same again.
+    // A log that was accepted must be writable, and must recover the new entry.
     if found.meta.format.is_none() {
         return;
     }

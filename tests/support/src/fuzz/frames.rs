@@ -1,4 +1,4 @@
-//! Bytes from a client's and from a peer's socket.
+//! Fuzz targets for frames from clients and peers.
 
 use bytes::Bytes;
 use protocol::format::{Hello, HelloReply};
@@ -14,8 +14,8 @@ use super::Input;
 /// The largest frame that is accepted.
 const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// Requests as a server sees them, and replies as a client does. The first byte says how: 0 = the rest is the stream; else it
-/// is the payload of a frame of that kind, whose header is made right, because a fuzzer guesses no checksums.
+/// Decodes the input as requests and as replies. If the first byte is 0, the rest is the byte stream. Otherwise the first byte is a
+/// frame kind and the rest its payload, which gets a valid header, because a fuzzer cannot guess checksums.
 pub fn client_frame(data: &[u8]) {
     each_frame(data, |frame| {
         let _ = Reply::decode(frame);
@@ -23,14 +23,14 @@ pub fn client_frame(data: &[u8]) {
     });
 }
 
-/// What one node says to another.
+/// Decodes the input as frames between nodes.
 pub fn peer_frame(data: &[u8]) {
     each_frame(data, |frame| {
         let _ = Hello::decode(frame);
         let _ = HelloReply::decode(frame);
         let _ = Transfer::decode(frame);
         let Ok(envelope) = Envelope::decode(frame, Bytes::copy_from_slice) else { return };
-        // What was understood is said again in the same words.
+        // A decoded message must survive a round trip.
         let mut again = Vec::new();
         envelope.encode(&mut again);
         let (frame, _) = split(&again, usize::MAX).expect("it was encoded").expect("it is whole");
@@ -53,7 +53,7 @@ fn each_frame(data: &[u8], decode: impl Fn(&Frame<'_>)) {
     }
 }
 
-/// A frame with a right header.
+/// Builds a frame with a valid header.
 fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
     let head = Kind::from_wire(kind).ok().and_then(Kind::head_bytes).unwrap_or(payload.len()).min(payload.len());
     let length = u32::try_from(payload.len()).expect("an input is small") + 12;

@@ -1,5 +1,5 @@
-//! What is fuzzed: each target takes any bytes and must neither panic nor use more memory than the input allows.
-//! `fuzz/fuzz_targets` gives them to libFuzzer, `tests/sim/tests/fuzz.rs` to random inputs and to the corpus.
+//! The fuzz targets. Each accepts arbitrary bytes, and must neither panic nor use memory out of proportion to its input.
+//! `fuzz/fuzz_targets` runs them under libFuzzer; `tests/sim/tests/fuzz.rs` runs them on random inputs and on the corpus.
 
 mod disk;
 mod frames;
@@ -11,7 +11,7 @@ pub use frames::{client_frame, peer_frame};
 pub use raft::raft_step;
 pub use redis::{redis_commands, resp_parser};
 
-/// Bytes of the input, taken one after the other; zeroes behind its end.
+/// A cursor over the fuzzer's input. Reading a byte past the end yields zero.
 struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
@@ -25,7 +25,7 @@ impl<'a> Input<'a> {
         first
     }
 
-    /// From 0 to `bound`, without it.
+    /// Returns a number in `0..bound`.
     fn below(&mut self, bound: u8) -> u8 {
         self.byte() % bound
     }

@@ -1,5 +1,5 @@
-//! Messages that no honest node would send: from strangers, of any term, with any marks; well formed, as the codec lets
-//! nothing else through.
+//! Fuzzes Raft with messages that no correct node would send: from unknown nodes, with arbitrary terms and indexes. The messages are
+//! well formed, because the codec rejects all others.
 
 use bytes::Bytes;
 use engine::raft::{AppendSequence, Input as RaftInput, Proposal, Raft, Ready, Recovered, Settings, Tuning};
@@ -15,9 +15,9 @@ use super::Input;
 
 const CLUSTER: ClusterId = ClusterId(5);
 
-/// One node among such messages, its own timers, completions and proposals. It may stop, in words; it may not panic.
+/// Drives one node with arbitrary messages, timers, completions and proposals. The node may stop with an error, but must not panic.
 pub fn raft_step(data: &[u8]) {
-    // One input in two has commits told later, by its length: so what the corpus says stays as it is.
+    // Half of the inputs delay commit notices. The length decides, so that no input byte is consumed and the corpus keeps its meaning.
     let commit_notice = if data.len() & 1 == 0 { Span::ZERO } else { Span::millis(5) };
     let mut input = Input(data);
     let mut node = Node {
@@ -65,9 +65,9 @@ pub fn raft_step(data: &[u8]) {
 struct Node {
     raft: Raft,
     now: Time,
-    /// Not completed yet.
+    /// Appends that are not yet persisted.
     appends: Vec<AppendSequence>,
-    /// Of the last entry that a message brought.
+    /// The chain hash of the last entry that was sent to the node.
     chain: Chain,
 }
 
@@ -77,7 +77,7 @@ impl Node {
         self.raft.step(self.now, input);
     }
 
-    /// Whether the node has stopped.
+    /// Processes the node's output. Returns true if the node has stopped.
     fn settle(&mut self) -> bool {
         let mut ready = Ready::default();
         loop {
@@ -131,7 +131,7 @@ impl Node {
         AppendReply { round: Round(round), matched: self.index(input), reject, ..AppendReply::default() }
     }
 
-    /// Half of the time one that continues what was sent before.
+    /// Builds an append. Half of the time it continues the node's log.
     fn append(&mut self, input: &mut Input<'_>, term: u64) -> AppendEntries {
         let honest = input.below(2) == 0;
         let previous = if honest { self.raft.last() } else { self.id(input) };
@@ -159,7 +159,7 @@ impl Node {
         }
     }
 
-    /// Near the end of the log, or anything.
+    /// Draws an index, usually near the end of the log.
     fn index(&self, input: &mut Input<'_>) -> Index {
         let last = self.raft.last().index.0;
         Index(match input.below(8) {

@@ -1,4 +1,4 @@
-//! The Redis ports: the parser alone, and commands from the packet to the state machine and back.
+//! Fuzz targets for the Redis ports: the parser alone, and whole commands from the packet through the state machine to the reply.
 
 use engine::resp::{Bounds, Malformed, Parsed, Parser};
 
@@ -15,7 +15,8 @@ const WORDS: &str =
     "a b 0 1 2 3 -1 1.5e20 9223372036854775807 -9223372036854775808 nx xx gt lt get ex pxat keepttl ifeq match count \
     limit open close incr * [^a-  @db1/a list return(0) return;redis.call('incrby',KEYS[1],ARGV[1])";
 
-/// Bytes that arrive one by one are the same commands as all at once. After an odd first byte, each byte stands for a piece of RESP.
+/// Checks that parsing byte by byte yields the same commands as parsing all at once. If the first byte is odd, each later byte selects a
+/// RESP fragment.
 pub fn resp_parser(data: &[u8]) {
     let mut input = Input(data);
     let bytes: Vec<u8> = match input.below(2) {
@@ -44,7 +45,7 @@ fn commands(bytes: &[u8], mut end: usize) -> (Vec<Vec<Vec<u8>>>, Option<Malforme
     (all, None)
 }
 
-/// Each command gets one well-formed reply, and a pipeline the same replies as its commands one at a time (C-65).
+/// Checks that each command gets one well-formed reply, and that a pipeline gets the same replies as its commands sent one at a time (C-65).
 pub fn redis_commands(data: &[u8]) {
     let [names, words] = [NAMES, WORDS].map(|all| all.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     let (mut input, mut single, mut packet, mut replies) = (Input(data), rig::Rig::new(), Vec::new(), Vec::new());
@@ -72,7 +73,7 @@ pub fn redis_commands(data: &[u8]) {
     }
 }
 
-/// Only a command that is alone is told LOADING (C-68).
+/// Rewrites a LOADING error to the error used inside a pipeline. Only a command that is sent alone gets LOADING (C-68).
 fn word_for_a_pipeline(reply: &mut String) {
     if let Some(cause) = reply.strip_prefix("-LOADING ").and_then(|rest| rest.strip_suffix("; not executed, try again"))
     {
