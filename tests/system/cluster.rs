@@ -236,7 +236,7 @@ fn a_replaced_disk_is_refused_until_a_membership_change() {
         let said = text(&cluster.cli(&["status", "--timeout", "1s"]).stdout);
         said.contains("refused node 0: its disk").then_some(())
     });
-    // The new disk's node knows it, too, and says it to whoever asks.
+    // The node with the new disk also knows that it is refused, and reports that to clients.
     let because = "refuses this node: its disk ";
     let fresh = cluster.ports.client(0);
     for command in [&["get", "a", "--timeout", "1s"][..], &["update", "a", "2", "--timeout", "1s"]] {
