@@ -16,9 +16,9 @@ use std::process::Command;
 const DIGITS: usize = 12;
 const VARIABLE: &str = "RAFTKV_COMMIT";
 /// Written by `cargo package`.
-const OF_CRATE: &str = ".cargo_vcs_info.json";
+const CRATE_VCS_FILE: &str = ".cargo_vcs_info.json";
 /// Filled in by `git archive`: see `.gitattributes`.
-const OF_ARCHIVE: &str = ".commit";
+const ARCHIVE_COMMIT_FILE: &str = ".commit";
 
 fn main() {
     let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"));
@@ -27,9 +27,9 @@ fn main() {
     let is_release = env::var("PROFILE").is_ok_and(|profile| profile == "release");
     let given = env::var(VARIABLE).ok().filter(|commit| !commit.is_empty());
     let commit = given
-        .or_else(|| in_file(&root.join(OF_CRATE)))
-        .or_else(|| of_git(&root, is_release))
-        .or_else(|| in_file(&root.join(OF_ARCHIVE)));
+        .or_else(|| in_file(&root.join(CRATE_VCS_FILE)))
+        .or_else(|| from_git(&root, is_release))
+        .or_else(|| in_file(&root.join(ARCHIVE_COMMIT_FILE)));
     println!("cargo::rustc-env={VARIABLE}={}", commit.as_deref().unwrap_or("unknown"));
 }
 
@@ -44,7 +44,7 @@ fn short(commit: &str) -> String {
 }
 
 /// Returns the checked-out commit if `root` is the top of a git repository. An enclosing repository is ignored.
-fn of_git(root: &Path, is_release: bool) -> Option<String> {
+fn from_git(root: &Path, is_release: bool) -> Option<String> {
     if !root.join(".git").exists() {
         return None;
     }
@@ -72,6 +72,6 @@ fn of_git(root: &Path, is_release: bool) -> Option<String> {
 /// Runs git and returns its output, or `None` if git is missing, fails or prints nothing.
 fn git(root: &Path, arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").arg("-C").arg(root).args(arguments).output().ok()?;
-    let said = String::from_utf8(output.stdout).ok()?.trim().to_owned();
-    (output.status.success() && !said.is_empty()).then_some(said)
+    let stdout = String::from_utf8(output.stdout).ok()?.trim().to_owned();
+    (output.status.success() && !stdout.is_empty()).then_some(stdout)
 }

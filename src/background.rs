@@ -19,9 +19,9 @@ pub enum Task {
     /// Keeping a reserve of disk space.
     KeepReserve,
     /// Writing, opening or rotating a file of the server log.
-    WriteTextLog,
+    WriteServerLog,
     /// Compressing rotated files of the server log.
-    CompressTextLog,
+    CompressServerLog,
 }
 
 /// The status of all background tasks in the process. Clones share the same state.
@@ -46,8 +46,8 @@ impl Task {
         Task::WriteLog,
         Task::PrepareSegment,
         Task::KeepReserve,
-        Task::WriteTextLog,
-        Task::CompressTextLog,
+        Task::WriteServerLog,
+        Task::CompressServerLog,
     ];
 
     /// Returns the task's label in metrics.
@@ -58,8 +58,8 @@ impl Task {
             Task::WriteLog => "write_log",
             Task::PrepareSegment => "prepare_segment",
             Task::KeepReserve => "keep_reserve",
-            Task::WriteTextLog => "write_text_log",
-            Task::CompressTextLog => "compress_text_log",
+            Task::WriteServerLog => "write_text_log",
+            Task::CompressServerLog => "compress_text_log",
         }
     }
 
@@ -71,8 +71,8 @@ impl Task {
             Task::WriteLog => "this node is stalled until the log has free space",
             Task::PrepareSegment => "the log's next segment could not be prepared",
             Task::KeepReserve => "disk space",
-            Task::WriteTextLog => "the server log is losing lines",
-            Task::CompressTextLog => "the server log could not be compressed",
+            Task::WriteServerLog => "the server log is losing lines",
+            Task::CompressServerLog => "the server log could not be compressed",
         }
     }
 }
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_is_told_until_an_attempt_succeeds() {
+    fn a_failure_is_reported_until_an_attempt_succeeds() {
         let background = Background::default();
         let other = background.clone();
         assert_eq!(background.failure(Task::TakeSnapshot), None);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_stand_in_their_order() {
+    fn all_tasks_are_listed_in_declaration_order() {
         assert!(Task::ALL.iter().enumerate().all(|(position, task)| *task as usize == position));
     }
 }

@@ -34,11 +34,11 @@ pub use commands::{run, ConfigCommand};
 pub use identity::{endpoints, identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
 pub use settings::Settings;
-use source::Typed;
+use source::MergedSettings;
 pub use source::{Origin, ServeArgs};
 pub use tls::{ClientCerts, TlsVersion};
 use value::Bounds;
-pub use value::{Addresses, ClusterLevel, Listen, Patience};
+pub use value::{Addresses, ClusterLevel, Listen, OptionalTimeout};
 
 /// An error in the configuration. The text is a message for the operator that includes the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,26 +74,26 @@ impl std::error::Error for ConfigError {}
 
 /// Reads the configuration file, if any, and validates all settings. The node's own host names may still be unresolved.
 pub fn load(args: ServeArgs) -> Result<Config, ConfigError> {
-    check(&Typed::read(args)?)
+    check(&MergedSettings::read(args)?)
 }
 
 /// Retries [`load`] until this machine's host names resolve, which they may not do at boot or in the first seconds of a pod.
-/// `say` is called once for each distinct reason to wait.
-pub fn load_when_names_are_known(args: &ServeArgs, say: impl FnMut(&str)) -> Result<Config, ConfigError> {
+/// `report` is called once for each distinct reason to wait.
+pub fn load_when_names_are_known(args: &ServeArgs, report: impl FnMut(&str)) -> Result<Config, ConfigError> {
     when_names_are_known(
         || load(args.clone()),
-        say,
+        report,
         || std::thread::sleep(Duration::from_millis(limits::NAMES_RETRY_MS)),
     )
 }
 
 fn when_names_are_known(
     mut load: impl FnMut() -> Result<Config, ConfigError>,
-    mut say: impl FnMut(&str),
+    mut report: impl FnMut(&str),
     mut rest: impl FnMut(),
 ) -> Result<Config, ConfigError> {
     let begun = Instant::now();
-    let mut said: Vec<String> = Vec::new();
+    let mut reported: Vec<String> = Vec::new();
     loop {
         let why = match load() {
             Err(ConfigError::NotYet(why)) => why,
@@ -101,27 +101,29 @@ fn when_names_are_known(
             Ok(mut config) => match config.unknown_name() {
                 Some(why) => why.to_owned(),
                 None => {
-                    let waited =
-                        said.last().map(|why| format!("waited {} s before starting: {why}", begun.elapsed().as_secs()));
+                    let waited = reported
+                        .last()
+                        .map(|why| format!("waited {} s before starting: {why}", begun.elapsed().as_secs()));
                     config.warnings.extend(waited);
                     return Ok(config);
                 }
             },
         };
-        if !said.contains(&why) {
-            say(&why);
-            said.push(why);
+        if !reported.contains(&why) {
+            report(&why);
+            reported.push(why);
         }
         rest();
     }
 }
 
 /// Applies defaults and validates the settings.
-fn check(typed: &Typed) -> Result<Config, ConfigError> {
+fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let settings = &typed.settings;
     let mut warnings = typed.warnings.clone();
     let Identity { id, data, members } = Identity::of(typed, &mut warnings)?;
-    let listen::Places { client, peer, admin, probes } = listen::places(typed, id, &members, &mut warnings)?;
+    let listen::ListenAddresses { client, peer, admin, probes } =
+        listen::listen_addresses(typed, id, &members, &mut warnings)?;
     let (election_timeout_min, heartbeat) = timeouts(typed, &mut warnings)?;
     let key_bytes_max = size(typed, "key-bytes-max", settings.key_bytes_max, limits::KEY_BYTES)?;
     let value_bytes_max = size(typed, "value-bytes-max", settings.value_bytes_max, limits::VALUE_BYTES)?;
@@ -135,7 +137,7 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
         credits,
         pool_bytes: size(typed, "pool-bytes", settings.pool_bytes, limits::POOL_BYTES)?,
         has_tls: tls.is_some(),
-        has_redis: redis.is_on(),
+        front_end: redis.memory(),
     };
     let memory = memory::available();
     let budgets = memory.map_or(Budgets::UNLIMITED, |memory| Budgets::within(memory, &shape));
@@ -191,7 +193,7 @@ fn check(typed: &Typed) -> Result<Config, ConfigError> {
 }
 
 /// Like [`missing`], but also reports when the setting's variable is set and empty.
-fn absent(typed: &Typed, key: &str, what: &str) -> ConfigError {
+fn absent(typed: &MergedSettings, key: &str, what: &str) -> ConfigError {
     match typed.is_empty(key) {
         true => missing(key, &format!("{} is set, but empty; it is {what}", source::variable(key))),
         false => missing(key, what),
@@ -203,7 +205,7 @@ fn missing(key: &str, what: &str) -> ConfigError {
     ConfigError::Usage(format!("--{key} is missing: {what} (also {variable}, or `{key}` in the --config file)"))
 }
 
-fn members(id: NodeId, typed: &Typed, warnings: &mut Vec<String>) -> Result<Vec<Member>, ConfigError> {
+fn members(id: NodeId, typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<Vec<Member>, ConfigError> {
     let settings = &typed.settings;
     let mut members = match &settings.peers {
         Some(_) if settings.join.is_some() => {
@@ -232,12 +234,12 @@ fn members(id: NodeId, typed: &Typed, warnings: &mut Vec<String>) -> Result<Vec<
         warnings.push(format!("{even} members tolerate no more failures than {odd}; use an odd number"));
     }
     let own = members.iter().find(|member| member.id == id).expect("check_members found it");
-    agree(typed, "advertise-client", settings.advertise_client.as_ref(), &own.client_address)?;
-    agree(typed, "advertise-peer", settings.advertise_peer.as_ref(), &own.peer_address)?;
+    check_advertised(typed, "advertise-client", settings.advertise_client.as_ref(), &own.client_address)?;
+    check_advertised(typed, "advertise-peer", settings.advertise_peer.as_ref(), &own.peer_address)?;
     Ok(members)
 }
 
-fn check_members(id: NodeId, typed: &Typed, members: &[Member]) -> Result<(), ConfigError> {
+fn check_members(id: NodeId, typed: &MergedSettings, members: &[Member]) -> Result<(), ConfigError> {
     let peers = if typed.settings.peers.is_some() { typed.name("peers") } else { "this node".to_owned() };
     if members.len() > limits::MEMBERS_MAX {
         return refuse(format!("{peers} names {} members; the maximum is {}", members.len(), limits::MEMBERS_MAX));
@@ -256,7 +258,12 @@ fn check_members(id: NodeId, typed: &Typed, members: &[Member]) -> Result<(), Co
 }
 
 /// Checks that an advertised address matches this node's entry in `--peers`, which is the address that the other nodes use.
-fn agree(typed: &Typed, key: &str, advertise: Option<&String>, listed: &str) -> Result<(), ConfigError> {
+fn check_advertised(
+    typed: &MergedSettings,
+    key: &str,
+    advertise: Option<&String>,
+    listed: &str,
+) -> Result<(), ConfigError> {
     match advertise.map(|address| plain(address)) {
         Some(address) if address != listed => refuse(format!(
             "{} {address} differs from this node's entry in --peers ({listed}); the list is the same on all nodes",
@@ -267,7 +274,7 @@ fn agree(typed: &Typed, key: &str, advertise: Option<&String>, listed: &str) -> 
 }
 
 /// Checks the election timeout against the heartbeat interval and the longest request deadline. Returns the first two.
-fn timeouts(typed: &Typed, warnings: &mut Vec<String>) -> Result<(Span, Span), ConfigError> {
+fn timeouts(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<(Span, Span), ConfigError> {
     let (default_election, default_heartbeat) = (limits::ELECTION_TIMEOUT_MIN_MS, limits::HEARTBEAT_MS);
     let election = typed.settings.election_timeout.unwrap_or(Millis(default_election));
     let heartbeat = typed.settings.heartbeat.unwrap_or(Millis(default_heartbeat));
@@ -292,15 +299,17 @@ fn timeouts(typed: &Typed, warnings: &mut Vec<String>) -> Result<(Span, Span), C
     Ok((Span::millis(election.0), Span::millis(heartbeat.0)))
 }
 
-fn replace_lost_after(typed: &Typed) -> Result<Option<Span>, ConfigError> {
-    match typed.settings.replace_lost_disk.unwrap_or(Patience::For(Millis(limits::REPLACE_LOST_DISK_MS))) {
-        Patience::Never => Ok(None),
-        Patience::For(time) => bounded(typed, "replace-lost-disk", time, time.0).map(|time| Some(Span::millis(time.0))),
+fn replace_lost_after(typed: &MergedSettings) -> Result<Option<Span>, ConfigError> {
+    match typed.settings.replace_lost_disk.unwrap_or(OptionalTimeout::For(Millis(limits::REPLACE_LOST_DISK_MS))) {
+        OptionalTimeout::Never => Ok(None),
+        OptionalTimeout::For(time) => {
+            bounded(typed, "replace-lost-disk", time, time.0).map(|time| Some(Span::millis(time.0)))
+        }
     }
 }
 
 /// Returns the segment size, rounded up to whole pages. A segment must hold the largest entry plus the headers.
-fn segment_bytes(typed: &Typed, key_bytes_max: usize, value_bytes_max: usize) -> Result<u64, ConfigError> {
+fn segment_bytes(typed: &MergedSettings, key_bytes_max: usize, value_bytes_max: usize) -> Result<u64, ConfigError> {
     let bytes = size(typed, "segment-bytes", typed.settings.segment_bytes, limits::SEGMENT_BYTES)?;
     let bytes = bytes.next_multiple_of(4096);
     let least = limits::segment_bytes_min(key_bytes_max, value_bytes_max);
@@ -316,13 +325,18 @@ fn segment_bytes(typed: &Typed, key_bytes_max: usize, value_bytes_max: usize) ->
     Ok(bytes)
 }
 
-fn size(typed: &Typed, key: &str, given: Option<Size>, limits: limits::SizeLimits) -> Result<u64, ConfigError> {
+fn size(
+    typed: &MergedSettings,
+    key: &str,
+    given: Option<Size>,
+    limits: limits::SizeLimits,
+) -> Result<u64, ConfigError> {
     let size = given.unwrap_or(Size(limits.default));
     bounded(typed, key, size, size.0).map(|Size(bytes)| bytes)
 }
 
 /// Returns `value` if it is within the setting's bounds. `number` is the same value in the setting's smallest unit.
-fn bounded<T: fmt::Display>(typed: &Typed, key: &str, value: T, number: u64) -> Result<T, ConfigError> {
+fn bounded<T: fmt::Display>(typed: &MergedSettings, key: &str, value: T, number: u64) -> Result<T, ConfigError> {
     let bounds = Bounds::of(key).expect("a setting that is checked so has bounds");
     if number < bounds.min || number > bounds.max {
         return refuse(format!("{} is {value}; it must be {bounds}", typed.name(key)));

@@ -1,6 +1,6 @@
 //! The raftkv server: threads, sockets, TLS, settings, logging, backup and recovery around the engine.
 //!
-//! See `docs/architecture.md` for an overview.
+//! See `docs/internals/architecture.md` for an overview.
 
 pub mod background;
 pub mod config;

@@ -352,7 +352,7 @@ fn run_snapshot(verb: &SnapshotVerb, globals: &cli::Globals) -> ExitCode {
 
 /// Creates a checker that validates a snapshot file while it is downloaded.
 fn check_snapshot() -> cli::SnapshotCheck {
-    let mut arriving = snapshot::Arriving::default();
+    let mut arriving = snapshot::StreamVerifier::default();
     Box::new(move |bytes| match arriving.push(bytes) {
         Ok(()) => Ok(arriving.is_whole()),
         Err(damaged) => Err(damaged.to_string()),
@@ -407,8 +407,8 @@ fn recover(verb: &RecoverVerb, globals: &cli::Globals) -> ExitCode {
 }
 
 fn serve(args: ServeArgs, as_json: bool) -> ExitCode {
-    system::end_on_signals();
-    let wait = |why: &str| logging::say(format_args!("{why}; waiting until the name resolves"));
+    system::exit_on_signals();
+    let wait = |why: &str| logging::write_stderr(format_args!("{why}; waiting until the name resolves"));
     let config = match config::load_when_names_are_known(&args, wait) {
         Ok(config) => config,
         Err(error) => return refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
@@ -425,9 +425,9 @@ fn serve(args: ServeArgs, as_json: bool) -> ExitCode {
 fn refuse(exit: i32, name: &str, why: &str, as_json: bool) -> ExitCode {
     if as_json {
         let object = serde_json::json!({ "ok": false, "code": name, "exit": exit, "message": why });
-        logging::say_whole(&object.to_string());
+        logging::write_stderr_untruncated(&object.to_string());
     } else {
-        logging::say(format_args!("{why}"));
+        logging::write_stderr(format_args!("{why}"));
     }
     exit_code(exit)
 }

@@ -16,7 +16,7 @@ use engine::disk::{DirLock, Disk, Failed, LockError};
 use engine::snapshot::{read_stream, Backup, SnapshotError, Summary, Taker};
 use engine::wal::{self, Directory, WalError};
 use log::warn;
-use protocol::format::{Format, Member};
+use protocol::format::{ClusterIdentity, Member};
 use protocol::{ClusterId, NodeId};
 
 pub use diverged::{mark as mark_diverged, mark_removed, mark_stale};
@@ -145,13 +145,13 @@ pub fn restore(
     restore_on(&Disk::real(), source, node, [random()?, random()?], &|dir| give_to_owner_of(&place, dir))
 }
 
-/// Restores on `disk`. `settle` is called on the directory just before the marker is removed, to set the files' owner.
+/// Restores on `disk`. `set_owner` is called on the directory just before the marker is removed, to set the files' owner.
 fn restore_on(
     disk: &Disk,
     source: Source,
     node: &NewNode,
     random: [u64; 2],
-    settle: &dyn Fn(&Path) -> io::Result<()>,
+    set_owner: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<RestoredNode, RestoreError> {
     let dir = node.data.as_path();
     // Verify a file before writing anything. A stream is verified after it has been spooled.
@@ -166,13 +166,13 @@ fn restore_on(
         let replaced = diverged::replace_state(disk, &backup, node.id, dir, random);
         remove(disk, dir, SPOOL)?;
         let replaced = replaced?;
-        settle(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
+        set_owner(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
         return diverged::unmark(disk, dir).map(|()| replaced);
     }
     let lock = begin(disk, dir)?; // from here on, a server refuses to start on the directory
     let made = verified
         .map_or_else(|| spool(disk, dir, source), Ok)
-        .and_then(|backup| make(disk, &backup, node, lock.clone(), random, settle));
+        .and_then(|backup| make(disk, &backup, node, lock.clone(), random, set_owner));
     if made.is_err() {
         // If the cleanup fails too, the marker remains, and the next start explains what to do.
         let _ = clear(disk, dir).and_then(|()| remove(disk, dir, MARKER));
@@ -223,21 +223,21 @@ fn make(
     node: &NewNode,
     lock: DirLock,
     random: [u64; 2],
-    settle: &dyn Fn(&Path) -> io::Result<()>,
+    set_owner: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<RestoredNode, RestoreError> {
     let dir = node.data.as_path();
-    let beginning = backup.beginning(&node.members);
+    let beginning = backup.restore_point(&node.members);
     let mut directory = Directory::open_locked(disk, dir, lock, &wal::Options::new(node.id, random[0]))?;
     directory.set_restored(beginning.position.id.term)?;
     let taker = Taker { node: node.id, incarnation: directory.meta().incarnation };
     backup.write(&beginning, taker, random[1], dir)?;
     remove(disk, dir, SPOOL)?;
     remove(disk, dir, damaged::MOVED)?; // the node now belongs to another cluster
-    settle(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
+    set_owner(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
     remove(disk, dir, MARKER)?;
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
-    Ok(RestoredNode { source: backup.summary(), cluster: beginning.format.cluster })
+    Ok(RestoredNode { source: backup.summary(), cluster: beginning.identity.cluster })
 }
 
 /// Returns `dir` if it exists, or else its nearest existing ancestor.
@@ -318,16 +318,13 @@ pub fn refuse_unfinished(disk: &Disk, dir: &Path) -> Result<(), String> {
     if !names.iter().any(|name| name == Path::new(MARKER)) {
         return Ok(());
     }
-    Err(format!(
-        "the restore of {} from a backup was interrupted: run `raftkv snapshot restore` again",
-        dir.display()
-    ))
+    Err(format!("the restore of {} from a backup was interrupted: run `raftkv snapshot restore` again", dir.display()))
 }
 
 /// Returns the identity of the cluster that a restored node forms at startup. `beginning` comes from the node's snapshot, and
 /// `members` from its settings. The member list given to the restore takes precedence, except that a single-node cluster
 /// takes its addresses from the settings.
-pub fn formation(dir: &Path, members: &[Member], beginning: &Format) -> Result<Format, String> {
+pub fn formation(dir: &Path, members: &[Member], beginning: &ClusterIdentity) -> Result<ClusterIdentity, String> {
     let ids = |members: &[Member]| members.iter().map(|member| member.id).collect::<Vec<_>>();
     let names = |members: &[Member]| {
         let names: Vec<String> = members.iter().map(|member| member.id.to_string()).collect();
@@ -349,7 +346,7 @@ pub fn formation(dir: &Path, members: &[Member], beginning: &Format) -> Result<F
         return Ok(beginning.clone());
     }
     if typed.len() == 1 {
-        return Ok(Format { cluster: beginning.cluster, members: typed });
+        return Ok(ClusterIdentity { cluster: beginning.cluster, members: typed });
     }
     let list = restored.iter().map(|member| format!("{}={}/{}", member.id, member.client_address, member.peer_address));
     let list = list.collect::<Vec<_>>().join(",");
@@ -435,13 +432,11 @@ impl fmt::Display for RestoreError {
         match self {
             RestoreError::Snapshot(error) => error.fmt(f),
             RestoreError::Meta(error) => error.fmt(f),
-            RestoreError::HasData(file) => write!(f, "the directory already contains a node's data: {}", file.display()),
+            RestoreError::HasData(file) => {
+                write!(f, "the directory already contains a node's data: {}", file.display())
+            }
             RestoreError::OtherCluster(cluster) => {
-                write!(
-                    f,
-                    "cannot replace the node's state: this snapshot is from another cluster, {:016x}",
-                    cluster.0
-                )
+                write!(f, "cannot replace the node's state: this snapshot is from another cluster, {:016x}", cluster.0)
             }
             RestoreError::TooOld(own) => {
                 write!(f, "cannot replace the node's state: this snapshot is older than {}", own.display())

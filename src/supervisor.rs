@@ -71,18 +71,18 @@ impl Supervisor {
     /// Extends the start timeout if loading has progressed. Also pings the watchdog, which is already active if the process restarted itself.
     fn extend_start(&self, used: &mut Span, now_used: Span) {
         if now_used.0.saturating_sub(std::mem::replace(used, now_used).0) >= LOADING_PROGRESS.0 {
-            tell(self.socket.as_ref(), "EXTEND_TIMEOUT_USEC=90000000\nWATCHDOG=1");
+            notify(self.socket.as_ref(), "EXTEND_TIMEOUT_USEC=90000000\nWATCHDOG=1");
         }
     }
 
     /// Reports that the node serves clients, or will as soon as the cluster has a leader.
     pub fn ready(&self) {
-        tell(self.socket.as_ref(), "READY=1");
+        notify(self.socket.as_ref(), "READY=1");
     }
 
     /// Reports that the node is shutting down, which may take a moment.
     pub fn stopping(&self) {
-        tell(self.socket.as_ref(), "STOPPING=1");
+        notify(self.socket.as_ref(), "STOPPING=1");
     }
 
     /// Returns the raft thread's watchdog, which pings three times per watchdog timeout.
@@ -98,7 +98,7 @@ impl Watchdog {
     /// Sends a ping if one is due. The raft thread calls this at the start of each iteration.
     pub fn turned(&mut self, now: Time) {
         if now >= self.next && self.socket.is_some() {
-            tell(self.socket.as_ref(), "WATCHDOG=1");
+            notify(self.socket.as_ref(), "WATCHDOG=1");
             self.next = now + self.every;
         }
     }
@@ -123,7 +123,7 @@ fn connect(name: &OsStr) -> io::Result<UnixDatagram> {
 }
 
 /// Sends a notification. It is lost if the supervisor's socket is full, which is tolerable because pings repeat.
-fn tell(socket: Option<&UnixDatagram>, message: &str) {
+fn notify(socket: Option<&UnixDatagram>, message: &str) {
     if let Some(Err(error)) = socket.map(|socket| socket.send(message.as_bytes())) {
         warn!("cannot send {message} to the supervisor: {error}");
     }
@@ -133,7 +133,7 @@ fn tell(socket: Option<&UnixDatagram>, message: &str) {
 mod tests {
     use super::*;
 
-    fn heard(socket: &UnixDatagram) -> Option<String> {
+    fn received(socket: &UnixDatagram) -> Option<String> {
         let mut bytes = [0; 64];
         socket.recv(&mut bytes).ok().map(|len| String::from_utf8_lossy(&bytes[..len]).into_owned())
     }
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_watchdog_hears_of_the_raft_thread_three_times_in_its_period() {
+    fn the_watchdog_is_pinged_three_times_per_timeout() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("notify");
         let manager = listening(&SocketAddr::from_pathname(&path).expect("an address"));
@@ -155,20 +155,20 @@ mod tests {
         let begun = Time(7);
         for (after, said) in [(0, true), (9, false), (10, true), (12, false), (25, true), (34, false)] {
             watchdog.turned(begun + Span::secs(after));
-            assert_eq!(heard(&manager).as_deref(), said.then_some("WATCHDOG=1"), "after {after} s");
+            assert_eq!(received(&manager).as_deref(), said.then_some("WATCHDOG=1"), "after {after} s");
         }
         assert_eq!(watchdog.deadline(), begun + Span::secs(35));
         supervisor.ready();
         supervisor.stopping();
-        assert_eq!([heard(&manager), heard(&manager)].map(Option::unwrap), ["READY=1", "STOPPING=1"]);
+        assert_eq!([received(&manager), received(&manager)].map(Option::unwrap), ["READY=1", "STOPPING=1"]);
     }
 
     #[test]
     fn an_abstract_address_begins_with_an_at_sign() {
         let name = format!("raftkv-supervisor-{}", std::process::id());
         let manager = listening(&SocketAddr::from_abstract_name(&name).expect("an address"));
-        tell(Some(&connect(OsStr::new(&format!("@{name}"))).expect("connected")), "READY=1");
-        assert_eq!(heard(&manager).as_deref(), Some("READY=1"));
+        notify(Some(&connect(OsStr::new(&format!("@{name}"))).expect("connected")), "READY=1");
+        assert_eq!(received(&manager).as_deref(), Some("READY=1"));
     }
 
     #[test]
@@ -178,13 +178,13 @@ mod tests {
         let (supervisor, mut used) = (Supervisor { socket: Some(socket), watchdog: None }, Span::ZERO);
         for (ms, is_extended) in [(900, true), (901, false), (1_000, true)] {
             supervisor.extend_start(&mut used, Span::millis(ms));
-            assert_eq!(heard(&manager).is_some_and(|said| said.starts_with("EXTEND_TIMEOUT_USEC=")), is_extended);
+            assert_eq!(received(&manager).is_some_and(|said| said.starts_with("EXTEND_TIMEOUT_USEC=")), is_extended);
         }
         assert_eq!(supervisor.while_loading(|| Span::ZERO, || 7), 7);
     }
 
     #[test]
-    fn without_a_supervisor_nobody_is_woken_for_it() {
+    fn without_a_supervisor_no_ping_is_scheduled() {
         let supervisor = Supervisor { socket: None, watchdog: Some(Span::secs(30)) };
         let mut watchdog = supervisor.watchdog();
         watchdog.turned(Time(7));

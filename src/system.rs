@@ -79,7 +79,7 @@ pub fn fail_beyond_file_size_limit() {
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }
 
-/// The signals that control the server. They are blocked in every thread, so that only [`Signals::wait_for_end`] receives them.
+/// The signals that control the server. They are blocked in every thread, so that only [`Signals::wait_for_shutdown`] receives them.
 pub struct Signals {
     set: libc::sigset_t,
 }
@@ -103,7 +103,7 @@ impl Signals {
     }
 
     /// Blocks until SIGTERM or SIGINT arrives, and returns that signal. Calls `on_hangup` for each SIGHUP in the meantime.
-    pub fn wait_for_end(&self, mut on_hangup: impl FnMut()) -> i32 {
+    pub fn wait_for_shutdown(&self, mut on_hangup: impl FnMut()) -> i32 {
         loop {
             match self.wait() {
                 libc::SIGHUP => on_hangup(),
@@ -123,7 +123,7 @@ impl Signals {
 
 /// Makes SIGTERM and SIGINT exit the process immediately, and SIGHUP do nothing, until [`Signals::block`] is called. Without a
 /// handler, the kernel would not deliver these signals to PID 1 of a container.
-pub fn end_on_signals() {
+pub fn exit_on_signals() {
     extern "C" fn handler(signal: libc::c_int) {
         if signal != libc::SIGHUP {
             // SAFETY: `_exit` is async-signal-safe, and nothing that needs a clean shutdown has been started.
@@ -144,8 +144,8 @@ pub fn exit_on_unreadable_map() {
         const WORDS: &[u8] =
             b"raftkv: a page of the mapped log cannot be read (SIGBUS): the disk failed, or the file was truncated\n";
         crate::logging::flush_in_signal_handler();
-        crate::logging::say_in_signal_handler(WORDS);
-        crate::logging::end_process_at_once(engine::exit::IO)
+        crate::logging::write_stderr_in_signal_handler(WORDS);
+        crate::logging::exit_process_immediately(engine::exit::IO)
     }
     let handler: extern "C" fn(libc::c_int) = handler;
     // SAFETY: the handler is a static function with the signature that sigaction requires without SA_SIGINFO. A zeroed
@@ -158,7 +158,7 @@ pub fn exit_on_unreadable_map() {
     }
 }
 
-/// Returns the name of a signal that [`Signals::wait_for_end`] may return.
+/// Returns the name of a signal that [`Signals::wait_for_shutdown`] may return.
 pub fn signal_name(signal: i32) -> &'static str {
     match signal {
         libc::SIGTERM => "SIGTERM",

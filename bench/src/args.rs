@@ -3,7 +3,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use notation::{Millis, Misread, Notation as _};
+use notation::{Millis, Notation as _, ParseError};
 
 use crate::distribution::Spread;
 use crate::load::Load;
@@ -125,18 +125,19 @@ impl MixArgs {
 
 /// The number of connections and of requests in flight on each, written `64x16`. A plain `64` means `64x1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Width {
+pub(crate) struct Concurrency {
     pub(crate) connections: u32,
     pub(crate) depth: u32,
 }
 
-impl FromStr for Width {
+impl FromStr for Concurrency {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (connections, depth) = text.split_once('x').unwrap_or((text, "1"));
         let number = |text: &str| text.parse().ok().filter(|number| (1..=16_384).contains(number));
-        let width = number(connections).zip(number(depth)).map(|(connections, depth)| Width { connections, depth });
+        let width =
+            number(connections).zip(number(depth)).map(|(connections, depth)| Concurrency { connections, depth });
         width.ok_or_else(|| format!("`{text}` is not N or CxD (connections x requests in flight), such as 64x16"))
     }
 }
@@ -162,7 +163,7 @@ impl FromStr for Shape {
             "mix" => ("mix", Mix::reads(0.5)),
             other => return Err(format!("unknown load `{other}`; use put, update, get or mix")),
         };
-        let Width { connections, depth } = numbers.parse()?;
+        let Concurrency { connections, depth } = numbers.parse()?;
         Ok(Shape { name, mix, connections, depth })
     }
 }
@@ -179,8 +180,8 @@ pub(crate) fn parse_seconds(text: &str) -> Result<f64, String> {
     let seconds = match (text.parse(), Millis::read(text)) {
         (Ok(bare), _) => bare,
         (_, Ok(Millis(ms))) => ms as f64 / 1000.0,
-        (_, Err(Misread::Range)) => f64::INFINITY,
-        (_, Err(Misread::Shape(words))) => return Err(words),
+        (_, Err(ParseError::Range)) => f64::INFINITY,
+        (_, Err(ParseError::Shape(words))) => return Err(words),
     };
     (0.0..=86_400.0).contains(&seconds).then_some(seconds).ok_or_else(|| "it must be from 0 to 86400".to_owned())
 }
@@ -209,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn mixes_are_what_their_letters_say() {
+    fn mix_flags_select_the_workload() {
         let load = |line: &str| Line::try_parse_from(line.split(' ')).map(|line| line.mix.load()).map_err(drop);
         let named = load("mix --ycsb d -c 4").expect("a load");
         assert_eq!((named.name.as_str(), named.spread, named.connections), ("YCSB D", Spread::Latest, 4));
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn loads_are_typed_shortly() {
+    fn loads_parse_from_short_notation() {
         let shape: Shape = "put:64x16".parse().expect("a load");
         assert_eq!((shape.name, shape.connections, shape.depth), ("put", 64, 16));
         let shape: Shape = "get".parse().expect("a load");

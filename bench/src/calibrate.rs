@@ -14,7 +14,7 @@ use crate::figure::Figure;
 use crate::load::Load;
 use crate::machine;
 use crate::peers::{output_of, Peer, Running};
-use crate::process::ended_children_cpu;
+use crate::process::exited_children_cpu;
 use crate::report::Run;
 use crate::scratch;
 use crate::workload::{Kind, Mix};
@@ -47,7 +47,7 @@ pub(crate) struct Args {
 
 /// The result of one run.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Got {
+struct RunResult {
     per_second: f64,
     /// The client's CPU time per request, in microseconds.
     client_cpu_us: f64,
@@ -59,7 +59,7 @@ struct Calibrated {
     version: String,
     tool: &'static str,
     /// One pair per round: this generator's result, then the tool's.
-    pairs: Vec<[Got; 2]>,
+    pairs: Vec<[RunResult; 2]>,
 }
 
 /// Duration of `etcdctl check perf --load l`, in which 500 connections write new keys.
@@ -77,7 +77,7 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
     for peer in &args.with {
         let version = peer.version()?;
         for load in loads(*peer, args) {
-            all.push(take_turns(*peer, &version, load, args, timeout)?);
+            all.push(run_rounds(*peer, &version, load, args, timeout)?);
         }
     }
     scratch::remove(&args.dir)?;
@@ -110,14 +110,14 @@ fn loads(peer: Peer, args: &Args) -> Vec<Load> {
 }
 
 /// Runs the generator and the tool, each against a freshly started store. The order is reversed in every other round.
-fn take_turns(peer: Peer, version: &str, load: Load, args: &Args, timeout: Duration) -> io::Result<Calibrated> {
+fn run_rounds(peer: Peer, version: &str, load: Load, args: &Args, timeout: Duration) -> io::Result<Calibrated> {
     let tool = if peer == Peer::Redis { "redis-benchmark" } else { "etcdctl check perf" };
-    let mut pairs: Vec<[Got; 2]> = Vec::new();
-    for turn in 0..args.repeats {
+    let mut pairs: Vec<[RunResult; 2]> = Vec::new();
+    for round in 0..args.repeats {
         let mut pair = [None; 2];
-        for place in if turn % 2 == 0 { [0, 1] } else { [1, 0] } {
+        for place in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
             let name = ["this generator", tool][place];
-            eprintln!("{} {}: {name}, {} of {}", peer.name(), load.shape(), turn + 1, args.repeats);
+            eprintln!("{} {}: {name}, {} of {}", peer.name(), load.shape(), round + 1, args.repeats);
             let running = start(peer, &args.dir)?;
             pair[place] = Some(match (place, peer) {
                 (0, _) => by_generator(&running, &load, timeout)?,
@@ -139,23 +139,23 @@ fn start(peer: Peer, dir: &Path) -> io::Result<Running> {
     peer.start(dir)
 }
 
-fn by_generator(running: &Running, load: &Load, timeout: Duration) -> io::Result<Got> {
+fn by_generator(running: &Running, load: &Load, timeout: Duration) -> io::Result<RunResult> {
     if load.mix.needs_keys() {
         running.fill(load, timeout)?;
     }
     let run: Run = running.measure(load, timeout)?;
-    Ok(Got { per_second: run.per_second(), client_cpu_us: run.driver_cpu_us() })
+    Ok(RunResult { per_second: run.per_second(), client_cpu_us: run.driver_cpu_us() })
 }
 
 /// Runs redis-benchmark. The tool takes a request count instead of a duration, so `per_second` is the expected throughput.
-fn by_redis_benchmark(running: &Running, load: &Load, per_second: f64) -> io::Result<Got> {
+fn by_redis_benchmark(running: &Running, load: &Load, per_second: f64) -> io::Result<RunResult> {
     let count = ((per_second * load.duration.as_secs_f64()) as u64).max(load.keys);
     redis_benchmark(running, &Load { connections: 8, depth: 32, ..load.clone() }, "set", load.keys * DRAWS)?;
     let test = if load.mix.asks(Kind::Read) { "get" } else { "set" };
-    let before = ended_children_cpu();
+    let before = exited_children_cpu();
     let per_second = redis_benchmark(running, load, test, count)?;
-    let cpu = ended_children_cpu().saturating_sub(before);
-    Ok(Got { per_second, client_cpu_us: cpu.as_secs_f64() * 1e6 / count as f64 })
+    let cpu = exited_children_cpu().saturating_sub(before);
+    Ok(RunResult { per_second, client_cpu_us: cpu.as_secs_f64() * 1e6 / count as f64 })
 }
 
 fn redis_benchmark(running: &Running, load: &Load, test: &str, count: u64) -> io::Result<f64> {
@@ -171,16 +171,16 @@ fn redis_benchmark(running: &Running, load: &Load, test: &str, count: u64) -> io
     ] {
         command.args([flag, &number.to_string()]);
     }
-    let said = output_of(&mut command, "redis-tools")?;
-    per_second_in_csv(&said).ok_or_else(|| not_understood("redis-benchmark", &said))
+    let output = output_of(&mut command, "redis-tools")?;
+    per_second_in_csv(&output).ok_or_else(|| not_understood("redis-benchmark", &output))
 }
 
 /// Parses the throughput from redis-benchmark's CSV: the second field of the line after the header.
-fn per_second_in_csv(said: &str) -> Option<f64> {
-    said.lines().nth(1)?.split(',').nth(1)?.trim_matches('"').parse().ok()
+fn per_second_in_csv(output: &str) -> Option<f64> {
+    output.lines().nth(1)?.split(',').nth(1)?.trim_matches('"').parse().ok()
 }
 
-fn by_etcdctl(running: &Running) -> io::Result<Got> {
+fn by_etcdctl(running: &Running) -> io::Result<RunResult> {
     let mut command = Command::new("etcdctl");
     command.env("ETCDCTL_API", "3").args([
         "--endpoints",
@@ -190,25 +190,32 @@ fn by_etcdctl(running: &Running) -> io::Result<Got> {
         "--load",
         "l",
     ]);
-    let before = ended_children_cpu();
-    let said = output_of(&mut command, "etcd-client")?;
-    let cpu = ended_children_cpu().saturating_sub(before);
-    let per_second = writes_in(&said).ok_or_else(|| not_understood("etcdctl", &said))?;
-    Ok(Got { per_second, client_cpu_us: cpu.as_secs_f64() * 1e6 / (per_second * CHECK_SECONDS as f64) })
+    let before = exited_children_cpu();
+    let output = output_of(&mut command, "etcd-client")?;
+    let cpu = exited_children_cpu().saturating_sub(before);
+    let per_second = writes_in(&output).ok_or_else(|| not_understood("etcdctl", &output))?;
+    Ok(RunResult { per_second, client_cpu_us: cpu.as_secs_f64() * 1e6 / (per_second * CHECK_SECONDS as f64) })
 }
 
 /// Parses the number before `writes/s` in etcdctl's output.
-fn writes_in(said: &str) -> Option<f64> {
-    said.split("writes/s").next().filter(|before| before.len() < said.len())?.split_whitespace().last()?.parse().ok()
+fn writes_in(output: &str) -> Option<f64> {
+    output
+        .split("writes/s")
+        .next()
+        .filter(|before| before.len() < output.len())?
+        .split_whitespace()
+        .last()?
+        .parse()
+        .ok()
 }
 
-fn not_understood(tool: &str, said: &str) -> io::Error {
-    let last = said.lines().last().unwrap_or("nothing");
+fn not_understood(tool: &str, output: &str) -> io::Error {
+    let last = output.lines().last().unwrap_or("nothing");
     io::Error::new(io::ErrorKind::InvalidData, format!("{tool} did not report a throughput; its last line was: {last}"))
 }
 
 impl Calibrated {
-    fn figure(&self, of: impl Fn(&[Got; 2]) -> f64) -> Figure {
+    fn figure(&self, of: impl Fn(&[RunResult; 2]) -> f64) -> Figure {
         Figure::of(self.pairs.iter().map(of))
     }
 
@@ -284,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_tools_say_is_understood() {
+    fn tool_output_is_parsed() {
         let csv = "\"test\",\"rps\",\"avg_latency_ms\"\n\"SET\",\"76982.29\",\"12.819\"\n";
         assert_eq!((per_second_in_csv(csv), per_second_in_csv("Could not connect")), (Some(76982.29), None));
         let check =
@@ -298,7 +305,7 @@ mod tests {
 
     #[test]
     fn ratios_are_taken_pair_by_pair() {
-        let got = |per_second| Got { per_second, client_cpu_us: 2.0 };
+        let got = |per_second| RunResult { per_second, client_cpu_us: 2.0 };
         let load = Load { connections: 64, depth: 16, ..Load::updates() };
         let pairs = vec![[got(90.0), got(100.0)], [got(110.0), got(100.0)], [got(300.0), got(200.0)]];
         let all = [Calibrated { load, version: "Redis 7".into(), tool: "redis-benchmark", pairs }];
@@ -310,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_tools_can_do_is_accepted() {
+    fn unsupported_stores_and_loads_are_rejected() {
         assert!(parse_peer("redis").is_ok() && parse_peer("raftkv").is_err() && parse_peer("x").is_err());
         assert!(parse_load("get:64x16").is_ok() && parse_load("put:1").is_err() && parse_load("get:x").is_err());
     }

@@ -57,7 +57,7 @@ impl Children {
     }
 
     /// Returns the index of the first child that has exited.
-    pub(crate) fn ended(&mut self) -> Option<usize> {
+    pub(crate) fn exited(&mut self) -> Option<usize> {
         self.0.iter_mut().position(|child| matches!(child.try_wait(), Ok(Some(_))))
     }
 }

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use serde_json::{json, Value};
 
-use crate::args::Width;
+use crate::args::Concurrency;
 use crate::child::Signal;
 use crate::distribution::{Distribution, Spread};
 use crate::driver::{Dialer, Share};
 use crate::figure::Figure;
-use crate::limits::beside;
+use crate::limits::summary;
 use crate::load::Load;
 use crate::machine;
 use crate::peers::cluster::{Cluster, NODES};
@@ -36,7 +36,7 @@ pub(crate) struct Args {
     repeats: u32,
     /// Connections that write during a leader change, and requests in flight on each
     #[arg(long, default_value = "16x1", value_name = "CxD")]
-    load: Width,
+    load: Concurrency,
     /// Share of linearizable reads in the load when the leader is killed or stopped; they keep its read lease active
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=100), value_name = "PERCENT")]
     read_percent: u8,
@@ -73,12 +73,12 @@ struct Measured {
 }
 
 /// How long the load runs before the event. `LOAD` is the load's total duration.
-const LOADED: Duration = Duration::from_secs(1);
+const LOAD_BEFORE_EVENT: Duration = Duration::from_secs(1);
 const LOAD: Duration = Duration::from_secs(4);
 /// How long the gaps between acknowledged writes are observed after a transfer is requested.
 const WATCHED: Duration = Duration::from_secs(1);
 /// The interval between checks of the count of acknowledged requests.
-const LOOK: Duration = Duration::from_micros(100);
+const POLL_INTERVAL: Duration = Duration::from_micros(100);
 /// The timeout of the load's requests.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -89,7 +89,7 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
     let events = if args.only.is_empty() { Event::value_variants() } else { &args.only };
     let mut all = Vec::new();
     for event in events {
-        all.push(take_turns(*event, args, timeout)?);
+        all.push(run_rounds(*event, args, timeout)?);
     }
     scratch::remove(&args.dir)?;
     if in_json {
@@ -101,16 +101,16 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
 }
 
 /// Measures all rounds of an event. The order of the stores is reversed in every other round.
-fn take_turns(event: Event, args: &Args, timeout: Duration) -> io::Result<Measured> {
+fn run_rounds(event: Event, args: &Args, timeout: Duration) -> io::Result<Measured> {
     let cluster = |peer: &Peer| prepared(event, *peer, args, timeout);
     let mut clusters: Vec<Cluster> = args.peers.iter().map(cluster).collect::<io::Result<_>>()?;
     let mut peers: Vec<(Peer, Vec<f64>)> = args.peers.iter().map(|peer| (*peer, Vec::new())).collect();
-    for turn in 0..args.repeats as usize {
+    for round in 0..args.repeats as usize {
         for place in 0..peers.len() {
-            let place = if turn % 2 == 0 { place } else { peers.len() - 1 - place };
+            let place = if round % 2 == 0 { place } else { peers.len() - 1 - place };
             let (peer, times) = &mut peers[place];
-            eprintln!("{}: {}, {} of {}", event.words(), peer.name(), turn + 1, args.repeats);
-            let took = bring_about(event, *peer, &mut clusters[place], args)?;
+            eprintln!("{}: {}, {} of {}", event.words(), peer.name(), round + 1, args.repeats);
+            let took = trigger(event, *peer, &mut clusters[place], args)?;
             times.push(took.as_secs_f64() * 1e3);
         }
     }
@@ -128,26 +128,28 @@ fn prepared(event: Event, peer: Peer, args: &Args, timeout: Duration) -> io::Res
 }
 
 /// Triggers and times an event, and leaves the cluster ready for the next round.
-fn bring_about(event: Event, peer: Peer, cluster: &mut Cluster, args: &Args) -> io::Result<Duration> {
+fn trigger(event: Event, peer: Peer, cluster: &mut Cluster, args: &Args) -> io::Result<Duration> {
     let mix = Mix::reads(f64::from(args.read_percent) / 100.0);
     match event {
         Event::Kill => {
-            let leader = cluster.level_leader()?;
+            let leader = cluster.caught_up_leader()?;
             let (leader, took) = under_load(cluster, leader, args, mix, |_| fail(cluster, Signal::Kill))?;
             cluster.kill(leader)?;
             cluster.start_node(leader)?;
             Ok(took)
         }
         Event::Stop => {
-            let leader = cluster.level_leader()?;
+            let leader = cluster.caught_up_leader()?;
             let (leader, took) = under_load(cluster, leader, args, mix, |_| fail(cluster, Signal::Stop))?;
             cluster.signal(leader, Signal::Continue)?;
             Ok(took)
         }
         Event::Transfer => {
-            let leader = cluster.level_leader()?;
+            let leader = cluster.caught_up_leader()?;
             let writes = Mix::only(Kind::Update); // successful reads would hide the pause
-            under_load(cluster, leader, args, writes, |answered| transfer(cluster, cluster.level_leader()?, answered))
+            under_load(cluster, leader, args, writes, |answered| {
+                transfer(cluster, cluster.caught_up_leader()?, answered)
+            })
         }
         Event::StartEmpty => {
             *cluster = Cluster::prepare(peer, &args.dir)?;
@@ -158,7 +160,7 @@ fn bring_about(event: Event, peer: Peer, cluster: &mut Cluster, args: &Args) -> 
             Ok(took)
         }
         Event::StartFull => {
-            cluster.level_leader()?;
+            cluster.caught_up_leader()?;
             (0..NODES).try_for_each(|node| cluster.kill(node))?;
             let since = Instant::now();
             cluster.start()?;
@@ -169,7 +171,7 @@ fn bring_about(event: Event, peer: Peer, cluster: &mut Cluster, args: &Args) -> 
 
 /// Sends a signal to the current leader. Returns that node and the time until a write sent after the signal is acknowledged.
 fn fail(cluster: &Cluster, signal: Signal) -> io::Result<(usize, Duration)> {
-    let leader = cluster.level_leader()?;
+    let leader = cluster.caught_up_leader()?;
     let since = Instant::now();
     cluster.signal(leader, signal)?;
     Ok((leader, cluster.first_write(since)?))
@@ -187,19 +189,19 @@ fn transfer(cluster: &Cluster, leader: usize, answered: &AtomicU64) -> io::Resul
 
 /// Samples `count` until `end` and returns the longest interval in which it did not change.
 fn longest_pause(count: &AtomicU64, end: Instant) -> Duration {
-    let look = || {
-        std::thread::sleep(LOOK);
+    let sample = || {
+        std::thread::sleep(POLL_INTERVAL);
         (count.load(Ordering::Relaxed), Instant::now())
     };
     // Include the first sample after the end, because a pause may extend past it.
     let first = (count.load(Ordering::Relaxed), Instant::now());
-    longest_between(first, std::iter::successors(Some(look()), |(_, now)| (*now < end).then(look)))
+    longest_between(first, std::iter::successors(Some(sample()), |(_, now)| (*now < end).then(sample)))
 }
 
 /// Returns the longest interval in which the count did not change, given (count, time) samples.
-fn longest_between(first: (u64, Instant), looks: impl Iterator<Item = (u64, Instant)>) -> Duration {
+fn longest_between(first: (u64, Instant), samples: impl Iterator<Item = (u64, Instant)>) -> Duration {
     let ((mut last, mut since), mut longest) = (first, Duration::ZERO);
-    for (next, now) in looks {
+    for (next, now) in samples {
         longest = longest.max(now - since);
         if next != last {
             (last, since) = (next, now);
@@ -236,9 +238,9 @@ fn under_load<T>(
     let generator = Generator::mix(mix, keys, fresh, 256.into(), 1);
     std::thread::scope(|scope| {
         let load = scope.spawn(|| drive(&share, generator, &answered));
-        std::thread::sleep(LOADED);
+        std::thread::sleep(LOAD_BEFORE_EVENT);
         while answered.load(Ordering::Relaxed) == 0 && !load.is_finished() {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         let before = answered.load(Ordering::Relaxed);
         let took = event(&answered);
@@ -279,14 +281,16 @@ fn ratio(first: &[f64], other: &[f64]) -> Figure {
 }
 
 /// Returns the goal for the ratio of etcd to raftkv and whether the median meets it, or `None` for any other pair.
-fn verdict(event: Event, first: Peer, other: Peer, ratio: Figure) -> Option<(f64, bool)> {
+fn check_goal(event: Event, first: Peer, other: Peer, ratio: Figure) -> Option<(f64, bool)> {
     let goal = event.goal().filter(|_| (first, other) == (Peer::Raftkv, Peer::Etcd))?;
     Some((goal, ratio.median >= goal))
 }
 
 fn as_text(all: &[Measured], versions: &[String], args: &Args) -> String {
-    let Width { connections, depth } = args.load;
-    let mut text = format!("milliseconds without an acknowledged write; {connections} x {depth} updates in flight during leader changes\n");
+    let Concurrency { connections, depth } = args.load;
+    let mut text = format!(
+        "milliseconds without an acknowledged write; {connections} x {depth} updates in flight during leader changes\n"
+    );
     if args.read_percent > 0 {
         text += &format!("{} % of them are reads when the leader is killed or stopped\n", args.read_percent);
     }
@@ -300,7 +304,7 @@ fn as_text(all: &[Measured], versions: &[String], args: &Args) -> String {
         for (peer, times) in others {
             let ratio = ratio(ours, times);
             text += &format!("   {} / {}: {}", peer.name(), peers[0].0.name(), ratio.short(1));
-            if let Some((goal, is_met)) = verdict(*event, peers[0].0, *peer, ratio).filter(|_| args.goals) {
+            if let Some((goal, is_met)) = check_goal(*event, peers[0].0, *peer, ratio).filter(|_| args.goals) {
                 text += &format!(" (goal {goal}: {})", if is_met { "met" } else { "missed" });
             }
         }
@@ -320,9 +324,9 @@ fn as_json(all: &[Measured], versions: &[String], with_goals: bool) -> Value {
             let ratio = ratio(&peers[0].1, times);
             let mut object = json!({ "of": peer.name(), "over": peers[0].0.name(), "ms": figure(ratio) });
             if with_goals {
-                let verdict = verdict(*event, peers[0].0, *peer, ratio);
-                object["goal"] = verdict.map(|(goal, _)| goal).into();
-                object["met"] = verdict.map(|(_, is_met)| is_met).into();
+                let check_goal = check_goal(*event, peers[0].0, *peer, ratio);
+                object["goal"] = check_goal.map(|(goal, _)| goal).into();
+                object["met"] = check_goal.map(|(_, is_met)| is_met).into();
             }
             object
         });
@@ -333,7 +337,7 @@ fn as_json(all: &[Measured], versions: &[String], with_goals: bool) -> Value {
             "ratios": ratios.collect::<Vec<_>>(),
         })
     });
-    let (machine, limits) = (machine::description(Path::new(".")), beside::as_json(Path::new(".")));
+    let (machine, limits) = (machine::description(Path::new(".")), summary::as_json(Path::new(".")));
     json!({ "ok": true, "machine": machine, "limits": limits, "events": events.collect::<Vec<_>>() })
 }
 
@@ -345,17 +349,17 @@ mod tests {
     fn the_longest_pause_is_one_between_two_counts() {
         let begin = Instant::now();
         let at = |(count, ms)| (count, begin + Duration::from_millis(ms));
-        let looks = [(0, 4), (1, 5), (1, 40), (2, 65), (3, 70), (3, 90)].map(at);
-        assert_eq!(longest_between(at((0, 0)), looks.into_iter()), Duration::from_millis(60));
+        let samples = [(0, 4), (1, 5), (1, 40), (2, 65), (3, 70), (3, 90)].map(at);
+        assert_eq!(longest_between(at((0, 0)), samples.into_iter()), Duration::from_millis(60));
         assert_eq!(
-            longest_between(at((0, 0)), looks[..1].iter().copied()),
+            longest_between(at((0, 0)), samples[..1].iter().copied()),
             Duration::from_millis(4),
             "it still stands"
         );
     }
 
     #[test]
-    fn times_stand_beside_each_other_turn_by_turn() {
+    fn times_are_compared_per_round() {
         let peers = vec![(Peer::Raftkv, vec![50.0, 100.0, 40.0]), (Peer::Etcd, vec![1000.0, 1000.0, 1200.0])];
         let all = [Measured { event: Event::Kill, peers }];
         let versions = ["ours".to_owned(), "theirs".to_owned()];

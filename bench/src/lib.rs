@@ -6,6 +6,7 @@
 )]
 
 mod args;
+mod baseline;
 mod calibrate;
 mod child;
 mod compare;
@@ -13,12 +14,12 @@ mod dialect;
 mod distribution;
 mod driver;
 mod edges;
+mod expiring;
 mod failover;
 mod figure;
 pub mod flamegraph;
 mod goals;
 mod html;
-mod lasting;
 mod limits;
 mod load;
 mod machine;
@@ -32,7 +33,6 @@ mod report;
 pub mod restart;
 mod scratch;
 mod servers;
-mod skeleton;
 pub mod snapshot;
 
 mod stages;
@@ -56,8 +56,8 @@ pub use measured::Measured;
 pub use report::{Report, Run};
 
 use args::{LoadArgs, MixArgs};
+use expiring::{expiry, leases};
 use html::Page;
-use lasting::{expiry, sessions};
 use workload::{Kind, Mix};
 
 /// Arguments of `raftkv bench`.
@@ -94,8 +94,8 @@ enum Workload {
     #[command(before_help = expiry::EXAMPLES)]
     Expiry(expiry::Args),
     /// Measure the cost of keep-alives for many leases; starts raftkv and etcd locally
-    #[command(name = "sessions", visible_alias = "leases", before_help = sessions::EXAMPLES)]
-    Sessions(sessions::Args),
+    #[command(name = "sessions", visible_alias = "leases", before_help = leases::EXAMPLES)]
+    Leases(leases::Args),
     /// Measure latency at rising request rates, until the servers no longer keep up
     Sweep(Reported<sweep::Args>),
     /// Measure this machine's limits: syncs, round trips, thread wake-ups and the baseline; needs no server
@@ -108,7 +108,7 @@ enum Workload {
     Storage(storage::Args),
     /// Run one process of the baseline
     #[command(name = "skeleton-node", hide = true)]
-    SkeletonNode(skeleton::NodeArgs),
+    BaselineNode(baseline::NodeArgs),
 }
 
 impl Workload {
@@ -124,14 +124,14 @@ impl Workload {
     }
 
     /// Whether the report includes the summary of the machine's limits.
-    fn stands_beside_limits(&self) -> bool {
+    fn reports_limits(&self) -> bool {
         !matches!(
             self,
             Workload::Limits(_)
                 | Workload::Restart(_)
                 | Workload::Snapshot(_)
                 | Workload::Storage(_)
-                | Workload::SkeletonNode(_)
+                | Workload::BaselineNode(_)
         )
     }
 }
@@ -209,19 +209,20 @@ pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
     if let Some(Err(error)) = args.workload.page().map(html::check_writable) {
         return ended(Err(error));
     }
-    if args.workload.stands_beside_limits() {
+    if args.workload.reports_limits() {
         // Measure the limits first. After a load the disk is still writing back, and a sync takes a hundred times as long.
-        limits::beside::beside(Path::new("."));
+        limits::summary::summary(Path::new("."));
     }
     match args.workload {
         Workload::Put(args) => run_load_of(&args, args.args.load("put", Mix::only(Kind::Create)), environment),
         Workload::Update(args) => run_load_of(&args, args.args.load("update", Mix::only(Kind::Update)), environment),
         Workload::Get(args) => run_load_of(&args, args.args.load("get", Mix::only(Kind::Read)), environment),
         Workload::Mix(args) => run_load_of(&args, args.args.load(), environment),
-        Workload::Compare(args) => ended(
-            compare::run(&args.args, *json, *timeout)
-                .and_then(|compared| args.write("raftkv compared with other stores", |page| page.comparison(&compared))),
-        ),
+        Workload::Compare(args) => {
+            ended(compare::run(&args.args, *json, *timeout).and_then(|compared| {
+                args.write("raftkv compared with other stores", |page| page.comparison(&compared))
+            }))
+        }
         Workload::Calibrate(args) => ended(calibrate::run(&args, *json, *timeout)),
         Workload::Sweep(args) => ended(
             sweep::run(&args.args, endpoints, access, *timeout, *json)
@@ -231,12 +232,12 @@ pub fn run(args: BenchArgs, environment: &Environment) -> ExitCode {
         Workload::Failover(args) => ended(failover::run(&args, *json, *timeout)),
         Workload::Watch(args) => ended(watching::run(&args, *json, *timeout)),
         Workload::Expiry(args) => ended(expiry::run(&args, *json, *timeout)),
-        Workload::Sessions(args) => ended(sessions::run(&args, *json, *timeout)),
+        Workload::Leases(args) => ended(leases::run(&args, *json, *timeout)),
         Workload::Limits(args) => ended(limits::run(&args, *json)),
         Workload::Restart(args) => ended(restart::run(&args, *json)),
         Workload::Snapshot(args) => ended(snapshot::run(&args, *json)),
         Workload::Storage(args) => ended(storage::run(&args, *json)),
-        Workload::SkeletonNode(args) => ended(skeleton::run_node(&args)),
+        Workload::BaselineNode(args) => ended(baseline::run_node(&args)),
     }
 }
 
@@ -246,7 +247,7 @@ fn run_load_of<A: clap::Args>(args: &Reported<A>, load: Load, environment: &Envi
         Ok(report) => {
             let text = || match environment.json {
                 true => report.json(),
-                false => report.text() + &limits::beside::foot(Path::new(".")),
+                false => report.text() + &limits::summary::foot(Path::new(".")),
             };
             let shown = answered(&report).and_then(|()| print(&text()));
             environment.ended(shown.and_then(|()| args.write("raftkv under load", |page| page.report(&report))))

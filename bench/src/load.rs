@@ -15,7 +15,7 @@ use crate::dialect::{Dialect, Raftkv};
 use crate::distribution::{Distribution, Spread};
 use crate::driver::{drive, Dialer, Share};
 use crate::measured::Measured;
-use crate::process::{Counted, Used, Watched};
+use crate::process::{Counted, Monitored, Usage};
 use crate::progress::Progress;
 use crate::random::mix;
 use crate::report::{Report, Run};
@@ -84,14 +84,14 @@ pub(crate) struct Target {
     /// The servers' addresses. Connections go to the first; the rest are fallbacks.
     pub(crate) addresses: Vec<SocketAddr>,
     /// The servers' processes.
-    pub(crate) watched: Watched,
+    pub(crate) monitored: Monitored,
     pub(crate) dialer: Dialer,
 }
 
 impl Target {
     /// Creates a target without TLS or login.
-    pub(crate) fn plain(addresses: Vec<SocketAddr>, watched: Watched) -> Self {
-        Self { addresses, watched, dialer: Dialer::default() }
+    pub(crate) fn plain(addresses: Vec<SocketAddr>, monitored: Monitored) -> Self {
+        Self { addresses, monitored, dialer: Dialer::default() }
     }
 }
 
@@ -100,7 +100,7 @@ const FILL: (u32, u32) = (8, 32);
 /// The default offset of a server's admin port from its client port.
 const ADMIN_ABOVE: u16 = 2;
 /// An unreachable cluster is reported after this time.
-const UNREACHABLE_PATIENCE: Duration = Duration::from_secs(2);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of attempts to write the key set. With `FILL_PAUSE` between them, the attempts span an election.
 const FILLS_MAX: u32 = 7;
 const FILL_PAUSE: Duration = Duration::from_millis(500);
@@ -132,13 +132,16 @@ pub(crate) fn leader_first(endpoints: &[String], timeout: Duration) -> io::Resul
 /// Like [`leader_first`], with TLS or a login.
 pub(crate) fn leader_first_with(endpoints: &[String], access: &Access, timeout: Duration) -> io::Result<Target> {
     if endpoints.iter().any(|endpoint| client::socket_path(endpoint).is_some()) {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "benchmarks use TCP: give host:port, not a Unix socket"));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "benchmarks use TCP: give host:port, not a Unix socket",
+        ));
     }
     let wrong = endpoints.iter().find_map(|endpoint| client::check_address(endpoint).err());
     if let Some(wrong) = wrong {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, wrong));
     }
-    let unreachable_patience = Some(UNREACHABLE_PATIENCE.min(timeout));
+    let unreachable_patience = Some(UNREACHABLE_TIMEOUT.min(timeout));
     let mut client = Client::with_access(
         Settings { timeout, unreachable_patience, ..Settings::new(endpoints.to_vec()) },
         access.clone(),
@@ -158,7 +161,7 @@ pub(crate) fn leader_first_with(endpoints: &[String], access: &Access, timeout: 
     // The stages come from /metrics, which is read without TLS.
     let admin = admin.filter(|_| access.tls().is_none());
     let dialer = Dialer::new(access, statuses.iter().map(|(address, _)| address.as_str()));
-    Ok(Target { dialer, watched: Watched::listening(&addresses).with_stages_of(admin), addresses })
+    Ok(Target { dialer, monitored: Monitored::listening(&addresses).with_stages_of(admin), addresses })
 }
 
 pub(crate) fn resolve(address: &str) -> io::Result<SocketAddr> {
@@ -170,7 +173,7 @@ pub(crate) fn resolve(address: &str) -> io::Result<SocketAddr> {
 /// failed attempt is repeated in full, starting at the next node.
 pub(crate) fn fill<D: Dialect>(load: &Load, target: &Target, timeout: Duration) -> io::Result<()> {
     let load = Load { connections: FILL.0, depth: FILL.1, ..load.clone() };
-    let mut filled = fill_as_wide_as::<D>(&load, target, timeout);
+    let mut filled = fill_once::<D>(&load, target, timeout);
     let mut target = target.clone();
     for _ in 1..FILLS_MAX {
         if filled.is_ok() {
@@ -180,18 +183,18 @@ pub(crate) fn fill<D: Dialect>(load: &Load, target: &Target, timeout: Duration) 
             std::thread::sleep(FILL_PAUSE);
             target.addresses.rotate_left(1);
         }
-        filled = fill_as_wide_as::<D>(&load, &target, timeout);
+        filled = fill_once::<D>(&load, &target, timeout);
     }
     filled.map(drop)
 }
 
 /// Writes every key of the set once, using the load's connections and depth, and returns the measured run.
-pub(crate) fn fill_as_wide_as<D: Dialect>(load: &Load, target: &Target, timeout: Duration) -> io::Result<Run> {
+pub(crate) fn fill_once<D: Dialect>(load: &Load, target: &Target, timeout: Duration) -> io::Result<Run> {
     let start = Instant::now();
     let whole =
         Share { end: None, rate: None, ..share(load, target, timeout.max(Duration::from_secs(10)), start, (0, 1)) };
     let generator = Generator::fill(0..load.keys, load.value_bytes);
-    let (before, completed) = (target.watched.count(), AtomicU64::new(0));
+    let (before, completed) = (target.monitored.count(), AtomicU64::new(0));
     let measured = std::thread::scope(|scope| {
         let filling = scope.spawn(|| drive::<D>(&whole, generator, &completed));
         let mut progress = Progress::new(&format!("{} keys", load.keys), Duration::ZERO);
@@ -203,7 +206,7 @@ pub(crate) fn fill_as_wide_as<D: Dialect>(load: &Load, target: &Target, timeout:
         filling.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })?;
     if measured.completed() == load.keys {
-        return Ok(Run { elapsed: start.elapsed(), measured, used: target.watched.used_since(&before) });
+        return Ok(Run { elapsed: start.elapsed(), measured, used: target.monitored.used_since(&before) });
     }
     let why = measured.failures_by_name().keys().next().map_or("no reply was received", String::as_str);
     Err(io::Error::other(format!("{} of {} keys could be written: {why}", measured.completed(), load.keys)))
@@ -211,12 +214,18 @@ pub(crate) fn fill_as_wide_as<D: Dialect>(load: &Load, target: &Target, timeout:
 
 /// Measures `load.repeats` runs of the load.
 pub(crate) fn measure<D: Dialect>(load: &Load, target: &Target, timeout: Duration) -> io::Result<Report> {
-    if let Some(kind) = Kind::ALL.into_iter().find(|kind| load.mix.asks(*kind) && !D::knows(*kind)) {
-        return Err(io::Error::new(io::ErrorKind::Unsupported, format!("this server does not support {kind:?} requests")));
+    if let Some(kind) = Kind::ALL.into_iter().find(|kind| load.mix.asks(*kind) && !D::supports(*kind)) {
+        return Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            format!("this server does not support {kind:?} requests"),
+        ));
     }
     if load.value_bytes.max > D::VALUE_BYTES_MAX {
         let most = D::VALUE_BYTES_MAX;
-        return Err(io::Error::new(io::ErrorKind::Unsupported, format!("values for this server are limited to {most} B")));
+        return Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            format!("values for this server are limited to {most} B"),
+        ));
     }
     let runs: io::Result<Vec<Run>> =
         (0..load.repeats.max(1)).map(|_| measure_once::<D>(load, target, timeout)).collect();
@@ -233,7 +242,7 @@ pub(crate) fn measure_once<D: Dialect>(load: &Load, target: &Target, timeout: Du
     let completed: Vec<AtomicU64> = (0..threads).map(|_| AtomicU64::new(0)).collect();
     let start = Instant::now() + load.warm_up;
     let mut measured = Measured::default();
-    let mut used = Used::default();
+    let mut used = Usage::default();
     std::thread::scope(|scope| {
         let mut running = Vec::new();
         for (thread, completed) in completed.iter().enumerate() {
@@ -279,17 +288,17 @@ fn share(load: &Load, target: &Target, timeout: Duration, start: Instant, (threa
 }
 
 /// Shows progress during the measured interval and returns the servers' resource usage in it.
-fn watch(load: &Load, target: &Target, start: Instant, completed: &[AtomicU64]) -> Used {
+fn watch(load: &Load, target: &Target, start: Instant, completed: &[AtomicU64]) -> Usage {
     let end = start + load.duration;
     let mut progress = Progress::new(&load.name, load.duration);
     std::thread::sleep(start.saturating_duration_since(Instant::now()));
-    let before: Counted = target.watched.count();
+    let before: Counted = target.monitored.count();
     while let Some(left) = end.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) {
         std::thread::sleep(progress.pause().min(left));
         progress.show(start.elapsed(), completed.iter().map(|thread| thread.load(Ordering::Relaxed)).sum());
     }
     progress.clear();
-    target.watched.used_since(&before)
+    target.monitored.used_since(&before)
 }
 
 /// Raises the limit on open files to the hard limit, because each connection needs a descriptor. Returns the resulting limit.

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::limits::beside;
+use crate::limits::summary;
 
 /// Describes the kernel, the CPU, the core count and the file system of `dir`.
 pub(crate) fn description(dir: &Path) -> String {
@@ -15,16 +15,16 @@ pub(crate) fn description(dir: &Path) -> String {
 
 /// Like [`description`], with the summary of the machine's limits on a second line.
 pub(crate) fn description_with_limits(dir: &Path) -> String {
-    match beside::beside(dir) {
-        Some(beside) => format!("{}\n{beside}", description(dir)),
+    match summary::summary(dir) {
+        Some(summary) => format!("{}\n{summary}", description(dir)),
         None => description(dir),
     }
 }
 
 /// Formats a comparison's footer, wrapped at 80 columns: the stores, the number of rounds, the machine and its limits.
-pub(crate) fn foot(versions: &[String], turns: u32) -> String {
+pub(crate) fn foot(versions: &[String], rounds: u32) -> String {
     let foot =
-        format!("{}; medians of {turns} rounds\n{}", versions.join("; "), description_with_limits(Path::new(".")));
+        format!("{}; medians of {rounds} rounds\n{}", versions.join("; "), description_with_limits(Path::new(".")));
     let mut lines: Vec<String> = Vec::new();
     for (place, clause) in foot.lines().flat_map(|line| line.split_inclusive([',', ';']).enumerate()) {
         match lines.last_mut() {

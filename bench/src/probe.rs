@@ -20,16 +20,16 @@ const KEY: &[u8] = b"raftkv bench probe";
 pub(crate) fn first_write<D: Dialect>(
     addresses: &[SocketAddr],
     since: Instant,
-    patience: Duration,
+    timeout: Duration,
 ) -> io::Result<Duration> {
     let is_over = AtomicBool::new(false);
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     let first = std::thread::scope(|scope| {
         let ask = |address: SocketAddr| {
             let is_over = &is_over;
             scope.spawn(move || {
-                let goes_on = || !is_over.load(Ordering::Relaxed) && Instant::now() < deadline;
-                let acknowledged = until_acknowledged::<D>(address, &goes_on);
+                let continues = || !is_over.load(Ordering::Relaxed) && Instant::now() < deadline;
+                let acknowledged = until_acknowledged::<D>(address, &continues);
                 is_over.store(true, Ordering::Relaxed);
                 acknowledged
             })
@@ -41,16 +41,16 @@ pub(crate) fn first_write<D: Dialect>(
         asking.into_iter().filter_map(join).min()
     });
     let first = first.ok_or_else(|| {
-        io::Error::new(io::ErrorKind::TimedOut, format!("no write was acknowledged within {} s", patience.as_secs()))
+        io::Error::new(io::ErrorKind::TimedOut, format!("no write was acknowledged within {} s", timeout.as_secs()))
     })?;
     Ok(first.saturating_duration_since(since))
 }
 
-/// Returns the time at which `address` acknowledged a write, or `None` if `goes_on` returned false first.
-fn until_acknowledged<D: Dialect>(address: SocketAddr, goes_on: &impl Fn() -> bool) -> Option<Instant> {
-    while goes_on() {
+/// Returns the time at which `address` acknowledged a write, or `None` if `continues` returned false first.
+fn until_acknowledged<D: Dialect>(address: SocketAddr, continues: &impl Fn() -> bool) -> Option<Instant> {
+    while continues() {
         // Reconnect if the connection is refused or closed.
-        if let Ok(Some(when)) = ask_over_one_connection::<D>(address, goes_on) {
+        if let Ok(Some(when)) = ask_over_one_connection::<D>(address, continues) {
             return Some(when);
         }
         std::thread::sleep(PAUSE);
@@ -60,7 +60,7 @@ fn until_acknowledged<D: Dialect>(address: SocketAddr, goes_on: &impl Fn() -> bo
 
 fn ask_over_one_connection<D: Dialect>(
     address: SocketAddr,
-    goes_on: &impl Fn() -> bool,
+    continues: &impl Fn() -> bool,
 ) -> io::Result<Option<Instant>> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
@@ -69,7 +69,7 @@ fn ask_over_one_connection<D: Dialect>(
     let (mut dialect, mut out, mut input) = (D::new(), Vec::new(), Vec::new());
     let (mut chunk, mut next_slot, mut due) = ([0; 4096], 0, Instant::now());
     dialect.greet(&mut out);
-    while goes_on() {
+    while continues() {
         if dialect.is_ready() && Instant::now() >= due {
             dialect.ask(next_slot, &Request { kind: Kind::Update, key: KEY, value: b"1", keys: 0 }, &mut out);
             next_slot += 1;
@@ -97,7 +97,7 @@ fn next_answer<D: Dialect>(dialect: &mut D, input: &mut Vec<u8>, out: &mut Vec<u
     while !input.is_empty() {
         match dialect.next(input, out).map_err(|broken| io::Error::other(broken.0))? {
             Step::More => return Ok(None),
-            Step::Passed { bytes } => drop(input.drain(..bytes)),
+            Step::Consumed { bytes } => drop(input.drain(..bytes)),
             Step::Answered { bytes, answer, .. } => {
                 input.drain(..bytes);
                 return Ok(Some(answer));
@@ -112,7 +112,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::dialect::Broken;
+    use crate::dialect::ProtocolError;
 
     /// A dialect with one-byte requests and replies. A reply of 1 is an acknowledgement, and any other is a failure.
     struct Byte;
@@ -134,12 +134,12 @@ mod tests {
             out.push(b'?');
         }
 
-        fn next(&mut self, input: &[u8], _: &mut Vec<u8>) -> Result<Step, Broken> {
+        fn next(&mut self, input: &[u8], _: &mut Vec<u8>) -> Result<Step, ProtocolError> {
             let answer = if input[0] == 1 { Answer::Done } else { Answer::Failed("no".to_owned()) };
             Ok(Step::Answered { bytes: 1, slot: 0, answer })
         }
 
-        fn knows(_: Kind) -> bool {
+        fn supports(_: Kind) -> bool {
             true
         }
     }
@@ -160,16 +160,16 @@ mod tests {
     }
 
     #[test]
-    fn it_is_asked_until_it_says_yes_over_as_many_connections_as_it_takes() {
-        let (since, patience) = (Instant::now(), Duration::from_secs(30));
+    fn the_probe_retries_and_reconnects_until_acknowledged() {
+        let (since, timeout) = (Instant::now(), Duration::from_secs(30));
         let address = server(&[&[0, 0], &[], &[0, 1]]);
-        let took = first_write::<Byte>(&[address], since, patience).expect("a yes");
+        let took = first_write::<Byte>(&[address], since, timeout).expect("a yes");
         assert!(took >= PAUSE && took <= since.elapsed(), "{took:?}");
     }
 
     /// The server ignores the first request and acknowledges the second.
     #[test]
-    fn a_question_that_was_lost_is_followed_by_another() {
+    fn a_lost_write_is_followed_by_another() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound");
         std::thread::spawn(move || {
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_silent_holds_nothing_up_and_none_is_an_error() {
+    fn an_unresponsive_node_fails_the_probe_only_if_it_is_the_only_one() {
         let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
         let silent_address = silent.local_addr().expect("bound");
         let both = [silent_address, server(&[&[1]])];

@@ -13,7 +13,7 @@ use crate::stolen::Ticks;
 
 /// The processes that are monitored while a load runs.
 #[derive(Clone, Debug, Default)]
-pub struct Watched {
+pub struct Monitored {
     pids: Vec<u32>,
     /// The device (major, minor) that holds the processes' files.
     device: Option<(u32, u32)>,
@@ -39,7 +39,7 @@ pub struct Counted {
 
 /// The resource usage between two readings.
 #[derive(Clone, Debug, Default)]
-pub struct Used {
+pub struct Usage {
     /// CPU time of each monitored process.
     pub cpu: Vec<Duration>,
     /// Resident bytes of each process at the end.
@@ -56,25 +56,25 @@ pub struct Used {
     pub stages: Option<Stages>,
 }
 
-impl Watched {
+impl Monitored {
     /// Monitors the given processes.
-    pub fn processes(pids: Vec<u32>) -> Watched {
+    pub fn processes(pids: Vec<u32>) -> Monitored {
         let device = pids.iter().find_map(|pid| device_of(*pid));
-        Watched { pids, device, admin: None }
+        Monitored { pids, device, admin: None }
     }
 
     /// Monitors the local processes that listen on `addresses`. Remote addresses are ignored.
-    pub fn listening(addresses: &[SocketAddr]) -> Watched {
+    pub fn listening(addresses: &[SocketAddr]) -> Monitored {
         let inodes: BTreeSet<String> =
             addresses.iter().filter(|address| is_here(address.ip())).filter_map(inode).collect();
         let mut pids: Vec<u32> = if inodes.is_empty() { Vec::new() } else { all_pids().collect() };
         pids.retain(|pid| owns(*pid, &inodes));
-        Watched::processes(pids)
+        Monitored::processes(pids)
     }
 
     /// Also reads stage timings from the server at the `admin` address, if given.
-    pub(crate) fn with_stages_of(self, admin: Option<SocketAddr>) -> Watched {
-        Watched { admin, ..self }
+    pub(crate) fn with_stages_of(self, admin: Option<SocketAddr>) -> Monitored {
+        Monitored { admin, ..self }
     }
 
     /// The ids of the monitored processes.
@@ -97,10 +97,10 @@ impl Watched {
     }
 
     /// Returns the usage since the reading `before`.
-    pub fn used_since(&self, before: &Counted) -> Used {
+    pub fn used_since(&self, before: &Counted) -> Usage {
         let now = self.count();
         let known = |count: u64, before: u64| self.device.map(|_| count.saturating_sub(before));
-        Used {
+        Usage {
             cpu: now.cpu.iter().zip(&before.cpu).map(|(now, before)| now.saturating_sub(*before)).collect(),
             resident: now.resident,
             flushes: known(now.flushes, before.flushes),
@@ -119,7 +119,7 @@ pub(crate) fn own_cpu() -> Duration {
 }
 
 /// Returns the total CPU time of this process's children that have exited and been reaped.
-pub(crate) fn ended_children_cpu() -> Duration {
+pub(crate) fn exited_children_cpu() -> Duration {
     // SAFETY: `rusage` is a plain C struct, for which all zeroes is a valid value.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     // SAFETY: `usage` is valid for writes and outlives the call.
@@ -228,22 +228,22 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound");
         // A child that another test is spawning also holds the socket until its exec.
-        let found = Watched::listening(&[address]).pids;
+        let found = Monitored::listening(&[address]).pids;
         assert!(found.contains(&std::process::id()) && !found.contains(&std::os::unix::process::parent_id()));
         // Use a port that is still bound, because another test could reuse a closed one.
         let connection = std::net::TcpStream::connect(address).expect("it listens");
-        assert_eq!(Watched::listening(&[connection.local_addr().expect("bound")]).pids, [0; 0]);
+        assert_eq!(Monitored::listening(&[connection.local_addr().expect("bound")]).pids, [0; 0]);
     }
 
     #[test]
     fn time_and_memory_of_a_process_are_counted() {
-        let watched = Watched::processes(vec![std::process::id()]);
-        let before = watched.count();
+        let monitored = Monitored::processes(vec![std::process::id()]);
+        let before = monitored.count();
         let mut sum = 0_u64;
-        while watched.used_since(&before).cpu[0].is_zero() {
+        while monitored.used_since(&before).cpu[0].is_zero() {
             sum = (0..1_000_000).fold(sum, u64::wrapping_add);
         }
-        let used = watched.used_since(&before);
+        let used = monitored.used_since(&before);
         assert!(used.resident[0] > 100_000 && !used.own_cpu.is_zero(), "{used:?}");
     }
 

@@ -8,10 +8,10 @@ use hdrhistogram::Histogram;
 use serde_json::{json, Map, Value};
 
 use crate::figure::Figure;
-use crate::limits::beside;
+use crate::limits::summary;
 use crate::load::Load;
 use crate::measured::{percentile_us, Measured};
-use crate::process::Used;
+use crate::process::Usage;
 use crate::stages::Stages;
 use crate::stolen;
 
@@ -26,7 +26,7 @@ pub struct Run {
     /// Counts and latencies of all connections.
     pub measured: Measured,
     /// Resource usage of the servers and the driver.
-    pub used: Used,
+    pub used: Usage,
 }
 
 /// A load and the results of its runs.
@@ -172,7 +172,7 @@ impl Report {
     /// Formats the report as a line of JSON.
     pub fn json(&self) -> String {
         let mut object = self.as_json();
-        object["limits"] = beside::as_json(Path::new("."));
+        object["limits"] = summary::as_json(Path::new("."));
         format!("{object}\n")
     }
 
@@ -284,7 +284,7 @@ mod tests {
                 measured.succeeded(Kind::Create, Duration::from_micros(n), false);
             }
             measured.failed("overload".to_owned());
-            let used = Used { cpu: vec![Duration::from_micros(300), Duration::from_micros(200)], ..Used::default() };
+            let used = Usage { cpu: vec![Duration::from_micros(300), Duration::from_micros(200)], ..Usage::default() };
             Run { elapsed: Duration::from_secs(2), measured, used }
         };
         let load = Load { repeats: 3, ..Load::of("put", Mix::only(Kind::Create)) };
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_tells_of_a_host_that_disturbed_it() {
+    fn a_report_warns_of_steal_time() {
         let mut report = report();
         assert!(!report.text().contains("host"), "{}", report.text());
         report.runs[1].used.stolen_percent = Some(18.0);

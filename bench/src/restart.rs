@@ -25,7 +25,7 @@ pub struct Args {
 }
 
 /// The number of updates written after the snapshot, so that a restart also replays the log.
-const UPDATES_BEHIND: u64 = 10_000;
+const UPDATES_AFTER_SNAPSHOT: u64 = 10_000;
 
 /// Fills a server, takes a snapshot, and then times repeated restarts.
 pub fn run(args: &Args, in_json: bool) -> io::Result<()> {
@@ -33,8 +33,8 @@ pub fn run(args: &Args, in_json: bool) -> io::Result<()> {
     let load = Load { keys: args.keys, value_bytes: args.value_bytes.into(), ..Load::updates() };
     load::preload(&load, &servers.endpoints(), Duration::from_secs(60))?;
     let taken = servers.take_snapshot()?;
-    let behind = Load { keys: UPDATES_BEHIND.min(args.keys), ..load };
-    load::preload(&behind, &servers.endpoints(), Duration::from_secs(60))?;
+    let after = Load { keys: UPDATES_AFTER_SNAPSHOT.min(args.keys), ..load };
+    load::preload(&after, &servers.endpoints(), Duration::from_secs(60))?;
     let mut times = Vec::new();
     for _ in 0..args.rounds {
         times.push(servers.restart(0)?.as_secs_f64());

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_have_put_there_is_left_alone() {
+    fn foreign_files_are_left_alone() {
         let dir = std::env::temp_dir().join(format!("raftkv-scratch-{}", std::process::id()));
         let (theirs, own) = (dir.join("theirs"), dir.join("a/b/own"));
         fs::create_dir_all(&theirs).expect("a directory");

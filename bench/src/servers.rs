@@ -17,9 +17,9 @@ use crate::random::Random;
 use crate::scratch;
 
 /// The time limit for a cluster to start serving.
-const PATIENCE: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a snapshot request is retried. A snapshot of ten million keys takes two minutes.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(600);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The delay between attempts to take a snapshot.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -84,7 +84,7 @@ impl Servers {
 
     /// Creates a client whose timeout is long enough for the cluster to start.
     pub fn client(&self) -> io::Result<Client> {
-        Client::new(Settings { timeout: PATIENCE, ..Settings::new(self.endpoints()) })
+        Client::new(Settings { timeout: START_TIMEOUT, ..Settings::new(self.endpoints()) })
     }
 
     /// Kills and restarts `node`. Returns the time from exec until the cluster answers a linearizable read, which is the node's
@@ -102,7 +102,7 @@ impl Servers {
         let (mut client, start) = (self.client()?, Instant::now());
         loop {
             match client.take_snapshot(None) {
-                Err(error) if may_come_again(&error) && start.elapsed() < SNAPSHOT_PATIENCE => {
+                Err(error) if is_retryable(&error) && start.elapsed() < SNAPSHOT_TIMEOUT => {
                     std::thread::sleep(SNAPSHOT_PAUSE);
                 }
                 taken => return taken.map_err(|error| io::Error::other(error.to_string())),
@@ -136,7 +136,7 @@ impl Servers {
 }
 
 /// Whether a node rejected the request for now or did not finish it in time. Retrying does not help with other errors.
-fn may_come_again(error: &client::Error) -> bool {
+fn is_retryable(error: &client::Error) -> bool {
     matches!(error.status, Status::NotExecuted | Status::Unknown)
         && matches!(error.cause, Cause::Answered | Cause::Deadline)
 }
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_free_different_and_not_those_of_connections() {
+    fn addresses_are_free_distinct_and_not_ephemeral() {
         let addresses = [20, 20].map(|count| free_addresses(count).expect("free ports")).concat();
         assert!(addresses.iter().all(|address| UdpSocket::bind(address).is_err()), "they are reserved");
         let ports: std::collections::BTreeSet<u16> = addresses.iter().map(SocketAddr::port).collect();

@@ -23,7 +23,7 @@ const STAGES: [(&str, &str); 11] = [
     ("reply", "reply"),
 ];
 /// The timeout for requests to the admin port.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The sample count and the total time of each stage.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -114,9 +114,9 @@ impl Stages {
 }
 
 fn metrics(admin: SocketAddr) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&admin, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&admin, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     write!(stream, "GET /metrics HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n\r\n")?;
     let mut text = String::new();
     stream.read_to_string(&mut text)?;
@@ -138,7 +138,7 @@ mod tests {
         raftkv_replicate_seconds_sum{peer=\"2\"} 3\nraftkv_replicate_seconds_count{peer=\"2\"} 1000\n";
 
     #[test]
-    fn means_are_of_what_came_meanwhile_and_of_all_peers() {
+    fn means_cover_the_interval_and_all_peers() {
         let mut stages = Stages::parse(AFTER).since(&Stages::parse(BEFORE));
         stages.add(&stages.clone());
         let [replicate, apply] = stages.each()[..] else { panic!("two: {stages:?}") };

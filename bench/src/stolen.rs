@@ -57,10 +57,7 @@ pub(crate) fn disturbance<'a>(runs: impl IntoIterator<Item = &'a Run>) -> Option
 pub(crate) fn warning<'a>(runs: impl Iterator<Item = &'a Run> + Clone) -> Option<String> {
     let most = disturbance(runs.clone())?;
     let disturbed = runs.clone().filter(|run| disturbance([*run]).is_some()).count();
-    Some(format!(
-        "the host disturbed {disturbed} of {} runs: steal time was up to {most:.0} %",
-        runs.count()
-    ))
+    Some(format!("the host disturbed {disturbed} of {} runs: steal time was up to {most:.0} %", runs.count()))
 }
 
 #[cfg(test)]
@@ -69,11 +66,11 @@ pub(crate) mod tests {
 
     use super::*;
     use crate::measured::Measured;
-    use crate::process::Used;
+    use crate::process::Usage;
 
     /// Builds a run with the given steal time.
     pub(crate) fn run(stolen_percent: Option<f64>) -> Run {
-        let used = Used { stolen_percent, ..Used::default() };
+        let used = Usage { stolen_percent, ..Usage::default() };
         Run { elapsed: Duration::from_secs(1), measured: Measured::default(), used }
     }
 
@@ -90,7 +87,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn idle_processors_hide_nothing() {
+    fn idle_processors_do_not_dilute_steal_time() {
         let of_32 = |line: &str| Ticks::of(&(line.to_owned() + &"\ncpu0 0".repeat(32))).expect("ticks");
         let percent = |line| of_32(line).percent_since(of_32("cpu  0 0 0 0 0 0 0 0"));
         assert_eq!(percent("cpu  280 0 0 2700 100 0 0 120"), Some(30.0), "four are busy");
@@ -101,9 +98,6 @@ pub(crate) mod tests {
     fn only_disturbed_runs_are_warned_of() {
         let runs = [None, Some(5.0), Some(31.0), Some(6.0)].map(run);
         assert_eq!(warning(runs[..2].iter()), None);
-        assert_eq!(
-            warning(runs.iter()).as_deref(),
-            Some("the host disturbed 2 of 4 runs: steal time was up to 31 %")
-        );
+        assert_eq!(warning(runs.iter()).as_deref(), Some("the host disturbed 2 of 4 runs: steal time was up to 31 %"));
     }
 }

@@ -34,7 +34,7 @@ pub struct Args {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum Method {
     /// pwrite into a file that is also mapped, then fdatasync.
     Write { fill: usize },
     /// A store into the shared mapping, then msync.
@@ -43,17 +43,17 @@ enum Way {
     Direct,
 }
 
-const WAYS: [Way; 5] = [
-    Way::Write { fill: SMALL_FILL },
-    Way::Write { fill: LARGE_FILL },
-    Way::Store { fill: SMALL_FILL },
-    Way::Store { fill: LARGE_FILL },
-    Way::Direct,
+const METHODS: [Method; 5] = [
+    Method::Write { fill: SMALL_FILL },
+    Method::Write { fill: LARGE_FILL },
+    Method::Store { fill: SMALL_FILL },
+    Method::Store { fill: LARGE_FILL },
+    Method::Direct,
 ];
 
 /// One combination of write method and append size, with its results.
 struct Case {
-    way: Way,
+    method: Method,
     append_bytes: usize,
     file: File,
     path: PathBuf,
@@ -70,10 +70,10 @@ struct Case {
 pub fn run(args: &Args, in_json: bool) -> io::Result<()> {
     let mut cases = Vec::new();
     for append_bytes in APPEND_BYTES {
-        for way in WAYS {
-            match Case::new(&args.dir, way, append_bytes) {
+        for method in METHODS {
+            match Case::new(&args.dir, method, append_bytes) {
                 Ok(case) => cases.push(case),
-                Err(error) if way == Way::Direct => eprintln!("{}: left out, {error}", way.name()),
+                Err(error) if method == Method::Direct => eprintln!("{}: left out, {error}", method.name()),
                 Err(error) => return Err(error),
             }
         }
@@ -92,11 +92,11 @@ pub fn run(args: &Args, in_json: bool) -> io::Result<()> {
 }
 
 impl Case {
-    fn new(dir: &Path, way: Way, append_bytes: usize) -> io::Result<Case> {
-        let path = dir.join(format!("raftkv-bench-{}-{}-{append_bytes}", std::process::id(), way.file_name()));
-        let filled = fill(&path, way.fill());
-        let file = filled.and_then(|file| match way {
-            Way::Direct => {
+    fn new(dir: &Path, method: Method, append_bytes: usize) -> io::Result<Case> {
+        let path = dir.join(format!("raftkv-bench-{}-{}-{append_bytes}", std::process::id(), method.file_name()));
+        let filled = fill(&path, method.fill());
+        let file = filled.and_then(|file| match method {
+            Method::Direct => {
                 OpenOptions::new().read(true).write(true).custom_flags(libc::O_DIRECT | libc::O_DSYNC).open(&path)
             }
             _ => Ok(file),
@@ -104,7 +104,7 @@ impl Case {
         let mapped = file.and_then(|file| Ok((memmap2::MmapOptions::new().map_raw(&file)?, file)));
         let (map, file) = mapped.inspect_err(|_| remove(&path))?;
         Ok(Case {
-            way,
+            method,
             append_bytes,
             file,
             path,
@@ -137,12 +137,12 @@ impl Case {
 
     /// Makes one durable append at offset `at`.
     fn append(&self, bytes: &[u8]) -> io::Result<()> {
-        match self.way {
-            Way::Write { .. } => {
+        match self.method {
+            Method::Write { .. } => {
                 self.file.write_all_at(bytes, self.at)?;
                 self.file.sync_data()
             }
-            Way::Store { .. } => {
+            Method::Store { .. } => {
                 assert!(self.at as usize + bytes.len() <= self.map.len());
                 // SAFETY: the range lies inside the mapping, and the file is fully written and private to this benchmark.
                 unsafe {
@@ -151,7 +151,7 @@ impl Case {
                 }
                 self.map.flush_range(self.at as usize, bytes.len())
             }
-            Way::Direct => self.file.write_all_at(bytes, self.at),
+            Method::Direct => self.file.write_all_at(bytes, self.at),
         }
     }
 
@@ -175,29 +175,29 @@ impl Drop for Case {
     }
 }
 
-impl Way {
+impl Method {
     fn fill(self) -> usize {
         match self {
-            Way::Write { fill } | Way::Store { fill } => fill,
-            Way::Direct => LARGE_FILL,
+            Method::Write { fill } | Method::Store { fill } => fill,
+            Method::Direct => LARGE_FILL,
         }
     }
 
     fn name(self) -> &'static str {
         match self {
-            Way::Write { fill: SMALL_FILL } => "pwrite + fdatasync, filled by 4 KiB",
-            Way::Write { .. } => "pwrite + fdatasync, filled by 1 MiB",
-            Way::Store { fill: SMALL_FILL } => "store + msync, filled by 4 KiB",
-            Way::Store { .. } => "store + msync, filled by 1 MiB",
-            Way::Direct => "O_DIRECT + O_DSYNC",
+            Method::Write { fill: SMALL_FILL } => "pwrite + fdatasync, filled by 4 KiB",
+            Method::Write { .. } => "pwrite + fdatasync, filled by 1 MiB",
+            Method::Store { fill: SMALL_FILL } => "store + msync, filled by 4 KiB",
+            Method::Store { .. } => "store + msync, filled by 1 MiB",
+            Method::Direct => "O_DIRECT + O_DSYNC",
         }
     }
 
     fn file_name(self) -> String {
         let kind = match self {
-            Way::Write { .. } => "write",
-            Way::Store { .. } => "store",
-            Way::Direct => "direct",
+            Method::Write { .. } => "write",
+            Method::Store { .. } => "store",
+            Method::Direct => "direct",
         };
         format!("{kind}-{}", self.fill())
     }
@@ -240,7 +240,7 @@ fn table(cases: &[Case], args: &Args) -> String {
         text += &format!(
             "{:>5}  {:<36}  {:>7.1}  {:>6.1}..{:<7.1} {:>7.1}  {:>8.1}  {:>16}\n",
             case.append_bytes,
-            case.way.name(),
+            case.method.name(),
             case.microseconds(0.5),
             low,
             high,
@@ -258,7 +258,7 @@ fn json(cases: &[Case], args: &Args) -> serde_json::Value {
         .map(|case| {
             let (low, high) = case.round_median_range();
             serde_json::json!({
-                "way": case.way.name(),
+                "way": case.method.name(),
                 "append_bytes": case.append_bytes,
                 "p50_us": case.microseconds(0.5),
                 "p50_us_lowest_round": low,
@@ -282,16 +282,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_way_writes_what_it_appends_and_leaves_nothing_behind() {
+    fn every_method_writes_its_appends_and_removes_its_file() {
         let dir = std::env::temp_dir().join(format!("raftkv-bench-test-{}", std::process::id()));
         std::fs::create_dir(&dir).unwrap();
-        for way in WAYS {
-            let Ok(mut case) = Case::new(&dir, way, 512) else { continue };
+        for method in METHODS {
+            let Ok(mut case) = Case::new(&dir, method, 512) else { continue };
             case.round(3).unwrap();
             assert_eq!((case.at, case.nanoseconds.len(), case.round_medians.len()), (3 * 512, 3, 1));
             assert!(case.microseconds(0.5) > 0.1);
             let bytes = std::fs::read(&case.path).unwrap();
-            assert_eq!(bytes[512..516], 1u32.to_le_bytes(), "{}", way.name());
+            assert_eq!(bytes[512..516], 1u32.to_le_bytes(), "{}", method.name());
             assert_eq!((bytes[3 * 512 - 1], bytes[3 * 512]), (0xA5, 0));
         }
         std::fs::remove_dir(&dir).unwrap();

@@ -10,7 +10,7 @@ use serde_json::{json, Value};
 
 use crate::args::ShapeArgs;
 use crate::dialect::Raftkv;
-use crate::limits::beside;
+use crate::limits::summary;
 use crate::load::{fill, leader_first_with, measure, Load};
 use crate::report::{Report, Run};
 use crate::workload::{Kind, Mix};
@@ -20,7 +20,7 @@ use crate::workload::{Kind, Mix};
 pub(crate) struct Args {
     /// Kind of request
     #[arg(value_enum, default_value = "put", value_name = "LOAD")]
-    what: What,
+    what: Operation,
     /// Number of connections
     #[arg(short, long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=16384), value_name = "N")]
     connections: u32,
@@ -41,7 +41,7 @@ pub(crate) struct Args {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum What {
+enum Operation {
     /// Create new keys
     Put,
     /// Overwrite existing keys
@@ -51,7 +51,7 @@ enum What {
 }
 
 /// The results of a sweep.
-pub(crate) struct Swept {
+pub(crate) struct SweepResult {
     pub(crate) peak: Report,
     /// One report per rate, in rising order.
     pub(crate) steps: Vec<Report>,
@@ -60,7 +60,7 @@ pub(crate) struct Swept {
 /// A step is saturated if its throughput is below this fraction of the target rate.
 const KEEPS_UP: f64 = 0.95;
 
-impl Swept {
+impl SweepResult {
     /// Returns the highest rate that the servers sustained, if any.
     fn sustained(&self) -> Option<f64> {
         self.steps.iter().filter(|step| keeps_up(step)).filter_map(|step| step.load.rate).reduce(f64::max)
@@ -78,11 +78,11 @@ pub(crate) fn run(
     access: &client::Access,
     timeout: Duration,
     in_json: bool,
-) -> io::Result<Swept> {
+) -> io::Result<SweepResult> {
     let (name, mix) = match args.what {
-        What::Put => ("put", Mix::only(Kind::Create)),
-        What::Update => ("update", Mix::only(Kind::Update)),
-        What::Get => ("get", Mix::only(Kind::Read)),
+        Operation::Put => ("put", Mix::only(Kind::Create)),
+        Operation::Update => ("update", Mix::only(Kind::Update)),
+        Operation::Get => ("get", Mix::only(Kind::Read)),
     };
     let load = Load { connections: args.connections, depth: args.depth, ..args.shape.load(name, mix) };
     let target = leader_first_with(endpoints, access, timeout)?;
@@ -93,11 +93,11 @@ pub(crate) fn run(
     crate::answered(&peak)?;
     let rates = args.parts.iter().map(|part| peak.per_second() * part / 100.0);
     let steps = climb(rates, |rate| measure::<Raftkv>(&Load { rate: Some(rate), ..load.clone() }, &target, timeout))?;
-    let swept = Swept { peak, steps };
+    let swept = SweepResult { peak, steps };
     if in_json {
         println!("{}", as_json(&swept));
     } else {
-        print!("{}{}", as_text(&swept), beside::foot(Path::new(".")));
+        print!("{}{}", as_text(&swept), summary::foot(Path::new(".")));
     }
     Ok(swept)
 }
@@ -123,7 +123,7 @@ fn climb(
     Ok(steps)
 }
 
-fn as_text(swept: &Swept) -> String {
+fn as_text(swept: &SweepResult) -> String {
     let mut text = format!("{}\n  peak {} /s\n", swept.peak.load, swept.peak.figure(Run::per_second).short(0));
     text += &format!(
         "  {:>10} {:>10} {:>10} {:>10} {:>10} {:>10} {:>10} {:>10}\n",
@@ -144,16 +144,19 @@ fn as_text(swept: &Swept) -> String {
     }
     match swept.sustained() {
         Some(rate) => {
-            text + &format!("  sustained {rate:.0} /s: at least {:.0} % of the target rate was reached\n", KEEPS_UP * 100.0)
+            text + &format!(
+                "  sustained {rate:.0} /s: at least {:.0} % of the target rate was reached\n",
+                KEEPS_UP * 100.0
+            )
         }
         None => text + "  no rate was sustained\n",
     }
 }
 
-fn as_json(swept: &Swept) -> Value {
+fn as_json(swept: &SweepResult) -> Value {
     json!({
         "ok": swept.steps.iter().take(swept.steps.len().saturating_sub(1)).all(|step| step.failures() == 0),
-        "limits": beside::as_json(Path::new(".")),
+        "limits": summary::as_json(Path::new(".")),
         "peak": swept.peak.as_json(),
         "steps": swept.steps.iter().map(Report::as_json).collect::<Vec<_>>(),
         "sustained_per_second": swept.sustained(),
@@ -164,7 +167,7 @@ fn as_json(swept: &Swept) -> Value {
 mod tests {
     use super::*;
     use crate::measured::Measured;
-    use crate::process::Used;
+    use crate::process::Usage;
 
     /// Sweeps 100, 200 and 300 /s over scripted one-second runs, each given as (succeeded, failed). Returns each step's successes.
     fn sweep(script: &[(u64, u64)]) -> Vec<u64> {
@@ -174,7 +177,7 @@ mod tests {
             let mut measured = Measured::default();
             (0..done).for_each(|_| measured.succeeded(Kind::Update, Duration::from_millis(1), false));
             measured.failed_times("overload".to_owned(), failed);
-            let run = Run { elapsed: Duration::from_secs(1), measured, used: Used::default() };
+            let run = Run { elapsed: Duration::from_secs(1), measured, used: Usage::default() };
             Ok(Report { load: Load { rate: Some(rate), ..Load::updates() }, runs: vec![run] })
         });
         assert_eq!(script.next(), None, "the sweep ended early");

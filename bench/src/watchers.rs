@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
-use crate::dialect::{EtcdListener, Heard, Listener, RaftkvListener};
+use crate::dialect::{EtcdListener, Listener, RaftkvListener, WatchCounts};
 use crate::peers::{Peer, Running};
 
 /// The combined counters of all watchers.
@@ -23,11 +23,11 @@ pub(crate) struct Watchers {
 /// The maximum number of connections that the watchers share.
 const CONNECTIONS_MAX: u32 = 16;
 /// The time limit for all watches to start.
-const PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The poll timeout, which bounds how long a thread takes to notice `stops`.
-const POLL: Duration = Duration::from_millis(50);
+const POLL_TIMEOUT: Duration = Duration::from_millis(50);
 /// The interval between checks of a counter. It limits the resolution of times derived from the counter.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const READ_BYTES: usize = 256 * 1024;
 
 impl Watchers {
@@ -38,7 +38,7 @@ impl Watchers {
         from: &'static [u8],
         work: impl FnOnce(&Watchers) -> io::Result<T>,
     ) -> io::Result<T> {
-        running.level()?; // otherwise a lagging follower would deliver earlier writes
+        running.wait_for_catch_up()?; // otherwise a lagging follower would deliver earlier writes
         let (watchers, connections) = (&Watchers::default(), count.min(CONNECTIONS_MAX));
         let watches = (0..connections).map(|number| count / connections + u32::from(number < count % connections));
         let lines: Vec<(SocketAddr, u32)> = running.target.addresses.iter().copied().cycle().zip(watches).collect();
@@ -54,7 +54,7 @@ impl Watchers {
         std::thread::scope(|scope| {
             let shares = lines.chunks(lines.len().div_ceil(threads).max(1));
             let listeners: Vec<_> = shares.map(|lines| scope.spawn(move || listen(lines))).collect();
-            let done = match watchers.wait(&watchers.begun, count.into(), PATIENCE) {
+            let done = match watchers.wait(&watchers.begun, count.into(), START_TIMEOUT) {
                 true => work(watchers),
                 false => Err(io::Error::other(format!("not all of {count} watches started"))),
             };
@@ -72,17 +72,17 @@ impl Watchers {
     }
 
     /// Waits until `changes` changes have been received. Returns false on timeout or if a connection fails.
-    pub(crate) fn wait_for(&self, changes: u64, patience: Duration) -> bool {
-        self.wait(&self.changes, changes, patience)
+    pub(crate) fn wait_for(&self, changes: u64, timeout: Duration) -> bool {
+        self.wait(&self.changes, changes, timeout)
     }
 
-    fn wait(&self, count: &AtomicU64, wanted: u64, patience: Duration) -> bool {
+    fn wait(&self, count: &AtomicU64, wanted: u64, timeout: Duration) -> bool {
         let since = Instant::now();
         while count.load(Ordering::Relaxed) < wanted {
-            if since.elapsed() > patience || self.stops.load(Ordering::Relaxed) {
+            if since.elapsed() > timeout || self.stops.load(Ordering::Relaxed) {
                 return false;
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         true
     }
@@ -96,8 +96,8 @@ impl Watchers {
             open.push(line);
         }
         while !self.stops.load(Ordering::Relaxed) {
-            let patience = if open.iter().any(|line| line.is_ready) { Duration::ZERO } else { POLL };
-            match poll.poll(&mut events, Some(patience)) {
+            let timeout = if open.iter().any(|line| line.is_ready) { Duration::ZERO } else { POLL_TIMEOUT };
+            match poll.poll(&mut events, Some(timeout)) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 polled => polled?,
             }
@@ -108,9 +108,9 @@ impl Watchers {
                 open[event.token().0].is_ready = true;
             }
             for line in open.iter_mut().filter(|line| line.is_ready) {
-                let heard = line.exchange()?;
-                self.begun.fetch_add(heard.begun, Ordering::Relaxed);
-                self.changes.fetch_add(heard.changes, Ordering::Relaxed);
+                let counts = line.exchange()?;
+                self.begun.fetch_add(counts.begun, Ordering::Relaxed);
+                self.changes.fetch_add(counts.changes, Ordering::Relaxed);
             }
         }
         Ok(())
@@ -138,15 +138,15 @@ impl<L: Listener> Line<L> {
     }
 
     /// Reads once, processes the complete frames, and writes any pending output.
-    fn exchange(&mut self) -> io::Result<Heard> {
+    fn exchange(&mut self) -> io::Result<WatchCounts> {
         if self.have == self.input.len() {
             self.input.resize(2 * self.have, 0); // a single frame exceeds the buffer
         }
         self.have += unless_blocked(self.stream.read(&mut self.input[self.have..]))?;
         self.is_ready = self.have == self.input.len();
-        let (mut at, mut heard) = (0, Heard::default());
+        let (mut at, mut counts) = (0, WatchCounts::default());
         loop {
-            match self.listener.take(&self.input[at..self.have], &mut self.out, &mut heard) {
+            match self.listener.take(&self.input[at..self.have], &mut self.out, &mut counts) {
                 Ok(0) => break,
                 Ok(taken) => at += taken,
                 Err(broken) => return Err(io::Error::other(broken.0)),
@@ -158,7 +158,7 @@ impl<L: Listener> Line<L> {
             let written = unless_blocked(self.stream.write(&self.out))?;
             self.out.drain(..written);
         }
-        Ok(heard)
+        Ok(counts)
     }
 }
 

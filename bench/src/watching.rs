@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{json, Value};
 
-use crate::args::{parse_duration, parse_rate, Width};
+use crate::args::{parse_duration, parse_rate, Concurrency};
 use crate::figure::Figure;
-use crate::limits::beside;
+use crate::limits::summary;
 use crate::load::Load;
 use crate::machine;
 use crate::peers::{Peer, Running};
@@ -26,7 +26,7 @@ pub(crate) struct Args {
     watchers: Vec<u32>,
     /// Connections that update keys, and requests in flight on each
     #[arg(long, default_value = "16x1", value_name = "CxD")]
-    load: Width,
+    load: Concurrency,
     /// Updates per second, sent without waiting for replies (open loop)
     #[arg(long, value_parser = parse_rate, value_name = "N")]
     rate: Option<f64>,
@@ -43,8 +43,8 @@ pub(crate) struct Args {
 
 /// The results of one run.
 #[derive(Clone, Copy, Debug)]
-struct Turn {
-    told: f64,
+struct RunResult {
+    delivered: f64,
     /// The percentage of all changes that had been delivered when the writes stopped.
     in_time_percent: f64,
     written: f64,
@@ -59,7 +59,7 @@ struct Turn {
 /// The runs of every store for one watcher count.
 struct Measured {
     watchers: u32,
-    peers: Vec<(Peer, Vec<Turn>)>,
+    peers: Vec<(Peer, Vec<RunResult>)>,
 }
 
 pub(crate) const EXAMPLES: &str = "\
@@ -84,11 +84,11 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
     running.iter().try_for_each(|running| running.fill(&load, timeout))?;
     let mut all = Vec::new();
     for watchers in &args.watchers {
-        let mut peers: Vec<(Peer, Vec<Turn>)> = args.peers.iter().map(|peer| (*peer, Vec::new())).collect();
-        for turn in 0..args.repeats as usize {
+        let mut peers: Vec<(Peer, Vec<RunResult>)> = args.peers.iter().map(|peer| (*peer, Vec::new())).collect();
+        for round in 0..args.repeats as usize {
             for place in 0..peers.len() {
-                let place = if turn % 2 == 0 { place } else { peers.len() - 1 - place };
-                eprintln!("{watchers} watchers: {}, {} of {}", peers[place].0.name(), turn + 1, args.repeats);
+                let place = if round % 2 == 0 { place } else { peers.len() - 1 - place };
+                eprintln!("{watchers} watchers: {}, {} of {}", peers[place].0.name(), round + 1, args.repeats);
                 peers[place].1.push(measure(&running[place], *watchers, &load, timeout)?);
             }
         }
@@ -105,15 +105,15 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
 }
 
 /// Measures one run: starts the watchers, writes keys, and waits up to `timeout` for the remaining changes.
-fn measure(running: &Running, count: u32, load: &Load, timeout: Duration) -> io::Result<Turn> {
+fn measure(running: &Running, count: u32, load: &Load, timeout: Duration) -> io::Result<RunResult> {
     Watchers::during(running, count, b"", |watchers| {
         let since = Instant::now();
         let run = running.measure(load, timeout)?;
         let (in_time, elapsed) = (watchers.changes() as f64, since.elapsed());
         let due = run.measured.completed() * u64::from(count);
         watchers.wait_for(due, timeout);
-        Ok(Turn {
-            told: in_time / elapsed.as_secs_f64(),
+        Ok(RunResult {
+            delivered: in_time / elapsed.as_secs_f64(),
             in_time_percent: if due == 0 { 100.0 } else { 100.0 * in_time / due as f64 },
             written: run.per_second(),
             p99_ms: run.measured.percentile_us(99.0) / 1e3,
@@ -126,19 +126,20 @@ fn measure(running: &Running, count: u32, load: &Load, timeout: Duration) -> io:
 
 impl Measured {
     /// Summarises a metric over one store's runs.
-    fn figure(turns: &[Turn], of: impl Fn(&Turn) -> f64) -> Figure {
-        Figure::of(turns.iter().map(of))
+    fn figure(rounds: &[RunResult], of: impl Fn(&RunResult) -> f64) -> Figure {
+        Figure::of(rounds.iter().map(of))
     }
 
     /// Computes the first store's delivery rate divided by that of `other`, for each round. Returns `None` without watchers.
-    fn ratio(&self, other: &[Turn]) -> Option<Figure> {
+    fn ratio(&self, other: &[RunResult]) -> Option<Figure> {
         let ours = &self.peers[0].1;
-        (self.watchers > 0).then(|| Figure::of(ours.iter().zip(other).map(|(a, b)| a.told / b.told.max(1e-9))))
+        (self.watchers > 0)
+            .then(|| Figure::of(ours.iter().zip(other).map(|(a, b)| a.delivered / b.delivered.max(1e-9))))
     }
 }
 
 fn as_text(all: &[Measured], versions: &[String], args: &Args) -> String {
-    let Width { connections, depth } = args.load;
+    let Concurrency { connections, depth } = args.load;
     let load = args
         .rate
         .map_or(format!("{connections} x {depth} updates in flight"), |rate| format!("{rate} updates per second"));
@@ -148,21 +149,21 @@ fn as_text(all: &[Measured], versions: &[String], args: &Args) -> String {
         "watchers", "", "delivered/s", "in time %", "written/s", "p99 ms", "failed"
     );
     for measured in all {
-        for (peer, turns) in &measured.peers {
-            let median = |of: fn(&Turn) -> f64| Measured::figure(turns, of).median;
+        for (peer, rounds) in &measured.peers {
+            let median = |of: fn(&RunResult) -> f64| Measured::figure(rounds, of).median;
             text += &format!(
                 "{:>9}  {:<8} {:>12.0} {:>10.0} {:>10.0} {:>10.1} {:>8}\n",
                 measured.watchers,
                 peer.name(),
-                median(|turn| turn.told),
-                median(|turn| turn.in_time_percent),
-                median(|turn| turn.written),
-                median(|turn| turn.p99_ms),
-                turns.iter().map(|turn| turn.failed).sum::<u64>()
+                median(|round| round.delivered),
+                median(|round| round.in_time_percent),
+                median(|round| round.written),
+                median(|round| round.p99_ms),
+                rounds.iter().map(|round| round.failed).sum::<u64>()
             );
         }
-        for (peer, turns) in measured.peers.iter().skip(1) {
-            if let Some(ratio) = measured.ratio(turns) {
+        for (peer, rounds) in measured.peers.iter().skip(1) {
+            if let Some(ratio) = measured.ratio(rounds) {
                 let first = measured.peers[0].0.name();
                 text += &format!("{:>9}  delivered by {first} / {}: {}\n", "", peer.name(), ratio.short(1));
             }
@@ -174,26 +175,26 @@ fn as_text(all: &[Measured], versions: &[String], args: &Args) -> String {
 fn as_json(all: &[Measured], versions: &[String]) -> Value {
     let figure = |figure: Figure| json!({ "median": figure.median, "min": figure.min, "max": figure.max });
     let measured = all.iter().map(|measured| {
-        let peers = measured.peers.iter().zip(versions).map(|((peer, turns), version)| {
+        let peers = measured.peers.iter().zip(versions).map(|((peer, rounds), version)| {
             json!({
                 "peer": peer.name(),
                 "version": version,
-                "told_per_second": figure(Measured::figure(turns, |turn| turn.told)),
-                "in_time_percent": figure(Measured::figure(turns, |turn| turn.in_time_percent)),
-                "told": turns.iter().map(|turn| turn.changes).sum::<u64>(),
-                "written": turns.iter().map(|turn| turn.writes).sum::<u64>(),
-                "failed": turns.iter().map(|turn| turn.failed).sum::<u64>(),
-                "written_per_second": figure(Measured::figure(turns, |turn| turn.written)),
-                "p99_ms": figure(Measured::figure(turns, |turn| turn.p99_ms)),
+                "told_per_second": figure(Measured::figure(rounds, |round| round.delivered)),
+                "in_time_percent": figure(Measured::figure(rounds, |round| round.in_time_percent)),
+                "told": rounds.iter().map(|round| round.changes).sum::<u64>(),
+                "written": rounds.iter().map(|round| round.writes).sum::<u64>(),
+                "failed": rounds.iter().map(|round| round.failed).sum::<u64>(),
+                "written_per_second": figure(Measured::figure(rounds, |round| round.written)),
+                "p99_ms": figure(Measured::figure(rounds, |round| round.p99_ms)),
             })
         });
-        let ratios = measured.peers.iter().skip(1).filter_map(|(peer, turns)| {
-            let ratio = figure(measured.ratio(turns)?);
+        let ratios = measured.peers.iter().skip(1).filter_map(|(peer, rounds)| {
+            let ratio = figure(measured.ratio(rounds)?);
             Some(json!({ "of": measured.peers[0].0.name(), "over": peer.name(), "told": ratio }))
         });
         let (peers, ratios) = (peers.collect::<Vec<_>>(), ratios.collect::<Vec<_>>());
         json!({ "watchers": measured.watchers, "peers": peers, "ratios": ratios })
     });
-    let (machine, limits) = (machine::description(Path::new(".")), beside::as_json(Path::new(".")));
+    let (machine, limits) = (machine::description(Path::new(".")), summary::as_json(Path::new(".")));
     json!({ "ok": true, "machine": machine, "limits": limits, "measured": measured.collect::<Vec<_>>() })
 }

@@ -124,7 +124,7 @@ impl FromStr for ValueBytes {
 
 /// A generated request, before its key and value are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ask {
+pub(crate) struct RequestSpec {
     pub(crate) kind: Kind,
     /// The key's number.
     pub(crate) key: u64,
@@ -195,7 +195,7 @@ impl Generator {
     }
 
     /// Returns the next request, or `None` if the generator is exhausted.
-    pub(crate) fn next(&mut self) -> Option<Ask> {
+    pub(crate) fn next(&mut self) -> Option<RequestSpec> {
         let (kind, key) = match &mut self.source {
             Source::Cycle { stops, .. } if stops.load(Ordering::Relaxed) => return None,
             Source::Cycle { keys, next, .. } => {
@@ -217,7 +217,7 @@ impl Generator {
         let ValueBytes { min, max } = self.value_bytes;
         let value_bytes = min + self.random.below(u64::from(max - min) + 1) as u32;
         let keys = if kind == Kind::Scan { 1 + self.random.below(SCAN_KEYS_MAX) as u32 } else { 0 };
-        Some(Ask { kind, key, value_bytes, keys })
+        Some(RequestSpec { kind, key, value_bytes, keys })
     }
 }
 
@@ -262,11 +262,11 @@ mod tests {
     }
 
     #[test]
-    fn a_mix_asks_for_each_kind_as_often_as_it_says() {
+    fn a_mix_generates_each_kind_in_proportion() {
         let fresh = Fresh::Counted(Arc::new(AtomicU64::new(100)));
         let sizes = ValueBytes { min: 10, max: 20 };
         let mut generator = Generator::mix(Mix::reads(0.9), Distribution::uniform(100), fresh, sizes, 3);
-        let asks: Vec<Ask> = (0..10_000).filter_map(|_| generator.next()).collect();
+        let asks: Vec<RequestSpec> = (0..10_000).filter_map(|_| generator.next()).collect();
         let reads = asks.iter().filter(|ask| ask.kind == Kind::Read).count();
         assert!((8_800..9_200).contains(&reads), "{reads}");
         let sizes: BTreeSet<u32> = asks.iter().map(|ask| ask.value_bytes).collect();

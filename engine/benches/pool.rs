@@ -22,7 +22,7 @@ use rustix::time::{clock_gettime, ClockId};
 const BLOCKS: usize = 4_000_000;
 const BATCH: usize = 64;
 /// The maximum number of batches in flight.
-const TRAVELLING: usize = 64;
+const IN_FLIGHT: usize = 64;
 const ROUNDS: usize = 5;
 const SIZES: [usize; 8] = [40, 48, 104, 296, 40, 104, 552, 1064];
 
@@ -103,9 +103,9 @@ fn main() {
 
 /// Runs one round, and returns the CPU time per block in tenths of a nanosecond.
 fn round(mut takes: impl Memory, mut gives: impl Memory) -> u64 {
-    let (full, filled) = mpsc::sync_channel::<Batch>(TRAVELLING);
-    let (empty, emptied) = mpsc::sync_channel::<Batch>(TRAVELLING + 2);
-    (0..TRAVELLING).for_each(|_| empty.send(Batch(Vec::with_capacity(BATCH))).expect("it has room"));
+    let (full, filled) = mpsc::sync_channel::<Batch>(IN_FLIGHT);
+    let (empty, emptied) = mpsc::sync_channel::<Batch>(IN_FLIGHT + 2);
+    (0..IN_FLIGHT).for_each(|_| empty.send(Batch(Vec::with_capacity(BATCH))).expect("it has room"));
     let before = processor_time();
     let freeing = thread::spawn(move || {
         for mut batch in filled {

@@ -6,13 +6,13 @@
 //!   reserve-snapshots   blocks for the next snapshot, without which the log can never be compacted
 //! ```
 //!
-//! When the disk is full, writes draw on these reserves ([`Disk::drawing_on`]). The reserves are refilled once there is free space again.
+//! When the disk is full, writes draw on these reserves ([`Disk::with_reserve`]). The reserves are refilled once there is free space again.
 #![forbid(unsafe_code)]
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use protocol::message::Room;
+use protocol::message::Capacity;
 
 use crate::disk::{self, Disk, FreeSpace, Reserve};
 use crate::limits;
@@ -24,9 +24,9 @@ pub struct Space {
     dir: PathBuf,
     log: Reserve,
     snapshots: Reserve,
-    room: Room,
+    capacity: Capacity,
     /// The error that prevented the reserves from being allocated, although there is free space.
-    trouble: Option<io::Error>,
+    reserve_error: Option<io::Error>,
 }
 
 /// The sizes from which the space needed for snapshots is estimated.
@@ -44,9 +44,9 @@ pub struct Demand {
 
 /// The result of a free space check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct SpaceReport {
     /// The kinds of write that the node can still accept.
-    pub room: Room,
+    pub capacity: Capacity,
     /// Free bytes, available to any process.
     pub free: u64,
     /// Bytes in reserve.
@@ -57,7 +57,7 @@ pub struct Found {
     pub snapshots_need: u64,
 }
 
-impl Found {
+impl SpaceReport {
     /// The bytes, free or in reserve, at which a node that is short of space accepts all writes again.
     pub fn enough(&self) -> u64 {
         let log = self.log_needs + self.log_needs / 8;
@@ -74,19 +74,19 @@ impl Space {
             dir: dir.to_owned(),
             log: reserve("reserve-log")?,
             snapshots: reserve("reserve-snapshots")?,
-            room: Room::Enough,
-            trouble: None,
+            capacity: Capacity::Enough,
+            reserve_error: None,
         })
     }
 
     /// The disk for the log and the meta files.
     pub fn for_log(&self) -> Disk {
-        self.disk.drawing_on(&self.log)
+        self.disk.with_reserve(&self.log)
     }
 
     /// The disk for snapshots.
     pub fn for_snapshots(&self) -> Disk {
-        self.disk.drawing_on(&self.snapshots)
+        self.disk.with_reserve(&self.snapshots)
     }
 
     /// The bytes available to a snapshot: the free space plus the snapshot reserve.
@@ -95,18 +95,18 @@ impl Space {
     }
 
     /// Checks the free space and resizes the reserves to match `demand`, as far as possible. Call this a few times per second.
-    pub fn look(&mut self, demand: &Demand) -> io::Result<Found> {
+    pub fn check(&mut self, demand: &Demand) -> io::Result<SpaceReport> {
         let found = self.free()?;
         let log_needs = limits::LOG_RESERVE_BYTES.min(found.total / limits::LOG_RESERVE_SHARE);
         let snapshots_need = demand.snapshots_need();
         let mut free = found.bytes;
-        self.trouble = None;
+        self.reserve_error = None;
         // The log reserve comes first. The snapshot reserve grows only while some space stays free for other files.
         for (reserve, wanted, left) in [(&self.log, log_needs, 0), (&self.snapshots, snapshots_need, log_needs)] {
             match adjust(reserve, wanted, free, left) {
                 Ok(left) => free = left,
                 // The file system, a system call filter or a file size limit refused the allocation. Rely on the free space alone.
-                Err(error) => self.trouble = Some(error),
+                Err(error) => self.reserve_error = Some(error),
             }
         }
         if found.files < limits::FILES_KEPT {
@@ -115,17 +115,21 @@ impl Space {
         let log = free.saturating_add(self.log.bytes());
         let all = log.saturating_add(self.snapshots.bytes());
         let lacks_snapshot = demand.is_snapshot_near && {
-            let margin = if self.room == Room::Enough { 0 } else { log_needs / 4 };
+            let margin = if self.capacity == Capacity::Enough { 0 } else { log_needs / 4 };
             all < log_needs.saturating_add(snapshots_need).saturating_add(margin)
         };
-        self.room = room(self.room, log, log_needs).max(if lacks_snapshot { Room::NoGrowth } else { Room::Enough });
+        self.capacity = capacity(self.capacity, log, log_needs).max(if lacks_snapshot {
+            Capacity::NoGrowth
+        } else {
+            Capacity::Enough
+        });
         let reserved = self.log.bytes() + self.snapshots.bytes();
-        Ok(Found { room: self.room, free, reserved, log_needs, snapshots_need })
+        Ok(SpaceReport { capacity: self.capacity, free, reserved, log_needs, snapshots_need })
     }
 
     /// The error, other than a full disk, that prevented the last check from resizing the reserves.
-    pub fn trouble(&self) -> Option<&io::Error> {
-        self.trouble.as_ref()
+    pub fn reserve_error(&self) -> Option<&io::Error> {
+        self.reserve_error.as_ref()
     }
 
     fn free(&self) -> io::Result<FreeSpace> {
@@ -164,12 +168,12 @@ fn adjust(reserve: &Reserve, wanted: u64, free: u64, left: u64) -> io::Result<u6
 
 /// The capacity of a log that has `bytes` available and needs `needs`. The capacity rises again only at a quarter above the threshold, so
 /// that it does not flap.
-fn room(before: Room, bytes: u64, needs: u64) -> Room {
+fn capacity(before: Capacity, bytes: u64, needs: u64) -> Capacity {
     let at = |bytes: u64| match bytes {
-        _ if bytes < needs / 4 => Room::None,
-        _ if bytes < needs / 2 => Room::Removals,
-        _ if bytes < needs + needs / 8 => Room::NoGrowth,
-        _ => Room::Enough,
+        _ if bytes < needs / 4 => Capacity::None,
+        _ if bytes < needs / 2 => Capacity::Removals,
+        _ if bytes < needs + needs / 8 => Capacity::NoGrowth,
+        _ => Capacity::Enough,
     };
     at(bytes).max(before.min(at(bytes / 5 * 4)))
 }
@@ -199,8 +203,8 @@ mod tests {
             Rig { disk, space: Space::open(&files, Path::new(DIR)).expect("an empty directory"), other }
         }
 
-        fn look(&mut self, demand: &Demand) -> Found {
-            self.space.look(demand).expect("a good disk")
+        fn check(&mut self, demand: &Demand) -> SpaceReport {
+            self.space.check(demand).expect("a good disk")
         }
 
         /// Resizes the other process's file so that `free` bytes remain free.
@@ -218,81 +222,84 @@ mod tests {
     }
 
     #[test]
-    fn c41_a_full_disk_is_seen_before_the_reserve_is_drawn_on() {
+    fn a_full_disk_is_seen_before_the_reserve_is_drawn_on_c41() {
         let mut rig = Rig::new(80 * MIB);
-        let found = rig.look(&Demand::default());
-        assert_eq!((found.room, found.reserved, found.free), (Room::Enough, 10 * MIB, 70 * MIB));
+        let found = rig.check(&Demand::default());
+        assert_eq!((found.capacity, found.reserved, found.free), (Capacity::Enough, 10 * MIB, 70 * MIB));
         rig.leave(MIB);
-        let found = rig.look(&Demand::default());
-        assert_eq!((found.room, found.reserved), (Room::NoGrowth, 10 * MIB));
+        let found = rig.check(&Demand::default());
+        assert_eq!((found.capacity, found.reserved), (Capacity::NoGrowth, 10 * MIB));
     }
 
     #[test]
-    fn c41_what_is_said_to_be_enough_is_enough() {
+    fn the_reported_space_requirement_is_sufficient_c41() {
         for demand in [Demand::default(), with_state(5 * MIB, 0)] {
-            for (less, room) in [(MIB / 2, Room::NoGrowth), (0, Room::Enough)] {
+            for (less, capacity) in [(MIB / 2, Capacity::NoGrowth), (0, Capacity::Enough)] {
                 let mut rig = Rig::new(80 * MIB);
-                rig.look(&demand);
+                rig.check(&demand);
                 rig.leave(0);
-                let found = rig.look(&demand);
-                assert_eq!(found.room, Room::NoGrowth);
+                let found = rig.check(&demand);
+                assert_eq!(found.capacity, Capacity::NoGrowth);
                 rig.leave(found.enough() - found.reserved - less);
-                assert_eq!(rig.look(&demand).room, room, "{less} bytes less than enough for {demand:?}");
+                assert_eq!(rig.check(&demand).capacity, capacity, "{less} bytes less than enough for {demand:?}");
             }
         }
     }
 
     #[test]
-    fn c41_what_is_free_has_to_do_where_nothing_can_be_reserved() {
+    fn free_space_is_used_when_nothing_can_be_reserved_c41() {
         let mut rig = Rig::new(80 * MIB);
         rig.disk.fail_write(1);
-        let found = rig.look(&Demand::default());
-        assert_eq!((found.room, found.reserved, rig.space.trouble().is_some()), (Room::Enough, 0, true));
-        let found = rig.look(&Demand::default());
-        assert_eq!((found.room, found.reserved, rig.space.trouble().is_none()), (Room::Enough, 10 * MIB, true));
+        let found = rig.check(&Demand::default());
+        assert_eq!((found.capacity, found.reserved, rig.space.reserve_error().is_some()), (Capacity::Enough, 0, true));
+        let found = rig.check(&Demand::default());
+        assert_eq!(
+            (found.capacity, found.reserved, rig.space.reserve_error().is_none()),
+            (Capacity::Enough, 10 * MIB, true)
+        );
     }
 
     #[test]
-    fn c41_what_the_log_has_used_up_says_what_is_still_taken_and_space_mends_it() {
+    fn capacity_falls_with_the_log_reserve_and_returns_with_free_space_c41() {
         let mut rig = Rig::new(80 * MIB);
-        rig.look(&Demand::default());
+        rig.check(&Demand::default());
         rig.leave(0);
         let file = rig.space.for_log().create(Path::new("/data/log")).expect("a name");
-        let mut seen = vec![Room::Enough];
+        let mut seen = vec![Capacity::Enough];
         for piece in 0..10 {
             file.write_at(piece * MIB, &vec![1; MIB as usize]).expect("out of the reserve");
-            let room = rig.look(&Demand::default()).room;
-            if seen.last() != Some(&room) {
-                seen.push(room);
+            let capacity = rig.check(&Demand::default()).capacity;
+            if seen.last() != Some(&capacity) {
+                seen.push(capacity);
             }
         }
-        assert_eq!(seen, [Room::Enough, Room::NoGrowth, Room::Removals, Room::None]);
+        assert_eq!(seen, [Capacity::Enough, Capacity::NoGrowth, Capacity::Removals, Capacity::None]);
         assert!(file.write_at(10 * MIB, &[1]).is_err(), "nothing is left");
         rig.leave(10 * MIB);
-        assert_eq!(rig.look(&Demand::default()).room, Room::NoGrowth, "a little is not enough");
+        assert_eq!(rig.check(&Demand::default()).capacity, Capacity::NoGrowth, "a little is not enough");
         rig.leave(10 * MIB);
-        let found = rig.look(&Demand::default());
-        assert_eq!((found.room, found.reserved), (Room::Enough, found.log_needs));
+        let found = rig.check(&Demand::default());
+        assert_eq!((found.capacity, found.reserved), (Capacity::Enough, found.log_needs));
     }
 
     #[test]
-    fn c41_the_next_snapshot_has_room_whatever_others_write() {
+    fn the_next_snapshot_fits_when_other_processes_fill_the_disk_c41() {
         let mut rig = Rig::new(64 * MIB);
         let demand = with_state(10 * MIB, 20 * MIB);
-        let found = rig.look(&demand);
-        assert_eq!((found.room, found.reserved), (Room::Enough, 18 * MIB));
+        let found = rig.check(&demand);
+        assert_eq!((found.capacity, found.reserved), (Capacity::Enough, 18 * MIB));
         rig.leave(0);
-        assert_eq!(rig.look(&demand).room, Room::NoGrowth);
+        assert_eq!(rig.check(&demand).capacity, Capacity::NoGrowth);
         let taking = rig.space.for_snapshots().create(Path::new("/data/snapshot")).expect("a name");
         taking.write_at(0, &vec![1; 10 * MIB as usize]).expect("out of its reserve");
-        let found = rig.look(&Demand { unfinished: 10 * MIB, ..demand });
-        assert_eq!((found.room, found.reserved), (Room::NoGrowth, 8 * MIB), "the log keeps its own");
+        let found = rig.check(&Demand { unfinished: 10 * MIB, ..demand });
+        assert_eq!((found.capacity, found.reserved), (Capacity::NoGrowth, 8 * MIB), "the log keeps its own");
     }
 
     #[test]
-    fn c41_a_state_of_which_three_snapshots_do_not_fit_grows_no_more() {
+    fn the_state_stops_growing_when_three_snapshots_do_not_fit_c41() {
         let mut rig = Rig::new(64 * MIB);
-        let mut grows = |demand| rig.look(&demand).room == Room::Enough;
+        let mut grows = |demand| rig.check(&demand).capacity == Capacity::Enough;
         let nearly = with_state(55 * MIB / 3, 0);
         assert!(grows(nearly));
         assert!(!grows(with_state(19 * MIB, 0)));

@@ -4,7 +4,7 @@
 
 use crate::command::{Command, Operation, Operations};
 use crate::program::{Instruction, Instructions, Op};
-use crate::transaction::{Action, Condition, Conditions, Fact, Lasts, Step, Steps};
+use crate::transaction::{Action, CompareTarget, Condition, Conditions, Step, Steps, Ttl};
 
 /// One use of one key by a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub struct Access<'a> {
     /// The value that the command writes or compares with. It is empty if the command has none for this key.
     pub value: &'a [u8],
     /// The time to live that a step of a transaction gives the key.
-    pub ttl: Lasts,
+    pub ttl: Ttl,
     /// Consecutive accesses with the same group are executed together or not at all. Each branch of a transaction is a group.
     pub group: u32,
 }
@@ -131,7 +131,7 @@ impl<'a> Iterator for Accesses<'a> {
 impl<'a> Access<'a> {
     #[inline]
     fn new(key: &'a [u8], kind: AccessKind, value: &'a [u8]) -> Self {
-        Self { key, kind, value, ttl: Lasts::AsBefore, group: 0 }
+        Self { key, kind, value, ttl: Ttl::AsBefore, group: 0 }
     }
 
     #[inline]
@@ -146,7 +146,11 @@ impl<'a> Access<'a> {
     }
 
     fn of_condition(condition: Condition<'a>) -> Self {
-        Self::new(condition.key, AccessKind::Compare, if let Fact::Value(value) = condition.fact { value } else { &[] })
+        Self::new(
+            condition.key,
+            AccessKind::Compare,
+            if let CompareTarget::Value(value) = condition.fact { value } else { &[] },
+        )
     }
 
     fn of_step(step: Step<'a>, group: u32) -> Self {

@@ -312,12 +312,12 @@ impl<'a> Batch<'a> {
 impl BatchBuilder {
     /// Appends an operation. Returns `false` and changes nothing if the batch already has [`BATCH_OPERATIONS_MAX`] operations.
     pub fn push(&mut self, operation: Operation<'_>) -> bool {
-        let has_room = (self.count as usize) < BATCH_OPERATIONS_MAX;
-        if has_room {
+        let has_capacity = (self.count as usize) < BATCH_OPERATIONS_MAX;
+        if has_capacity {
             operation.encode(&mut self.encoded);
             self.count += 1;
         }
-        has_room
+        has_capacity
     }
 
     /// Returns the batch, or `None` if it is empty.

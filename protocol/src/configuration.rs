@@ -1,6 +1,6 @@
 //! Cluster membership, as stored in the body of a configuration entry.
 
-use crate::format::{Format, Member};
+use crate::format::{ClusterIdentity, Member};
 use crate::ids::{Incarnation, NodeId};
 
 /// The feature level that membership changes need.
@@ -42,7 +42,7 @@ pub struct RemovedDisk {
 
 impl Configuration {
     /// Returns the configuration of a cluster whose members have never changed.
-    pub fn of(format: &Format) -> Self {
+    pub fn of(format: &ClusterIdentity) -> Self {
         Self { voters: format.members.clone(), ..Self::default() }
     }
 

@@ -32,7 +32,7 @@ pub struct Member {
 
 /// The identity of a cluster: its id and its initial members, which are the configuration at index 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Format {
+pub struct ClusterIdentity {
     /// The cluster's random id.
     pub cluster: ClusterId,
     /// The initial members, sorted by id.

@@ -24,7 +24,7 @@ pub struct Write {
 
 /// The result of a forwarded write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ForwardResult {
     /// Executed, with one result that holds no value.
     One(StepResult<'static>),
     /// Executed, with these encoded [`Results`](crate::transaction::Results).

@@ -1,8 +1,8 @@
 //! Peer messages: the Raft messages and other messages between nodes.
 
 use crate::entry::{Chain, Entry, EntryId};
-use crate::format::Format;
-use crate::forward::{Verdict, Write};
+use crate::format::ClusterIdentity;
+use crate::forward::{ForwardResult, Write};
 use crate::ids::{ClusterId, Incarnation, Index, NodeId, Round, Term};
 use crate::kind::Kind;
 
@@ -83,7 +83,7 @@ pub enum Message {
     /// Transfers leadership: the receiver has the leader's whole log and should start an election now. Nodes at feature level 0 ignore this message.
     TimeoutNow,
     /// Sends the cluster identity to an uninitialised node that is one of the initial members. Not part of Raft.
-    Format(Format),
+    Format(ClusterIdentity),
     /// Asks the receiver to record changes, so that the sender's watches can resume there. Not part of Raft.
     Watched,
     /// Forwards a client's write to the leader of the envelope's term. Not part of Raft.
@@ -98,7 +98,7 @@ pub enum Message {
         /// The write's number.
         number: u64,
         /// The result of the write.
-        verdict: Verdict,
+        verdict: ForwardResult,
     },
 }
 
@@ -149,7 +149,7 @@ pub struct AppendReply {
     pub reject: Option<RejectHint>,
     /// The index that `digest` refers to, or 0 if there is no digest.
     pub digest_index: Index,
-    /// The follower's digest of its state at `digest_index`. If that index is 0, this field holds the follower's [`Room`] instead.
+    /// The follower's digest of its state at `digest_index`. If that index is 0, this field holds the follower's [`Capacity`] instead.
     pub digest: u64,
     /// How long the last synced append waited in the write-ahead log's queue, in microseconds.
     pub queue_us: u32,
@@ -161,7 +161,7 @@ pub struct AppendReply {
 /// [`AppendReply::digest`] when `digest_index` is 0, where older versions ignore it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-pub enum Room {
+pub enum Capacity {
     /// All writes.
     #[default]
     Enough = 0,
@@ -174,13 +174,13 @@ pub enum Room {
 }
 
 impl AppendReply {
-    /// Returns the follower's capacity. An unknown level counts as [`Room::None`].
-    pub fn room(&self) -> Room {
+    /// Returns the follower's capacity. An unknown level counts as [`Capacity::None`].
+    pub fn capacity(&self) -> Capacity {
         match (self.digest_index, self.digest) {
-            (Index(0), 1) => Room::NoGrowth,
-            (Index(0), 2) => Room::Removals,
-            (Index(0), 3..) => Room::None,
-            _ => Room::Enough,
+            (Index(0), 1) => Capacity::NoGrowth,
+            (Index(0), 2) => Capacity::Removals,
+            (Index(0), 3..) => Capacity::None,
+            _ => Capacity::Enough,
         }
     }
 }

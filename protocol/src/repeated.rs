@@ -14,7 +14,7 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 /// The polynomial 1.
 const ONE: u32 = 1 << 31;
 const CHECKSUM_AT: usize = 4;
-const BEHIND_ID: usize = HEADER_BYTES + 8;
+const AFTER_ID: usize = HEADER_BYTES + 8;
 
 /// An encoded frame of events that is sent to any number of watches.
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ impl RepeatedEvents {
     pub fn set(&mut self, revision: Index, part: Part, count: usize, encoded: &[u8]) {
         self.frame.clear();
         Events::encode_changes(RequestId(0), revision, part, count, encoded, &mut self.frame);
-        self.shift = power_of_x(8 * (self.frame.len() - BEHIND_ID));
+        self.shift = power_of_x(8 * (self.frame.len() - AFTER_ID));
     }
 
     /// Appends a copy of the frame with the given request id. Panics if no frame is set.
@@ -50,7 +50,7 @@ impl RepeatedEvents {
         let remainder = !crc32c::crc32c_append(!0, &id);
         let checksum = LittleEndian::read_u32(&self.frame[CHECKSUM_AT..]) ^ multiply(remainder, self.shift);
         out.extend_from_slice(&self.frame);
-        out[start + HEADER_BYTES..start + BEHIND_ID].copy_from_slice(&id);
+        out[start + HEADER_BYTES..start + AFTER_ID].copy_from_slice(&id);
         LittleEndian::write_u32(&mut out[start + CHECKSUM_AT..], checksum);
     }
 }

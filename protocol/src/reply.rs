@@ -4,7 +4,7 @@ use crate::entry::EntryId;
 use crate::ids::{ClusterId, Index, NodeId, RequestId, SessionId, Term};
 use crate::members::Members;
 use crate::request::ViewId;
-use crate::transaction::{Decided, Ends};
+use crate::transaction::{Expiry, TransactionResult};
 use crate::users::UserList;
 
 /// The status of a request. The numbers follow HTTP.
@@ -174,7 +174,7 @@ pub struct Reply<'a> {
     pub leader: Option<LeaderHint<'a>>,
     /// The data returned by the request.
     pub body: ReplyBody<'a>,
-    /// The encoded [receipt](crate::receipt) of an explained request, or the expiries of a page ([`KeyEnd::of_page`]). Usually empty.
+    /// The encoded [receipt](crate::receipt) of an explained request, or the expiries of a page ([`KeyExpiry::of_page`]). Usually empty.
     pub trailer: &'a [u8],
 }
 
@@ -205,9 +205,9 @@ pub enum ReplyBody<'a> {
     /// The cluster's members.
     Members(Box<Members>),
     /// The result of a transaction.
-    Decided(Decided<'a>),
+    Decided(TransactionResult<'a>),
     /// The expiry of a key.
-    KeyEnd(KeyEnd),
+    KeyEnd(KeyExpiry),
     /// A page of the list of leases.
     Leases(Vec<OpenLease>),
     /// Users and their permissions.
@@ -229,9 +229,9 @@ pub struct OpenLease {
 
 /// The expiry of a key and its remaining time to live.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyEnd {
+pub struct KeyExpiry {
     /// When the key expires.
-    pub ends: Ends,
+    pub ends: Expiry,
     /// The approximate remaining time in milliseconds. The value is 0 if the key is about to be removed or has no expiry time.
     pub left_ms: u64,
 }

@@ -61,7 +61,7 @@ pub enum Request<'a> {
         /// Key.
         key: &'a [u8],
     },
-    /// Reads the expiry of a key. The reply contains a [`crate::reply::KeyEnd`].
+    /// Reads the expiry of a key. The reply contains a [`crate::reply::KeyExpiry`].
     GetEnd {
         /// Key.
         key: &'a [u8],
@@ -69,7 +69,7 @@ pub enum Request<'a> {
     /// Reads one page of keys in bytewise order.
     Scan(Scan<'a>),
     /// Like [`Request::Scan`], but the reply's trailer also lists the keys that expire or belong to a lease
-    /// ([`crate::reply::KeyEnd::of_page`]). Older servers, below feature level 5, refuse this request as unsupported.
+    /// ([`crate::reply::KeyExpiry::of_page`]). Older servers, below feature level 5, refuse this request as unsupported.
     ScanWithExpiry(Scan<'a>),
     /// Watches a range of keys. The server sends [`crate::watch::Events`] until the connection closes or an ordinary reply
     /// terminates the watch.

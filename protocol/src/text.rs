@@ -67,7 +67,9 @@ impl fmt::Display for Reason {
             Self::OwnerEnded => "the key's lease has expired or does not exist",
             Self::OwnsTooMany => "the lease already owns the maximum number of keys",
             Self::ShortLog => "the node's log lacks entries that the node has acknowledged",
-            Self::ResultsTooLarge => "the transaction's results, or the values whose TTL it changes, exceed the size limit of a reply",
+            Self::ResultsTooLarge => {
+                "the transaction's results, or the values whose TTL it changes, exceed the size limit of a reply"
+            }
             Self::Denied => "the user lacks the permission",
             Self::LoginFailed => "the user name or the password is wrong",
             Self::LastAdministrator => "no administrator would be left who can log in",

@@ -13,7 +13,7 @@ pub const RESULTS_BYTES_MAX: usize = 1024 * 1024 + 64 * 1024;
 /// The expiry of a stored key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum Ends {
+pub enum Expiry {
     /// The key does not expire.
     #[default]
     Never,
@@ -26,7 +26,7 @@ pub enum Ends {
 /// The time to live that a write gives its key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum Lasts {
+pub enum Ttl {
     /// An existing key keeps its expiry, and a new key does not expire.
     #[default]
     AsBefore,
@@ -44,7 +44,7 @@ pub struct Condition<'a> {
     /// The key to test.
     pub key: &'a [u8],
     /// The property to compare and the value to compare it with.
-    pub fact: Fact<'a>,
+    pub fact: CompareTarget<'a>,
     /// The comparison, with the key's actual property on the left-hand side.
     pub is: Comparison,
 }
@@ -52,7 +52,7 @@ pub struct Condition<'a> {
 /// A property of a key and the value to compare it with. For a missing key, all numbers are 0 and the value is unequal to every value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Fact<'a> {
+pub enum CompareTarget<'a> {
     /// The revision of the last write to the key.
     Revision(Index),
     /// The revision at which the key was created.
@@ -85,7 +85,7 @@ pub struct Step<'a> {
     /// The action to perform.
     pub action: Action<'a>,
     /// The key's time to live, if the step writes a value.
-    pub lasts: Lasts,
+    pub lasts: Ttl,
     /// Whether the transaction continues if this step is refused, as when removing a missing key or creating an existing one. If
     /// `true`, the refusal becomes the step's result. If `false`, the whole transaction fails and changes nothing.
     pub may_be_refused: bool,
@@ -151,7 +151,7 @@ pub struct Steps<'a> {
 
 /// The result of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Decided<'a> {
+pub struct TransactionResult<'a> {
     /// Whether all conditions were met. If so, the first list of steps was executed, otherwise the second.
     pub held: bool,
     /// The result of each step, or `None` if this reply answers a retry and the session no longer stores the results.
@@ -186,7 +186,7 @@ pub enum StepResult<'a> {
         /// The key's value and revisions.
         versioned: Versioned<'a>,
         /// When the key expires.
-        ends: Ends,
+        ends: Expiry,
     },
     /// The key does not exist. This is the result of a read or of a refused removal.
     Missing,
@@ -203,17 +203,17 @@ pub enum StepResult<'a> {
 impl<'a> Condition<'a> {
     /// The key must exist.
     pub fn exists(key: &'a [u8]) -> Self {
-        Self { key, fact: Fact::Version(0), is: Comparison::Greater }
+        Self { key, fact: CompareTarget::Version(0), is: Comparison::Greater }
     }
 
     /// The key must not exist.
     pub fn missing(key: &'a [u8]) -> Self {
-        Self { key, fact: Fact::Version(0), is: Comparison::Equal }
+        Self { key, fact: CompareTarget::Version(0), is: Comparison::Equal }
     }
 
     /// The key must still have the revision at which it was read.
     pub fn unchanged(key: &'a [u8], revision: Index) -> Self {
-        Self { key, fact: Fact::Revision(revision), is: Comparison::Equal }
+        Self { key, fact: CompareTarget::Revision(revision), is: Comparison::Equal }
     }
 }
 
@@ -232,16 +232,16 @@ impl Comparison {
 impl<'a> Step<'a> {
     /// Creates a step that changes a key and keeps its expiry. If the step is refused, the transaction fails.
     pub fn change(operation: Operation<'a>) -> Self {
-        Self { action: Action::Change(operation), lasts: Lasts::AsBefore, may_be_refused: false }
+        Self { action: Action::Change(operation), lasts: Ttl::AsBefore, may_be_refused: false }
     }
 
     /// Creates a step that reads a key.
     pub fn get(key: &'a [u8]) -> Self {
-        Self { action: Action::Get { key }, lasts: Lasts::AsBefore, may_be_refused: false }
+        Self { action: Action::Get { key }, lasts: Ttl::AsBefore, may_be_refused: false }
     }
 
     /// Sets the time to live of the key that this step writes.
-    pub fn lasting(self, lasts: Lasts) -> Self {
+    pub fn with_ttl(self, lasts: Ttl) -> Self {
         Self { lasts, ..self }
     }
 
@@ -254,10 +254,10 @@ impl<'a> Step<'a> {
     pub fn is_sound(&self) -> bool {
         let leaves_a_key = !matches!(self.action, Action::Get { .. } | Action::Change(Operation::Remove { .. }));
         match self.lasts {
-            Lasts::AsBefore => true,
-            Lasts::Forever => leaves_a_key,
-            Lasts::For(ms) => leaves_a_key && ms > 0,
-            Lasts::With(session) => leaves_a_key && session.0 > 0,
+            Ttl::AsBefore => true,
+            Ttl::Forever => leaves_a_key,
+            Ttl::For(ms) => leaves_a_key && ms > 0,
+            Ttl::With(session) => leaves_a_key && session.0 > 0,
         }
     }
 
@@ -305,18 +305,18 @@ impl<'a> Transaction<'a> {
 impl TransactionBuilder {
     /// Adds a condition. Returns `false` and changes nothing if there are already [`STEPS_MAX`] conditions.
     pub fn condition(&mut self, condition: Condition<'_>) -> bool {
-        let has_room = usize::from(self.counts.conditions) < STEPS_MAX;
-        if has_room {
+        let has_capacity = usize::from(self.counts.conditions) < STEPS_MAX;
+        if has_capacity {
             condition.encode(&mut self.conditions);
             self.counts.conditions += 1;
         }
-        has_room
+        has_capacity
     }
 
     /// Adds a step that runs if all conditions are met. Returns `false` and changes nothing if there are already [`STEPS_MAX`]
     /// steps or the step is invalid ([`Step::is_sound`]).
     pub fn then(&mut self, step: Step<'_>) -> bool {
-        let fits = self.has_room() && step.is_sound();
+        let fits = self.has_capacity() && step.is_sound();
         if fits {
             step.encode(&mut self.then);
             self.counts.then += 1;
@@ -326,7 +326,7 @@ impl TransactionBuilder {
 
     /// Adds a step that runs if any condition is not met. Returns `false` in the same cases as [`TransactionBuilder::then`].
     pub fn otherwise(&mut self, step: Step<'_>) -> bool {
-        let fits = self.has_room() && step.is_sound();
+        let fits = self.has_capacity() && step.is_sound();
         if fits {
             step.encode(&mut self.otherwise);
             self.counts.otherwise += 1;
@@ -348,7 +348,7 @@ impl TransactionBuilder {
         }
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         usize::from(self.counts.then) + usize::from(self.counts.otherwise) < STEPS_MAX
     }
 }

@@ -6,7 +6,7 @@ use notation::{Notation as _, Peers, Size};
 use serde_json::{json, Map, Value};
 
 use super::logging::LogSinks;
-use super::source::{ServeArgs, Typed};
+use super::source::{MergedSettings, ServeArgs};
 use super::template::{descriptions, template, toml_value};
 use super::{check, preflight, ConfigError};
 use crate::logging::Output;
@@ -57,25 +57,25 @@ pub fn run(
         ConfigCommand::Template => Ok(template().trim_end().to_owned()),
         ConfigCommand::Check { memory, mut args } => {
             args.note_variables(matches, empty);
-            let mut config = check(&Typed::read(*args)?)?;
+            let mut config = check(&MergedSettings::read(*args)?)?;
             preflight::check_ports(&config)?;
             config.warnings.extend(preflight::unreadable_key(&config));
             Ok(if as_json {
-                verdict_as_json(&config).to_string()
+                summary_as_json(&config).to_string()
             } else {
-                verdict(&config) + &if memory { worst_cases(&config) } else { String::new() }
+                summary(&config) + &if memory { worst_cases(&config) } else { String::new() }
             })
         }
         ConfigCommand::Show { origin, mut args } => {
             args.note_variables(matches, empty);
-            let typed = Typed::read(*args)?;
+            let typed = MergedSettings::read(*args)?;
             let effective = effective(&typed, &check(&typed)?);
             Ok(if as_json { show_as_json(&effective).to_string() } else { show(&effective, origin) })
         }
     }
 }
 
-fn verdict(config: &Config) -> String {
+fn summary(config: &Config) -> String {
     let admin = config.listen_admin.as_ref().map_or_else(|| "nowhere".to_owned(), |admin| admin.at.to_string());
     let warnings = config.warnings.iter().map(|warning| format!("warning: {warning}\n"));
     let place = if config.join.is_empty() {
@@ -83,7 +83,7 @@ fn verdict(config: &Config) -> String {
     } else {
         ", which joins a cluster".to_owned()
     };
-    let verdict = format!(
+    let summary = format!(
         "all is well: node {}{place}\n  clients  {}\n  peers    {}\n  admin    {admin}\n  data     {}",
         config.id,
         config.listen_client,
@@ -107,7 +107,7 @@ fn verdict(config: &Config) -> String {
     let tls = config.tls.as_ref().map(|tls| {
         format!("\n  tls      {}, valid until {}", config.tls_mode().show(), tls.credentials.material.validity.end())
     });
-    warnings.chain([verdict]).chain(probes).chain(tls).chain([state, memory]).collect()
+    warnings.chain([summary]).chain(probes).chain(tls).chain([state, memory]).collect()
 }
 
 fn worst_cases(config: &Config) -> String {
@@ -117,7 +117,7 @@ fn worst_cases(config: &Config) -> String {
     format!("\nworst-case memory use, excluding the state: {sum:.1} MiB{}", lines.collect::<String>())
 }
 
-fn verdict_as_json(config: &Config) -> Value {
+fn summary_as_json(config: &Config) -> Value {
     let holders = memory(config);
     let by_holder = holders.iter().map(|Holder { what, bytes }| json!({ "what": what, "bytes": bytes }));
     json!({
@@ -125,7 +125,7 @@ fn verdict_as_json(config: &Config) -> Value {
         "id": config.id.0,
         "warnings": config.warnings,
         "tls": config.tls_mode().show(),
-        "tls_expiry": config.tls.as_ref().map(|tls| tls.credentials.material.validity.ends),
+        "tls_expiry": config.tls.as_ref().map(|tls| tls.credentials.material.validity.not_after),
         "state_bytes_max": config.state_bytes_max,
         "memory_bytes_max": holders.iter().map(|holder| holder.bytes).sum::<u64>(),
         "memory_bytes_max_by_holder": by_holder.collect::<Vec<_>>(),
@@ -140,12 +140,12 @@ fn memory(config: &Config) -> Vec<Holder> {
         credits: config.credits,
         pool_bytes: config.pool_bytes as u64,
         has_tls: config.tls.is_some(),
-        has_redis: config.redis.is_on(),
+        front_end: config.redis.memory(),
     };
     limits::memory::holders(&shape, &config.budgets)
 }
 
-fn effective(typed: &Typed, config: &Config) -> Vec<Effective> {
+fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effective> {
     let own = config.members.iter().find(|member| member.id == config.id).expect("a configuration names its own node");
     let typed_values = typed.settings.shown();
     let one = |(description, (key, typed_value)): (super::template::Description, (String, Option<String>))| {

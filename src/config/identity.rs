@@ -8,7 +8,7 @@ use notation::{quoted, Notation as _, Peers};
 use protocol::format::Member;
 use protocol::NodeId;
 
-use super::source::{ServeArgs, Typed};
+use super::source::{MergedSettings, ServeArgs};
 use super::value::reader;
 use super::{absent, machine, members, paths, ConfigError, Settings};
 
@@ -59,7 +59,7 @@ pub struct Identity {
 pub fn identity(args: IdentityArgs, has_diverged: fn(&Path) -> bool) -> Result<Identity, ConfigError> {
     let IdentityArgs { data, id, peers, config, variables, empty } = args;
     let settings = Settings { data, id, peers, ..Settings::default() };
-    let typed = Typed::read(ServeArgs::new(config, settings, variables, empty))?;
+    let typed = MergedSettings::read(ServeArgs::new(config, settings, variables, empty))?;
     let identity = Identity::of(&typed, &mut Vec::new())?;
     // A diverged node stays in its cluster. Any other restore creates a new cluster.
     if typed.settings.join.is_some() && !has_diverged(&identity.data) {
@@ -74,7 +74,8 @@ pub fn identity(args: IdentityArgs, has_diverged: fn(&Path) -> bool) -> Result<I
 
 /// Returns the client addresses in a node's configuration file. The node's own address comes first, if the file identifies the node.
 pub fn endpoints(file: &Path) -> Result<Vec<String>, ConfigError> {
-    let typed = Typed::read(ServeArgs::new(Some(file.to_owned()), Settings::default(), Vec::new(), Vec::new()))?;
+    let typed =
+        MergedSettings::read(ServeArgs::new(Some(file.to_owned()), Settings::default(), Vec::new(), Vec::new()))?;
     let members = match (Identity::of(&typed, &mut Vec::new()), &typed.settings.peers) {
         (Ok(Identity { id, mut members, .. }), _) => {
             members.sort_by_key(|member| member.id != id);
@@ -111,7 +112,7 @@ impl Identity {
     }
 
     /// Determines the identity from the settings. Valid but unwise settings add to `warnings`.
-    pub(super) fn of(typed: &Typed, warnings: &mut Vec<String>) -> Result<Identity, ConfigError> {
+    pub(super) fn of(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<Identity, ConfigError> {
         let settings = &typed.settings;
         let id = NodeId(match (settings.id, &settings.peers) {
             (Some(id), _) => id,

@@ -9,15 +9,15 @@ use notation::{plain, Millis};
 use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
 
-use super::machine::{is_local, look_up, way_to, Way};
-use super::source::Typed;
+use super::machine::{find_route, is_local, look_up, Route};
+use super::source::MergedSettings;
 use super::{bounded, refuse, tls, ConfigError, Listen, Settings};
 use crate::net::listen::{joined, ListenAt};
 use crate::net::port::Port;
 use crate::server::{AdminListen, RedisConfig};
 
 /// The listen addresses of a node.
-pub(super) struct Places {
+pub(super) struct ListenAddresses {
     pub(super) client: ListenAt,
     pub(super) peer: ListenAt,
     pub(super) admin: Option<AdminListen>,
@@ -25,28 +25,28 @@ pub(super) struct Places {
 }
 
 /// Determines the listen addresses of node `id` in `members`.
-pub(super) fn places(
-    typed: &Typed,
+pub(super) fn listen_addresses(
+    typed: &MergedSettings,
     id: NodeId,
     members: &[Member],
     warnings: &mut Vec<String>,
-) -> Result<Places, ConfigError> {
+) -> Result<ListenAddresses, ConfigError> {
     let settings = &typed.settings;
     let own = members.iter().find(|member| member.id == id).expect("the members were checked");
     let others: Vec<&str> =
         members.iter().filter(|member| member.id != id).map(|member| member.peer_address.as_str()).collect();
     let mut listed = |kind, key: &str, given: &Option<String>, listed: &str| match given {
-        Some(text) => place(typed, kind, key, text, &others, warnings),
-        None => place(typed, kind, origin_of(settings, key), listed, &others, warnings),
+        Some(text) => resolve(typed, kind, key, text, &others, warnings),
+        None => resolve(typed, kind, origin_of(settings, key), listed, &others, warnings),
     };
     let client = listed(Port::Clients, "listen-client", &settings.listen_client, &own.client_address)?;
     let peer = listed(Port::Peers, "listen-peer", &settings.listen_peer, &own.peer_address)?;
     let admin = admin(typed, &client, members, warnings)?;
     let probes = match &settings.listen_probes {
-        Some(Listen::At(text)) => Some(place(typed, Port::Probes, "listen-probes", text, &[], warnings)?),
+        Some(Listen::At(text)) => Some(resolve(typed, Port::Probes, "listen-probes", text, &[], warnings)?),
         Some(Listen::Off) | None => None,
     };
-    Ok(Places { client, peer, admin, probes })
+    Ok(ListenAddresses { client, peer, admin, probes })
 }
 
 /// Returns the setting that supplies the listen address when `key` (`listen-client` or `listen-peer`) is not set.
@@ -63,8 +63,8 @@ fn origin_of<'a>(settings: &Settings, key: &'a str) -> &'a str {
 }
 
 /// Resolves the listen address `text` on this machine. `others` holds the peer addresses of the other members.
-fn place(
-    typed: &Typed,
+fn resolve(
+    typed: &MergedSettings,
     kind: Port,
     key: &str,
     text: &str,
@@ -84,7 +84,7 @@ fn place(
         // Debian maps the machine's own name to a loopback address in /etc/hosts, which other machines cannot reach.
         Some(hidden) if is_name => {
             let hidden = format!("{host} is {hidden} on this machine, which other members cannot reach");
-            match reachable(others.iter().map(|other| way_to(other))) {
+            match reachable(others.iter().map(|other| find_route(other))) {
                 Reachable::Enough => {}
                 Reachable::From(ips) => {
                     let outside: Vec<SocketAddr> = ips.iter().map(|ip| (*ip, port).into()).collect();
@@ -100,8 +100,9 @@ fn place(
             }
         }
         Some(_) if key == "peers" && are_elsewhere(others) => {
-            warning =
-                Some(format!("{setting}: this node's address is {host}, which for the other members means their own machine"));
+            warning = Some(format!(
+                "{setting}: this node's address is {host}, which for the other members means their own machine"
+            ));
         }
         _ => {}
     }
@@ -146,16 +147,16 @@ enum Reachable {
     Unknown(String),
 }
 
-fn reachable(ways: impl Iterator<Item = Way>) -> Reachable {
+fn reachable(routes: impl Iterator<Item = Route>) -> Reachable {
     let mut ips: Vec<IpAddr> = Vec::new();
     let mut unknown = None;
     let mut is_one_here = false;
-    for way in ways {
-        match way {
-            Way::Here => is_one_here = true,
-            Way::From(ip) if ips.contains(&ip) => {}
-            Way::From(ip) => ips.push(ip),
-            Way::None(why) => unknown = Some(why),
+    for route in routes {
+        match route {
+            Route::Here => is_one_here = true,
+            Route::From(ip) if ips.contains(&ip) => {}
+            Route::From(ip) => ips.push(ip),
+            Route::None(why) => unknown = Some(why),
         }
     }
     match unknown {
@@ -167,7 +168,7 @@ fn reachable(ways: impl Iterator<Item = Way>) -> Reachable {
 
 /// Returns the configured admin address. The default is loopback at the client port plus two, unless a member uses that port.
 fn admin(
-    typed: &Typed,
+    typed: &MergedSettings,
     client: &ListenAt,
     members: &[Member],
     warnings: &mut Vec<String>,
@@ -175,7 +176,7 @@ fn admin(
     match &typed.settings.listen_admin {
         Some(Listen::Off) => return Ok(None),
         Some(Listen::At(text)) => {
-            let at = place(typed, Port::Admin, "listen-admin", text, &[], warnings)?;
+            let at = resolve(typed, Port::Admin, "listen-admin", text, &[], warnings)?;
             return Ok(Some(AdminListen { at, is_asked_for: true }));
         }
         None => {}
@@ -194,13 +195,13 @@ fn admin(
 }
 
 /// Returns the Redis settings. The Redis ports are off by default.
-pub(super) fn redis(typed: &Typed, warnings: &mut Vec<String>) -> Result<RedisConfig, ConfigError> {
+pub(super) fn redis(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<RedisConfig, ConfigError> {
     let settings = &typed.settings;
     let mut at = |port, key, given: &Option<Listen>| match given {
-        Some(Listen::At(text)) => place(typed, port, key, text, &[], warnings).map(Some),
+        Some(Listen::At(text)) => resolve(typed, port, key, text, &[], warnings).map(Some),
         Some(Listen::Off) | None => Ok(None),
     };
-    let wait = settings.redis_leader_wait.unwrap_or(Millis(limits::redis::LEADER_WAIT_MS));
+    let wait = settings.redis_leader_wait.unwrap_or(Millis(front::redis::limits::LEADER_WAIT_MS));
     Ok(RedisConfig {
         listen: [
             at(Port::Redis, "listen-redis", &settings.listen_redis)?,
@@ -212,7 +213,7 @@ pub(super) fn redis(typed: &Typed, warnings: &mut Vec<String>) -> Result<RedisCo
 }
 
 /// Returns the sole member of a cluster configured without `--peers`.
-pub(super) fn alone(id: NodeId, typed: &Typed, warnings: &mut Vec<String>) -> Result<Member, ConfigError> {
+pub(super) fn alone(id: NodeId, typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<Member, ConfigError> {
     let Settings { advertise_client, advertise_peer, listen_client, listen_peer, .. } = &typed.settings;
     let port = limits::BASE_PORT + 10 * u16::try_from(id.0.min(5_000)).expect("at most 5000");
     let mut address = |kind: &str, advertise: &Option<String>, listen: &Option<String>, port: u16| {
@@ -240,7 +241,7 @@ pub(super) fn alone(id: NodeId, typed: &Typed, warnings: &mut Vec<String>) -> Re
 }
 
 /// Validates an address that is advertised to clients or peers.
-fn advertised(typed: &Typed, key: &str, text: &str) -> Result<String, ConfigError> {
+fn advertised(typed: &MergedSettings, key: &str, text: &str) -> Result<String, ConfigError> {
     let (name, text) = (typed.name(key), plain(text));
     client::check_address(&text).map_err(|why| ConfigError::Refused(format!("{name}: {why}")))?;
     if Address::parse(&text).is_ok_and(|address| address.is_unspecified()) {
@@ -258,16 +259,16 @@ mod tests {
     #[test]
     fn a_node_on_loopback_is_reachable_if_the_others_are_on_its_machine() {
         let [one, two]: [IpAddr; 2] = [[10, 0, 0, 1].into(), [10, 0, 1, 1].into()];
-        let unknown = || Way::None("kv-2:7401 has no address".to_owned());
-        for (ways, reached) in [
+        let unknown = || Route::None("kv-2:7401 has no address".to_owned());
+        for (routes, reached) in [
             (vec![], Reachable::Enough),
-            (vec![Way::Here, Way::Here], Reachable::Enough),
-            (vec![Way::Here, unknown()], Reachable::Enough),
-            (vec![Way::From(one), Way::From(one)], Reachable::From(vec![one])),
-            (vec![Way::From(one), unknown(), Way::From(two)], Reachable::From(vec![one, two])),
+            (vec![Route::Here, Route::Here], Reachable::Enough),
+            (vec![Route::Here, unknown()], Reachable::Enough),
+            (vec![Route::From(one), Route::From(one)], Reachable::From(vec![one])),
+            (vec![Route::From(one), unknown(), Route::From(two)], Reachable::From(vec![one, two])),
             (vec![unknown(), unknown()], Reachable::Unknown("kv-2:7401 has no address".to_owned())),
         ] {
-            assert_eq!(reachable(ways.clone().into_iter()), reached, "{ways:?}");
+            assert_eq!(reachable(routes.clone().into_iter()), reached, "{routes:?}");
         }
     }
 }

@@ -6,10 +6,10 @@ use std::str::FromStr;
 
 use engine::limits;
 use log::LevelFilter;
-use notation::{plain, unquoted, Misread, Notation, Size};
+use notation::{plain, unquoted, Notation, ParseError, Size};
 use protocol::NodeId;
 
-use super::source::Typed;
+use super::source::MergedSettings;
 use super::{paths, refuse, ConfigError};
 use crate::logging::{parse_level, FilterError, Form, Options, Output, PatternError, Rotation, Sink};
 
@@ -19,7 +19,7 @@ use crate::logging::{parse_level, FilterError, Form, Options, Output, PatternErr
 pub struct LogSinks(pub Vec<Sink>);
 
 /// Applies defaults and validates the logging settings.
-pub(super) fn options(typed: &Typed, id: NodeId, warnings: &mut Vec<String>) -> Result<Options, ConfigError> {
+pub(super) fn options(typed: &MergedSettings, id: NodeId, warnings: &mut Vec<String>) -> Result<Options, ConfigError> {
     let settings = &typed.settings;
     let wrong = |key: &str, error: &dyn fmt::Display| ConfigError::Refused(format!("{}: {error}", typed.name(key)));
     let mut options = Options { synchronous: settings.log_sync == Some(true), ..Options::default() };
@@ -39,7 +39,9 @@ pub(super) fn options(typed: &Typed, id: NodeId, warnings: &mut Vec<String>) -> 
     options.sinks = match (&settings.log_file, &settings.log_sinks) {
         (Some(_), Some(_)) => {
             let (file, sinks) = (typed.name("log-file"), typed.name("log-sinks"));
-            return refuse(format!("{file} is shorthand for a single sink; list the file in {sinks} instead, as file=PATH"));
+            return refuse(format!(
+                "{file} is shorthand for a single sink; list the file in {sinks} instead, as file=PATH"
+            ));
         }
         (Some(path), None) => vec![Sink::file(path.clone())],
         (None, Some(LogSinks(sinks))) => sinks.clone(),
@@ -107,7 +109,8 @@ fn option(sink: &mut Sink, word: &str) -> Result<(), String> {
         ("gzip", "", Output::File { compress, .. }) => *compress = true,
         ("keep", number, Output::File { keep, .. }) => {
             let most = limits::LOG_FILES_KEPT_MAX;
-            *keep = number.parse().map_err(|_| format!("keep={number}: the number of files must be from 0 to {most}"))?;
+            *keep =
+                number.parse().map_err(|_| format!("keep={number}: the number of files must be from 0 to {most}"))?;
         }
         ("rotate", "hour", Output::File { rotation, .. }) => *rotation = Rotation::Hour,
         ("rotate", "day", Output::File { rotation, .. }) => *rotation = Rotation::Day,
@@ -123,8 +126,8 @@ fn option(sink: &mut Sink, word: &str) -> Result<(), String> {
 
 fn size_of(text: &str) -> Result<u64, String> {
     let Size(bytes) = Size::read(text).map_err(|misread| match misread {
-        Misread::Shape(words) => format!("{words}, or hour, or day"),
-        Misread::Range => rotation_bounds(),
+        ParseError::Shape(words) => format!("{words}, or hour, or day"),
+        ParseError::Range => rotation_bounds(),
     })?;
     Ok(bytes)
 }
@@ -137,8 +140,8 @@ fn rotation_bounds() -> String {
 impl Notation for LogSinks {
     const IS_LIST: bool = true;
 
-    fn read(text: &str) -> Result<Self, Misread> {
-        text.parse().map_err(Misread::Shape)
+    fn read(text: &str) -> Result<Self, ParseError> {
+        text.parse().map_err(ParseError::Shape)
     }
 
     fn show(&self) -> String {
@@ -190,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_said_is_info_on_the_console() {
+    fn the_default_is_info_on_the_console() {
         assert_eq!(given(""), Ok(Options::default()));
     }
 
@@ -212,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_sink_is_refused() {
+    fn invalid_sinks_are_refused() {
         for text in [
             "",
             "json",

@@ -10,7 +10,7 @@ use super::{missing, ConfigError};
 
 /// How this machine reaches another member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Route {
     /// The member is on this machine.
     Here,
     /// The member is reached from this local address.
@@ -40,26 +40,26 @@ pub(super) fn look_up(address: &str) -> Result<Vec<SocketAddr>, String> {
 }
 
 /// Determines how this machine reaches `host:port`.
-pub(super) fn way_to(address: &str) -> Way {
+pub(super) fn find_route(address: &str) -> Route {
     let addresses = match look_up(address) {
         Ok(addresses) => addresses,
-        Err(why) => return Way::None(why),
+        Err(why) => return Route::None(why),
     };
     if addresses.iter().any(|address| is_local(*address)) {
-        return Way::Here;
+        return Route::Here;
     }
     let mut why = String::new();
     for address in addresses {
-        match route_to(address) {
-            Ok(from) => return Way::From(from),
+        match source_address(address) {
+            Ok(from) => return Route::From(from),
             Err(error) => why = format!("no route to {}: {error}", address.ip()),
         }
     }
-    Way::None(why)
+    Route::None(why)
 }
 
 /// Returns the source address for a connection to `to`. Connecting a datagram socket sends no packets.
-fn route_to(to: SocketAddr) -> io::Result<IpAddr> {
+fn source_address(to: SocketAddr) -> io::Result<IpAddr> {
     let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(to)?;
@@ -87,8 +87,7 @@ pub(super) fn own_id(members: &[Member]) -> Result<u32, ConfigError> {
         ([], None) => Err(missing("id", "this node's id; none of --peers has an address of this machine")),
         (several, _) => {
             let named: Vec<String> = several.iter().map(u32::to_string).collect();
-            let what =
-                format!("this node's id; nodes {} of --peers have addresses of this machine", named.join(", "));
+            let what = format!("this node's id; nodes {} of --peers have addresses of this machine", named.join(", "));
             Err(missing("id", &what))
         }
     }

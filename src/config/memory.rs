@@ -70,7 +70,7 @@ mod tests {
     const MACHINE: (&str, &str) = ("proc/meminfo", "MemTotal:       16384 kB\nMemFree:  1 kB\n");
 
     #[test]
-    fn the_machine_s_memory_counts_where_nothing_bounds_it() {
+    fn total_memory_applies_without_other_limits() {
         assert_eq!(system(&[]), None);
         assert_eq!(system(&[MACHINE]), Some(16 << 20));
         let unbounded = [MACHINE, ("proc/self/cgroup", "0::/a\n"), ("sys/fs/cgroup/a/memory.max", "max\n")];
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_bound_of_all_groups_above_counts() {
+    fn the_lowest_limit_of_all_ancestor_cgroups_applies() {
         let version_2 = [
             MACHINE,
             ("proc/self/cgroup", "0::/system.slice/raftkv.service\n"),

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use notation::intended_path;
 use protocol::NodeId;
 
-use super::source::{Origin, Typed};
+use super::source::{MergedSettings, Origin};
 use super::ConfigError;
 
 /// Expands the path in setting `key`: replaces `{id}` and `~`, and strips a trailing newline. If the path with only `{id}` replaced
 /// `is_in_use`, that path is kept with a warning, so that a node never loses its existing data.
 pub(super) fn path(
-    typed: &Typed,
+    typed: &MergedSettings,
     key: &str,
     typed_path: &Path,
     id: NodeId,

@@ -6,7 +6,7 @@ use notation::{Millis, Notation, Peers, Size};
 
 use super::logging::LogSinks;
 use super::tls::{ClientCerts, TlsVersion};
-use super::value::{read, reader, Addresses, ClusterLevel, Listen, Patience, Reads};
+use super::value::{read, reader, Addresses, ClusterLevel, Listen, OptionalTimeout, Reads};
 use crate::net::tls::Mode;
 
 /// Declares the settings and generates the methods that enumerate them.
@@ -75,8 +75,8 @@ settings! {
     #[arg(long, env = "RAFTKV_JOIN", value_parser = reader::<Addresses>("join"), value_name = "HOST:PORT,...")]
     join: Addresses,
     /// Replace a member automatically after it has run this long with a new data directory; `never`: only by `member replace` [default: 5m]
-    #[arg(long, env = "RAFTKV_REPLACE_LOST_DISK", value_parser = reader::<Patience>("replace-lost-disk"), value_name = "TIME")]
-    replace_lost_disk: Patience,
+    #[arg(long, env = "RAFTKV_REPLACE_LOST_DISK", value_parser = reader::<OptionalTimeout>("replace-lost-disk"), value_name = "TIME")]
+    replace_lost_disk: OptionalTimeout,
     /// `hold`: keep the data readable by the previous version, and refuse requests that need a newer format; `auto`: use the features that
     /// all members support [default: auto]
     #[arg(long, env = "RAFTKV_CLUSTER_LEVEL", value_parser = reader::<ClusterLevel>("cluster-level"), value_name = "MODE")]

@@ -77,7 +77,7 @@ pub enum Origin {
 
 /// The merged settings from all sources, with the origin of each.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Typed {
+pub(super) struct MergedSettings {
     pub(super) settings: Settings,
     origins: BTreeMap<String, Origin>,
     empty: Vec<String>,
@@ -85,9 +85,9 @@ pub(super) struct Typed {
     pub(super) warnings: Vec<String>,
 }
 
-impl Typed {
+impl MergedSettings {
     /// Merges the sources. Flags override variables, and variables override the file.
-    pub(super) fn read(args: ServeArgs) -> Result<Typed, ConfigError> {
+    pub(super) fn read(args: ServeArgs) -> Result<MergedSettings, ConfigError> {
         let mut typed = match &args.config {
             Some(path) => {
                 let is_variable = args.variables.iter().any(|key| key == CONFIG);
@@ -95,7 +95,7 @@ impl Typed {
                 let path = existing_or_intended(path, is_variable);
                 read_file(&path.map_err(|why| ConfigError::Refused(format!("{name}: {why}")))?)?
             }
-            None => Typed::default(),
+            None => MergedSettings::default(),
         };
         for (key, value) in args.settings.shown() {
             if value.is_some() {
@@ -155,7 +155,7 @@ pub(super) fn variable(key: &str) -> String {
     format!("RAFTKV_{}", key.to_uppercase().replace('-', "_"))
 }
 
-fn read_file(path: &Path) -> Result<Typed, ConfigError> {
+fn read_file(path: &Path) -> Result<MergedSettings, ConfigError> {
     let refused = |what: String| ConfigError::Refused(what);
     let bytes = std::fs::read(path)
         .map_err(|error| refused(format!("cannot read configuration file {}: {error}", path.display())))?;
@@ -164,7 +164,7 @@ fn read_file(path: &Path) -> Result<Typed, ConfigError> {
 }
 
 /// Parses a configuration file. An error names the file, the line and the cause.
-pub(super) fn parse(path: &Path, text: &str) -> Result<Typed, String> {
+pub(super) fn parse(path: &Path, text: &str) -> Result<MergedSettings, String> {
     let line = |offset: usize| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
     let at = |offset: usize| Origin::File { path: path.to_owned(), line: line(offset) };
     let table = DeTable::parse(text).map_err(|error| {
@@ -178,7 +178,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Typed, String> {
             hint(text.lines().nth(line(span.start) - 1).unwrap_or_default())
         )
     })?;
-    let mut typed = Typed::default();
+    let mut typed = MergedSettings::default();
     for (key, value) in table.get_ref() {
         let origin = at(key.span().start);
         let key = key.get_ref().as_ref();

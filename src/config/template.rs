@@ -123,7 +123,7 @@ fn example(description: &Description) -> &str {
         .expect("a setting without a default value has an example; add it to EXAMPLES")
 }
 
-/// Returns the table in docs/configuration.md.
+/// Returns the table in docs/reference/settings.md.
 #[cfg_attr(not(test), allow(dead_code, reason = "the page is checked in; a test keeps it equal to this"))]
 pub(super) fn markdown() -> String {
     let mut text = "| key | value | default | SIGHUP | description |\n|---|---|---|---|---|\n".to_owned();

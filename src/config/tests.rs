@@ -94,7 +94,7 @@ fn an_unknown_key_is_an_error_that_names_the_nearest() {
 }
 
 #[test]
-fn an_error_names_file_line_and_what_would_do() {
+fn an_error_names_the_file_the_line_and_the_valid_values() {
     let error = |text: &str| in_file(text).expect_err("refused");
     assert_eq!(error("id = 0\nheartbeat = \"fast\""), "f:2: heartbeat: `fast` is not a time; write 250ms, 2s or 5m");
     assert_eq!(error("credits = -1"), "f:1: credits: -1 is out of bounds; it must be from 16 to 1048576 requests");
@@ -166,7 +166,7 @@ fn the_template_is_valid_and_shows_the_defaults() {
 
 #[test]
 fn the_page_of_settings_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/settings.md");
     let page = std::fs::read_to_string(&path).expect("the page");
     let (begin, end) = ("<!-- settings -->\n", "<!-- end of settings -->");
     let (before, rest) = page.split_once(begin).expect("a mark");
@@ -193,7 +193,7 @@ fn the_same_file_serves_all_nodes() {
 }
 
 #[test]
-fn admin_is_two_above_the_clients_unless_that_is_somebody_elses() {
+fn the_admin_port_is_the_client_port_plus_two_unless_taken() {
     let admin = |flags: &[&str]| three(flags).expect("valid").listen_admin.map(|admin| admin.at.to_string());
     assert_eq!(admin(&[]).as_deref(), Some("127.0.0.1:7412"));
     assert_eq!(admin(&["--listen-admin", "off"]), None);
@@ -230,7 +230,7 @@ fn refusals_name_the_setting() {
 }
 
 #[test]
-fn other_than_loopback_is_allowed_when_asked_for() {
+fn insecure_allows_non_loopback_addresses() {
     let config = three(&["--listen-client", "0.0.0.0:7410", "--insecure"]).expect("allowed");
     assert_eq!(config.listen_client.to_string(), "0.0.0.0:7410");
     assert!(three(&["--listen-client", "0.0.0.0:7410", "--insecure=false"]).is_err());
@@ -320,11 +320,15 @@ fn a_wrong_address_is_refused_under_the_name_that_was_typed() {
     let open = format!("{node}insecure = true\nlisten-client = \"0.0.0.0:7400\"");
     let config = in_file(&open).expect("a node that is alone may listen everywhere");
     assert_eq!(config.members[0].client_address, "127.0.0.1:7400");
-    assert!(config.warnings[0].starts_with("listen-client (f:4) 0.0.0.0:7400 is not an address"), "{:?}", config.warnings);
+    assert!(
+        config.warnings[0].starts_with("listen-client (f:4) 0.0.0.0:7400 is not an address"),
+        "{:?}",
+        config.warnings
+    );
 }
 
 #[test]
-fn a_file_is_read_in_every_encoding_that_says_what_it_is() {
+fn a_file_is_read_as_utf8_or_by_its_byte_order_mark() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let file = directory.path().join("raftkv.toml");
     let load = |bytes: &[u8]| {
@@ -341,7 +345,7 @@ fn a_file_is_read_in_every_encoding_that_says_what_it_is() {
 }
 
 #[test]
-fn a_data_directory_is_what_was_meant_unless_the_literal_one_is_in_use() {
+fn a_data_path_is_normalised_unless_the_literal_path_is_in_use() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let kv = directory.path().join("kv");
     let kv = kv.to_str().expect("UTF-8");
@@ -372,10 +376,10 @@ fn a_node_waits_until_its_own_name_has_an_address() {
     unknown.listen_client.addresses = Err("kv-0:7400 has no address".to_owned());
     let mut loads =
         [Err(ConfigError::NotYet("which node?".to_owned())), Ok(unknown.clone()), Ok(unknown), Ok(known)].into_iter();
-    let (mut said, mut rests) = (Vec::new(), 0);
+    let (mut reported, mut rests) = (Vec::new(), 0);
     let config =
-        when_names_are_known(|| loads.next().expect("known now"), |why| said.push(why.to_owned()), || rests += 1);
-    assert_eq!(said, ["which node?", "kv-0:7400 has no address"]);
+        when_names_are_known(|| loads.next().expect("known now"), |why| reported.push(why.to_owned()), || rests += 1);
+    assert_eq!(reported, ["which node?", "kv-0:7400 has no address"]);
     assert_eq!(rests, 3);
     assert!(config.expect("known").warnings[0].contains("kv-0:7400 has no address"), "for the server log");
     let refused =

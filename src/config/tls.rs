@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::Address;
-use notation::{plain, truth, Misread, Notation};
+use notation::{plain, truth, Notation, ParseError};
 use protocol::format::Member;
 use protocol::NodeId;
 use rustls::pki_types::{DnsName, UnixTime};
 
-use super::source::Typed;
+use super::source::MergedSettings;
 use super::{absent, paths, ConfigError, Settings};
 use crate::net::port::Port;
 use crate::net::tls::{Contents, Credentials, FileError, Files, Mode, Policy};
@@ -52,7 +52,7 @@ pub(super) fn why_unguarded(settings: &Settings, port: Port) -> Option<&'static 
 
 /// Reads and validates the TLS files of node `id`. Returns `None` if TLS is off.
 pub(super) fn load(
-    typed: &Typed,
+    typed: &MergedSettings,
     id: NodeId,
     members: &[Member],
     warnings: &mut Vec<String>,
@@ -74,7 +74,9 @@ pub(super) fn load(
     warnings.extend(material.validity.warning(UnixTime::now().as_secs() as i64));
     let host = members.iter().find(|member| member.id == id).and_then(client_host);
     if let Some(host) = host.as_ref().filter(|host| !material.is_valid_for(host)) {
-        warnings.push(format!("the TLS certificate does not name {host}: clients that connect to this address will reject it"));
+        warnings.push(format!(
+            "the TLS certificate does not name {host}: clients that connect to this address will reject it"
+        ));
     }
     if files.key.metadata().is_ok_and(|key| key.permissions().mode() & 0o004 != 0) {
         warnings.push(format!(
@@ -86,7 +88,7 @@ pub(super) fn load(
     Ok(Some(TlsConfig { files, host, credentials: Arc::new(Credentials::new(policy, material)) }))
 }
 
-fn cluster_name(typed: &Typed) -> Result<DnsName<'static>, ConfigError> {
+fn cluster_name(typed: &MergedSettings) -> Result<DnsName<'static>, ConfigError> {
     let name = plain(typed.settings.tls_cluster_name.as_deref().unwrap_or("raftkv"));
     DnsName::try_from(name.to_string()).map_err(|_| {
         let setting = typed.name("tls-cluster-name");
@@ -94,7 +96,7 @@ fn cluster_name(typed: &Typed) -> Result<DnsName<'static>, ConfigError> {
     })
 }
 
-fn files(typed: &Typed, id: NodeId, warnings: &mut Vec<String>) -> Result<Files, ConfigError> {
+fn files(typed: &MergedSettings, id: NodeId, warnings: &mut Vec<String>) -> Result<Files, ConfigError> {
     let settings = &typed.settings;
     let mut path = |key, given: &Option<PathBuf>| {
         given.as_ref().map(|given| paths::path(typed, key, given, id, Path::exists, warnings)).transpose()
@@ -116,13 +118,15 @@ fn client_host(own: &Member) -> Option<String> {
 }
 
 impl Notation for Mode {
-    fn read(text: &str) -> Result<Self, Misread> {
+    fn read(text: &str) -> Result<Self, ParseError> {
         match (plain(text).to_ascii_lowercase().as_str(), truth(text)) {
             (_, Ok(false)) => Ok(Mode::Off),
             ("accept", _) => Ok(Mode::Accept),
             ("prefer", _) => Ok(Mode::Prefer),
             ("require" | "required", _) | (_, Ok(true)) => Ok(Mode::Require),
-            (other, _) => Err(Misread::Shape(format!("`{other}` is none of `off`, `accept`, `prefer` and `require`"))),
+            (other, _) => {
+                Err(ParseError::Shape(format!("`{other}` is none of `off`, `accept`, `prefer` and `require`")))
+            }
         }
     }
 
@@ -132,11 +136,11 @@ impl Notation for Mode {
 }
 
 impl Notation for ClientCerts {
-    fn read(text: &str) -> Result<Self, Misread> {
+    fn read(text: &str) -> Result<Self, ParseError> {
         match plain(text).to_ascii_lowercase().as_str() {
             "required" | "require" => Ok(ClientCerts::Required),
             "optional" => Ok(ClientCerts::Optional),
-            other => Err(Misread::Shape(format!("`{other}` is neither `required` nor `optional`"))),
+            other => Err(ParseError::Shape(format!("`{other}` is neither `required` nor `optional`"))),
         }
     }
 
@@ -146,11 +150,11 @@ impl Notation for ClientCerts {
 }
 
 impl Notation for TlsVersion {
-    fn read(text: &str) -> Result<Self, Misread> {
+    fn read(text: &str) -> Result<Self, ParseError> {
         match plain(text).to_ascii_lowercase().trim_start_matches("tls").trim_start_matches(['v', ' ']) {
             "1.2" => Ok(TlsVersion::V12),
             "1.3" => Ok(TlsVersion::V13),
-            _ => Err(Misread::Shape(format!("`{}` is neither `1.2` nor `1.3`", plain(text)))),
+            _ => Err(ParseError::Shape(format!("`{}` is neither `1.2` nor `1.3`", plain(text)))),
         }
     }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use clap::builder::TypedValueParser;
 use engine::limits::{self, SizeLimits};
-use notation::{items, plain, truth, variable_or_flag, Millis, Misread, Notation, Size};
+use notation::{items, plain, truth, variable_or_flag, Millis, Notation, ParseError, Size};
 
 use crate::server::ReadsBy;
 
@@ -31,13 +31,13 @@ enum Unit {
     Bytes,
     Millis,
     /// A count, printed with this suffix. The suffix is empty for plain numbers.
-    Things(&'static str),
+    Count(&'static str),
 }
 
 impl Bounds {
     /// Returns the bounds of the setting `key`, if it has any.
     pub(super) fn of(key: &str) -> Option<Bounds> {
-        let things = |min: u64, max: u64, name| Some(Bounds { min, max, unit: Unit::Things(name) });
+        let things = |min: u64, max: u64, name| Some(Bounds { min, max, unit: Unit::Count(name) });
         let bytes = |limits: SizeLimits| Some(Bounds { min: limits.min, max: limits.max, unit: Unit::Bytes });
         match key {
             "id" => things(0, limits::NODE_ID_MAX.into(), ""),
@@ -71,7 +71,7 @@ impl fmt::Display for Bounds {
         match unit {
             Unit::Bytes => write!(f, "from {} to {}", Size(min), Size(max)),
             Unit::Millis => write!(f, "from {} to {}", Millis(min), Millis(max)),
-            Unit::Things(name) => write!(f, "from {min} to {max}{name}"),
+            Unit::Count(name) => write!(f, "from {min} to {max}{name}"),
         }
     }
 }
@@ -79,9 +79,9 @@ impl fmt::Display for Bounds {
 /// Parses the value of the setting `key`. An error gives the cause and the valid values.
 pub(super) fn read<T: Notation>(key: &str, text: &str) -> Result<T, String> {
     T::read(text).map_err(|misread| match (misread, Bounds::of(key)) {
-        (Misread::Shape(words), _) => words,
-        (Misread::Range, Some(bounds)) => format!("{} is out of bounds; it must be {bounds}", text.trim()),
-        (Misread::Range, None) => format!("{} is out of range", text.trim()),
+        (ParseError::Shape(words), _) => words,
+        (ParseError::Range, Some(bounds)) => format!("{} is out of bounds; it must be {bounds}", text.trim()),
+        (ParseError::Range, None) => format!("{} is out of range", text.trim()),
     })
 }
 
@@ -98,7 +98,7 @@ pub struct Addresses(pub Vec<String>);
 
 /// A timeout that can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum OptionalTimeout {
     /// The timeout never expires.
     Never,
     /// The timeout expires after this time.
@@ -115,11 +115,11 @@ pub enum ClusterLevel {
 }
 
 impl Notation for ClusterLevel {
-    fn read(text: &str) -> Result<Self, Misread> {
+    fn read(text: &str) -> Result<Self, ParseError> {
         match plain(text).to_ascii_lowercase().as_str() {
             "auto" => Ok(ClusterLevel::Auto),
             "hold" => Ok(ClusterLevel::Hold),
-            other => Err(Misread::Shape(format!("`{other}` is neither `auto` nor `hold`"))),
+            other => Err(ParseError::Shape(format!("`{other}` is neither `auto` nor `hold`"))),
         }
     }
 
@@ -136,12 +136,12 @@ impl Notation for ClusterLevel {
 pub struct Reads(pub ReadsBy);
 
 impl Notation for Reads {
-    fn read(text: &str) -> Result<Self, Misread> {
+    fn read(text: &str) -> Result<Self, ParseError> {
         match plain(text).to_ascii_lowercase().as_str() {
             "auto" => Ok(Reads(ReadsBy::Auto)),
             "round" => Ok(Reads(ReadsBy::Round)),
             "lease" => Ok(Reads(ReadsBy::Lease)),
-            other => Err(Misread::Shape(format!("`{other}` is none of `auto`, `round` and `lease`"))),
+            other => Err(ParseError::Shape(format!("`{other}` is none of `auto`, `round` and `lease`"))),
         }
     }
 
@@ -157,13 +157,15 @@ impl Notation for Reads {
 impl Notation for Addresses {
     const IS_LIST: bool = true;
 
-    fn read(text: &str) -> Result<Self, Misread> {
+    fn read(text: &str) -> Result<Self, ParseError> {
         let text = plain(text);
         let addresses = items(&text);
         let wrong = addresses.iter().find_map(|address| client::check_address(address).err());
         match (wrong, addresses.is_empty()) {
-            (Some(why), _) => Err(Misread::Shape(why)),
-            (None, true) => Err(Misread::Shape("no address; write HOST:PORT,... for example 10.0.0.1:7401".to_owned())),
+            (Some(why), _) => Err(ParseError::Shape(why)),
+            (None, true) => {
+                Err(ParseError::Shape("no address; write HOST:PORT,... for example 10.0.0.1:7401".to_owned()))
+            }
             (None, false) => Ok(Addresses(addresses.into_iter().map(str::to_owned).collect())),
         }
     }
@@ -173,24 +175,24 @@ impl Notation for Addresses {
     }
 }
 
-impl Notation for Patience {
-    fn read(text: &str) -> Result<Self, Misread> {
+impl Notation for OptionalTimeout {
+    fn read(text: &str) -> Result<Self, ParseError> {
         match plain(text).to_ascii_lowercase().as_str() {
-            "never" | "off" => Ok(Patience::Never),
-            _ => Millis::read(text).map(Patience::For),
+            "never" | "off" => Ok(OptionalTimeout::Never),
+            _ => Millis::read(text).map(OptionalTimeout::For),
         }
     }
 
     fn show(&self) -> String {
         match self {
-            Patience::Never => "never".to_owned(),
-            Patience::For(time) => time.show(),
+            OptionalTimeout::Never => "never".to_owned(),
+            OptionalTimeout::For(time) => time.show(),
         }
     }
 }
 
 impl Notation for Listen {
-    fn read(text: &str) -> Result<Self, Misread> {
+    fn read(text: &str) -> Result<Self, ParseError> {
         Ok(if truth(text) == Ok(false) { Listen::Off } else { Listen::At(text.to_owned()) })
     }
 

@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 use flate2::write::GzEncoder;
 use flate2::Compression;
 
-use super::end::say;
+use super::fatal::write_stderr;
 use super::rotated::Rotated;
 use super::{BACKGROUND, COUNTERS};
 use crate::background::Task;
@@ -56,15 +56,15 @@ fn compress_all(rotated: &Rotated) {
         Ok(files) => files,
         Err(error) => return failed(Path::new("(list of files)"), &error),
     };
-    let failures = BACKGROUND.failures(Task::CompressTextLog);
+    let failures = BACKGROUND.failures(Task::CompressServerLog);
     for file in files.iter().filter(|file| !file.is_compressed) {
         match compress(&file.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => failed(&file.path, &error),
             _ => {} // a missing file has been pruned
         }
     }
-    if BACKGROUND.failures(Task::CompressTextLog) == failures {
-        BACKGROUND.succeeded(Task::CompressTextLog);
+    if BACKGROUND.failures(Task::CompressServerLog) == failures {
+        BACKGROUND.succeeded(Task::CompressServerLog);
     }
 }
 
@@ -103,6 +103,6 @@ fn with_ending(path: &Path, ending: &str) -> PathBuf {
 
 fn failed(path: &Path, error: &io::Error) {
     COUNTERS.failures.fetch_add(1, Ordering::Relaxed);
-    BACKGROUND.failed(Task::CompressTextLog, format_args!("{}: {error}", path.display()));
-    say(format_args!("log: cannot compress {}: {error}", path.display()));
+    BACKGROUND.failed(Task::CompressServerLog, format_args!("{}: {error}", path.display()));
+    write_stderr(format_args!("log: cannot compress {}: {error}", path.display()));
 }

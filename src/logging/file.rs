@@ -12,7 +12,7 @@ use std::time::UNIX_EPOCH;
 use engine::limits;
 
 use super::compress::Compressor;
-use super::end::say;
+use super::fatal::write_stderr;
 use super::options::Rotation;
 use super::rotated::Rotated;
 use super::sinks::lines;
@@ -32,7 +32,7 @@ pub(super) struct LogFile {
     /// Lines that are not written yet.
     buffer: Vec<u8>,
     /// The time of the last check of the path. `rotate_after` is the earliest time to retry a failed rotation.
-    looked: u64,
+    checked_at: u64,
     rotate_after: u64,
     /// The latest time supplied by the caller.
     now: u64,
@@ -57,7 +57,7 @@ struct Health {
     /// Lines lost since the last successful write.
     lost: u64,
     /// When a failure was last reported on standard error; `None` while writes succeed.
-    said: Option<u64>,
+    reported: Option<u64>,
     /// A pending message about this file, to be written to the log.
     notice: Option<String>,
 }
@@ -80,7 +80,7 @@ impl LogFile {
             rotation,
             open: Some(open),
             buffer: Vec::with_capacity(limits::LOG_WRITE_BYTES),
-            looked: now,
+            checked_at: now,
             rotate_after: 0,
             now,
             health: Health::default(),
@@ -116,7 +116,7 @@ impl LogFile {
             None => Err((0, io::Error::from(ErrorKind::NotFound))),
         };
         match written {
-            Ok(()) => self.is_well(),
+            Ok(()) => self.succeeded(),
             Err((written, error)) => {
                 let lost = lines(&buffer[written..]);
                 self.health.lost += lost;
@@ -134,10 +134,10 @@ impl LogFile {
         if let Some(compressor) = &mut self.compressor {
             compressor.tick();
         }
-        if now.abs_diff(self.looked) < limits::LOG_TICK_MS * NANOS_PER_MS {
+        if now.abs_diff(self.checked_at) < limits::LOG_TICK_MS * NANOS_PER_MS {
             return;
         }
-        self.looked = now;
+        self.checked_at = now;
         let named = std::fs::metadata(&self.path).map(|found| (found.dev(), found.ino())).ok();
         let is_there = self.open.as_ref().is_some_and(|open| Some(open.identity) == named);
         if !is_there {
@@ -205,26 +205,26 @@ impl LogFile {
     /// Records a failure. Reports it on standard error immediately, and then periodically while it persists.
     fn failed(&mut self, what: &str, error: &io::Error) {
         COUNTERS.failures.fetch_add(1, Ordering::Relaxed);
-        BACKGROUND.failed(Task::WriteTextLog, format_args!("{what} {}: {error}", self.path.display()));
+        BACKGROUND.failed(Task::WriteServerLog, format_args!("{what} {}: {error}", self.path.display()));
         let pause = limits::LOG_COMPLAINT_MS * NANOS_PER_MS;
-        if self.health.said.is_none_or(|said| self.now.saturating_sub(said) >= pause) {
-            self.health.said = Some(self.now);
+        if self.health.reported.is_none_or(|reported| self.now.saturating_sub(reported) >= pause) {
+            self.health.reported = Some(self.now);
             let lost = self.health.lost;
-            say(format_args!("log: {what} {}: {error} ({lost} lines lost so far)", self.path.display()));
+            write_stderr(format_args!("log: {what} {}: {error} ({lost} lines lost so far)", self.path.display()));
         }
     }
 
-    fn is_well(&mut self) {
-        if self.health.said.is_some() {
-            BACKGROUND.succeeded(Task::WriteTextLog);
+    fn succeeded(&mut self) {
+        if self.health.reported.is_some() {
+            BACKGROUND.succeeded(Task::WriteServerLog);
         }
         if self.health.lost > 0 {
             let lost = std::mem::take(&mut self.health.lost);
             let notice = format!("{} can be written again: {lost} lines were lost", self.path.display());
-            say(format_args!("log: {notice}"));
+            write_stderr(format_args!("log: {notice}"));
             self.health.notice = Some(notice);
         }
-        self.health.said = None;
+        self.health.reported = None;
     }
 }
 

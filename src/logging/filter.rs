@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_filter_is_refused() {
+    fn invalid_filters_are_refused() {
         for text in ["", ",", "raft=loud", "=debug", "a b", "info/secret", "raft=debug=info"] {
             assert!(text.parse::<Filter>().is_err(), "{text}");
         }
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_room_s_bare_name_stands_for_the_room() {
+    fn a_bare_name_matches_our_module_of_that_name() {
         let logger = filter("warn,raft=debug,mio=trace").build().build();
         let enabled = |target, level| logger.enabled(&Metadata::builder().target(target).level(level).build());
         assert!(enabled("raftkv::raft::election", Level::Debug));

@@ -35,7 +35,7 @@ pub(super) struct Front {
 
 struct Filters {
     at_start: Filter,
-    in_force: Filter,
+    current: Filter,
 }
 
 thread_local! {
@@ -47,7 +47,7 @@ thread_local! {
 
 impl Front {
     pub(super) fn new(route: Route, filter: Filter, level_max: LevelFilter) -> Front {
-        let filters = Mutex::new(Filters { at_start: filter.clone(), in_force: filter });
+        let filters = Mutex::new(Filters { at_start: filter.clone(), current: filter });
         Front { route, level_max, filters, changing: Mutex::new(()), generation: AtomicU64::new(1) }
     }
 
@@ -56,7 +56,7 @@ impl Front {
     }
 
     pub(super) fn filter(&self) -> Filter {
-        self.filters().in_force.clone()
+        self.filters().current.clone()
     }
 
     /// Sets the maximum level of the `log` crate, so that its macros skip disabled levels.
@@ -71,25 +71,25 @@ impl Front {
     ) -> Result<Filter, FilterError> {
         let _changing = self.changing();
         let changed = change(&self.filter())?;
-        self.put_in_force(changed.clone());
+        self.install(changed.clone());
         Ok(changed)
     }
 
     pub(super) fn reset(&self) -> Filter {
         let _changing = self.changing();
         let filter = self.filters().at_start.clone();
-        self.put_in_force(filter.clone());
+        self.install(filter.clone());
         filter
     }
 
     pub(super) fn set(&self, filter: Filter) {
         let _changing = self.changing();
         self.filters().at_start = filter.clone();
-        self.put_in_force(filter);
+        self.install(filter);
     }
 
-    fn put_in_force(&self, filter: Filter) {
-        self.filters().in_force = filter;
+    fn install(&self, filter: Filter) {
+        self.filters().current = filter;
         self.generation.fetch_add(1, Ordering::Release);
         self.apply_level();
     }
@@ -133,7 +133,7 @@ impl Front {
         }
         let Ok(mut own) = own.try_borrow_mut() else { return };
         let filter = match self.filters.try_lock() {
-            Ok(filters) => filters.in_force.clone(),
+            Ok(filters) => filters.current.clone(),
             Err(_) if own.1.is_some() => return,
             Err(_) => self.filter(),
         };

@@ -15,9 +15,8 @@
 //! on normal exit, by the panic hook (exit code 70), and by the handler of fatal signals.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "the sink has a clock, a thread and files")]
 
-pub mod complaints;
 mod compress;
-mod end;
+mod fatal;
 mod file;
 mod filter;
 mod front;
@@ -28,6 +27,7 @@ mod queue;
 mod record;
 mod rotated;
 mod sinks;
+pub mod throttle;
 mod writer;
 
 use std::io;
@@ -36,9 +36,9 @@ use std::sync::{LazyLock, Mutex, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::background::Background;
-pub use end::{
-    end_process, end_process_at_once, exit_on_fatal_signals, exit_on_panic, flush_in_signal_handler, say,
-    say_in_signal_handler, say_whole,
+pub use fatal::{
+    exit_on_fatal_signals, exit_on_panic, exit_process, exit_process_immediately, flush_in_signal_handler,
+    write_stderr, write_stderr_in_signal_handler, write_stderr_untruncated,
 };
 pub use filter::{parse_level, Filter, FilterError};
 use front::{Front, Route};
@@ -162,10 +162,10 @@ pub fn reopen() {
 }
 
 /// Waits until all earlier lines are written, including the count of a repeated line. Returns false if the writer made no
-/// progress for `patience`, or after [`engine::limits::LOG_FLUSH_MS_MAX`].
-pub fn flush(patience: Duration) -> bool {
+/// progress for `stall_timeout`, or after [`engine::limits::LOG_FLUSH_MS_MAX`].
+pub fn flush(stall_timeout: Duration) -> bool {
     match FRONT.get().map(Front::route) {
-        Some(Route::Queue(queue)) => queue.flush(patience),
+        Some(Route::Queue(queue)) => queue.flush(stall_timeout),
         Some(Route::Direct(sinks)) => match sinks.try_lock() {
             Ok(mut sinks) => {
                 sinks.finish(now());

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pattern_is_refused_with_a_reason() {
+    fn invalid_patterns_are_refused_with_a_reason() {
         for (pattern, why) in
             [("%{colour}", "colour"), ("%{level", "no `}`"), ("%{level:x}", "width"), ("%{level:99999}", "width")]
         {
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn json_says_the_same() {
+    fn json_has_the_same_fields() {
         let mut json = Vec::new();
         render_json(&Line { message: "say \"hi\"\n", ..LINE }, &mut json);
         let object: serde_json::Value = serde_json::from_slice(&json).expect("JSON");

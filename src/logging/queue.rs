@@ -94,10 +94,10 @@ impl Queue {
         self.wake();
     }
 
-    /// Waits until all lines pushed so far are written. Gives up after `patience` without progress, or after
+    /// Waits until all lines pushed so far are written. Gives up after `stall_timeout` without progress, or after
     /// [`limits::LOG_FLUSH_MS_MAX`]. Safe in a signal handler: it uses only atomics, the clock, a futex (`unpark`) and `poll`.
     /// Returns false immediately when called by the writer thread.
-    pub(super) fn flush(&self, patience: Duration) -> bool {
+    pub(super) fn flush(&self, stall_timeout: Duration) -> bool {
         let Some(writer) = self.writer.get() else { return false };
         if writer.number == gettid() {
             return false;
@@ -113,7 +113,7 @@ impl Queue {
             if moved_now != moved {
                 (moved, moved_at) = (moved_now, now);
             }
-            if now - moved_at > patience || now - start > Duration::from_millis(limits::LOG_FLUSH_MS_MAX) {
+            if now - moved_at > stall_timeout || now - start > Duration::from_millis(limits::LOG_FLUSH_MS_MAX) {
                 return false;
             }
             self.flush_wanted.store(true, Ordering::SeqCst);

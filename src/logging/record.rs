@@ -79,9 +79,9 @@ impl<'a> Line<'a> {
         let level = Level::iter().find(|level| *level as u8 == head[8])?;
         let mut names = [""; 4];
         for (name, len) in names.iter_mut().zip(&head[13..]) {
-            let (bytes, behind) = rest.split_at_checked(usize::from(*len))?;
+            let (bytes, after) = rest.split_at_checked(usize::from(*len))?;
             *name = std::str::from_utf8(bytes).ok()?;
-            rest = behind;
+            rest = after;
         }
         let [thread, logger, module, file] = names;
         Some(Line {

@@ -122,8 +122,8 @@ fn number(text: &str, width: usize) -> Option<u64> {
 fn is_rotated(suffix: &str) -> bool {
     match period_of(suffix) {
         Some(period) => {
-            let behind = &suffix[period.len()..];
-            behind.is_empty() || behind.strip_prefix('-').is_some_and(|n| number(n, 3).is_some_and(|n| n >= 2))
+            let after = &suffix[period.len()..];
+            after.is_empty() || after.strip_prefix('-').is_some_and(|n| number(n, 3).is_some_and(|n| n >= 2))
         }
         None => number(suffix, 6).is_some(),
     }

@@ -70,12 +70,12 @@ impl Sinks {
     /// counted.
     pub(super) fn line(&mut self, line: &Line<'_>) {
         COUNTERS.lines.fetch_add(1, Ordering::Relaxed);
-        if self.repeated.is_again(line) {
+        if self.repeated.is_repeat(line) {
             return;
         }
-        self.say_repeated();
+        self.log_repeat_count();
         self.repeated.begin(line);
-        self.hand_out(line);
+        self.dispatch(line);
     }
 
     /// Logs a message about the logging system itself.
@@ -95,7 +95,7 @@ impl Sinks {
     /// Does periodic work: logs the repeat count when it is due, and checks the files.
     pub(super) fn tick(&mut self, now: u64) {
         if now.saturating_sub(self.repeated.first) >= limits::LOG_REPEAT_MS * NANOS_PER_MS {
-            self.say_repeated();
+            self.log_repeat_count();
         }
         let mut notices = Vec::new();
         for sink in &mut self.sinks {
@@ -121,14 +121,14 @@ impl Sinks {
 
     /// Writes all buffered lines and any pending repeat count.
     pub(super) fn finish(&mut self, now: u64) {
-        self.say_repeated();
+        self.log_repeat_count();
         self.tick(now);
         self.write();
     }
 
     /// Reopens all files.
     pub(super) fn reopen(&mut self, now: u64) {
-        self.say_repeated();
+        self.log_repeat_count();
         self.write();
         let mut files = 0;
         for sink in &mut self.sinks {
@@ -142,12 +142,12 @@ impl Sinks {
         }
     }
 
-    fn say_repeated(&mut self) {
+    fn log_repeat_count(&mut self) {
         let Some((level, count)) = self.repeated.level.zip(self.repeated.take_count()) else { return };
         let times = if count == 1 { "time" } else { "times" };
         let repeated = std::mem::take(&mut self.repeated);
         let message = format!("{} (repeated {count} {times})", repeated.message);
-        self.hand_out(&Line {
+        self.dispatch(&Line {
             at: repeated.last,
             level,
             thread: &repeated.thread,
@@ -160,7 +160,7 @@ impl Sinks {
         self.repeated = repeated;
     }
 
-    fn hand_out(&mut self, line: &Line<'_>) {
+    fn dispatch(&mut self, line: &Line<'_>) {
         let mut laid_out = None;
         for sink in &mut self.sinks {
             if line.level > sink.level {
@@ -203,7 +203,7 @@ pub(super) fn lines(text: &[u8]) -> u64 {
 
 impl Repeated {
     /// Returns true, and counts the repeat, if `line` repeats the previous line.
-    fn is_again(&mut self, line: &Line<'_>) -> bool {
+    fn is_repeat(&mut self, line: &Line<'_>) -> bool {
         let again = self.level == Some(line.level) && self.message == line.message && self.logger == line.logger;
         if again {
             if self.count == 0 {

@@ -37,7 +37,7 @@ impl Bench {
         Bench::new(|directory| vec![file(directory, "log", rotation, keep, compress)])
     }
 
-    fn say(&mut self, level: Level, message: &str) {
+    fn log(&mut self, level: Level, message: &str) {
         let line = Line { at: self.now, level, thread: "t", logger: "l", module: "m", file: "f", line: 1, message };
         self.sinks.line(&line);
     }
@@ -73,8 +73,8 @@ fn each_sink_takes_its_levels_in_its_form() {
         let json = Sink { form: Form::Json, ..file(directory, "json", Rotation::Never, 0, false) };
         vec![errors, json, file(directory, "all", Rotation::Never, 0, false)]
     });
-    bench.say(Level::Debug, "one");
-    bench.say(Level::Warn, "two");
+    bench.log(Level::Debug, "one");
+    bench.log(Level::Warn, "two");
     bench.turn();
     assert_eq!(bench.read("errors"), "22:00:00 WARN two\n");
     assert_eq!(bench.read("all"), "22:00:00 DEBUG one\n22:00:00 WARN two\n");
@@ -90,12 +90,12 @@ fn each_sink_takes_its_levels_in_its_form() {
 fn a_repeated_message_is_one_line_with_its_count() {
     let mut bench = Bench::one(Rotation::Never, 0, false);
     for _ in 0..42 {
-        bench.say(Level::Info, "again");
+        bench.log(Level::Info, "again");
         bench.now += SECOND / 100;
     }
-    bench.say(Level::Warn, "again");
-    bench.say(Level::Warn, "other");
-    bench.say(Level::Warn, "other");
+    bench.log(Level::Warn, "again");
+    bench.log(Level::Warn, "other");
+    bench.log(Level::Warn, "other");
     bench.turn();
     let so_far =
         "22:00:00 INFO again\n22:00:00 INFO again (repeated 41 times)\n22:00:00 WARN again\n22:00:00 WARN other\n";
@@ -103,7 +103,7 @@ fn a_repeated_message_is_one_line_with_its_count() {
     bench.now += 5 * SECOND;
     bench.turn();
     assert_eq!(bench.read("log"), format!("{so_far}22:00:00 WARN other (repeated 1 time)\n"), "but not for ever");
-    bench.say(Level::Warn, "other");
+    bench.log(Level::Warn, "other");
     bench.sinks.finish(bench.now);
     assert!(bench.read("log").ends_with("22:00:05 WARN other (repeated 1 time)\n"), "the end tells it too");
 }
@@ -112,7 +112,7 @@ fn a_repeated_message_is_one_line_with_its_count() {
 fn rotation_by_size_keeps_the_newest_files() {
     let mut bench = Bench::one(Rotation::Size(100), 3, false);
     for n in 0..40 {
-        bench.say(Level::Info, &format!("line {n:02}")); // 22 bytes: four fit
+        bench.log(Level::Info, &format!("line {n:02}")); // 22 bytes: four fit
         bench.turn();
     }
     assert_eq!(bench.names(), ["log", "log.000007", "log.000008", "log.000009"]);
@@ -126,7 +126,7 @@ fn rotation_by_size_keeps_the_newest_files() {
 fn one_batch_is_cut_where_the_size_says() {
     let mut bench = Bench::one(Rotation::Size(100), 100, false);
     for n in 0..40 {
-        bench.say(Level::Info, &format!("line {n:02}"));
+        bench.log(Level::Info, &format!("line {n:02}"));
     }
     bench.turn();
     assert_eq!(bench.names().len(), 10);
@@ -138,7 +138,7 @@ fn rotation_by_hour_names_files_by_their_lines() {
     let mut bench = Bench::one(Rotation::Hour, 8, false);
     for minutes in [0, 59, 60, 61, 60 * 5] {
         bench.now = START + minutes * 60 * SECOND;
-        bench.say(Level::Info, &format!("minute {minutes}"));
+        bench.log(Level::Info, &format!("minute {minutes}"));
     }
     bench.turn();
     assert_eq!(bench.names(), ["log", "log.2026-11-23T22", "log.2026-11-23T23"]);
@@ -152,7 +152,7 @@ fn rotation_by_day_keeps_the_newest_days() {
     let mut bench = Bench::one(Rotation::Day, 2, false);
     for day in 0..5 {
         bench.now = START + day * 24 * HOUR;
-        bench.say(Level::Info, &format!("day {day}"));
+        bench.log(Level::Info, &format!("day {day}"));
     }
     bench.turn();
     assert_eq!(bench.names(), ["log", "log.2026-11-25", "log.2026-11-26"]);
@@ -164,42 +164,42 @@ fn a_clock_that_goes_back_overwrites_nothing() {
     let mut bench = Bench::one(Rotation::Hour, 8, false);
     for (hours, message) in [(0, "a"), (2, "b"), (1, "late"), (3, "c")] {
         bench.now = START + hours * HOUR;
-        bench.say(Level::Info, message);
+        bench.log(Level::Info, message);
     }
     bench.turn();
     assert_eq!(bench.read("log.2026-11-24T00"), "00:00:00 INFO b\n23:00:00 INFO late\n");
     // Simulate a process with a wrong clock that has already used this hour's name.
     File::create(bench.directory.path().join("log.2026-11-24T01")).expect("a file");
     bench.now = START + 4 * HOUR;
-    bench.say(Level::Info, "d");
+    bench.log(Level::Info, "d");
     bench.turn();
     assert_eq!(bench.read("log.2026-11-24T01"), "");
     assert_eq!(bench.read("log.2026-11-24T01-002"), "01:00:00 INFO c\n");
 }
 
 #[test]
-fn a_restart_goes_on_with_the_file_and_rotates_what_is_old() {
+fn a_restart_rotates_a_file_from_an_earlier_period() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("log");
     fs::write(&path, "from yesterday\n").expect("written");
     let yesterday = std::time::UNIX_EPOCH + Duration::from_nanos(START - 24 * HOUR);
     File::options().write(true).open(&path).expect("there").set_modified(yesterday).expect("it can be set");
     let mut bench = Bench::new(|_| vec![file(directory.path(), "log", Rotation::Day, 8, false)]);
-    bench.say(Level::Info, "today");
+    bench.log(Level::Info, "today");
     bench.turn();
     assert_eq!(fs::read_to_string(directory.path().join("log.2026-11-22")).expect("rotated"), "from yesterday\n");
     assert_eq!(fs::read_to_string(&path).expect("new"), "22:00:00 INFO today\n");
 }
 
 #[test]
-fn rotated_files_are_compressed_also_those_of_an_earlier_life() {
+fn rotated_files_are_compressed_including_those_of_an_earlier_process() {
     let directory = tempfile::tempdir().expect("a directory");
     fs::write(directory.path().join("log.000041"), "left by a killed process\n").expect("written");
     fs::write(directory.path().join("log.000041.gz.part"), "half").expect("written");
     fs::write(directory.path().join("log.old"), "not ours\n").expect("written");
     let mut bench = Bench::new(|_| vec![file(directory.path(), "log", Rotation::Size(100), 8, true)]);
     for n in 0..9 {
-        bench.say(Level::Info, &format!("line {n:02}"));
+        bench.log(Level::Info, &format!("line {n:02}"));
     }
     bench.turn();
     let names = ["log", "log.000041.gz", "log.000042.gz", "log.000043.gz", "log.old"];
@@ -269,29 +269,29 @@ fn half_a_line_of_a_killed_process_stays_alone() {
     let directory = tempfile::tempdir().expect("a directory");
     fs::write(directory.path().join("log"), "22:00:00 INFO whole\n22:00:00 INFO ha").expect("written");
     let mut bench = Bench::new(|_| vec![file(directory.path(), "log", Rotation::Never, 8, false)]);
-    bench.say(Level::Info, "next");
-    bench.say(Level::Info, "and next");
+    bench.log(Level::Info, "next");
+    bench.log(Level::Info, "and next");
     bench.turn();
     let text = fs::read_to_string(directory.path().join("log")).expect("there");
     assert_eq!(text, "22:00:00 INFO whole\n22:00:00 INFO ha\n22:00:00 INFO next\n22:00:00 INFO and next\n");
 }
 
 #[test]
-fn a_file_that_was_moved_away_is_begun_anew_when_asked_or_after_a_second() {
+fn a_moved_file_is_reopened_on_request_or_after_a_second() {
     let mut bench = Bench::one(Rotation::Never, 8, false);
     let (path, moved) = (bench.directory.path().join("log"), bench.directory.path().join("moved"));
-    bench.say(Level::Info, "old");
+    bench.log(Level::Info, "old");
     bench.turn();
     fs::rename(&path, &moved).expect("moved");
     bench.sinks.reopen(bench.now);
-    bench.say(Level::Info, "new");
+    bench.log(Level::Info, "new");
     bench.turn();
     assert_eq!(bench.read("moved"), "22:00:00 INFO old\n");
     assert_eq!(bench.read("log"), "22:00:00 INFO reopened the log files\n22:00:00 INFO new\n");
     fs::rename(&path, &moved).expect("moved");
     bench.now += SECOND;
     bench.turn();
-    bench.say(Level::Info, "newest");
+    bench.log(Level::Info, "newest");
     bench.turn();
     assert_eq!(bench.read("log"), "22:00:01 INFO newest\n");
 }
@@ -302,14 +302,14 @@ fn a_directory_that_vanished_is_survived_counted_and_found_again() {
     let inside = directory.path().join("inside");
     fs::create_dir(&inside).expect("made");
     let mut bench = Bench::new(|_| vec![file(&inside, "log", Rotation::Size(1_000), 8, false)]);
-    bench.say(Level::Info, "before");
+    bench.log(Level::Info, "before");
     bench.turn();
     fs::remove_dir_all(&inside).expect("removed");
     let (failures, lost) = (super::counters().failures, super::counters().lost);
     for n in 0..20 {
         bench.now += SECOND;
         bench.turn();
-        bench.say(Level::Info, &format!("into nothing {n}"));
+        bench.log(Level::Info, &format!("into nothing {n}"));
     }
     bench.turn();
     assert!(super::counters().failures >= failures + 20, "opening failed each second");
@@ -317,7 +317,7 @@ fn a_directory_that_vanished_is_survived_counted_and_found_again() {
     fs::create_dir(&inside).expect("made");
     bench.now += SECOND;
     bench.turn();
-    bench.say(Level::Info, "after");
+    bench.log(Level::Info, "after");
     bench.turn();
     bench.turn();
     let text = fs::read_to_string(inside.join("log")).expect("begun anew");
@@ -358,12 +358,12 @@ fn a_full_disk_is_survived_and_no_line_continues_a_torn_one() {
     let mut bench = Bench::new(|_| vec![file(disk.0.path(), "log", Rotation::Never, 8, false)]);
     let lost = super::counters().lost;
     for n in 0..2_000 {
-        bench.say(Level::Info, &format!("line {n}"));
+        bench.log(Level::Info, &format!("line {n}"));
     }
     bench.turn();
     assert!(super::counters().lost > lost, "the disk is full");
     fs::remove_file(&ballast).expect("removed");
-    bench.say(Level::Info, "there is room again");
+    bench.log(Level::Info, "there is room again");
     bench.turn();
     bench.turn();
     bench.turn();
@@ -377,7 +377,7 @@ fn a_full_disk_is_survived_and_no_line_continues_a_torn_one() {
 }
 
 #[test]
-fn a_device_without_room_loses_lines_and_counts_them() {
+fn a_full_device_loses_lines_and_counts_them() {
     let full = Output::File { path: "/dev/full".into(), rotation: Rotation::Never, keep: 0, compress: false };
     let mut bench = Bench::new(|directory| {
         let sink = Sink { output: full, ..file(directory, "x", Rotation::Never, 0, false) };
@@ -385,7 +385,7 @@ fn a_device_without_room_loses_lines_and_counts_them() {
     });
     let lost = super::counters().lost;
     for n in 0..10 {
-        bench.say(Level::Info, &format!("line {n}"));
+        bench.log(Level::Info, &format!("line {n}"));
         bench.turn();
     }
     assert!(super::counters().lost >= lost + 10);

@@ -63,7 +63,7 @@ fn run(queue: &Queue, mut sinks: Sinks) {
 /// Lowers this thread's priority, so that its frequent wake-ups do not preempt the threads that serve clients. Failure is
 /// ignored.
 fn yield_to_others() {
-    if seccomp::is_survived(lower_priority) {
+    if seccomp::survives(lower_priority) {
         lower_priority();
     }
 }

@@ -17,7 +17,7 @@ use super::port::Port;
 use super::stream::Stream;
 
 /// Errors of accept(2) that affect only the pending connection, which has already failed. See "Error handling" in the man page.
-const OF_ONE: [i32; 9] = [
+const PER_CONNECTION_ERRORS: [i32; 9] = [
     libc::ECONNABORTED,
     libc::ENETDOWN,
     libc::EPROTO,
@@ -35,18 +35,18 @@ pub struct Listeners {
     /// When to accept next: immediately after a readiness event, or later to retry after an error.
     due: Time,
     /// Connections from the thread that accepts on behalf of this one; see [`Listeners::divert`].
-    link: Option<Receiver<Vec<(Stream, Seat)>>>,
+    link: Option<Receiver<Vec<(Stream, TransitGuard)>>>,
     /// Connections received from `link` but deferred to the next iteration.
-    arrived: VecDeque<(Stream, Seat)>,
+    arrived: VecDeque<(Stream, TransitGuard)>,
 }
 
 /// Counts the connections in transit from the accepting thread to the thread that will serve them.
 #[derive(Debug, Default)]
-pub struct Seats(Arc<()>);
+pub struct InTransit(Arc<()>);
 
-/// A guard that counts one connection in [`Seats`] until it is dropped.
+/// A guard that counts one connection in [`InTransit`] until it is dropped.
 #[derive(Debug)]
-pub struct Seat {
+pub struct TransitGuard {
     _counted: Arc<()>,
 }
 
@@ -87,7 +87,7 @@ impl Listeners {
 
     /// Splits off the TCP sockets for another thread. The connections which that thread sends over `link` are then accepted here
     /// instead. Call this before [`Listeners::register`].
-    pub fn divert(&mut self, link: Receiver<Vec<(Stream, Seat)>>) -> Listeners {
+    pub fn divert(&mut self, link: Receiver<Vec<(Stream, TransitGuard)>>) -> Listeners {
         self.link = Some(link);
         Listeners::of(self.sockets.extract_if(.., |listener| matches!(listener, Listener::Tcp(..))).collect())
     }
@@ -181,10 +181,10 @@ impl fmt::Debug for Listeners {
     }
 }
 
-impl Seats {
+impl InTransit {
     /// Counts one more connection until the returned guard is dropped.
-    pub fn take(&self) -> Seat {
-        Seat { _counted: self.0.clone() }
+    pub fn take(&self) -> TransitGuard {
+        TransitGuard { _counted: self.0.clone() }
     }
 
     /// Returns the number of live guards.
@@ -215,15 +215,15 @@ fn accept(listener: &Listener, at_most: usize, mut take: impl FnMut(Stream)) -> 
         match listener.accept() {
             Ok(stream) => take(stream),
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Accepted::All),
-            Err(error) if error.kind() == ErrorKind::Interrupted || is_of_one(&error) => {}
+            Err(error) if error.kind() == ErrorKind::Interrupted || is_per_connection(&error) => {}
             Err(error) => return Err(error),
         }
     }
     Ok(Accepted::More)
 }
 
-fn is_of_one(error: &io::Error) -> bool {
-    error.raw_os_error().is_some_and(|code| OF_ONE.contains(&code))
+fn is_per_connection(error: &io::Error) -> bool {
+    error.raw_os_error().is_some_and(|code| PER_CONNECTION_ERRORS.contains(&code))
 }
 
 #[cfg(test)]
@@ -233,20 +233,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_that_has_ended_is_no_want_of_files() {
-        let is_of_one = |code| is_of_one(&io::Error::from_raw_os_error(code));
+    fn per_connection_errors_are_distinguished_from_resource_errors() {
+        let is_per_connection = |code| is_per_connection(&io::Error::from_raw_os_error(code));
         for code in
             [libc::ECONNABORTED, libc::ENETDOWN, libc::EPROTO, libc::EHOSTDOWN, libc::EHOSTUNREACH, libc::ENETUNREACH]
         {
-            assert!(is_of_one(code), "{code}");
+            assert!(is_per_connection(code), "{code}");
         }
         for code in [libc::EMFILE, libc::ENFILE, libc::ENOBUFS, libc::ENOMEM, libc::EPERM] {
-            assert!(!is_of_one(code), "{code}");
+            assert!(!is_per_connection(code), "{code}");
         }
     }
 
     #[test]
-    fn more_than_one_turn_takes_are_left_for_the_next() {
+    fn connections_beyond_the_batch_limit_wait_for_the_next_call() {
         let listener = TcpListener::bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
         let address = listener.local_addr().expect("bound");
         let mut listeners = Listeners::new(Port::Clients, vec![listener]);

@@ -17,7 +17,7 @@ pub struct Hosts {
 
 /// A guard that counts one connection against its address until it is dropped.
 #[derive(Debug)]
-pub struct Stay {
+pub struct HostGuard {
     counts: Counts,
     address: IpAddr,
 }
@@ -29,7 +29,7 @@ impl Hosts {
     }
 
     /// Counts a new connection. Returns `None` if its address has reached the limit.
-    pub fn admit(&self, address: IpAddr) -> Option<Stay> {
+    pub fn admit(&self, address: IpAddr) -> Option<HostGuard> {
         let address = address.to_canonical();
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts.entry(address).or_default();
@@ -37,11 +37,11 @@ impl Hosts {
             return None;
         }
         *count += 1;
-        Some(Stay { counts: Arc::clone(&self.counts), address })
+        Some(HostGuard { counts: Arc::clone(&self.counts), address })
     }
 }
 
-impl Drop for Stay {
+impl Drop for HostGuard {
     fn drop(&mut self) {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         match counts.get_mut(&self.address) {

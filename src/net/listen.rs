@@ -39,11 +39,11 @@ pub fn joined(addresses: &[SocketAddr]) -> String {
 
 /// Listens on every address of `at` that belongs to this machine. Fails if there is none.
 pub fn listen(kind: Port, at: &ListenAt) -> Result<Listeners, StartError> {
-    let whom = kind.whom();
+    let audience = kind.audience();
     let refused = |exit_code, text| Err(StartError { exit_code, text });
     let addresses = match &at.addresses {
         Ok(addresses) => addresses,
-        Err(why) => return refused(exit::TRY_AGAIN, format!("cannot listen for {whom}: {why}")),
+        Err(why) => return refused(exit::TRY_AGAIN, format!("cannot listen for {audience}: {why}")),
     };
     let mut listeners = Vec::new();
     let mut absent = None;
@@ -61,10 +61,10 @@ pub fn listen(kind: Port, at: &ListenAt) -> Result<Listeners, StartError> {
             }
             Err(error) => error,
         };
-        let text = format!("cannot listen for {whom} on {address}: {error}");
+        let text = format!("cannot listen for {audience} on {address}: {error}");
         match error.raw_os_error() {
             Some(libc::EADDRINUSE) => {
-                let text = format!("cannot listen for {whom} on {address}: the port is taken by another process");
+                let text = format!("cannot listen for {audience} on {address}: the port is taken by another process");
                 return refused(exit::BUSY, text);
             }
             // IPv6 may be switched off, a name may have addresses of several machines, and a link-local one may lack its zone.
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_one_address_lacks_is_taken() {
+    fn a_port_in_use_on_any_address_is_an_error() {
         let taken = std::net::TcpListener::bind("127.0.0.2:0").expect("a port");
         let port = taken.local_addr().expect("bound").port();
         let error = listen(Port::Clients, &at(&[&format!("127.0.0.1:{port}"), &format!("127.0.0.2:{port}")]));

@@ -4,9 +4,9 @@
 pub mod accept;
 pub mod hosts;
 pub mod http;
+pub mod keepalive;
 pub mod listen;
 pub mod local;
-pub mod patience;
 pub mod peer;
 pub mod port;
 pub mod refusals;

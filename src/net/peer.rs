@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Write};
 
 use bytes::Bytes;
-use engine::limits::redis::VERDICT_BYTES_MAX;
+use engine::limits::forwarding::FORWARD_RESULT_BYTES_MAX;
 use engine::limits::tls::RECORD_BYTES_MAX;
 use engine::limits::{
     PEER_BODY_BY_REFERENCE_BYTES_MIN, PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX, PEER_READ_BUFFER_BYTES,
@@ -62,7 +62,7 @@ struct Outgoing {
     /// Total bytes not yet sent.
     queued: usize,
     /// An upper bound on the queued bytes that are results of forwarded writes. They do not count against the limit for Raft messages.
-    verdicts: usize,
+    forward_result_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -103,12 +103,12 @@ impl PeerConnection {
     /// Like [`PeerConnection::fill`], but stops after a short read: the socket is then empty, and new bytes raise an event (epoll(7),
     /// edge-triggered). An EOF that the poll has already reported raises no further event, so use [`PeerConnection::fill`] after
     /// such a report.
-    pub fn fill_of_open_stream(&mut self) -> io::Result<Turn> {
+    pub fn fill_until_short_read(&mut self) -> io::Result<Turn> {
         self.fill_until(true)
     }
 
     fn fill_until(&mut self, short_read: bool) -> io::Result<Turn> {
-        self.incoming.make_room();
+        self.incoming.compact();
         let mut turn_bytes = 0;
         while self.incoming.end < self.incoming.bytes.len() {
             if turn_bytes >= PEER_READ_BYTES_PER_TURN {
@@ -152,10 +152,10 @@ impl PeerConnection {
     #[must_use]
     pub fn send(&mut self, envelope: &Envelope) -> bool {
         // The result of a forwarded write is never resent. If it is dropped, the outcome of the write is unknown.
-        let Outgoing { queued, verdicts, .. } = &mut self.outgoing;
+        let Outgoing { queued, forward_result_bytes, .. } = &mut self.outgoing;
         let more = if matches!(envelope.message, Message::ForwardReply { .. }) { envelope.encoded_len() } else { 0 };
-        *verdicts = VERDICT_BYTES_MAX.min(more + (*verdicts).min(*queued));
-        if *queued + envelope.encoded_len() > PEER_QUEUE_BYTES_MAX + *verdicts {
+        *forward_result_bytes = FORWARD_RESULT_BYTES_MAX.min(more + (*forward_result_bytes).min(*queued));
+        if *queued + envelope.encoded_len() > PEER_QUEUE_BYTES_MAX + *forward_result_bytes {
             return false;
         }
         self.outgoing.copy(|out| envelope.encode_head(out));
@@ -216,7 +216,7 @@ impl PeerConnection {
 
 impl Incoming {
     /// Moves unconsumed bytes to the front. Grows the buffer for an oversized frame, and shrinks it again afterwards.
-    fn make_room(&mut self) {
+    fn compact(&mut self) {
         self.bytes.copy_within(self.start..self.end, 0);
         self.end -= self.start;
         self.start = 0;
@@ -374,7 +374,7 @@ mod tests {
             assert!(!one.wants_flush());
         }
         assert!(other.fill().is_ok());
-        other.incoming.make_room();
+        other.incoming.compact();
         assert_eq!(other.incoming.bytes.len(), PEER_READ_BUFFER_BYTES, "the large frame's buffer is given back");
     }
 
@@ -406,7 +406,7 @@ mod tests {
                 }
             }
         }
-        connection.incoming.make_room();
+        connection.incoming.compact();
         assert_eq!(connection.incoming.bytes.len(), PEER_READ_BUFFER_BYTES);
     }
 

@@ -22,7 +22,7 @@ pub enum Port {
 
 /// The application protocol of a port, with or without TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Speech {
+pub enum PortProtocol {
     /// raftkv's frames, beginning with a HELLO.
     Frames,
     /// A text protocol, whose first byte never looks like a TLS record.
@@ -32,30 +32,31 @@ pub enum Speech {
     },
 }
 
-const RESP: Speech = Speech::Text { refusal: Some("-ERR this port needs TLS: use rediss:// or redis-cli --tls\r\n") };
+const RESP: PortProtocol =
+    PortProtocol::Text { refusal: Some("-ERR this port needs TLS: use rediss:// or redis-cli --tls\r\n") };
 
 impl Port {
     /// All ports, in declaration order.
     pub const ALL: &[Port] = &[Port::Clients, Port::Peers, Port::Admin, Port::Probes, Port::Redis, Port::RedisCluster];
 
-    fn row(self) -> (&'static str, Speech) {
+    fn row(self) -> (&'static str, PortProtocol) {
         match self {
-            Port::Clients => ("clients", Speech::Frames),
-            Port::Peers => ("peers", Speech::Frames),
-            Port::Admin => ("admin requests", Speech::Text { refusal: None }),
-            Port::Probes => ("probes", Speech::Text { refusal: None }),
+            Port::Clients => ("clients", PortProtocol::Frames),
+            Port::Peers => ("peers", PortProtocol::Frames),
+            Port::Admin => ("admin requests", PortProtocol::Text { refusal: None }),
+            Port::Probes => ("probes", PortProtocol::Text { refusal: None }),
             Port::Redis => ("Redis clients", RESP),
             Port::RedisCluster => ("Redis Cluster clients", RESP),
         }
     }
 
     /// Returns the words that complete "the port for ..." in messages.
-    pub fn whom(self) -> &'static str {
+    pub fn audience(self) -> &'static str {
         self.row().0
     }
 
     /// Returns the port's protocol.
-    pub fn speech(self) -> Speech {
+    pub fn protocol_kind(self) -> PortProtocol {
         self.row().1
     }
 

@@ -12,7 +12,7 @@ use protocol::reply::Reason;
 
 use super::port::Port;
 use super::stream::Stream;
-use crate::logging::complaints::Repeats;
+use crate::logging::throttle::EventThrottle;
 
 /// The reason why a connection was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub struct Refusals {
 #[derive(Debug, Default)]
 struct Refused {
     count: AtomicU64,
-    repeats: Mutex<Repeats>,
+    repeats: Mutex<EventThrottle>,
 }
 
 impl Cause {
@@ -87,7 +87,7 @@ impl Cause {
     }
 
     /// Returns the explanation and remedy for the log message.
-    fn words(self, port: Port) -> &'static str {
+    fn explanation(self, port: Port) -> &'static str {
         match (self, port) {
             (Cause::Limit, _) => {
                 "too many connections are open; raise the limit of open files (`ulimit -n`, LimitNOFILE= in a systemd unit), or look \
@@ -119,9 +119,9 @@ impl Refusals {
 
     /// Records a connection whose first bytes are not a HELLO. A TLS client gets a plaintext reply, so that it can distinguish this
     /// refusal from a node that is shutting down.
-    pub fn stranger(&self, now: Time, cause: Cause, stream: &mut Stream) {
+    pub fn wrong_protocol(&self, now: Time, cause: Cause, stream: &mut Stream) {
         if cause == Cause::Tls {
-            tell(stream, Reason::Malformed, "the node has `tls = off`");
+            send_refusal(stream, Reason::Malformed, "the node has `tls = off`");
         }
         self.closed(now, stream.port(), cause, stream);
     }
@@ -131,14 +131,14 @@ impl Refusals {
         let refused = &self.of(port)[cause as usize];
         refused.count.fetch_add(times, Ordering::Relaxed);
         // If the lock is held, another thread is already logging the same message.
-        let Some(times) = refused.repeats.try_lock().ok().and_then(|mut repeats| repeats.met(now, times)) else {
+        let Some(times) = refused.repeats.try_lock().ok().and_then(|mut repeats| repeats.record(now, times)) else {
             return;
         };
-        let (what, words) = (what(), cause.words(port));
-        let whom = port.whom();
+        let (what, explanation) = (what(), cause.explanation(port));
+        let audience = port.audience();
         match times {
-            1 => warn!("{what} at the port for {whom}: {words}"),
-            _ => warn!("{what} at the port for {whom}: {words} ({times} times since this was last logged)"),
+            1 => warn!("{what} at the port for {audience}: {explanation}"),
+            _ => warn!("{what} at the port for {audience}: {explanation} ({times} times since this was last logged)"),
         }
     }
 
@@ -153,7 +153,7 @@ impl Refusals {
 }
 
 /// Sends a HELLO refusal without reading the HELLO. Nothing may have been sent on the stream before.
-pub fn tell(stream: &mut Stream, reason: Reason, text: &str) {
+pub fn send_refusal(stream: &mut Stream, reason: Reason, text: &str) {
     let mut frame = Vec::new();
     HelloReply::Refused(Refusal::new(reason, text)).encode(&mut frame);
     let _ = stream.write(&frame); // a new socket's send buffer is empty, and a broken socket is closed anyway
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stranger_is_known_by_its_first_bytes() {
+    fn a_foreign_protocol_is_recognised_by_its_first_bytes() {
         for (bytes, cause) in [
             (&b"GET / HTTP/1.1\r\n"[..], Cause::Http),
             (b"PRI * HTTP/2.0\r\n", Cause::Http),

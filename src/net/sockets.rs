@@ -10,7 +10,7 @@ use mio::{Interest, Registry, Token};
 use slab::Slab;
 
 use super::accept::Listeners;
-use super::patience::Patience;
+use super::keepalive::Keepalive;
 use super::stream::Stream;
 
 /// The token shared by all listeners.
@@ -71,11 +71,11 @@ impl<C: Socket> Sockets<C> {
     }
 
     /// Sets the socket options of a connected or connecting stream and registers it. On failure, returns the connection with the error.
-    pub fn insert(&mut self, patience: Option<Patience>, mut connection: C) -> Result<Key, (io::Error, C)> {
+    pub fn insert(&mut self, keepalive: Option<Keepalive>, mut connection: C) -> Result<Key, (io::Error, C)> {
         let vacant = self.slots.vacant_entry();
         let slot = u32::try_from(vacant.key()).expect("fewer than four billion sockets are open");
         let (stream, token) = (connection.stream(), Token(vacant.key() + FIRST));
-        let prepared = patience.map_or(Ok(()), |patience| patience.apply(stream));
+        let prepared = keepalive.map_or(Ok(()), |keepalive| keepalive.apply(stream));
         let interests = Interest::READABLE | Interest::WRITABLE;
         if let Err(error) = prepared.and_then(|()| self.registry.register(stream.source(), token, interests)) {
             return Err((error, connection));
@@ -170,7 +170,10 @@ mod tests {
         let mut sockets = Sockets::new(registry, Listeners::default()).expect("nothing to register");
         let connect = |sockets: &mut Sockets<Stream>| {
             let stream = Stream::dial(others.local_addr().expect("bound")).expect("a socket");
-            (sockets.insert(Some(Patience::CLIENT), stream).expect("it is good"), others.accept().expect("it connects"))
+            (
+                sockets.insert(Some(Keepalive::CLIENT), stream).expect("it is good"),
+                others.accept().expect("it connects"),
+            )
         };
         let (first, _other) = connect(&mut sockets);
         assert!(sockets.take(first).is_some_and(|(_, taken_out)| taken_out.is_ok()));

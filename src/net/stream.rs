@@ -8,7 +8,7 @@ pub use front::Received;
 use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
 
-use super::hosts::{Hosts, Stay};
+use super::hosts::{HostGuard, Hosts};
 use super::port::Port;
 use super::tls::Session;
 
@@ -22,7 +22,7 @@ pub struct Stream {
     transport: Transport,
     port: Port,
     remote: Remote,
-    stay: Option<Stay>,
+    host_guard: Option<HostGuard>,
 }
 
 #[derive(Debug)]
@@ -57,12 +57,12 @@ pub enum Remote {
 impl Stream {
     /// Wraps a TCP connection to `remote`.
     pub fn plain(socket: TcpStream, port: Port, remote: SocketAddr) -> Stream {
-        Stream { transport: Transport::Plain(socket), port, remote: Remote::At(remote), stay: None }
+        Stream { transport: Transport::Plain(socket), port, remote: Remote::At(remote), host_guard: None }
     }
 
     /// Wraps a client's connection to the Unix socket in the data directory.
     pub fn local(socket: UnixStream) -> Stream {
-        Stream { transport: Transport::Local(socket), port: Port::Clients, remote: Remote::Local, stay: None }
+        Stream { transport: Transport::Local(socket), port: Port::Clients, remote: Remote::Local, host_guard: None }
     }
 
     /// Starts connecting to another node; see [`Stream::establish`].
@@ -97,9 +97,9 @@ impl Stream {
 
     /// Counts a TCP connection against the limit of its address, at most once. Returns false if the limit has been reached.
     pub fn count_among(&mut self, hosts: &Hosts) -> bool {
-        let (Remote::At(address), None) = (self.remote, &self.stay) else { return true };
-        self.stay = hosts.admit(address.ip());
-        self.stay.is_some()
+        let (Remote::At(address), None) = (self.remote, &self.host_guard) else { return true };
+        self.host_guard = hosts.admit(address.ip());
+        self.host_guard.is_some()
     }
 
     /// Returns the other side's identity as established by the transport.

@@ -104,7 +104,7 @@ pub(super) fn plan_on(disk: &Disk, dirs: &[PathBuf]) -> Result<Plan, RecoverErro
     };
     let voters: Vec<NodeId> = voters.iter().map(|voter| voter.id).collect();
     Ok(Plan {
-        cluster: best.format.cluster,
+        cluster: best.identity.cluster,
         present: voters.iter().copied().filter(is_here).collect(),
         voters,
         rows,
@@ -114,9 +114,9 @@ pub(super) fn plan_on(disk: &Disk, dirs: &[PathBuf]) -> Result<Plan, RecoverErro
 }
 
 fn add(survivors: &mut Vec<Survivor>, survivor: Survivor) -> Result<(), RecoverError> {
-    if let Some(first) = survivors.first().filter(|first| first.format.cluster != survivor.format.cluster) {
-        let (dir, cluster) = (survivor.dir, survivor.format.cluster);
-        return Err(RecoverError::OtherCluster { dir, cluster, expected: first.format.cluster });
+    if let Some(first) = survivors.first().filter(|first| first.identity.cluster != survivor.identity.cluster) {
+        let (dir, cluster) = (survivor.dir, survivor.identity.cluster);
+        return Err(RecoverError::OtherCluster { dir, cluster, expected: first.identity.cluster });
     }
     let whose = |one: &Survivor| (one.meta().node, one.meta().incarnation);
     if let Some(same) = survivors.iter().find(|other| whose(other) == whose(&survivor)) {
@@ -243,7 +243,10 @@ impl Plan {
                 writeln!(f, "  {index:>10}  {what}")?;
             }
         }
-        writeln!(f, "Writes that only the lost nodes had are gone. They may include the most\nrecently acknowledged writes.")
+        writeln!(
+            f,
+            "Writes that only the lost nodes had are gone. They may include the most\nrecently acknowledged writes."
+        )
     }
 }
 
@@ -301,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_and_closed_sessions_are_among_the_uncertain_writes() {
+    fn transactions_and_closed_leases_are_among_the_uncertain_writes() {
         let mut builder = TransactionBuilder::default();
         assert!(builder.then(Step::get(b"a")));
         assert_eq!(words(Command::Transaction(builder.transaction())), None, "it only reads");

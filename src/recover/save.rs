@@ -73,10 +73,10 @@ fn replay(disk: &Disk, survivor: &Survivor, until: Index, boot: u64) -> Result<(
         Ok(())
     })?;
     let (node, incarnation) = (survivor.meta().node, survivor.meta().incarnation);
-    let (format, configuration) = (survivor.format.clone(), survivor.changed());
-    let has_ends = store.has_ends();
+    let (identity, configuration) = (survivor.identity.clone(), survivor.changed());
+    let has_expiry = store.has_expiry();
     Ok((
-        Header { node, incarnation, boot, position, format, configuration, has_ends, users: store.users().clone() },
+        Header { node, incarnation, boot, position, identity, configuration, has_expiry, users: store.users().clone() },
         store,
     ))
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use engine::disk::Disk;
 use engine::snapshot::{Backup, Newest};
-use engine::wal::{Frozen, FrozenLog, Meta, WalError};
+use engine::wal::{Meta, OfflineDirectory, OfflineLog, WalError};
 use protocol::configuration::Configuration;
-use protocol::format::{Format, Member};
+use protocol::format::{ClusterIdentity, Member};
 use protocol::{Entry, Position};
 
 use super::RecoverError;
@@ -17,11 +17,11 @@ use crate::restore::{self, damaged};
 #[derive(Debug)]
 pub(super) struct Survivor {
     pub(super) dir: PathBuf,
-    pub(super) format: Format,
+    pub(super) identity: ClusterIdentity,
     /// The newest readable snapshot.
     pub(super) snapshot: Option<Backup>,
-    pub(super) log: FrozenLog,
-    frozen: Frozen,
+    pub(super) log: OfflineLog,
+    frozen: OfflineDirectory,
 }
 
 impl Survivor {
@@ -40,12 +40,12 @@ impl Survivor {
     }
 
     fn open_at(disk: &Disk, dir: &Path) -> Result<Survivor, RecoverError> {
-        let frozen = Frozen::open(disk, dir)?.ok_or_else(|| RecoverError::NoNode(dir.to_owned()))?;
+        let frozen = OfflineDirectory::open(disk, dir)?.ok_or_else(|| RecoverError::NoNode(dir.to_owned()))?;
         restore::refuse_unfinished(disk, dir).map_err(RecoverError::Unfit)?;
         let empty = || RecoverError::Empty(dir.to_owned());
-        let format = frozen.meta().format.clone().ok_or_else(empty)?;
-        let newest = Newest::find(disk, dir, format.cluster)?;
-        let position = newest.found.as_ref().and_then(|backup| backup.position_in(format.cluster));
+        let identity = frozen.meta().identity.clone().ok_or_else(empty)?;
+        let newest = Newest::find(disk, dir, identity.cluster)?;
+        let position = newest.found.as_ref().and_then(|backup| backup.position_in(identity.cluster));
         let log = match (frozen.log(position), newest.damaged.into_iter().next()) {
             // The log starts where the damaged snapshot ends.
             (Err(WalError::Uncovered { .. }), Some(damaged)) => return Err(damaged.into()),
@@ -54,7 +54,7 @@ impl Survivor {
         if log.last.id.index.0 == 0 {
             return Err(empty());
         }
-        Ok(Survivor { dir: dir.to_owned(), format, snapshot: newest.found, log, frozen })
+        Ok(Survivor { dir: dir.to_owned(), identity, snapshot: newest.found, log, frozen })
     }
 
     pub(super) fn meta(&self) -> &Meta {
@@ -63,7 +63,7 @@ impl Survivor {
 
     /// Returns the position up to which entries are known to be committed. Later entries may be committed too.
     pub(super) fn certain(&self) -> Position {
-        self.snapshot.as_ref().and_then(|backup| backup.position_in(self.format.cluster)).unwrap_or(self.log.base)
+        self.snapshot.as_ref().and_then(|backup| backup.position_in(self.identity.cluster)).unwrap_or(self.log.base)
     }
 
     /// Returns the latest membership configuration, or `None` if the membership has never changed.
@@ -75,7 +75,7 @@ impl Survivor {
 
     /// Returns the voters as of the last log entry.
     pub(super) fn voters(&self) -> Vec<Member> {
-        self.changed().map_or_else(|| self.format.members.clone(), |changed| changed.voters.clone())
+        self.changed().map_or_else(|| self.identity.members.clone(), |changed| changed.voters.clone())
     }
 
     /// Calls `visit` with batches of the entries that are not known to be committed.
@@ -85,7 +85,7 @@ impl Survivor {
     ) -> Result<(), RecoverError> {
         let mut position = self.certain();
         loop {
-            let entries = self.log.behind(position)?;
+            let entries = self.log.entries_after(position)?;
             let Some(last) = entries.last() else { return Ok(()) };
             position = last.header.position();
             visit(&entries)?;

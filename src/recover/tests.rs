@@ -7,7 +7,7 @@ use engine::kv::Store;
 use engine::snapshot;
 use engine::wal::{Options, Wal};
 use protocol::command::Command;
-use protocol::format::{Format, HardState, Member};
+use protocol::format::{ClusterIdentity, HardState, Member};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId, Position, Term};
 
 use super::plan::plan_on;
@@ -16,24 +16,24 @@ use super::*;
 
 const CLUSTER: ClusterId = ClusterId(5);
 
-fn format() -> Format {
+fn identity() -> ClusterIdentity {
     let member = |id: u32| Member {
         id: NodeId(id),
         incarnation: Incarnation(u64::from(id) + 100),
         client_address: format!("h{id}:1"),
         peer_address: format!("h{id}:2"),
     };
-    Format { cluster: CLUSTER, members: (0..3).map(member).collect() }
+    ClusterIdentity { cluster: CLUSTER, members: (0..3).map(member).collect() }
 }
 
 /// Creates the data directory of a stopped node whose log has one update of the key `k` for each element of `terms`.
 fn node(disk: &Disk, id: u32, terms: &[u64]) -> PathBuf {
     let dir = PathBuf::from(format!("/node-{id}"));
     let (mut wal, found) = Wal::open(disk, &dir, Options::new(NodeId(id), u64::from(id) + 1)).expect("a log");
-    let mut format = format();
-    format.members[id as usize].incarnation = found.meta.incarnation;
+    let mut identity = identity();
+    identity.members[id as usize].incarnation = found.meta.incarnation;
     let hard_state = HardState { term: Term(9), ..HardState::default() };
-    wal.push(Some(hard_state), Some(&format), &[]).expect("it is new");
+    wal.push(Some(hard_state), Some(&identity), &[]).expect("it is new");
     wal.commit().expect("there is space");
     let mut before = Position::origin(CLUSTER);
     for term in terms {
@@ -72,7 +72,7 @@ fn the_last_term_counts_before_the_length() {
 
 /// Each test directory lists only its own real disk id as a member, so the two do not recognise each other.
 #[test]
-fn a_node_with_another_disk_is_none_of_the_majority() {
+fn a_node_with_another_disk_id_does_not_count_towards_the_majority() {
     let disk = disk();
     let dirs = [node(&disk, 0, &[1, 1]), node(&disk, 1, &[1, 1, 1])];
     let plan = plan_on(&disk, &dirs[..]).expect("both can be read");

@@ -28,7 +28,7 @@ const STARTS: &str = "starts";
 
 /// The identity that a node had before its data was damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Former {
+pub struct FormerIdentity {
     /// The node's cluster.
     pub cluster: ClusterId,
     /// The former disk id.
@@ -36,7 +36,7 @@ pub struct Former {
 }
 
 /// Completes an interrupted move; call this first at startup. Returns the former identity if the node has not yet rejoined as a voter.
-pub fn resume(disk: &Disk, dir: &Path) -> Result<Option<Former>, WalError> {
+pub fn resume(disk: &Disk, dir: &Path) -> Result<Option<FormerIdentity>, WalError> {
     disk.create_dir(dir)?;
     let _lock = lock(disk, dir)?;
     let names = disk.list(dir).unwrap_or_default(); // a missing directory has no markers
@@ -54,18 +54,18 @@ pub fn resume(disk: &Disk, dir: &Path) -> Result<Option<Former>, WalError> {
 }
 
 /// Marks the data as damaged because of `why`, and moves all of it aside. Returns the former identity.
-pub fn set_aside(disk: &Disk, dir: &Path, why: &str) -> Result<Former, WalError> {
+pub fn set_aside(disk: &Disk, dir: &Path, why: &str) -> Result<FormerIdentity, WalError> {
     let _lock = lock(disk, dir)?;
     let unknown = || WalError::Refused { reason: "no file identifies the node's cluster".to_owned() };
-    let (cluster, incarnation) = wal::whose(disk, dir).ok_or_else(unknown)?;
-    let former = Former { cluster, incarnation };
+    let (cluster, incarnation) = wal::directory_identity(disk, dir).ok_or_else(unknown)?;
+    let former = FormerIdentity { cluster, incarnation };
     mark(disk, dir, former, why)?;
     move_all(disk, dir)?;
     Ok(former)
 }
 
 /// Marks the data as damaged, so that [`resume`] moves it aside at the next start at the latest. The caller holds the directory lock.
-pub fn mark(disk: &Disk, dir: &Path, former: Former, why: &str) -> Result<(), WalError> {
+pub fn mark(disk: &Disk, dir: &Path, former: FormerIdentity, why: &str) -> Result<(), WalError> {
     let aside = dir.join(ASIDE);
     if disk.list(&aside).is_ok_and(|names| !names.is_empty()) {
         let reason = format!("previously damaged data is still in {}; move it away", aside.display());
@@ -129,7 +129,7 @@ fn move_all(disk: &Disk, dir: &Path) -> Result<(), Failed> {
     disk.sync_dir(dir).map_err(Failed::to("sync", dir))
 }
 
-fn read(disk: &Disk, path: &Path) -> Result<Former, WalError> {
+fn read(disk: &Disk, path: &Path) -> Result<FormerIdentity, WalError> {
     let file = disk.open_to_read(path).map_err(Failed::to("open", path))?;
     let mut bytes = vec![0; 33];
     file.read_at(0, &mut bytes).map_err(Failed::to("read", path))?;
@@ -137,7 +137,7 @@ fn read(disk: &Disk, path: &Path) -> Result<Former, WalError> {
     let parse = || {
         let (cluster, incarnation) = text.split_once(' ')?;
         let hex = |word| u64::from_str_radix(word, 16).ok();
-        Some(Former { cluster: ClusterId(hex(cluster)?), incarnation: Incarnation(hex(incarnation)?) })
+        Some(FormerIdentity { cluster: ClusterId(hex(cluster)?), incarnation: Incarnation(hex(incarnation)?) })
     };
     let reason = || format!("{} does not contain the former cluster id and disk id", path.display());
     parse().ok_or_else(|| WalError::Refused { reason: reason() })

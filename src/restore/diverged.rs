@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use engine::disk::Disk;
-use engine::snapshot::{Backup, Beginning, Taker};
+use engine::snapshot::{Backup, RestorePoint, Taker};
 use engine::wal::{self, Directory};
 use log::error;
 use protocol::NodeId;
@@ -77,8 +77,8 @@ pub(super) fn replace_state(
 ) -> Result<RestoredNode, RestoreError> {
     let directory = Directory::open(disk, dir, &wal::Options::new(node, random[0]))?;
     let source = backup.summary();
-    let format = directory.meta().format.clone().filter(|format| format.cluster == source.cluster);
-    let format = format.ok_or(RestoreError::OtherCluster(source.cluster))?;
+    let identity = directory.meta().identity.clone().filter(|identity| identity.cluster == source.cluster);
+    let identity = identity.ok_or(RestoreError::OtherCluster(source.cluster))?;
     let own = snapshots(disk, dir)?;
     // The log may start right after the newest snapshot. Indexes in names have a fixed width, so names sort by index.
     let name = dir.join(format!("{SNAPSHOTS}{:016x}", source.position.id.index.0));
@@ -90,7 +90,7 @@ pub(super) fn replace_state(
     let unlink = |path: &PathBuf| disk.unlink(path).map_err(RestoreError::io("remove", path));
     same.iter().try_for_each(unlink)?;
     let taker = Taker { node, incarnation: directory.meta().incarnation };
-    let beginning = Beginning { format, position: source.position, configuration: backup.configuration() };
+    let beginning = RestorePoint { identity, position: source.position, configuration: backup.configuration() };
     backup.write(&beginning, taker, random[1], dir)?;
     disk.sync_dir(dir).map_err(RestoreError::io("sync", dir))?;
     // Remove the old snapshots last: even after an interruption, the log needs a snapshot at least as new as they are.

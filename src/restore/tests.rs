@@ -47,18 +47,19 @@ fn backup(disk: &VirtualDisk, boot: u64) -> (Store, PathBuf) {
     let mut snapshots = Snapshots::open(&Disk::virtual_(disk.clone()), Path::new("/old")).expect("a directory");
     let id = EntryId { term: Term(7), index: Index(305) };
     let position = Position { id, chain: Chain(99), log_time: LogTime(1_700_000_000_000) };
-    let format = Format { cluster: OLD_CLUSTER, members: vec![Member { incarnation: Incarnation(8), ..member(0) }] };
+    let identity =
+        ClusterIdentity { cluster: OLD_CLUSTER, members: vec![Member { incarnation: Incarnation(8), ..member(0) }] };
     let contents = Contents {
         position,
-        format,
+        identity,
         configuration: None,
         sessions: store.capture_sessions(),
-        has_ends: false,
+        has_expiry: false,
         users: Default::default(),
     };
     let view = store.open_snapshot_view(boot, false).expect("a free view");
     let taker = Taker { node: NodeId(0), incarnation: Incarnation(8) };
-    let mut taking = snapshot::Taking::begin(&snapshots, taker, contents, view).expect("a file");
+    let mut taking = snapshot::IncrementalWriter::begin(&snapshots, taker, contents, view).expect("a file");
     let mut reader = store.reader();
     while taking.step(&mut snapshots, &mut reader).expect("a good disk") == Progress::More {}
     store.close_view(view);
@@ -100,15 +101,15 @@ fn sessions(store: &Store) -> Vec<engine::kv::Session> {
 }
 
 #[test]
-fn c42_everything_is_carried_and_no_revision_is_given_out_again() {
+fn everything_is_carried_and_no_revision_is_given_out_again_c42() {
     let disk = VirtualDisk::new();
     let (old, file) = backup(&disk, 1);
     let made = run(&disk, Source::File(file), &node(1)).expect("it is restored");
     let (meta, restored) = start(&disk, &node(1));
     assert!(meta.is_restored() && meta.incarnation != Incarnation(0));
-    assert_eq!(restored.format.cluster, made.cluster);
+    assert_eq!(restored.identity.cluster, made.cluster);
     assert_ne!(made.cluster, OLD_CLUSTER);
-    assert!(snapshot::is_beginning(&restored.format));
+    assert!(snapshot::is_restore_point(&restored.identity));
     assert_eq!(restored.position.log_time, LogTime(1_700_000_000_000));
     // Counterexample: a client of the old cluster holds a session id or revision issued after the backup. If the new cluster reused
     // that number, the client would write in another client's session, or overwrite a value that it has never read.
@@ -119,13 +120,13 @@ fn c42_everything_is_carried_and_no_revision_is_given_out_again() {
 }
 
 #[test]
-fn c42_the_same_file_and_members_make_the_same_cluster_and_nothing_else_does() {
+fn the_same_file_and_members_make_the_same_cluster_and_nothing_else_does_c42() {
     let begin = |boot, node: &NewNode| {
         let disk = VirtualDisk::new();
         let (_, file) = backup(&disk, boot);
         run(&disk, Source::File(file), node).expect("it is restored");
         let (meta, restored) = start(&disk, node);
-        (meta.incarnation, (restored.format, restored.position))
+        (meta.incarnation, (restored.identity, restored.position))
     };
     let (first, second) = (begin(1, &node(0)), begin(1, &node(2)));
     assert_eq!(first.1, second.1);
@@ -138,7 +139,7 @@ fn c42_the_same_file_and_members_make_the_same_cluster_and_nothing_else_does() {
 }
 
 #[test]
-fn c42_a_crash_at_each_operation_leaves_a_directory_that_is_refused_or_empty_or_whole() {
+fn a_crash_at_each_operation_leaves_a_directory_that_is_refused_or_empty_or_whole_c42() {
     let whole = VirtualDisk::new();
     let (old, file) = backup(&whole, 1);
     let before = whole.operations();
@@ -190,7 +191,7 @@ fn what_cannot_be_restored_leaves_nothing() {
     let table: [(&str, Vec<u8>, &str, &str); 6] = [
         ("damaged", changed(&|bytes| bytes[middle] ^= 1), "checksum", "an older one"),
         ("truncated", changed(&|bytes| bytes.truncate(middle)), "ends before its footer", "copy it again"),
-        ("longer", changed(&|bytes| bytes.push(0)), "bytes behind its end", "an older one"),
+        ("longer", changed(&|bytes| bytes.push(0)), "extra bytes after its footer", "an older one"),
         ("foreign", vec![b'{'; 500], "does not begin like a snapshot", "raftkv import"),
         ("compressed", [&[0x1f, 0x8b][..], &good].concat(), "compressed with gzip", "gunzip"),
         ("empty", Vec::new(), "ends before its footer", "copy it again"),
@@ -219,9 +220,10 @@ fn what_cannot_be_restored_leaves_nothing() {
 fn diverged(disk: &VirtualDisk, cluster: ClusterId, index: u64) {
     let disk = Disk::virtual_(disk.clone());
     let (mut log, _) = Wal::open(&disk, Path::new("/new"), wal::Options::new(NodeId(1), 1)).expect("a new log");
-    let format = Format { cluster, members: vec![Member { incarnation: log.meta().incarnation, ..member(1) }] };
+    let identity =
+        ClusterIdentity { cluster, members: vec![Member { incarnation: log.meta().incarnation, ..member(1) }] };
     let voted = HardState { term: Term(9), vote: Some(NodeId(2)), ..HardState::default() };
-    log.push(Some(voted), Some(&format), &[]).and_then(|()| log.commit()).expect("it is stored");
+    log.push(Some(voted), Some(&identity), &[]).and_then(|()| log.commit()).expect("it is stored");
     for name in [format!("snapshot-{index:016x}"), diverged::MARKER.to_owned()] {
         disk.create(&Path::new("/new").join(name)).and_then(|file| file.sync()).expect("a file");
     }
@@ -229,7 +231,7 @@ fn diverged(disk: &VirtualDisk, cluster: ClusterId, index: u64) {
 }
 
 #[test]
-fn c43_a_good_state_takes_the_place_of_a_diverged_one_and_the_vote_stays() {
+fn a_good_state_takes_the_place_of_a_diverged_one_and_the_vote_stays_c43() {
     let whole = VirtualDisk::new();
     let (old, file) = backup(&whole, 1);
     diverged(&whole, OLD_CLUSTER, 300);
@@ -261,7 +263,7 @@ fn c43_a_good_state_takes_the_place_of_a_diverged_one_and_the_vote_stays() {
 }
 
 #[test]
-fn c43_another_cluster_s_state_and_an_older_one_are_refused() {
+fn another_cluster_s_state_and_an_older_one_are_refused_c43() {
     for (cluster, index, code) in [(ClusterId(7), 300, "OTHER_CLUSTER"), (OLD_CLUSTER, 306, "TOO_OLD")] {
         let disk = VirtualDisk::new();
         let (_, file) = backup(&disk, 1);
@@ -274,7 +276,7 @@ fn c43_another_cluster_s_state_and_an_older_one_are_refused() {
 
 /// Reading a stream may take hours, and another restore must not remove its files meanwhile.
 #[test]
-fn c42_the_directory_is_locked_while_a_stream_is_read() {
+fn the_directory_is_locked_while_a_stream_is_read_c42() {
     struct Stream {
         disk: VirtualDisk,
         file: PathBuf,
@@ -308,12 +310,12 @@ fn a_full_disk_leaves_nothing_and_says_so() {
 }
 
 #[test]
-fn c42_a_start_forms_what_was_restored_and_refuses_other_nodes() {
+fn a_start_forms_what_was_restored_and_refuses_other_nodes_c42() {
     let disk = VirtualDisk::new();
     let (_, file) = backup(&disk, 1);
     let beginning = |members: &[Member]| {
         let backup = Backup::open(&Disk::virtual_(disk.clone()), &file).expect("a good one");
-        backup.beginning(members).format
+        backup.restore_point(members).identity
     };
     let (three, alone) = (beginning(&node(0).members), beginning(&node(0).members[..1]));
     let forms = |members: &[Member], beginning| formation(Path::new("/new"), members, beginning);
@@ -335,7 +337,7 @@ fn c42_a_start_forms_what_was_restored_and_refuses_other_nodes() {
 /// Root restores into or below a directory owned by the server's user. Without the privilege to change owners, all files simply
 /// belong to the test's user.
 #[test]
-fn files_belong_to_whom_their_place_belongs() {
+fn restored_files_get_the_owner_of_their_directory() {
     let virtual_disk = VirtualDisk::new();
     let (_, file) = backup(&virtual_disk, 1);
     let place = tempfile::tempdir().expect("a directory");

@@ -19,7 +19,7 @@ use protocol::reply::NodeStatus;
 use super::handshakes;
 use super::process::Process;
 use super::threads::Place;
-use crate::logging::complaints::Complaints;
+use crate::logging::throttle::LogThrottle;
 use crate::net::accept::Listeners;
 use crate::net::http::{Connection, Turn};
 use crate::net::listen::joined;
@@ -38,7 +38,7 @@ pub(super) fn spawn(
     let (addresses, probes) = (listeners.addresses(Port::Admin)?, listeners.addresses(Port::Probes)?);
     let scheme = if process.certificates.is_some() { "https" } else { "http" };
     let (place, recorder) = (Place::in_poll()?, process.recorder());
-    handshakes::put_before(&place, Port::Admin, &mut listeners, &process)?;
+    handshakes::spawn_for(&place, Port::Admin, &mut listeners, &process)?;
     let admin = AdminLoop::new(place, listeners, Pages { process, status_as_json }, recorder)?;
     std::thread::Builder::new().name("admin".to_owned()).spawn(move || admin.run())?;
     if !addresses.is_empty() {
@@ -58,7 +58,7 @@ struct AdminLoop {
     ready: Vec<Key>,
     pages: Pages,
     logins: Logins,
-    complaints: Complaints,
+    throttle: LogThrottle,
     recorder: Recorder,
 }
 
@@ -72,7 +72,7 @@ impl AdminLoop {
             connections,
             ready: Vec::new(),
             pages,
-            complaints: Complaints::default(),
+            throttle: LogThrottle::default(),
             recorder,
         })
     }
@@ -129,12 +129,12 @@ impl AdminLoop {
         let accepted = listeners.accept(now, limits::ADMIN_CONNECTIONS_MAX, |stream| streams.push(stream));
         streams.into_iter().for_each(|stream| self.add(Connection::new(now, stream)));
         if let Err(error) = accepted {
-            self.complaints.say(now, format!("cannot accept a connection to the admin port: {error}"));
+            self.throttle.warn(now, format!("cannot accept a connection to the admin port: {error}"));
         }
     }
 
     fn add(&mut self, connection: Connection) {
-        self.make_room();
+        self.evict_if_full();
         match self.connections.insert(None, connection) {
             Ok(key) => self.note_ready(key),
             Err((error, _)) => warn!("cannot use a connection to the admin port: {error}"),
@@ -142,7 +142,7 @@ impl AdminLoop {
     }
 
     /// At the connection limit, closes the connection with the earliest deadline, so that an operator can always connect.
-    fn make_room(&mut self) {
+    fn evict_if_full(&mut self) {
         if self.connections.len() < limits::ADMIN_CONNECTIONS_MAX {
             return;
         }

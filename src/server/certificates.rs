@@ -14,7 +14,7 @@ use protocol::{ClusterId, NodeId};
 
 use super::process::Process;
 use super::settings::TlsConfig;
-use crate::logging::complaints::Complaints;
+use crate::logging::throttle::LogThrottle;
 use crate::net::stream::Stream;
 use crate::net::tls::{Contents, Credentials, FileError, Files, Mode};
 use crate::system;
@@ -43,12 +43,12 @@ pub(super) struct State {
 /// Starts the thread, if TLS is on. It is never joined.
 pub(super) fn spawn(process: Arc<Process>) -> io::Result<()> {
     let Some(certificates) = process.certificates.clone() else { return Ok(()) };
-    let mut complaints = Complaints::default();
+    let mut throttle = LogThrottle::default();
     let run = move || loop {
-        std::thread::sleep(Duration::from_millis(limits::tls::FILES_LOOK_MS));
+        std::thread::sleep(Duration::from_millis(limits::tls::FILES_POLL_MS));
         certificates.reload(None);
         certificates.retire_former(&process);
-        certificates.notes().into_iter().for_each(|note| complaints.say(system::now(), note));
+        certificates.notes().into_iter().for_each(|note| throttle.warn(system::now(), note));
     };
     std::thread::Builder::new().name("certificates".to_owned()).spawn::<_, ()>(run).map(drop)
 }
@@ -83,9 +83,7 @@ impl Certificates {
         let notes = [
             credentials.material.validity.warning((system::wall_clock_ms() / 1000) as i64),
             failure.map(|error| format!("the TLS files have changed and could not be loaded: {error}")),
-            awaited.map(|node| {
-                format!("a former CA stays trusted until node {node} has presented a new certificate")
-            }),
+            awaited.map(|node| format!("a former CA stays trusted until node {node} has presented a new certificate")),
         ];
         notes.into_iter().flatten().collect()
     }
@@ -117,7 +115,7 @@ impl Certificates {
     fn retire_former(&self, process: &Process) {
         let credentials = self.credentials();
         // A node that waits to join does not know the members yet.
-        if credentials.former_authorities() == 0 || process.published.cluster() == ClusterId(0) {
+        if credentials.former_ca_count() == 0 || process.published.cluster() == ClusterId(0) {
             return;
         }
         let members = process.published.members();
@@ -156,11 +154,11 @@ fn renew(credentials: &Credentials, files: &Files, host: Option<&str>) -> Result
 /// Whether the node at `address` presents a certificate from a current CA.
 fn is_renewed(credentials: &Credentials, address: &str) -> bool {
     let stream =
-        address.to_socket_addrs().into_iter().flatten().find_map(|address| shake_hands(credentials, address).ok());
+        address.to_socket_addrs().into_iter().flatten().find_map(|address| handshake(credentials, address).ok());
     stream.as_ref().and_then(Stream::tls).is_some_and(|session| credentials.is_current(session.chain()))
 }
 
-fn shake_hands(credentials: &Credentials, address: SocketAddr) -> io::Result<Stream> {
+fn handshake(credentials: &Credentials, address: SocketAddr) -> io::Result<Stream> {
     let deadline = system::now() + Span::millis(limits::PEER_GREETING_MS);
     let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(1));
     let mut stream = credentials.dial(Stream::dial(address)?)?;

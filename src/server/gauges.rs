@@ -28,7 +28,7 @@ pub(super) struct Gauges {
 
 /// The gauges of one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct PeerLevel {
+pub(super) struct PeerGauges {
     pub(super) node: NodeId,
     /// Unsent bytes on the peer's connection; `None` if it is not connected.
     pub(super) queued: Option<u64>,
@@ -70,7 +70,7 @@ impl Gauges {
     }
 
     /// Publishes the peers' gauges. Peers beyond `MEMBERS_MAX` are ignored.
-    pub(super) fn set_peers(&self, levels: impl Iterator<Item = PeerLevel>) {
+    pub(super) fn set_peers(&self, levels: impl Iterator<Item = PeerGauges>) {
         let mut levels = levels.map(Some).chain(std::iter::repeat(None));
         for cells in &self.peers {
             let Some(Some(level)) = levels.next() else {
@@ -83,11 +83,11 @@ impl Gauges {
         }
     }
 
-    pub(super) fn peers(&self) -> Vec<PeerLevel> {
+    pub(super) fn peers(&self) -> Vec<PeerGauges> {
         let load = |cell: &AtomicU64| Some(cell.load(Ordering::Relaxed)).filter(|level| *level != NONE);
         let level = |cells: &PeerCells| {
             let node = NodeId(u32::try_from(load(&cells.node)?).ok()?);
-            Some(PeerLevel { node, queued: load(&cells.queued), matched: load(&cells.matched).map(Index) })
+            Some(PeerGauges { node, queued: load(&cells.queued), matched: load(&cells.matched).map(Index) })
         };
         self.peers.iter().filter_map(level).collect()
     }
@@ -133,7 +133,7 @@ mod tests {
     fn peers_come_and_go() {
         let gauges = Gauges::new(Time(0), 1, 16);
         assert!(gauges.peers().is_empty());
-        let level = |node, queued, matched| PeerLevel { node: NodeId(node), queued, matched };
+        let level = |node, queued, matched| PeerGauges { node: NodeId(node), queued, matched };
         let two = [level(1, Some(0), Some(Index(7))), level(2, None, None)];
         gauges.set_peers(two.into_iter());
         assert_eq!(gauges.peers(), two);

@@ -20,9 +20,9 @@ use protocol::reply::Reason;
 use super::certificates::Certificates;
 use super::process::Process;
 use super::threads::{spawn, Place};
-use crate::net::accept::{Listeners, Seat, Seats};
-use crate::net::patience::Patience;
-use crate::net::port::{Port, Speech};
+use crate::net::accept::{InTransit, Listeners, TransitGuard};
+use crate::net::keepalive::Keepalive;
+use crate::net::port::{Port, PortProtocol};
 use crate::net::refusals::{self, Cause};
 use crate::net::sockets::{Key, Ready, Socket, Sockets};
 use crate::net::stream::{read_once, Received, Remote, Stream};
@@ -46,8 +46,8 @@ struct HandshakeLoop {
     port: Port,
     place: Place<Poll>,
     pending: Sockets<Pending>,
-    seats: Seats,
-    opened: Sender<Vec<(Stream, Seat)>>,
+    seats: InTransit,
+    opened: Sender<Vec<(Stream, TransitGuard)>>,
     calls: Receiver<Vec<Call>>,
     called: Sender<Vec<Called>>,
     certificates: Arc<Certificates>,
@@ -60,7 +60,7 @@ struct Pending {
     stream: Stream,
     stage: Stage,
     deadline: Time,
-    seat: Seat,
+    seat: TransitGuard,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ enum Stage {
 
 /// If TLS is on, starts a handshake thread that takes over the TCP sockets of `listeners`, which then yield established connections.
 /// `owner` is the listeners' thread, and `port` the first of their ports. The new thread is never joined.
-pub(super) fn put_before(
+pub(super) fn spawn_for(
     owner: &Place<Poll>,
     port: Port,
     listeners: &mut Listeners,
@@ -89,7 +89,7 @@ pub(super) fn put_before(
     let (calls_out, calls) = owner.link_to(&place);
     let (called, called_in) = place.link_to(owner);
     let pending = Sockets::new(place.wait.registry().try_clone()?, listeners.divert(opened_in))?;
-    let (seats, recorder, process) = (Seats::default(), process.recorder(), process.clone());
+    let (seats, recorder, process) = (InTransit::default(), process.recorder(), process.clone());
     let thread = HandshakeLoop { port, place, pending, seats, opened, calls, called, certificates, process, recorder };
     spawn(&format!("tls-{port:?}").to_lowercase(), thread.place.stop.clone(), move || thread.run())?;
     Ok(Some(Dialler { calls: calls_out, called: called_in }))
@@ -112,7 +112,7 @@ impl HandshakeLoop {
                 }
             }
             let now = system::now();
-            self.end_late(now);
+            self.expire_late(now);
             self.dial(now);
             self.accept(now);
             self.opened.flush();
@@ -122,8 +122,8 @@ impl HandshakeLoop {
 
     fn sleep(&mut self, events: &mut Events) {
         let now = system::now();
-        let room = if self.room() == 0 { now + Span::millis(bounds::ROOM_LOOK_MS) } else { now };
-        let accepts = self.pending.listeners.due().max(room);
+        let capacity = if self.capacity() == 0 { now + Span::millis(bounds::CAPACITY_POLL_MS) } else { now };
+        let accepts = self.pending.listeners.due().max(capacity);
         let next = self.pending.iter().map(|(_, pending)| pending.deadline).fold(accepts, Time::min);
         let is_idle = || self.calls.is_empty() && !self.opened.can_flush() && !self.called.can_flush();
         let timeout = match next {
@@ -152,31 +152,31 @@ impl HandshakeLoop {
 
     /// Returns the connections that may be evicted, so that idle handshakes cannot block peers or probes. Clients wait in the backlog
     /// instead: they arrive in large numbers after a failover, and would evict each other.
-    fn yielding(&self) -> impl Iterator<Item = (Key, &Pending)> {
+    fn evictable(&self) -> impl Iterator<Item = (Key, &Pending)> {
         let all = (self.port != Port::Clients).then(|| self.pending.iter());
         all.into_iter().flatten().filter(|(_, pending)| !matches!(pending.stage, Stage::Dialling(_)))
     }
 
     /// Picks the oldest connection of the largest group, by host and then by stage, so that a flood evicts its own connections.
-    fn most_dispensable(&self) -> Option<Key> {
+    fn eviction_candidate(&self) -> Option<Key> {
         let host = |pending: &Pending| match pending.stream.remote() {
             Remote::At(address) => Some(address.ip()),
             Remote::Local => None,
         };
         let rank = |(_, one): &(Key, &Pending)| {
-            let of_host = self.yielding().filter(|(_, other)| host(other) == host(one)).count();
-            let of_stage = self.yielding().filter(|(_, other)| other.stage == one.stage).count();
+            let of_host = self.evictable().filter(|(_, other)| host(other) == host(one)).count();
+            let of_stage = self.evictable().filter(|(_, other)| other.stage == one.stage).count();
             (of_host, of_stage, Reverse(one.deadline))
         };
-        self.yielding().max_by_key(rank).map(|(key, _)| key)
+        self.evictable().max_by_key(rank).map(|(key, _)| key)
     }
 
-    fn room(&self) -> usize {
-        (self.share() + self.yielding().count()).saturating_sub(self.seats.taken())
+    fn capacity(&self) -> usize {
+        (self.share() + self.evictable().count()).saturating_sub(self.seats.taken())
     }
 
     fn accept(&mut self, now: Time) {
-        for _ in 0..self.room().min(bounds::ACCEPTS_PER_TURN) {
+        for _ in 0..self.capacity().min(bounds::ACCEPTS_PER_TURN) {
             let mut stream = match self.pending.listeners.accept_one(now) {
                 Ok(Some(stream)) => stream,
                 Ok(None) => return,
@@ -189,7 +189,7 @@ impl HandshakeLoop {
                 continue;
             }
             if self.seats.taken() >= self.share() {
-                if let Some(key) = self.most_dispensable() {
+                if let Some(key) = self.eviction_candidate() {
                     self.close(key);
                 }
             }
@@ -213,8 +213,8 @@ impl HandshakeLoop {
 
     /// Registers a connection. Its first event arrives as soon as the socket is connected, because it is then writable.
     fn insert(&mut self, pending: Pending) {
-        let patience = (pending.stage != Stage::Silent).then_some(Patience::CLIENT);
-        match self.pending.insert(patience, pending) {
+        let keepalive = (pending.stage != Stage::Silent).then_some(Keepalive::CLIENT);
+        match self.pending.insert(keepalive, pending) {
             Ok(_) => {}
             Err((error, Pending { stage: Stage::Dialling(target), .. })) => {
                 self.called.batch().push((target, Err(error)))
@@ -254,11 +254,13 @@ impl HandshakeLoop {
 
     fn admit_plain(&mut self, key: Key) {
         let stream = &mut self.pending[key].stream;
-        match stream.port().speech() {
+        match stream.port().protocol_kind() {
             _ if self.process.config.tls_mode() < Mode::Require => return self.hand_over(key),
-            Speech::Text { refusal: None } => return self.hand_over(key),
-            Speech::Text { refusal: Some(text) } => drop(stream.write(text.as_bytes())),
-            Speech::Frames => refusals::tell(stream, Reason::TlsRequired, "the node accepts only TLS (`tls = require`)"),
+            PortProtocol::Text { refusal: None } => return self.hand_over(key),
+            PortProtocol::Text { refusal: Some(text) } => drop(stream.write(text.as_bytes())),
+            PortProtocol::Frames => {
+                refusals::send_refusal(stream, Reason::TlsRequired, "the node accepts only TLS (`tls = require`)")
+            }
         }
         self.process.gauges.refusals.closed(system::now(), stream.port(), Cause::Plain, stream);
         self.linger(key);
@@ -308,7 +310,7 @@ impl HandshakeLoop {
         }
     }
 
-    fn end_late(&mut self, now: Time) {
+    fn expire_late(&mut self, now: Time) {
         let late = self.pending.iter().filter(|(_, pending)| pending.deadline <= now);
         for (key, stage) in late.map(|(key, pending)| (key, pending.stage)).collect::<Vec<_>>() {
             match stage {
@@ -329,5 +331,5 @@ impl HandshakeLoop {
 fn is_tls(stream: &Stream) -> Option<bool> {
     let mut first = [0; 3];
     let n = stream.tcp()?.peek(&mut first).ok()?;
-    tls::begins(stream.port().speech(), &first[..n])
+    tls::begins(stream.port().protocol_kind(), &first[..n])
 }

@@ -63,8 +63,8 @@ impl IoLoop {
             io_loop: host.number,
             credits: process.config.credits,
             budgets: process.config.budgets,
-            input_timeout: timeout(limits::CLIENT_PATIENCE_MS),
-            login_timeout: timeout(limits::STRANGER_PATIENCE_MS),
+            input_timeout: timeout(limits::CLIENT_TIMEOUT_MS),
+            login_timeout: timeout(limits::UNAUTHENTICATED_TIMEOUT_MS),
             redis: process.redis.clone(),
             seed: system::random()?,
             wall_clock: system::wall_clock_ms,
@@ -94,7 +94,7 @@ impl IoLoop {
 
     /// Reads once more, so that requests which waited during a leader transfer are redirected. Then sends responses for a short while.
     fn finish(&mut self, events: &mut Events) {
-        let end = system::now() + Span::millis(limits::STOP_PATIENCE_MS);
+        let end = system::now() + Span::millis(limits::STOP_TIMEOUT_MS);
         self.read(system::now());
         loop {
             let now = system::now();

@@ -24,15 +24,15 @@
 )]
 
 mod admin;
-mod boot;
 mod build;
 mod bulk_worker;
 mod certificates;
+mod data_directory;
 mod gauges;
 mod handshakes;
 mod io_loop;
+mod metrics_table;
 mod names;
-mod numbers;
 mod passwords;
 mod peers;
 mod process;
@@ -50,8 +50,8 @@ use std::sync::Arc;
 use engine::exit;
 pub use engine::exit::StartError;
 use engine::limits;
-use engine::node::snapshots::{SnapshotOptions, SnapshotWorker};
-use engine::node::start::Storage;
+use engine::node::snapshot_worker::{SnapshotOptions, SnapshotWorker};
+use engine::node::startup::Storage;
 pub use engine::replica::ReadsBy;
 use engine::replica::Replica;
 use engine::snapshot::Taker;
@@ -95,7 +95,7 @@ pub fn serve(config: Config, mut hooks: Hooks) -> Result<(), StartError> {
     system::exit_on_unreadable_map();
     let started = start(config, &hooks).map(|mut server| {
         server.supervisor.ready();
-        let signal = signals.wait_for_end(|| {
+        let signal = signals.wait_for_shutdown(|| {
             logging::reopen();
             server.reload((hooks.reload)());
         });
@@ -116,19 +116,19 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let files = system::raise_file_limit();
     #[cfg(debug_assertions)]
     arm_sabotage();
-    touch_memory_ahead();
+    spawn_prefault_thread();
     let supervisor = Supervisor::from_environment();
     let cpu_time = || Span(system::cpu_time().iter().map(|time| time.0).sum());
-    let boot::Opened { disk, storage, space, formation, former } =
-        supervisor.while_loading(cpu_time, || boot::open(&config))?;
+    let data_directory::Opened { disk, storage, space, formation, former } =
+        supervisor.while_loading(cpu_time, || data_directory::open(&config))?;
     let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, .. } = storage;
     let for_clients = listen_clients(&config)?;
     let for_peers = listen(Port::Peers, &config.listen_peer)?;
     let for_admin = listen_http(&config)?;
     // Record the start only after binding: a node that cannot listen is restarted again and again.
-    starts
-        .begin(system::random().map_err(cannot_start)?, system::wall_clock_ms() / 1000)
-        .map_err(|failed| StartError { exit_code: exit::IO, text: format!("cannot record this start in the data directory: {failed}") })?;
+    starts.begin(system::random().map_err(cannot_start)?, system::wall_clock_ms() / 1000).map_err(|failed| {
+        StartError { exit_code: exit::IO, text: format!("cannot record this start in the data directory: {failed}") }
+    })?;
     let now = system::now();
     info!(
         "node {}: disk {:016x}, log up to index {} of term {}, data in {}",
@@ -151,7 +151,7 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let snapshots = SnapshotWorker::new(snapshots, snapshot_reader, snapshot_options, process.recorder());
     let addresses = [for_clients.addresses(Port::Clients), for_peers.addresses(Port::Peers)];
 
-    let (tell, handed_over) = std::sync::mpsc::channel();
+    let (handover_done, handed_over) = std::sync::mpsc::channel();
 
     let spawn = || -> io::Result<_> {
         let (raft, bulk) = (Place::in_poll()?, Place::in_poll()?);
@@ -173,7 +173,7 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
             found: found_in,
         };
         let peers = Peers::new(for_peers, &raft, system::random()?, process.clone())?;
-        let raft = RaftLoop::new(raft, replica, peers, links, process.clone(), supervisor.watchdog(), tell)
+        let raft = RaftLoop::new(raft, replica, peers, links, process.clone(), supervisor.watchdog(), handover_done)
             .with_data_set_aside(former.map(|former| former.cluster))
             .with_torn_tail(is_torn);
         let links = bulk_worker::Links { jobs: jobs_in, clients: io.fetchers, done };
@@ -199,7 +199,7 @@ fn start(config: Config, hooks: &Hooks) -> Result<Server, StartError> {
 /// Starts the thread that prefaults memory. This happens early, because loading a snapshot grows the state. The thread is optional and is
 /// never joined.
 #[cfg(not(feature = "global-memory"))]
-fn touch_memory_ahead() {
+fn spawn_prefault_thread() {
     let thread = std::thread::Builder::new().name("memory".to_owned()).spawn(|| engine::pool::keep_spans_ahead());
     if let Err(error) = thread {
         warn!("cannot start the thread that prefaults memory; continuing without it: {error}");
@@ -207,7 +207,7 @@ fn touch_memory_ahead() {
 }
 
 #[cfg(feature = "global-memory")]
-fn touch_memory_ahead() {}
+fn spawn_prefault_thread() {}
 
 fn start_logging(config: &Config) -> Result<(), StartError> {
     logging::start(config.logging.clone())
@@ -224,11 +224,14 @@ fn listen_clients(config: &Config) -> Result<Listeners, StartError> {
     for (port, at) in [Port::Redis, Port::RedisCluster].into_iter().zip(&config.redis.listen) {
         let Some(at) = at else { continue };
         listeners.extend(listen(port, at)?);
-        info!("the port for {} is {at}", port.whom());
+        info!("the port for {} is {at}", port.audience());
     }
     match LocalListener::bind(&config.data) {
         Ok(listener) => listeners.extend(Listeners::local(listener)),
-        Err(error) => warn!("cannot listen on {}: {error}; continuing without this socket", config.data.join(local::NAME).display()),
+        Err(error) => warn!(
+            "cannot listen on {}: {error}; continuing without this socket",
+            config.data.join(local::NAME).display()
+        ),
     }
     Ok(listeners)
 }
@@ -250,7 +253,10 @@ fn listen_admin(config: &Config) -> Result<Option<Listeners>, StartError> {
         Ok(listeners) => Ok(Some(listeners)),
         Err(error) if *is_asked_for => Err(error),
         Err(error) => {
-            warn!("{}; continuing without /metrics and /status (set --listen-admin to another address, or to off)", error.text);
+            warn!(
+                "{}; continuing without /metrics and /status (set --listen-admin to another address, or to off)",
+                error.text
+            );
             Ok(None)
         }
     }
@@ -267,6 +273,6 @@ fn arm_sabotage() {
     let name = std::env::var("RAFTKV_SABOTAGE").unwrap_or_default();
     if let Some(bug) = Bug::named(&name) {
         arm_everywhere(bug);
-        logging::say(format_args!("SABOTAGED ({name}): {} on purpose", bug.breaks()));
+        logging::write_stderr(format_args!("SABOTAGED ({name}): {} on purpose", bug.breaks()));
     }
 }

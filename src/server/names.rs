@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_addresses_another_one_follows_one_that_leads_nowhere() {
+    fn a_failed_address_is_followed_by_another() {
         let [six, four, third] = ["[2001:db8::1]:7401", "192.0.2.1:7401", "192.0.2.2:7401"]
             .map(|address| address.parse::<SocketAddr>().expect("an address"));
         let mut tried = Tried::default();

@@ -42,7 +42,7 @@ pub(super) struct Attempt {
 struct Waiting {
     attempt: Attempt,
     deadline: Time,
-    tell: Box<dyn FnOnce(Verification) + Send>,
+    on_result: Box<dyn FnOnce(Verification) + Send>,
 }
 
 /// Hosts take turns, so that one which guesses passwords delays another by one hash.
@@ -83,21 +83,21 @@ impl Passwords {
         }
     }
 
-    /// The verdict if it needs no hashing. Otherwise `tell` is called with it, on any thread.
+    /// The verdict if it needs no hashing. Otherwise `on_result` is called with it, on any thread.
     pub(super) fn verify(
         &self,
         now: Time,
         attempt: Attempt,
-        tell: impl FnOnce(Verification) + Send + 'static,
+        on_result: impl FnOnce(Verification) + Send + 'static,
     ) -> Option<Verification> {
-        if let Some(verdict) = self.recognise(now, &attempt) {
-            return Some(verdict);
+        if let Some(result) = self.recognise(now, &attempt) {
+            return Some(result);
         }
         let deadline = now + Span::millis(limits::LOGIN_WAIT_MS);
-        let pushed_out = lock(&self.queue).push(Waiting { attempt, deadline, tell: Box::new(tell) });
+        let pushed_out = lock(&self.queue).push(Waiting { attempt, deadline, on_result: Box::new(on_result) });
         self.has_work.notify_one();
         if let Some(waiting) = pushed_out {
-            (waiting.tell)(Verification::Busy);
+            (waiting.on_result)(Verification::Busy);
         }
         None
     }
@@ -106,11 +106,11 @@ impl Passwords {
     fn verify_next(&self) {
         let queue = self.has_work.wait_while(lock(&self.queue), |queue| queue.len == 0);
         let next = queue.unwrap_or_else(PoisonError::into_inner).pop();
-        let Some(Waiting { attempt, deadline, tell }) = next else { return };
+        let Some(Waiting { attempt, deadline, on_result }) = next else { return };
         // After a fail-over many wait with the same password.
         let now = system::now();
-        let verdict = self.recognise(now, &attempt).or((deadline < now).then_some(Verification::Busy));
-        tell(verdict.unwrap_or_else(|| self.hash(&attempt)));
+        let result = self.recognise(now, &attempt).or((deadline < now).then_some(Verification::Busy));
+        on_result(result.unwrap_or_else(|| self.hash(&attempt)));
     }
 
     fn recognise(&self, now: Time, attempt: &Attempt) -> Option<Verification> {
@@ -213,12 +213,12 @@ mod tests {
     ) -> Result<Verification, Receiver<Verification>> {
         let attempt =
             Attempt { name: name.to_owned(), password: password.into(), address: Some(([127, 0, 0, host], 1).into()) };
-        let (tell, told) = channel();
-        passwords.verify(Time(u64::MAX / 2), attempt, move |verdict| drop(tell.send(verdict))).ok_or(told)
+        let (on_result, told) = channel();
+        passwords.verify(Time(u64::MAX / 2), attempt, move |result| drop(on_result.send(result))).ok_or(told)
     }
 
     #[test]
-    fn c62_only_the_current_password_is_recognised_without_hashing() {
+    fn only_the_current_password_is_recognised_without_hashing_c62() {
         let passwords = Passwords::new(Arc::new(Published::new(Time(0))));
         let hashed = |name, password| {
             let told = ask(&passwords, 1, name, password).expect_err("it needs a hash");
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn c62_a_host_that_guesses_keeps_no_other_out() {
+    fn a_host_that_guesses_keeps_no_other_out_c62() {
         let passwords = Passwords::new(Arc::new(Published::new(Time(0))));
         set_password(&passwords, b"right");
         let guess = |_| ask(&passwords, 1, "app", b"guess").expect_err("it waits");
@@ -254,6 +254,6 @@ mod tests {
     #[test]
     fn sabotage_of_passwords_is_noticed() {
         use engine::sabotage::{must_fail, Bug};
-        must_fail(c62_only_the_current_password_is_recognised_without_hashing, Bug::AnyPasswordRecognised);
+        must_fail(only_the_current_password_is_recognised_without_hashing_c62, Bug::AnyPasswordRecognised);
     }
 }

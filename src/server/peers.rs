@@ -13,7 +13,7 @@ use engine::limits;
 use engine::metrics::{Counter, Recorder};
 use engine::node::arena::Arena;
 use engine::node::dial::Attempt;
-use engine::node::links::{Call, Links, Stage, Target, Verdict};
+use engine::node::links::{Call, LinkAction, Links, Stage, Target};
 use engine::node::receipt::{OpenReceipt, Trace};
 use engine::replica::{Completion, Input, Replica, ReplyTo};
 use engine::time::{Span, Time};
@@ -29,9 +29,9 @@ use super::handshakes::{self, Dialler};
 use super::names::{self, LookUp};
 use super::process::Process;
 use super::threads::Place;
-use crate::logging::complaints::Complaints;
+use crate::logging::throttle::LogThrottle;
 use crate::net::accept::Listeners;
-use crate::net::patience::Patience;
+use crate::net::keepalive::Keepalive;
 use crate::net::peer::{PeerConnection, Turn};
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
@@ -62,7 +62,7 @@ pub(super) struct Peers {
     settles: Time,
     /// Connections that want a snapshot; see [`Peers::take_fetchers`].
     fetchers: Vec<Fetcher>,
-    complaints: Complaints,
+    throttle: LogThrottle,
     process: Arc<Process>,
     recorder: Recorder,
     /// Traces an explained request, partly from the peers' messages.
@@ -91,11 +91,11 @@ impl Socket for Connection {
 }
 
 /// The reason why received data closes a peer connection.
-enum Wrong {
+enum PeerError {
     /// The peer refused this node as not being a member of its cluster.
-    TurnedAway(Refusal),
+    Refused(Refusal),
     /// The data is malformed. The string describes the error.
-    Senseless(String),
+    Malformed(String),
 }
 
 impl Peers {
@@ -107,7 +107,7 @@ impl Peers {
         process: Arc<Process>,
     ) -> io::Result<Peers> {
         let own = process.config.id;
-        let dialler = handshakes::put_before(place, Port::Peers, &mut listeners, &process)?;
+        let dialler = handshakes::spawn_for(place, Port::Peers, &mut listeners, &process)?;
         Ok(Peers {
             connections: Sockets::new(place.wait.registry().try_clone()?, listeners)?,
             dialler: dialler.filter(|_| process.config.tls_mode() >= Mode::Prefer),
@@ -119,7 +119,7 @@ impl Peers {
             arena: Arena::default(),
             settles: Time(0),
             fetchers: Vec::new(),
-            complaints: Complaints::default(),
+            throttle: LogThrottle::default(),
             recorder: process.recorder(),
             process,
             trace: Trace::new(own),
@@ -278,7 +278,7 @@ impl Peers {
         let accepted = listeners.accept(now, limits::PEER_ACCEPTS_PER_TURN, |stream| taken.push(stream));
         for stream in taken {
             // Idle connections are evicted, so that they cannot block peers.
-            if let Some(oldest) = self.links.surplus_stranger() {
+            if let Some(oldest) = self.links.handshake_to_evict() {
                 self.links.forget(oldest);
                 self.drop_connection(oldest);
                 self.complain(now, "closed the oldest peer connection without a HELLO: there are too many".to_owned());
@@ -327,7 +327,7 @@ impl Peers {
 
     fn dialled(&mut self, now: Time, target: Target, stream: io::Result<Stream>) {
         if stream.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
-            self.links.nobody_listens(now, target);
+            self.links.connection_refused(now, target);
         }
         match stream.ok().and_then(|stream| self.add(now, stream)) {
             Some(key) => self.links.dialled(now, key, target),
@@ -338,7 +338,7 @@ impl Peers {
     /// Registers a new socket with the poll. Returns `None` on failure.
     fn add(&mut self, now: Time, stream: Stream) -> Option<Key> {
         let connection = Connection { socket: PeerConnection::new(stream), ends: false };
-        match self.connections.insert(Some(Patience::PEER), connection) {
+        match self.connections.insert(Some(Keepalive::PEER), connection) {
             Ok(key) => Some(key),
             Err((error, _)) => {
                 self.complain(now, format!("cannot use a peer connection: {error}"));
@@ -365,7 +365,7 @@ impl Peers {
                     if let (io::ErrorKind::ConnectionRefused, Some(Stage::Connecting(target))) =
                         (error.kind(), self.links.stage(key))
                     {
-                        self.links.nobody_listens(now, target);
+                        self.links.connection_refused(now, target);
                     }
                     self.close(now, key, replica, &error.to_string());
                 }
@@ -379,12 +379,12 @@ impl Peers {
             return;
         }
         let socket = &mut connection.socket;
-        let filled = if connection.ends { socket.fill() } else { socket.fill_of_open_stream() };
+        let filled = if connection.ends { socket.fill() } else { socket.fill_until_short_read() };
         let turn = match filled {
             Ok(turn) => turn,
             Err(error) => {
                 // In TLS 1.3 the dialling side learns only now that its certificate was refused.
-                if let Some(Stage::Asked(target)) = self.links.stage(key) {
+                if let Some(Stage::HelloSent(target)) = self.links.stage(key) {
                     self.complain_of_tls(now, target, &error);
                 }
                 return self.close(now, key, replica, &error.to_string());
@@ -392,11 +392,11 @@ impl Peers {
         };
         match self.take_frames(now, key, replica) {
             Ok(()) => {}
-            Err(Wrong::TurnedAway(refusal)) => {
-                let verdict = self.links.turned_away(now, key, &refusal, replica);
-                self.carry_out(now, key, verdict, replica);
+            Err(PeerError::Refused(refusal)) => {
+                let action = self.links.turned_away(now, key, &refusal, replica);
+                self.carry_out(now, key, action, replica);
             }
-            Err(Wrong::Senseless(why)) => return self.close_senseless(now, key, replica, &why),
+            Err(PeerError::Malformed(why)) => return self.close_malformed(now, key, replica, &why),
         }
         match turn {
             Turn::Drained => {}
@@ -406,7 +406,7 @@ impl Peers {
     }
 
     /// Processes all complete frames that were received.
-    fn take_frames(&mut self, now: Time, key: Key, replica: &mut Replica) -> Result<(), Wrong> {
+    fn take_frames(&mut self, now: Time, key: Key, replica: &mut Replica) -> Result<(), PeerError> {
         while let Some(connection) = self.connections.get_mut(key) {
             match self.links.stage(key) {
                 Some(Stage::Up(peer)) => {
@@ -415,7 +415,7 @@ impl Peers {
                     return take_messages(now, &mut connection.socket, (peer, watch), replica, arena, recorder, trace);
                 }
                 Some(Stage::Held) if !connection.socket.untaken().is_empty() => {
-                    return Err(Wrong::Senseless("it sent more data before its HELLO was answered".to_owned()));
+                    return Err(PeerError::Malformed("it sent more data before its HELLO was answered".to_owned()));
                 }
                 Some(Stage::Connecting(_) | Stage::Held | Stage::Closing) | None => return Ok(()),
                 Some(stage) => {
@@ -429,10 +429,10 @@ impl Peers {
     }
 
     /// Applies a decision of [`Links`] to a connection.
-    fn carry_out(&mut self, now: Time, key: Key, verdict: Verdict<Key>, replica: &mut Replica) {
-        match verdict {
-            Verdict::Wait | Verdict::Close => {}
-            Verdict::Up { node, instead_of } => {
+    fn carry_out(&mut self, now: Time, key: Key, action: LinkAction<Key>, replica: &mut Replica) {
+        match action {
+            LinkAction::Wait | LinkAction::Close => {}
+            LinkAction::Up { node, instead_of } => {
                 if let Some(old) = instead_of {
                     self.drop_connection(old);
                 }
@@ -441,7 +441,7 @@ impl Peers {
                 info!("connected with node {node}");
             }
             // Move the connection from this thread's poll to the bulk worker's.
-            Verdict::Snapshot(node) => {
+            LinkAction::Snapshot(node) => {
                 let fetcher = self.take_out(key).map(|mut socket| {
                     // Flush now: a probe only wants the reply, and the bulk worker may be busy. Any error recurs there.
                     let _ = socket.flush();
@@ -449,7 +449,7 @@ impl Peers {
                 });
                 self.fetchers.extend(fetcher);
             }
-            Verdict::Drop(why) => self.close(now, key, replica, why),
+            LinkAction::Drop(why) => self.close(now, key, replica, why),
         }
     }
 
@@ -459,8 +459,8 @@ impl Peers {
     }
 
     fn trust(&mut self, now: Time, key: Key, replica: &mut Replica) {
-        let verdict = self.links.trusted(now, key, replica);
-        self.carry_out(now, key, verdict, replica);
+        let action = self.links.trusted(now, key, replica);
+        self.carry_out(now, key, action, replica);
     }
 
     /// Closes a connection at any stage.
@@ -473,7 +473,7 @@ impl Peers {
                     watch.lost();
                 }
             }
-            Some(Stage::Connecting(target) | Stage::Asked(target)) => debug!("no connection with {target}: {why}"),
+            Some(Stage::Connecting(target) | Stage::HelloSent(target)) => debug!("no connection with {target}: {why}"),
             Some(_) => debug!("closed a peer connection: {why}"),
             None if was_there => debug!("closed a peer connection: {why}"),
             None => {}
@@ -496,7 +496,7 @@ impl Peers {
 
     /// Logs a warning about peers. Repeats are throttled.
     pub(super) fn complain(&mut self, now: Time, text: String) {
-        self.complaints.say(now, text);
+        self.throttle.warn(now, text);
     }
 }
 
@@ -509,11 +509,12 @@ fn take_messages(
     arena: &mut Arena,
     recorder: &mut Recorder,
     trace: &mut Trace,
-) -> Result<(), Wrong> {
+) -> Result<(), PeerError> {
     let mut spare = Vec::new();
-    let senseless = |error: FrameError| Wrong::Senseless(error.to_string());
-    let unreadable = |error: &DecodeError| Wrong::Senseless(format!("node {peer} sent a malformed message: {error}"));
-    while let Some(frame) = socket.next_frame(limits::PEER_FRAME_BYTES_MAX).map_err(senseless)? {
+    let malformed = |error: FrameError| PeerError::Malformed(error.to_string());
+    let unreadable =
+        |error: &DecodeError| PeerError::Malformed(format!("node {peer} sent a malformed message: {error}"));
+    while let Some(frame) = socket.next_frame(limits::PEER_FRAME_BYTES_MAX).map_err(malformed)? {
         recorder.count(Counter::PeerFrames);
         if frame.number() == StartReport::NUMBER {
             let report = StartReport::decode(&frame).map_err(|error| unreadable(&error))?;
@@ -525,11 +526,11 @@ fn take_messages(
         }
         let envelope = Envelope::decode_with(&frame, &mut spare, |body| arena.keep(body));
         let envelope = envelope.map_err(|error| match refusal_in(&frame) {
-            Some(refusal) => Wrong::TurnedAway(refusal),
+            Some(refusal) => PeerError::Refused(refusal),
             None => unreadable(&error),
         })?;
         if envelope.from != peer {
-            return Err(Wrong::Senseless(format!("node {peer} sent a message as node {}", envelope.from)));
+            return Err(PeerError::Malformed(format!("node {peer} sent a message as node {}", envelope.from)));
         }
         watch.received(&envelope);
         trace.received(&envelope, system::now);

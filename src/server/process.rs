@@ -17,7 +17,7 @@ use protocol::reply::{Build, NodeStatus};
 
 use super::certificates::Certificates;
 use super::gauges::Gauges;
-use super::numbers;
+use super::metrics_table;
 use super::passwords::Passwords;
 use super::settings::{Config, Live};
 use super::slow_disk::SlowDisk;
@@ -117,7 +117,7 @@ impl Process {
     pub(super) fn status(&self, now: Time) -> NodeStatus {
         let published = &self.published;
         let mut counters = self.metrics.named();
-        counters.extend(numbers::in_status(self, now));
+        counters.extend(metrics_table::in_status(self, now));
         // An index and its digest in one counter: `raftkv verify` never takes one for that of another index.
         counters
             .extend(published.digests.own().map(|(index, digest)| (format!("state_digest_at_{}", index.0), digest)));

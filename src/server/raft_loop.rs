@@ -22,7 +22,7 @@ use protocol::reply::Role;
 use protocol::{ClusterId, Index, LogTime, NodeId, Term};
 
 use super::bulk_worker::Job;
-use super::gauges::PeerLevel;
+use super::gauges::PeerGauges;
 use super::names::{Found, LookUp, Purpose};
 use super::peers::Peers;
 use super::process::Process;
@@ -223,7 +223,7 @@ impl RaftLoop {
                 busy |= self.hand_over(now);
             }
             self.release_explained();
-            seen.look(now, &mut self.recorder);
+            seen.observe(now, &mut self.recorder);
             self.peers.flush(now, &mut self.replica);
             self.flush_links();
             self.publish_peers();
@@ -239,8 +239,8 @@ impl RaftLoop {
             self.replica.about_to_stop(now);
         }
         if self.replica.may_stop() {
-            if let Some(tell) = self.handed_over.take() {
-                let _ = tell.send(()); // the main thread may have stopped waiting
+            if let Some(handover_done) = self.handed_over.take() {
+                let _ = handover_done.send(()); // the main thread may have stopped waiting
             }
         }
         begins
@@ -296,7 +296,7 @@ impl RaftLoop {
                 recorder.measure(Measure::BatchRequests, batch.requests.len() as u64);
                 let (came, begun) = (batch.at.unwrap_or(now), *begun.get_or_insert_with(system::now));
                 if let Some(explained) = batch.explained.take() {
-                    begin_to_follow(now, explained, &mut batch.requests, replica, &mut peers.trace);
+                    begin_trace(now, explained, &mut batch.requests, replica, &mut peers.trace);
                 }
                 for request in batch.requests.drain(..) {
                     replica.step(now, Input::Request(request));
@@ -369,7 +369,7 @@ impl RaftLoop {
             }
             effects.notices.drain(..).for_each(|notice| info!("{notice}"));
             effects.warnings.drain(..).for_each(|warning| self.peers.complain(now, warning));
-            seen.look_at_append(effects);
+            seen.observe_append(effects);
             self.append(effects);
             effects.start_reports.drain(..).for_each(|(to, report)| self.peers.report_start(to, &report));
             for envelope in effects.messages.drain(..) {
@@ -389,7 +389,7 @@ impl RaftLoop {
                 self.links.jobs.batch().push(Job::Remember(seen));
             }
             if let Some(members) = effects.members.take() {
-                if self.replica.votes_for_good() {
+                if self.replica.is_committed_voter() {
                     let cluster = self.replica.hello().cluster;
                     let is_replaced = self.set_aside.take_if(|theirs| *theirs == cluster).is_some();
                     self.links.jobs.batch().extend(is_replaced.then_some(Job::Forget));
@@ -411,8 +411,8 @@ impl RaftLoop {
         let (disk, data) = (&self.process.disk, &self.process.config.data);
         let renew = |why: &str| -> ! {
             let own = self.replica.hello();
-            let former = restore::damaged::Former { cluster: own.cluster, incarnation: own.incarnation };
-            end(&super::boot::restart_with_new_disk(&self.process, former, why))
+            let former = restore::damaged::FormerIdentity { cluster: own.cluster, incarnation: own.incarnation };
+            end(&super::data_directory::restart_with_new_disk(&self.process, former, why))
         };
         let text = match mark {
             Some(Mark::Diverged) => restore::mark_diverged(disk, data, &text),
@@ -424,7 +424,7 @@ impl RaftLoop {
             Some(Mark::ShortLog | Mark::Stale) => restore::mark_stale(disk, data, text),
             Some(Mark::Reload) => {
                 info!("{text}");
-                end(&super::boot::restart(&text))
+                end(&super::data_directory::restart(&text))
             }
             None => text,
         };
@@ -453,7 +453,7 @@ impl RaftLoop {
             raft.followers().find(|(follower, _)| *follower == node).map(|(_, matched)| matched)
         };
         let queued = self.peers.queued();
-        self.process.gauges.set_peers(queued.map(|(node, queued)| PeerLevel { node, queued, matched: matched(node) }));
+        self.process.gauges.set_peers(queued.map(|(node, queued)| PeerGauges { node, queued, matched: matched(node) }));
     }
 
     /// Flushes the outgoing links. A busy link keeps filling its batch, and its consumer wakes this thread when it returns a batch.
@@ -469,13 +469,7 @@ impl RaftLoop {
 
 /// Passes a batch's requests to the replica up to the one that wants a receipt, and records that request's position in the log.
 /// The receipt reports latency, so this request and those before it are proposed without waiting for batching.
-fn begin_to_follow(
-    now: Time,
-    explained: Explained,
-    requests: &mut Vec<Request>,
-    replica: &mut Replica,
-    trace: &mut Trace,
-) {
+fn begin_trace(now: Time, explained: Explained, requests: &mut Vec<Request>, replica: &mut Replica, trace: &mut Trace) {
     let follows = trace.begin(explained, system::now());
     for request in requests.drain(..explained.position) {
         replica.step(now, Input::Request(request));
@@ -495,8 +489,8 @@ fn begin_to_follow(
 /// Logs the reason and exits the process.
 pub(super) fn end(stop: &Stop) -> ! {
     error!("stopping: {}", stop.text);
-    logging::say(format_args!("{}", stop.text));
-    logging::end_process(stop.exit_code)
+    logging::write_stderr(format_args!("{}", stop.text));
+    logging::exit_process(stop.exit_code)
 }
 
 /// The replica's last observed state, used to log and count changes.
@@ -525,7 +519,7 @@ impl Seen {
     }
 
     /// Starts timing a leader's append, unless another is being timed.
-    fn look_at_append(&mut self, effects: &Effects) {
+    fn observe_append(&mut self, effects: &Effects) {
         let last = effects.append.as_ref().and_then(|append| append.entries.last());
         if let (None, Some(last), Role::Leader) = (self.watched, last, self.published.role()) {
             self.watched = Some((last.header.id.index, system::now()));
@@ -533,8 +527,8 @@ impl Seen {
     }
 
     /// Logs and counts changes since the last call. `derives` is the time at which this iteration began to compute effects.
-    fn look(&mut self, derives: Time, recorder: &mut Recorder) {
-        self.look_at_commit(derives, recorder);
+    fn observe(&mut self, derives: Time, recorder: &mut Recorder) {
+        self.observe_commit(derives, recorder);
         let is_paused = self.published.paused();
         if is_paused && !self.is_paused {
             recorder.count(Counter::UncommittedPaused);
@@ -557,7 +551,7 @@ impl Seen {
         (self.term, self.role, self.leader) = (term, role, leader);
     }
 
-    fn look_at_commit(&mut self, derives: Time, recorder: &mut Recorder) {
+    fn observe_commit(&mut self, derives: Time, recorder: &mut Recorder) {
         if self.published.role() != Role::Leader || self.published.term() != self.term {
             self.watched = None; // what was appended may never be committed
         }

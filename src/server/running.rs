@@ -40,7 +40,10 @@ impl Server {
         let started = &self.process.config;
         let read = read.and_then(|new| {
             match started.segment_bytes < limits::segment_bytes_min(new.key_bytes_max, new.value_bytes_max) {
-                true => Err("the largest entry would not fit in a segment of the size that this server was started with".to_owned()),
+                true => {
+                    Err("the largest entry would not fit in a segment of the size that this server was started with"
+                        .to_owned())
+                }
                 false => Ok(new),
             }
         });

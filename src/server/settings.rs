@@ -7,18 +7,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use engine::limits;
 use engine::limits::memory::Budgets;
-use engine::node::starts::Starts;
+use engine::node::start_history::Starts;
 use engine::raft::Tuning;
 use engine::replica::{self, ReadsBy};
 use engine::time::Span;
 use front::redis;
-use protocol::format::{Format, Life, Member};
+use protocol::format::{ClusterIdentity, Life, Member};
 use protocol::{ClusterId, Incarnation, NodeId};
 
 use crate::logging;
 use crate::net::listen::ListenAt;
 use crate::net::tls::{Credentials, Files, Mode};
-use crate::restore::damaged::Former;
+use crate::restore::damaged::FormerIdentity;
 use crate::system;
 
 /// A validated configuration. The server does not check it again.
@@ -131,15 +131,15 @@ impl Config {
         &self,
         incarnation: Incarnation,
         starts: &Starts,
-        formation: Option<Format>,
-        former: Option<Former>,
+        formation: Option<ClusterIdentity>,
+        former: Option<FormerIdentity>,
         random: impl Fn() -> io::Result<u64>,
     ) -> io::Result<replica::Settings> {
-        let Format { cluster, members } = match formation {
+        let ClusterIdentity { cluster, members } = match formation {
             Some(formation) => formation,
-            None => Format { cluster: ClusterId(random()?.max(1)), members: self.members.clone() },
+            None => ClusterIdentity { cluster: ClusterId(random()?.max(1)), members: self.members.clone() },
         };
-        let former = former.unwrap_or(Former { cluster, incarnation: Incarnation(0) });
+        let former = former.unwrap_or(FormerIdentity { cluster, incarnation: Incarnation(0) });
         Ok(replica::Settings {
             id: self.id,
             incarnation,
@@ -367,6 +367,11 @@ impl RedisConfig {
     /// Whether either port is on.
     pub fn is_on(&self) -> bool {
         self.listen.iter().any(Option::is_some)
+    }
+
+    /// The memory that the Redis ports can use, if one is enabled.
+    pub fn memory(&self) -> Option<limits::memory::FrontEndMemory> {
+        self.is_on().then_some(redis::limits::MEMORY)
     }
 }
 

@@ -98,19 +98,19 @@ mod tests {
     #[test]
     fn the_threads_of_a_group_are_all_asked_before_one_is_waited_for() {
         let switches: Vec<StopSwitch> = (0..2).map(|_| Place::in_park().stop).collect();
-        let (told, tells) = std::sync::mpsc::channel();
+        let (sender, receiver) = std::sync::mpsc::channel();
         let group = (0..2).map(|number: usize| {
-            let (other, told) = (switches[1 - number].clone(), told.clone());
+            let (other, sender) = (switches[1 - number].clone(), sender.clone());
             let run = move || {
                 let deadline = Instant::now() + Duration::from_secs(10);
                 while !other.is_asked() && Instant::now() < deadline {
                     std::thread::yield_now();
                 }
-                told.send(other.is_asked()).expect("somebody listens");
+                sender.send(other.is_asked()).expect("somebody listens");
             };
             spawn("test", switches[number].clone(), run).expect("a thread")
         });
         end(group.collect());
-        assert_eq!(tells.iter().take(2).collect::<Vec<_>>(), [true, true]);
+        assert_eq!(receiver.iter().take(2).collect::<Vec<_>>(), [true, true]);
     }
 }

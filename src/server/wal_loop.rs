@@ -93,9 +93,9 @@ impl WalLoop {
         let mut group = Vec::new();
         let mut queue = VecDeque::new();
         let mut last_commit = system::now();
-        let mut told = None;
+        let mut logged = None;
         loop {
-            self.tell_writes(&mut told);
+            self.log_write_mode(&mut logged);
             self.take(&mut queue, &mut group);
             if group.is_empty() {
                 if self.place.stop.is_asked() {
@@ -113,14 +113,14 @@ impl WalLoop {
             };
             last_commit = committed;
             self.wake_preparer(&preparer);
-            written.look(&mut self.recorder, &self.writer, last_commit, false);
+            written.check(&mut self.recorder, &self.writer, last_commit, false);
         }
     }
 
     /// Logs whether direct I/O is used, once the first segment exists and whenever that changes.
-    fn tell_writes(&self, told: &mut Option<Writes>) {
+    fn log_write_mode(&self, logged: &mut Option<Writes>) {
         let writes = self.writer.wal().writes();
-        match writes.filter(|_| std::mem::replace(told, writes) != writes) {
+        match writes.filter(|_| std::mem::replace(logged, writes) != writes) {
             Some(Writes::Direct) => info!("the log is written with direct I/O"),
             Some(Writes::Cached) => info!("the log is written through the page cache"),
             None => {}
@@ -206,15 +206,15 @@ impl WalLoop {
     fn rest(&mut self, last_commit: Time, written: &mut WriteAmplification) {
         self.persisted.flush();
         let now = system::now();
-        let quiet_end = self.writer.quiet_end(last_commit);
-        if quiet_end.is_some_and(|end| now >= end) {
+        let confirm_due = self.writer.confirm_due(last_commit);
+        if confirm_due.is_some_and(|end| now >= end) {
             if let Err(error) = self.writer.confirm() {
                 self.is_full_or_fail(&error);
                 return self.wait_for_space();
             }
-            return written.look(&mut self.recorder, &self.writer, now, true);
+            return written.check(&mut self.recorder, &self.writer, now, true);
         }
-        let timeout = quiet_end.map(|end| Duration::from(end - now));
+        let timeout = confirm_due.map(|end| Duration::from(end - now));
         let (appends, persisted, stop) = (&self.appends, &self.persisted, &self.place.stop);
         if self.place.parking.may_sleep(|| appends.is_empty() && !persisted.can_flush() && !stop.is_asked()) {
             self.place.wait.sleep(timeout);
@@ -231,8 +231,8 @@ impl WalLoop {
 
 /// Exits immediately after a fatal log error, before the process can send anything else (C-6).
 pub(super) fn fail(error: &WalError) -> ! {
-    logging::say(format_args!("the log cannot be written: {error}"));
-    logging::end_process_at_once(error.exit_code())
+    logging::write_stderr(format_args!("the log cannot be written: {error}"));
+    logging::exit_process_immediately(error.exit_code())
 }
 
 fn micros(span: Span) -> u32 {
@@ -243,21 +243,21 @@ fn micros(span: Span) -> u32 {
 /// megabyte of writes, and a change of kernel or file system can reintroduce that at any time.
 struct WriteAmplification {
     counted: WriteStats,
-    looked: Time,
+    checked_at: Time,
     warned: bool,
 }
 
 impl WriteAmplification {
     fn new(stats: WriteStats) -> WriteAmplification {
-        WriteAmplification { counted: stats, looked: Time(0), warned: false }
+        WriteAmplification { counted: stats, checked_at: Time(0), warned: false }
     }
 
     /// Counts the bytes written since the last check. Runs at most a few times per second, because it needs a system call.
-    fn look(&mut self, recorder: &mut Recorder, writer: &LogWriter, now: Time, quiet: bool) {
-        if !quiet && now - self.looked < Span::millis(500) {
+    fn check(&mut self, recorder: &mut Recorder, writer: &LogWriter, now: Time, quiet: bool) {
+        if !quiet && now - self.checked_at < Span::millis(500) {
             return;
         }
-        self.looked = now;
+        self.checked_at = now;
         let stats = writer.write_stats();
         let since = |now: Option<u64>, before: Option<u64>| now.zip(before).map_or(0, |(now, before)| now - before);
         let written = since(stats.disk_bytes, self.counted.disk_bytes);
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn c10_what_is_queued_is_one_group_and_comes_back_in_order_with_what_waited() {
+    fn queued_appends_form_one_group_and_return_in_order_with_their_messages_c10() {
         let disk = Disk::virtual_(VirtualDisk::new());
         let dir = Path::new("/data");
         let (wal, _) = Wal::open(&disk, dir, Options::new(NodeId(0), 7)).expect("a new directory");

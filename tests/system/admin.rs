@@ -56,7 +56,7 @@ fn sample(page: &str, name: &str) -> Option<f64> {
 }
 
 #[test]
-fn c14_a_leader_reads_by_its_lease_but_not_after_it_stood_still() {
+fn a_leader_uses_its_read_lease_but_not_after_a_pause_c14() {
     let mut cluster = Cluster::prepare("read-lease", 3, Setup::default());
     cluster.set_flags(&["--reads", "lease"]);
     cluster.start_all();
@@ -79,7 +79,7 @@ fn c14_a_leader_reads_by_its_lease_but_not_after_it_stood_still() {
 }
 
 #[test]
-fn the_pages_of_a_healthy_cluster_say_so() {
+fn the_pages_report_a_healthy_cluster() {
     let cluster = Cluster::start("admin", 3);
     let leader = cluster.wait_for_leader();
     for number in 0..50 {
@@ -171,7 +171,7 @@ fn readyz_follows_the_leader() {
 
 /// A growing state needs its first spans before they are prefaulted. After that, most spans are ready in time.
 #[test]
-fn a_state_that_grows_finds_memory_that_was_touched_before() {
+fn a_growing_state_gets_prefaulted_memory() {
     let cluster = Cluster::start("admin-memory", 1);
     let leader = cluster.wait_for_leader();
     let spans = |when: &str| {
@@ -195,14 +195,15 @@ fn every_metric_is_documented() {
     let page = get(&cluster, leader, "/metrics").1;
     let exported: BTreeSet<&str> =
         page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
-    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/metrics.md")).expect("the page");
+    let text =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/metrics.md")).expect("the page");
     let rows: Vec<Vec<&str>> = text
         .lines()
         .filter(|line| line.starts_with("| `raftkv_"))
         .map(|line| line.split('|').map(str::trim).filter(|cell| !cell.is_empty()).collect())
         .collect();
     let documented: BTreeSet<&str> = rows.iter().map(|row| row[0].trim_matches('`')).collect();
-    assert_eq!(documented, exported, "left: docs/metrics.md, right: /metrics");
+    assert_eq!(documented, exported, "left: docs/reference/metrics.md, right: /metrics");
     assert!(rows.iter().all(|row| row.len() == 4), "name, unit, meaning, what to do");
 }
 
@@ -230,7 +231,7 @@ fn promtool_finds_nothing_wrong() {
 }
 
 #[test]
-fn what_cannot_be_answered_is_refused_with_its_own_status() {
+fn invalid_requests_get_specific_http_statuses() {
     let cluster = Cluster::start("admin-refusals", 1);
     let noise: Vec<u8> = (0..4096_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
     for (what, request, expected) in [
@@ -285,7 +286,7 @@ fn requests_cut_anywhere_and_sent_together_are_answered_in_order() {
 
 /// Incomplete request heads and excess connections affect only themselves, and a new client is still served.
 #[test]
-fn slow_and_many_connections_block_nobody() {
+fn slow_and_excess_connections_do_not_block_others() {
     let cluster = Cluster::start_with("admin-slow", 1, Setup::default().with_short_timeouts());
     let mut slow = connect(&cluster, 0);
     slow.write_all(b"GET /metrics HTTP/1.1\r\nHost: h\r\n").expect("the server reads");
@@ -305,7 +306,7 @@ fn slow_and_many_connections_block_nobody() {
 
 /// A client that sends requests and never reads occupies one response buffer, and is disconnected.
 #[test]
-fn who_never_reads_is_closed() {
+fn a_client_that_never_reads_is_disconnected() {
     let cluster = Cluster::start_with("admin-never-reads", 1, Setup::default().with_short_timeouts());
     let mut greedy = connect(&cluster, 0);
     greedy.set_nonblocking(true).expect("a socket takes the mode");
@@ -320,7 +321,7 @@ fn who_never_reads_is_closed() {
 }
 
 #[test]
-fn a_taken_port_matters_only_where_it_was_asked_for() {
+fn a_busy_admin_port_is_fatal_only_if_set_explicitly() {
     let mut cluster = Cluster::prepare("admin-taken", 1, Setup::default());
     let _taken = std::net::TcpListener::bind(cluster.ports.admin(0)).expect("a free port");
     cluster.start_all();

@@ -163,7 +163,7 @@ fn check_states(cluster: &Cluster, expected: &State) {
 }
 
 #[test]
-fn c42_a_backup_under_load_becomes_a_cluster_with_the_state_of_its_revision() {
+fn a_backup_under_load_becomes_a_cluster_with_the_state_of_its_revision_c42() {
     let old = Cluster::start("backup-load", 3);
     let writers = Writers::start(&old);
     writers.wait_for_more(1000);
@@ -197,13 +197,13 @@ fn c42_a_backup_under_load_becomes_a_cluster_with_the_state_of_its_revision() {
     new.kill(0);
     let again = restore(&new, 0, &file);
     assert_eq!(again.status.code(), Some(4), "{}", text(&again.stderr));
-    assert!(text(&again.stderr).contains("has data of a node"), "{}", text(&again.stderr));
+    assert!(text(&again.stderr).contains("already contains a node's data"), "{}", text(&again.stderr));
 
     // A wiped and restored directory gets a new disk id: it has forgotten its votes, so it must not vote (C-17).
     std::fs::remove_dir_all(new.data(0)).expect("a directory");
     assert!(restore(&new, 0, &file).status.success());
     new.start_node(0);
-    wait_for_words(&new, 1, "refused node 0: its disk");
+    wait_for_words(&new, 1, "refused node 0: its data directory (disk id");
     // A restored cluster can itself be backed up and restored.
     let (second, _) = save(&new, "second.snap");
     let alone = restored("backup-second", 1, &second);
@@ -211,7 +211,7 @@ fn c42_a_backup_under_load_becomes_a_cluster_with_the_state_of_its_revision() {
 }
 
 #[test]
-fn c42_a_second_restore_of_one_backup_is_another_cluster_with_later_revisions() {
+fn a_second_restore_of_one_backup_is_another_cluster_with_later_revisions_c42() {
     let old = Cluster::start("backup-twice", 1);
     assert!(old.cli(&["put", "a", "1"]).status.success());
     let (file, _) = save(&old, "backup.snap");
@@ -243,7 +243,7 @@ fn wait_for_words(cluster: &Cluster, node: usize, words: &str) {
 }
 
 #[test]
-fn c42_nodes_of_other_backups_or_of_none_are_refused_by_name() {
+fn nodes_of_other_backups_or_of_none_are_refused_by_name_c42() {
     let old = Cluster::start("backup-two", 1);
     assert!(old.cli(&["put", "a", "1"]).status.success());
     let (first, _) = save(&old, "first.snap");
@@ -273,7 +273,7 @@ fn c42_nodes_of_other_backups_or_of_none_are_refused_by_name() {
 }
 
 #[test]
-fn one_node_is_restored_from_a_pipe_and_starts_with_the_command_that_it_is_told() {
+fn one_node_is_restored_from_a_pipe_and_starts_with_the_printed_command() {
     let old = Cluster::start("backup-pipe", 1);
     assert!(old.cli(&["put", "a", "1"]).status.success());
     let saved = old.cli(&["snapshot", "save", "-"]);
@@ -301,7 +301,7 @@ fn one_node_is_restored_from_a_pipe_and_starts_with_the_command_that_it_is_told(
 }
 
 #[test]
-fn c42_a_restored_snapshot_that_rots_before_the_first_start_is_no_empty_cluster() {
+fn a_restored_snapshot_corrupted_before_the_first_start_is_refused_c42() {
     let old = Cluster::start("backup-rot", 1);
     assert!(old.cli(&["put", "a", "1"]).status.success());
     let (file, _) = save(&old, "backup.snap");
@@ -323,7 +323,7 @@ fn c42_a_restored_snapshot_that_rots_before_the_first_start_is_no_empty_cluster(
 /// The node takes longer to write a snapshot than the request timeout allows. Each snapshot request times out, and the retry asks for
 /// a later state. The save must use the snapshot that was completed in between.
 #[test]
-fn a_state_that_takes_longer_to_write_than_a_request_may_last_is_saved_under_load() {
+fn a_snapshot_slower_than_the_request_timeout_is_saved_under_load() {
     let flags = ["--snapshot-bytes-per-second", "64KiB"].map(str::to_owned).to_vec();
     let mut old = Cluster::prepare("backup-slow", 1, Setup { flags, ..Setup::default() });
     old.start_all();
@@ -388,7 +388,7 @@ impl Cutter {
 }
 
 #[test]
-fn a_save_goes_on_after_broken_connections_although_newer_snapshots_were_taken() {
+fn a_save_resumes_after_broken_connections_despite_newer_snapshots() {
     let old = Cluster::start("backup-cut", 1);
     let lines: String =
         (0..800).map(|key| format!("{{\"key\":\"{key}\",\"value\":\"{}\"}}\n", "v".repeat(4000))).collect();

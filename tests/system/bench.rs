@@ -15,7 +15,7 @@ use crate::harness::{raftkv, Cluster, Setup};
 const ELECTION_TIMEOUT: &str = "4s";
 
 /// Returns a command for the binary under test. The servers that it starts have election timeouts that outlast a stall.
-fn patient() -> Command {
+fn with_long_election_timeout() -> Command {
     let mut command = Command::new(raftkv());
     command.env("RAFTKV_ELECTION_TIMEOUT", ELECTION_TIMEOUT).env("ETCD_ELECTION_TIMEOUT", "3000");
     command
@@ -72,7 +72,7 @@ fn an_open_loop_sends_what_was_due_and_repeats_are_all_reported() {
 }
 
 #[test]
-fn a_load_goes_on_at_the_next_leader() {
+fn a_load_continues_at_the_next_leader() {
     let mut cluster = Cluster::start("bench-leader", 3);
     let load =
         ["--endpoints", &cluster.endpoints(), "bench", "update", "-c", "4", "--keys", "100", "--duration", "600"];
@@ -91,7 +91,7 @@ fn a_load_goes_on_at_the_next_leader() {
 
 #[test]
 #[ignore = "it measures for many seconds: .ci/long runs it"]
-fn the_speed_of_light_is_measured_without_a_server() {
+fn the_baseline_is_measured_without_a_server() {
     let dir = tempfile::tempdir().expect("a directory");
     let line = "bench limits --duration 1 --repeats 1 --loads 1x1,4x4 -o json --dir";
     let output =
@@ -123,7 +123,7 @@ fn a_comparison_takes_turns_and_writes_a_page() {
     let page = dir.path().join("page.html");
     let line =
         "bench compare --against skeleton --loads put:4x4,get:2 --duration 1 --warm-up 0.1 --keys 100 --repeats 2";
-    let output = patient()
+    let output = with_long_election_timeout()
         .args(line.split(' '))
         .args(["-o", "json", "--report"])
         .arg(&page)
@@ -145,7 +145,7 @@ fn a_comparison_takes_turns_and_writes_a_page() {
         assert!(peer["completed"].as_u64() > Some(0) && peer["failed"] == 0, "{peer}");
     }
     let page = std::fs::read_to_string(page).expect("a page");
-    assert!(page.contains("<svg") && page.contains("skeleton") && !page.contains("NaN"), "{page}");
+    assert!(page.contains("<svg") && page.contains("baseline") && !page.contains("NaN"), "{page}");
     // On a phone the text keeps its size, and a wide table scrolls separately.
     assert!(page.contains("content=\"width=device-width") && page.contains("@media (max-width: 600px)"), "{page}");
     let tables = page.matches("<table").count();
@@ -178,9 +178,9 @@ fn stores_hold_the_stated_keys_and_no_others_when_they_are_read() {
 
 #[test]
 #[ignore = "it measures for many seconds: .ci/long runs it"]
-fn the_generator_stands_beside_redis_own_tool() {
+fn the_generator_is_calibrated_against_redis_benchmark() {
     if installed(&[("redis", "redis-server"), ("redis", "redis-benchmark")]).len() < 2 {
-        eprintln!("SKIPPED the_generator_stands_beside_redis_own_tool: Redis is not installed");
+        eprintln!("SKIPPED the_generator_is_calibrated_against_redis_benchmark: Redis is not installed");
         return;
     }
     let report = own_report("calibrate --with redis --loads update:4x4,get:4 --duration 0.5 --repeats 2");
@@ -197,7 +197,7 @@ fn the_generator_stands_beside_redis_own_tool() {
 
 /// Runs a benchmark that starts its own servers, checks that it removes its directory, and returns its report.
 fn own_report(arguments: &str) -> Value {
-    own_report_of(patient(), arguments)
+    own_report_of(with_long_election_timeout(), arguments)
 }
 
 /// Like [`own_report`], for a command that eventually executes the binary under test.
@@ -252,7 +252,7 @@ fn edges_that_are_loads_are_all_answered() {
 }
 
 #[test]
-fn connections_that_the_limit_of_files_does_not_allow_are_left_out_and_said() {
+fn connection_counts_above_the_file_limit_are_skipped_and_reported() {
     let mut limited = Command::new("sh");
     limited.env("RAFTKV_ELECTION_TIMEOUT", ELECTION_TIMEOUT);
     limited.args(["-c", "ulimit -n 400 && exec \"$0\" \"$@\"", raftkv()]);
@@ -323,7 +323,7 @@ fn assert_puts_were_measured(phase: &Value) {
 }
 
 #[test]
-fn watchers_are_told_at_every_peer() {
+fn watchers_receive_every_write_at_every_peer() {
     let (report, peers) = beside_etcd("watch --watchers 0,40 --duration 0.5 --load 4x1");
     let measured = report["measured"].as_array().expect("a list");
     assert_eq!(measured.len(), 2, "{report}");
@@ -395,7 +395,7 @@ fn a_peer_that_is_not_installed_is_named_with_its_package() {
 }
 
 #[test]
-fn a_flamegraph_of_nobody_says_that_nobody_is_there() {
+fn a_flamegraph_without_a_server_reports_unreachable() {
     let output = Command::new(raftkv())
         .args(["--endpoints", "127.0.0.1:1", "--timeout", "1s", "flamegraph", "--seconds", "1"])
         .stdin(Stdio::null())

@@ -234,16 +234,16 @@ fn a_replaced_disk_is_refused_until_a_membership_change() {
     wait_for(LONG, "two of three serve", || cluster.cli(&["update", "b", "2"]).status.success().then_some(()));
     wait_for(LONG, "status names the stranger", || {
         let said = text(&cluster.cli(&["status", "--timeout", "1s"]).stdout);
-        said.contains("refused node 0: its disk").then_some(())
+        said.contains("refused node 0: its data directory (disk id").then_some(())
     });
     // The node with the new disk also knows that it is refused, and reports that to clients.
-    let because = "refuses this node: its disk ";
+    let because = "refuses this node: its data directory ";
     let fresh = cluster.ports.client(0);
     for command in [&["get", "a", "--timeout", "1s"][..], &["update", "a", "2", "--timeout", "1s"]] {
         let said = cluster.cli_at(&fresh, command);
         assert_eq!(said.status.code(), Some(5));
         let said = text(&said.stderr);
-        assert!(said.contains(because) && said.contains("start it with the data directory that it had"), "{said}");
+        assert!(said.contains(because) && said.contains("start it with its original data directory"), "{said}");
     }
     let status = text(&cluster.cli_at(&fresh, &["status", "--timeout", "1s"]).stdout);
     assert!(status.contains(because), "{status}");
@@ -334,7 +334,7 @@ fn an_idle_connection_that_a_firewall_forgets_is_replaced_before_it_is_needed() 
 /// A mapped log file is truncated and then read. The process exits with code 74 instead of returning wrong data, and the other two
 /// nodes continue.
 #[test]
-fn a_log_that_is_cut_under_its_map_ends_the_process_with_74() {
+fn truncating_a_mapped_log_exits_the_process_with_74() {
     let mut cluster = Cluster::start("sigbus", 3);
     let leader = cluster.wait_for_leader();
     let away = (leader + 1) % 3;

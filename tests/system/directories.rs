@@ -30,7 +30,7 @@ fn copy_data(cluster: &mut Cluster, node: usize, to: &Path) {
 }
 
 #[test]
-fn c38_a_refused_copy_never_starts_again_and_the_original_does() {
+fn a_refused_copy_never_starts_again_and_the_original_does_c38() {
     let mut cluster = Cluster::start("copied", 3);
     let load = Load::paced(&cluster, "k", 4);
     load.wait_for_more(200, LONG);
@@ -48,7 +48,7 @@ fn c38_a_refused_copy_never_starts_again_and_the_original_does() {
     assert!(log_of(&cluster, node).contains("is a copy, or was restored from a backup"), "{}", log_of(&cluster, node));
     let again = cluster.command(node).output().expect("the server runs");
     assert_eq!(again.status.code(), Some(78));
-    assert!(String::from_utf8_lossy(&again.stderr).contains("STALE says how that was found"), "{again:?}");
+    assert!(String::from_utf8_lossy(&again.stderr).contains("STALE for details"), "{again:?}");
 
     fs::remove_dir_all(&data).expect("it is there");
     fs::rename(&original, &data).expect("it is there");
@@ -58,7 +58,7 @@ fn c38_a_refused_copy_never_starts_again_and_the_original_does() {
 
 /// The copy has the same start records and entries as the original, so only the address distinguishes them.
 #[test]
-fn c77_a_drill_copy_ends_and_the_original_runs_on() {
+fn a_drill_copy_exits_and_the_original_keeps_running_c77() {
     let mut cluster = Cluster::start_founders("drill", 3, 4);
     cluster.size = 3;
     cluster.wait_caught_up();
@@ -77,7 +77,7 @@ fn c77_a_drill_copy_ends_and_the_original_runs_on() {
 }
 
 #[test]
-fn c76_a_node_ends_when_its_directory_or_its_log_is_taken_away() {
+fn a_node_exits_when_its_directory_or_log_is_removed_c76() {
     let mut cluster = Cluster::start("displaced", 1);
     assert!(cluster.cli(&["put", "k", "v"]).status.success());
     let (data, hidden) = (cluster.data(0), cluster.dir.join("hidden"));
@@ -96,7 +96,7 @@ fn c76_a_node_ends_when_its_directory_or_its_log_is_taken_away() {
 }
 
 #[test]
-fn c33_a_volume_that_returns_after_its_replacement_becomes_a_new_disk() {
+fn a_volume_that_returns_after_its_replacement_becomes_a_new_disk_c33() {
     let flags = ["--replace-lost-disk", "2s"].map(str::to_owned).to_vec();
     let mut cluster = Cluster::start_with("returned", 3, Setup { flags, ..Setup::default() });
     let load = Load::paced(&cluster, "k", 4);

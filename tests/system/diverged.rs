@@ -55,7 +55,7 @@ fn sabotage_a_node_that_differs_stops_and_comes_back_with_a_good_state() {
     cluster.start_node(1);
     assert_eq!(cluster.wait_exit(1, LONG), Some(78));
     let log = fs::read_to_string(cluster.dir.join("node-1.err")).expect("a log");
-    assert!(log.contains("DIVERGED says where") && log.contains("raftkv snapshot restore"), "{log}");
+    assert!(log.contains("DIVERGED for details") && log.contains("raftkv snapshot restore"), "{log}");
 
     let file = cluster.dir.join("good.snap");
     let file = file.to_str().expect("text");

@@ -118,12 +118,12 @@ fn answered_at(calls: &[Vec<Call>], keys: &[String]) -> BTreeMap<String, f64> {
 
 /// The result of checking the traces: the number of replies, and the keys whose replies were sent too early.
 #[derive(Debug)]
-struct Verdict {
+struct TraceReport {
     replies: usize,
     early: Vec<String>,
 }
 
-fn judge(folder: &Path, nodes: usize, leader: usize, keys: &[String]) -> Verdict {
+fn check_traces(folder: &Path, nodes: usize, leader: usize, keys: &[String]) -> TraceReport {
     let calls: Vec<_> = (0..nodes).map(|node| threads(folder, node)).collect();
     let synced: Vec<_> = calls.iter().map(|calls| synced_at(calls, keys)).collect();
     // Followers also read the keys from a socket and reply on it, so only the leader's replies go to the client.
@@ -132,7 +132,7 @@ fn judge(folder: &Path, nodes: usize, leader: usize, keys: &[String]) -> Verdict
         synced.iter().filter(|synced| synced.get(key).is_some_and(|synced| *synced <= time)).count()
     };
     let early = answered.iter().filter(|(key, time)| covered(key, **time) < nodes / 2 + 1);
-    Verdict { replies: answered.len(), early: early.map(|(key, _)| key.clone()).collect() }
+    TraceReport { replies: answered.len(), early: early.map(|(key, _)| key.clone()).collect() }
 }
 
 fn attach(cluster: &Cluster, node: usize) -> Child {
@@ -174,7 +174,7 @@ fn have_strace() -> bool {
 }
 
 /// Writes `count` keys sequentially to a traced three-node cluster, and checks the traces.
-fn trace_writes(name: &str, count: usize, setup: Setup) -> Verdict {
+fn trace_writes(name: &str, count: usize, setup: Setup) -> TraceReport {
     let mut cluster = Cluster::prepare(name, 3, setup);
     cluster.start_all();
     let leader = cluster.wait_for_leader();
@@ -198,7 +198,7 @@ fn trace_writes(name: &str, count: usize, setup: Setup) -> Verdict {
     for tracer in &mut tracers {
         wait_for(LONG, "strace ends", || tracer.try_wait().expect("strace can be asked"));
     }
-    judge(&cluster.dir, 3, leader, &keys)
+    check_traces(&cluster.dir, 3, leader, &keys)
 }
 
 #[test]
@@ -207,10 +207,10 @@ fn no_reply_leaves_before_two_syncs_that_cover_it() {
         return;
     }
     let writes = support::amount(200, 1000);
-    let verdict = trace_writes("strace-order", writes, Setup::default());
-    println!("{} replies, {} before two covering syncs", verdict.replies, verdict.early.len());
-    assert_eq!(verdict.replies, writes, "the traces show every reply");
-    assert!(verdict.early.is_empty(), "replies that left too early: {:?}", verdict.early);
+    let report = trace_writes("strace-order", writes, Setup::default());
+    println!("{} replies, {} before two covering syncs", report.replies, report.early.len());
+    assert_eq!(report.replies, writes, "the traces show every reply");
+    assert!(report.early.is_empty(), "replies that left too early: {:?}", report.early);
 }
 
 #[test]
@@ -219,15 +219,15 @@ fn no_reply_leaves_before_two_syncs_that_cover_it_without_direct_io() {
         return;
     }
     let setup = Setup { flags: vec!["--direct-io=false".to_owned()], ..Setup::default() };
-    let verdict = trace_writes("strace-order-cached", 100, setup);
-    assert!(verdict.replies == 100 && verdict.early.is_empty(), "{verdict:?}");
+    let report = trace_writes("strace-order-cached", 100, setup);
+    assert!(report.replies == 100 && report.early.is_empty(), "{report:?}");
 }
 
 #[cfg(debug_assertions)]
 mod sabotage {
     use super::*;
 
-    fn broken(how: &str) -> Verdict {
+    fn broken(how: &str) -> TraceReport {
         let setup = Setup { env: vec![("RAFTKV_SABOTAGE".to_owned(), how.to_owned())], ..Setup::default() };
         trace_writes(&format!("strace-{how}"), 50, setup)
     }
@@ -235,17 +235,17 @@ mod sabotage {
     #[test]
     fn sabotage_a_dropped_sync_is_seen() {
         if have_strace() {
-            let verdict = broken("drop-sync");
-            assert!(!verdict.early.is_empty(), "the order check cannot fail: {verdict:?}");
+            let report = broken("drop-sync");
+            assert!(!report.early.is_empty(), "the order check cannot fail: {report:?}");
         }
     }
 
     #[test]
     fn sabotage_an_early_answer_is_seen() {
         if have_strace() {
-            let verdict = broken("answer-early");
-            println!("{} of {} replies left early", verdict.early.len(), verdict.replies);
-            assert!(!verdict.early.is_empty(), "the order check cannot fail: {verdict:?}");
+            let report = broken("answer-early");
+            println!("{} of {} replies left early", report.early.len(), report.replies);
+            assert!(!report.early.is_empty(), "the order check cannot fail: {report:?}");
         }
     }
 }

@@ -27,17 +27,17 @@ struct Wire {
 
 /// An owned copy of a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Told {
+struct OwnedReply {
     request: u64,
     status: Status,
     reason: Reason,
     revision: u64,
-    body: Brought,
+    body: OwnedBody,
     leader: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Brought {
+enum OwnedBody {
     Nothing,
     Number(i64),
     Session(SessionId),
@@ -69,20 +69,20 @@ impl Wire {
     }
 
     /// Reads the next reply. Returns `None` if the connection is closed or nothing arrives for half a second.
-    fn next_reply(&mut self) -> Option<Told> {
+    fn next_reply(&mut self) -> Option<OwnedReply> {
         let bytes = self.next_frame()?;
         let (frame, _) = frame::split(&bytes, FRAME_BYTES_MAX).expect("a good frame").expect("a whole one");
         let reply = Reply::decode(&frame).expect("a reply");
         let body = match reply.body {
-            ReplyBody::Number(sum) => Brought::Number(sum),
-            ReplyBody::Session(terms) => Brought::Session(terms.id),
-            ReplyBody::Fate(fate) => Brought::Fate(fate),
-            _ => Brought::Nothing,
+            ReplyBody::Number(sum) => OwnedBody::Number(sum),
+            ReplyBody::Session(terms) => OwnedBody::Session(terms.id),
+            ReplyBody::Fate(fate) => OwnedBody::Fate(fate),
+            _ => OwnedBody::Nothing,
         };
         let header = reply.header;
         let leader = reply.leader.map(|leader| leader.address.to_owned());
         let (request, revision) = (header.request.0, header.revision.0);
-        Some(Told { request, status: header.status, reason: header.reason, revision, body, leader })
+        Some(OwnedReply { request, status: header.status, reason: header.reason, revision, body, leader })
     }
 
     fn next_frame(&mut self) -> Option<Vec<u8>> {
@@ -100,29 +100,29 @@ impl Wire {
 }
 
 /// Sends the command to each node in turn until it gets a final reply.
-fn ask(addresses: &[String], number: Number, command: Command<'_>) -> Told {
+fn ask(addresses: &[String], number: Number, command: Command<'_>) -> OwnedReply {
     let mut turn = 0;
     wait_for(LONG, "an answer", || {
         turn += 1;
         let mut wire = Wire::open(&addresses[turn % addresses.len()])?;
         wire.send(1, number, command)?;
-        let told = wire.next_reply()?;
-        is_final(&told).then_some(told)
+        let reply = wire.next_reply()?;
+        is_final(&reply).then_some(reply)
     })
 }
 
 /// Whether the reply gives the outcome of the request, and not only of this attempt.
-fn is_final(told: &Told) -> bool {
-    !matches!(told.status, Status::Redirect | Status::NotExecuted | Status::Unknown)
+fn is_final(reply: &OwnedReply) -> bool {
+    !matches!(reply.status, Status::Redirect | Status::NotExecuted | Status::Unknown)
 }
 
-fn nobody() -> Number {
+fn no_session() -> Number {
     Number { session: SessionId(0), sequence: Sequence(0) }
 }
 
 fn open_session(addresses: &[String]) -> SessionId {
-    match ask(addresses, nobody(), Command::OpenSession).body {
-        Brought::Session(id) => id,
+    match ask(addresses, no_session(), Command::OpenSession).body {
+        OwnedBody::Session(id) => id,
         other => panic!("no session: {other:?}"),
     }
 }
@@ -143,7 +143,7 @@ struct Incrementer {
     requests: u64,
     copies: u64,
     /// The first answer for each sequence number.
-    answers: BTreeMap<u64, (Brought, u64)>,
+    answers: BTreeMap<u64, (OwnedBody, u64)>,
 }
 
 const WINDOW: u64 = 64;
@@ -207,23 +207,26 @@ impl Incrementer {
     fn take(&mut self, open: &[u64]) {
         let node = self.leader;
         while open.iter().any(|sequence| !self.answers.contains_key(sequence)) {
-            let Some(told) = self.wires.get_mut(&node).and_then(Wire::next_reply) else {
+            let Some(reply) = self.wires.get_mut(&node).and_then(Wire::next_reply) else {
                 self.wires.remove(&node);
                 self.leader = (node + 1) % self.addresses.len();
                 return;
             };
-            if is_final(&told) {
+            if is_final(&reply) {
                 // The reply to a duplicate must equal the first reply.
-                let answer = (told.body, told.revision);
-                assert_eq!(*self.answers.entry(told.request).or_insert(answer), answer, "sequence {}", told.request);
-                assert!(matches!(told.status, Status::Ok | Status::Created), "{told:?}");
-            } else if let Some(leader) = told.leader {
+                let answer = (reply.body, reply.revision);
+                assert_eq!(*self.answers.entry(reply.request).or_insert(answer), answer, "sequence {}", reply.request);
+                assert!(matches!(reply.status, Status::Ok | Status::Created), "{reply:?}");
+            } else if let Some(leader) = reply.leader {
                 // Drop the connection with its unread replies, which would be mistaken for new ones if this node became leader.
                 self.wires.remove(&node);
                 self.leader = self.addresses.iter().position(|address| *address == leader).unwrap_or(node);
                 return;
             } else {
-                assert!(!matches!(told.reason, Reason::SessionExpired | Reason::Forgotten | Reason::Never), "{told:?}");
+                assert!(
+                    !matches!(reply.reason, Reason::SessionExpired | Reason::Forgotten | Reason::Never),
+                    "{reply:?}"
+                );
             }
         }
     }
@@ -244,7 +247,7 @@ fn sum_of(cluster: &Cluster, key: &str) -> String {
 
 /// Up to 50,000 increments by four clients that send every fifth request twice or elsewhere as well, while leaders are killed.
 #[test]
-fn t92_increments_through_copies_and_kills_make_the_exact_sum() {
+fn increments_through_copies_and_kills_make_the_exact_sum_t92() {
     const CLIENTS: u64 = 4;
     let each: u64 = support::amount(2_500, 12_500);
     let mut cluster = Cluster::start("increments", 3);
@@ -274,7 +277,8 @@ fn t92_increments_through_copies_and_kills_make_the_exact_sum() {
     assert_eq!(sum_of(&cluster, "sum"), (CLIENTS * each).to_string());
     let mut sums: Vec<i64> = Vec::new();
     for client in &clients {
-        let sum = |(body, _): &(Brought, u64)| if let Brought::Number(sum) = body { *sum } else { panic!("{body:?}") };
+        let sum =
+            |(body, _): &(OwnedBody, u64)| if let OwnedBody::Number(sum) = body { *sum } else { panic!("{body:?}") };
         sums.extend(client.answers.values().map(sum));
     }
     sums.sort_unstable();
@@ -290,7 +294,7 @@ fn t92_increments_through_copies_and_kills_make_the_exact_sum() {
 
 /// The reply is lost, the leader is killed, every node is restarted: the copy gets the first answer.
 #[test]
-fn t93_a_copy_after_a_leader_change_and_a_restart_of_all_gets_the_first_answer() {
+fn a_copy_after_a_leader_change_and_a_restart_of_all_gets_the_first_answer_t93() {
     let mut cluster = Cluster::start("copies", 3);
     let addresses = addresses(&cluster);
     let session = open_session(&addresses);
@@ -298,7 +302,7 @@ fn t93_a_copy_after_a_leader_change_and_a_restart_of_all_gets_the_first_answer()
     let add = Command::Increment { key: b"k", by: 5 };
     let first = ask(&addresses, number(1), add);
     let refused = ask(&addresses, number(2), Command::Put { key: b"k", value: b"no" });
-    assert_eq!((first.body, refused.status), (Brought::Number(5), Status::Exists));
+    assert_eq!((first.body, refused.status), (OwnedBody::Number(5), Status::Exists));
 
     let leader = cluster.wait_for_leader();
     cluster.kill(leader);
@@ -312,9 +316,9 @@ fn t93_a_copy_after_a_leader_change_and_a_restart_of_all_gets_the_first_answer()
     cluster.start_all();
     cluster.wait_for_leader();
     assert!(cluster.cli(&["remove", "k"]).status.success());
-    for (sequence, command, told) in [(1, add, &first), (2, Command::Put { key: b"k", value: b"no" }, &refused)] {
+    for (sequence, command, reply) in [(1, add, &first), (2, Command::Put { key: b"k", value: b"no" }, &refused)] {
         let again = ask(&addresses, number(sequence), command);
-        assert_eq!((again.status, again.revision, again.body), (told.status, told.revision, told.body));
+        assert_eq!((again.status, again.revision, again.body), (reply.status, reply.revision, reply.body));
     }
     assert_eq!(cluster.cli(&["get", "k"]).status.code(), Some(3), "nothing was executed again");
 }
@@ -322,7 +326,7 @@ fn t93_a_copy_after_a_leader_change_and_a_restart_of_all_gets_the_first_answer()
 /// A request that is sent repeatedly to every node is executed once. Each duplicate gets a redirect or the first answer, and no
 /// further entries are proposed afterwards.
 #[test]
-fn t94_a_request_that_is_sent_everywhere_over_and_over_does_not_circle() {
+fn a_request_sent_repeatedly_to_every_node_is_executed_once_t94() {
     let cluster = Cluster::start("circles", 3);
     let addresses = addresses(&cluster);
     let session = open_session(&addresses);
@@ -333,11 +337,11 @@ fn t94_a_request_that_is_sent_everywhere_over_and_over_does_not_circle() {
         for request in 1..=10 {
             wire.send(request, number, Command::Increment { key: b"once", by: 1 }).expect("it is taken");
         }
-        let replies: Vec<Told> = (0..10).map(|_| wire.next_reply().expect("each copy is answered")).collect();
-        answers.extend(replies.into_iter().filter(is_final).map(|told| (told.status, told.revision, told.body)));
+        let replies: Vec<OwnedReply> = (0..10).map(|_| wire.next_reply().expect("each copy is answered")).collect();
+        answers.extend(replies.into_iter().filter(is_final).map(|reply| (reply.status, reply.revision, reply.body)));
     }
     assert!(answers.len() >= 100, "the leader's ten copies, ten times");
-    assert!(answers.iter().all(|answer| *answer == answers[0] && answer.2 == Brought::Number(1)), "{answers:?}");
+    assert!(answers.iter().all(|answer| *answer == answers[0] && answer.2 == OwnedBody::Number(1)), "{answers:?}");
     assert_eq!(sum_of(&cluster, "once"), "1");
     let commit = |cluster: &Cluster| cluster.status().iter().filter_map(|node| node["commit_index"].as_u64()).max();
     cluster.wait_caught_up();
@@ -348,7 +352,7 @@ fn t94_a_request_that_is_sent_everywhere_over_and_over_does_not_circle() {
 }
 
 #[test]
-fn c24_outcome_tells_what_became_of_a_request_and_never_is_kept() {
+fn outcome_reports_a_requests_result_and_never_is_final_c24() {
     let cluster = Cluster::start("outcome", 3);
     let addresses = addresses(&cluster);
     let session = open_session(&addresses);
@@ -364,12 +368,12 @@ fn c24_outcome_tells_what_became_of_a_request_and_never_is_kept() {
     assert_eq!(outcome(2), ("never".to_owned(), None, Some(5)));
     // A delayed duplicate arrives after the query.
     let late = wait_for(LONG, "an answer of the leader", || {
-        let told = addresses.iter().find_map(|address| {
+        let reply = addresses.iter().find_map(|address| {
             let mut wire = Wire::open(address)?;
             wire.send(1, number(2), add)?;
-            wire.next_reply().filter(|told| told.status != Status::Redirect)
+            wire.next_reply().filter(|reply| reply.status != Status::Redirect)
         })?;
-        Some((told.status, told.reason))
+        Some((reply.status, reply.reason))
     });
     assert_eq!(late, (Status::NotExecuted, Reason::Never));
     assert_eq!(sum_of(&cluster, "k"), "7");
@@ -378,7 +382,7 @@ fn c24_outcome_tells_what_became_of_a_request_and_never_is_kept() {
 }
 
 #[test]
-fn c53_a_write_of_the_command_line_is_one_entry() {
+fn a_write_of_the_command_line_is_one_entry_c53() {
     let cluster = Cluster::start("one-entry", 1);
     let revision = |words: &[&str]| {
         let output = cluster.cli(&[&["-o", "json"], words].concat());
@@ -394,11 +398,11 @@ fn c53_a_write_of_the_command_line_is_one_entry() {
 }
 
 #[test]
-fn c53_a_single_write_is_executed_once_across_a_snapshot_and_a_restart() {
+fn a_single_write_is_executed_once_across_a_snapshot_and_a_restart_c53() {
     let mut cluster = Cluster::start("single", 3);
     let addresses = addresses(&cluster);
-    let session = wait_for(LONG, "an offer", || match ask(&addresses, nobody(), Command::OfferSession).body {
-        Brought::Session(id) if id.is_single() => Some(id),
+    let session = wait_for(LONG, "an offer", || match ask(&addresses, no_session(), Command::OfferSession).body {
+        OwnedBody::Session(id) if id.is_single() => Some(id),
         _ => None,
     });
     let (number, add) = (Number { session, sequence: Sequence(u64::MAX) }, Command::Increment { key: b"k", by: 7 });
@@ -416,7 +420,7 @@ fn c53_a_single_write_is_executed_once_across_a_snapshot_and_a_restart() {
 }
 
 #[test]
-fn the_new_verbs_work_and_say_what_was_refused() {
+fn cas_increment_and_batch_work_and_explain_refusals() {
     let cluster = Cluster::start("verbs", 1);
     let run = |words: &[&str]| {
         let output = cluster.cli(words);
@@ -446,7 +450,7 @@ fn the_new_verbs_work_and_say_what_was_refused() {
 
 /// The library assigns sequence numbers itself. Four threads increment while leaders are killed, and the sum is exact.
 #[test]
-fn c24_the_librarys_increments_through_kills_are_exact_and_none_is_unknown() {
+fn the_librarys_increments_through_kills_are_exact_and_none_is_unknown_c24() {
     let mut cluster = Cluster::start("library", 3);
     let endpoints = addresses(&cluster);
     let threads: Vec<_> = (0..4)

@@ -36,7 +36,7 @@ fn durable(explained: &Value) -> Vec<u64> {
 }
 
 #[test]
-fn a_write_tells_of_its_stages_and_of_every_member() {
+fn a_write_reports_its_stages_and_every_member() {
     let cluster = Cluster::start("explain-write", 3);
     cluster.wait_caught_up();
     let leader = cluster.wait_for_leader();
@@ -78,7 +78,7 @@ fn a_write_tells_of_its_stages_and_of_every_member() {
 }
 
 #[test]
-fn a_read_tells_of_its_permission_on_whichever_node() {
+fn a_read_reports_its_stages_on_every_node() {
     let cluster = Cluster::start("explain-read", 3);
     assert!(cluster.cli(&["put", "k", "v"]).status.success());
     for node in 0..3 {
@@ -105,7 +105,9 @@ fn a_member_that_is_gone_has_no_times() {
     assert_eq!(explained["receipt"]["closed_by"], members[1]["node"]);
     let text = cluster.cli(&["explain", "update", "k", "v"]);
     let text = String::from_utf8_lossy(&text.stdout).into_owned();
-    for words in ["updated k (revision ", "closed the quorum", "no word in time", "a majority had it on disk"] {
+    for words in
+        ["updated k (revision ", "completed the quorum", "no reply in time", "a majority had the entry on disk"]
+    {
         assert!(text.contains(words), "{words}: {text}");
     }
 }

@@ -43,7 +43,7 @@ fn run(command: &mut Command) -> Result<(), String> {
 }
 
 /// Moves this thread and its future child processes into a private mount namespace, which disappears when the last of them exits.
-fn leave_mounts() -> Result<(), String> {
+fn unshare_mounts() -> Result<(), String> {
     // SAFETY: the call takes a flag and touches no memory; it affects only this thread.
     if unsafe { libc::unshare(libc::CLONE_NEWNS) } != 0 {
         return Err(format!("mounts of its own: {} (root?)", std::io::Error::last_os_error()));
@@ -83,7 +83,7 @@ fn start(kind: Kind) -> Option<(Cluster, Mounts)> {
     let flags = ["--segment-bytes", "2MiB"].map(str::to_owned).to_vec();
     let mut cluster = Cluster::prepare(&name, 3, Setup { flags, ..Setup::default() });
     let mounts = Mounts((0..3).map(|node| cluster.data(node)).collect());
-    let mounted = leave_mounts().and_then(|()| mounts.0.iter().try_for_each(|at| kind.mount(at)));
+    let mounted = unshare_mounts().and_then(|()| mounts.0.iter().try_for_each(|at| kind.mount(at)));
     if let Err(why) = mounted {
         println!("SKIPPED full disks on {}: {why}", kind.name);
         return None;
@@ -129,11 +129,11 @@ fn is_refused(output: &Output) -> bool {
 
 fn all_run(cluster: &mut Cluster) {
     for node in 0..cluster.size {
-        assert!(cluster.is_running(node), "node {node} has ended: {}", last_words(cluster, node));
+        assert!(cluster.is_running(node), "node {node} has ended: {}", log_tail(cluster, node));
     }
 }
 
-fn last_words(cluster: &Cluster, node: usize) -> String {
+fn log_tail(cluster: &Cluster, node: usize) -> String {
     let log = fs::read_to_string(cluster.dir.join(format!("node-{node}.err"))).unwrap_or_default();
     log.lines().rev().take(5).collect::<Vec<_>>().join("\n")
 }
@@ -180,22 +180,22 @@ fn filled_and_freed(kind: Kind) {
 }
 
 #[test]
-fn c41_disks_fill_and_are_freed_on_tmpfs() {
+fn disks_fill_and_are_freed_on_tmpfs_c41() {
     filled_and_freed(TMPFS);
 }
 
 #[test]
-fn c41_disks_fill_and_are_freed_on_ext4() {
+fn disks_fill_and_are_freed_on_ext4_c41() {
     filled_and_freed(EXT4);
 }
 
 #[test]
-fn c41_disks_fill_and_are_freed_on_xfs() {
+fn disks_fill_and_are_freed_on_xfs_c41() {
     filled_and_freed(XFS);
 }
 
 #[test]
-fn c41_disks_fill_and_are_freed_on_btrfs() {
+fn disks_fill_and_are_freed_on_btrfs_c41() {
     filled_and_freed(BTRFS);
 }
 
@@ -212,12 +212,12 @@ fn write_large(cluster: &Cluster, count: usize) -> Result<(), client::Error> {
 
 /// The cause appears in the reply, in `status` and in a metric, until a snapshot succeeds.
 #[test]
-fn a_snapshot_without_room_names_the_cause_everywhere() {
+fn a_snapshot_without_free_space_reports_the_cause_everywhere() {
     let flags = ["--segment-bytes", "2MiB"].map(str::to_owned).to_vec();
     let mut cluster = Cluster::prepare("snapshot-without-room", 1, Setup { flags, ..Setup::default() });
     let mounts = Mounts(vec![cluster.data(0)]);
     let small = Kind { name: "tmpfs", mib: 30, is_direct: false };
-    if let Err(why) = leave_mounts().and_then(|()| small.mount(&mounts.0[0])) {
+    if let Err(why) = unshare_mounts().and_then(|()| small.mount(&mounts.0[0])) {
         return println!("SKIPPED snapshots without room: {why}");
     }
     cluster.start_all();
@@ -247,7 +247,7 @@ fn http_get(address: &str, path: &str) -> String {
 
 /// At the memory limit, writes that enlarge the state are refused, removals free capacity, and SIGHUP applies a new limit.
 #[test]
-fn c41_a_state_that_has_reached_its_bound_grows_no_more() {
+fn a_state_that_has_reached_its_bound_grows_no_more_c41() {
     let file = std::env::temp_dir().join(format!("raftkv-state-{}.toml", std::process::id()));
     fs::write(&file, "state-bytes-max = \"2MiB\"\n").expect("a file");
     let flags = vec!["--config".to_owned(), file.display().to_string()];

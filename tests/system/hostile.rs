@@ -15,7 +15,7 @@ use protocol::{Index, RequestId};
 use support::wait_for;
 
 use crate::harness::load::Load;
-use crate::harness::raw::{encoded, greeted, read_frame, welcomed, with_fitting_checksum, FRAME_BYTES_MAX};
+use crate::harness::raw::{encoded, fix_checksum, greeted, read_frame, welcomed, FRAME_BYTES_MAX};
 use crate::harness::{Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
@@ -83,7 +83,7 @@ fn hostile_bytes_close_their_own_connection_and_nothing_else() {
 
 /// Connections to the wrong port produce one log line with advice, however often they repeat. `/metrics` has the count.
 #[test]
-fn strangers_at_a_port_are_logged_once_and_counted() {
+fn wrong_protocols_at_a_port_are_logged_once_and_counted() {
     let cluster = Cluster::start("strangers", 1);
     let mut hello = Vec::new();
     Hello { purpose: protocol::format::Purpose::Peer, ..Hello::client() }.encode(&mut hello);
@@ -95,10 +95,15 @@ fn strangers_at_a_port_are_logged_once_and_counted() {
     let (clients, peers) = (cluster.ports.client(0), cluster.ports.peer(0));
     for (port, address, other_port) in [("client", &clients, &hello), ("peer", &peers, &client)] {
         for (cause, times, bytes, words) in [
-            ("http", 20, &http, "HTTP was spoken; /metrics, /livez, /readyz and /status are at the admin port"),
-            ("tls", 3, &tls, "TLS was spoken"),
-            ("other_protocol", 2, &redis, "another protocol than raftkv's was spoken"),
-            ("other_port", 2, other_port, if port == "client" { "a node looked for a peer" } else { "a client came" }),
+            ("http", 20, &http, "it sent HTTP; /metrics, /livez, /readyz and /status are at the admin port"),
+            ("tls", 3, &tls, "it used TLS"),
+            ("other_protocol", 2, &redis, "it did not use raftkv's protocol"),
+            (
+                "other_port",
+                2,
+                other_port,
+                if port == "client" { "it is a node looking for a peer" } else { "it is a client" },
+            ),
         ] {
             (0..times).for_each(|_| send_and_expect_close(address, cause, bytes));
             let sample = format!("raftkv_{port}_connections_turned_away_total{{cause=\"{cause}\"}} {times}\n");
@@ -125,7 +130,7 @@ fn admin_page(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn two_hundred_silent_and_slow_connections_cost_little_and_block_nobody() {
+fn two_hundred_idle_and_slow_connections_cost_little_and_do_not_block_others() {
     let cluster = Cluster::start("slow", 3);
     let leader = cluster.wait_for_leader();
     let before = resident_kib(&cluster, leader);
@@ -146,7 +151,7 @@ fn two_hundred_silent_and_slow_connections_cost_little_and_block_nobody() {
 /// When a leader dies, all its clients connect to the next leader at once, while it is busy. The listen backlog must hold them all,
 /// because a client whose SYN is dropped retries only after a second.
 #[test]
-fn a_crowd_that_comes_while_the_server_is_busy_waits_and_is_served() {
+fn a_burst_of_connections_to_a_busy_server_is_queued_and_served() {
     let cluster = Cluster::start("crowd", 1);
     let address = cluster.ports.client(0).parse().expect("an address");
     cluster.signal(0, libc::SIGSTOP);
@@ -269,7 +274,7 @@ fn requests_cut_anywhere_are_answered_alike() {
 
 /// A half-close may be reported together with the client's last bytes. The server still notices it, answers the requests, and closes.
 #[test]
-fn a_client_that_says_no_more_gets_its_answers_and_an_end() {
+fn a_half_closed_client_gets_its_replies_and_eof() {
     let cluster = Cluster::start("half-closed", 1);
     let requests = conversation();
     for round in 0..200 {
@@ -283,7 +288,7 @@ fn a_client_that_says_no_more_gets_its_answers_and_an_end() {
 }
 
 #[test]
-fn sessions_where_none_belongs_are_refused() {
+fn misplaced_session_fields_are_refused() {
     let cluster = Cluster::start("odd-sessions", 1);
     let add = Request::Write(Command::Increment { key: b"k", by: 1 });
     let outcome = Command::QueryOutcome { session: protocol::SessionId(7), sequence: protocol::Sequence(1) };
@@ -306,8 +311,8 @@ fn sessions_where_none_belongs_are_refused() {
     let mut stream = greeted(&cluster.ports.client(0));
     stream.write_all(&frames).expect("the server reads on");
     for _ in &requests {
-        let told = summary(&read_frame(&mut stream).expect("an answer"));
-        assert_eq!(told.1, Status::BadRequest, "{told:?}");
+        let reply = summary(&read_frame(&mut stream).expect("an answer"));
+        assert_eq!(reply.1, Status::BadRequest, "{reply:?}");
     }
     // A session that was never opened: the request is well formed, and the state machine refuses it.
     let header = RequestHeader {
@@ -332,7 +337,7 @@ fn an_unknown_kind_gets_an_error_and_the_connection_stays() {
     // A well-formed frame with a valid checksum, but of a kind that no version knows.
     let mut unknown = encoded(7, &Request::Get { key: b"k" });
     unknown[12] = 0x7f;
-    with_fitting_checksum(&mut unknown);
+    fix_checksum(&mut unknown);
     stream.write_all(&unknown).expect("the server reads");
     let refused = summary(&read_frame(&mut stream).expect("an answer"));
     assert_eq!((refused.0, refused.1), (7, Status::BadRequest));
@@ -341,7 +346,7 @@ fn an_unknown_kind_gets_an_error_and_the_connection_stays() {
 }
 
 #[test]
-fn a_version_that_nobody_speaks_is_refused_with_words() {
+fn an_unsupported_protocol_version_is_refused() {
     let cluster = Cluster::start("version", 1);
     let mut stream = TcpStream::connect(cluster.ports.client(0)).expect("the port is open");
     stream.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
@@ -394,10 +399,10 @@ fn many_clients_that_never_read_cost_bounded_memory_and_are_disconnected() {
     let requests: Vec<u8> = (0..8).flat_map(|n| encoded(n, &Request::Get { key: b"large" })).collect();
     greedy.iter_mut().for_each(|stream| stream.write_all(&requests).expect("there is room in the socket"));
     // This client is answered once the others are disconnected, and none of its reads is lost.
-    let mut patient = greeted(&cluster.ports.client(0));
-    patient.write_all(&requests).expect("there is room in the socket");
+    let mut reading = greeted(&cluster.ports.client(0));
+    reading.write_all(&requests).expect("there is room in the socket");
     let reader = std::thread::spawn(move || {
-        (0..8).all(|_| read_frame(&mut patient).is_some_and(|answer| summary(&answer).1 == Status::Ok))
+        (0..8).all(|_| read_frame(&mut reading).is_some_and(|answer| summary(&answer).1 == Status::Ok))
     });
     let mut largest = 0;
     wait_for(LONG, "the patient one is served", || {
@@ -410,7 +415,7 @@ fn many_clients_that_never_read_cost_bounded_memory_and_are_disconnected() {
 
 /// Replies that were deferred for lack of buffer capacity are all sent once the client starts reading.
 #[test]
-fn a_client_that_reads_late_gets_all_that_was_put_off() {
+fn a_client_that_reads_late_gets_all_deferred_replies() {
     let cluster = Cluster::start("reads-late", 1);
     let value = "v".repeat(16 * 1024);
     assert!(cluster.cli(&["put", "k", &value]).status.success());
@@ -434,7 +439,7 @@ fn a_client_that_reads_late_gets_all_that_was_put_off() {
 
 /// C-26: more requests than there are credits; all are answered, none is refused.
 #[test]
-fn c26_requests_beyond_the_credits_wait_and_are_answered() {
+fn requests_beyond_the_credits_wait_and_are_answered_c26() {
     let setup = Setup { flags: vec!["--credits".to_owned(), "16".to_owned()], ..Setup::default() };
     let mut cluster = Cluster::prepare("credits", 3, setup);
     cluster.start_all();
@@ -459,7 +464,7 @@ fn c26_requests_beyond_the_credits_wait_and_are_answered() {
 /// Expensive scans, and requests that need no credit, are limited per iteration. The rest wait in the socket and are answered
 /// eventually, and other clients are served in the meantime.
 #[test]
-fn c26_more_than_one_turn_may_do_waits_and_is_answered() {
+fn work_beyond_one_iterations_limit_waits_and_is_answered_c26() {
     const KEYS: u64 = 2_000;
     const SCANS: u64 = 300;
     const CLOSED: u64 = 20_000;
@@ -499,7 +504,7 @@ fn c26_more_than_one_turn_may_do_waits_and_is_answered() {
 
 /// Holding a reply back for its receipt does not hold back other replies, even if the client reused the request id.
 #[test]
-fn explained_requests_of_one_number_are_all_answered() {
+fn explained_requests_with_the_same_id_are_all_answered() {
     let cluster = Cluster::start("one-number", 1);
     let mut stream = greeted(&cluster.ports.client(0));
     let mut requests = Vec::new();
@@ -645,7 +650,7 @@ fn an_unreadable_hello_that_waited_for_a_buffer_closes_its_connection() {
     let mut hello = Vec::new();
     Hello::client().encode(&mut hello);
     hello[HELLO_PURPOSE_AT] = 0x7f;
-    with_fitting_checksum(&mut hello);
+    fix_checksum(&mut hello);
     stream.write_all(&hello).expect("there is room in the socket");
     // Once a later client has timed out, the server has tried to read this connection.
     assert_eq!(cluster.cli(&["--timeout", "1s", "get", "k"]).status.code(), Some(5));
@@ -656,7 +661,7 @@ fn an_unreadable_hello_that_waited_for_a_buffer_closes_its_connection() {
 /// C-27: clients have exhausted the buffer pools of both followers, which cannot even read a `get`. Replication does not use those
 /// pools, so writes are still committed.
 #[test]
-fn c27_replication_goes_on_while_the_clients_pools_are_drained() {
+fn replication_continues_while_the_client_pools_are_exhausted_c27() {
     let flags = ["--pool-bytes", "8MiB"].map(str::to_owned).to_vec();
     let mut cluster = Cluster::prepare("drained-pools", 3, Setup { flags, ..Setup::default() });
     cluster.start_all();
@@ -684,7 +689,7 @@ fn c27_replication_goes_on_while_the_clients_pools_are_drained() {
 
 /// All reads of one iteration share a read permit, but each keeps its own deadline (C-26).
 #[test]
-fn c26_a_short_deadline_beside_a_long_one_is_kept() {
+fn a_short_deadline_beside_a_long_one_is_kept_c26() {
     let mut cluster = Cluster::prepare("read-deadlines", 3, Setup::default());
     cluster.set_flags(&["--reads", "round"]); // a read lease would outlast the followers, and answer both reads
     cluster.start_all();

@@ -44,7 +44,7 @@ fn file(cluster: &Cluster, name: &str, content: &[u8]) -> String {
 }
 
 #[test]
-fn every_command_takes_what_another_one_prints() {
+fn every_command_accepts_the_output_of_the_others() {
     let cluster = Cluster::start("input-printed", 1);
     let config = "port = 80\n\n[names]\n\tfirst = 'a'\n";
     let certificate = "-----BEGIN CERTIFICATE-----\nMII=\n-----END CERTIFICATE-----\n";
@@ -119,7 +119,7 @@ fn a_key_from_a_pipe_or_a_file_loses_its_line_end_and_older_keys_stay_reachable(
 }
 
 #[test]
-fn a_file_is_looked_through_before_its_first_record_is_written() {
+fn a_file_is_validated_before_its_first_record_is_written() {
     let cluster = Cluster::start("input-looked-through", 1);
     let lines = b"{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"2\"}\n{\"key\":\"c\",\"value\":3}\n";
     let path = file(&cluster, "keys.jsonl", lines);
@@ -144,11 +144,11 @@ fn a_file_is_looked_through_before_its_first_record_is_written() {
     assert_eq!(done(&cluster.cli(&["scan"])), "a\t1\nb\t2\n");
     // The same for a record that the cluster refuses.
     let all = b"{\"key\":\"d\",\"value\":\"4\"}\n";
-    assert!(done(&piped(&cluster, &["import"], all)).starts_with("imported 1 keys"));
+    assert!(done(&piped(&cluster, &["import"], all)).starts_with("imported 1 key in"));
 }
 
 #[test]
-fn an_export_that_does_not_fit_is_no_success_and_a_reader_that_has_enough_is_no_failure() {
+fn an_export_fails_on_a_full_disk_but_not_on_a_closed_pipe() {
     let cluster = Cluster::start("input-cut-off", 1);
     let value = "x".repeat(100_000);
     let lines: String = (0..40).map(|key| format!("{{\"key\":\"{key:02}\",\"value\":\"{value}\"}}\n")).collect();
@@ -170,7 +170,7 @@ fn an_export_that_does_not_fit_is_no_success_and_a_reader_that_has_enough_is_no_
 }
 
 #[test]
-fn the_survivor_of_a_lost_quorum_says_that_its_export_may_lack_writes() {
+fn the_survivor_of_a_lost_quorum_warns_that_its_export_may_lack_writes() {
     let mut cluster = Cluster::start("input-survivor", 3);
     done(&cluster.cli(&["put", "a", "1"]));
     cluster.wait_caught_up();
@@ -185,7 +185,7 @@ fn the_survivor_of_a_lost_quorum_says_that_its_export_may_lack_writes() {
     cluster.kill(2);
     let survivor = without_leader(&cluster);
     assert_eq!((survivor.status.code(), text(&survivor.stdout)), (Some(9), before));
-    assert!(text(&survivor.stderr).contains("1 keys were exported"), "{}", text(&survivor.stderr));
+    assert!(text(&survivor.stderr).contains("exported 1 key as of"), "{}", text(&survivor.stderr));
     // After a restart the node does not even know which of its entries were committed.
     cluster.kill(0);
     cluster.start_node(0);
@@ -196,7 +196,7 @@ fn the_survivor_of_a_lost_quorum_says_that_its_export_may_lack_writes() {
 }
 
 #[test]
-fn the_survivor_of_a_lost_quorum_says_that_its_backup_may_lack_writes() {
+fn the_survivor_of_a_lost_quorum_warns_that_its_backup_may_lack_writes() {
     let mut cluster = Cluster::start("input-survivor-backup", 3);
     done(&cluster.cli(&["put", "a", "1"]));
     cluster.wait_caught_up();
@@ -219,7 +219,7 @@ fn the_survivor_of_a_lost_quorum_says_that_its_backup_may_lack_writes() {
     wait_until_leaderless(&cluster);
     let nothing = cluster.cli(&save);
     let words = text(&nothing.stderr);
-    assert!(nothing.status.code() == Some(5) && words.contains("nothing is applied there"), "{words}");
+    assert!(nothing.status.code() == Some(5) && words.contains("has not applied any entries"), "{words}");
 }
 
 fn wait_until_leaderless(cluster: &Cluster) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use support::wait_for;
 
 use crate::harness::{raftkv, Cluster};
-use crate::locks::{command, read, say, signal, start, wait_exit};
+use crate::locks::{command, read, run_ok, signal, start, wait_exit};
 
 const LONG: Duration = Duration::from_secs(60);
 /// A script that starts a program and waits for it.
@@ -27,17 +27,17 @@ fn lock(cluster: &Cluster, flags: &[&str], script: &str) -> Child {
 }
 
 #[test]
-fn c79_a_lock_whose_key_is_removed_ends_the_whole_process_group() {
+fn a_lock_whose_key_is_removed_ends_the_whole_process_group_c79() {
     let cluster = Cluster::start("key-removed", 1);
     let mut holder = lock(&cluster, &["--ttl", "1h"], WITH_WORKER);
     let worker = wait_for_file(&cluster, "worker");
-    say(&cluster, &["remove", &say(&cluster, &["scan", "job/", "--keys-only"])]);
+    run_ok(&cluster, &["remove", &run_ok(&cluster, &["scan", "job/", "--keys-only"])]);
     assert_eq!(wait_exit(&mut holder), Some(6));
     assert!(!runs(&worker));
 }
 
 #[test]
-fn c79_the_process_group_ends_when_raftkv_is_killed() {
+fn the_process_group_ends_when_raftkv_is_killed_c79() {
     let cluster = Cluster::start("holder-killed", 1);
     let mut holder = lock(&cluster, &[], WITH_WORKER);
     let worker = wait_for_file(&cluster, "worker");
@@ -47,7 +47,7 @@ fn c79_the_process_group_ends_when_raftkv_is_killed() {
 }
 
 #[test]
-fn c79_the_lock_is_held_until_the_last_process_of_the_group_has_ended() {
+fn the_lock_is_held_until_the_last_process_of_the_group_has_ended_c79() {
     let cluster = Cluster::start("background", 1);
     let script = "exec 3<&0; (read -r _ <&3) & echo $$ > shell; exit 7";
     let arguments = ["lock", "job", "--", "sh", "-c", script];
@@ -60,7 +60,7 @@ fn c79_the_lock_is_held_until_the_last_process_of_the_group_has_ended() {
 }
 
 #[test]
-fn c79_signals_are_passed_on_as_they_came_and_ignored_ones_stay_ignored() {
+fn signals_are_passed_on_as_they_came_and_ignored_ones_stay_ignored_c79() {
     let cluster = Cluster::start("signals", 1);
     let script =
         "for s in HUP USR1 TERM; do trap \"echo $s >> got\" $s; done; trap 'exit 7' QUIT; echo > got; echo 1 > holds
@@ -89,7 +89,7 @@ fn c79_signals_are_passed_on_as_they_came_and_ignored_ones_stay_ignored() {
 }
 
 #[test]
-fn c79_a_command_is_killed_after_a_signal_only_if_that_is_asked_for() {
+fn a_command_is_killed_after_a_signal_only_if_that_is_asked_for_c79() {
     let cluster = Cluster::start("kill-after", 1);
     let mut holder = lock(&cluster, &["--kill-after", "0s"], "trap '' TERM; echo 1 > holds; sleep 600");
     wait_for_file(&cluster, "holds");
@@ -98,7 +98,7 @@ fn c79_a_command_is_killed_after_a_signal_only_if_that_is_asked_for() {
 }
 
 #[test]
-fn c79_the_command_and_then_the_shell_read_from_the_terminal() {
+fn the_command_and_then_the_shell_read_from_the_terminal_c79() {
     let cluster = Cluster::start("terminal", 1);
     let line = format!(
         "{} --endpoints {} lock job -- sh -c 'read -r line; echo $line > first'; read -r line; echo $line > second",
@@ -114,26 +114,26 @@ fn c79_the_command_and_then_the_shell_read_from_the_terminal() {
 }
 
 #[test]
-fn c79_the_key_of_a_lock_fits_into_json_whatever_its_name() {
+fn the_key_of_a_lock_fits_into_json_whatever_its_name_c79() {
     let cluster = Cluster::start("key-in-json", 1);
     for (name, key) in [("text:@db1/job", r#""$RAFTKV_LOCK_KEY""#), (r#"a "b" \c"#, "$RAFTKV_LOCK_KEY_JSON")] {
         let script = format!(
             "\"$0\" --endpoints \"$1\" transaction << END\n\
              {{\"if\": [{{\"key\": {key}, \"create_revision\": $RAFTKV_LOCK_TOKEN}}], \"then\": [{{\"op\": \"get\", \"key\": \"k\"}}]}}\nEND"
         );
-        say(&cluster, &["lock", name, "--", "sh", "-c", &script, raftkv(), &cluster.endpoints()]);
+        run_ok(&cluster, &["lock", name, "--", "sh", "-c", &script, raftkv(), &cluster.endpoints()]);
     }
 }
 
 #[test]
-fn c79_changes_during_a_run_of_a_watch_trigger_one_more_run() {
+fn changes_during_a_run_of_a_watch_trigger_one_more_run_c79() {
     let cluster = Cluster::start("backlog", 1);
     let gate = cluster.dir.join("gate");
     assert!(Command::new("mkfifo").arg(&gate).status().expect("mkfifo runs").success());
     let script = "cat > input; echo $$ >> runs; if [ -p gate ]; then cat gate; else mv input last; exec sleep 600; fi";
     let mut watch = start(&cluster, &["watch", "app/", "--", "sh", "-c", script]);
     wait_for_file(&cluster, "runs");
-    (0..5).for_each(|number| drop(say(&cluster, &["update", "app/a", &format!("v{number}")])));
+    (0..5).for_each(|number| drop(run_ok(&cluster, &["update", "app/a", &format!("v{number}")])));
     let open = fs::OpenOptions::new().write(true).open(&gate).expect("the command reads it");
     fs::remove_file(&gate).expect("it is there");
     drop(open);
@@ -145,7 +145,7 @@ fn c79_changes_during_a_run_of_a_watch_trigger_one_more_run() {
 }
 
 #[test]
-fn c44_a_frozen_leader_costs_no_lease() {
+fn a_frozen_leader_costs_no_lease_c44() {
     let cluster = Cluster::start("frozen", 3);
     let endpoints = (0..3).map(|node| cluster.ports.client(node)).collect();
     let mut client =

@@ -43,20 +43,20 @@ fn has(cluster: &Cluster, key: &str) -> bool {
     cluster.cli(&["get", key]).status.success()
 }
 
-pub fn say(cluster: &Cluster, arguments: &[&str]) -> String {
+pub fn run_ok(cluster: &Cluster, arguments: &[&str]) -> String {
     let said = cluster.cli(arguments);
     assert!(said.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&said.stderr));
     String::from_utf8_lossy(&said.stdout).trim().to_owned()
 }
 
 #[test]
-fn c50_keys_end_at_their_time_and_with_their_owner() {
+fn keys_expire_with_their_ttl_or_their_lease_c50() {
     let mut cluster = Cluster::start("ends", 3);
-    say(&cluster, &["put", "short", "1", "--ttl", "1500ms"]);
-    say(&cluster, &["put", "long", "1", "--ttl", "1h"]);
-    let session = say(&cluster, &["session", "open", "--ttl", "1h"]);
-    say(&cluster, &["put", "own/1", "a", "--owner", &session]);
-    say(&cluster, &["put", "own/2", "b", "--owner", &session]);
+    run_ok(&cluster, &["put", "short", "1", "--ttl", "1500ms"]);
+    run_ok(&cluster, &["put", "long", "1", "--ttl", "1h"]);
+    let session = run_ok(&cluster, &["session", "open", "--ttl", "1h"]);
+    run_ok(&cluster, &["put", "own/1", "a", "--owner", &session]);
+    run_ok(&cluster, &["put", "own/2", "b", "--owner", &session]);
     wait_for(LONG, "its time has passed", || (!has(&cluster, "short")).then_some(()));
     // The next leader continues with the remaining TTL.
     let leader = cluster.wait_for_leader();
@@ -67,7 +67,7 @@ fn c50_keys_end_at_their_time_and_with_their_owner() {
     });
     assert!((3_500_000..3_600_000).contains(&left), "{left} ms");
     assert!(has(&cluster, "own/1") && has(&cluster, "own/2"));
-    say(&cluster, &["session", "close", &session]);
+    run_ok(&cluster, &["session", "close", &session]);
     assert!(!has(&cluster, "own/1") && !has(&cluster, "own/2"), "they go with their owner");
     let late = cluster.cli(&["put", "own/3", "c", "--owner", &session]);
     assert_eq!(late.status.code(), Some(4), "{}", String::from_utf8_lossy(&late.stderr));
@@ -93,7 +93,7 @@ fn prepare(directory: &Path) {
 
 /// A paused holder does not know that it has lost the lock, but its write is refused because of its stale token.
 #[test]
-fn c52_a_holder_that_was_stopped_is_refused_by_its_token() {
+fn a_holder_that_was_stopped_is_refused_by_its_token_c52() {
     let cluster = Cluster::start("fence", 3);
     prepare(&cluster.dir);
     let slow = INCREMENT.replace("WORK", "trap '' TERM; touch holds; read -r _");
@@ -114,7 +114,7 @@ fn c52_a_holder_that_was_stopped_is_refused_by_its_token() {
 /// Jepsen's test of etcd's locks: workers increment a counter with a read and a write, while holders are paused at random, some until
 /// they lose the lock. With the token as a condition, the counter equals the number of acknowledged writes.
 #[test]
-fn c52_a_guarded_counter_is_right_while_holders_are_stopped_at_random() {
+fn a_guarded_counter_is_right_while_holders_are_stopped_at_random_c52() {
     let workers = support::amount(6, 16);
     // Each holder waits between its read and its write, until the test closes its input.
     const SCRIPT: &str = r#"
@@ -129,7 +129,7 @@ END
 echo $? >> codes
 "#;
     let cluster = Cluster::start("jepsen", 3);
-    say(&cluster, &["put", "sum", "0"]);
+    run_ok(&cluster, &["put", "sum", "0"]);
     let (seed, endpoints) = (support::seed(), cluster.endpoints());
     let mut random = SplitMix64::new(seed);
     let finish = |mut worker: Child| {
@@ -164,12 +164,12 @@ echo $? >> codes
     let codes = read(&cluster, "codes");
     let count = |code: &str| codes.lines().filter(|line| *line == code).count();
     assert!(count("0") > 0 && count("4") >= stale, "seed {seed}: {stale} stale holders, exit codes {codes:?}");
-    assert_eq!(say(&cluster, &["get", "sum"]), count("0").to_string(), "seed {seed}: exit codes {codes:?}");
+    assert_eq!(run_ok(&cluster, &["get", "sum"]), count("0").to_string(), "seed {seed}: exit codes {codes:?}");
 }
 
 /// A lock has one holder at a time, even when the leader is killed or a holder dies.
 #[test]
-fn c52_one_holds_a_lock_at_a_time() {
+fn a_lock_has_one_holder_at_a_time_c52() {
     let mut cluster = Cluster::start("locks", 3);
     prepare(&cluster.dir);
     let mut dead = start(&cluster, &["lock", "counter", "--ttl", "2s", "--", "sh", "-c", "touch dead; sleep 600"]);
@@ -193,7 +193,7 @@ fn c52_one_holds_a_lock_at_a_time() {
 }
 
 #[test]
-fn who_does_not_get_a_lock_runs_nothing() {
+fn the_command_does_not_run_without_the_lock() {
     let cluster = Cluster::start("waiters", 1);
     let mut holder = start(&cluster, &["lock", "counter", "--", "sh", "-c", "touch holds; exec sleep 600"]);
     wait_for(LONG, "it has the lock", || cluster.dir.join("holds").exists().then_some(()));
@@ -201,7 +201,7 @@ fn who_does_not_get_a_lock_runs_nothing() {
     assert_eq!(late.status.code(), Some(4), "{}", String::from_utf8_lossy(&late.stderr));
     let mut waiter = start(&cluster, &["lock", "counter", "--", "touch", "ran"]);
     let mut standby = start(&cluster, &["elect", "counter", "me", "--", "touch", "ran"]);
-    wait_for(LONG, "both wait", || (say(&cluster, &["scan", "counter/", "--count"]) == "3").then_some(()));
+    wait_for(LONG, "both wait", || (run_ok(&cluster, &["scan", "counter/", "--count"]) == "3").then_some(()));
     signal(&waiter, libc::SIGTERM);
     signal(&standby, libc::SIGTERM);
     assert_eq!((wait_exit(&mut waiter), wait_exit(&mut standby)), (Some(5), Some(0)));
@@ -211,7 +211,7 @@ fn who_does_not_get_a_lock_runs_nothing() {
 }
 
 #[test]
-fn errors_of_sessions_and_transactions_have_codes_of_their_own() {
+fn lease_and_transaction_errors_have_distinct_exit_codes() {
     let cluster = Cluster::start("codes", 1);
     let code = |arguments: &[&str]| cluster.cli(arguments).status.code();
     assert_eq!(code(&["session", "keep", "999"]), Some(3));
@@ -232,10 +232,10 @@ fn errors_of_sessions_and_transactions_have_codes_of_their_own() {
 }
 
 #[test]
-fn c52_a_session_has_a_lock_once() {
+fn a_lease_cannot_acquire_a_lock_twice_c52() {
     let cluster = Cluster::start("twice", 1);
     let settings = client::Settings::new(vec![cluster.ports.client(0)]);
-    let session = client::Session::open(settings.clone(), LONG).expect("a session");
+    let session = client::Lease::open(settings.clone(), LONG).expect("a session");
     let take = || client::Lock::acquire(&settings, &session, b"counter", b"", LONG);
     let first = take().expect("nobody has it").expect("it is free");
     assert_eq!(take().expect_err("the first one is held").status, client::Status::Exists);
@@ -246,12 +246,12 @@ fn c52_a_session_has_a_lock_once() {
 }
 
 #[test]
-fn c52_who_is_elected_leads_until_it_ends() {
+fn an_elected_process_leads_until_it_exits_c52() {
     let cluster = Cluster::start("elect", 3);
     let nobody = cluster.cli(&["elect", "web"]);
     assert_eq!(nobody.status.code(), Some(3));
     let mut first = start(&cluster, &["elect", "web", "first", "--ttl", "2s"]);
-    let leads = |who: &str| wait_for(LONG, who, || (say_or_none(&cluster) == who).then_some(()));
+    let leads = |who: &str| wait_for(LONG, who, || (elected_value(&cluster) == who).then_some(()));
     leads("first");
     let mut second = start(&cluster, &["elect", "web", "second", "--ttl", "2s"]);
     signal(&first, libc::SIGTERM);
@@ -262,7 +262,7 @@ fn c52_who_is_elected_leads_until_it_ends() {
     leads("");
 }
 
-fn say_or_none(cluster: &Cluster) -> String {
+fn elected_value(cluster: &Cluster) -> String {
     String::from_utf8_lossy(&cluster.cli(&["elect", "web"]).stdout).trim().to_owned()
 }
 
@@ -270,26 +270,26 @@ fn say_or_none(cluster: &Cluster) -> String {
 fn the_leader_of_an_election_proclaims_and_resigns() {
     let cluster = Cluster::start("election", 1);
     let settings = client::Settings::new(vec![cluster.ports.client(0)]);
-    let [a, b] = [(); 2].map(|()| client::Session::open(settings.clone(), LONG).expect("a session"));
+    let [a, b] = [(); 2].map(|()| client::Lease::open(settings.clone(), LONG).expect("a session"));
     let mut election = client::Election::new(settings, b"web").expect("a client");
     let mut first = election.campaign(&a, b"a", Duration::MAX).expect("an answer").expect("nobody leads");
     assert!(election.campaign(&b, b"b", Duration::ZERO).expect("an answer").is_none());
     assert!(first.proclaim(b"ready").expect("an answer"));
     assert_eq!(election.leader().expect("an answer"), Some((b"ready".to_vec(), first.token())));
-    say(&cluster, &["session", "close", &a.id().to_string()]);
+    run_ok(&cluster, &["session", "close", &a.id().to_string()]);
     assert!(!first.proclaim(b"late").expect("an answer"));
     drop(election.campaign(&b, b"b", LONG).expect("an answer").expect("the first one is gone"));
     assert_eq!(election.leader().expect("an answer"), None);
 }
 
 #[test]
-fn every_node_lists_the_sessions_that_own_keys() {
+fn every_node_lists_the_leases() {
     let cluster = Cluster::start("list", 3);
-    assert_eq!(say(&cluster, &["session", "list"]), "no session is open");
-    let first = say(&cluster, &["session", "open", "--ttl", "1h"]);
-    say(&cluster, &["put", "k", "v", "--owner", &first]);
-    let table = say(&cluster, &["session", "list"]);
-    assert!(table.starts_with("session") && table.contains("1 h 0 m") && table.ends_with(" 1"), "{table}");
+    assert_eq!(run_ok(&cluster, &["session", "list"]), "no lease is open");
+    let first = run_ok(&cluster, &["session", "open", "--ttl", "1h"]);
+    run_ok(&cluster, &["put", "k", "v", "--owner", &first]);
+    let table = run_ok(&cluster, &["session", "list"]);
+    assert!(table.starts_with("lease") && table.contains("1 h 0 m") && table.ends_with(" 1"), "{table}");
     let mut client = client::Client::new(client::Settings::new(vec![cluster.ports.client(0)])).expect("a client");
     let pages = (0..engine::limits::LEASES_PER_PAGE).map(|_| client.open_lease(60 * LONG).expect("a session").id.0);
     let opened: Vec<u64> = pages.collect();

@@ -52,9 +52,9 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
         load.wait_for_more(500, LONG);
     }
     assert_eq!(list(&cluster)["failures_tolerated"], 2);
-    let rehearsal = member(&cluster, &["remove", "4", "--dry-run"]);
-    assert!(rehearsal.contains("now:  voters 0, 1, 2, 3, 4; 2 further"), "{rehearsal}");
-    assert!(rehearsal.contains("then: voters 0, 1, 2, 3; 1 further"), "{rehearsal}");
+    let dry_run = member(&cluster, &["remove", "4", "--dry-run"]);
+    assert!(dry_run.contains("now:  voters 0, 1, 2, 3, 4; 2 further"), "{dry_run}");
+    assert!(dry_run.contains("then: voters 0, 1, 2, 3; 1 further"), "{dry_run}");
 
     // A disk is lost, and the node starts with an empty one.
     let lost = (cluster.wait_for_leader() + 1) % 3;
@@ -75,7 +75,7 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
     let leader = cluster.wait_for_leader();
     for node in [leader, (0..5).find(|node| ![lost, leader].contains(node)).expect("there are more")] {
         let said = member(&cluster, &["remove", &node.to_string()]);
-        assert!(said.contains("is no member any more"), "{said}");
+        assert!(said.contains("is no longer a member"), "{said}");
         assert_eq!(cluster.wait_exit(node, LONG), Some(78), "a removed node ends");
         cluster.start_node(node);
         assert_eq!(cluster.wait_exit(node, LONG), Some(78), "and does not come back with its old data");
@@ -99,7 +99,7 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
 
 /// A node that finds its log damaged sets it aside and gets a new copy at once, without an operator.
 #[test]
-fn c34_a_damaged_disk_heals_by_itself() {
+fn a_damaged_disk_heals_by_itself_c34() {
     let mut cluster = Cluster::start("damaged", 3);
     let load = Load::paced(&cluster, "k", 16);
     load.wait_for_more(2_000, LONG);
@@ -127,7 +127,7 @@ fn c34_a_damaged_disk_heals_by_itself() {
 /// A follower recovers without an operator, wherever its files are damaged. `RAFTKV_DAMAGES` sets the number of rounds. Two rounds
 /// in seven truncate a file, and the others flip a bit.
 #[test]
-fn c34_damage_anywhere_heals() {
+fn damage_anywhere_heals_c34() {
     let count = std::env::var("RAFTKV_DAMAGES").ok().and_then(|count| count.parse().ok()).unwrap_or(3);
     let mut random = SplitMix64::new(support::seed());
     let mut cluster = Cluster::start("anywhere", 3);
@@ -157,7 +157,7 @@ fn wait_until_whole(cluster: &Cluster, node: usize, damage: &str) {
 
 /// No later record shows that the last batch was synced, so recovery mistakes its damage for a torn tail. The leader detects the loss.
 #[test]
-fn c34_damage_of_the_last_acknowledged_entry_heals() {
+fn damage_of_the_last_acknowledged_entry_heals_c34() {
     const VALUE: &str = "the last value in the log";
     let mut cluster = Cluster::start("last-entry", 3);
     let mut client = client::Client::new(client::Settings::new(vec![cluster.ports.client(0)])).expect("a client");
@@ -269,7 +269,7 @@ fn all_nodes_move_while_the_cluster_is_written_to() {
 
 /// One node becomes leader before its own move is recorded, and a leader cannot verify its own address.
 #[test]
-fn c37_all_nodes_move_at_once() {
+fn all_nodes_move_at_once_c37() {
     let mut cluster = Cluster::start_founders("all-moved", 3, 6);
     for node in 0..3 {
         let is_formed = || cluster.cli_at(&cluster.ports.client(node), &["scan"]).status.success();

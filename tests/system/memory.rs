@@ -102,24 +102,24 @@ fn stays_within(mib: u64, value_bytes: usize) {
 
 #[test]
 #[ignore = "it writes gigabytes: `.ci/long memory` runs it"]
-fn c21_a_full_node_stays_within_128_mib() {
+fn a_full_node_stays_within_128_mib_c21() {
     stays_within(128, 8_000);
 }
 
 #[test]
 #[ignore = "it writes gigabytes: `.ci/long memory` runs it"]
-fn c21_a_full_node_stays_within_128_mib_with_small_values() {
+fn a_full_node_stays_within_128_mib_with_small_values_c21() {
     stays_within(128, 100);
 }
 
 #[test]
 #[ignore = "it writes gigabytes: `.ci/long memory` runs it"]
-fn c21_a_full_node_stays_within_512_mib() {
+fn a_full_node_stays_within_512_mib_c21() {
     stays_within(512, 8_000);
 }
 
 #[test]
 #[ignore = "it needs 12 GiB of memory and 100 GiB of disk: `.ci/long memory-4gib` runs it"]
-fn c21_a_full_node_stays_within_4_gib() {
+fn a_full_node_stays_within_4_gib_c21() {
     stays_within(4096, 32_000);
 }

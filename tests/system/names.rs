@@ -47,7 +47,7 @@ impl Drop for Node {
 }
 
 #[test]
-fn a_node_begins_when_its_own_name_has_an_address() {
+fn a_node_starts_once_its_own_name_resolves() {
     let Some(folder) = inside() else { return };
     let log = folder.join("log");
     let mut command = Command::new(raftkv());
@@ -58,7 +58,7 @@ fn a_node_begins_when_its_own_name_has_an_address() {
     learn(&folder, "127.0.0.1 kv-0\n");
     let not_found = || run(&folder, "--endpoints kv-0:7400 get x").status.code() == Some(3);
     wait_for(LONG, "an answer", || not_found().then_some(()));
-    assert_eq!(said().matches("waiting until it is known").count(), 1, "{}", said());
+    assert_eq!(said().matches("waiting until the name resolves").count(), 1, "{}", said());
 }
 
 /// Debian writes the machine's name into `/etc/hosts` with the address 127.0.1.1.

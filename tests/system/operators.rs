@@ -32,7 +32,7 @@ fn backups_pass_through_pipes_and_a_restore_refuses_the_settings_of_an_added_nod
     let cluster = Cluster::start("operators-pipes", 1);
     let (dir, kv) = (&cluster.dir, format!("$0 --endpoints {}", cluster.endpoints()));
     expect(dir, &format!("{kv} update k v --ttl 1h && {kv} snapshot save b"), 0, "");
-    expect(dir, &format!("{kv} member add 0"), 4, "is a member already");
+    expect(dir, &format!("{kv} member add 0"), 4, "is already a member");
     expect(dir, "$0 snapshot inspect b", 0, "last write   20");
     expect(dir, "cat b | $0 snapshot verify /dev/stdin", 0, "every byte");
     expect(dir, "cat b b | $0 snapshot verify -", 9, "DAMAGED");
@@ -67,7 +67,7 @@ fn commands_name_the_failed_condition_the_blank_in_a_password_and_the_nodes_of_a
     let conditions = r#"[{"key":"a","value":"1"},{"key":"b","version":1,"is":">="}]"#;
     fs::write(dir.join("t"), format!(r#"{{"if":{conditions},"then":[{{"op":"remove","key":"a"}}]}}"#)).expect("a file");
     expect(dir, &format!("{kv} put a 1 && {kv} transaction t"), 4, "condition 2 in \"if\", about the key `b`");
-    expect(dir, &format!("echo 'long enough words ' | {kv} user add u --new-password-file -"), 0, "with a blank");
+    expect(dir, &format!("echo 'long enough words ' | {kv} user add u --new-password-file -"), 0, "with whitespace");
     fs::write(dir.join("node.toml"), format!("id = 0\ndata = \"d\"\npeers = [\"{}\"]\n", cluster.peers()))
         .expect("a file");
     expect(dir, "RAFTKV_ENDPOINTS=unix:none $0 status --config node.toml", 0, &cluster.ports.client(0));

@@ -1,4 +1,4 @@
-//! Checks the claims of docs/protocol.md against a real server, frame by frame.
+//! Checks the claims of docs/reference/protocol.md against a real server, frame by frame.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -10,7 +10,7 @@ use protocol::reply::{Effect, Fate, Reason, Reply, ReplyBody, Status};
 use protocol::request::{Request, RequestHeader, Scan};
 use protocol::{Index, RequestId, Sequence, SessionId};
 
-use crate::harness::raw::{encoded, greeted, read_frame, with_fitting_checksum, FRAME_BYTES_MAX};
+use crate::harness::raw::{encoded, fix_checksum, greeted, read_frame, FRAME_BYTES_MAX};
 use crate::harness::Cluster;
 
 /// The documented size limit of a client's frame, including its length field.
@@ -21,7 +21,7 @@ const WINDOW: u64 = 256;
 /// The page states the limits that these tests verify.
 #[test]
 fn the_page_names_these_limits() {
-    let page = include_str!("../../docs/protocol.md");
+    let page = include_str!("../../docs/reference/protocol.md");
     for (what, limit) in [
         ("frame from client to server", "1,060,368 by default, the length field included"),
         ("deadline", "60 s"),
@@ -80,7 +80,7 @@ fn write_of(number: u64, command: &[u8], checksum: u32) -> Vec<u8> {
     frame[head - 4..].copy_from_slice(&checksum.to_le_bytes());
     let length = u32::try_from(head + command.len() - 4).expect("a short frame");
     frame[..4].copy_from_slice(&length.to_le_bytes());
-    with_fitting_checksum(&mut frame);
+    fix_checksum(&mut frame);
     [&frame, command].concat()
 }
 
@@ -177,7 +177,7 @@ fn a_sequence_that_is_marked_never_executed_moves_the_window() {
 }
 
 #[test]
-fn so_many_sessions_can_be_open() {
+fn the_documented_number_of_sessions_can_be_open() {
     const SESSIONS: usize = 16_384;
     let cluster = Cluster::start("many-sessions", 1);
     let mut stream = greeted(&cluster.ports.client(0));
@@ -195,7 +195,8 @@ fn so_many_sessions_can_be_open() {
 /// Runs the page's example client, with only the port changed.
 #[test]
 fn the_pages_client_puts_and_gets() {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/protocol.md")).expect("the page");
+    let page =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/protocol.md")).expect("the page");
     let client = page.split("```python\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a client");
     let cluster = Cluster::start("page-client", 1);
     let address = cluster.ports.client(0);

@@ -1,4 +1,4 @@
-//! `docs/protocol.md` matches the code: its tables list every wire value, and its example client works.
+//! `docs/reference/protocol.md` matches the code: its tables list every wire value, and its example client works.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ fn crate_path(below: &str) -> PathBuf {
 }
 
 fn document() -> String {
-    fs::read_to_string(crate_path("docs/protocol.md")).expect("the specification is committed")
+    fs::read_to_string(crate_path("docs/reference/protocol.md")).expect("the specification is committed")
 }
 
 /// The part of the document under a heading.
@@ -34,14 +34,14 @@ fn rows(section: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn the_table_of_kinds_is_the_codes() {
+fn the_table_of_kinds_matches_the_code() {
     let expected: Vec<(String, String)> =
         Kind::ALL.iter().map(|kind| (format!("{:#04x}", *kind as u8), kind.name().to_owned())).collect();
     assert_eq!(rows(section(&document(), "## 2. Kinds")), expected);
 }
 
 #[test]
-fn the_table_of_statuses_is_the_codes() {
+fn the_table_of_statuses_matches_the_code() {
     let expected: Vec<String> = Status::ALL.iter().map(Status::to_string).collect();
     let document = document();
     let rows = rows(section(&document, "### 5.1 Statuses"));
@@ -51,7 +51,7 @@ fn the_table_of_statuses_is_the_codes() {
 }
 
 #[test]
-fn the_table_of_stages_is_the_codes() {
+fn the_table_of_stages_matches_the_code() {
     let expected: Vec<(String, String)> =
         Stage::ALL.iter().map(|stage| (stage.to_wire().to_string(), stage.name().to_owned())).collect();
     let document = document();
@@ -61,7 +61,7 @@ fn the_table_of_stages_is_the_codes() {
 }
 
 #[test]
-fn the_table_of_reasons_is_the_codes() {
+fn the_table_of_reasons_matches_the_code() {
     let expected: Vec<String> = Reason::ALL.iter().map(|reason| (*reason as u16).to_string()).collect();
     let document = document();
     let documented: Vec<String> =

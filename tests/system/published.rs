@@ -50,7 +50,8 @@ fn published_crates_bring_their_licences_and_examples() {
 #[test]
 fn commands_that_install_take_the_tested_versions_and_flags() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let pages = ["README.md", "docs/install.md"].map(|page| std::fs::read_to_string(root.join(page)).expect(page));
+    let pages =
+        ["README.md", "docs/operating/install.md"].map(|page| std::fs::read_to_string(root.join(page)).expect(page));
     let commands: Vec<&str> =
         pages.iter().flat_map(|page| page.lines()).filter(|line| line.contains("cargo install ")).collect();
     assert!(commands.len() >= 2, "the README and the page on installing have one each");

@@ -4,17 +4,17 @@ use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use client::{Command, Queue, Request, Session, Settings};
+use client::{Command, Lease, Queue, Request, Settings};
 use support::wait_for;
 
 use crate::harness::{raw, Cluster};
 
 const LONG: Duration = Duration::from_secs(60);
 
-fn worker(cluster: &Cluster) -> (Queue, Session) {
+fn worker(cluster: &Cluster) -> (Queue, Lease) {
     let endpoints = (0..cluster.size).map(|node| cluster.ports.client(node)).collect();
     let settings = Settings { timeout: LONG, ..Settings::new(endpoints) };
-    (Queue::new(settings.clone(), b"work").expect("a client"), Session::open(settings, LONG).expect("a session"))
+    (Queue::new(settings.clone(), b"work").expect("a client"), Lease::open(settings, LONG).expect("a session"))
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn jobs_come_in_order_and_come_back_with_a_lost_claim() -> Result<(), client::Er
 fn each_job_is_finished_once_while_the_leader_is_killed() {
     const JOBS: u8 = 120;
     let mut cluster = Cluster::start("workers", 3);
-    let work = |(mut queue, session): (Queue, Session)| {
+    let work = |(mut queue, session): (Queue, Lease)| {
         let mut done = Vec::new();
         loop {
             let job = queue.claim(&session, LONG).expect("an answer").expect("a job");

@@ -64,6 +64,6 @@ pub fn restart_again_and_again(name: &str, programs: [&str; 3], restarts: usize)
 }
 
 #[test]
-fn c38_no_restart_and_no_move_gets_a_good_disk_refused() {
+fn no_restart_and_no_move_gets_a_good_disk_refused_c38() {
     restart_again_and_again("restarts", [raftkv(); 3], amount(5, 100));
 }

@@ -42,7 +42,7 @@ fn an_empty_variable_is_an_unset_one() {
         }
     }
     let alone = shown("config check --id 0 --data d", &[("RAFTKV_PEERS", "")]);
-    assert!(alone.starts_with("warning: RAFTKV_PEERS is empty: this node is a cluster of its own\n"), "{alone}");
+    assert!(alone.starts_with("warning: RAFTKV_PEERS is empty: this node forms a single-node cluster\n"), "{alone}");
     let words = refused("config check --id 0", &[("RAFTKV_DATA", "")], 2);
     assert!(words.contains("--data is missing: RAFTKV_DATA is set, but empty"), "{words}");
     // Empty client variables give the same error as unset variables, not "no endpoints".
@@ -57,7 +57,7 @@ fn a_cluster_of_one_by_accident_is_warned_about() {
         (
             "RAFTKV_PEERS",
             "0=127.0.0.1:1/127.0.0.1:2",
-            "warning: RAFTKV_PEERS names this node alone: it is a cluster of its own\n",
+            "warning: RAFTKV_PEERS lists only this node: it forms a single-node cluster\n",
         ),
     ] {
         let check = shown("config check --id 0 --data d", &[(name, value)]);

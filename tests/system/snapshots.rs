@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use protocol::format::{Format, Hello, HelloReply, Purpose};
+use protocol::format::{ClusterIdentity, Hello, HelloReply, Purpose};
 use protocol::frame;
 use protocol::snapshot::{Fetch, GoneReason, Transfer};
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Term};
@@ -143,7 +143,7 @@ fn a_follower_whose_entries_are_gone_comes_back_through_a_snapshot() {
 
 /// The receiver is killed during a transfer, and does not fetch again what it already has.
 #[test]
-fn a_receiver_that_is_killed_goes_on_where_it_was() {
+fn a_killed_receiver_resumes_the_transfer() {
     let mut cluster = cluster("snapshot-resume", 3, &[&BY_HAND[..], &["--snapshot-bytes-per-second", "1MiB"]].concat());
     let leader = cluster.wait_for_leader();
     let away = (leader + 1) % 3;
@@ -235,7 +235,7 @@ fn flip(path: &Path) {
 }
 
 #[test]
-fn a_rotten_snapshot_costs_nothing_and_two_are_refused_in_words() {
+fn one_corrupt_snapshot_is_tolerated_and_two_are_refused() {
     let mut cluster = cluster("snapshot-rot", 1, &BY_HAND);
     let load = Load::paced(&cluster, "k", 16);
     load.wait_for_more(100, LONG);
@@ -304,10 +304,10 @@ fn under_constant_load_the_disk_does_not_fill_up() {
 }
 
 /// Reads the cluster identity from node 0's meta file. An eavesdropper could have learned the same values.
-fn format_of(cluster: &Cluster) -> Format {
+fn identity_of(cluster: &Cluster) -> ClusterIdentity {
     let meta = std::fs::read(cluster.data(0).join("meta-a")).expect("a meta file");
     let len = u32::from_le_bytes(meta[64..68].try_into().expect("four bytes")) as usize;
-    Format::decode(&meta[72..72 + len]).expect("a Format")
+    ClusterIdentity::decode(&meta[72..72 + len]).expect("a Format")
 }
 
 fn connect(address: &str) -> TcpStream {
@@ -343,12 +343,12 @@ fn ends(stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn strangers_on_a_snapshot_connection_harm_nobody() {
+fn bad_snapshot_connections_do_not_affect_the_cluster() {
     let mut cluster = cluster("snapshot-hostile", 3, &BY_HAND);
     let load = Load::paced(&cluster, "k", 4);
     load.wait_for_more(50, LONG);
     let index = take(&cluster, 0);
-    let format = format_of(&cluster);
+    let format = identity_of(&cluster);
     let incarnation = format.members[1].incarnation;
     let port = cluster.ports.peer(0);
 

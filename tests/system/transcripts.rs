@@ -56,7 +56,7 @@ impl Stage<'_> {
         let output = command.output().expect("the command runs");
         let mut said = String::new();
         for (mark, bytes) in [(": ", &output.stdout), ("! ", &output.stderr)] {
-            for text in self.steady(&String::from_utf8_lossy(bytes)).lines() {
+            for text in self.normalise(&String::from_utf8_lossy(bytes)).lines() {
                 let _ = writeln!(said, "{}", format!("{mark}{text}").trim_end());
             }
         }
@@ -68,8 +68,8 @@ impl Stage<'_> {
     }
 
     /// Normalises output: replaces ports with those in the documentation, and durations with "...".
-    fn steady(&self, text: &str) -> String {
-        let text: String = text.split_inclusive('\n').map(|line| of_any_machine(timeless(line))).collect();
+    fn normalise(&self, text: &str) -> String {
+        let text: String = text.split_inclusive('\n').map(|line| mask_memory_default(mask_timings(line))).collect();
         let Some(cluster) = self.cluster else { return text };
         let address = |text: String, (number, node): (usize, &usize)| {
             text.replace(&cluster.ports.client(*node), &format!("127.0.0.1:{}", 7400 + 10 * number))
@@ -79,7 +79,7 @@ impl Stage<'_> {
 }
 
 /// Replaces "in 0.3 s (12345/s)" with "in ... s (.../s)".
-fn timeless(line: &str) -> String {
+fn mask_timings(line: &str) -> String {
     let parts = || {
         let (before, rest) = line.split_once(" in ")?;
         let (seconds, rest) = rest.split_once(" s (")?;
@@ -91,9 +91,12 @@ fn timeless(line: &str) -> String {
 }
 
 /// Replaces the default of `state-bytes-max`, which depends on the machine's memory, with "...", and drops the padding after it.
-fn of_any_machine(mut line: String) -> String {
-    let before_number =
-        ["the state may have ", "\"state_bytes_max\":", "\"state-bytes-max\":{\"origin\":\"default\",\"value\":\""];
+fn mask_memory_default(mut line: String) -> String {
+    let before_number = [
+        "the state is limited to ",
+        "\"state_bytes_max\":",
+        "\"state-bytes-max\":{\"origin\":\"default\",\"value\":\"",
+    ];
     for before in before_number {
         let Some(start) = line.find(before).map(|start| start + before.len()) else { continue };
         let end = line[start..].find([' ', ',', '"']).unwrap_or(0);
@@ -132,7 +135,7 @@ fn replay(text: &str, stage: &Stage<'_>) -> String {
 }
 
 /// Compares the output with the stored transcript, or stores it if `RAFTKV_BLESS` is set.
-fn settle(path: &Path, now: &str) {
+fn compare_or_bless(path: &Path, now: &str) {
     if std::env::var_os("RAFTKV_BLESS").is_some() {
         return std::fs::write(path, now).expect("written");
     }
@@ -145,7 +148,7 @@ fn settle(path: &Path, now: &str) {
 fn transcript(name: &str, cluster: Option<&Cluster>, order: &[usize]) {
     let (path, text) = read(name);
     let dir = tempfile::tempdir().expect("a directory");
-    settle(&path, &replay(&text, &Stage { dir: dir.path(), cluster, order }));
+    compare_or_bless(&path, &replay(&text, &Stage { dir: dir.path(), cluster, order }));
 }
 
 fn read(name: &str) -> (PathBuf, String) {
@@ -210,7 +213,7 @@ fn the_help_of_every_command() {
         let line = format!("{command} --help");
         let said = stage.run(&line);
         let name = command.replace(' ', "-");
-        settle(&folder().join("help").join(format!("{name}.txt")), &format!("$ {line}\n{said}"));
+        compare_or_bless(&folder().join("help").join(format!("{name}.txt")), &format!("$ {line}\n{said}"));
         waiting.extend(commands(&said).map(|word| format!("{command} {word}")));
         seen += 1;
     }

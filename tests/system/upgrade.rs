@@ -171,7 +171,7 @@ fn users_leases_deadlines_and_redis_data_survive_an_upgrade_under_load() {
 
 #[test]
 #[ignore = "needs the program of the second release in RAFTKV_SECOND_RELEASE: .ci/upgrade builds it"]
-fn c38_no_restart_and_no_move_gets_a_good_disk_refused_beside_the_second_release() {
+fn no_restart_and_no_move_gets_a_good_disk_refused_beside_the_second_release_c38() {
     let second = std::env::var("RAFTKV_SECOND_RELEASE").expect("RAFTKV_SECOND_RELEASE names a program");
     let programs = [crate::harness::raftkv(), &second, crate::harness::raftkv()];
     crate::restarts::restart_again_and_again("upgrade-restarts", programs, support::amount(15, 100));

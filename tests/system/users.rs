@@ -111,7 +111,7 @@ fn page(cluster: &Cluster, path: &str, basic: Option<&str>) -> String {
 }
 
 #[test]
-fn c61_every_kind_of_request_with_every_permission() {
+fn every_kind_of_request_with_every_permission_c61() {
     let (cluster, _) = restricted("users-kinds", 1);
     let (address, callers) = (cluster.ports.client(0), || [None].into_iter().chain(USERS.map(Some)));
     let sign = |is_permitted| if is_permitted { '+' } else { '-' };
@@ -130,7 +130,7 @@ fn c61_every_kind_of_request_with_every_permission() {
 }
 
 #[test]
-fn c59_a_backup_ends_with_its_permission() {
+fn a_backup_ends_with_its_permission_c59() {
     let (cluster, mut admin) = restricted("users-fetch", 1);
     admin.grant("read", Rights::ADMIN, b"").expect("granted");
     admin.take_snapshot(None).expect("taken");
@@ -141,7 +141,7 @@ fn c59_a_backup_ends_with_its_permission() {
 }
 
 #[test]
-fn c62_nothing_behind_a_refused_login_is_executed() {
+fn nothing_after_a_refused_login_is_executed_c62() {
     let cluster = Cluster::start("users-wrong", 1);
     for password in [&b"wrong"[..], &[b'x'; 2_000]] {
         let mut stream = greeted(&cluster.ports.client(0));
@@ -156,7 +156,7 @@ fn c62_nothing_behind_a_refused_login_is_executed() {
 }
 
 #[test]
-fn strangers_get_no_entry_no_large_buffer_and_little_time() {
+fn unauthenticated_clients_get_no_log_entry_no_large_buffer_and_little_time() {
     let (cluster, mut admin) =
         restrict(Cluster::start_with("users-strangers", 1, Setup::default().with_short_timeouts()));
     let address = cluster.ports.client(0);
@@ -173,7 +173,7 @@ fn strangers_get_no_entry_no_large_buffer_and_little_time() {
 }
 
 #[test]
-fn c59_a_node_that_restarts_without_a_majority_goes_by_its_log() {
+fn a_node_that_restarts_without_a_majority_uses_the_users_in_its_log_c59() {
     let (mut cluster, mut admin) = restricted("users-restart", 3);
     let address = cluster.ports.client(0);
     let written = admin.update(b"k/1", b"v").expect("written").revision;
@@ -190,7 +190,7 @@ fn c59_a_node_that_restarts_without_a_majority_goes_by_its_log() {
 }
 
 #[test]
-fn c60_users_are_in_backups_and_the_socket_is_the_way_back() {
+fn users_are_in_backups_and_the_local_socket_restores_access_c60() {
     let (old, _) = restricted("users-saved", 1);
     let socket = |cluster: &Cluster| format!("unix:{}", cluster.data(0).join("raftkv.sock").display());
     let backup = old.dir.join("backup").display().to_string();
@@ -216,7 +216,7 @@ fn c60_users_are_in_backups_and_the_socket_is_the_way_back() {
 }
 
 #[test]
-fn c63_c64_pages_need_a_user_actions_are_audited_and_no_secret_shows() {
+fn pages_need_a_user_actions_are_audited_and_no_secret_shows_c63_c64() {
     let (mut cluster, mut admin) = restricted("users-audit", 1);
     let address = cluster.ports.client(0);
     admin.log_level(&address, LogLevel::Change("trace")).expect("changed");
@@ -273,22 +273,22 @@ fn a_health_check_in_the_nodes_environment_needs_no_login() {
 #[test]
 fn a_long_running_command_reads_a_renewed_password_when_it_reconnects() {
     let (mut cluster, mut admin) = restricted("users-renewed", 1);
-    let (password, told) = (cluster.dir.join("password"), cluster.dir.join("told"));
+    let (password, output) = (cluster.dir.join("password"), cluster.dir.join("told"));
     std::fs::write(&password, PASSWORD).expect("a file");
     let mut watch = std::process::Command::new(raftkv());
     watch
         .args(["--endpoints", &cluster.endpoints(), "--timeout", "60s", "--user", "read", "--password-file"])
         .arg(&password);
-    watch.args(["watch", "k/canary-key", "--current"]).stdout(std::fs::File::create(&told).expect("a file"));
+    watch.args(["watch", "k/canary-key", "--current"]).stdout(std::fs::File::create(&output).expect("a file"));
     let mut watch = watch.spawn().expect("it runs");
-    let is_told = |value| std::fs::read_to_string(&told).is_ok_and(|text| text.contains(value)).then_some(());
-    wait_for(LONG, "the first value", || is_told("canary-value"));
+    let has_printed = |value| std::fs::read_to_string(&output).is_ok_and(|text| text.contains(value)).then_some(());
+    wait_for(LONG, "the first value", || has_printed("canary-value"));
 
     std::fs::write(&password, "another-password").expect("a file");
     admin.set_password("read", Some(b"another-password")).expect("the user is there");
     cluster.kill(0);
     cluster.start_node(0);
     wait_for(LONG, "a write", || admin.update(b"k/canary-key", b"later-value").ok());
-    wait_for(LONG, "the later value", || is_told("later-value"));
+    wait_for(LONG, "the later value", || has_printed("later-value"));
     watch.kill().and_then(|()| watch.wait()).expect("it ends");
 }

@@ -16,7 +16,7 @@ const LONG: Duration = Duration::from_secs(60);
 
 /// The state that one watcher has built from its events.
 #[derive(Debug, Default)]
-struct Told {
+struct Observed {
     /// The value and revision of each key.
     state: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
     events: u64,
@@ -24,7 +24,7 @@ struct Told {
     up_to: u64,
 }
 
-impl Told {
+impl Observed {
     /// Applies an event, and asserts that between resets each change arrives once and in order.
     fn take(&mut self, event: Event, is_resetting: &mut bool) {
         match event {
@@ -66,21 +66,21 @@ fn options(prefix: &str, start: Start) -> WatchOptions {
 }
 
 /// Spawns a thread that watches until it is complete up to the revision in `until`.
-fn watch(mut watch: Watch, until: Arc<AtomicU64>) -> JoinHandle<Told> {
+fn watch(mut watch: Watch, until: Arc<AtomicU64>) -> JoinHandle<Observed> {
     std::thread::spawn(move || {
-        let (mut told, mut is_resetting) = (Told::default(), false);
-        while told.up_to < until.load(Ordering::Acquire) {
+        let (mut observed, mut is_resetting) = (Observed::default(), false);
+        while observed.up_to < until.load(Ordering::Acquire) {
             // If no node is reachable, the next call retries.
             if let Ok(Some(event)) = watch.next(Duration::from_millis(100)) {
-                told.take(event, &mut is_resetting);
+                observed.take(event, &mut is_resetting);
             }
         }
-        told
+        observed
     })
 }
 
 #[test]
-fn c45_each_watcher_is_told_every_change_once_whatever_is_killed() {
+fn each_watcher_receives_every_change_once_despite_kills_c45() {
     let mut cluster = Cluster::start("watch", 3);
     let until = Arc::new(AtomicU64::new(u64::MAX));
     let watchers: Vec<_> = (0..6)
@@ -108,10 +108,10 @@ fn c45_each_watcher_is_told_every_change_once_whatever_is_killed() {
     let state = parse_export(&cluster.local_export(cluster.wait_for_leader()));
     assert!(ledger.acknowledged.iter().all(|(key, value)| state.get(key) == Some(value)), "a write is lost");
     for (number, watcher) in watchers.into_iter().enumerate() {
-        let told = watcher.join().expect("it is told what has happened");
+        let observed = watcher.join().expect("it is told what has happened");
         let known: BTreeMap<String, String> =
-            told.state.iter().map(|(key, (value, _))| (text(key), text(value))).collect();
-        println!("watcher {number}: {} events, {} resets, {} keys", told.events, told.resets, known.len());
+            observed.state.iter().map(|(key, (value, _))| (text(key), text(value))).collect();
+        println!("watcher {number}: {} events, {} resets, {} keys", observed.events, observed.resets, known.len());
         // A watcher that started with `Now` may have missed the first writes.
         assert!(known.iter().all(|(key, value)| state.get(key) == Some(value)), "it was told what is not so");
         let missed = state.keys().filter(|key| !known.contains_key(*key)).count();
@@ -125,7 +125,7 @@ fn text(bytes: &[u8]) -> String {
 
 /// A command that failed is run again with all keys, because it would otherwise never receive the changes it missed.
 #[test]
-fn a_command_that_follows_a_range_runs_until_it_has_taken_it_in() {
+fn a_watch_command_is_rerun_until_it_succeeds() {
     let cluster = Cluster::start("follow", 1);
     let script = "cat >> heard; echo . >> runs; [ -e healthy ]";
     let mut command = std::process::Command::new(crate::harness::raftkv());
@@ -145,17 +145,17 @@ fn a_command_that_follows_a_range_runs_until_it_has_taken_it_in() {
 
 /// A client that does not read is sent nothing, and the node keeps recent changes only for a while.
 #[test]
-fn c46_a_watcher_that_has_slept_for_too_long_is_told_the_whole_range() {
+fn a_watcher_that_falls_too_far_behind_receives_the_whole_range_c46() {
     let cluster = Cluster::start("sleeper", 1);
     let mut client = Client::new(Settings::new(endpoints(&cluster, 0))).expect("a client");
     client.update(b"big/gone", b"1").expect("it is written");
     let mut watch = Watch::new(endpoints(&cluster, 0), options("big/", Start::State));
-    let (mut told, mut is_resetting) = (Told::default(), false);
-    while told.up_to == 0 {
+    let (mut observed, mut is_resetting) = (Observed::default(), false);
+    while observed.up_to == 0 {
         let event = watch.next(LONG).expect("the node is there").expect("it is told the state");
-        told.take(event, &mut is_resetting);
+        observed.take(event, &mut is_resetting);
     }
-    assert_eq!((told.resets, told.events), (1, 1));
+    assert_eq!((observed.resets, observed.events), (1, 1));
     // More than the node keeps and the sockets hold.
     client.remove(b"big/gone").expect("it is removed");
     let value = vec![b'v'; 1 << 20];
@@ -163,11 +163,11 @@ fn c46_a_watcher_that_has_slept_for_too_long_is_told_the_whole_range() {
         client.update(format!("big/{}", number % 7).as_bytes(), &value).expect("it is written");
     }
     let last = client.update(b"big/last", b"").expect("it is written").revision.0;
-    while told.up_to < last {
+    while observed.up_to < last {
         let event = watch.next(LONG).expect("the node is there").expect("it is told more");
-        told.take(event, &mut is_resetting);
+        observed.take(event, &mut is_resetting);
     }
-    assert_eq!(told.resets, 2, "the changes before are not known any more");
-    let keys: Vec<String> = told.state.keys().map(|key| text(key)).collect();
+    assert_eq!(observed.resets, 2, "the changes before are not known any more");
+    let keys: Vec<String> = observed.state.keys().map(|key| text(key)).collect();
     assert_eq!(keys, ["big/0", "big/1", "big/2", "big/3", "big/4", "big/5", "big/6", "big/last"]);
 }

@@ -4,15 +4,15 @@
 //! A round has one run of each store. In a run only that store is up: it starts on an empty directory, is filled with the configured
 //! keys, is measured and is stopped. Keys, history and dirty pages of earlier loads, and idle servers, would slow some stores more than others.
 
-mod patience;
-mod shown;
+mod output;
+mod retry_budget;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use self::patience::Patience;
-use crate::args::{parse_seconds, Shape, ShapeArgs, Width};
+use self::retry_budget::RetryBudget;
+use crate::args::{parse_seconds, Concurrency, Shape, ShapeArgs};
 use crate::figure::Figure;
 use crate::load::Load;
 use crate::peers::Peer;
@@ -31,7 +31,7 @@ pub(crate) struct Args {
     loads: Vec<Shape>,
     /// Connections and requests in flight for etcd in pipelined loads, such as 100x10; etcd may perform best with other values
     #[arg(long, value_name = "CxD")]
-    etcd: Option<Width>,
+    etcd: Option<Concurrency>,
     #[command(flatten)]
     shape: ShapeArgs,
     /// Directory for the servers' files; must be empty or created by a benchmark. Emptied first and removed afterwards
@@ -45,7 +45,7 @@ pub(crate) struct Args {
         value_parser = parse_seconds,
         value_name = "SECONDS"
     )]
-    patience: f64,
+    retry_budget: f64,
     /// Check the ratios against the project's performance goals
     #[arg(long, hide = true)]
     goals: bool,
@@ -67,7 +67,7 @@ impl Args {
 }
 
 /// The results of all stores under one load.
-pub(crate) struct Compared {
+pub(crate) struct Comparison {
     pub(crate) load: Load,
     /// One entry per store; raftkv is first.
     pub(crate) sides: Vec<Side>,
@@ -75,7 +75,7 @@ pub(crate) struct Compared {
     pub(crate) left_out: Vec<Peer>,
 }
 
-impl Compared {
+impl Comparison {
     /// Returns a warning if steal time disturbed any of the reported runs.
     pub(crate) fn warning(&self) -> Option<String> {
         stolen::warning(self.sides.iter().flat_map(|side| &side.report.runs))
@@ -102,17 +102,17 @@ pub(crate) struct Side {
 }
 
 /// Runs the comparison and prints the report.
-pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<Vec<Compared>> {
+pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<Vec<Comparison>> {
     let compared = compare(args, timeout)?;
     if in_json {
-        println!("{}", shown::as_json(&compared, args.goals));
+        println!("{}", output::as_json(&compared, args.goals));
     } else {
-        print!("{}", shown::as_text(&compared, args.goals));
+        print!("{}", output::as_text(&compared, args.goals));
     }
     Ok(compared)
 }
 
-fn compare(args: &Args, timeout: Duration) -> io::Result<Vec<Compared>> {
+fn compare(args: &Args, timeout: Duration) -> io::Result<Vec<Comparison>> {
     let mut peers = vec![Peer::Raftkv];
     for peer in &args.against {
         if !peers.contains(peer) {
@@ -122,24 +122,24 @@ fn compare(args: &Args, timeout: Duration) -> io::Result<Vec<Compared>> {
     // Check first that all stores are installed, so that a missing one fails before anything is started.
     let peers: Vec<(Peer, String)> =
         peers.into_iter().map(|peer| Ok((peer, peer.version()?))).collect::<io::Result<_>>()?;
-    let (mut compared, mut patience) = (Vec::new(), Patience(Duration::from_secs_f64(args.patience)));
+    let (mut compared, mut retry_budget) = (Vec::new(), RetryBudget(Duration::from_secs_f64(args.retry_budget)));
     for shape in args.loads() {
         let load =
             Load { connections: shape.connections, depth: shape.depth, ..args.shape.load(shape.name, shape.mix) };
-        compared.push(take_turns(load, &peers, args, &mut patience, timeout)?);
+        compared.push(run_rounds(load, &peers, args, &mut retry_budget, timeout)?);
     }
     scratch::remove(&args.dir)?;
     Ok(compared)
 }
 
 /// Runs all rounds of a load on the stores that support it. The order of the stores is reversed in every other round.
-fn take_turns(
+fn run_rounds(
     load: Load,
     peers: &[(Peer, String)],
     args: &Args,
-    patience: &mut Patience,
+    retry_budget: &mut RetryBudget,
     timeout: Duration,
-) -> io::Result<Compared> {
+) -> io::Result<Comparison> {
     let (able, unable): (Vec<_>, Vec<_>) = peers.iter().cloned().partition(|(peer, _)| peer.takes(&load));
     let side = |(peer, version): (Peer, String)| Side {
         peer,
@@ -149,13 +149,13 @@ fn take_turns(
         repeats_caused: 0,
     };
     let mut sides: Vec<Side> = able.into_iter().map(side).collect();
-    for turn in 0..load.repeats as usize {
+    for round in 0..load.repeats as usize {
         let mut order: Vec<&mut Side> = sides.iter_mut().collect();
-        if turn % 2 == 1 {
+        if round % 2 == 1 {
             order.reverse();
         }
-        let kept = patience.turn(order.len(), |place| {
-            eprintln!("{}: {}, {} of {}", load.shape(), order[place].peer.name(), turn + 1, load.repeats);
+        let kept = retry_budget.round(order.len(), |place| {
+            eprintln!("{}: {}, {} of {}", load.shape(), order[place].peer.name(), round + 1, load.repeats);
             let begun = Instant::now();
             Ok((order[place].run(&args.dir, timeout)?, begun.elapsed()))
         })?;
@@ -164,7 +164,7 @@ fn take_turns(
             side.repeats_caused += kept.repeats_caused;
         }
     }
-    Ok(Compared { sides, left_out: unable.into_iter().map(|(peer, _)| peer).collect(), load })
+    Ok(Comparison { sides, left_out: unable.into_iter().map(|(peer, _)| peer).collect(), load })
 }
 
 impl Side {
@@ -185,9 +185,9 @@ impl Side {
 }
 
 /// Returns the load for `peer`, with the `--etcd` override applied.
-fn load_of(peer: Peer, load: &Load, etcd: Option<Width>) -> Load {
+fn load_of(peer: Peer, load: &Load, etcd: Option<Concurrency>) -> Load {
     match etcd {
-        Some(Width { connections, depth }) if peer == Peer::Etcd && load.depth > 1 => {
+        Some(Concurrency { connections, depth }) if peer == Peer::Etcd && load.depth > 1 => {
             Load { connections, depth, ..load.clone() }
         }
         _ => load.clone(),

@@ -3,11 +3,11 @@
 
 use std::collections::VecDeque;
 
-use super::grpc::{self, put_varint, GIVE_BACK, PREFIX_BYTES};
+use super::grpc::{self, put_varint, PREFIX_BYTES, WINDOW_UPDATE_BYTES};
 use super::http2::{
-    call_headers, flag, kind, put_frame, put_greeting, put_head, setting, Frame, FIRST_WINDOW, FRAME_BYTES_MAX,
+    call_headers, flag, kind, put_frame, put_greeting, put_head, setting, Frame, FRAME_BYTES_MAX, INITIAL_WINDOW,
 };
-use super::{Answer, Broken, Dialect, Request, Step};
+use super::{Answer, Dialect, ProtocolError, Request, Step};
 use crate::workload::Kind;
 
 /// The client state of one connection to etcd.
@@ -59,7 +59,7 @@ impl Dialect for Etcd {
             is_open: false,
             next_stream: 1,
             calls: Vec::new(),
-            window: FIRST_WINDOW,
+            window: INITIAL_WINDOW,
             held: VecDeque::new(),
             held_calls: VecDeque::new(),
             taken: 0,
@@ -84,16 +84,16 @@ impl Dialect for Etcd {
         self.send_or_hold(start, data, out);
     }
 
-    fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, Broken> {
+    fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, ProtocolError> {
         let Some(frame) = Frame::split(input) else { return Ok(Step::More) };
         let bytes = frame.bytes();
         match frame.kind {
             kind::DATA => self.take_data(&frame, out),
             kind::SETTINGS if !frame.has(flag::ACK) => {
                 self.is_open = true;
-                let too_small = |(of, value)| of == setting::INITIAL_WINDOW_SIZE && value < FIRST_WINDOW as u32;
+                let too_small = |(of, value)| of == setting::INITIAL_WINDOW_SIZE && value < INITIAL_WINDOW as u32;
                 if frame.settings().any(too_small) {
-                    return Err(Broken("its streams have smaller windows than a request needs".into()));
+                    return Err(ProtocolError("its streams have smaller windows than a request needs".into()));
                 }
                 put_frame(out, kind::SETTINGS, flag::ACK, 0, &[]);
             }
@@ -102,18 +102,18 @@ impl Dialect for Etcd {
                 self.window += i64::from(frame.increment());
                 self.release(out);
             }
-            kind::GOAWAY => return Err(Broken("the server says goodbye".into())),
+            kind::GOAWAY => return Err(ProtocolError("the server says goodbye".into())),
             _ => {}
         }
         let ends = matches!(frame.kind, kind::HEADERS | kind::DATA) && frame.has(flag::END_STREAM);
         let call = (ends || frame.kind == kind::RST_STREAM).then(|| self.end(frame.stream)).flatten();
         Ok(match call {
             Some((slot, call)) => Step::Answered { bytes, slot, answer: call.answer() },
-            None => Step::Passed { bytes },
+            None => Step::Consumed { bytes },
         })
     }
 
-    fn knows(kind: Kind) -> bool {
+    fn supports(kind: Kind) -> bool {
         kind != Kind::Scan
     }
 }
@@ -161,7 +161,7 @@ impl Etcd {
 
     fn take_data(&mut self, frame: &Frame<'_>, out: &mut Vec<u8>) {
         self.taken += frame.payload.len() as u32;
-        if self.taken >= GIVE_BACK {
+        if self.taken >= WINDOW_UPDATE_BYTES {
             put_frame(out, kind::WINDOW_UPDATE, 0, 0, &self.taken.to_be_bytes());
             self.taken = 0;
         }
@@ -218,12 +218,12 @@ fn put_message(out: &mut Vec<u8>, stream: u32, key: &[u8], value: Option<&[u8]>)
 fn has_keys(message: &[u8]) -> bool {
     const HEADER: u8 = 1 << 3 | 2;
     const KEYS: u8 = 2 << 3 | 2;
-    let behind = match message {
+    let after = match message {
         [HEADER, length, rest @ ..] if *length < 128 => rest.get(usize::from(*length)..),
         _ => Some(message),
     };
     // A message that is cut off inside its header spans several frames, so it has more than a header.
-    behind.is_none_or(|behind| behind.first() == Some(&KEYS))
+    after.is_none_or(|after| after.first() == Some(&KEYS))
 }
 
 fn varint_bytes(number: usize) -> usize {
@@ -236,12 +236,12 @@ mod tests {
     use super::*;
 
     fn opened() -> (Etcd, Vec<u8>) {
-        let (mut etcd, mut out, mut said) = (Etcd::new(), Vec::new(), Vec::new());
+        let (mut etcd, mut out, mut incoming) = (Etcd::new(), Vec::new(), Vec::new());
         etcd.greet(&mut out);
         assert!(out.starts_with(PREFACE) && !etcd.is_ready());
         out.clear();
-        put_settings(&mut said, &[]);
-        assert_eq!(etcd.next(&said, &mut out), Ok(Step::Passed { bytes: said.len() }));
+        put_settings(&mut incoming, &[]);
+        assert_eq!(etcd.next(&incoming, &mut out), Ok(Step::Consumed { bytes: incoming.len() }));
         assert!(etcd.is_ready() && Frame::split(&out).is_some_and(|frame| frame.has(flag::ACK)));
         out.clear();
         (etcd, out)
@@ -253,22 +253,22 @@ mod tests {
 
     /// Encodes the frames that finish a stream with this response message.
     fn answer(stream: u32, message: Option<&[u8]>) -> Vec<u8> {
-        let mut said = Vec::new();
+        let mut incoming = Vec::new();
         if let Some(message) = message {
             let mut data = vec![0, 0, 0, 0, message.len() as u8];
             data.extend_from_slice(message);
-            put_frame(&mut said, kind::DATA, 0, stream, &data);
+            put_frame(&mut incoming, kind::DATA, 0, stream, &data);
         }
-        put_frame(&mut said, kind::HEADERS, flag::END_HEADERS | flag::END_STREAM, stream, &[0x88]);
-        said
+        put_frame(&mut incoming, kind::HEADERS, flag::END_HEADERS | flag::END_STREAM, stream, &[0x88]);
+        incoming
     }
 
-    fn take(etcd: &mut Etcd, said: &[u8]) -> Vec<(u32, Answer)> {
+    fn take(etcd: &mut Etcd, incoming: &[u8]) -> Vec<(u32, Answer)> {
         let (mut at, mut answers) = (0, Vec::new());
         loop {
-            match etcd.next(&said[at..], &mut Vec::new()).expect("it makes sense") {
+            match etcd.next(&incoming[at..], &mut Vec::new()).expect("it makes sense") {
                 Step::More => return answers,
-                Step::Passed { bytes } => at += bytes,
+                Step::Consumed { bytes } => at += bytes,
                 Step::Answered { bytes, slot, answer } => {
                     at += bytes;
                     answers.push((slot, answer));
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_window_does_not_take_waits_in_order() {
+    fn calls_beyond_the_send_window_are_queued_in_order() {
         let (mut etcd, mut out) = opened();
         let calls = 400;
         (0..calls).for_each(|slot| ask(&mut etcd, slot, Kind::Update, &mut out));
@@ -313,7 +313,7 @@ mod tests {
             streams
         };
         let first = sent(&out).len();
-        assert_eq!(first, FIRST_WINDOW as usize / 213);
+        assert_eq!(first, INITIAL_WINDOW as usize / 213);
         let mut update = Vec::new();
         put_frame(&mut update, kind::WINDOW_UPDATE, 0, 0, &100_000_u32.to_be_bytes());
         etcd.next(&update, &mut out).expect("it makes sense");

@@ -1,7 +1,9 @@
 //! gRPC support for calls other than Put and Range: protobuf messages and bidirectional streaming.
 
-use super::http2::{call_headers, flag, kind, put_frame, put_greeting, setting, Frame, FIRST_WINDOW, FRAME_BYTES_MAX};
-use super::Broken;
+use super::http2::{
+    call_headers, flag, kind, put_frame, put_greeting, setting, Frame, FRAME_BYTES_MAX, INITIAL_WINDOW,
+};
+use super::ProtocolError;
 
 /// A protobuf message, built field by field. Field numbers are below 16.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +28,7 @@ pub(super) struct Stream {
 /// The stream id of the streaming call.
 pub(super) const STREAM: u32 = 1;
 /// A WINDOW_UPDATE is sent after this many received bytes.
-pub(super) const GIVE_BACK: u32 = 1 << 20;
+pub(super) const WINDOW_UPDATE_BYTES: u32 = 1 << 20;
 /// Size of the gRPC message prefix: a compression flag and the length.
 pub(super) const PREFIX_BYTES: usize = 5;
 /// The protobuf wire type of length-delimited fields.
@@ -61,8 +63,8 @@ impl Message {
 impl Stream {
     pub(super) fn new() -> Stream {
         Stream {
-            windows: [FIRST_WINDOW; 2],
-            first_window: FIRST_WINDOW,
+            windows: [INITIAL_WINDOW; 2],
+            first_window: INITIAL_WINDOW,
             held: Vec::new(),
             received: Vec::new(),
             read: 0,
@@ -82,12 +84,12 @@ impl Stream {
     }
 
     /// Processes the first frame of `input` and returns its length, or 0 if the frame is incomplete.
-    pub(super) fn take(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Broken> {
+    pub(super) fn take(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, ProtocolError> {
         let Some(frame) = Frame::split(input) else { return Ok(0) };
         match frame.kind {
             kind::DATA => {
                 self.taken += frame.payload.len() as u32;
-                if self.taken >= GIVE_BACK {
+                if self.taken >= WINDOW_UPDATE_BYTES {
                     let taken = std::mem::take(&mut self.taken).to_be_bytes();
                     put_frame(out, kind::WINDOW_UPDATE, 0, 0, &taken);
                     put_frame(out, kind::WINDOW_UPDATE, 0, STREAM, &taken);
@@ -103,8 +105,8 @@ impl Stream {
             }
             kind::WINDOW_UPDATE => self.windows[usize::from(frame.stream == STREAM)] += i64::from(frame.increment()),
             kind::PING if !frame.has(flag::ACK) => put_frame(out, kind::PING, flag::ACK, 0, frame.payload),
-            kind::GOAWAY | kind::RST_STREAM => return Err(Broken("etcd ends the call".into())),
-            kind::HEADERS if frame.has(flag::END_STREAM) => return Err(Broken("etcd refuses the call".into())),
+            kind::GOAWAY | kind::RST_STREAM => return Err(ProtocolError("etcd ends the call".into())),
+            kind::HEADERS if frame.has(flag::END_STREAM) => return Err(ProtocolError("etcd refuses the call".into())),
             _ => {}
         }
         self.release(out);
@@ -130,13 +132,13 @@ impl Stream {
 }
 
 /// Calls `visit` with each field's number and value. For a length-delimited field, the value is its length.
-pub(super) fn each_field(mut message: &[u8], mut visit: impl FnMut(u64, u64)) -> Result<(), Broken> {
-    let senseless = || Broken("a message that makes no sense".into());
+pub(super) fn each_field(mut message: &[u8], mut visit: impl FnMut(u64, u64)) -> Result<(), ProtocolError> {
+    let malformed = || ProtocolError("a message that makes no sense".into());
     while !message.is_empty() {
-        let (tag, value) = varint(&mut message).zip(varint(&mut message)).ok_or_else(senseless)?;
+        let (tag, value) = varint(&mut message).zip(varint(&mut message)).ok_or_else(malformed)?;
         visit(tag >> 3, value);
         if tag & 7 == u64::from(WITH_LENGTH) {
-            message = message.get(value as usize..).ok_or_else(senseless)?;
+            message = message.get(value as usize..).ok_or_else(malformed)?;
         }
     }
     Ok(())
@@ -172,7 +174,7 @@ mod tests {
         let (mut stream, mut out) = (Stream::new(), Vec::new());
         stream.send(&Message::default().bytes(1, &[7; 70_000]), &mut out);
         let held = stream.held.len();
-        assert_eq!(held, PREFIX_BYTES + 4 + 70_000 - FIRST_WINDOW as usize);
+        assert_eq!(held, PREFIX_BYTES + 4 + 70_000 - INITIAL_WINDOW as usize);
         for (of, more, left) in [(0, 9_000_u32, held), (STREAM, 100, held - 100), (STREAM, 9_000, 0)] {
             let mut update = Vec::new();
             put_frame(&mut update, kind::WINDOW_UPDATE, 0, of, &more.to_be_bytes());

@@ -7,9 +7,9 @@ pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The largest frame payload that every endpoint must accept.
 pub(super) const FRAME_BYTES_MAX: usize = 16_384;
 /// The initial flow-control window of every connection and stream.
-pub(super) const FIRST_WINDOW: i64 = 65_535;
+pub(super) const INITIAL_WINDOW: i64 = 65_535;
 /// The maximum flow-control window.
-pub(super) const LAST_WINDOW: u32 = (1 << 31) - 1;
+pub(super) const WINDOW_MAX: u32 = (1 << 31) - 1;
 
 /// Frame types.
 pub(super) mod kind {
@@ -52,7 +52,7 @@ impl<'a> Frame<'a> {
         let head = input.first_chunk::<HEAD_BYTES>()?;
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
         let payload = input.get(HEAD_BYTES..HEAD_BYTES + length)?;
-        let stream = u32::from_be_bytes([head[5], head[6], head[7], head[8]]) & LAST_WINDOW;
+        let stream = u32::from_be_bytes([head[5], head[6], head[7], head[8]]) & WINDOW_MAX;
         Some(Frame { kind: head[3], flags: head[4], stream, payload })
     }
 
@@ -68,7 +68,7 @@ impl<'a> Frame<'a> {
 
     /// Returns the 31-bit increment of a WINDOW_UPDATE frame.
     pub(super) fn increment(&self) -> u32 {
-        self.payload.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes) & LAST_WINDOW)
+        self.payload.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes) & WINDOW_MAX)
     }
 
     /// Returns the identifiers and values of a SETTINGS frame.
@@ -94,10 +94,9 @@ pub(super) fn put_frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, pay
 /// Appends the client preface and settings: no header table, no server push, maximum windows.
 pub(super) fn put_greeting(out: &mut Vec<u8>) {
     out.extend_from_slice(PREFACE);
-    let ours =
-        [(setting::HEADER_TABLE_SIZE, 0), (setting::ENABLE_PUSH, 0), (setting::INITIAL_WINDOW_SIZE, LAST_WINDOW)];
+    let ours = [(setting::HEADER_TABLE_SIZE, 0), (setting::ENABLE_PUSH, 0), (setting::INITIAL_WINDOW_SIZE, WINDOW_MAX)];
     put_settings(out, &ours);
-    put_frame(out, kind::WINDOW_UPDATE, 0, 0, &(LAST_WINDOW - FIRST_WINDOW as u32).to_be_bytes());
+    put_frame(out, kind::WINDOW_UPDATE, 0, 0, &(WINDOW_MAX - INITIAL_WINDOW as u32).to_be_bytes());
 }
 
 /// Appends a SETTINGS frame.
@@ -114,7 +113,7 @@ pub(super) fn put_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
 pub(super) fn call_headers(path: &str) -> Vec<u8> {
     const METHOD_POST: u8 = 0x83;
     const SCHEME_HTTP: u8 = 0x86;
-    const AUTHORITY: &[u8] = &[0x01];
+    const HOST: &[u8] = &[0x01];
     const PATH: &[u8] = &[0x04];
     const CONTENT_TYPE: &[u8] = &[0x0f, 0x10];
     const NEW_NAME: &[u8] = &[0x00];
@@ -127,7 +126,7 @@ pub(super) fn call_headers(path: &str) -> Vec<u8> {
         }
     };
     literal(PATH, &[path]);
-    literal(AUTHORITY, &["etcd"]);
+    literal(HOST, &["etcd"]);
     literal(CONTENT_TYPE, &["application/grpc"]);
     literal(NEW_NAME, &["te", "trailers"]);
     out

@@ -10,11 +10,11 @@ use protocol::watch::{Part, Watch};
 use protocol::RequestId;
 
 use super::grpc::{each_field, Message, Stream};
-use super::{Broken, Dialect, Raftkv, Step};
+use super::{Dialect, ProtocolError, Raftkv, Step};
 
 /// Counts of the events that one connection has received.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Heard {
+pub(crate) struct WatchCounts {
     /// Watches that have started.
     pub(crate) begun: u64,
     /// Changes, counted once for each watch that received them.
@@ -30,7 +30,7 @@ pub(crate) trait Listener {
     fn greet(&mut self, out: &mut Vec<u8>);
 
     /// Processes the first frame of `input` and returns its length, or 0 if it is incomplete. Protocol messages to send go to `out`.
-    fn take(&mut self, input: &[u8], out: &mut Vec<u8>, heard: &mut Heard) -> Result<usize, Broken>;
+    fn take(&mut self, input: &[u8], out: &mut Vec<u8>, counts: &mut WatchCounts) -> Result<usize, ProtocolError>;
 }
 
 /// Watches on raftkv: each watch is a separate request.
@@ -56,32 +56,35 @@ impl Listener for RaftkvListener {
         self.greeting.greet(out);
     }
 
-    fn take(&mut self, input: &[u8], out: &mut Vec<u8>, heard: &mut Heard) -> Result<usize, Broken> {
+    fn take(&mut self, input: &[u8], out: &mut Vec<u8>, counts: &mut WatchCounts) -> Result<usize, ProtocolError> {
         if !self.greeting.is_ready() {
-            let Step::Passed { bytes } = self.greeting.next(input, out)? else { return Ok(0) };
+            let Step::Consumed { bytes } = self.greeting.next(input, out)? else { return Ok(0) };
             for request in 1..=u64::from(self.watches) {
                 let header = RequestHeader { request: RequestId(request), ..RequestHeader::default() };
                 Request::Watch(Watch { from: self.from, ..Watch::default() }).encode(&header, out);
             }
             return Ok(bytes);
         }
-        let split = frame::split(input, FRAME_BYTES_MAX).map_err(|error| Broken(error.to_string()))?;
+        let split = frame::split(input, FRAME_BYTES_MAX).map_err(|error| ProtocolError(error.to_string()))?;
         let Some((frame, bytes)) = split else { return Ok(0) };
         if frame.kind() != Ok(Kind::Events) {
-            let said = Reply::decode(&frame).map(|reply| format!("{:?}", reply.header));
-            return Err(Broken(format!("the server closed a watch: {}", said.unwrap_or_else(|error| error.to_string()))));
+            let incoming = Reply::decode(&frame).map(|reply| format!("{:?}", reply.header));
+            return Err(ProtocolError(format!(
+                "the server closed a watch: {}",
+                incoming.unwrap_or_else(|error| error.to_string())
+            )));
         }
         let payload = frame.payload();
         let changes = payload.get(CHANGES_AT..).and_then(<[u8]>::first_chunk);
         let (Some(request), Some(changes)) = (payload.first_chunk(), changes) else {
-            return Err(Broken("truncated events frame".into()));
+            return Err(ProtocolError("truncated events frame".into()));
         };
         if self.begun.len() < self.watches as usize && self.begun.insert(RequestId(u64::from_le_bytes(*request))) {
-            heard.begun += 1;
+            counts.begun += 1;
         }
         // Keys sent during a reset do not count as changes.
         if payload[PART_AT] == Part::Changes as u8 {
-            heard.changes += u64::from(u32::from_le_bytes(*changes));
+            counts.changes += u64::from(u32::from_le_bytes(*changes));
         }
         Ok(bytes)
     }
@@ -107,15 +110,15 @@ impl Listener for EtcdListener {
         (0..self.watches).for_each(|_| self.stream.send(&create, out));
     }
 
-    fn take(&mut self, input: &[u8], out: &mut Vec<u8>, heard: &mut Heard) -> Result<usize, Broken> {
+    fn take(&mut self, input: &[u8], out: &mut Vec<u8>, counts: &mut WatchCounts) -> Result<usize, ProtocolError> {
         // Fields of a WatchResponse.
         const CREATED: u64 = 3;
         const EVENT: u64 = 11;
         let bytes = self.stream.take(input, out)?;
         while let Some(message) = self.stream.next_message() {
             each_field(message, |field, value| match field {
-                CREATED => heard.begun += value,
-                EVENT => heard.changes += 1,
+                CREATED => counts.begun += value,
+                EVENT => counts.changes += 1,
                 _ => {}
             })?;
         }
@@ -133,12 +136,12 @@ mod tests {
     use super::*;
 
     /// Feeds `bytes` to the listener in chunks of `piece` bytes.
-    fn hear(listener: &mut impl Listener, bytes: &[u8], piece: usize) -> Heard {
-        let (mut heard, mut input) = (Heard::default(), Vec::new());
+    fn feed(listener: &mut impl Listener, bytes: &[u8], piece: usize) -> WatchCounts {
+        let (mut counts, mut input) = (WatchCounts::default(), Vec::new());
         for piece in bytes.chunks(piece) {
             input.extend_from_slice(piece);
             loop {
-                let taken = listener.take(&input, &mut Vec::new(), &mut heard).expect("it makes sense");
+                let taken = listener.take(&input, &mut Vec::new(), &mut counts).expect("it makes sense");
                 if taken == 0 {
                     break;
                 }
@@ -146,36 +149,36 @@ mod tests {
             }
         }
         assert!(input.is_empty());
-        heard
+        counts
     }
 
     #[test]
     fn changes_of_etcd_are_counted_however_they_arrive() {
         // First a header, the watch id and the created flag; then two events of three bytes each.
         let created = [0, 0, 0, 0, 8, 0x0a, 2, 8, 7, 0x10, 1, 0x18, 1];
-        let told = [0, 0, 0, 0, 10, 0x5a, 3, 1, 2, 3, 0x5a, 3, 1, 2, 3];
-        let mut said = Vec::new();
-        put_settings(&mut said, &[]);
-        put_frame(&mut said, kind::HEADERS, flag::END_HEADERS, STREAM, &[0x88]);
-        let messages = [&created[..], &told, &told].concat();
-        messages.chunks(9).for_each(|piece| put_frame(&mut said, kind::DATA, 0, STREAM, piece));
-        for piece in [1, 7, said.len()] {
-            assert_eq!(hear(&mut EtcdListener::new(1, b""), &said, piece), Heard { begun: 1, changes: 4 });
+        let delivered = [0, 0, 0, 0, 10, 0x5a, 3, 1, 2, 3, 0x5a, 3, 1, 2, 3];
+        let mut incoming = Vec::new();
+        put_settings(&mut incoming, &[]);
+        put_frame(&mut incoming, kind::HEADERS, flag::END_HEADERS, STREAM, &[0x88]);
+        let messages = [&created[..], &delivered, &delivered].concat();
+        messages.chunks(9).for_each(|piece| put_frame(&mut incoming, kind::DATA, 0, STREAM, piece));
+        for piece in [1, 7, incoming.len()] {
+            assert_eq!(feed(&mut EtcdListener::new(1, b""), &incoming, piece), WatchCounts { begun: 1, changes: 4 });
         }
     }
 
     #[test]
     fn changes_of_raftkv_are_counted_for_each_watch() {
         let mut listener = RaftkvListener::new(2, b"");
-        let mut said = Vec::new();
-        protocol::format::HelloReply::Accepted(protocol::format::Hello::client()).encode(&mut said);
+        let mut incoming = Vec::new();
+        protocol::format::HelloReply::Accepted(protocol::format::Hello::client()).encode(&mut incoming);
         let change = Change { key: b"k", what: Happened::Removed(Index(3)) };
         for (request, changes) in [(1, vec![]), (2, vec![change]), (1, vec![change, change])] {
             let part = Part::Changes;
-            Events { request: RequestId(request), revision: Index(3), part, changes }.encode(&mut said);
+            Events { request: RequestId(request), revision: Index(3), part, changes }.encode(&mut incoming);
         }
         Events { request: RequestId(1), revision: Index(3), part: Part::First, changes: vec![change] }
-            .encode(&mut said);
-        assert_eq!(hear(&mut listener, &said, 11), Heard { begun: 2, changes: 3 });
+            .encode(&mut incoming);
+        assert_eq!(feed(&mut listener, &incoming, 11), WatchCounts { begun: 2, changes: 3 });
     }
 }

@@ -1,21 +1,21 @@
 //! Client protocols ("dialects"). Each is a small per-connection state machine over bytes, without sockets or clocks.
 
+pub(crate) mod baseline;
 mod etcd;
 mod grpc;
 mod http2;
-mod keeper;
+mod keep_alive;
 mod listener;
 mod raftkv;
 mod redis;
-pub(crate) mod skeleton;
 
+pub(crate) use baseline::Baseline;
 pub(crate) use etcd::Etcd;
 pub(crate) use grpc::Message;
-pub(crate) use keeper::{EtcdKeeper, RaftkvKeeper};
-pub(crate) use listener::{EtcdListener, Heard, Listener, RaftkvListener};
+pub(crate) use keep_alive::{EtcdKeepAlive, RaftkvKeepAlive};
+pub(crate) use listener::{EtcdListener, Listener, RaftkvListener, WatchCounts};
 pub(crate) use raftkv::Raftkv;
 pub(crate) use redis::Redis;
-pub(crate) use skeleton::Skeleton;
 
 use crate::workload::Kind;
 
@@ -41,7 +41,7 @@ pub(crate) enum Answer {
     /// The request failed or its outcome is unknown. Holds the error message.
     Failed(String),
     /// This server does not accept requests. `leader` is the leader's address, if the server reported it.
-    Elsewhere { why: String, leader: Option<String> },
+    Redirect { why: String, leader: Option<String> },
 }
 
 /// The result of parsing the start of the received bytes.
@@ -50,14 +50,14 @@ pub(crate) enum Step {
     /// The next message is incomplete.
     More,
     /// A message was consumed that is not the reply to a request.
-    Passed { bytes: usize },
+    Consumed { bytes: usize },
     /// The reply to the request in `slot` was consumed.
     Answered { bytes: usize, slot: u32, answer: Answer },
 }
 
 /// A protocol error, which makes the connection unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Broken(pub(crate) String);
+pub(crate) struct ProtocolError(pub(crate) String);
 
 /// The client side of a protocol on one connection.
 pub(crate) trait Dialect {
@@ -82,8 +82,8 @@ pub(crate) trait Dialect {
     fn ask(&mut self, slot: u32, request: &Request<'_>, out: &mut Vec<u8>);
 
     /// Parses the next message in `input`. Protocol messages to send, such as acknowledgements, go to `out`.
-    fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, Broken>;
+    fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, ProtocolError>;
 
     /// Whether the protocol supports this kind of request.
-    fn knows(kind: Kind) -> bool;
+    fn supports(kind: Kind) -> bool;
 }

@@ -7,13 +7,13 @@ use protocol::reply::{Reason, Reply, ReplyBody, Status};
 use protocol::request::{Request as Frames, RequestHeader, Scan, ViewId};
 use protocol::RequestId;
 
-use super::{Answer, Broken, Dialect, Request, Step};
+use super::{Answer, Dialect, ProtocolError, Request, Step};
 use crate::workload::Kind;
 
 /// The largest accepted frame, which holds a scan page or a value.
 const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The id of requests whose replies are ignored. All other requests use their slot + 1.
-const UNATTENDED: RequestId = RequestId(u64::MAX);
+const IGNORED: RequestId = RequestId(u64::MAX);
 
 /// The client state of one connection to raftkv.
 pub(crate) struct Raftkv {
@@ -56,49 +56,50 @@ impl Dialect for Raftkv {
         asked.encode(&header, out);
     }
 
-    fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, Broken> {
-        let split = frame::split(input, FRAME_BYTES_MAX).map_err(|error| Broken(error.to_string()))?;
+    fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, ProtocolError> {
+        let split = frame::split(input, FRAME_BYTES_MAX).map_err(|error| ProtocolError(error.to_string()))?;
         let Some((frame, bytes)) = split else { return Ok(Step::More) };
         if !self.welcome {
             self.welcome(&frame)?;
-            return Ok(Step::Passed { bytes });
+            return Ok(Step::Consumed { bytes });
         }
-        let reply = Reply::decode(&frame).map_err(|error| Broken(error.to_string()))?;
+        let reply = Reply::decode(&frame).map_err(|error| ProtocolError(error.to_string()))?;
         if self.logs_in {
             if reply.header.status != Status::Ok {
-                return Err(Broken(what_was_said(&reply)));
+                return Err(ProtocolError(error_text(&reply)));
             }
             self.logs_in = false;
-            return Ok(Step::Passed { bytes });
+            return Ok(Step::Consumed { bytes });
         }
         match reply.header.request {
-            UNATTENDED => Ok(Step::Passed { bytes }),
-            RequestId(0) => Err(Broken(what_was_said(&reply))),
+            IGNORED => Ok(Step::Consumed { bytes }),
+            RequestId(0) => Err(ProtocolError(error_text(&reply))),
             RequestId(id) => {
                 if let Some(view) = opened_view(&reply) {
-                    let header = RequestHeader { request: UNATTENDED, ..RequestHeader::default() };
+                    let header = RequestHeader { request: IGNORED, ..RequestHeader::default() };
                     Frames::CloseView(view).encode(&header, out);
                 }
-                let slot = u32::try_from(id - 1).map_err(|_| Broken("an answer to nothing that was asked".into()))?;
+                let slot =
+                    u32::try_from(id - 1).map_err(|_| ProtocolError("an answer to nothing that was asked".into()))?;
                 Ok(Step::Answered { bytes, slot, answer: answer(&reply) })
             }
         }
     }
 
-    fn knows(_: Kind) -> bool {
+    fn supports(_: Kind) -> bool {
         true
     }
 }
 
 impl Raftkv {
-    fn welcome(&mut self, frame: &Frame<'_>) -> Result<(), Broken> {
+    fn welcome(&mut self, frame: &Frame<'_>) -> Result<(), ProtocolError> {
         match HelloReply::decode(frame) {
             Ok(HelloReply::Accepted(theirs)) if negotiate(&Hello::client(), &theirs).is_ok() => {
                 self.welcome = true;
                 Ok(())
             }
-            Ok(HelloReply::Refused(refusal)) => Err(Broken(refusal.text)),
-            _ => Err(Broken("it does not speak this protocol".into())),
+            Ok(HelloReply::Refused(refusal)) => Err(ProtocolError(refusal.text)),
+            _ => Err(ProtocolError("it does not speak this protocol".into())),
         }
     }
 }
@@ -115,15 +116,14 @@ fn answer(reply: &Reply<'_>) -> Answer {
     match (reply.header.status, reply.header.reason) {
         (Status::Ok | Status::Created, _) => Answer::Done,
         (Status::NotFound, _) => Answer::Missing,
-        (Status::Redirect, _) | (_, Reason::NoLeader | Reason::Stopping) => Answer::Elsewhere {
-            why: what_was_said(reply),
-            leader: reply.leader.map(|leader| leader.address.to_owned()),
-        },
-        _ => Answer::Failed(what_was_said(reply)),
+        (Status::Redirect, _) | (_, Reason::NoLeader | Reason::Stopping) => {
+            Answer::Redirect { why: error_text(reply), leader: reply.leader.map(|leader| leader.address.to_owned()) }
+        }
+        _ => Answer::Failed(error_text(reply)),
     }
 }
 
-fn what_was_said(reply: &Reply<'_>) -> String {
+fn error_text(reply: &Reply<'_>) -> String {
     match (&reply.body, reply.header.reason) {
         (ReplyBody::Message(text), _) => (*text).to_owned(),
         (_, Reason::None) => reply.header.status.to_string(),
@@ -140,12 +140,12 @@ mod tests {
 
     fn welcomed() -> Raftkv {
         let mut dialect = Raftkv::new();
-        let (mut said, mut out) = (Vec::new(), Vec::new());
+        let (mut incoming, mut out) = (Vec::new(), Vec::new());
         dialect.greet(&mut out);
         assert!(frame::split(&out, 1024).expect("a frame").is_some() && !dialect.is_ready());
-        HelloReply::Accepted(Hello::client()).encode(&mut said);
-        assert_eq!(dialect.next(&said[..said.len() - 1], &mut out), Ok(Step::More));
-        assert_eq!(dialect.next(&said, &mut out), Ok(Step::Passed { bytes: said.len() }));
+        HelloReply::Accepted(Hello::client()).encode(&mut incoming);
+        assert_eq!(dialect.next(&incoming[..incoming.len() - 1], &mut out), Ok(Step::More));
+        assert_eq!(dialect.next(&incoming, &mut out), Ok(Step::Consumed { bytes: incoming.len() }));
         assert!(dialect.is_ready());
         dialect
     }
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_find_their_slots_and_say_where_the_leader_is() {
+    fn replies_carry_their_slot_and_the_leader_hint() {
         let mut dialect = welcomed();
         let mut out = Vec::new();
         let next = |dialect: &mut Raftkv, bytes: &[u8]| match dialect.next(bytes, &mut Vec::new()) {
@@ -174,7 +174,7 @@ mod tests {
         let hint = LeaderHint { node: NodeId(1), address: "127.0.0.1:7410" };
         let (_, elsewhere) = next(&mut dialect, &reply(1, Status::Redirect, Reason::NotLeader, Some(hint)));
         assert!(
-            matches!(&elsewhere, Answer::Elsewhere { leader: Some(leader), .. } if leader == hint.address),
+            matches!(&elsewhere, Answer::Redirect { leader: Some(leader), .. } if leader == hint.address),
             "{elsewhere:?}"
         );
         let (_, failed) = next(&mut dialect, &reply(1, Status::Exists, Reason::None, None));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_and_strangers_break_the_connection() {
+    fn corrupt_frames_and_other_protocols_break_the_connection() {
         let mut damaged = reply(1, Status::Ok, Reason::None, None);
         *damaged.last_mut().expect("not empty") ^= 1;
         assert!(welcomed().next(&damaged, &mut Vec::new()).is_err());

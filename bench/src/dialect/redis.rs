@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Answer, Broken, Dialect, Request, Step};
+use super::{Answer, Dialect, ProtocolError, Request, Step};
 use crate::workload::Kind;
 
 /// The client state of one connection to Redis.
@@ -37,7 +37,7 @@ impl Dialect for Redis {
         }
     }
 
-    fn next(&mut self, input: &[u8], _: &mut Vec<u8>) -> Result<Step, Broken> {
+    fn next(&mut self, input: &[u8], _: &mut Vec<u8>) -> Result<Step, ProtocolError> {
         let Some(end) = input.windows(2).position(|pair| pair == b"\r\n") else { return Ok(Step::More) };
         let (line, mut bytes) = (&input[..end], end + 2);
         let text = || String::from_utf8_lossy(&line[1..]).into_owned();
@@ -46,20 +46,20 @@ impl Dialect for Redis {
             Some(b'-') => Answer::Failed(text()),
             Some(b'$') if line == b"$-1" => Answer::Missing,
             Some(b'$') => {
-                let length: usize = text().parse().map_err(|_| Broken("a length that is no number".into()))?;
+                let length: usize = text().parse().map_err(|_| ProtocolError("a length that is no number".into()))?;
                 bytes = bytes.saturating_add(length).saturating_add(2);
                 if input.len() < bytes {
                     return Ok(Step::More);
                 }
                 Answer::Done
             }
-            _ => return Err(Broken("it does not speak RESP".into())),
+            _ => return Err(ProtocolError("it does not speak RESP".into())),
         };
-        let slot = self.asked.pop_front().ok_or_else(|| Broken("an answer to nothing that was asked".into()))?;
+        let slot = self.asked.pop_front().ok_or_else(|| ProtocolError("an answer to nothing that was asked".into()))?;
         Ok(Step::Answered { bytes, slot, answer })
     }
 
-    fn knows(kind: Kind) -> bool {
+    fn supports(kind: Kind) -> bool {
         kind != Kind::Scan
     }
 }
@@ -101,11 +101,11 @@ mod tests {
             redis.ask(slot, &Request { kind: Kind::Read, key: b"key", value: b"", keys: 0 }, &mut out);
         }
         assert!(out.starts_with(b"*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n"));
-        let mut said: &[u8] = b"+OK\r\n$3\r\nabc\r\n$-1\r\n-ERR no\r\n";
+        let mut incoming: &[u8] = b"+OK\r\n$3\r\nabc\r\n$-1\r\n-ERR no\r\n";
         let mut answers = Vec::new();
-        while let Ok(Step::Answered { bytes, slot, answer }) = redis.next(said, &mut Vec::new()) {
+        while let Ok(Step::Answered { bytes, slot, answer }) = redis.next(incoming, &mut Vec::new()) {
             answers.push((slot, answer));
-            said = &said[bytes..];
+            incoming = &incoming[bytes..];
         }
         let failed = Answer::Failed("ERR no".to_owned());
         assert_eq!(answers, [(4, Answer::Done), (5, Answer::Done), (6, Answer::Missing), (7, failed)]);

@@ -8,13 +8,13 @@ use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 
 use super::Dialer;
-use crate::dialect::{Answer, Broken, Dialect, Step};
-use crate::workload::Ask;
+use crate::dialect::{Answer, Dialect, ProtocolError, Step};
+use crate::workload::RequestSpec;
 
 /// A request in flight.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Waiting {
-    pub(super) ask: Ask,
+pub(super) struct InFlightRequest {
+    pub(super) ask: RequestSpec,
     /// The scheduled time, in nanoseconds on the driver's clock. In a closed loop this is the send time.
     pub(super) due: u64,
     /// The time at which the request was encoded.
@@ -26,7 +26,7 @@ pub(super) struct Waiting {
 /// The requests in flight, indexed by slot. A reply identifies its request by slot.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
-    slots: Vec<Option<Waiting>>,
+    slots: Vec<Option<InFlightRequest>>,
     free: Vec<u32>,
 }
 
@@ -37,7 +37,7 @@ impl Slots {
     }
 
     /// Stores a request in a free slot and returns the slot.
-    pub(super) fn take(&mut self, waiting: Waiting) -> u32 {
+    pub(super) fn take(&mut self, waiting: InFlightRequest) -> u32 {
         match self.free.pop() {
             Some(slot) => {
                 self.slots[slot as usize] = Some(waiting);
@@ -51,14 +51,14 @@ impl Slots {
     }
 
     /// Frees a slot and returns its request, or `None` if the slot was not in use.
-    pub(super) fn free(&mut self, slot: u32) -> Option<Waiting> {
+    pub(super) fn free(&mut self, slot: u32) -> Option<InFlightRequest> {
         let waiting = self.slots.get_mut(slot as usize)?.take()?;
         self.free.push(slot);
         Some(waiting)
     }
 
     /// Iterates over the requests in flight.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Waiting> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &InFlightRequest> {
         self.slots.iter().flatten()
     }
 
@@ -142,13 +142,17 @@ impl<D: Dialect> Connection<D> {
     }
 
     /// Calls `each` for every reply in `input`, in order, and saves an incomplete message for the next read.
-    pub(super) fn parse(&mut self, input: &[u8], mut each: impl FnMut(&mut Self, u32, Answer)) -> Result<(), Broken> {
+    pub(super) fn parse(
+        &mut self,
+        input: &[u8],
+        mut each: impl FnMut(&mut Self, u32, Answer),
+    ) -> Result<(), ProtocolError> {
         let mut parsed = 0;
         // Call the dialect even when the input is used up: a stream's last frame may contain several replies.
         loop {
             match self.dialect.next(&input[parsed..], &mut self.out)? {
                 Step::More => break,
-                Step::Passed { bytes } => parsed += bytes,
+                Step::Consumed { bytes } => parsed += bytes,
                 Step::Answered { bytes, slot, answer } => {
                     parsed += bytes;
                     each(self, slot, answer);
@@ -158,7 +162,7 @@ impl<D: Dialect> Connection<D> {
         self.rest.clear();
         self.rest.extend_from_slice(&input[parsed..]);
         if self.rest.len() > REST_BYTES_MAX {
-            return Err(Broken("an answer without end".into()));
+            return Err(ProtocolError("an answer without end".into()));
         }
         Ok(())
     }
@@ -194,8 +198,12 @@ mod tests {
 
     #[test]
     fn slots_are_used_again_and_an_answer_counts_once() {
-        let waiting =
-            Waiting { ask: Ask { kind: Kind::Read, key: 1, value_bytes: 0, keys: 0 }, due: 1, sent: 1, second: false };
+        let waiting = InFlightRequest {
+            ask: RequestSpec { kind: Kind::Read, key: 1, value_bytes: 0, keys: 0 },
+            due: 1,
+            sent: 1,
+            second: false,
+        };
         let mut slots = Slots::default();
         assert_eq!((slots.take(waiting), slots.take(waiting)), (0, 1));
         assert!(slots.free(0).is_some() && slots.free(0).is_none() && slots.free(9).is_none());

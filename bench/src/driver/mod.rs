@@ -18,8 +18,8 @@ use mio::{Events, Poll, Token};
 
 use crate::dialect::{Answer, Dialect, Request};
 use crate::measured::Measured;
-use crate::workload::{put_key, Ask, Generator, Kind};
-use connection::{Connection, Filled, Waiting};
+use crate::workload::{put_key, Generator, Kind, RequestSpec};
+use connection::{Connection, Filled, InFlightRequest};
 pub(crate) use dialer::Dialer;
 use timer::Timer;
 
@@ -144,8 +144,8 @@ impl<'a, D: Dialect> Driver<'a, D> {
         let mut buffer = vec![0; READ_BYTES];
         self.dial();
         while !self.has_ended() {
-            let patience = self.patience()?;
-            match self.poll.poll(&mut events, Some(patience)) {
+            let poll_timeout = self.poll_timeout()?;
+            match self.poll.poll(&mut events, Some(poll_timeout)) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 result => result?,
             }
@@ -195,7 +195,7 @@ impl<'a, D: Dialect> Driver<'a, D> {
     }
 
     /// Returns the poll timeout. In an open loop, also arms the timer, which has sub-millisecond resolution.
-    fn patience(&mut self) -> io::Result<Duration> {
+    fn poll_timeout(&mut self) -> io::Result<Duration> {
         if !self.unread.is_empty() {
             return Ok(Duration::ZERO);
         }
@@ -275,19 +275,19 @@ impl<'a, D: Dialect> Driver<'a, D> {
         };
         self.pending -= 1;
         self.answered_at = self.now;
-        let goes_on = waiting.ask.kind == Kind::ReadThenUpdate && !waiting.second && answer == Answer::Done;
-        if goes_on {
-            self.submit(connection, Waiting { second: true, sent: self.now, ..waiting });
+        let continues = waiting.ask.kind == Kind::ReadThenUpdate && !waiting.second && answer == Answer::Done;
+        if continues {
+            self.submit(connection, InFlightRequest { second: true, sent: self.now, ..waiting });
         } else {
             self.count(&waiting, answer, connection);
         }
-        if !goes_on && self.share.rate.is_none() && connection.takes_requests() && self.now < self.end {
+        if !continues && self.share.rate.is_none() && connection.takes_requests() && self.now < self.end {
             self.submit_next(connection, self.now);
         }
     }
 
-    fn count(&mut self, waiting: &Waiting, answer: Answer, connection: &mut Connection<D>) {
-        if let Answer::Elsewhere { leader, .. } = &answer {
+    fn count(&mut self, waiting: &InFlightRequest, answer: Answer, connection: &mut Connection<D>) {
+        if let Answer::Redirect { leader, .. } = &answer {
             use std::net::ToSocketAddrs as _;
             let named = leader.as_ref().and_then(|leader| leader.to_socket_addrs().ok()?.next());
             connection.leaving.get_or_insert(named);
@@ -305,20 +305,20 @@ impl<'a, D: Dialect> Driver<'a, D> {
                     self.measured.was_late();
                 }
             }
-            Answer::Failed(why) | Answer::Elsewhere { why, .. } => self.measured.failed(why),
+            Answer::Failed(why) | Answer::Redirect { why, .. } => self.measured.failed(why),
         }
     }
 
     /// Submits the generator's next request on this connection.
     fn submit_next(&mut self, connection: &mut Connection<D>, due: u64) {
         match self.generator.next() {
-            Some(ask) => self.submit(connection, Waiting { ask, due, sent: self.now, second: false }),
+            Some(ask) => self.submit(connection, InFlightRequest { ask, due, sent: self.now, second: false }),
             None => self.exhausted = true,
         }
     }
 
-    fn submit(&mut self, connection: &mut Connection<D>, waiting: Waiting) {
-        let Ask { kind, key, value_bytes, keys } = waiting.ask;
+    fn submit(&mut self, connection: &mut Connection<D>, waiting: InFlightRequest) {
+        let RequestSpec { kind, key, value_bytes, keys } = waiting.ask;
         let kind = match kind {
             Kind::ReadThenUpdate if waiting.second => Kind::Update,
             Kind::ReadThenUpdate => Kind::Read,

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::dialect::{Broken, Step};
+use crate::dialect::{ProtocolError, Step};
 use crate::distribution::Distribution;
 use crate::load::{self, Load, Target};
-use crate::process::Watched;
+use crate::process::Monitored;
 use crate::workload::{Fresh, Mix};
 
 /// A dialect in which both a request and its reply consist of the slot.
@@ -33,26 +33,26 @@ impl Dialect for Echo {
         out.extend_from_slice(&slot.to_le_bytes());
     }
 
-    fn next(&mut self, input: &[u8], _: &mut Vec<u8>) -> Result<Step, Broken> {
+    fn next(&mut self, input: &[u8], _: &mut Vec<u8>) -> Result<Step, ProtocolError> {
         let Some(slot) = input.first_chunk::<4>() else { return Ok(Step::More) };
         match u32::from_le_bytes(*slot) {
-            ELSEWHERE => {
+            REDIRECT => {
                 let Some(port) = input.get(4..6) else { return Ok(Step::More) };
                 let leader = Some(format!("127.0.0.1:{}", u16::from_le_bytes([port[0], port[1]])));
-                let answer = Answer::Elsewhere { why: "elsewhere".to_owned(), leader };
+                let answer = Answer::Redirect { why: "elsewhere".to_owned(), leader };
                 Ok(Step::Answered { bytes: 6, slot: 0, answer })
             }
             slot => Ok(Step::Answered { bytes: 4, slot, answer: Answer::Done }),
         }
     }
 
-    fn knows(_: Kind) -> bool {
+    fn supports(_: Kind) -> bool {
         true
     }
 }
 
 /// Sent in place of a slot to redirect the request in slot 0. The other server's port follows.
-const ELSEWHERE: u32 = u32::MAX;
+const REDIRECT: u32 = u32::MAX;
 
 /// Starts a server that runs `serve` for each connection.
 fn server(serve: impl Fn(TcpStream) + Send + Sync + 'static) -> SocketAddr {
@@ -106,7 +106,7 @@ fn run(share: &Share) -> Measured {
 }
 
 #[test]
-fn a_closed_loop_keeps_its_depth_under_way_on_every_connection() {
+fn a_closed_loop_keeps_its_depth_in_flight_on_every_connection() {
     let most = Arc::new(AtomicUsize::new(0));
     let connections = Arc::new(AtomicUsize::new(0));
     let (seen, opened) = (most.clone(), connections.clone());
@@ -126,7 +126,7 @@ fn a_closed_loop_keeps_its_depth_under_way_on_every_connection() {
 }
 
 #[test]
-fn an_open_loop_charges_a_stall_to_everybody_who_was_due_meanwhile() {
+fn an_open_loop_adds_a_stall_to_the_latency_of_all_due_requests() {
     let open = open_loop(1000.0, Duration::from_secs(1));
     let stall_end = open.start + Duration::from_millis(400);
     let address = server(move |stream| {
@@ -144,7 +144,7 @@ fn an_open_loop_charges_a_stall_to_everybody_who_was_due_meanwhile() {
 }
 
 #[test]
-fn all_that_was_due_is_told_of_whatever_a_server_takes() {
+fn an_open_loop_reports_unsent_requests_as_failed() {
     let silent = server(|mut stream| while matches!(stream.read(&mut [0; 64]), Ok(1..)) {});
     let measured = run(&Share { addresses: vec![silent], ..open_loop(1_000_000.0, Duration::from_millis(300)) });
     let due = 300_000;
@@ -158,7 +158,7 @@ fn all_that_was_due_is_told_of_whatever_a_server_takes() {
 }
 
 #[test]
-fn what_is_answered_after_the_end_has_its_latency_and_is_no_throughput() {
+fn late_replies_count_for_latency_but_not_throughput() {
     let open = open_loop(1000.0, Duration::from_millis(300));
     let end = open.end.expect("it ends");
     let address = server(move |stream| {
@@ -176,7 +176,7 @@ fn what_is_answered_after_the_end_has_its_latency_and_is_no_throughput() {
 
 #[test]
 fn a_closed_loop_that_ends_before_its_first_answer_waits_for_it() {
-    let target = Target::plain(vec![server(echo)], Watched::default());
+    let target = Target::plain(vec![server(echo)], Monitored::default());
     let load = Load { connections: 2, depth: 3, duration: Duration::ZERO, warm_up: Duration::ZERO, ..Load::updates() };
     let run = load::measure_once::<Echo>(&load, &target, Duration::from_secs(60)).expect("it can wait for sockets");
     assert_eq!((run.measured.completed_in_time(), run.measured.failures()), (6, 0));
@@ -184,7 +184,7 @@ fn a_closed_loop_that_ends_before_its_first_answer_waits_for_it() {
 }
 
 #[test]
-fn what_a_closed_connection_had_under_way_has_failed_and_the_next_server_is_dialled() {
+fn a_closed_connection_fails_its_requests_and_tries_the_next_server() {
     let address = server(echo);
     let closes = server(|mut stream| drop(stream.read(&mut [0; 4])));
     let measured = run(&Share { depth: 3, ..share(vec![closes, address]) });
@@ -193,11 +193,11 @@ fn what_a_closed_connection_had_under_way_has_failed_and_the_next_server_is_dial
 }
 
 #[test]
-fn a_server_that_names_another_one_is_left_for_it() {
+fn a_redirect_is_followed() {
     let address = server(echo);
     let follower = server(move |mut stream| {
         let _ = stream.read(&mut [0; 4]);
-        let mut answer = ELSEWHERE.to_le_bytes().to_vec();
+        let mut answer = REDIRECT.to_le_bytes().to_vec();
         answer.extend_from_slice(&address.port().to_le_bytes());
         let _ = stream.write_all(&answer);
         echo(stream);
@@ -208,14 +208,14 @@ fn a_server_that_names_another_one_is_left_for_it() {
 }
 
 #[test]
-fn a_server_that_never_answers_costs_failures_and_not_silence() {
+fn an_unresponsive_server_causes_failures() {
     let silent = server(|mut stream| while matches!(stream.read(&mut [0; 64]), Ok(1..)) {});
     let measured = run(&Share { timeout: Duration::from_millis(50), ..share(vec![silent]) });
     assert!(measured.completed() == 0 && measured.failures() >= 1, "{measured:?}");
 }
 
 #[test]
-fn a_fill_ends_when_all_is_answered_and_says_so_if_nothing_is() {
+fn a_fill_stops_on_completion_or_timeout() {
     let fill = |address| {
         let until_written = Share { depth: 4, timeout: Duration::from_millis(50), end: None, ..share(vec![address]) };
         drive::<Echo>(&until_written, Generator::fill(0..1000, 1.into()), &AtomicU64::new(0)).expect("it can wait")
@@ -233,7 +233,7 @@ fn a_fill_that_is_refused_in_part_is_repeated_and_fails_in_the_end() {
             true => drop((&stream).read(&mut [0; 4])),
             false => echo(stream),
         });
-        let target = Target::plain(vec![address], Watched::default());
+        let target = Target::plain(vec![address], Monitored::default());
         let load = Load { keys: 1000, value_bytes: 1.into(), ..Load::updates() };
         load::fill::<Echo>(&load, &target, Duration::from_secs(10))
     };
@@ -245,7 +245,7 @@ fn a_fill_that_is_refused_in_part_is_repeated_and_fails_in_the_end() {
 #[test]
 fn a_fill_is_repeated_at_the_next_node() {
     let deposed = server(|mut stream| drop(stream.read(&mut [0; 4])));
-    let target = Target::plain(vec![deposed, server(echo)], Watched::default());
+    let target = Target::plain(vec![deposed, server(echo)], Monitored::default());
     let load = Load { keys: 1000, value_bytes: 1.into(), ..Load::updates() };
     load::fill::<Echo>(&load, &target, Duration::from_secs(10)).expect("the second node takes all");
 }

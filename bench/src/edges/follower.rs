@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use client::{Client, Settings};
 use protocol::Index;
 
-use super::found::Found;
+use super::found::EdgeResult;
 use super::{Bench, Cluster};
 use crate::child::Signal;
 use crate::load::Load;
@@ -18,15 +18,15 @@ use crate::servers::Servers;
 use crate::workload::{Kind, Mix};
 
 /// In every 100 ms the throttled node is suspended for this long and runs for the rest.
-const STILL: Duration = Duration::from_millis(90);
-const RUNS: Duration = Duration::from_millis(10);
+const SUSPENDED: Duration = Duration::from_millis(90);
+const RUNNING: Duration = Duration::from_millis(10);
 /// The time limit for a resumed node to catch up.
-const PATIENCE: Duration = Duration::from_secs(300);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
 /// The interval between checks of the node's applied index.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Measures the same load with the follower running, throttled, stopped and catching up.
-pub(super) fn run(bench: &Bench<'_>, found: &mut Found) -> io::Result<()> {
+pub(super) fn run(bench: &Bench<'_>, found: &mut EdgeResult) -> io::Result<()> {
     let cluster = bench.start(&[])?;
     let (servers, leader) = (&cluster.servers, cluster.leader);
     let follower = (leader + 1) % 3;
@@ -46,7 +46,7 @@ pub(super) fn run(bench: &Bench<'_>, found: &mut Found) -> io::Result<()> {
         (row, watcher.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });
     found.rows.push(row?);
-    tell(found, (at_stop, missed), caught_up?, &cluster, before)
+    record_catch_up(found, (at_stop, missed), caught_up?, &cluster, before)
 }
 
 /// Runs `measure` while `node` is suspended 90 % of the time, and leaves the node running.
@@ -56,9 +56,9 @@ fn throttled(servers: &Servers, node: usize, measure: impl FnOnce() -> io::Resul
         let throttle = scope.spawn(|| {
             while !end.load(Ordering::Relaxed) {
                 servers.signal(node, Signal::Stop)?;
-                std::thread::sleep(STILL);
+                std::thread::sleep(SUSPENDED);
                 servers.signal(node, Signal::Continue)?;
-                std::thread::sleep(RUNS);
+                std::thread::sleep(RUNNING);
             }
             io::Result::Ok(())
         });
@@ -69,8 +69,8 @@ fn throttled(servers: &Servers, node: usize, measure: impl FnOnce() -> io::Resul
     })
 }
 
-fn tell(
-    found: &mut Found,
+fn record_catch_up(
+    found: &mut EdgeResult,
     (at_stop, missed): (Index, Index),
     caught_up: Duration,
     cluster: &Cluster,
@@ -81,19 +81,19 @@ fn tell(
     let level = until_applied(servers, follower, commit_index(servers, cluster.leader)?, since)?;
     let entries = missed.0.saturating_sub(at_stop.0) as f64;
     let (caught_up, level) = (caught_up.as_secs_f64(), level.as_secs_f64());
-    found.fact("missed_entries", entries, format!("it missed {entries:.0} entries while it was stopped"));
-    found.fact(
+    found.record("missed_entries", entries, format!("it missed {entries:.0} entries while it was stopped"));
+    found.record(
         "caught_up_seconds",
         caught_up,
         format!("it applied them {caught_up:.2} s after resuming, under load"),
     );
-    found.fact("level_seconds", level, format!("it caught up with the leader {level:.2} s after the load stopped"));
+    found.record("level_seconds", level, format!("it caught up with the leader {level:.2} s after the load stopped"));
     let peak = peak_resident(servers.pid(cluster.leader)).unwrap_or(0);
     let in_mb = |bytes: u64| bytes as f64 / 1e6;
     let text = format!("leader's RSS {:.0} MB before, {:.0} MB at peak", in_mb(before), in_mb(peak));
-    found.fact("leader_resident_bytes_before", before as f64, text);
+    found.record("leader_resident_bytes_before", before as f64, text);
     let grown = peak as f64 / before.max(1) as f64;
-    found.fact("leader_resident_peak_ratio", grown, format!("peak RSS / initial RSS: {grown:.2}"));
+    found.record("leader_resident_peak_ratio", grown, format!("peak RSS / initial RSS: {grown:.2}"));
     Ok(())
 }
 
@@ -109,13 +109,13 @@ pub(super) fn until_applied(servers: &Servers, node: usize, wanted: Index, since
     let endpoint = servers.endpoints()[node].clone();
     let mut client =
         Client::new(Settings { timeout: Duration::from_secs(1), ..Settings::new(vec![endpoint.clone()]) })?;
-    while since.elapsed() < PATIENCE {
+    while since.elapsed() < CATCH_UP_TIMEOUT {
         // A node that is starting or busy may not reply yet.
         if client.status_of(&endpoint).is_ok_and(|status| status.applied_index >= wanted) {
             return Ok(since.elapsed());
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
-    let patience = PATIENCE.as_secs();
-    Err(io::Error::new(io::ErrorKind::TimedOut, format!("node {node} has not caught up within {patience} s")))
+    let timeout = CATCH_UP_TIMEOUT.as_secs();
+    Err(io::Error::new(io::ErrorKind::TimedOut, format!("node {node} has not caught up within {timeout} s")))
 }

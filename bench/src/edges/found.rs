@@ -6,23 +6,23 @@ use std::path::Path;
 use serde_json::{json, Map, Value};
 
 use super::Edge;
-use crate::limits::beside;
+use crate::limits::summary;
 use crate::machine;
 use crate::report::{Report, Run};
 
 /// The results of one edge case.
-pub(super) struct Found {
+pub(super) struct EdgeResult {
     pub(super) edge: Edge,
     /// One report per load.
     pub(super) rows: Vec<Report>,
     /// Measurements that do not belong to a single load.
-    pub(super) facts: Vec<Fact>,
+    pub(super) measurements: Vec<Measurement>,
     /// The loads that were skipped on this machine, with the reasons.
     pub(super) notes: Vec<String>,
 }
 
 /// A named measurement.
-pub(super) struct Fact {
+pub(super) struct Measurement {
     /// The JSON field name, which includes the unit.
     pub(super) name: &'static str,
     pub(super) value: f64,
@@ -30,18 +30,18 @@ pub(super) struct Fact {
     pub(super) text: String,
 }
 
-impl Found {
-    pub(super) fn of(edge: Edge) -> Found {
-        Found { edge, rows: Vec::new(), facts: Vec::new(), notes: Vec::new() }
+impl EdgeResult {
+    pub(super) fn of(edge: Edge) -> EdgeResult {
+        EdgeResult { edge, rows: Vec::new(), measurements: Vec::new(), notes: Vec::new() }
     }
 
-    pub(super) fn fact(&mut self, name: &'static str, value: f64, text: String) {
-        self.facts.push(Fact { name, value, text });
+    pub(super) fn record(&mut self, name: &'static str, value: f64, text: String) {
+        self.measurements.push(Measurement { name, value, text });
     }
 }
 
 /// Formats the results as text.
-pub(super) fn as_text(all: &[Found]) -> String {
+pub(super) fn as_text(all: &[EdgeResult]) -> String {
     let mut text = line(&["", "/s", "p50 us", "p99 us", "p99.9 us", "max us", "CPU us/op", "RSS MB", "failed"]);
     for found in all {
         let _ = writeln!(text, "{}", found.edge);
@@ -51,8 +51,8 @@ pub(super) fn as_text(all: &[Found]) -> String {
                 let _ = writeln!(text, "    {count} failed: {why}");
             }
         }
-        for fact in found.facts.iter().filter(|fact| !fact.text.is_empty()) {
-            let _ = writeln!(text, "    {}", fact.text);
+        for record in found.measurements.iter().filter(|record| !record.text.is_empty()) {
+            let _ = writeln!(text, "    {}", record.text);
         }
         for note in &found.notes {
             let _ = writeln!(text, "    left out: {note}");
@@ -89,20 +89,20 @@ fn line(cells: &[&str; 9]) -> String {
 }
 
 /// Formats the results as JSON.
-pub(super) fn as_json(all: &[Found]) -> Value {
+pub(super) fn as_json(all: &[EdgeResult]) -> Value {
     let edges = all.iter().map(|found| {
-        let facts: Map<String, Value> =
-            found.facts.iter().map(|fact| (fact.name.to_owned(), fact.value.into())).collect();
+        let measurements: Map<String, Value> =
+            found.measurements.iter().map(|record| (record.name.to_owned(), record.value.into())).collect();
         json!({
             "edge": found.edge.to_string(),
             "loads": found.rows.iter().map(Report::as_json).collect::<Vec<_>>(),
-            "facts": facts,
+            "facts": measurements,
             "left_out": found.notes,
         })
     });
     let failed: u64 = all.iter().flat_map(|found| &found.rows).map(Report::failures).sum();
     let machine = machine::description(Path::new("."));
-    let limits = beside::as_json(Path::new("."));
+    let limits = summary::as_json(Path::new("."));
     json!({ "ok": failed == 0, "machine": machine, "limits": limits, "edges": edges.collect::<Vec<_>>() })
 }
 
@@ -113,24 +113,24 @@ mod tests {
     use super::*;
     use crate::load::Load;
     use crate::measured::Measured;
-    use crate::process::Used;
+    use crate::process::Usage;
     use crate::workload::Kind;
 
-    fn found() -> Found {
+    fn found() -> EdgeResult {
         let mut measured = Measured::default();
         (1..=100).for_each(|n| measured.succeeded(Kind::Update, Duration::from_micros(n), false));
         measured.failed("overload".to_owned());
-        let used = Used { cpu: vec![Duration::from_millis(2)], resident: vec![5_000_000], ..Used::default() };
+        let used = Usage { cpu: vec![Duration::from_millis(2)], resident: vec![5_000_000], ..Usage::default() };
         let runs = vec![Run { elapsed: Duration::from_secs(2), measured, used }];
-        let mut found = Found::of(Edge::HotKeys);
+        let mut found = EdgeResult::of(Edge::HotKeys);
         found.rows.push(Report { load: Load::updates(), runs });
-        found.fact("bytes_per_key", 155.5, "155.5 B of memory for each key".to_owned());
+        found.record("bytes_per_key", 155.5, "155.5 B of memory for each key".to_owned());
         found.notes.push("5000 connections".to_owned());
         found
     }
 
     #[test]
-    fn every_figure_is_told_to_people_and_to_programs() {
+    fn every_measurement_appears_in_text_and_json() {
         let text = as_text(&[found()]);
         let row = text.lines().find(|line| line.contains("update 1x1")).expect("a row");
         let cells: Vec<&str> = row.split_whitespace().collect();

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::found::Found;
+use super::found::EdgeResult;
 use super::{Bench, Edge};
 use crate::distribution::Spread;
 use crate::load::Load;
@@ -12,7 +12,7 @@ use crate::workload::{Kind, Mix};
 const OTHER_FILES: u64 = 200;
 
 /// Measures all loads of an edge case on one cluster.
-pub(super) fn run(bench: &Bench<'_>, found: &mut Found) -> io::Result<()> {
+pub(super) fn run(bench: &Bench<'_>, found: &mut EdgeResult) -> io::Result<()> {
     let cluster = bench.start(&[])?;
     for load in loads(bench, found.edge) {
         if u64::from(load.connections) + OTHER_FILES > bench.files {

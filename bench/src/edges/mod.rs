@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use crate::args::{parse_duration, parse_seconds, Width};
+use crate::args::{parse_duration, parse_seconds, Concurrency};
 use crate::dialect::Raftkv;
 use crate::load::{fill, leader_first, measure, raise_file_limit, resolve, Load, Target};
 use crate::process::resident;
@@ -21,7 +21,7 @@ use crate::report::Report;
 use crate::scratch;
 use crate::servers::Servers;
 use crate::workload::Mix;
-use found::{as_json, as_text, Found};
+use found::{as_json, as_text, EdgeResult};
 
 /// Flags of `raftkv bench edges`.
 #[derive(clap::Args, Clone, Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct Args {
     connections: Vec<u32>,
     /// Connections and requests in flight on each, for the `pipelines` case
     #[arg(long, value_delimiter = ',', default_value = "1x1024,64x256,64x512", value_name = "CxD,...")]
-    pipelines: Vec<Width>,
+    pipelines: Vec<Concurrency>,
     /// How long to measure each load, in seconds
     #[arg(long, default_value_t = 10.0, value_parser = parse_duration, value_name = "SECONDS")]
     duration: f64,
@@ -105,7 +105,7 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
     let edges = if args.only.is_empty() { Edge::value_variants() } else { &args.only };
     let mut all = Vec::new();
     for edge in edges {
-        let found = bench.look_at(*edge).map_err(|error| {
+        let found = bench.measure_edge(*edge).map_err(|error| {
             io::Error::new(error.kind(), format!("{edge}: {error} (see the server logs in {})", args.dir.display()))
         })?;
         all.push(found);
@@ -120,8 +120,8 @@ pub(crate) fn run(args: &Args, in_json: bool, timeout: Duration) -> io::Result<(
 }
 
 impl Bench<'_> {
-    fn look_at(&self, edge: Edge) -> io::Result<Found> {
-        let mut found = Found::of(edge);
+    fn measure_edge(&self, edge: Edge) -> io::Result<EdgeResult> {
+        let mut found = EdgeResult::of(edge);
         match edge {
             Edge::OneClient | Edge::Connections | Edge::Pipelines | Edge::Values | Edge::HotKeys => {
                 loads::run(self, &mut found)?;

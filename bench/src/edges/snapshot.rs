@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::found::Found;
+use super::found::EdgeResult;
 use super::Bench;
 use crate::dialect::Raftkv;
 use crate::load::{fill, Load};
@@ -15,7 +15,7 @@ use crate::workload::{Kind, Mix};
 const KEYS_MAX: u64 = 1_000_000;
 
 /// Measures the load without and with snapshots.
-pub(super) fn run(bench: &Bench<'_>, found: &mut Found) -> io::Result<()> {
+pub(super) fn run(bench: &Bench<'_>, found: &mut EdgeResult) -> io::Result<()> {
     // Prevent automatic snapshots.
     let cluster = bench.start(&["--snapshot-log-bytes", "64GiB"])?;
     let load = |name: &str| {
@@ -33,8 +33,12 @@ pub(super) fn run(bench: &Bench<'_>, found: &mut Found) -> io::Result<()> {
     });
     found.rows.push(row?);
     let taken = taken?;
-    found.fact("snapshots", taken.into(), format!("{taken} snapshots were taken; the last one finished after the load"));
+    found.record(
+        "snapshots",
+        taken.into(),
+        format!("{taken} snapshots were taken; the last one finished after the load"),
+    );
     let peak = peak_resident(cluster.servers.pid(cluster.leader)).unwrap_or(0) as f64;
-    found.fact("leader_resident_peak_bytes", peak, format!("leader's RSS {:.0} MB at peak", peak / 1e6));
+    found.record("leader_resident_peak_bytes", peak, format!("leader's RSS {:.0} MB at peak", peak / 1e6));
     Ok(())
 }

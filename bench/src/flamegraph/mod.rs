@@ -13,7 +13,7 @@ use protocol::reply::{Effect, Role};
 use protocol::NodeId;
 
 use crate::load::resolve;
-use crate::process::Watched;
+use crate::process::Monitored;
 use crate::Environment;
 use stacks::Stacks;
 
@@ -42,15 +42,14 @@ pub fn run(args: &FlamegraphArgs, environment: &Environment) -> ExitCode {
             if environment.json {
                 println!("{}", serde_json::json!({ "ok": true, "node": node.0, "samples": samples, "file": args.out }));
             } else {
-                println!(
-                    "{samples} samples of node {node} in {} s; open {file} in a browser",
-                    args.seconds
-                );
+                println!("{samples} samples of node {node} in {} s; open {file} in a browser", args.seconds);
             }
             ExitCode::SUCCESS
         }
         // Profiling is read-only, so a failure has no effect on the cluster.
-        Err(error) => (environment.fail)("the flame graph could not be created", &error, Effect::None, environment.json),
+        Err(error) => {
+            (environment.fail)("the flame graph could not be created", &error, Effect::None, environment.json)
+        }
     }
 }
 
@@ -74,7 +73,7 @@ fn process(wanted: Option<u32>, environment: &Environment) -> io::Result<(NodeId
     let mut client =
         Client::with_access(Settings { timeout: *timeout, ..Settings::new(endpoints.clone()) }, access.clone())?;
     let reports = client.status_all();
-    if let Some(error) = nobody_answers(&reports) {
+    if let Some(error) = error_if_unreachable(&reports) {
         return Err(io::Error::other(error));
     }
     let known: Vec<_> = reports.iter().filter_map(|node| Some((&node.address, node.status.as_ref().ok()?))).collect();
@@ -84,7 +83,7 @@ fn process(wanted: Option<u32>, environment: &Environment) -> io::Result<(NodeId
         let what = wanted.map_or("no leader".to_owned(), |node| format!("no node {node}"));
         io::Error::other(format!("{what} answers at {}", endpoints.join(", ")))
     })?;
-    match Watched::listening(&[resolve(address)?]).pids() {
+    match Monitored::listening(&[resolve(address)?]).pids() {
         [pid, ..] => Ok((status.id, *pid)),
         [] => Err(io::Error::other(format!(
             "no accessible local process listens on {address}; run this on the node's machine, as the node's user"
@@ -93,7 +92,7 @@ fn process(wanted: Option<u32>, environment: &Environment) -> io::Result<(NodeId
 }
 
 /// Returns the first node's error if no node replied.
-fn nobody_answers(reports: &[NodeReport]) -> Option<client::Error> {
+fn error_if_unreachable(reports: &[NodeReport]) -> Option<client::Error> {
     let first = reports.first()?.status.as_ref().err()?;
     reports.iter().all(|report| report.status.is_err()).then(|| first.clone())
 }
@@ -107,15 +106,15 @@ fn sample(args: &FlamegraphArgs, pid: u32, file: &Path) -> io::Result<String> {
     let mut record = Command::new("perf");
     record.args(["record", "-e", "cpu-clock", "-F", &args.frequency.to_string(), "--call-graph", CALLERS]);
     record.args(["-p", &pid.to_string(), "-o"]).arg(file).args(["--", "sleep", &args.seconds.to_string()]);
-    said(&mut record)?;
+    run_perf(&mut record)?;
     let mut script = Command::new("perf");
     // Resolving inlined frames would take minutes.
     script.args(["script", "--no-inline", "-F", "comm,tid,ip,sym,dso", "-i"]).arg(file);
-    Ok(String::from_utf8_lossy(&said(&mut script)?.stdout).into_owned())
+    Ok(String::from_utf8_lossy(&run_perf(&mut script)?.stdout).into_owned())
 }
 
 /// Runs perf and turns its common failures into actionable errors.
-fn said(command: &mut Command) -> io::Result<Output> {
+fn run_perf(command: &mut Command) -> io::Result<Output> {
     let output = command.stdin(Stdio::null()).output().map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => {
             io::Error::new(io::ErrorKind::NotFound, "perf is not installed; on Debian: apt-get install linux-perf")

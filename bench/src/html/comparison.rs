@@ -6,7 +6,7 @@ use super::bars::{self, Bar, Group};
 use super::lines::Line;
 use super::scale::grouped;
 use super::{escaped, percentile_plot, scale, stages, Page};
-use crate::compare::{ratio, Compared, Side};
+use crate::compare::{ratio, Comparison, Side};
 use crate::figure::Figure;
 use crate::load::Load;
 use crate::measured::percentile_us;
@@ -28,7 +28,7 @@ const PLOTTED: [Plotted; 3] = [
 
 impl Page {
     /// Adds a comparison: the setup, the ratios, bar charts of all loads, and a section for each load.
-    pub(crate) fn comparison(mut self, compared: &[Compared]) -> Page {
+    pub(crate) fn comparison(mut self, compared: &[Comparison]) -> Page {
         self.body += &introduction(compared);
         self.body += &ratios(compared);
         for (title, direction, figure) in PLOTTED {
@@ -58,17 +58,17 @@ fn words(load: &Load) -> String {
     }
 }
 
-fn introduction(compared: &[Compared]) -> String {
+fn introduction(compared: &[Comparison]) -> String {
     let mut out = String::from("<section><h2>What is compared</h2><dl>\n");
     let mut seen = Vec::new();
-    for side in compared.iter().flat_map(|compared| &compared.sides).filter(|side| side.peer != Peer::Skeleton) {
+    for side in compared.iter().flat_map(|compared| &compared.sides).filter(|side| side.peer != Peer::Baseline) {
         if !seen.contains(&side.peer) {
             seen.push(side.peer);
             let caveat = side.peer.caveat(&side.version).map_or(String::new(), |words| format!(" Note: {words}."));
             let _ = writeln!(out, "<dt>{}</dt><dd>{}</dd>", side.peer.name(), escaped(&(about(side) + &caveat)));
         }
     }
-    if compared.iter().flat_map(|compared| &compared.sides).any(|side| side.peer == Peer::Skeleton) {
+    if compared.iter().flat_map(|compared| &compared.sides).any(|side| side.peer == Peer::Baseline) {
         out += "<dt>baseline</dt><dd>Not a store, but the best case on this machine: three processes that only send the same bytes to \
                 each other and sync them to disk, without checking, ordering or keeping anything.</dd>\n";
     }
@@ -87,7 +87,7 @@ fn introduction(compared: &[Compared]) -> String {
                 one: the next request is sent when the last one is answered.</dd>\n";
     }
     out += "</dl>\n";
-    if let Some(Compared { load, .. }) = compared.first() {
+    if let Some(Comparison { load, .. }) = compared.first() {
         let _ = writeln!(
             out,
             "<p style=\"margin-top:14px\">The stores run in alternation under the same load generator, which shares their machine. \
@@ -103,16 +103,18 @@ fn introduction(compared: &[Compared]) -> String {
 
 fn about(side: &Side) -> String {
     match side.peer {
-        Peer::Raftkv | Peer::Etcd => format!("{}: a write is acknowledged once two nodes have synced it to disk.", side.version),
+        Peer::Raftkv | Peer::Etcd => {
+            format!("{}: a write is acknowledged once two nodes have synced it to disk.", side.version)
+        }
         Peer::Redis => {
             format!("{}: a write is acknowledged once it is synced to disk, and there is no second copy.", side.version)
         }
-        Peer::Skeleton => side.version.clone(),
+        Peer::Baseline => side.version.clone(),
     }
 }
 
 /// Renders the table of raftkv's throughput relative to each other store, with one row per load.
-fn ratios(compared: &[Compared]) -> String {
+fn ratios(compared: &[Comparison]) -> String {
     let mut others: Vec<Peer> = Vec::new();
     for side in compared.iter().flat_map(|compared| compared.sides.iter().skip(1)) {
         if !others.contains(&side.peer) {
@@ -128,7 +130,7 @@ fn ratios(compared: &[Compared]) -> String {
          per round; each cell shows the median, with the range below it.</p>\
          <div class=\"scroll\"><table><tr><th></th><th>raftkv per second</th>{heads}</tr>\n"
     );
-    for Compared { load, sides, .. } in compared {
+    for Comparison { load, sides, .. } in compared {
         let Some(ours) = sides.first() else { continue };
         let against = |peer: &Peer| {
             let theirs = sides.iter().find(|side| side.peer == *peer);
@@ -145,7 +147,7 @@ fn ratios(compared: &[Compared]) -> String {
     out + "</section>\n"
 }
 
-fn group(compared: &Compared, figure: fn(&Run) -> f64) -> Group {
+fn group(compared: &Comparison, figure: fn(&Run) -> f64) -> Group {
     let bar = |side: &Side| Bar {
         name: side.peer.name().to_owned(),
         colour: side.peer as usize,
@@ -155,13 +157,13 @@ fn group(compared: &Compared, figure: fn(&Run) -> f64) -> Group {
 }
 
 /// Renders the section for one load.
-fn load(compared @ Compared { load, sides, left_out }: &Compared) -> String {
+fn load(compared @ Comparison { load, sides, left_out }: &Comparison) -> String {
     let mut out = format!("<section><h2>{}</h2>", escaped(&words(load)));
     out += &table(sides);
     out.extend(compared.repeated().into_iter().chain(compared.warning()).map(|words| format!("<p>Note: {words}.</p>")));
     for peer in left_out {
         let why = match peer {
-            Peer::Skeleton => "it stores no keys to read",
+            Peer::Baseline => "it stores no keys to read",
             _ => "it does not support this load",
         };
         let _ = writeln!(out, "<p>{} is left out: {why}.</p>", peer.name());
@@ -228,32 +230,32 @@ mod tests {
 
     use super::*;
     use crate::measured::Measured;
-    use crate::process::Used;
+    use crate::process::Usage;
     use crate::workload::{Kind, Mix};
 
-    fn compared(name: &str, kind: Kind, depth: u32, peers: &[(Peer, u32)]) -> Compared {
+    fn compared(name: &str, kind: Kind, depth: u32, peers: &[(Peer, u32)]) -> Comparison {
         let load = Load { connections: 64, depth, repeats: 2, ..Load::of(name, Mix::only(kind)) };
         let run = |count: u32| {
             let mut measured = Measured::default();
             (0..count).for_each(|_| measured.succeeded(kind, Duration::from_micros(500), false));
-            Run { elapsed: Duration::from_secs(1), measured, used: Used::default() }
+            Run { elapsed: Duration::from_secs(1), measured, used: Usage::default() }
         };
         let side = |(peer, count): &(Peer, u32)| Side {
             peer: *peer,
             version: format!("{} 1.0", peer.name()),
             report: Report { load: load.clone(), runs: vec![run(*count), run(count * 2)] },
-            stored_keys: (*peer != Peer::Skeleton).then_some(10_000),
+            stored_keys: (*peer != Peer::Baseline).then_some(10_000),
             repeats_caused: 0,
         };
-        Compared { sides: peers.iter().map(side).collect(), left_out: vec![], load }
+        Comparison { sides: peers.iter().map(side).collect(), left_out: vec![], load }
     }
 
     #[test]
     fn terms_and_directions_are_explained_where_they_are_used() {
-        let all = [(Peer::Raftkv, 2000), (Peer::Skeleton, 4000), (Peer::Etcd, 500)];
+        let all = [(Peer::Raftkv, 2000), (Peer::Baseline, 4000), (Peer::Etcd, 500)];
         let update = compared("update", Kind::Update, 16, &all);
         let mut get = compared("get", Kind::Read, 1, &[all[0], all[2]]);
-        get.left_out = vec![Peer::Skeleton];
+        get.left_out = vec![Peer::Baseline];
         let page = Page::new("t", Path::new(".")).comparison(&[update, get]).body;
         for said in [
             "<dt>baseline</dt><dd>Not a store",
@@ -278,9 +280,9 @@ mod tests {
     }
 
     #[test]
-    fn a_page_tells_of_a_host_that_disturbed_it() {
+    fn a_page_warns_of_steal_time() {
         let mut put = [compared("put", Kind::Create, 1, &[(Peer::Raftkv, 20), (Peer::Etcd, 5)])];
-        let page = |compared: &[Compared]| Page::new("t", Path::new(".")).comparison(compared).body;
+        let page = |compared: &[Comparison]| Page::new("t", Path::new(".")).comparison(compared).body;
         assert!(!page(&put).contains("disturbed") && !page(&put).contains("repeated"));
         put[0].sides[0].repeats_caused = 3;
         assert!(page(&put).contains("rounds repeated because of steal time: raftkv 3."));

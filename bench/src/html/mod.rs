@@ -13,7 +13,7 @@ use std::path::Path;
 use crate::machine;
 use crate::measured::percentile_us;
 use crate::report::{Report, Run};
-use crate::sweep::Swept;
+use crate::sweep::SweepResult;
 use lines::{Line, Lines};
 use scale::Scale;
 
@@ -50,7 +50,7 @@ impl Page {
     }
 
     /// Adds a sweep: latency against throughput.
-    pub(crate) fn sweep(mut self, swept: &Swept) -> Page {
+    pub(crate) fn sweep(mut self, swept: &SweepResult) -> Page {
         let _ = writeln!(self.body, "<section><h2>{}: latency against load</h2>", escaped(&swept.peak.load.name));
         let line = |(colour, at): (usize, f64)| Line {
             name: crate::report::percentile_name(at),

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_written_shortly() {
+    fn numbers_are_formatted_compactly() {
         assert_eq!([0.0, 7.5, 120.0, 20_000.0, 1_500_000.0].map(short), ["0", "7.5", "120", "20k", "1.5M"]);
         assert_eq!(
             [0.5, 999.0, 1000.0, 1_234_567.0].map(|figure| grouped(figure, 0)),

@@ -1,8 +1,8 @@
 //! `raftkv bench limits`: measures the costs that every durable, replicated write has on this machine: a sync, a round trip and a
 //! thread wake-up. Also measures the baseline, which has these costs and no others.
 
-pub(crate) mod beside;
 mod disk;
+pub(crate) mod summary;
 mod wake;
 
 use std::io;
@@ -13,13 +13,13 @@ use clap::ValueEnum;
 use hdrhistogram::Histogram;
 use serde_json::{json, Value};
 
-use crate::args::Width;
+use crate::args::Concurrency;
+use crate::baseline::{Baseline, Sync};
 use crate::dialect;
 use crate::load::{measure, Load};
 use crate::machine;
 use crate::measured::percentile_us;
 use crate::report::{Report, Run};
-use crate::skeleton::{Skeleton, Sync};
 use crate::workload::{Kind, Mix};
 
 /// Flags of `raftkv bench limits`.
@@ -39,7 +39,7 @@ pub(crate) struct Args {
     sync: Sync,
     /// Loads for the baseline: connections, and requests in flight on each
     #[arg(long, value_delimiter = ',', default_value = "1x1,64x1,256x1,64x16", value_name = "CxD,...")]
-    loads: Vec<Width>,
+    loads: Vec<Concurrency>,
 }
 
 /// The result of measuring one limit.
@@ -59,12 +59,12 @@ pub(crate) fn run(args: &Args, in_json: bool) -> io::Result<()> {
     std::fs::create_dir_all(&dir)?;
     let measured = measure_all(args, &dir);
     let removed = std::fs::remove_dir_all(&dir);
-    let (limits, skeleton) = measured?;
+    let (limits, baseline) = measured?;
     removed?;
     if in_json {
-        println!("{}", as_json(&args.dir, &limits, &skeleton));
+        println!("{}", as_json(&args.dir, &limits, &baseline));
     } else {
-        print!("{}", as_text(&args.dir, &limits, &skeleton, args.sync));
+        print!("{}", as_text(&args.dir, &limits, &baseline, args.sync));
     }
     Ok(())
 }
@@ -74,9 +74,9 @@ fn measure_all(args: &Args, dir: &Path) -> io::Result<(Vec<Limit>, Vec<Report>)>
     let mut limits = disk::measure(dir, duration)?;
     limits.push(wake::round_trip(duration)?);
     limits.push(wake::wake(duration)?);
-    let skeleton = Skeleton::start(dir, args.sync)?;
+    let baseline = Baseline::start(dir, args.sync)?;
     let mut reports = Vec::new();
-    for Width { connections, depth } in &args.loads {
+    for Concurrency { connections, depth } in &args.loads {
         let load = Load {
             connections: *connections,
             depth: *depth,
@@ -85,12 +85,12 @@ fn measure_all(args: &Args, dir: &Path) -> io::Result<(Vec<Limit>, Vec<Report>)>
             repeats: args.repeats,
             ..Load::of("skeleton", Mix::only(Kind::Create))
         };
-        reports.push(measure::<dialect::Skeleton>(&load, &skeleton.target, Duration::from_secs(10))?);
+        reports.push(measure::<dialect::Baseline>(&load, &baseline.target, Duration::from_secs(10))?);
     }
     Ok((limits, reports))
 }
 
-fn as_text(dir: &Path, limits: &[Limit], skeleton: &[Report], sync: Sync) -> String {
+fn as_text(dir: &Path, limits: &[Limit], baseline: &[Report], sync: Sync) -> String {
     let mut text =
         format!("{}\n\n{:<52} {:>9} {:>9} {:>9}\n", machine::description(dir), "", "p50 us", "p99 us", "p99.9 us");
     for limit in limits {
@@ -105,7 +105,7 @@ fn as_text(dir: &Path, limits: &[Limit], skeleton: &[Report], sync: Sync) -> Str
     let sync = sync.to_possible_value().expect("no mode is skipped");
     text += &format!("\nbaseline: three processes that only move and sync bytes ({})\n", sync.get_name());
     text += &format!("  {:<10} {:>26} {:>22} {:>9} {:>18}\n", "", "/s", "p50 us", "p99 us", "CPU us/op");
-    for report in skeleton {
+    for report in baseline {
         text += &format!(
             "  {:<10} {:>26} {:>22} {:>9.0} {:>18}\n",
             format!("{}x{}", report.load.connections, report.load.depth),
@@ -118,7 +118,7 @@ fn as_text(dir: &Path, limits: &[Limit], skeleton: &[Report], sync: Sync) -> Str
     text
 }
 
-fn as_json(dir: &Path, limits: &[Limit], skeleton: &[Report]) -> Value {
+fn as_json(dir: &Path, limits: &[Limit], baseline: &[Report]) -> Value {
     let limits = limits.iter().map(|limit| {
         let latency = limit.latencies.as_ref().map(crate::report::latency_json);
         json!({ "name": limit.name, "latency_us": latency, "numbers": limit.numbers })
@@ -127,6 +127,6 @@ fn as_json(dir: &Path, limits: &[Limit], skeleton: &[Report]) -> Value {
         "ok": true,
         "machine": machine::description(dir),
         "limits": limits.collect::<Vec<_>>(),
-        "skeleton": skeleton.iter().map(Report::as_json).collect::<Vec<_>>(),
+        "skeleton": baseline.iter().map(Report::as_json).collect::<Vec<_>>(),
     })
 }

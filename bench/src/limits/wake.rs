@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_are_measured_and_come_to_an_end() {
+    fn round_trips_and_wakes_are_measured() {
         for measure in [round_trip, wake] {
             let limit = measure(Duration::from_millis(50)).expect("it can be measured");
             let latencies = limit.latencies.expect("latencies");

@@ -16,7 +16,7 @@ use crate::driver::{drive, Share};
 use crate::load::{fill, resolve, Load, Target};
 use crate::measured::Measured;
 use crate::probe::first_write;
-use crate::process::Watched;
+use crate::process::Monitored;
 use crate::scratch;
 use crate::servers::Servers;
 use crate::workload::Generator;
@@ -24,9 +24,9 @@ use crate::workload::Generator;
 /// The number of nodes in a cluster.
 pub(crate) const NODES: usize = 3;
 /// The time limit for the nodes to catch up, and for the first write to succeed.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The interval between checks of the nodes' applied indexes.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A local cluster. Dropping it kills the processes and keeps the files.
 pub(crate) enum Cluster {
@@ -53,7 +53,7 @@ impl Cluster {
         match peer {
             Peer::Raftkv => Servers::prepare(&dir, NODES as u32, &[]).map(Cluster::Raftkv),
             Peer::Etcd => etcd::Nodes::prepare(&dir, NODES).map(Cluster::Etcd),
-            Peer::Skeleton | Peer::Redis => {
+            Peer::Baseline | Peer::Redis => {
                 let text = format!("{} has no leader election", peer.name());
                 Err(io::Error::new(io::ErrorKind::Unsupported, text))
             }
@@ -100,17 +100,17 @@ impl Cluster {
     /// Sends writes until one is acknowledged, and returns the time elapsed from `since`.
     pub(crate) fn first_write(&self, since: Instant) -> io::Result<Duration> {
         match self {
-            Cluster::Raftkv(_) => first_write::<dialect::Raftkv>(&self.addresses()?, since, PATIENCE),
-            Cluster::Etcd(_) => first_write::<dialect::Etcd>(&self.addresses()?, since, PATIENCE),
+            Cluster::Raftkv(_) => first_write::<dialect::Raftkv>(&self.addresses()?, since, TIMEOUT),
+            Cluster::Etcd(_) => first_write::<dialect::Etcd>(&self.addresses()?, since, TIMEOUT),
         }
     }
 
     /// Writes every key of the load's set once.
     pub(crate) fn fill(&self, load: &Load, timeout: Duration) -> io::Result<()> {
-        let leader = self.level_leader()?;
+        let leader = self.caught_up_leader()?;
         let mut addresses = self.addresses()?;
         addresses.swap(0, leader);
-        let target = Target::plain(addresses, Watched::default());
+        let target = Target::plain(addresses, Monitored::default());
         match self {
             Cluster::Raftkv(_) => fill::<dialect::Raftkv>(load, &target, timeout),
             Cluster::Etcd(_) => fill::<dialect::Etcd>(load, &target, timeout),
@@ -126,8 +126,8 @@ impl Cluster {
     }
 
     /// Waits until all nodes have caught up and exactly one is leader, and returns the leader's index.
-    pub(crate) fn level_leader(&self) -> io::Result<usize> {
-        let (deadline, mut newest) = (Instant::now() + PATIENCE, u64::MAX);
+    pub(crate) fn caught_up_leader(&self) -> io::Result<usize> {
+        let (deadline, mut newest) = (Instant::now() + TIMEOUT, u64::MAX);
         while Instant::now() < deadline {
             let positions: Vec<Position> = (0..NODES).filter_map(|node| self.position(node).ok()).collect();
             let is_level = positions.len() == NODES && positions.iter().all(|position| position.applied >= newest);
@@ -136,7 +136,7 @@ impl Cluster {
                 return Ok(leader);
             }
             newest = positions.iter().map(|position| position.applied).max().unwrap_or(u64::MAX);
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Err(io::Error::new(io::ErrorKind::TimedOut, "the nodes did not catch up or elect a leader in time"))
     }

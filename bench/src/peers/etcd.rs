@@ -10,15 +10,15 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::cluster::Position;
-use super::{spawn, version_of, wait_until_served, PATIENCE};
+use super::{spawn, version_of, wait_until_served, TIMEOUT};
 use crate::child::Children;
 use crate::load::Target;
-use crate::process::Watched;
+use crate::process::Monitored;
 use crate::servers::free_addresses;
 
 const PACKAGE: &str = "etcd-server";
 /// The timeout of a status request. Callers retry.
-const LOOK: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns etcd's name and version.
 pub(super) fn version() -> io::Result<String> {
@@ -43,7 +43,7 @@ pub(super) fn start(dir: &Path, nodes: usize) -> io::Result<(Target, Nodes)> {
     })?;
     let others = clients.iter().copied().filter(|address| *address != leader);
     let addresses = std::iter::once(leader).chain(others).collect();
-    Ok((Target::plain(addresses, Watched::processes(children.pids())), cluster))
+    Ok((Target::plain(addresses, Monitored::processes(children.pids())), cluster))
 }
 
 /// Moves the current leader's address to the front. Followers accept writes too, but forward them to the leader.
@@ -71,13 +71,13 @@ impl Nodes {
     /// Transfers leadership from `leader` to the next node.
     pub(super) fn transfer(&self, leader: usize) -> io::Result<()> {
         let next = self.clients[(leader + 1) % self.clients.len()];
-        let status = object_in(&ask(next, "maintenance/status", "{}", LOOK)?);
+        let status = object_in(&ask(next, "maintenance/status", "{}", STATUS_TIMEOUT)?);
         let body = format!(r#"{{"targetID":{}}}"#, status["header"]["member_id"]);
-        let answer = ask(self.clients[leader], "maintenance/transfer-leadership", &body, PATIENCE)?;
-        let said = object_in(&answer);
-        match said.is_object() && said["error"].is_null() {
+        let answer = ask(self.clients[leader], "maintenance/transfer-leadership", &body, TIMEOUT)?;
+        let output = object_in(&answer);
+        match output.is_object() && output["error"].is_null() {
             true => Ok(()),
-            false => Err(io::Error::other(format!("etcd did not transfer leadership: {said}"))),
+            false => Err(io::Error::other(format!("etcd did not transfer leadership: {output}"))),
         }
     }
 
@@ -99,21 +99,21 @@ fn node(dir: &Path, number: usize, client: SocketAddr, peer: SocketAddr, cluster
     command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
     command.args(["--initial-cluster", cluster, "--initial-cluster-state", "new"]);
     command.args(["--snapshot-count", "100000", "--log-level", "error", "--quota-backend-bytes", "8589934592"]);
-    let said = File::create(dir.join(format!("n{number}.said")))?;
-    command.stdin(Stdio::null()).stdout(said.try_clone()?).stderr(said);
+    let output = File::create(dir.join(format!("n{number}.said")))?;
+    command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
     spawn(&mut command, PACKAGE)
 }
 
 impl Position {
     /// Queries the etcd node at `address`.
     pub(super) fn of(address: SocketAddr) -> io::Result<Position> {
-        ask(address, "maintenance/status", "{}", LOOK).map(|answer| position_in(&answer))
+        ask(address, "maintenance/status", "{}", STATUS_TIMEOUT).map(|answer| position_in(&answer))
     }
 }
 
 /// Counts all keys with a linearizable range request.
 pub(super) fn stored_keys(address: SocketAddr) -> io::Result<u64> {
-    let answer = ask(address, "kv/range", r#"{"key":"AA==","range_end":"AA==","count_only":true}"#, PATIENCE)?;
+    let answer = ask(address, "kv/range", r#"{"key":"AA==","range_end":"AA==","count_only":true}"#, TIMEOUT)?;
     // etcd omits the count if it is 0.
     match (&object_in(&answer)["count"], answer.contains("\"header\"")) {
         (Value::String(count), _) => count.parse().map_err(io::Error::other),
@@ -123,9 +123,9 @@ pub(super) fn stored_keys(address: SocketAddr) -> io::Result<u64> {
 }
 
 /// Calls etcd's JSON gateway and returns the HTTP response, including its headers.
-fn ask(address: SocketAddr, call: &str, body: &str, patience: Duration) -> io::Result<String> {
+fn ask(address: SocketAddr, call: &str, body: &str, timeout: Duration) -> io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(patience))?;
+    stream.set_read_timeout(Some(timeout))?;
     let head = format!("POST /v3/{call} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n");
     let length = body.len();
     stream.write_all(
@@ -159,7 +159,7 @@ mod tests {
     use crate::workload::{put_key, Kind, Mix};
 
     #[test]
-    fn a_leader_is_known_by_its_own_words() {
+    fn the_leader_is_recognised_from_its_status() {
         let answer = |member: &str, leader: &str| {
             let header = format!("HTTP/1.1 200 OK\r\n\r\n{{\"header\":{{\"member_id\":\"{member}\"}}");
             format!("{header},\"leader\":\"{leader}\",\"raftAppliedIndex\":\"5\"}}\n")
@@ -203,8 +203,8 @@ mod tests {
             "get",
             "--print-value-only",
         ]);
-        let said = etcdctl.arg(String::from_utf8_lossy(&key).into_owned()).output().expect("etcdctl runs");
-        let value = String::from_utf8_lossy(&said.stdout);
+        let output = etcdctl.arg(String::from_utf8_lossy(&key).into_owned()).output().expect("etcdctl runs");
+        let value = String::from_utf8_lossy(&output.stdout);
         assert!(value.trim_end().len() == 256 && value.starts_with("abcdef"), "{value}");
         let nobody = free_addresses(1).expect("a port")[0];
         let wrong_first = Target { addresses: vec![nobody, target.addresses[0]], ..target.clone() };

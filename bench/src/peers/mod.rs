@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use client::{Client, ScanOptions, Settings};
 
+use crate::baseline::{Baseline, Sync};
 use crate::child::{tied_to_this_process, Children};
 use crate::dialect::{self, Dialect};
 use crate::load::{fill, leader_first, measure_once, Load, Target};
 use crate::report::Run;
 use crate::servers::Servers;
-use crate::skeleton::{Skeleton, Sync};
 use crate::workload::Kind;
 use cluster::Position;
 
@@ -30,7 +30,7 @@ pub(crate) enum Peer {
     Raftkv,
     /// Three processes that only send and sync bytes: the best case on this machine
     #[value(name = "baseline", alias = "skeleton")]
-    Skeleton,
+    Baseline,
     /// etcd, three nodes
     Etcd,
     /// Redis, one node, every write synced
@@ -47,20 +47,20 @@ pub(crate) struct Running {
 #[allow(dead_code, reason = "held only to be dropped")]
 enum Processes {
     Own(Servers),
-    Skeleton(Skeleton),
+    Baseline(Baseline),
     Etcd(etcd::Nodes),
     Redis(Children),
 }
 
 /// The time limit for a store to start serving, and for setup requests.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Peer {
     /// Returns the name used on the command line and in text and HTML reports.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Peer::Raftkv => "raftkv",
-            Peer::Skeleton => "baseline",
+            Peer::Baseline => "baseline",
             Peer::Etcd => "etcd",
             Peer::Redis => "redis",
         }
@@ -69,7 +69,7 @@ impl Peer {
     /// Returns the name used in JSON output, where the baseline keeps the name that it was released with.
     pub(crate) fn json_name(self) -> &'static str {
         match self {
-            Peer::Skeleton => "skeleton",
+            Peer::Baseline => "skeleton",
             other => other.name(),
         }
     }
@@ -86,11 +86,11 @@ impl Peer {
     pub(crate) fn takes(self, load: &Load) -> bool {
         fn takes<D: Dialect>(load: &Load) -> bool {
             load.value_bytes.max <= D::VALUE_BYTES_MAX
-                && Kind::ALL.into_iter().all(|kind| !load.mix.asks(kind) || D::knows(kind))
+                && Kind::ALL.into_iter().all(|kind| !load.mix.asks(kind) || D::supports(kind))
         }
         match self {
             Peer::Raftkv => takes::<dialect::Raftkv>(load),
-            Peer::Skeleton => takes::<dialect::Skeleton>(load),
+            Peer::Baseline => takes::<dialect::Baseline>(load),
             Peer::Etcd => takes::<dialect::Etcd>(load),
             Peer::Redis => takes::<dialect::Redis>(load),
         }
@@ -100,7 +100,7 @@ impl Peer {
     pub(crate) fn version(self) -> io::Result<String> {
         Ok(match self {
             Peer::Raftkv => format!("raftkv {}, three nodes", env!("CARGO_PKG_VERSION")),
-            Peer::Skeleton => "baseline, three processes that only move and sync bytes".to_owned(),
+            Peer::Baseline => "baseline, three processes that only move and sync bytes".to_owned(),
             Peer::Etcd => format!("{}, three nodes", etcd::version()?),
             Peer::Redis => format!("{}, one node, appendfsync always", redis::version()?),
         })
@@ -121,11 +121,11 @@ impl Peer {
         let (target, processes) = match self {
             Peer::Raftkv => {
                 let servers = Servers::start(&dir, 3, &[])?;
-                (leader_first(&servers.endpoints(), PATIENCE)?, Processes::Own(servers))
+                (leader_first(&servers.endpoints(), TIMEOUT)?, Processes::Own(servers))
             }
-            Peer::Skeleton => {
-                let skeleton = Skeleton::start(&dir, Sync::Direct)?;
-                (skeleton.target.clone(), Processes::Skeleton(skeleton))
+            Peer::Baseline => {
+                let baseline = Baseline::start(&dir, Sync::Direct)?;
+                (baseline.target.clone(), Processes::Baseline(baseline))
             }
             Peer::Etcd => {
                 let (target, nodes) = etcd::start(&dir, 3)?;
@@ -145,7 +145,7 @@ impl Running {
     pub(crate) fn fill(&self, load: &Load, timeout: Duration) -> io::Result<()> {
         match self.peer {
             Peer::Raftkv => fill::<dialect::Raftkv>(load, &self.target, timeout),
-            Peer::Skeleton => Ok(()),
+            Peer::Baseline => Ok(()),
             Peer::Etcd => fill::<dialect::Etcd>(load, &self.target, timeout),
             Peer::Redis => fill::<dialect::Redis>(load, &self.target, timeout),
         }
@@ -157,11 +157,11 @@ impl Running {
         match self.peer {
             Peer::Raftkv => {
                 let mut client =
-                    Client::new(Settings { timeout: PATIENCE, ..Settings::new(vec![address.to_string()]) })?;
+                    Client::new(Settings { timeout: TIMEOUT, ..Settings::new(vec![address.to_string()]) })?;
                 let (keys, _) = client.count(&ScanOptions::default()).map_err(io::Error::other)?;
                 Ok(Some(keys))
             }
-            Peer::Skeleton => Ok(None),
+            Peer::Baseline => Ok(None),
             Peer::Etcd => etcd::stored_keys(address).map(Some),
             Peer::Redis => redis::stored_keys(address).map(Some),
         }
@@ -176,12 +176,12 @@ impl Running {
     }
 
     /// Waits until every raftkv or etcd node has reached the highest applied index among them, and returns that index.
-    pub(crate) fn level(&self) -> io::Result<u64> {
+    pub(crate) fn wait_for_catch_up(&self) -> io::Result<u64> {
         let applied = |address: &SocketAddr| match self.peer {
             Peer::Etcd => Position::of(*address).ok().map(|position| position.applied),
             _ => Position::of_raftkv(&address.to_string()).ok().map(|position| position.applied),
         };
-        let (deadline, mut newest) = (Instant::now() + PATIENCE, None);
+        let (deadline, mut newest) = (Instant::now() + TIMEOUT, None);
         while Instant::now() < deadline {
             if let Some(all) = self.target.addresses.iter().map(applied).collect::<Option<Vec<u64>>>() {
                 let newest = *newest.get_or_insert(all.iter().copied().fold(0, u64::max));
@@ -191,7 +191,10 @@ impl Running {
             }
             std::thread::sleep(Duration::from_millis(10));
         }
-        Err(io::Error::new(io::ErrorKind::TimedOut, format!("the nodes of {} did not catch up in time", self.peer.name())))
+        Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("the nodes of {} did not catch up in time", self.peer.name()),
+        ))
     }
 
     /// Measures one run of the load.
@@ -199,7 +202,7 @@ impl Running {
         match self.peer {
             // The raftkv driver follows redirects to the leader.
             Peer::Raftkv => measure_once::<dialect::Raftkv>(load, &self.target, timeout),
-            Peer::Skeleton => measure_once::<dialect::Skeleton>(load, &self.target, timeout),
+            Peer::Baseline => measure_once::<dialect::Baseline>(load, &self.target, timeout),
             Peer::Etcd => measure_once::<dialect::Etcd>(load, &etcd::leader_first(&self.target), timeout),
             Peer::Redis => measure_once::<dialect::Redis>(load, &self.target, timeout),
         }
@@ -213,14 +216,14 @@ fn spawn(command: &mut Command, package: &str) -> io::Result<Child> {
 
 /// Runs a program and returns its stdout and stderr, whatever its exit code. The program is killed if this process exits.
 pub(crate) fn output_of(command: &mut Command, package: &str) -> io::Result<String> {
-    let said = tied_to_this_process(command).output().map_err(|error| not_there(error, command, package))?;
-    Ok(String::from_utf8_lossy(&said.stdout).into_owned() + &String::from_utf8_lossy(&said.stderr))
+    let output = tied_to_this_process(command).output().map_err(|error| not_there(error, command, package))?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr))
 }
 
 /// Returns the first line of a program's `--version` output.
 fn version_of(program: &str, package: &str) -> io::Result<String> {
-    let said = output_of(Command::new(program).arg("--version"), package)?;
-    Ok(said.lines().next().unwrap_or_default().trim().to_owned())
+    let output = output_of(Command::new(program).arg("--version"), package)?;
+    Ok(output.lines().next().unwrap_or_default().trim().to_owned())
 }
 
 fn not_there(error: io::Error, command: &Command, package: &str) -> io::Error {
@@ -239,12 +242,12 @@ fn wait_until_served<T>(
     children: &mut Children,
     mut ask: impl FnMut() -> Option<T>,
 ) -> io::Result<T> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(answer) = ask() {
             return Ok(answer);
         }
-        if children.ended().is_some() || Instant::now() >= deadline {
+        if children.exited().is_some() || Instant::now() >= deadline {
             return Err(io::Error::other(format!("{what} did not start serving; see its logs in {}", dir.display())));
         }
         std::thread::sleep(Duration::from_millis(10));
@@ -256,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_old_etcd_is_not_held_against_it_in_silence() {
+    fn an_old_etcd_version_gets_a_caveat() {
         assert!(Peer::Etcd.caveat("etcd 3.4.23, three nodes").is_some_and(|words| words.contains("newer")));
         assert_eq!(Peer::Etcd.caveat("etcd 3.5.16, three nodes"), None);
         assert_eq!(Peer::Redis.caveat("Redis 7.0.15, one node"), None);

@@ -6,10 +6,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::{spawn, version_of, wait_until_served, PATIENCE};
+use super::{spawn, version_of, wait_until_served, TIMEOUT};
 use crate::child::Children;
 use crate::load::Target;
-use crate::process::Watched;
+use crate::process::Monitored;
 use crate::servers::free_addresses;
 
 const PACKAGE: &str = "redis-server";
@@ -24,7 +24,7 @@ pub(super) fn version() -> io::Result<String> {
 /// Returns the number of keys.
 pub(super) fn stored_keys(address: SocketAddr) -> io::Result<u64> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(b"DBSIZE\r\n")?;
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line)?;
@@ -60,6 +60,6 @@ pub(super) fn start(dir: &Path) -> io::Result<(Target, Children)> {
         stream.read_exact(&mut answer).ok()?;
         (&answer == b"+PONG\r\n").then_some(())
     })?;
-    let watched = Watched::processes(children.pids());
-    Ok((Target::plain(vec![address], watched), children))
+    let monitored = Monitored::processes(children.pids());
+    Ok((Target::plain(vec![address], monitored), children))
 }

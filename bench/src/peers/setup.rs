@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use client::{Client, Settings};
 use protocol::command::Operation;
-use protocol::transaction::{self, Lasts, TransactionBuilder};
+use protocol::transaction::{self, TransactionBuilder, Ttl};
 
-use super::{Peer, Running, PATIENCE};
+use super::{Peer, Running, TIMEOUT};
 use crate::dialect::{Answer, Dialect as _, Etcd, Message, Step};
 
 /// The prefix of the expiring keys, which sorts after all keys of a load.
@@ -22,7 +22,7 @@ const VALUE: [u8; 256] = [b'v'; 256];
 
 impl Running {
     /// Grants `count` leases and returns their ids.
-    pub(crate) fn open_sessions(&self, count: u64, ttl: Duration) -> io::Result<Vec<u64>> {
+    pub(crate) fn grant_leases(&self, count: u64, ttl: Duration) -> io::Result<Vec<u64>> {
         let leader = self.leader();
         match self.peer {
             Peer::Etcd => in_parallel(count, || EtcdCaller::dial(leader), |etcd, number| etcd.grant(number + 1, ttl)),
@@ -43,7 +43,7 @@ impl Running {
         let calls = keys.div_ceil(KEYS_PER_CALL);
         let keys_of = |call: u64| call * KEYS_PER_CALL..keys.min((call + 1) * KEYS_PER_CALL);
         if self.peer != Peer::Etcd {
-            in_parallel(calls, || self.client(), |client, call| write_lasting(client, keys_of(call), left()?))?;
+            in_parallel(calls, || self.client(), |client, call| write_with_ttl(client, keys_of(call), left()?))?;
             return Ok(deadline);
         }
         let leader = self.leader();
@@ -58,7 +58,7 @@ impl Running {
 
     fn client(&self) -> io::Result<Client> {
         let endpoints = self.target.addresses.iter().map(SocketAddr::to_string).collect();
-        Client::new(Settings { timeout: PATIENCE, ..Settings::new(endpoints) })
+        Client::new(Settings { timeout: TIMEOUT, ..Settings::new(endpoints) })
     }
 }
 
@@ -87,11 +87,11 @@ fn expiring_key(number: u64) -> Vec<u8> {
     [EXPIRING, format!("{number:015x}").as_bytes()].concat()
 }
 
-fn write_lasting(client: &mut Client, keys: Range<u64>, ttl: Duration) -> io::Result<()> {
-    let (mut builder, lasts) = (TransactionBuilder::default(), Lasts::For(ttl.as_millis() as u64 + 1));
+fn write_with_ttl(client: &mut Client, keys: Range<u64>, ttl: Duration) -> io::Result<()> {
+    let (mut builder, key_ttl) = (TransactionBuilder::default(), Ttl::For(ttl.as_millis() as u64 + 1));
     for key in keys.map(expiring_key) {
         let fits =
-            builder.then(transaction::Step::change(Operation::Update { key: &key, value: &VALUE }).lasting(lasts));
+            builder.then(transaction::Step::change(Operation::Update { key: &key, value: &VALUE }).with_ttl(key_ttl));
         assert!(fits, "the keys of one call fit in a transaction");
     }
     client.transaction(builder.transaction()).map(drop).map_err(io::Error::other)
@@ -109,7 +109,7 @@ impl EtcdCaller {
     fn dial(address: SocketAddr) -> io::Result<EtcdCaller> {
         let (stream, mut dialect, mut out) = (TcpStream::connect(address)?, Etcd::new(), Vec::new());
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         dialect.greet(&mut out);
         Ok(EtcdCaller { stream, dialect, input: Vec::new(), out })
     }
@@ -135,7 +135,7 @@ impl EtcdCaller {
         loop {
             match self.dialect.next(&self.input, &mut self.out).map_err(|broken| io::Error::other(broken.0))? {
                 Step::More => self.exchange()?,
-                Step::Passed { bytes } => drop(self.input.drain(..bytes)),
+                Step::Consumed { bytes } => drop(self.input.drain(..bytes)),
                 Step::Answered { bytes, answer: Answer::Done, .. } => {
                     self.input.drain(..bytes);
                     return Ok(());

@@ -1,7 +1,7 @@
 //! All limits, each with its unit and its reason. [`memory`] derives the worst-case memory use from them.
 
+pub mod forwarding;
 pub mod memory;
-pub mod redis;
 pub mod tls;
 
 /// Longest key, in bytes. The key is copied into every skip list node, so larger data belongs in the value.
@@ -31,11 +31,11 @@ pub const LOGIN_WAIT_MS: u64 = 3_000;
 /// After a wrong password, every login from the same host as the same user needs a full password hash for this long, in milliseconds.
 pub const LOGIN_SUSPECT_MS: u64 = 1_000;
 /// Longest request on a connection that has not completed a required login, in bytes.
-pub const STRANGER_BYTES_MAX: usize = 16 * 1024;
+pub const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 * 1024;
 /// How long a connection may stay open without completing a required login, in milliseconds.
-pub const STRANGER_PATIENCE_MS: u64 = 5_000;
+pub const UNAUTHENTICATED_TIMEOUT_MS: u64 = 5_000;
 /// Maximum number of unauthenticated connections that an io thread's sweep leaves open.
-pub const STRANGERS_MAX: usize = 1000;
+pub const UNAUTHENTICATED_CONNECTIONS_MAX: usize = 1000;
 
 // kv
 
@@ -77,7 +77,7 @@ pub const SINGLES_MAX: usize = 64 * 1024;
 /// Total bytes of transaction results stored by all single-write sessions.
 pub const SINGLES_RESULTS_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum number of expired single-write sessions that one entry removes.
-pub const SINGLES_ENDED_PER_ENTRY: usize = 256;
+pub const SINGLES_EXPIRED_PER_ENTRY: usize = 256;
 /// Leases per page of a lease listing. The raft thread collects the page.
 pub const LEASES_PER_PAGE: usize = 1024;
 /// Maximum number of lease pages that one io thread requests at once. Further requests are refused as overload.
@@ -86,13 +86,13 @@ pub const LEASE_PAGES_MAX: usize = 8;
 /// Shortest and longest TTL of a lease, in milliseconds (C-52). Fixed by the feature level, because all nodes enforce it when applying.
 pub const LEASE_MS: std::ops::RangeInclusive<u64> = 2_000..=24 * 3_600_000;
 /// Maximum number of keys attached to a lease. All of them are removed at one revision (C-52).
-pub const KEYS_OWNED_MAX: usize = 1024;
+pub const KEYS_PER_LEASE_MAX: usize = 1024;
 /// Maximum number of expired keys that one entry removes (C-50): a few hundred microseconds.
-pub const KEYS_ENDED_PER_ENTRY: usize = 1024;
+pub const KEYS_EXPIRED_PER_ENTRY: usize = 1024;
 /// Bytes of transaction results that a session stores to answer duplicate requests. A lock needs a few dozen at most.
 pub const SESSION_RESULTS_BYTES_MAX: usize = 16 * 1024;
 /// How long a leader waits for more keys to expire before it removes expired keys, in milliseconds.
-pub const KEYS_ENDED_WAIT_MS: u64 = 10;
+pub const KEYS_EXPIRED_WAIT_MS: u64 = 10;
 /// The offset between log time and the wall clock is logged again when its error reaches this many milliseconds (C-72).
 pub const CLOCK_OFFSET_ERROR_MS_MAX: u64 = 100;
 /// Maximum number of overdue keys that one entry lists on behalf of reads waiting for their removal (C-50). The longest list fits in any frame.
@@ -218,7 +218,7 @@ pub const LOG_SHORT_LINE_BYTES: usize = 480;
 /// The `nice` value of the logging thread. Under CPU contention it gets a third of the share of another thread.
 pub const LOG_NICENESS: i32 = 5;
 /// Longest fatal message of a process, in bytes: the most that a pipe writes atomically (PIPE_BUF).
-pub const LAST_WORDS_BYTES_MAX: usize = 4 * 1024;
+pub const FATAL_MESSAGE_BYTES_MAX: usize = 4 * 1024;
 /// How long a flush of the server log may take while its sinks make progress, in milliseconds. A disk writes a full queue of the longest
 /// lines (32 MiB) in less time.
 pub const LOG_FLUSH_MS_MAX: u64 = 2_000;
@@ -256,7 +256,7 @@ pub const LOG_FIELD_WIDTH_MAX: usize = 128;
 // replica
 
 /// Interval at which the cluster identity is resent to a connected member that is not known to have it, in milliseconds (C-17).
-pub const FORMAT_RESEND_MS: u64 = 250;
+pub const IDENTITY_RESEND_MS: u64 = 250;
 /// How long a member's disk must be missing before another disk replaces it, in milliseconds. Longer than a reboot of the machine.
 pub const REPLACE_LOST_DISK_MS: u64 = 300_000;
 /// Lowest configurable value for [`REPLACE_LOST_DISK_MS`].
@@ -300,7 +300,7 @@ pub const RECOVERED_TAIL_BYTES: usize = 16 * 1024 * 1024;
 /// Maximum number of unacknowledged AppendEntries per peer: enough to keep a link busy while the follower syncs.
 pub const PEER_INFLIGHT_MESSAGES_MAX: usize = 256;
 /// Maximum number of accepted peer connections that have not sent HELLO.
-pub const PEER_STRANGERS_MAX: usize = 32;
+pub const PEER_UNAUTHENTICATED_MAX: usize = 32;
 /// Peer connections accepted per iteration of the event loop: a few hundred microseconds, so that a flood of connections cannot delay a heartbeat.
 pub const PEER_ACCEPTS_PER_TURN: usize = 16;
 /// Delay before a failed `accept` is retried, in milliseconds. File descriptors may have been freed, and no event reports that.
@@ -339,13 +339,13 @@ pub const PEER_HOLD_MS: u64 = 1_000;
 /// Time between two checks that the data directory and its log are still in place, in milliseconds (C-76).
 pub const DIRECTORY_CHECK_MS: u64 = 1_000;
 /// How long after its formation a new cluster still yields to an older cluster with the same addresses, in milliseconds (C-40).
-pub const FOUNDED_LATELY_MS: u64 = 60_000;
+pub const NEW_CLUSTER_GRACE_MS: u64 = 60_000;
 /// A node that reports damaged data gets a new copy once its member has been silent for this many milliseconds.
 pub const DAMAGED_SILENCE_MS: u64 = 3_000;
 /// Delay before reconnecting after a refusal, in milliseconds. An operator has to act first.
 pub const PEER_REFUSED_RETRY_MS: u64 = 1_000;
 
-// --- warnings that repeat (logging/complaints.rs) ---
+// --- warnings that repeat (logging/throttle.rs) ---
 
 /// Initial interval at which a recurring warning is logged again, in milliseconds. The interval doubles each time.
 pub const COMPLAINT_MS_MIN: u64 = 60_000;
@@ -372,18 +372,18 @@ pub const BACKUPS_WAITING_MAX: usize = 2 * BACKUPS_SERVED_MAX;
 /// download even if newer snapshots have replaced the file.
 pub const BACKUP_RESUME_MS: u64 = 60_000;
 /// Number of times a member may fetch the same snapshot from its first byte before the file is suspected of being damaged.
-pub const SNAPSHOT_BEGUN_MAX: u32 = 3;
+pub const SNAPSHOT_FETCH_STARTS_MAX: u32 = 3;
 /// A snapshot transfer is abandoned after this many milliseconds without progress. The receiver may have to sync a slow disk.
 pub const SNAPSHOT_IDLE_MS: u64 = 30_000;
 /// Interval at which the progress of a snapshot transfer is reported to the leader, in milliseconds.
-pub const SNAPSHOT_SERVED_TOLD_MS: u64 = 1_000;
+pub const SNAPSHOT_PROGRESS_MS: u64 = 1_000;
 /// Minimum bytes of applied entries before a snapshot is due. A restart replays at most a small multiple of this.
 pub const SNAPSHOT_LOG_BYTES: SizeLimits = SizeLimits { min: 4 << 10, default: 64 << 20, max: 1 << 40 };
 /// Rate limit for writing snapshots and for sending them, in bytes per second. The remaining disk and network bandwidth is left for
-/// writes. At 64 MiB/s, log syncs took several times as long (docs/decisions.md).
+/// writes. At 64 MiB/s, log syncs took several times as long (docs/internals/decisions.md).
 pub const SNAPSHOT_BYTES_PER_SECOND: SizeLimits = SizeLimits { min: 64 << 10, default: 16 << 20, max: 1 << 40 };
 /// Interval at which a replaced state is checked for remaining readers, in milliseconds.
-pub const RETIRED_LOOK_MS: u64 = 20;
+pub const RETIRED_POLL_MS: u64 = 20;
 
 // raft
 
@@ -406,7 +406,7 @@ pub const SNAPSHOT_RETAKE_DOUBLED_MAX: u32 = 6;
 pub const SNAPSHOT_SHORT_SHARE: u64 = 8;
 /// How long a leader keeps entries for a follower that neither acknowledges new entries nor fetches snapshot bytes, in milliseconds. Long
 /// enough for a restart or for loading a large snapshot.
-pub const SNAPSHOT_TRANSFER_PATIENCE_MS: u64 = 60_000;
+pub const SNAPSHOT_TRANSFER_TIMEOUT_MS: u64 = 60_000;
 /// Number of local snapshot positions that are remembered as points for log compaction. After this many snapshots, compaction stops
 /// waiting for a slow follower, so the log grows to at most this many snapshot intervals.
 pub const SNAPSHOTS_HELD_MAX: usize = 8;
@@ -460,7 +460,7 @@ pub const FILES_KEPT: u64 = 16;
 /// Bytes by which a reserve grows in one step. Some file systems write every allocated byte.
 pub const RESERVE_STEP_BYTES: u64 = 256 << 20;
 /// Interval between checks of the disk's free space, in milliseconds.
-pub const SPACE_LOOK_MS: u64 = 500;
+pub const SPACE_POLL_MS: u64 = 500;
 /// Interval at which the log checks for free space after running out of it, in milliseconds.
 pub const NO_SPACE_RETRY_MS: u64 = 100;
 /// Time without appends after which the empty Batch is written, in milliseconds (C-3).
@@ -534,7 +534,7 @@ pub const HANDOVER_MS_MAX: u64 = 2_000;
 /// The open file limit that is assumed if the system does not report one.
 pub const OPEN_FILES_ASSUMED: usize = 1024;
 /// Timeout for a client to send HELLO or to complete a frame that it has started, in milliseconds. The connection is then closed.
-pub const CLIENT_PATIENCE_MS: u64 = 30_000;
+pub const CLIENT_TIMEOUT_MS: u64 = 30_000;
 /// A client that reads none of its replies for this many milliseconds is disconnected.
 pub const CLIENT_SILENCE_MS: u64 = 30_000;
 /// Idle time before a client connection is probed, in seconds (`TCP_KEEPIDLE`). Otherwise a client that vanishes without closing (power
@@ -551,7 +551,7 @@ pub const CLIENT_OUT_BYTES_MAX: usize = 1024 * 1024;
 pub const IO_UNSENT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// While [`IO_UNSENT_BYTES_MAX`] is reached, a client that reads none of its replies for this many milliseconds is disconnected, because
 /// it blocks the other clients.
-pub const CLIENT_SILENCE_SPENT_MS: u64 = 2_000;
+pub const CLIENT_SILENCE_UNDER_PRESSURE_MS: u64 = 2_000;
 /// Capacity that an idle connection keeps for replies, in bytes.
 pub const CLIENT_OUT_BYTES_KEPT: usize = 16 * 1024;
 /// Postponed reads of one connection that are answered before other connections are served, unless the replies reach
@@ -570,7 +570,7 @@ pub const PAGE_BYTES_MAX: usize = 256 * 1024;
 pub const PAGE_COUNTED_KEYS_MAX: u64 = 16 * 1024;
 /// Keys examined for one scan page, including keys that are newer than the view and so hidden. A page may therefore be empty and carry
 /// only the key at which to continue.
-pub const PAGE_LOOKED_KEYS_MAX: u64 = 2 * PAGE_COUNTED_KEYS_MAX;
+pub const PAGE_VISITED_KEYS_MAX: u64 = 2 * PAGE_COUNTED_KEYS_MAX;
 /// Keys that an io thread examines for scans per iteration, plus those of the last page: a few tens of milliseconds at most. Further scans wait.
 pub const SCANNED_KEYS_PER_TURN: u64 = 64 * 1024;
 /// Size of an arena block for small commands, in bytes. A block holds a few hundred commands.
@@ -581,11 +581,11 @@ pub const ARENA_BLOCKS_MAX: usize =
     (RAFT_TAIL_BYTES_MAX + RAFT_UNCOMMITTED_BYTES_MAX + 4 * IO_BATCH_BYTES_MAX) / ARENA_BYTES;
 /// Pre-faulted memory that is kept ready for growing heaps, in bytes: two spans of 2 MiB. At 100,000 new keys of 256 B per second, a span
 /// is used up in 50 ms.
-pub const AHEAD_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub const PREFAULTED_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// How long a stopping server waits for pending replies to its clients, in milliseconds.
-pub const STOP_PATIENCE_MS: u64 = 500;
+pub const STOP_TIMEOUT_MS: u64 = 500;
 /// Interval at which a loop with paused connections polls for resources that are returned without a wake-up, in milliseconds.
-pub const PAUSED_LOOK_MS: u64 = 5;
+pub const PAUSED_POLL_MS: u64 = 5;
 /// Interval between checks of the connections for timeouts, in milliseconds.
 pub const SWEEP_MS: u64 = 1_000;
 
@@ -596,7 +596,7 @@ pub const SNAPSHOT_BLOCK_KEYS: usize = 256;
 /// Size at which a snapshot block is full, in bytes. The last record may exceed it by up to the largest value.
 pub const SNAPSHOT_BLOCK_BYTES: usize = 256 * 1024;
 /// Maximum size of the cluster identity in a snapshot header, in bytes: as much as a meta file holds.
-pub const SNAPSHOT_FORMAT_BYTES_MAX: usize = 16 * 1024;
+pub const SNAPSHOT_IDENTITY_BYTES_MAX: usize = 16 * 1024;
 /// A snapshot file being written is synced every time this many bytes were added. Log syncs wait for that sync, for a few milliseconds.
 pub const SNAPSHOT_SYNC_BYTES: u64 = 1024 * 1024;
 /// Number of complete snapshots to keep. The log reaches back to the older one, so no data is lost if the newest is unreadable.

@@ -80,7 +80,7 @@ pub struct Sender<B: Batch> {
     link: Arc<Rings<B>>,
     filling: B,
     /// The weights of the batches that have not been returned, oldest first. An urgent batch has `None`.
-    travelling: VecDeque<Option<usize>>,
+    in_flight: VecDeque<Option<usize>>,
     /// Returned batches. The most recent is filled next, so that only a few of them grow.
     free: Vec<B>,
 }
@@ -107,8 +107,8 @@ pub fn link<B: Batch>(consumer: Arc<Parking>, producer: Arc<Parking>) -> (Sender
         consumer,
         producer,
     });
-    let (travelling, free) = (VecDeque::with_capacity(SLOTS), Vec::with_capacity(SLOTS));
-    (Sender { link: Arc::clone(&link), filling: B::default(), travelling, free }, Receiver { link })
+    let (in_flight, free) = (VecDeque::with_capacity(SLOTS), Vec::with_capacity(SLOTS));
+    (Sender { link: Arc::clone(&link), filling: B::default(), in_flight, free }, Receiver { link })
 }
 
 impl<B: Batch> Sender<B> {
@@ -132,8 +132,8 @@ impl<B: Batch> Sender<B> {
             return Flush::Busy;
         };
         let full = std::mem::replace(&mut self.filling, fresh);
-        self.travelling.push_back(weight(&full));
-        let weight = self.travelling.iter().copied().sum::<Option<usize>>().filter(|_| self.has_room());
+        self.in_flight.push_back(weight(&full));
+        let weight = self.in_flight.iter().copied().sum::<Option<usize>>().filter(|_| self.has_capacity());
         self.link.forward.push(full);
         // Orders the push before the loads of the two flags. Pairs with the fence in `Parking::may_sleep`.
         fence(Ordering::SeqCst);
@@ -145,21 +145,21 @@ impl<B: Batch> Sender<B> {
 
     /// Returns whether there is data that can be sent now. Check this before sleeping (see [`Parking::may_sleep`]).
     pub fn can_flush(&self) -> bool {
-        !self.filling.is_empty() && (self.has_room() || !self.link.back.is_empty())
+        !self.filling.is_empty() && (self.has_capacity() || !self.link.back.is_empty())
     }
 
-    fn has_room(&self) -> bool {
-        self.travelling.len() < SLOTS && self.travelling.iter().filter(|weight| weight.is_none()).count() < URGENT_MAX
+    fn has_capacity(&self) -> bool {
+        self.in_flight.len() < SLOTS && self.in_flight.iter().filter(|weight| weight.is_none()).count() < URGENT_MAX
     }
 
     /// Returns a free batch, or sets the `starved` flag for the receiver. No fence is needed here: the sender's [`Parking`] has a fence
     /// between this store and the final check ([`Sender::can_flush`]), which pairs with the receiver's fence in [`Taken`]'s `drop`.
     fn fresh(&mut self) -> Option<B> {
         while let Some(batch) = self.link.back.pop() {
-            self.travelling.pop_front();
+            self.in_flight.pop_front();
             self.free.push(batch);
         }
-        let fresh = self.has_room().then(|| self.free.pop().unwrap_or_default());
+        let fresh = self.has_capacity().then(|| self.free.pop().unwrap_or_default());
         self.link.starved.store(fresh.is_none(), Ordering::Relaxed);
         fresh
     }

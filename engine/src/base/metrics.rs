@@ -162,7 +162,7 @@ impl Measure {
 
 /// A histogram for export. Its buckets are coarser than the internal ones, and its counts are exact at the bounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Coarse {
+pub struct CoarseHistogram {
     /// Ascending bounds, each with the number of values at or below it. Times are truncated to whole microseconds, so a time bound is a
     /// power of two and counts the values strictly below it.
     pub buckets: Vec<(u64, u64)>,
@@ -306,7 +306,7 @@ impl Metrics {
     }
 
     /// Returns a histogram summed over all threads, or for one peer only.
-    pub fn histogram(&self, measure: Measure, peer: Option<u32>) -> Coarse {
+    pub fn histogram(&self, measure: Measure, peer: Option<u32>) -> CoarseHistogram {
         let counts = self.counts(measure, peer);
         let shards = self.shards();
         let sums = shards
@@ -322,7 +322,7 @@ impl Metrics {
             };
             (bound, below)
         };
-        Coarse {
+        CoarseHistogram {
             buckets: measure.exponents().map(at_bound).collect(),
             count: counts.iter().sum(),
             sum: sums.fold(0, u64::wrapping_add),
@@ -375,7 +375,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_are_consecutive_and_hold_what_they_say() {
+    fn buckets_are_consecutive_and_contain_their_values() {
         for value in (0..5000).chain([u64::MAX, u64::MAX / 2, 1 << 40]) {
             let i = bucket(value);
             assert!(i < BUCKETS, "{value}");
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_measured_for_each_peer_is_kept_apart_and_added_up() {
+    fn per_peer_histograms_are_separate_and_summed() {
         let metrics = Metrics::default();
         let mut recorders = [2, 1].map(|peer| metrics.recorder_of(peer));
         for (recorder, value) in recorders.iter_mut().zip([100, 1_000]) {
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_measured_says_what_it_is() {
+    fn every_metric_has_a_help_text() {
         let helps = Counter::ALL.iter().map(|counter| counter.help());
         for help in helps.chain(Measure::ALL.iter().map(|measure| measure.help())) {
             assert!(help.ends_with('.') && help.len() > 10, "{help:?}");

@@ -5,8 +5,8 @@ use std::io;
 
 /// Returns whether this process would survive `call`, regardless of the call's result. Check this once before making an optional system
 /// call. Under a filter, a child process tries the call. Without a filter, the call is not tried.
-pub fn is_survived(call: fn()) -> bool {
-    !is_filtered() || outlives(call)
+pub fn survives(call: fn()) -> bool {
+    !is_filtered() || survives_in_child(call)
 }
 
 fn is_filtered() -> bool {
@@ -14,7 +14,7 @@ fn is_filtered() -> bool {
     unsafe { libc::prctl(libc::PR_GET_SECCOMP) > 0 }
 }
 
-fn outlives(call: fn()) -> bool {
+fn survives_in_child(call: fn()) -> bool {
     // SAFETY: the child makes three system calls and exits. It takes no lock and allocates nothing, so the state of the other threads does
     // not matter. Without PR_SET_DUMPABLE, killing it could leave a core file.
     let child = unsafe { libc::fork() };
@@ -78,17 +78,17 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_ends_its_process_is_found_out_by_a_child() {
+    fn a_child_process_detects_a_fatal_system_call() {
         let answers = |action: u32| {
             let thread = std::thread::spawn(move || {
                 refuse(libc::SYS_getpriority, action);
-                (is_survived(get_priority), is_survived(get_process))
+                (survives(get_priority), survives(get_process))
             });
             thread.join().expect("the thread lives")
         };
         assert_eq!(answers(libc::SECCOMP_RET_KILL_PROCESS), (false, true));
         assert_eq!(answers(libc::SECCOMP_RET_KILL_THREAD), (false, true));
         assert_eq!(answers(libc::SECCOMP_RET_ERRNO | libc::EPERM as u32), (true, true), "an error is an answer");
-        assert!(is_survived(get_priority), "the filters were those threads'");
+        assert!(survives(get_priority), "the filters were those threads'");
     }
 }

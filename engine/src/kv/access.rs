@@ -39,7 +39,7 @@ impl Store {
     fn may_use_session(&self, Origin { session, user, .. }: Origin) -> bool {
         session == SessionId(0)
             || self.users.may_somewhere(user, Rights::WRITE)
-            || !self.users.is_stranger(user) && self.endings.owned_by(session).is_none()
+            || !self.users.is_unauthenticated(user) && self.expiries.owned_by(session).is_none()
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) enum Cause {
 
 /// One change of [`Changes`].
 #[derive(Clone, Copy, Debug)]
-pub struct Noted<'a> {
+pub struct RecordedChange<'a> {
     /// The entry that made it.
     pub revision: Index,
     /// Which key.
@@ -105,10 +105,10 @@ impl Changes {
     }
 
     /// The change at this place. Panics if there is none.
-    pub fn at(&self, place: usize) -> Noted<'_> {
+    pub fn at(&self, place: usize) -> RecordedChange<'_> {
         let Mark { revision, start, key_at, key_len, bare } = self.marks[place];
         let end = self.marks.get(place + 1).map_or(self.encoded.len(), |next| next.start as usize);
-        Noted {
+        RecordedChange {
             revision,
             key: &self.encoded[key_at as usize..][..key_len as usize],
             encoded: &self.encoded[start as usize..end],
@@ -117,7 +117,7 @@ impl Changes {
     }
 }
 
-impl Noted<'_> {
+impl RecordedChange<'_> {
     /// Appends the change as it travels.
     pub fn encode(&self, keys_only: bool, out: &mut Vec<u8>) {
         match self.bare {

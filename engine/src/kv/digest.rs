@@ -3,7 +3,7 @@
 //! It is the sum, modulo 2^64, of a hash of each key and of each session. So a write subtracts the hash of what it replaces and
 //! adds that of what it leaves, and neither the order of the writes nor that of the keys matters: a state that was loaded from a
 //! snapshot has the digest of the one that applied the log. Nodes of different versions compare it: what is hashed, and how, is a
-//! part of the protocol (docs/protocol.md, section 7.3).
+//! part of the protocol (docs/internals/peer-protocol.md).
 
 /// Hexadecimal digits of pi, as many bits set as not.
 const SALT: [u64; 4] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344, 0xa409_3822_299f_31d0, 0x082e_fa98_ec4e_6c89];

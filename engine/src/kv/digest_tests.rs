@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 use protocol::command::Operation;
-use protocol::format::Format;
-use protocol::transaction::{Lasts, Step, TransactionBuilder};
+use protocol::format::ClusterIdentity;
+use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::{EntryId, Position, Sequence, Term};
 
 use super::*;
@@ -81,12 +81,12 @@ impl Log {
                 for (key, lasts) in keys {
                     let key = std::slice::from_ref(key);
                     let lasts = match lasts % 4 {
-                        0 => Lasts::AsBefore,
-                        1 => Lasts::Forever,
-                        2 => Lasts::For(u64::from(*lasts) * 500),
-                        _ => Lasts::With(SessionId(id)),
+                        0 => Ttl::AsBefore,
+                        1 => Ttl::Forever,
+                        2 => Ttl::For(u64::from(*lasts) * 500),
+                        _ => Ttl::With(SessionId(id)),
                     };
-                    let step = Step::change(Operation::Update { key, value: b"lasting" }).lasting(lasts);
+                    let step = Step::change(Operation::Update { key, value: b"lasting" }).with_ttl(lasts);
                     assert!(builder.then(step) && builder.then(Step::get(key)));
                 }
                 Command::Transaction(builder.transaction())
@@ -157,8 +157,8 @@ fn copied(store: &Store) -> Restored {
     let mut reader = store.reader();
     let pinned = reader.pin();
     let mut builder = Builder::new();
-    pinned.range(b"", None).with_ends().for_each(|(item, ends)| {
-        builder.push_ending(&item, ends).expect("a list is in order");
+    pinned.range(b"", None).with_expiry().for_each(|(item, ends)| {
+        builder.push_with_expiry(&item, ends).expect("a list is in order");
     });
     let decoded = |session: &Arc<Session>| {
         let mut bytes = Vec::new();
@@ -168,7 +168,7 @@ fn copied(store: &Store) -> Restored {
     Restored {
         users: Default::default(),
         position: Position { id: EntryId { term: Term(1), index: store.applied() }, ..Position::default() },
-        format: Format { cluster: protocol::ClusterId(1), members: Vec::new() },
+        identity: ClusterIdentity { cluster: protocol::ClusterId(1), members: Vec::new() },
         configuration: None,
         sessions: store.capture_sessions().iter().map(decoded).collect(),
         built: builder.finish(store.applied()),
@@ -183,7 +183,7 @@ proptest! {
     })]
 
     #[test]
-    fn c43_a_snapshot_has_the_digest_of_the_log(
+    fn a_snapshot_has_the_digest_of_the_log_c43(
         before in proptest::collection::vec(entry(), 1..if cfg!(miri) { 30 } else { 300 }),
         after in proptest::collection::vec(entry(), 0..if cfg!(miri) { 10 } else { 100 }),
     ) {
@@ -200,7 +200,7 @@ proptest! {
     }
 
     #[test]
-    fn c43_the_order_of_writes_does_not_count(
+    fn the_order_of_writes_does_not_count_c43(
         values in proptest::collection::btree_map(any::<u16>(), any::<u64>(), 1..50),
         seed in any::<u64>(),
     ) {
@@ -218,7 +218,7 @@ proptest! {
 }
 
 #[test]
-fn c43_whatever_differs_is_seen() {
+fn whatever_differs_is_seen_c43() {
     type Writes<'a> = &'a [(u64, Command<'a>)];
     let update = |key, value| Command::Update { key, value };
     let (a, b) = (b"a".as_slice(), b"b".as_slice());
@@ -249,7 +249,7 @@ fn c43_whatever_differs_is_seen() {
 }
 
 #[test]
-fn c43_what_is_gone_leaves_nothing() {
+fn what_is_gone_leaves_nothing_c43() {
     let mut store = Store::new();
     for number in 0..1_000u64 {
         store.apply(Index(number + 1), &Command::Update { key: &(number % 10).to_be_bytes(), value: b"x" });
@@ -260,9 +260,9 @@ fn c43_what_is_gone_leaves_nothing() {
     assert_eq!(store.digest(), 0);
 }
 
-/// Other versions compare with these numbers: a change here needs another definition number (docs/protocol.md, section 7.3).
+/// Other versions compare with these numbers: a change here needs another definition number (docs/internals/peer-protocol.md).
 #[test]
-fn c43_the_definition_is_fixed() {
+fn the_definition_is_fixed_c43() {
     let mut store = Store::new();
     store.execute(Index(1), Origin::default(), &Command::Put { key: b"key", value: b"value" });
     let key = store.digest();

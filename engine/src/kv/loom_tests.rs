@@ -209,7 +209,7 @@ fn restored(applied: u64) -> Restored {
     Restored {
         users: Default::default(),
         position: Position { id, ..Position::default() },
-        format: protocol::format::Format { cluster: protocol::ClusterId(1), members: Vec::new() },
+        identity: protocol::format::ClusterIdentity { cluster: protocol::ClusterId(1), members: Vec::new() },
         configuration: None,
         sessions: Vec::new(),
         built: builder.finish(Index(applied)),

@@ -14,9 +14,9 @@ mod changes;
 mod digest;
 #[cfg(all(test, not(loom)))]
 mod digest_tests;
+mod expiries;
 #[cfg(all(test, not(loom)))]
-mod ending_tests;
-mod endings;
+mod expiry_tests;
 mod fifo;
 #[cfg(all(test, loom))]
 mod loom_tests;
@@ -45,26 +45,28 @@ mod view;
 use std::sync::Arc;
 
 use changes::Cause;
-pub use endings::Deadlines;
-use endings::Endings;
+pub use expiries::Deadlines;
+use expiries::Expiries;
 use operations::Applying;
 use protocol::command::{Command, SINGLE_WRITE_LEVEL};
 use protocol::reply::OpenLease;
 pub use protocol::reply::{Item, Versioned};
 use protocol::request::ViewId;
-use protocol::transaction::Ends;
+use protocol::transaction::Expiry;
 use protocol::{Index, LogTime, SessionId, UserId};
 use sessions::{Lease, Origin, Sessions};
 use view::Purpose;
 
-pub use changes::{Changes, Noted};
+pub use changes::{Changes, RecordedChange};
 pub use numbers::integer;
 pub use operations::Found;
 pub use outcome::{Executed, Fate, Outcome, Refusal, Reply};
 pub use program::property;
 pub use restored::{Contents, Restored};
 pub use sessions::{Session, SessionError};
-pub use skiplist::{Builder, Built, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired, ViewPinned, WithEnds};
+pub use skiplist::{
+    Builder, Built, OutOfOrder, Pinned, Range, Reader, ReplacedList as Retired, ViewPinned, WithExpiry,
+};
 pub use users::{Users, UsersRefusal};
 pub use view::{ViewCounts, ViewsFull};
 
@@ -73,7 +75,7 @@ pub struct Store {
     list: skiplist::Writer,
     keys: u64,
     /// When keys end by themselves.
-    endings: Endings,
+    expiries: Expiries,
     sessions: Sessions,
     users: Arc<Users>,
     /// What the steps of the last transaction brought, until somebody takes it.
@@ -109,7 +111,7 @@ impl Store {
         assert!(index == restored.built.applied(), "a list of {} at position {index}", restored.built.applied());
         let mut built = restored.built;
         self.keys = built.keys();
-        self.endings = built.take_endings();
+        self.expiries = built.take_expiries();
         self.sessions.replace(restored.sessions);
         self.open_leases();
         self.users = restored.users;
@@ -124,7 +126,7 @@ impl Store {
     pub fn execute(&mut self, revision: Index, origin: Origin, command: &Command<'_>) -> Reply {
         self.sessions.expire(origin.log_time);
         if self.sessions.is_overdue_lease(origin.session, origin.log_time) {
-            self.end_lease(revision, origin);
+            self.expire_lease(revision, origin);
         }
         if !self.users.are_initial() || matches!(command, Command::ChangeUsers(_)) {
             if let Some(executed) = self.guard(revision, origin, command) {
@@ -136,7 +138,7 @@ impl Store {
             Command::OpenLease { ttl_ms } => {
                 let outcome = self.sessions.open(revision, origin, Some(Lease::new(*ttl_ms)));
                 if outcome != Outcome::SessionsFull {
-                    self.endings.open(SessionId(revision.0));
+                    self.expiries.open(SessionId(revision.0));
                 }
                 outcome
             }
@@ -144,14 +146,14 @@ impl Store {
                 self.remove_owned(revision, origin.log_time, origin.session);
                 self.sessions.close(origin.session)
             }
-            Command::RemoveEnded => self.remove_ended(revision, origin.log_time),
+            Command::RemoveEnded => self.remove_expired(revision, origin.log_time),
             Command::KeepLeases(leases) => {
                 let kept = leases.map(|lease| u8::from(self.sessions.keep_lease(lease, origin.log_time)));
                 self.results = Some(kept.collect());
                 Outcome::SessionKept
             }
             Command::CloseLease { lease } => {
-                let is_open = self.endings.owned_by(*lease).is_some();
+                let is_open = self.expiries.owned_by(*lease).is_some();
                 self.remove_owned(revision, origin.log_time, *lease);
                 if is_open {
                     self.sessions.close(*lease)
@@ -187,7 +189,7 @@ impl Store {
             id,
             ttl_ms,
             left_ms: expiry.0.saturating_sub(log_time.0).min(ttl_ms),
-            keys: self.endings.owned_by(id).unwrap_or(0) as u64,
+            keys: self.expiries.owned_by(id).unwrap_or(0) as u64,
         };
         let user = if self.users.is_admin(user) { UserId::LOCAL } else { user };
         self.sessions.leases_after(user, after).take(crate::limits::LEASES_PER_PAGE).map(lease).collect()
@@ -224,56 +226,60 @@ impl Store {
     }
 
     /// When the next key or lease comes to its end, if nobody uses it: then [`Command::RemoveEnded`] is due (C-50).
-    pub fn next_end(&self) -> Option<LogTime> {
-        let first = self.endings.first().map(|(time, _)| time);
-        [first, self.sessions.first_lease_ends()].into_iter().flatten().min()
+    pub fn next_expiry(&self) -> Option<LogTime> {
+        let first = self.expiries.first().map(|(time, _)| time);
+        [first, self.sessions.first_lease_expiry()].into_iter().flatten().min()
     }
 
     /// The keys that expire at a deadline.
     pub fn deadlines(&self) -> Deadlines {
-        self.endings.summary()
+        self.expiries.summary()
     }
 
     /// Whether more keys are past their deadline than one entry removes.
     pub fn has_expiry_backlog(&self, log_time: LogTime) -> bool {
-        self.endings.deadlines().take_while(|time| *time <= log_time).nth(crate::limits::KEYS_ENDED_PER_ENTRY).is_some()
+        self.expiries
+            .deadlines()
+            .take_while(|time| *time <= log_time)
+            .nth(crate::limits::KEYS_EXPIRED_PER_ENTRY)
+            .is_some()
     }
 
     /// Whether there is a key or a session that earlier versions of raftkv cannot read.
-    pub fn has_ends(&self) -> bool {
-        !self.endings.is_empty() || self.sessions.has_transacted() || self.sessions.has_singles()
+    pub fn has_expiry(&self) -> bool {
+        !self.expiries.is_empty() || self.sessions.has_transacted() || self.sessions.has_singles()
     }
 
     /// Removes what has come to its end, in order, as much as one entry may (C-50).
-    fn remove_ended(&mut self, revision: Index, log_time: LogTime) -> Outcome {
-        let mut applying = Applying::new(&mut self.list, &mut self.endings, revision, log_time);
-        let mut left = crate::limits::KEYS_ENDED_PER_ENTRY - applying.remove_expired();
+    fn remove_expired(&mut self, revision: Index, log_time: LogTime) -> Outcome {
+        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, log_time);
+        let mut left = crate::limits::KEYS_EXPIRED_PER_ENTRY - applying.remove_expired();
         let keys = applying.keys;
         self.count(keys);
         while let Some(lease) = self.sessions.overdue_lease(log_time) {
             // All of a lease's keys go at one revision (C-52), and the first lease always finds room.
-            let owned = self.endings.owned_by(lease).unwrap_or(0).max(1);
+            let owned = self.expiries.owned_by(lease).unwrap_or(0).max(1);
             if owned > left {
                 break;
             }
             left -= owned;
-            self.end_lease(revision, Origin { session: lease, log_time, ..Origin::default() });
+            self.expire_lease(revision, Origin { session: lease, log_time, ..Origin::default() });
         }
         Outcome::Ended
     }
 
     /// The lease of this origin was not used in time.
-    fn end_lease(&mut self, revision: Index, origin: Origin) {
+    fn expire_lease(&mut self, revision: Index, origin: Origin) {
         self.remove_owned(revision, origin.log_time, origin.session);
-        self.sessions.end_lease(origin.session);
+        self.sessions.expire_lease(origin.session);
     }
 
     fn remove_owned(&mut self, revision: Index, log_time: LogTime, owner: SessionId) {
-        if self.endings.owned_by(owner).is_none() {
+        if self.expiries.owned_by(owner).is_none() {
             return;
         }
-        let owned = self.endings.close(owner);
-        let mut applying = Applying::new(&mut self.list, &mut self.endings, revision, log_time);
+        let owned = self.expiries.close(owner);
+        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, log_time);
         owned.iter().skip(sabotage!(OwnedKeyStays, 0, 1)).for_each(|key| applying.remove(key, Cause::OwnerEnded));
         let keys = applying.keys;
         self.count(keys);
@@ -281,7 +287,7 @@ impl Store {
 
     /// Leases that own nothing are known only from the sessions.
     fn open_leases(&mut self) {
-        self.sessions.leases().for_each(|lease| self.endings.open(lease));
+        self.sessions.leases().for_each(|lease| self.expiries.open(lease));
     }
 
     /// Several commands at one revision.
@@ -336,7 +342,7 @@ impl Store {
     /// Bytes of the blocks of nodes and versions, those that wait to be freed included; the pages that the blocks lie in
     /// are some percent more. A key of 16 bytes with a value of 64 takes 154.7 on average (measured: see `tests::bytes_per_key`).
     pub fn bytes(&self) -> u64 {
-        self.list.bytes() as u64 + self.endings.bytes()
+        self.list.bytes() as u64 + self.expiries.bytes()
     }
 
     /// Old versions and nodes that wait to be unlinked or freed, because readers may need them or their turn has not
@@ -351,7 +357,7 @@ impl Store {
     }
 
     /// When `key` ends by itself, if it exists.
-    pub fn ends(&self, key: &[u8]) -> Option<Ends> {
+    pub fn ends(&self, key: &[u8]) -> Option<Expiry> {
         self.list.found(key).map(|found| found.ends)
     }
 
@@ -365,11 +371,11 @@ impl Store {
         self.list.open_view(boot, Purpose::Client)
     }
 
-    /// Opens a view for a snapshot of the published revision: it has places and a limit of its own. A `patient` one has no
+    /// Opens a view for a snapshot of the published revision: it has places and a limit of its own. A `blocking` one has no
     /// limit and is never abandoned: whoever opens it holds writes back while [`Store::snapshot_held_bytes`] is above
     /// [`crate::limits::SNAPSHOT_VIEW_BYTES_MAX`] (C-21).
-    pub fn open_snapshot_view(&mut self, boot: u64, patient: bool) -> Result<ViewId, ViewsFull> {
-        self.list.open_view(boot, if patient { Purpose::PatientSnapshot } else { Purpose::Snapshot })
+    pub fn open_snapshot_view(&mut self, boot: u64, blocking: bool) -> Result<ViewId, ViewsFull> {
+        self.list.open_view(boot, if blocking { Purpose::BlockingSnapshot } else { Purpose::Snapshot })
     }
 
     /// Whether a view is open: not closed, not abandoned, and its list was not replaced.
@@ -394,8 +400,8 @@ impl Store {
     }
 
     fn over(mut built: Built, sessions: Sessions, users: Arc<Users>) -> Self {
-        let (keys, endings) = (built.keys(), built.take_endings());
-        let mut store = Self { list: skiplist::Writer::over(built), keys, endings, sessions, users, results: None };
+        let (keys, expiries) = (built.keys(), built.take_expiries());
+        let mut store = Self { list: skiplist::Writer::over(built), keys, expiries, sessions, users, results: None };
         store.list.users().put(&store.users);
         store.open_leases();
         store
@@ -409,7 +415,7 @@ impl Store {
         origin: Origin,
         execute: impl FnOnce(&mut Applying<'_>, &mut Arc<Users>) -> (Outcome, Option<transaction::Results>),
     ) -> Executed {
-        let mut applying = Applying::new(&mut self.list, &mut self.endings, revision, origin.log_time);
+        let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, origin.log_time);
         let executed;
         (executed, self.results) =
             self.sessions.execute_once(origin, revision, || execute(&mut applying, &mut self.users));

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::limits::redis::FRACTION_BYTES_MAX;
+use crate::limits::forwarding::FRACTION_BYTES_MAX;
 
 const PLACES: u32 = 17;
 

@@ -1,11 +1,11 @@
 //! Applies single operations to keys. Batches and transactions are in `transaction.rs`.
 
 use protocol::command::{self, Command, Operation};
-use protocol::transaction::{Ends, Lasts};
+use protocol::transaction::{Expiry, Ttl};
 use protocol::{Index, LogTime, SessionId};
 
 use super::changes::Cause;
-use super::endings::Endings;
+use super::expiries::Expiries;
 use super::outcome::{Outcome, Refusal};
 use super::skiplist::Writer;
 use super::transaction::Results;
@@ -18,7 +18,7 @@ const _: () = assert!(limits::BATCH_OPERATIONS_MAX == command::BATCH_OPERATIONS_
 #[derive(Clone, Copy)]
 pub(super) struct Write<'a> {
     pub(super) value: Written<'a>,
-    pub(super) ends: Ends,
+    pub(super) ends: Expiry,
     /// The key's history begins anew, whether it exists or not.
     pub(super) is_anew: bool,
 }
@@ -48,7 +48,7 @@ pub struct Found<'a> {
     /// Value and history.
     pub versioned: Versioned<'a>,
     /// When it ends by itself.
-    pub ends: Ends,
+    pub ends: Expiry,
 }
 
 /// What a key will be once the steps so far are done.
@@ -58,13 +58,13 @@ pub(super) struct Draft<'a> {
     revision: Index,
     create_revision: Index,
     version: u64,
-    ends: Ends,
+    ends: Expiry,
 }
 
 /// The keys while one entry changes them.
 pub(super) struct Applying<'s> {
     pub(super) list: &'s mut Writer,
-    pub(super) endings: &'s mut Endings,
+    pub(super) expiries: &'s mut Expiries,
     pub(super) revision: Index,
     pub(super) log_time: LogTime,
     /// By how many the number of keys has changed.
@@ -73,8 +73,8 @@ pub(super) struct Applying<'s> {
 
 impl<'s> Applying<'s> {
     #[inline]
-    pub(super) fn new(list: &'s mut Writer, endings: &'s mut Endings, revision: Index, log_time: LogTime) -> Self {
-        Self { list, endings, revision, log_time, keys: 0 }
+    pub(super) fn new(list: &'s mut Writer, expiries: &'s mut Expiries, revision: Index, log_time: LogTime) -> Self {
+        Self { list, expiries, revision, log_time, keys: 0 }
     }
 
     /// Executes a command that is not about sessions; a transaction has results.
@@ -86,16 +86,16 @@ impl<'s> Applying<'s> {
             Command::Program(program) => self.program(program),
             _ => {
                 let operation = command.operation().expect("commands about sessions are executed by the session table");
-                self.end_keys_of(|| std::iter::once(operation.key()));
-                (self.change(&operation, Lasts::AsBefore).unwrap_or_else(Outcome::from), None)
+                self.expire_keys_of(|| std::iter::once(operation.key()));
+                (self.change(&operation, Ttl::AsBefore).unwrap_or_else(Outcome::from), None)
             }
         }
     }
 
     /// Removes the first keys whose deadline has passed, as many as one entry may. Returns their number.
     pub(super) fn remove_expired(&mut self) -> usize {
-        let expired = std::iter::from_fn(|| self.endings.pop_expired(self.log_time));
-        let expired: Vec<Box<[u8]>> = expired.take(limits::KEYS_ENDED_PER_ENTRY).collect();
+        let expired = std::iter::from_fn(|| self.expiries.pop_expired(self.log_time));
+        let expired: Vec<Box<[u8]>> = expired.take(limits::KEYS_EXPIRED_PER_ENTRY).collect();
         self.list.set_cause(Cause::Expired);
         for keys in expired.chunks(limits::WARM_KEYS) {
             self.list.warm(keys.iter().map(|key| &**key));
@@ -112,14 +112,14 @@ impl<'s> Applying<'s> {
 
     /// Keys whose deadline has passed are removed before a command that names them looks at them (C-50).
     #[inline]
-    pub(super) fn end_keys_of<'k, I: Iterator<Item = &'k [u8]>>(&mut self, keys: impl FnOnce() -> I) {
+    pub(super) fn expire_keys_of<'k, I: Iterator<Item = &'k [u8]>>(&mut self, keys: impl FnOnce() -> I) {
         let has_passed = |time: LogTime| time <= self.log_time;
-        if !self.endings.first().is_some_and(|(first, _)| has_passed(first)) {
+        if !self.expiries.first().is_some_and(|(first, _)| has_passed(first)) {
             return;
         }
         for key in keys() {
             let ends = self.list.found(key).map(|found| found.ends);
-            if matches!(ends, Some(Ends::At(time)) if time <= sabotage!(EndedKeyFound, self.log_time, LogTime(0))) {
+            if matches!(ends, Some(Expiry::At(time)) if time <= sabotage!(EndedKeyFound, self.log_time, LogTime(0))) {
                 self.remove(key, Cause::Expired);
             }
         }
@@ -128,13 +128,13 @@ impl<'s> Applying<'s> {
     /// Removes a key that exists, though nobody asks for it.
     pub(super) fn remove(&mut self, key: &[u8], cause: Cause) {
         self.list.set_cause(cause);
-        self.change(&Operation::Remove { key }, Lasts::AsBefore).expect("it exists");
+        self.change(&Operation::Remove { key }, Ttl::AsBefore).expect("it exists");
         self.list.set_cause(Cause::Asked);
     }
 
     /// One operation.
     #[inline]
-    pub(super) fn change(&mut self, operation: &Operation<'_>, lasts: Lasts) -> Result<Outcome, Refusal> {
+    pub(super) fn change(&mut self, operation: &Operation<'_>, lasts: Ttl) -> Result<Outcome, Refusal> {
         let log_time = self.log_time;
         let outcome = self.write(operation.key(), |found| decide(operation, lasts, log_time, found))?;
         self.keys += match outcome {
@@ -154,7 +154,7 @@ impl<'s> Applying<'s> {
     ) -> Result<R, Refusal> {
         let mut moved = None;
         let result = self.list.change(self.revision.0, key, |found| {
-            let before = found.map_or(Ends::Never, |found| found.ends);
+            let before = found.map_or(Expiry::Never, |found| found.ends);
             match decide(found) {
                 Ok((result, write)) => {
                     moved = (before != write.ends).then_some((before, write.ends));
@@ -164,7 +164,7 @@ impl<'s> Applying<'s> {
             }
         });
         if let Some((before, after)) = moved {
-            self.endings.moved(key, before, after);
+            self.expiries.moved(key, before, after);
         }
         result
     }
@@ -174,7 +174,7 @@ impl<'s> Applying<'s> {
 #[inline(always)]
 pub(super) fn decide<'a>(
     operation: &Operation<'a>,
-    lasts: Lasts,
+    lasts: Ttl,
     log_time: LogTime,
     found: Option<Found<'_>>,
 ) -> Result<(Outcome, Write<'a>), Refusal> {
@@ -196,7 +196,7 @@ pub(super) fn decide<'a>(
             (Outcome::Number { sum, created: found.is_none() }, Written::Number(Decimal::new(sum)))
         }
     };
-    Ok((outcome, Write::lasting(value, lasts, log_time, found.as_ref())))
+    Ok((outcome, Write::with_ttl(value, lasts, log_time, found.as_ref())))
 }
 
 /// A sign, if any, and decimal digits. Every node looks at the value while it applies, so one of a megabyte of zeroes is none.
@@ -208,17 +208,18 @@ fn number(value: &[u8]) -> Result<i64, Refusal> {
 }
 
 impl<'a> Write<'a> {
-    pub(super) const TOMBSTONE: Write<'static> = Write { value: Written::Tombstone, ends: Ends::Never, is_anew: false };
+    pub(super) const TOMBSTONE: Write<'static> =
+        Write { value: Written::Tombstone, ends: Expiry::Never, is_anew: false };
 
     /// A value at a key that is `found` now.
     #[inline]
-    pub(super) fn lasting(value: Written<'a>, lasts: Lasts, log_time: LogTime, found: Option<&Found<'_>>) -> Self {
-        let before = found.map_or(Ends::Never, |found| found.ends);
+    pub(super) fn with_ttl(value: Written<'a>, lasts: Ttl, log_time: LogTime, found: Option<&Found<'_>>) -> Self {
+        let before = found.map_or(Expiry::Never, |found| found.ends);
         let (ends, is_anew) = match lasts {
-            Lasts::For(ms) => (Ends::At(LogTime(log_time.0.saturating_add(ms))), false),
+            Ttl::For(ms) => (Expiry::At(LogTime(log_time.0.saturating_add(ms))), false),
             // Whoever comes to own a key sees by its create revision since when (C-52).
-            Lasts::With(session) => (Ends::With(session), before != Ends::With(session)),
-            Lasts::Forever => (Ends::Never, false),
+            Ttl::With(session) => (Expiry::With(session), before != Expiry::With(session)),
+            Ttl::Forever => (Expiry::Never, false),
             _ => (before, false),
         };
         Self { value, ends, is_anew }
@@ -231,9 +232,9 @@ impl<'a> Write<'a> {
 }
 
 /// Who owns a key that ends like this.
-pub(super) fn owner(ends: Ends) -> Option<SessionId> {
+pub(super) fn owner(ends: Expiry) -> Option<SessionId> {
     match ends {
-        Ends::With(session) => Some(session),
+        Expiry::With(session) => Some(session),
         _ => None,
     }
 }

@@ -1,11 +1,9 @@
 //! What became of commands, and how a reply says it.
 
-use protocol::reply::{self, Answer, Detail, Effect, Reason, RefusedOperation, ReplyBody, SessionTerms, Status};
-use protocol::transaction::Decided;
-use protocol::{Index, SessionId};
+use protocol::reply::{self, Answer, Detail, Effect, Reason, RefusedOperation, Status};
+use protocol::Index;
 
 use super::UsersRefusal;
-use crate::limits;
 
 /// What became of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -43,7 +41,7 @@ pub enum Outcome {
         why: Refusal,
     },
     /// The steps of a transaction were done.
-    Decided {
+    TransactionResult {
         /// All conditions held, so it was the first list.
         held: bool,
     },
@@ -86,7 +84,7 @@ pub enum Outcome {
 impl Outcome {
     /// Whether only transactions end like this.
     pub(super) fn is_of_transaction(&self) -> bool {
-        matches!(self, Self::Decided { .. } | Self::TransactionRefused { .. })
+        matches!(self, Self::TransactionResult { .. } | Self::TransactionRefused { .. })
     }
 }
 
@@ -169,33 +167,6 @@ impl From<Fate> for reply::Fate {
 }
 
 impl Executed {
-    /// What the reply brings.
-    pub fn body(&self) -> ReplyBody<'static> {
-        match (self.outcome, self.answer().detail) {
-            (Outcome::SessionOpened, _) => ReplyBody::Session(SessionTerms {
-                id: SessionId(self.revision.0),
-                ttl_ms: limits::SESSION_TTL_MS,
-                window: u32::try_from(limits::SESSION_WINDOW).expect("a window is small"),
-            }),
-            (Outcome::SessionOffered, _) => ReplyBody::Session(SessionTerms {
-                id: SessionId::single(self.revision),
-                ttl_ms: limits::SESSION_TTL_MS,
-                window: 1,
-            }),
-            (Outcome::LeaseOpened { ttl_ms }, _) => ReplyBody::Session(SessionTerms {
-                id: SessionId(self.revision.0),
-                ttl_ms,
-                window: u32::try_from(limits::SESSION_WINDOW).expect("a window is small"),
-            }),
-            (Outcome::Denied, _) => ReplyBody::Message("the user lacks a permission for one of its keys or for administration, or the session is another user's"),
-            (_, Detail::Held(held)) => ReplyBody::Decided(Decided { held, results: None }),
-            (_, Detail::Nothing) => ReplyBody::Empty,
-            (_, Detail::Number(number)) => ReplyBody::Number(number),
-            (_, Detail::Refused(refused)) => ReplyBody::Refused(refused),
-            _ => ReplyBody::Empty,
-        }
-    }
-
     /// The result in the protocol's words.
     pub fn answer(&self) -> Answer {
         let answer = |status, reason, effect| {
@@ -211,7 +182,7 @@ impl Executed {
             Outcome::Updated | Outcome::Removed | Outcome::BatchApplied => applied(Status::Ok),
             Outcome::SessionClosed | Outcome::SessionKept | Outcome::Ended => applied(Status::Ok),
             Outcome::SessionOffered => answer(Status::Ok, Reason::None, Effect::None),
-            Outcome::Decided { held } => Answer { detail: Detail::Held(held), ..applied(Status::Ok) },
+            Outcome::TransactionResult { held } => Answer { detail: Detail::Held(held), ..applied(Status::Ok) },
             Outcome::TransactionRefused { position, why } => self.refused_step(position, why),
             Outcome::Number { sum, created } => {
                 let status = if created { Status::Created } else { Status::Ok };

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use protocol::command::Operation;
-use protocol::forward::Verdict;
+use protocol::forward::ForwardResult;
 use protocol::program::{Instruction, Op, Program, Property, Test, When};
 use protocol::reply::Effect;
-use protocol::transaction::{Ends, Lasts, StepResult};
+use protocol::transaction::{Expiry, StepResult, Ttl};
 use protocol::{Index, LogTime};
 
 use super::numbers::{integer, Fraction};
 use super::operations::{Applying, Decimal, Found, Write, Written};
 use super::outcome::{Executed, Outcome, Refusal};
 use super::transaction::Results;
-use crate::limits::redis::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX, PROGRAM_READ_BYTES_MAX};
+use crate::limits::forwarding::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX, PROGRAM_READ_BYTES_MAX};
 use crate::limits::{VALUE_BYTES_MAX, WARM_KEYS};
 
 /// The outcome of a skipped instruction and of a failed test.
@@ -34,16 +34,16 @@ pub fn property(property: Property, found: Option<Found<'_>>, log_time: LogTime)
 
 impl Executed {
     /// The verdict on a committed write that brought no list of results.
-    pub fn verdict(self) -> Verdict {
+    pub fn result(self) -> ForwardResult {
         match (self.outcome, self.outcome.as_result()) {
-            (_, Some(result)) => Verdict::One(result),
+            (_, Some(result)) => ForwardResult::One(result),
             (Outcome::SessionOpened, _) => {
-                Verdict::One(StepResult::Number { sum: self.revision.0.cast_signed(), created: true })
+                ForwardResult::One(StepResult::Number { sum: self.revision.0.cast_signed(), created: true })
             }
-            (Outcome::SessionClosed, _) => Verdict::One(StepResult::Removed),
-            (Outcome::Decided { held: false }, _) => Verdict::Stopped,
-            _ if self.answer().effect == Effect::Applied => Verdict::ResultsGone,
-            _ => Verdict::NotExecuted(self.answer().reason),
+            (Outcome::SessionClosed, _) => ForwardResult::One(StepResult::Removed),
+            (Outcome::TransactionResult { held: false }, _) => ForwardResult::Stopped,
+            _ if self.answer().effect == Effect::Applied => ForwardResult::ResultsGone,
+            _ => ForwardResult::NotExecuted(self.answer().reason),
         }
     }
 }
@@ -92,7 +92,7 @@ impl Applying<'_> {
     /// Executes a program: all of it, or nothing if it could exceed its bounds.
     #[inline(never)]
     pub(super) fn program(&mut self, program: &Program<'_>) -> (Outcome, Option<Results>) {
-        self.end_keys_of(|| program.keys().map(|(key, _)| key));
+        self.expire_keys_of(|| program.keys().map(|(key, _)| key));
         if !self.is_bounded(program) {
             return (Outcome::TransactionRefused { position: 0, why: Refusal::ResultsTooLarge }, None);
         }
@@ -106,7 +106,7 @@ impl Applying<'_> {
             }
             let outcome = match op {
                 _ if when != When::Always && held != (when == When::Held) => SKIPPED,
-                Op::Stop => return (Outcome::Decided { held: false }, None),
+                Op::Stop => return (Outcome::TransactionResult { held: false }, None),
                 Op::Test(test) => {
                     held = sabotage!(ProgramTestHolds, holds(test, self.list.found(key), self.log_time), true);
                     if held {
@@ -133,7 +133,7 @@ impl Applying<'_> {
         }
         match reported.only {
             Some(outcome) => (outcome, None),
-            None => (Outcome::Decided { held: true }, Some(reported.encoded.into())),
+            None => (Outcome::TransactionResult { held: true }, Some(reported.encoded.into())),
         }
     }
 
@@ -169,11 +169,11 @@ impl Applying<'_> {
 
     /// An operation that writes.
     fn edit(&mut self, key: &[u8], op: Op<'_>) -> Result<Outcome, Refusal> {
-        let lasts = |ms| if ms == 0 { Lasts::Forever } else { Lasts::For(ms) };
+        let lasts = |ms| if ms == 0 { Ttl::Forever } else { Ttl::For(ms) };
         match op {
             Op::Set(value, ms) => self.change(&Operation::Update { key, value }, lasts(ms)),
-            Op::Replace(value) => self.change(&Operation::Update { key, value }, Lasts::AsBefore),
-            Op::Remove => self.change(&Operation::Remove { key }, Lasts::AsBefore),
+            Op::Replace(value) => self.change(&Operation::Update { key, value }, Ttl::AsBefore),
+            Op::Remove => self.change(&Operation::Remove { key }, Ttl::AsBefore),
             Op::Add(by) => self.add(key, by),
             Op::AddFraction(by) => {
                 let before = self.list.found(key).map_or(&b"0"[..], |found| found.versioned.value);
@@ -193,7 +193,7 @@ impl Applying<'_> {
                 let log_time = self.log_time;
                 self.write(key, |found| {
                     let found = found.ok_or(Refusal::NotFound)?;
-                    Ok((Outcome::Updated, Write::lasting(Written::Same, lasts(ms), log_time, Some(&found))))
+                    Ok((Outcome::Updated, Write::with_ttl(Written::Same, lasts(ms), log_time, Some(&found))))
                 })
             }
             Op::Extend(ms) => {
@@ -210,7 +210,7 @@ impl Applying<'_> {
         let (sum, created) = self.write(key, |found| {
             let before = found.map_or(Some(0), |found| integer(found.versioned.value)).ok_or(Refusal::NotANumber)?;
             let sum = before.checked_add(by).ok_or(Refusal::Overflow)?;
-            let write = Write::lasting(Written::Number(Decimal::new(sum)), Lasts::AsBefore, log_time, found.as_ref());
+            let write = Write::with_ttl(Written::Number(Decimal::new(sum)), Ttl::AsBefore, log_time, found.as_ref());
             Ok(((sum, found.is_none()), write))
         })?;
         self.keys += i64::from(created);
@@ -223,7 +223,7 @@ impl Applying<'_> {
             let value = versioned.value.to_vec();
             self.edit(key, Op::Remove)?;
             // A session owns only the keys that its own user has given it (C-59).
-            let ends = if matches!(ends, Ends::With(_)) { Ends::Never } else { ends };
+            let ends = if matches!(ends, Expiry::With(_)) { Expiry::Never } else { ends };
             let write = Write { value: Written::Value(&value), ends, is_anew: true };
             let created = self.write(to, |found| Ok((found.is_none(), write)))?;
             self.keys += i64::from(created);
@@ -246,6 +246,6 @@ fn holds(test: Test<'_>, found: Option<Found<'_>>, log_time: LogTime) -> bool {
 
 /// Milliseconds until the key's deadline, if it has one.
 fn time_left(found: &Found<'_>, log_time: LogTime) -> Option<i64> {
-    let Ends::At(time) = found.ends else { return None };
+    let Expiry::At(time) = found.ends else { return None };
     Some(i64::try_from(time.0.saturating_sub(log_time.0)).unwrap_or(i64::MAX))
 }

@@ -52,7 +52,7 @@ mod tests {
     const PROVISIONAL: ClusterId = ClusterId(0x1122_3344_5566_7788);
 
     #[test]
-    fn c42_a_later_formation_begins_a_hundred_revisions_further_for_each_millisecond() {
+    fn a_later_formation_begins_a_hundred_revisions_further_for_each_millisecond_c42() {
         let at = Position { log_time: LogTime(5_000), ..Position::origin(PROVISIONAL) };
         let formed = |ms| draw(PROVISIONAL, at.log_time, LogTime(ms), 7);
         let first_revision = |ms| position((PROVISIONAL, at), formed(ms)).id.index.0;
@@ -66,6 +66,6 @@ mod tests {
     #[test]
     fn sabotage_of_the_drawn_id_is_noticed() {
         use crate::sabotage::{must_fail, Bug};
-        must_fail(c42_a_later_formation_begins_a_hundred_revisions_further_for_each_millisecond, Bug::RestoreRepeats);
+        must_fail(a_later_formation_begins_a_hundred_revisions_further_for_each_millisecond_c42, Bug::RestoreRepeats);
     }
 }

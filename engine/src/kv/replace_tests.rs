@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use protocol::format::Format;
+use protocol::format::ClusterIdentity;
 use protocol::{ClusterId, EntryId, Position, Term};
 
 use super::*;
@@ -23,7 +23,7 @@ fn restored(applied: u64, items: &[Item<'_>]) -> Restored {
     Restored {
         users: Default::default(),
         position: Position { id, ..Position::default() },
-        format: Format { cluster: ClusterId(1), members: Vec::new() },
+        identity: ClusterIdentity { cluster: ClusterId(1), members: Vec::new() },
         configuration: None,
         sessions: Vec::new(),
         built: builder.finish(Index(applied)),
@@ -47,7 +47,7 @@ fn free(mut retired: Retired) -> usize {
             Ok(()) => return calls,
             Err(left) => left,
         };
-        assert!(retired.is_left(), "nobody reads it");
+        assert!(retired.has_no_readers(), "nobody reads it");
     }
     unreachable!()
 }
@@ -143,7 +143,7 @@ fn a_list_that_is_replaced_stays_whole_for_its_pins_and_no_longer() {
     assert_eq!(store.get(b"a").map(|found| found.revision), Some(Index(90)));
     let bytes = retired.bytes();
     let retired = retired.try_free().expect_err("a pin is in it");
-    assert!(!retired.is_left());
+    assert!(!retired.has_no_readers());
     assert_eq!(retired.bytes(), bytes);
     {
         let pinned = late.pin();
@@ -174,7 +174,7 @@ fn a_replaced_list_is_freed_in_bounded_steps() {
     let mut retired = store.replace(restored(1 << 40, &[]));
     let bytes = retired.bytes();
     retired = retired.try_free().expect_err("it is long");
-    assert!(retired.is_left());
+    assert!(retired.has_no_readers());
     assert!(retired.bytes() > bytes / 2 && retired.bytes() < bytes, "{} of {bytes}", retired.bytes());
     assert_eq!(free(retired), 3, "the head is a node too");
 }
@@ -225,15 +225,20 @@ fn a_snapshot_s_view_has_places_and_a_limit_of_its_own() {
     }
     assert!(!store.view_is_open(first), "abandoned");
     assert_eq!((store.snapshot_held_bytes(), store.views().snapshots_abandoned), (0, 1));
-    let patient = store.open_snapshot_view(1, true).expect("there are two places");
+    let blocking = store.open_snapshot_view(1, true).expect("there are two places");
     for key in 0..20u8 {
         write(&mut store, update(&[key], &[3; 100]));
     }
-    assert!(store.view_is_open(patient));
+    assert!(store.view_is_open(blocking));
     assert!(store.snapshot_held_bytes() > 2_000, "who opened it holds writes back");
     let mut reader = store.reader();
-    assert!(reader.pin().at_view(patient).expect("open").range(b"", None).all(|item| item.versioned.value == [2; 100]));
-    assert!(store.close_view(patient));
+    assert!(reader
+        .pin()
+        .at_view(blocking)
+        .expect("open")
+        .range(b"", None)
+        .all(|item| item.versioned.value == [2; 100]));
+    assert!(store.close_view(blocking));
     assert_eq!((store.snapshot_held_bytes(), store.views().snapshots_abandoned), (0, 1));
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use protocol::configuration::Configuration;
-use protocol::format::Format;
+use protocol::format::ClusterIdentity;
 use protocol::Position;
 
 use super::{Built, Session, Users};
@@ -14,7 +14,7 @@ pub struct Contents {
     /// Where in the log; the view's revision is its index.
     pub position: Position,
     /// The cluster and its first members.
-    pub format: Format,
+    pub identity: ClusterIdentity,
     /// The members at this position; none: those of the Format, which have never changed.
     pub configuration: Option<Arc<Configuration>>,
     /// The table of sessions.
@@ -22,7 +22,7 @@ pub struct Contents {
     /// The users.
     pub users: Arc<Users>,
     /// Some keys end by themselves, or some sessions have what earlier versions do not know.
-    pub has_ends: bool,
+    pub has_expiry: bool,
 }
 
 /// What a verified snapshot became.
@@ -30,7 +30,7 @@ pub struct Restored {
     /// Where in the log.
     pub position: Position,
     /// The cluster and its first members.
-    pub format: Format,
+    pub identity: ClusterIdentity,
     /// The members at this position; none: those of the Format, which have never changed.
     pub configuration: Option<Arc<Configuration>>,
     /// The table of sessions.

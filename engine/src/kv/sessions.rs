@@ -90,12 +90,12 @@ pub struct Session {
     digest: u64,
     lease: Option<Lease>,
     /// What the steps of its last transactions brought, for copies (C-48).
-    brought: Brought,
+    step_results: StepResults,
 }
 
 /// Results of transactions, the newest last, of at most [`limits::SESSION_RESULTS_BYTES_MAX`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Brought {
+struct StepResults {
     results: VecDeque<(Sequence, Results)>,
     bytes: usize,
     /// The sum of their hashes.
@@ -119,7 +119,7 @@ impl Sessions {
                 continue;
             }
             restored.places += session.results.len();
-            restored.result_bytes += session.brought.bytes;
+            restored.result_bytes += session.step_results.bytes;
             restored.digest = restored.digest.wrapping_add(session.hash());
             restored.has_transacted |= session.kept_results().any(|kept| kept.executed.outcome.is_of_transaction());
             if session.is_lease() {
@@ -246,7 +246,7 @@ impl Sessions {
             self.leases.remove(&(session.expiry(), id));
         }
         self.places -= session.results.len();
-        self.result_bytes -= session.brought.bytes;
+        self.result_bytes -= session.step_results.bytes;
         self.digest = self.digest.wrapping_sub(session.hash());
         true
     }
@@ -293,19 +293,19 @@ impl Sessions {
         let result = match sabotage!(NoDedupe, session.kept(sequence), None) {
             Some(executed) => {
                 self.counts.repeated += 1;
-                (executed, session.brought.of(sequence))
+                (executed, session.step_results.of(sequence))
             }
             None if session.has_forgotten(sequence) => {
-                (Executed { outcome: Outcome::Forgotten, revision }, session.brought.of(sequence))
+                (Executed { outcome: Outcome::Forgotten, revision }, session.step_results.of(sequence))
             }
             None => {
                 let (executed, results) = execute();
                 self.places += session.keep(sequence, executed);
                 self.has_transacted |= executed.outcome.is_of_transaction();
                 if let Some(results) = &results {
-                    self.result_bytes -= session.brought.bytes;
-                    session.brought.keep(sequence, Arc::clone(results));
-                    self.result_bytes += session.brought.bytes;
+                    self.result_bytes -= session.step_results.bytes;
+                    session.step_results.keep(sequence, Arc::clone(results));
+                    self.result_bytes += session.step_results.bytes;
                 }
                 (executed, results)
             }
@@ -350,8 +350,8 @@ impl Sessions {
     }
 
     /// Whether a client may be offered a single-write session.
-    pub fn has_room_for_single(&self) -> bool {
-        self.singles.has_room()
+    pub fn has_capacity_for_single(&self) -> bool {
+        self.singles.has_capacity()
     }
 
     fn rebuild_due(&mut self) {
@@ -363,7 +363,7 @@ impl Sessions {
 
 impl Session {
     fn new(id: SessionId, log_time: LogTime) -> Self {
-        let (highest, brought) = (Sequence(0), Brought::default());
+        let (highest, step_results) = (Sequence(0), StepResults::default());
         Self {
             id,
             user: UserId::ANONYMOUS,
@@ -372,7 +372,7 @@ impl Session {
             results: Vec::new(),
             digest: 0,
             lease: None,
-            brought,
+            step_results,
         }
     }
 
@@ -425,7 +425,7 @@ impl Session {
         if !self.has_more() {
             return hash;
         }
-        digest::hash([hash, self.lease.map_or(0, Lease::ttl_ms), self.brought.digest, self.user.0.into()])
+        digest::hash([hash, self.lease.map_or(0, Lease::ttl_ms), self.step_results.digest, self.user.0.into()])
     }
 
     /// The result of a sequence.
@@ -449,7 +449,7 @@ impl Session {
     }
 }
 
-impl Brought {
+impl StepResults {
     fn keep(&mut self, sequence: Sequence, results: Results) {
         if results.len() > limits::SESSION_RESULTS_BYTES_MAX {
             return;
@@ -481,7 +481,9 @@ impl Brought {
 impl PartialEq for Session {
     fn eq(&self, other: &Self) -> bool {
         let head = |session: &Self| (session.id, session.user, session.last_use, session.highest, session.lease);
-        head(self) == head(other) && self.brought == other.brought && self.kept_results().eq(other.kept_results())
+        head(self) == head(other)
+            && self.step_results == other.step_results
+            && self.kept_results().eq(other.kept_results())
     }
 }
 

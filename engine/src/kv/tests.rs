@@ -461,7 +461,7 @@ fn bytes_per_key() {
 
 /// A page of a view must not walk for ever over what was written since.
 #[test]
-fn c21_a_range_ends_after_so_many_keys_shown_or_not() {
+fn a_range_ends_after_so_many_keys_shown_or_not_c21() {
     let mut store = Store::new();
     let mut reader = store.reader();
     let write = |store: &mut Store, revision: u64, key: u64| {

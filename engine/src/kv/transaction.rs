@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::command::Batch;
-use protocol::transaction::{Action, Condition, Fact, Lasts, Step, StepResult, Transaction, RESULTS_BYTES_MAX};
+use protocol::transaction::{Action, CompareTarget, Condition, Step, StepResult, Transaction, Ttl, RESULTS_BYTES_MAX};
 use protocol::{Index, SessionId};
 
 use super::operations::{decide, owner, Applying, Draft, Found, Write, Written};
@@ -17,19 +17,19 @@ pub(super) type Results = Arc<[u8]>;
 impl Applying<'_> {
     /// Executes a transaction. The results are those of its steps; none: it was refused.
     pub(super) fn transaction(&mut self, transaction: &Transaction<'_>) -> (Outcome, Option<Results>) {
-        self.end_keys_of(|| transaction.keys());
+        self.expire_keys_of(|| transaction.keys());
         let held = transaction.conditions().all(|condition| self.holds(&condition));
         let (first, steps) =
             if held { (0, transaction.then()) } else { (transaction.then_count(), transaction.otherwise()) };
         match self.run(steps) {
-            Ok(results) => (Outcome::Decided { held }, Some(results.into())),
+            Ok(results) => (Outcome::TransactionResult { held }, Some(results.into())),
             Err((position, why)) => (Outcome::TransactionRefused { position: first + position, why }, None),
         }
     }
 
     /// Executes a batch, which is a transaction without conditions and results.
     pub(super) fn batch(&mut self, batch: &Batch<'_>) -> Outcome {
-        self.end_keys_of(|| batch.operations().map(|operation| operation.key()));
+        self.expire_keys_of(|| batch.operations().map(|operation| operation.key()));
         match self.run(batch.operations().map(Step::change)) {
             Ok(_) => Outcome::BatchApplied,
             Err((position, why)) => Outcome::BatchRefused { position: position as u8, why },
@@ -38,7 +38,7 @@ impl Applying<'_> {
 
     /// Executes all steps, or none if one of them is refused. Readers see them at once, because they share a revision (C-19).
     fn run<'a>(&mut self, steps: impl Iterator<Item = Step<'a>> + Clone) -> Result<Vec<u8>, (u16, Refusal)> {
-        let results = self.rehearse(steps.clone());
+        let results = self.dry_run(steps.clone());
         let count =
             results.as_ref().map_or_else(|_refused| sabotage!(BatchHalfApplied, 0, _refused.0.into()), |_| usize::MAX);
         for (_position, step) in steps.take(count).enumerate() {
@@ -53,16 +53,18 @@ impl Applying<'_> {
         let found = self.list.found(condition.key);
         let (versioned, is) = (found.map(|found| found.versioned), condition.is);
         match condition.fact {
-            Fact::Revision(revision) => is.holds(&versioned.map_or(Index(0), |found| found.revision), &revision),
-            Fact::CreateRevision(revision) => {
+            CompareTarget::Revision(revision) => {
+                is.holds(&versioned.map_or(Index(0), |found| found.revision), &revision)
+            }
+            CompareTarget::CreateRevision(revision) => {
                 is.holds(&versioned.map_or(Index(0), |found| found.create_revision), &revision)
             }
-            Fact::Version(version) => is.holds(&versioned.map_or(0, |found| found.version), &version),
-            Fact::Owner(session) => {
+            CompareTarget::Version(version) => is.holds(&versioned.map_or(0, |found| found.version), &version),
+            CompareTarget::Owner(session) => {
                 let own = found.and_then(|found| owner(found.ends)).unwrap_or_default();
                 is.holds(&own, &session)
             }
-            Fact::Value(value) => match versioned {
+            CompareTarget::Value(value) => match versioned {
                 Some(found) => is.holds(found.value, value),
                 None => is == protocol::transaction::Comparison::Unequal,
             },
@@ -71,7 +73,7 @@ impl Applying<'_> {
     }
 
     /// What the steps will bring, each seeing those before it; or which of them is refused, so that nothing is done.
-    fn rehearse<'s, 'a: 's>(&'s self, steps: impl Iterator<Item = Step<'a>>) -> Result<Vec<u8>, (u16, Refusal)> {
+    fn dry_run<'s, 'a: 's>(&'s self, steps: impl Iterator<Item = Step<'a>>) -> Result<Vec<u8>, (u16, Refusal)> {
         let mut drafts: BTreeMap<&[u8], Option<Draft<'s>>> = BTreeMap::new();
         // By how many keys each session owns more than before.
         let mut owned: BTreeMap<SessionId, i64> = BTreeMap::new();
@@ -114,7 +116,7 @@ impl Applying<'_> {
             Action::Change(operation) => decide(&operation, step.lasts, self.log_time, found),
             Action::Keep { .. } => match &found {
                 Some(found) => {
-                    Ok((Outcome::Updated, Write::lasting(Written::Same, step.lasts, self.log_time, Some(found))))
+                    Ok((Outcome::Updated, Write::with_ttl(Written::Same, step.lasts, self.log_time, Some(found))))
                 }
                 None => Err(Refusal::NotFound),
             },
@@ -137,10 +139,10 @@ impl Applying<'_> {
             *owned.entry(before).or_default() -= 1;
         }
         let Some(after) = after else { return Ok(()) };
-        let so_far = self.endings.owned_by(after).ok_or(Refusal::OwnerEnded)?;
+        let so_far = self.expiries.owned_by(after).ok_or(Refusal::OwnerEnded)?;
         let more = owned.entry(after).or_default();
         *more += 1;
-        if so_far as i64 + *more > limits::KEYS_OWNED_MAX as i64 {
+        if so_far as i64 + *more > limits::KEYS_PER_LEASE_MAX as i64 {
             return Err(Refusal::OwnsTooMany);
         }
         Ok(())
@@ -151,10 +153,10 @@ impl Applying<'_> {
         match step.action {
             Action::Change(operation) => self.change(&operation, step.lasts),
             Action::Keep { key } => {
-                let (lasts, log_time): (Lasts, _) = (step.lasts, self.log_time);
+                let (lasts, log_time): (Ttl, _) = (step.lasts, self.log_time);
                 self.write(key, |found| {
                     let found = found.ok_or(Refusal::NotFound)?;
-                    Ok((Outcome::Updated, Write::lasting(Written::Same, lasts, log_time, Some(&found))))
+                    Ok((Outcome::Updated, Write::with_ttl(Written::Same, lasts, log_time, Some(&found))))
                 })
             }
             _ => Ok(Outcome::Updated),

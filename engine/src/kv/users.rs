@@ -116,7 +116,7 @@ impl Users {
 
     /// A client that has not logged in, and may do nothing until it has.
     #[inline]
-    pub fn is_stranger(&self, user: UserId) -> bool {
+    pub fn is_unauthenticated(&self, user: UserId) -> bool {
         user == UserId::ANONYMOUS && !self.may_somewhere(user, Rights::ALL)
     }
 

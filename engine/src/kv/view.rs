@@ -31,7 +31,7 @@ pub(super) enum Purpose {
     /// A snapshot; holds at most [`limits::SNAPSHOT_VIEW_BYTES_MAX`].
     Snapshot,
     /// A snapshot that must succeed: it is never abandoned, writes wait instead.
-    PatientSnapshot,
+    BlockingSnapshot,
 }
 
 /// Views, counted.
@@ -154,7 +154,7 @@ impl<H> Views<H> {
     ) -> Result<ViewId, ViewsFull> {
         let mut places = match purpose {
             Purpose::Client => 0..CLIENT_VIEWS,
-            Purpose::Snapshot | Purpose::PatientSnapshot => CLIENT_VIEWS..VIEWS,
+            Purpose::Snapshot | Purpose::BlockingSnapshot => CLIENT_VIEWS..VIEWS,
         };
         let place = places.find(|&place| self.places[place].is_none()).ok_or(ViewsFull)?;
         self.opened += 1;
@@ -208,7 +208,7 @@ impl<H> Views<H> {
         let (max, abandoned) = match view.purpose {
             Purpose::Client => (self.bytes_max, &mut self.abandoned),
             Purpose::Snapshot => (self.snapshot_bytes_max, &mut self.snapshots_abandoned),
-            Purpose::PatientSnapshot => return,
+            Purpose::BlockingSnapshot => return,
         };
         if view.bytes > max.min(self.restriction) && view.state == State::Open {
             let id = view.id;
@@ -217,7 +217,7 @@ impl<H> Views<H> {
                 Purpose::Client => {
                     crate::mark!("kv: view abandoned");
                 }
-                Purpose::Snapshot | Purpose::PatientSnapshot => {
+                Purpose::Snapshot | Purpose::BlockingSnapshot => {
                     crate::mark!("kv: view of a snapshot abandoned");
                 }
             }

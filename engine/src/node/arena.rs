@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use crate::limits::{ARENA_BLOCKS_MAX, ARENA_BYTES, COPIED_COMMAND_BYTES_MAX};
 
 /// The number of oldest blocks checked for reuse before a new one is allocated. The oldest blocks usually become free first.
-const LOOKS: usize = 4;
+const REUSE_CANDIDATES: usize = 4;
 
 /// A per-thread arena that stores bodies consecutively in blocks of [`ARENA_BYTES`]. A block is reused once all its contents have been
 /// dropped, on any thread.
@@ -62,7 +62,7 @@ impl Arena {
         if self.filled.len() > ARENA_BLOCKS_MAX {
             self.filled.pop_front();
         }
-        let free = self.filled.iter_mut().take(LOOKS).position(is_free);
+        let free = self.filled.iter_mut().take(REUSE_CANDIDATES).position(is_free);
         let block = free.and_then(|place| self.filled.remove(place));
         block.unwrap_or_else(|| BytesMut::with_capacity(ARENA_BYTES))
     }
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn small_bytes_lie_behind_each_other_and_large_ones_alone() {
+    fn small_bodies_share_a_block_and_large_ones_do_not() {
         let mut arena = Arena::default();
         let small: Vec<Bytes> = (0..20).map(|n| arena.keep(&[n; COPIED_COMMAND_BYTES_MAX])).collect();
         for (n, bytes) in (0..).zip(&small) {
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_held_for_long_keeps_no_others_back() {
+    fn a_pinned_block_does_not_prevent_reuse_of_others() {
         let mut arena = Arena::default();
         let held = fill(&mut arena);
         let places: Vec<_> = (0..100).map(|_| fill(&mut arena)[0].as_ptr()).collect();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_burst_took_is_given_back() {
+    fn blocks_are_released_after_a_burst() {
         let mut arena = Arena::default();
         let held: Vec<_> = (0..50).map(|_| fill(&mut arena)).collect();
         arena.settle();
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn it_knows_a_bounded_number_of_blocks() {
+    fn the_number_of_tracked_blocks_is_bounded() {
         let mut arena = Arena::default();
         let held: Vec<_> = (0..ARENA_BLOCKS_MAX + 10).map(|_| fill(&mut arena)).collect();
         assert_eq!(arena.filled.len(), ARENA_BLOCKS_MAX);

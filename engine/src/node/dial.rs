@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn where_one_address_leads_nowhere_another_is_tried() {
+    fn another_address_is_tried_after_a_failure() {
         let name = "node-1.example:7401";
         let mut dial = Dial::new(Time(0), name.to_owned(), false, 1);
         let attempt = |again| Attempt { address: name.to_owned(), again };

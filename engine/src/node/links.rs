@@ -10,7 +10,7 @@
 //! When two nodes are not connected, the one with the higher id dials at once. The other dials a second later, because the first may not
 //! know about it. If both attempts succeed at the same time, the connection dialled by the higher id wins.
 
-mod originals;
+mod copy_check;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +24,7 @@ use super::greeting::{check_answer, greet_node};
 use crate::limits;
 use crate::replica::{Input, Replica};
 use crate::time::{Span, Time};
-use originals::{Claim, Probed};
+use copy_check::{Claim, Probed};
 
 /// All of a node's peer connections, identified by keys of type `K`.
 #[derive(Debug)]
@@ -97,7 +97,7 @@ pub enum Stage {
     /// This node has dialled, and the TCP connection is not established yet.
     Connecting(Target),
     /// This node has sent HELLO and waits for the reply.
-    Asked(Target),
+    HelloSent(Target),
     /// An incoming connection has not sent its HELLO yet.
     Accepted,
     /// The peer has sent HELLO, and the reply waits for a probe of the peer's recorded address (C-77).
@@ -112,7 +112,7 @@ pub enum Stage {
 
 /// The action that the caller must take on a connection.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict<K> {
+pub enum LinkAction<K> {
     /// Keep the connection open and wait.
     Wait,
     /// Use the connection for Raft from now on, and close the connection that it replaces.
@@ -131,7 +131,7 @@ pub enum Verdict<K> {
 }
 
 /// An optional reply to send, and the action to take afterwards.
-pub type Answered<K> = (Option<HelloReply>, Verdict<K>);
+pub type Answered<K> = (Option<HelloReply>, LinkAction<K>);
 
 /// A connection to be opened.
 #[derive(Debug, PartialEq, Eq)]
@@ -156,7 +156,7 @@ impl<K: Copy + Ord> Links<K> {
     /// Replaces the member list, which may include this node.
     pub fn set_members(&mut self, now: Time, members: &[Member]) {
         self.members = members.iter().filter(|member| member.id != self.own).cloned().collect();
-        self.forget_strangers();
+        self.prune_routes();
         for member in self.members.clone() {
             // Also try the address in the settings: if all nodes move at once, the configuration has no working address.
             let configured = self.configured.iter().find(|configured| configured.id == member.id);
@@ -202,7 +202,7 @@ impl<K: Copy + Ord> Links<K> {
     pub fn connected(&mut self, key: K, replica: &Replica) -> Option<Hello> {
         let connection = self.connections.get_mut(&key)?;
         let Stage::Connecting(target) = connection.stage else { return None };
-        connection.stage = Stage::Asked(target);
+        connection.stage = Stage::HelloSent(target);
         Some(match target {
             Target::Node(node) => replica.hello_to(node),
             Target::Join(_) => replica.hello(),
@@ -242,7 +242,7 @@ impl<K: Copy + Ord> Links<K> {
     /// Answers a HELLO, or holds it once for a probe.
     fn greet(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> Answered<K> {
         let greeted = self.refuse_copy(&hello).and_then(|()| greet_node(&hello, replica));
-        let Some(connection) = self.connections.get_mut(&key) else { return (None, Verdict::Wait) };
+        let Some(connection) = self.connections.get_mut(&key) else { return (None, LinkAction::Wait) };
         let answer = match greeted {
             Ok(answer) => HelloReply::Accepted(answer),
             Err(refusal) => {
@@ -251,37 +251,37 @@ impl<K: Copy + Ord> Links<K> {
                 if hello.purpose == Purpose::Peer {
                     replica.step(now, Input::Refused { hello, text });
                 }
-                return (Some(HelloReply::Refused(refusal)), Verdict::Close);
+                return (Some(HelloReply::Refused(refusal)), LinkAction::Close);
             }
         };
         if hello.purpose == Purpose::Snapshot {
             self.connections.remove(&key);
-            return (Some(answer), Verdict::Snapshot(hello.node));
+            return (Some(answer), LinkAction::Snapshot(hello.node));
         }
         let unproven = self.is_unproven(now, &hello, false, replica);
         let connection = self.connections.get_mut(&key).expect("seen above");
         if unproven.is_some() && connection.stage == Stage::Accepted {
             (connection.stage, connection.hello) = (Stage::Held, Some(hello));
             connection.at = now + Span::millis(limits::PEER_HOLD_MS);
-            return (None, Verdict::Wait);
+            return (None, LinkAction::Wait);
         }
         if let Some(why) = unproven.or_else(|| self.is_surplus(now, key, &hello, replica)) {
             self.connections.get_mut(&key).expect("seen above").stage = Stage::Closing;
-            return (Some(HelloReply::Refused(Refusal::new(Reason::None, why))), Verdict::Close);
+            return (Some(HelloReply::Refused(Refusal::new(Reason::None, why))), LinkAction::Close);
         }
         if self.route(Target::Node(hello.node)).is_some_and(|route| route.is_doubted) {
             let connection = self.connections.get_mut(&key).expect("seen above");
             connection.stage = Stage::Doubted;
             connection.at = now + Span::millis(limits::PEER_DOUBT_MS);
             connection.hello = Some(hello);
-            return (Some(answer), Verdict::Wait);
+            return (Some(answer), LinkAction::Wait);
         }
         (Some(answer), self.up(now, key, hello, replica))
     }
 
     /// Handles the reply to this node's HELLO.
     pub fn answer(&mut self, now: Time, key: K, answer: HelloReply, replica: &mut Replica) -> Answered<K> {
-        let Some(Stage::Asked(asked)) = self.stage(key) else { return (None, Verdict::Wait) };
+        let Some(Stage::HelloSent(asked)) = self.stage(key) else { return (None, LinkAction::Wait) };
         match asked {
             Target::Check(node) => return (None, self.checked(now, node, &answer, replica)),
             Target::Original(node) => return (None, self.probed(now, key, node, &answer, replica)),
@@ -299,16 +299,16 @@ impl<K: Copy + Ord> Links<K> {
                 route.dial.refused(now);
             }
             replica.step(now, Input::Refused { hello, text: refusal.text.clone() });
-            return (Some(HelloReply::Refused(refusal)), Verdict::Close);
+            return (Some(HelloReply::Refused(refusal)), LinkAction::Close);
         }
         let is_recorded_address = self.route(asked).is_some_and(|route| route.dial.is_at_first_address());
         if let Some(why) =
             self.is_unproven(now, &hello, is_recorded_address && asked == Target::Node(hello.node), replica)
         {
-            return (None, Verdict::Drop(why));
+            return (None, LinkAction::Drop(why));
         }
         if self.is_surplus(now, key, &hello, replica).is_some() {
-            return (None, Verdict::Drop("another connection to this node is active"));
+            return (None, LinkAction::Drop("another connection to this node is active"));
         }
         if let Some(route) = self.route(asked) {
             route.dial.lost(now); // a `--join` address is dialled again when no peer is connected
@@ -317,7 +317,7 @@ impl<K: Copy + Ord> Links<K> {
     }
 
     /// Handles the reply to a probe of the new address that a connected node advertises.
-    fn checked(&mut self, now: Time, node: NodeId, answer: &HelloReply, replica: &mut Replica) -> Verdict<K> {
+    fn checked(&mut self, now: Time, node: NodeId, answer: &HelloReply, replica: &mut Replica) -> LinkAction<K> {
         let known = self.of(node).and_then(|key| self.connections.get(&key)).and_then(|up| up.hello.clone());
         let is_it = |known: &Hello| match answer {
             HelloReply::Accepted(hello) => (hello.node, hello.incarnation) == (known.node, known.incarnation),
@@ -334,13 +334,13 @@ impl<K: Copy + Ord> Links<K> {
                 }
             }
         }
-        Verdict::Drop("the probe is complete")
+        LinkAction::Drop("the probe is complete")
     }
 
     /// Admits a connection in [`Stage::Doubted`], because its next frame is not a refusal or has not arrived in time.
-    pub fn trusted(&mut self, now: Time, key: K, replica: &mut Replica) -> Verdict<K> {
+    pub fn trusted(&mut self, now: Time, key: K, replica: &mut Replica) -> LinkAction<K> {
         let hello = self.connections.get_mut(&key).and_then(|connection| connection.hello.take());
-        hello.map_or(Verdict::Wait, |hello| self.up(now, key, hello, replica))
+        hello.map_or(LinkAction::Wait, |hello| self.up(now, key, hello, replica))
     }
 
     /// Handles the timeout of a connection that [`Links::late`] has returned.
@@ -353,22 +353,22 @@ impl<K: Copy + Ord> Links<K> {
                 *at = now + Span::millis(limits::PEER_GREETING_MS);
                 self.greet(now, key, hello, replica)
             }
-            _ => (None, Verdict::Drop("no answer in time")),
+            _ => (None, LinkAction::Drop("no answer in time")),
         }
     }
 
     /// Handles the peer's refusal of this node's HELLO, or of this node's reply.
-    pub fn turned_away(&mut self, now: Time, key: K, refusal: &Refusal, replica: &mut Replica) -> Verdict<K> {
-        let Some(connection) = self.connections.get_mut(&key) else { return Verdict::Wait };
+    pub fn turned_away(&mut self, now: Time, key: K, refusal: &Refusal, replica: &mut Replica) -> LinkAction<K> {
+        let Some(connection) = self.connections.get_mut(&key) else { return LinkAction::Wait };
         let by = match (connection.stage, &connection.hello) {
-            (Stage::Asked(target), _) => target,
+            (Stage::HelloSent(target), _) => target,
             (Stage::Up(node), _) => Target::Node(node),
             (_, Some(hello)) => Target::Node(hello.node),
-            (_, None) => return Verdict::Drop("refused by an unknown node"),
+            (_, None) => return LinkAction::Drop("refused by an unknown node"),
         };
         self.closed(now, key, replica);
         if matches!(by, Target::Node(node) if self.of(node).is_some()) {
-            return Verdict::Drop("another connection to this node is active");
+            return LinkAction::Drop("another connection to this node is active");
         }
         if let Some(route) = self.route(by) {
             route.is_doubted = true;
@@ -381,7 +381,7 @@ impl<K: Copy + Ord> Links<K> {
             _ => (None, format!("a member of the cluster refuses this node: {why}")),
         };
         replica.step(now, Input::TurnedAway { by, reason: refusal.reason, text });
-        Verdict::Drop("it refuses this node")
+        LinkAction::Drop("it refuses this node")
     }
 
     /// Removes a connection that has closed or is about to close. Returns its last stage.
@@ -392,11 +392,11 @@ impl<K: Copy + Ord> Links<K> {
                 if let Some(route) = self.route(Target::Node(node)).filter(|route| route.connection == Some(key)) {
                     route.connection = None;
                     route.dial.lost(now);
-                    self.forget_strangers();
+                    self.prune_routes();
                     replica.step(now, Input::Disconnected(node));
                 }
             }
-            Stage::Connecting(target) | Stage::Asked(target) => self.dial_failed(now, target),
+            Stage::Connecting(target) | Stage::HelloSent(target) => self.dial_failed(now, target),
             Stage::Accepted | Stage::Held | Stage::Doubted | Stage::Closing => {}
         }
         Some(stage)
@@ -414,12 +414,12 @@ impl<K: Copy + Ord> Links<K> {
     }
 
     /// The oldest incoming connection that has no reply yet, if their number has reached the limit (C-26).
-    pub fn surplus_stranger(&self) -> Option<K> {
-        let strangers = || {
+    pub fn handshake_to_evict(&self) -> Option<K> {
+        let handshakes = || {
             self.connections.iter().filter(|(_, connection)| matches!(connection.stage, Stage::Accepted | Stage::Held))
         };
-        let is_full = strangers().count() >= limits::PEER_STRANGERS_MAX;
-        strangers().min_by_key(|(_, connection)| connection.at).map(|(key, _)| *key).filter(|_| is_full)
+        let is_full = handshakes().count() >= limits::PEER_UNAUTHENTICATED_MAX;
+        handshakes().min_by_key(|(_, connection)| connection.at).map(|(key, _)| *key).filter(|_| is_full)
     }
 
     /// The next time at which [`Links::call`] or [`Links::late`] returns something.
@@ -433,9 +433,9 @@ impl<K: Copy + Ord> Links<K> {
     }
 
     /// Makes an admitted connection the peer's active connection for Raft.
-    fn up(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> Verdict<K> {
-        if sabotage!(VoteReachesOtherDisk, replica.owes_other_disk(&hello), false) {
-            return Verdict::Drop("a vote reply to another data directory of this node is still pending");
+    fn up(&mut self, now: Time, key: K, hello: Hello, replica: &mut Replica) -> LinkAction<K> {
+        if sabotage!(VoteReachesOtherDisk, replica.has_vote_for_other_disk(&hello), false) {
+            return LinkAction::Drop("a vote reply to another data directory of this node is still pending");
         }
         let (node, target) = (hello.node, Target::Node(hello.node));
         if self.route(target).is_none() {
@@ -458,7 +458,7 @@ impl<K: Copy + Ord> Links<K> {
         });
         self.check_address(now, &hello);
         replica.step(now, Input::Connected(hello));
-        Verdict::Up { node, instead_of }
+        LinkAction::Up { node, instead_of }
     }
 
     /// Schedules a probe of the peer's advertised address if its addresses differ from those in the configuration.
@@ -481,7 +481,8 @@ impl<K: Copy + Ord> Links<K> {
             // A stray disk does not take the place of a member's (C-31).
             let is_member = |hello: &Hello| replica.is_member(hello.node, hello.incarnation);
             let is_stray = is_member(known) && !is_member(hello);
-            return sabotage!(StrayTakesPlace, is_stray, false).then_some("this node is already connected with another data directory");
+            return sabotage!(StrayTakesPlace, is_stray, false)
+                .then_some("this node is already connected with another data directory");
         }
         let of_higher = |connection: &Connection| connection.is_dialled == (self.own > hello.node);
         let have_crossed = now.since(old.at) < Span::millis(limits::PEER_CROSSING_MS);
@@ -509,7 +510,7 @@ impl<K: Copy + Ord> Links<K> {
     }
 
     /// Removes the routes to nodes that are neither members nor connected, and the probes that are no longer needed.
-    fn forget_strangers(&mut self) {
+    fn prune_routes(&mut self) {
         let Self { routes, members, .. } = self;
         let is_connected = |node| {
             let is_its = |route: &&Route<K>| route.target == Target::Node(node);

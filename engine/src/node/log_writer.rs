@@ -28,8 +28,8 @@ impl LogWriter {
 
     /// Adds an append to the group without writing it. An error means that an invariant of the log was violated.
     pub fn join(&mut self, append: &Append) -> Result<(), WalError> {
-        let Append { hard_state, format, base, entries, compact, .. } = append;
-        self.wal.push(*hard_state, format.as_ref(), &[])?;
+        let Append { hard_state, identity, base, entries, compact, .. } = append;
+        self.wal.push(*hard_state, identity.as_ref(), &[])?;
         if let Some(base) = base {
             self.wal.push_base(*base)?;
         }
@@ -65,7 +65,7 @@ impl LogWriter {
     }
 
     /// When [`LogWriter::confirm`] is due, if nothing is committed meanwhile.
-    pub fn quiet_end(&self, last_commit: Time) -> Option<Time> {
+    pub fn confirm_due(&self, last_commit: Time) -> Option<Time> {
         self.wal.wants_idle().then(|| last_commit + Span::millis(limits::WAL_QUIET_MS))
     }
 

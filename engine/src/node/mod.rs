@@ -3,18 +3,18 @@
 #![forbid(unsafe_code)]
 
 pub mod arena;
-mod backups;
+mod backup_files;
 pub mod dial;
-pub mod fetch;
+pub mod disk_demand;
 pub mod greeting;
 pub mod links;
+pub mod log_reads;
 pub mod log_writer;
-pub mod old_entries;
-mod rate;
+mod rate_limit;
 pub mod receipt;
-pub mod room;
-pub mod serve;
-pub mod snapshots;
-pub mod start;
-pub mod starts;
-pub mod take;
+pub mod snapshot_fetcher;
+pub mod snapshot_server;
+pub mod snapshot_worker;
+pub mod snapshot_writer;
+pub mod start_history;
+pub mod startup;

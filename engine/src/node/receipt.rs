@@ -47,11 +47,11 @@ pub struct OpenReceipt {
 #[derive(Debug)]
 pub struct Trace {
     own: NodeId,
-    followed: Option<Followed>,
+    traced: Option<TracedRequest>,
 }
 
 #[derive(Debug)]
-struct Followed {
+struct TracedRequest {
     explained: Explained,
     taken: Time,
     /// The log entry, if the request is a write.
@@ -83,74 +83,74 @@ struct Answered {
 impl Trace {
     /// Creates the state with no traced request.
     pub fn new(own: NodeId) -> Trace {
-        Trace { own, followed: None }
+        Trace { own, traced: None }
     }
 
     /// Starts tracing a request. Returns false if another request is being traced, in which case this one gets no receipt.
     pub fn begin(&mut self, explained: Explained, taken: Time) -> bool {
         let longest = Span::millis(limits::REQUEST_DEADLINE_MS_MAX);
-        let is_lost = |other: &Followed| other.answered.is_none() && taken.since(other.taken) > longest;
-        let is_free = self.followed.as_ref().is_none_or(is_lost);
+        let is_lost = |other: &TracedRequest| other.answered.is_none() && taken.since(other.taken) > longest;
+        let is_free = self.traced.as_ref().is_none_or(is_lost);
         if is_free {
             let (acks, answered) = (Vec::new(), None);
-            self.followed = Some(Followed { explained, taken, entry: None, handed: None, acks, answered });
+            self.traced = Some(TracedRequest { explained, taken, entry: None, handed: None, acks, answered });
         }
         is_free
     }
 
     /// Whether a request is being traced. Its receipt needs a separate timestamp for each event.
     pub fn is_following(&self) -> bool {
-        self.followed.is_some()
+        self.traced.is_some()
     }
 
     /// Records the log entry of the traced write. `None` means that the write was not appended, and stops the trace.
     pub fn proposed(&mut self, entry: Option<EntryId>) {
-        match (&mut self.followed, entry) {
-            (Some(followed), Some(_)) => followed.entry = entry,
-            _ => self.followed = None,
+        match (&mut self.traced, entry) {
+            (Some(traced), Some(_)) => traced.entry = entry,
+            _ => self.traced = None,
         }
     }
 
     /// Records that an append was passed to the log.
     pub fn handed(&mut self, append: &Append, now: impl Fn() -> Time) {
-        let Some(followed) = &mut self.followed else { return };
+        let Some(traced) = &mut self.traced else { return };
         let holds = |id: EntryId| append.entries.iter().any(|entry| entry.header.id == id);
-        if followed.handed.is_none() && followed.entry.is_some_and(holds) {
-            followed.handed = Some((append.sequence, now()));
+        if traced.handed.is_none() && traced.entry.is_some_and(holds) {
+            traced.handed = Some((append.sequence, now()));
         }
     }
 
     /// Records that an append of this node is durable.
     pub fn persisted(&mut self, sequence: AppendSequence, queue_us: u32, sync_us: u32, now: impl Fn() -> Time) {
         let own = self.own;
-        let Some(followed) = &mut self.followed else { return };
-        if followed.handed.is_some_and(|(handed, _)| handed == sequence) {
-            followed.note(Ack { node: own, at: now(), queue_us, sync_us });
+        let Some(traced) = &mut self.traced else { return };
+        if traced.handed.is_some_and(|(handed, _)| handed == sequence) {
+            traced.note(Ack { node: own, at: now(), queue_us, sync_us });
         }
     }
 
     /// Records a peer's message if it acknowledges the traced entry.
     pub fn received(&mut self, envelope: &Envelope, now: impl Fn() -> Time) {
-        let Some(followed) = &mut self.followed else { return };
-        let (Message::AppendReply(reply), Some(entry)) = (&envelope.message, followed.entry) else { return };
+        let Some(traced) = &mut self.traced else { return };
+        let (Message::AppendReply(reply), Some(entry)) = (&envelope.message, traced.entry) else { return };
         if envelope.term == entry.term && reply.matched >= entry.index {
             let (queue_us, sync_us) = (reply.queue_us, reply.sync_us);
-            followed.note(Ack { node: envelope.from, at: now(), queue_us, sync_us });
+            traced.note(Ack { node: envelope.from, at: now(), queue_us, sync_us });
         }
     }
 
     /// Keeps `completion` if it answers the traced request, until [`Trace::release`] returns it. Returns whether it was kept.
     pub fn keep(&mut self, io_loop: u16, completion: &Completion, derives: Time, now: impl Fn() -> Time) -> bool {
-        let Some(followed) = &mut self.followed else { return false };
-        let Explained { reply_to, what, .. } = followed.explained;
+        let Some(traced) = &mut self.traced else { return false };
+        let Explained { reply_to, what, .. } = traced.explained;
         // A client may give several requests the same id. Only the first reply is kept, because replacing it would lose its
         // credit (C-26).
-        let is_its = followed.answered.is_none()
+        let is_its = traced.answered.is_none()
             && match completion {
                 Completion::Write { reply_to: answered, .. } => what == What::Write && *answered == reply_to,
                 Completion::Read { token, .. } => what == What::Read(*token) && io_loop == reply_to.io_loop,
                 // Transactions and watch events get no receipt.
-                Completion::Decided { .. } | Completion::Changes(_) | Completion::History(_) => false,
+                Completion::TransactionResult { .. } | Completion::Changes(_) | Completion::History(_) => false,
                 Completion::Relayed { .. }
                 | Completion::Credit(_)
                 | Completion::View { .. }
@@ -160,14 +160,14 @@ impl Trace {
                 | Completion::Led { .. } => false,
             };
         if is_its {
-            followed.answered = Some(Answered { completion: completion.clone(), derives, at: now() });
+            traced.answered = Some(Answered { completion: completion.clone(), derives, at: now() });
         }
         is_its
     }
 
     /// The latest time at which [`Trace::release`] returns the kept reply.
     pub fn next_deadline(&self) -> Time {
-        let answered = self.followed.as_ref().and_then(|followed| followed.answered.as_ref());
+        let answered = self.traced.as_ref().and_then(|traced| traced.answered.as_ref());
         answered.map_or(Time::NEVER, |answered| answered.at + Span::millis(limits::RECEIPT_HELD_MS))
     }
 
@@ -178,21 +178,21 @@ impl Trace {
         now: Time,
         others: impl Iterator<Item = (NodeId, bool)> + Clone,
     ) -> Option<(ReplyTo, Completion, Option<OpenReceipt>)> {
-        let followed = self.followed.as_ref()?;
-        followed.answered.as_ref()?;
+        let traced = self.traced.as_ref()?;
+        traced.answered.as_ref()?;
         let connected = 1 + others.clone().filter(|(_, is_connected)| *is_connected).count();
-        let waits = followed.handed.is_some() && followed.acks.len() < connected;
+        let waits = traced.handed.is_some() && traced.acks.len() < connected;
         if waits && now < self.next_deadline() {
             return None;
         }
-        let followed = self.followed.take().expect("looked at above");
-        let completion = followed.answered.as_ref().expect("looked at above").completion.clone();
+        let traced = self.traced.take().expect("looked at above");
+        let completion = traced.answered.as_ref().expect("looked at above").completion.clone();
         let members = others.map(|(node, _)| node).chain([self.own]).collect();
-        Some((followed.explained.reply_to, completion, followed.open_receipt(self.own, members, now)))
+        Some((traced.explained.reply_to, completion, traced.open_receipt(self.own, members, now)))
     }
 }
 
-impl Followed {
+impl TracedRequest {
     fn note(&mut self, ack: Ack) {
         if self.acks.iter().all(|other| other.node != ack.node) {
             self.acks.push(ack);
@@ -229,13 +229,13 @@ impl Followed {
         members.retain(|node| self.acks.iter().all(|ack| ack.node != *node));
         members.sort();
         let silent = members.into_iter().map(|node| MemberTimes { node, ..MemberTimes::default() });
-        let told = self.acks.iter().map(|ack| MemberTimes {
+        let acknowledged = self.acks.iter().map(|ack| MemberTimes {
             node: ack.node,
             durable_us: Some(between(handed, ack.at)),
             queue_us: ack.queue_us,
             sync_us: ack.sync_us,
         });
-        told.chain(silent).collect()
+        acknowledged.chain(silent).collect()
     }
 }
 
@@ -289,7 +289,7 @@ mod tests {
         Append { entries: vec![entry], ..Append::empty(AppendSequence(9)) }
     }
 
-    fn word_of(node: u32, term: u64, matched: u64) -> Envelope {
+    fn ack_from(node: u32, term: u64, matched: u64) -> Envelope {
         let reply =
             AppendReply { matched: Index(matched), queue_us: 10 + node, sync_us: 100 + node, ..AppendReply::default() };
         Envelope {
@@ -325,18 +325,18 @@ mod tests {
     }
 
     #[test]
-    fn the_second_word_of_three_closes_the_quorum_and_the_third_is_waited_for() {
+    fn the_second_ack_of_three_closes_the_quorum_and_the_third_is_awaited() {
         let (mut trace, explained) = proposed();
-        trace.received(&word_of(2, 3, 6), now);
-        trace.received(&word_of(2, 2, 7), now);
-        trace.received(&word_of(2, 3, 8), now);
-        trace.received(&word_of(2, 3, 9), now);
+        trace.received(&ack_from(2, 3, 6), now);
+        trace.received(&ack_from(2, 2, 7), now);
+        trace.received(&ack_from(2, 3, 8), now);
+        trace.received(&ack_from(2, 3, 9), now);
         trace.persisted(AppendSequence(8), 1, 1, now);
         trace.persisted(AppendSequence(9), 4, 40, now);
         assert!(trace.release(now(), others()).is_none(), "it is not answered");
         assert!(trace.keep(0, &done(&explained), now(), now));
         assert!(trace.release(now(), others()).is_none(), "node 1 has not acknowledged it");
-        trace.received(&word_of(1, 3, 7), now);
+        trace.received(&ack_from(1, 3, 7), now);
         let (reply_to, completion, open) = trace.release(now(), others()).expect("all have acknowledged it");
         assert_eq!((reply_to, completion), (explained.reply_to, done(&explained)));
         let receipt = receipt(open);
@@ -352,10 +352,10 @@ mod tests {
     }
 
     #[test]
-    fn a_member_without_a_word_is_named_after_a_while() {
+    fn a_silent_member_is_listed_after_the_timeout() {
         let (mut trace, explained) = proposed();
         trace.persisted(AppendSequence(9), 4, 40, now);
-        trace.received(&word_of(1, 3, 7), now);
+        trace.received(&ack_from(1, 3, 7), now);
         trace.keep(0, &done(&explained), now(), now);
         assert!(!trace.begin(explained, now()), "one at a time");
         let receipt = receipt(trace.release(trace.next_deadline(), others()).expect("time is up").2);
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_reach_the_log_has_no_receipt_and_is_not_kept() {
+    fn a_write_that_misses_the_log_has_no_receipt_and_is_not_held() {
         let (mut trace, explained) = (Trace::new(NodeId(0)), explained(What::Write));
         assert!(!trace.keep(0, &done(&explained), now(), now), "nothing is followed");
         trace.begin(explained, now());
@@ -380,7 +380,7 @@ mod tests {
 
     /// A client may give many requests the same number; each has its own answer and its own credit.
     #[test]
-    fn one_answer_is_kept_and_others_of_the_same_number_go_on() {
+    fn only_the_first_reply_with_the_traced_id_is_held() {
         let (mut trace, explained) = proposed();
         assert!(trace.keep(0, &done(&explained), now(), now));
         let result = WriteResult::NotExecuted { reason: Reason::Overload, leader: None };
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_tells_of_its_permission() {
+    fn a_read_receipt_has_a_permit_stage() {
         let (mut trace, explained) = (Trace::new(NodeId(0)), explained(What::Read(3)));
         trace.begin(explained, now());
         let permission = |token| Completion::Read { token, result: Ok(Index(7)) };

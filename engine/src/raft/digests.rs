@@ -19,12 +19,12 @@ use super::{quorum, Raft, Role, Stop};
 use crate::limits;
 use crate::time::{Span, Time};
 
-/// The version of the digest definition (docs/protocol.md, section 7.3), stored in the upper bits of a digest field.
+/// The version of the digest definition (docs/internals/peer-protocol.md), stored in the upper bits of a digest field.
 const DEFINITION: u64 = 1 << DIGEST_BITS;
 /// The width of a digest. The value 0 is a request for a digest.
 const DIGEST_BITS: u32 = 48;
 /// How long the leader waits for a majority to agree before it may start the next comparison.
-const PATIENCE: Span = Span::secs(10);
+const TIMEOUT: Span = Span::secs(10);
 
 /// The digest of a state machine, as nodes compare it; never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(super) struct Digests {
     /// This node's digests at the most recent digest indexes, oldest first. All nodes compute digests at the same indexes.
     own: VecDeque<(Index, Digest)>,
     /// The majority's digest, at an index that this node may not have applied yet.
-    verdict: Option<(Index, Digest)>,
+    agreed: Option<(Index, Digest)>,
     /// The last index at which this node's state is known to equal the majority's.
     equal: Index,
     /// The index at which this node's state was found to differ from the majority's.
@@ -51,9 +51,9 @@ pub(super) struct Digests {
 pub(super) struct Comparison {
     index: Index,
     answers: Vec<(NodeId, Digest)>,
-    verdict: Option<Digest>,
+    agreed: Option<Digest>,
     /// The earliest time at which the next comparison may start.
-    ends: Time,
+    deadline: Time,
 }
 
 impl Digest {
@@ -112,7 +112,7 @@ impl Raft {
             own.pop_front();
         }
         own.push_back((index, digest));
-        self.compare_with_verdict();
+        self.compare_with_majority();
     }
 
     /// Discards this node's digests, because a snapshot has replaced the state.
@@ -150,13 +150,13 @@ impl Raft {
             return;
         }
         let last = leader.comparison.as_ref();
-        if last.is_some_and(|last| index <= last.index || now < last.ends) {
+        if last.is_some_and(|last| index <= last.index || now < last.deadline) {
             return;
         }
-        let next = Comparison { index, answers: vec![(self.settings.id, own)], verdict: None, ends: now + PATIENCE };
+        let next = Comparison { index, answers: vec![(self.settings.id, own)], agreed: None, deadline: now + TIMEOUT };
         if let Some(last) = leader.comparison.replace(next) {
             // Not all voters answered, so `digest_answered` has not warned about this comparison.
-            let is_open = last.verdict.is_none() && last.answers.len() < voters;
+            let is_open = last.agreed.is_none() && last.answers.len() < voters;
             if is_open && last.differs() {
                 self.warn_undecided(&last);
             }
@@ -168,7 +168,7 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return (Index(0), 0) };
         let votes = self.configuration().is_voter(peer);
         match &leader.comparison {
-            Some(Comparison { index, verdict: Some(verdict), .. }) => (*index, verdict.field()),
+            Some(Comparison { index, agreed: Some(agreed), .. }) => (*index, agreed.field()),
             Some(comparison) if votes && !comparison.has_answered(peer) => (comparison.index, DEFINITION),
             _ => (Index(0), 0),
         }
@@ -187,49 +187,49 @@ impl Raft {
         };
         let Some(digest) = Digest::of_field(reply.digest).filter(|_| !comparison.has_answered(from)) else { return };
         comparison.answers.push((from, digest));
-        if let (None, Some(verdict)) = (comparison.verdict, comparison.majority(voters)) {
-            comparison.verdict = Some(verdict);
+        if let (None, Some(agreed)) = (comparison.agreed, comparison.majority(voters)) {
+            comparison.agreed = Some(agreed);
             // Two heartbeats are enough to deliver the result to every connected peer.
-            comparison.ends = now + heartbeat.times(2);
-            self.digests.verdict = Some((reply.digest_index, verdict));
-            self.compare_with_verdict();
-        } else if comparison.verdict.is_none() && comparison.answers.len() == voters {
+            comparison.deadline = now + heartbeat.times(2);
+            self.digests.agreed = Some((reply.digest_index, agreed));
+            self.compare_with_majority();
+        } else if comparison.agreed.is_none() && comparison.answers.len() == voters {
             let undecided = comparison.clone();
             self.warn_undecided(&undecided);
         }
     }
 
     /// Follower: handles the digest fields of an AppendEntries, which hold a request or the majority's digest.
-    pub(super) fn hear_digest(&mut self, append: &AppendEntries) {
+    pub(super) fn receive_digest(&mut self, append: &AppendEntries) {
         let Role::Follower(follower) = &mut self.role else { return };
-        let (index, verdict) = (append.digest_index, Digest::of_field(append.digest));
+        let (index, agreed) = (append.digest_index, Digest::of_field(append.digest));
         follower.asked = if append.digest == DEFINITION { index } else { Index(0) };
         // Keep a pending result until this node reaches its index. If newer results replaced it, a lagging node would never compare.
-        if let (Some(verdict), None) = (verdict, self.digests.verdict) {
+        if let (Some(agreed), None) = (agreed, self.digests.agreed) {
             if index > self.digests.equal {
-                self.digests.verdict = Some((index, verdict));
-                self.compare_with_verdict();
+                self.digests.agreed = Some((index, agreed));
+                self.compare_with_majority();
             }
         }
     }
 
     /// Follower: the requested digest, if this node has it and the previous reply carried no digest.
-    pub(super) fn digest_to_tell(&mut self) -> Option<(Index, u64)> {
+    pub(super) fn digest_to_report(&mut self) -> Option<(Index, u64)> {
         let Role::Follower(follower) = &mut self.role else { return None };
-        let own = self.digests.own_at(follower.asked).filter(|_| !follower.told_digest);
-        follower.told_digest = own.is_some();
+        let own = self.digests.own_at(follower.asked).filter(|_| !follower.reported_digest);
+        follower.reported_digest = own.is_some();
         own.map(|own| (follower.asked, own.field()))
     }
 
     /// Stops this node if its digest differs from the majority's. A minority cannot stop a node, so a healthy cluster keeps running.
-    fn compare_with_verdict(&mut self) {
-        let Some((index, verdict)) = self.digests.verdict else { return };
+    fn compare_with_majority(&mut self) {
+        let Some((index, agreed)) = self.digests.agreed else { return };
         let newest = self.digests.own.back().map_or(Index(0), |(newest, _)| *newest);
         match self.digests.own_at(index) {
             None if newest <= index => return,
             // The state was restored from a snapshot after that index.
             None => {}
-            Some(own) if own == verdict => self.digests.equal = self.digests.equal.max(index),
+            Some(own) if own == agreed => self.digests.equal = self.digests.equal.max(index),
             Some(own) => {
                 self.digests.diverged = Some(index);
                 let equal = match self.digests.equal {
@@ -239,12 +239,12 @@ impl Raft {
                 let text = format!(
                     "the state of this node differs from that of the majority at index {index} ({:012x}, not {:012x}; {equal}): \
                      it has applied a write incorrectly, or its memory or disk is damaged. The other nodes continue without it",
-                    own.0, verdict.0
+                    own.0, agreed.0
                 );
                 self.stop.get_or_insert(Stop(text));
             }
         }
-        self.digests.verdict = None;
+        self.digests.agreed = None;
     }
 
     /// Warns about a comparison without a majority. The correct state is unknown, so no node is stopped.

@@ -1,7 +1,7 @@
 //! Elections: PreVote, votes, timers, and the early election after a lost connection to the leader (C-15). Paper section 5.2, thesis 9.6.
 
 use protocol::format::HardState;
-use protocol::message::{Message, Room};
+use protocol::message::{Capacity, Message};
 use protocol::{EntryId, Index, NodeId, Round, Term};
 
 use super::progress::Progress;
@@ -50,7 +50,7 @@ impl Raft {
     pub(super) fn election_deadline(&self) -> Time {
         match &self.role {
             Role::Candidate(campaign) => self.timers.next().min(campaign.ask_again),
-            Role::Follower(follower) if follower.is_told_to_lead => Time(0),
+            Role::Follower(follower) if follower.has_timeout_now => Time(0),
             _ => self.timers.next(),
         }
     }
@@ -58,13 +58,13 @@ impl Raft {
     pub(super) fn draw_election_timeout(&mut self, now: Time) {
         let min = self.settings.tuning.election_timeout_min;
         // A node that is short of capacity lets the others campaign first.
-        let behind = if self.rooms.own == Room::Enough { Span::ZERO } else { min };
-        self.timers.election = now + behind + self.random.span(min, min.times(2));
+        let delay = if self.capacities.own == Capacity::Enough { Span::ZERO } else { min };
+        self.timers.election = now + delay + self.random.span(min, min.times(2));
     }
 
     /// Draws the timeout for the leader's next message. The range is narrower than the one after a lost campaign. Its lower bound ensures that
     /// leader stickiness has expired when the first node campaigns, and its width makes a simultaneous campaign unlikely.
-    fn draw_patience(&mut self, now: Time) {
+    fn draw_leader_timeout(&mut self, now: Time) {
         let min = self.settings.tuning.election_timeout_min;
         self.timers.election = now + self.random.span(min, min.times(3).half());
     }
@@ -76,7 +76,7 @@ impl Raft {
             _ if self.has_promised(now) => true,
             Role::Leader(_) => true,
             Role::Follower(follower) => {
-                follower.leader.is_some() && now.since(follower.heard) < self.settings.tuning.election_timeout_min
+                follower.leader.is_some() && now.since(follower.contacted) < self.settings.tuning.election_timeout_min
             }
             Role::PreCandidate(_) | Role::Candidate(_) => false,
         }
@@ -84,7 +84,7 @@ impl Raft {
 
     /// Runs the timers of a node that is not the leader.
     pub(super) fn tick_election(&mut self, now: Time) {
-        self.campaign_if_told(now);
+        self.campaign_after_timeout_now(now);
         self.ask_again(now);
         if now < self.timers.next() {
             return;
@@ -280,19 +280,19 @@ impl Raft {
         let _was = std::mem::replace(&mut self.role, Role::Follower(Follower::of(leader, now)));
         sabotage!(MatchedSurvivesTerm: { self.keep_matched(&_was) });
         if leader.is_some() {
-            self.hear_leader(now);
+            self.reset_leader_timers(now);
         } else if led || now >= self.timers.election {
             self.draw_election_timeout(now);
         }
     }
 
     /// Resets the election timers after a message from the current leader.
-    pub(super) fn hear_leader(&mut self, now: Time) {
+    pub(super) fn reset_leader_timers(&mut self, now: Time) {
         let Role::Follower(follower) = &mut self.role else { return };
-        follower.heard = now;
+        follower.contacted = now;
         self.timers.early = None;
         self.timers.booting = false;
-        self.draw_patience(now);
+        self.draw_leader_timeout(now);
     }
 
     pub(super) fn connected(&mut self, now: Time, peer: NodeId) {
@@ -324,7 +324,7 @@ impl Raft {
             Role::Follower(follower) if follower.leader == Some(peer) => {
                 follower.leader = None;
                 // The last reply may have been lost with the connection, so send it again when a leader is known.
-                (follower.told_round, follower.told_matched) = (Round(0), Index(0));
+                (follower.reported_round, follower.reported_matched) = (Round(0), Index(0));
                 for token in follower.forwarded.give_up() {
                     self.refuse_read(token);
                 }
@@ -353,14 +353,14 @@ impl Raft {
     /// Leader: runs its timers. Steps down if it has lost its quorum (CheckQuorum), its disk hangs (C-13), or a majority has more capacity.
     pub(super) fn tick_leader(&mut self, now: Time) {
         self.expire_transfer(now);
-        self.look_at_learners(now);
-        let patience = self.settings.tuning.election_timeout_min;
+        self.check_learners(now);
+        let timeout = self.settings.tuning.election_timeout_min;
         let hangs = sabotage!(HungDiskLeads, self.disk_hangs(now), false);
         let Role::Leader(leader) = &self.role else { return };
-        let heard = leader.voters().filter(|peer| now.since(peer.heard) < patience).count() + 1;
-        let heard = sabotage!(NoStepDown, heard, self.majority());
+        let contacted = leader.voters().filter(|peer| now.since(peer.contacted) < timeout).count() + 1;
+        let contacted = sabotage!(NoStepDown, contacted, self.majority());
         let yields = self.should_yield(now);
-        if hangs || yields || heard < self.majority() {
+        if hangs || yields || contacted < self.majority() {
             if hangs {
                 crate::mark!("raft: stepped down because the disk hangs");
             }
@@ -380,16 +380,16 @@ impl Raft {
     /// When [`Raft::tick_leader`] is next due.
     pub(super) fn leader_deadline(&self) -> Time {
         let Role::Leader(leader) = &self.role else { return Time::NEVER };
-        let patience = self.settings.tuning.election_timeout_min;
+        let timeout = self.settings.tuning.election_timeout_min;
         // The quorum is lost an election timeout after the last time by which a majority had replied.
-        let heard = leader.voters().map(|peer| peer.heard);
-        let quorum_lost = quorum::committed_with(Time::NEVER, heard) + patience;
+        let contacted = leader.voters().map(|peer| peer.contacted);
+        let quorum_lost = quorum::committed_with(Time::NEVER, contacted) + timeout;
         let quorum_lost = sabotage!(NoStepDown, quorum_lost, Time::NEVER);
-        let hangs = self.log.waiting_since().map_or(Time::NEVER, |since| since + patience);
+        let hangs = self.log.waiting_since().map_or(Time::NEVER, |since| since + timeout);
         let hangs = sabotage!(HungDiskLeads, hangs, Time::NEVER);
         let notice = leader.peers.iter().map(|peer| peer.commit_notice_at).min().unwrap_or(Time::NEVER);
         let transfer = leader.transfer.map_or(Time::NEVER, |transfer| transfer.until);
-        leader.heartbeat_at.min(notice).min(quorum_lost).min(hangs).min(transfer).min(leader.lease.look_at)
+        leader.heartbeat_at.min(notice).min(quorum_lost).min(hangs).min(transfer).min(leader.read_lease.next_check)
     }
 
     /// Whether this leader has committed an entry of its term. Reads and membership changes wait for that (C-18, C-29).
@@ -400,6 +400,6 @@ impl Raft {
 
 impl Follower {
     pub(super) fn of(leader: Option<NodeId>, now: Time) -> Self {
-        Self { leader, heard: now, matched: Index(0), ..Self::default() }
+        Self { leader, contacted: now, matched: Index(0), ..Self::default() }
     }
 }

@@ -153,7 +153,7 @@ impl Log {
     }
 
     /// Removes all entries after `end`. Appends in flight no longer count as making those entries durable (C-10).
-    pub(super) fn truncate_behind(&mut self, end: Position) {
+    pub(super) fn truncate_after(&mut self, end: Position) {
         let keep = end.id;
         assert_eq!(self.term_at(keep.index), Some(keep.term), "what is kept is in the log");
         while self.tail.back().is_some_and(|entry| entry.header.id.index > keep.index) {

@@ -50,7 +50,7 @@ impl Membership {
     }
 
     /// Drops the configurations after `index`. Returns true if the configuration in force has changed.
-    fn truncate_behind(&mut self, index: Index) -> bool {
+    fn truncate_after(&mut self, index: Index) -> bool {
         let before = self.configurations.len();
         let kept = self.configurations.partition_point(|(at, _)| *at <= index);
         assert!(kept > 0, "what is committed stays");
@@ -106,15 +106,15 @@ impl Raft {
     }
 
     /// Leader: whether this member has not replied within the given timeout.
-    pub fn is_silent(&self, now: Time, member: NodeId, patience: Span) -> bool {
-        self.progress_of(member).is_some_and(|peer| now.since(peer.heard) >= patience)
+    pub fn is_silent(&self, now: Time, member: NodeId, timeout: Span) -> bool {
+        self.progress_of(member).is_some_and(|peer| now.since(peer.contacted) >= timeout)
     }
 
     /// Leader: whether a majority of the voters in `next` is connected, responsive and replicating normally.
     pub fn would_have_quorum(&self, now: Time, next: &Configuration) -> bool {
-        let patience = self.settings.tuning.election_timeout_min;
+        let timeout = self.settings.tuning.election_timeout_min;
         let is_here = |voter: &&Member| {
-            let follows = |peer: &Progress| now.since(peer.heard) < patience && peer.follows_closely();
+            let follows = |peer: &Progress| now.since(peer.contacted) < timeout && peer.follows_closely();
             voter.id == self.settings.id
                 || self.links.contains(&voter.id) && self.progress_of(voter.id).is_some_and(follows)
         };
@@ -123,12 +123,12 @@ impl Raft {
 
     /// Leader: whether a connected voter has acknowledged nothing in this term yet and has not timed out. The leader will soon know whether
     /// that voter is up to date.
-    pub fn is_meeting_voters(&self, now: Time) -> bool {
+    pub fn awaits_first_replies(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let patience = self.settings.tuning.election_timeout_min;
-        leader
-            .voters()
-            .any(|peer| peer.matched == Index(0) && self.links.contains(&peer.id) && now.since(peer.heard) < patience)
+        let timeout = self.settings.tuning.election_timeout_min;
+        leader.voters().any(|peer| {
+            peer.matched == Index(0) && self.links.contains(&peer.id) && now.since(peer.contacted) < timeout
+        })
     }
 
     /// Leader: the last index that this member has acknowledged as durable. Returns 0 if there is none, or if this node is not the leader.
@@ -142,7 +142,7 @@ impl Raft {
     }
 
     /// Leader: records which learners are close to the end of the log.
-    pub(super) fn look_at_learners(&mut self, now: Time) {
+    pub(super) fn check_learners(&mut self, now: Time) {
         let (last, commit) = (self.log.last().index, self.commit);
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.peers.iter().all(|peer| peer.votes) {
@@ -227,7 +227,7 @@ impl Raft {
 
     /// Follower: updates the configurations after `entries` were appended following index `end`, where the log may have been truncated.
     pub(super) fn take_configurations(&mut self, now: Time, end: Index, entries: &[Entry]) {
-        let mut has_changed = self.membership.truncate_behind(end);
+        let mut has_changed = self.membership.truncate_after(end);
         for entry in entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration) {
             let configuration = Configuration::decode(&entry.body).expect("it was read before");
             self.membership.push(entry.header.id.index, Arc::new(configuration));
@@ -284,7 +284,7 @@ fn voters_changed(before: &Configuration, after: &Configuration) -> usize {
 }
 
 /// Whether all configurations among `entries` are valid. Checked before any of the entries is appended.
-pub(super) fn are_sound(entries: &[Entry]) -> bool {
+pub(super) fn are_valid(entries: &[Entry]) -> bool {
     let mut configurations = entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
     configurations.all(|entry| {
         Configuration::decode(&entry.body).is_ok_and(|configuration| {

@@ -8,21 +8,21 @@
 //! (Ongaro's thesis, sections 6.2, 9.6 and 4.2.3), always on.
 #![forbid(unsafe_code)]
 
-#[cfg(debug_assertions)]
-mod broken;
+mod capacity;
 mod digests;
 mod election;
-mod held;
-mod lease;
 mod log;
 mod membership;
+mod memory_usage;
+#[cfg(debug_assertions)]
+mod planted_bugs;
 mod progress;
 pub mod quorum;
 mod random;
+mod read_lease;
 mod ready;
 mod replication;
 mod rollbacks;
-mod room;
 mod rounds;
 mod snapshot;
 mod transfer;
@@ -35,20 +35,20 @@ use protocol::{Entry, EntryId, Index, LogTime, NodeId, Position, Round, Term};
 
 use crate::limits;
 use crate::time::{Span, Time};
+use capacity::Capacities;
 use digests::{Comparison, Digests};
 use election::Timers;
-use lease::Lease;
 use log::Log;
 use membership::{Membership, Pace};
 use progress::Progress;
 use random::Random;
-use room::Rooms;
+use read_lease::ReadLease;
 use rounds::{Forwarded, LogClock, Reads};
 use snapshot::Snapshots;
 use transfer::Transfer;
 
 pub use digests::Digest;
-pub use held::Held;
+pub use memory_usage::MemoryUsage;
 pub use ready::{
     Append, AppendSequence, ChangeRefused, FetchSnapshot, Input, Installed, LogRead, LogReadResult, Proposal,
     ProposeError, ReadLog, ReadPurpose, ReadRefused, ReadState, Ready, Recovered, Settings, Stop, TermRun, Tuning,
@@ -88,7 +88,7 @@ pub struct Raft {
     fetched: VecDeque<Entry>,
     fetching: bool,
     snapshots: Snapshots,
-    rooms: Rooms,
+    capacities: Capacities,
     digests: Digests,
     /// The last read context that was used (T-69).
     context: u64,
@@ -101,7 +101,7 @@ pub struct Raft {
     /// Empty vectors, kept for reuse in later appends and messages.
     spare: Vec<Vec<Entry>>,
     reads_done: Vec<ReadState>,
-    wishes: Vec<ReadLog>,
+    log_reads: Vec<ReadLog>,
     stop: Option<Stop>,
 }
 
@@ -123,7 +123,7 @@ pub enum Role {
 pub struct Follower {
     leader: Option<NodeId>,
     /// When the last message from the leader arrived.
-    heard: Time,
+    contacted: Time,
     /// The highest index verified against *this term's* leader (C-11).
     matched: Index,
     /// The commit index in the last non-heartbeat AppendEntries from this term's leader, or 0 before the first. Used for status reports.
@@ -134,14 +134,14 @@ pub struct Follower {
     /// The length of the read lease promise that the leader has requested since the last reply, or 0 for none.
     asked_span_us: u64,
     reject: Option<protocol::message::RejectHint>,
-    told_round: Round,
-    told_matched: Index,
+    reported_round: Round,
+    reported_matched: Index,
     /// The index for which the leader requests a state digest, or 0 for none.
     asked: Index,
     /// The last reply carried a digest, and therefore did not report this node's capacity.
-    told_digest: bool,
+    reported_digest: bool,
     /// The leader has sent TIMEOUT_NOW, and no AppendEntries since.
-    is_told_to_lead: bool,
+    has_timeout_now: bool,
     forwarded: Forwarded,
 }
 
@@ -169,7 +169,7 @@ pub struct Leader {
     /// The index of this term's no-op.
     term_start: Index,
     reads: Reads,
-    lease: Lease,
+    read_lease: ReadLease,
     clock: LogClock,
     /// The index and size in bytes of each uncommitted entry.
     uncommitted: VecDeque<(Index, usize)>,
@@ -214,7 +214,7 @@ impl Leader {
             heartbeat_at: now,
             term_start: last.next(),
             reads: Reads::default(),
-            lease: Lease::NONE,
+            read_lease: ReadLease::NONE,
             clock: LogClock::new(
                 now,
                 raft.log.end().log_time,
@@ -277,7 +277,7 @@ impl Raft {
             fetched: VecDeque::new(),
             fetching: false,
             snapshots: Snapshots::default(),
-            rooms: Rooms::ENOUGH,
+            capacities: Capacities::ENOUGH,
             digests: Digests::default(),
             context,
             disk_us: (0, 0),
@@ -286,7 +286,7 @@ impl Raft {
             waiting: Vec::new(),
             spare: Vec::new(),
             reads_done: Vec::new(),
-            wishes: Vec::new(),
+            log_reads: Vec::new(),
             stop: None,
             settings,
         };
@@ -382,8 +382,8 @@ impl Raft {
         }
         ready.messages.append(&mut self.outbox);
         ready.reads.append(&mut self.reads_done);
-        ready.read_log.append(&mut self.wishes);
-        ready.fetch_snapshot = self.take_fetch_wish();
+        ready.read_log.append(&mut self.log_reads);
+        ready.fetch_snapshot = self.take_fetch_request();
         self.trim_tail();
         self.settle_configurations();
     }
@@ -561,7 +561,7 @@ impl Raft {
             self.follow(now, term, leader);
         } else if term < own {
             return match message {
-                Message::AppendEntries(_) | Message::InstallSnapshot(_) => self.tell_newer_term(from),
+                Message::AppendEntries(_) | Message::InstallSnapshot(_) => self.send_newer_term(from),
                 Message::RequestVote { .. } => self.send(from, Message::RequestVoteReply { granted: false }),
                 Message::ReadIndex { context } => self.send(from, Message::ReadIndexReply { context, index: None }),
                 _ => {}
@@ -570,7 +570,7 @@ impl Raft {
         match message {
             Message::PreVote { .. } | Message::Format(_) | Message::Watched => {}
             Message::Forward { .. } | Message::ForwardReply { .. } => {}
-            Message::TimeoutNow => self.told_to_lead(from),
+            Message::TimeoutNow => self.timeout_now_received(from),
             Message::PreVoteReply { granted } => self.pre_vote_answered(now, from, term, granted),
             Message::RequestVote { last, transfer } => self.asked_for_vote(now, from, last, transfer),
             Message::RequestVoteReply { granted } => self.vote_answered(now, from, granted),
@@ -645,7 +645,7 @@ impl Raft {
                 None => {
                     if !self.fetching && bytes == 0 {
                         self.fetching = true;
-                        self.wish(ReadPurpose::Apply, next, APPLY_BYTES_MAX, None);
+                        self.request_log_read(ReadPurpose::Apply, next, APPLY_BYTES_MAX, None);
                     }
                     return;
                 }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use protocol::message::Room;
+use protocol::message::Capacity;
 use protocol::{Chain, Entry, EntryId, Incarnation, Index, NodeId, Round};
 
 use crate::time::{Span, Time};
@@ -35,7 +35,7 @@ pub(super) struct Progress {
     /// When to send the commit index in a message without entries. `Time::NEVER` if the follower already has it.
     pub(super) commit_notice_at: Time,
     /// When the follower last replied in this term (CheckQuorum).
-    pub(super) heard: Time,
+    pub(super) contacted: Time,
     /// When the follower last made progress, by acknowledging a new entry or fetching part of a snapshot.
     pub(super) advanced: Time,
     /// The id and chain value of the entry that was sent last or is known to precede `next`. The next AppendEntries needs that chain value.
@@ -47,7 +47,7 @@ pub(super) struct Progress {
     /// Since when a learner has kept up with the log.
     pub(super) near_since: Option<Time>,
     /// The capacity that the follower last reported, or `None` if it has reported none in this term.
-    pub(super) room: Option<Room>,
+    pub(super) capacity: Option<Capacity>,
 }
 
 /// How the leader replicates to a follower. The states are named as in etcd.
@@ -131,13 +131,13 @@ impl Progress {
             sent_round: Round(0),
             sent_commit: Index(0),
             commit_notice_at: Time::NEVER,
-            heard: now,
+            contacted: now,
             advanced: now,
             sent: None,
             fetched: VecDeque::new(),
             fetching: false,
             near_since: None,
-            room: None,
+            capacity: None,
         }
     }
 
@@ -148,9 +148,9 @@ impl Progress {
 
     /// Whether to send the commit index in a message of its own now. A new commit index is normally piggybacked on the next entries, and is
     /// sent separately only if there are none within the given timeout. Under load, this halves the number of messages to a follower.
-    pub(super) fn commit_notice_due(&mut self, now: Time, commit: Index, patience: Span) -> bool {
+    pub(super) fn commit_notice_due(&mut self, now: Time, commit: Index, timeout: Span) -> bool {
         if self.lacks_commit(commit) && self.commit_notice_at == Time::NEVER {
-            self.commit_notice_at = now + patience;
+            self.commit_notice_at = now + timeout;
         }
         self.lacks_commit(commit) && self.commit_notice_at <= now
     }
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn old_entries_that_begin_behind_the_next_are_dropped() {
+    fn fetched_entries_that_start_after_next_are_dropped() {
         let entry = |index: u64| {
             let id = EntryId { term: Term(1), index: Index(index - 1) };
             Entry::after(&Position { id, ..Position::default() }, Term(1), EntryKind::Noop, "")
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_that_was_answered_becomes_a_stream_behind_what_it_brought() {
+    fn an_acknowledged_probe_starts_replication_after_its_entries() {
         let mut progress = Progress::new(NodeId(1), Incarnation(1), Index(10), Time(0));
         progress.state = State::Probe { outstanding: Some(Round(1)), sent_to: Index(12) };
         assert!(!progress.acknowledge(Time(0), Index(0), Index(0)), "a mark below the probed entry proves nothing");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::configuration::Configuration;
-use protocol::format::{Format, HardState};
+use protocol::format::{ClusterIdentity, HardState};
 use protocol::message::{Envelope, SnapshotOffer};
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Sequence, SessionId, Term,
@@ -50,7 +50,7 @@ pub struct Tuning {
     /// Maximum bytes of proposals that are uncommitted, or not yet durable on the leader (C-26).
     pub uncommitted_bytes_max: usize,
     /// How long compaction waits for a follower that neither acknowledges new entries nor fetches snapshot data.
-    pub snapshot_patience: Span,
+    pub snapshot_timeout: Span,
 }
 
 impl Default for Tuning {
@@ -64,7 +64,7 @@ impl Default for Tuning {
             inflight_messages_max: limits::PEER_INFLIGHT_MESSAGES_MAX,
             tail_bytes_max: limits::RAFT_TAIL_BYTES_MAX,
             uncommitted_bytes_max: limits::RAFT_UNCOMMITTED_BYTES_MAX,
-            snapshot_patience: Span::millis(limits::SNAPSHOT_TRANSFER_PATIENCE_MS),
+            snapshot_timeout: Span::millis(limits::SNAPSHOT_TRANSFER_TIMEOUT_MS),
         }
     }
 }
@@ -102,8 +102,8 @@ pub struct Recovered {
 
 impl Recovered {
     /// The state of a node in a new cluster, with an empty log.
-    pub fn empty(format: &Format) -> Self {
-        let base = Position::origin(format.cluster);
+    pub fn empty(identity: &ClusterIdentity) -> Self {
+        let base = Position::origin(identity.cluster);
         Self {
             hard_state: HardState::default(),
             applied: base,
@@ -111,7 +111,7 @@ impl Recovered {
             runs: Vec::new(),
             last: base,
             tail: Vec::new(),
-            configuration: Arc::new(Configuration::of(format)),
+            configuration: Arc::new(Configuration::of(identity)),
             changes: Vec::new(),
         }
     }
@@ -248,7 +248,7 @@ pub struct Append {
     /// Term, vote and read lease span, if they changed. They must be durable before the entries are (C-7).
     pub hard_state: Option<HardState>,
     /// The cluster identity. Set only during cluster formation.
-    pub format: Option<Format>,
+    pub identity: Option<ClusterIdentity>,
     /// The position at which the log restarts before `entries` are written. A durable snapshot ends at this position (C-5).
     pub base: Option<Position>,
     /// Consecutive entries. They replace all existing entries from the first one's index onwards (C-1).
@@ -266,7 +266,7 @@ impl Append {
         Self {
             sequence,
             hard_state: None,
-            format: None,
+            identity: None,
             base: None,
             entries: Vec::new(),
             compact: None,

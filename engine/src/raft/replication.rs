@@ -61,7 +61,7 @@ impl Raft {
             return;
         }
         self.begin_round_if_due(now);
-        self.look_at_rooms(now);
+        self.update_capacities(now);
         self.compare_if_due(now);
         let members = self.followers().count();
         for position in 0..members {
@@ -82,13 +82,13 @@ impl Raft {
             self.need_snapshot(now, progress);
         }
         let round_due = progress.sent_round < round;
-        let is_spared = progress.is_spared(self.rooms.majority);
+        let is_paused = progress.is_paused(self.capacities.majority);
         let notice_due = progress.commit_notice_due(now, self.commit, self.settings.tuning.commit_notice);
         let message = match &progress.state {
             State::Probe { outstanding, .. } => {
                 let first = outstanding.is_none();
                 let repeat = outstanding.is_some_and(|sent| sent < heartbeat_round);
-                let probe = if first || repeat { self.checked(progress, first && !is_spared) } else { None };
+                let probe = if first || repeat { self.checked(progress, first && !is_paused) } else { None };
                 // While the probe is in flight or waits for a log read, heartbeats keep the follower from campaigning (C-12).
                 probe.or_else(|| round_due.then(|| self.heartbeat(progress)))
             }
@@ -99,12 +99,12 @@ impl Raft {
             State::Replicate(window) => {
                 let full =
                     window.is_full(self.settings.tuning.inflight_messages_max, self.settings.tuning.inflight_bytes_max);
-                let lacks = !full && !is_spared && progress.next <= self.log.last().index;
-                let tell = round_due || notice_due;
+                let lacks = !full && !is_paused && progress.next <= self.log.last().index;
+                let must_send = round_due || notice_due;
                 let entries = if lacks { self.checked(progress, true) } else { None };
                 // An AppendEntries without entries still checks the previous entry, so a lost message is detected.
                 entries
-                    .or_else(|| if tell { self.checked(progress, false) } else { None })
+                    .or_else(|| if must_send { self.checked(progress, false) } else { None })
                     .or_else(|| round_due.then(|| self.heartbeat(progress)))
             }
         };
@@ -148,7 +148,7 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { unreachable!("only a leader appends") };
         AppendEntries {
             round: leader.round,
-            lease_span_us: if leader.lease.asks_in(leader.round) { self.lease_span().as_micros() } else { 0 },
+            lease_span_us: if leader.read_lease.asks_in(leader.round) { self.lease_span().as_micros() } else { 0 },
             heartbeat: false,
             previous: EntryId::default(),
             previous_chain: Chain::default(),
@@ -225,14 +225,20 @@ impl Raft {
         }
         progress.fetching = true;
         let bytes_max = self.settings.tuning.append_bytes_max + limits::KEY_BYTES_MAX + limits::VALUE_BYTES_MAX;
-        self.wish(ReadPurpose::Peer(progress.id), from, bytes_max, previous_chain);
+        self.request_log_read(ReadPurpose::Peer(progress.id), from, bytes_max, previous_chain);
     }
 
-    pub(super) fn wish(&mut self, purpose: ReadPurpose, from: Index, bytes_max: usize, previous_chain: Option<Chain>) {
+    pub(super) fn request_log_read(
+        &mut self,
+        purpose: ReadPurpose,
+        from: Index,
+        bytes_max: usize,
+        previous_chain: Option<Chain>,
+    ) {
         let previous = self.log.id_at(from.previous()).expect("old entries begin behind the base");
         let previous_chain = previous_chain.or_else(|| self.log.chain_at(previous.index));
         let term = self.hard_state.term;
-        self.wishes.push(ReadLog { purpose, term, from, bytes_max, previous, previous_chain });
+        self.log_reads.push(ReadLog { purpose, term, from, bytes_max, previous, previous_chain });
     }
 
     /// Handles the result of reading old entries from the log (C-9).
@@ -264,7 +270,7 @@ impl Raft {
         let (last, log) = (self.log.last(), &self.log);
         let (base, span) = (log.base().id.index, self.lease_span());
         let Role::Leader(leader) = &mut self.role else { return };
-        let (round, promised_until) = (leader.round, leader.lease.reliable_until(&reply, span));
+        let (round, promised_until) = (leader.round, leader.read_lease.reliable_until(&reply, span));
         let Some(progress) = leader.progress(from) else { return };
         if reply.round > round || reply.matched > last.index {
             // The reply acknowledges a round or an entry that this process never sent.
@@ -273,9 +279,9 @@ impl Raft {
             }
             return;
         }
-        progress.heard = now;
+        progress.contacted = now;
         if reply.digest_index == Index(0) {
-            progress.room = Some(reply.room());
+            progress.capacity = Some(reply.capacity());
         }
         progress.echoed = progress.echoed.max(reply.round);
         progress.promised_until = progress.promised_until.max(promised_until);
@@ -306,16 +312,16 @@ impl Raft {
     pub(super) fn commit_by_quorum(&mut self) {
         let durable = sabotage!(LeaderCountsUnsynced, self.log.durable(), self.log.last().index);
         let Role::Leader(leader) = &mut self.role else { return };
-        let held = quorum::committed_with(durable, leader.voters().map(|peer| peer.matched));
+        let on_majority = quorum::committed_with(durable, leader.voters().map(|peer| peer.matched));
         let own_term_from = sabotage!(OldTermByCounting, leader.term_start, Index(0));
-        if held < own_term_from || held <= self.commit {
+        if on_majority < own_term_from || on_majority <= self.commit {
             return;
         }
         assert!(
-            held < leader.term_start || self.log.term_at(held) == Some(self.hard_state.term),
+            on_majority < leader.term_start || self.log.term_at(on_majority) == Some(self.hard_state.term),
             "behind the term's start, entries are of the term"
         );
-        self.commit_up_to(held);
+        self.commit_up_to(on_majority);
     }
 
     /// Leader: whether syncing its own log would commit nothing until another follower replies.
@@ -339,7 +345,7 @@ impl Raft {
     }
 
     /// Recognises `from` as the leader of the current term. Returns false and stops this node if the term already has a different leader.
-    pub(super) fn hear_from(&mut self, now: Time, from: NodeId) -> bool {
+    pub(super) fn accept_leader(&mut self, now: Time, from: NodeId) -> bool {
         match &self.role {
             Role::Leader(_) => {
                 self.halt(format!("node {from} also leads term {}", self.hard_state.term));
@@ -349,12 +355,12 @@ impl Raft {
                 self.halt(format!("nodes {leader} and {from} both lead term {}", self.hard_state.term));
                 return false;
             }
-            Role::Follower(Follower { leader: Some(_), .. }) => self.hear_leader(now),
+            Role::Follower(Follower { leader: Some(_), .. }) => self.reset_leader_timers(now),
             Role::Follower(Follower { leader: None, .. }) => {
                 // The leader of this term has reconnected, so the verified match index remains valid.
                 let Role::Follower(follower) = &mut self.role else { unreachable!("just matched") };
                 follower.leader = Some(from);
-                self.hear_leader(now);
+                self.reset_leader_timers(now);
             }
             Role::PreCandidate(_) | Role::Candidate(_) => self.follow(now, self.hard_state.term, Some(from)),
         }
@@ -368,10 +374,10 @@ impl Raft {
     }
 
     fn follow_append(&mut self, now: Time, from: NodeId, append: &AppendEntries) {
-        if !self.hear_from(now, from) {
+        if !self.accept_leader(now, from) {
             return;
         }
-        self.hear_digest(append);
+        self.receive_digest(append);
         if !append.heartbeat {
             match self.accept(now, append) {
                 Accepted::Matched(index) => self.note_matched(index),
@@ -384,7 +390,7 @@ impl Raft {
             }
         }
         let Role::Follower(follower) = &mut self.role else { unreachable!("follows since above") };
-        follower.is_told_to_lead = false; // the leader is still leading
+        follower.has_timeout_now = false; // the leader is still leading
         if !append.heartbeat {
             (follower.leader_commit, follower.needs_snapshot) = (append.commit, false);
         }
@@ -430,10 +436,10 @@ impl Raft {
         if self.log.chain_at(previous.index).is_some_and(|chain| chain != append.previous_chain) {
             return Accepted::Impossible(format!("chains differ at {previous:?}: one of the logs is damaged"));
         }
-        if !continues(append, self.hard_state.term) || !membership::are_sound(&append.entries) {
+        if !continues(append, self.hard_state.term) || !membership::are_valid(&append.entries) {
             return Accepted::Refused;
         }
-        match sabotage!(StaleAppendTruncates, self.first_news(append), Ok(0)) {
+        match sabotage!(StaleAppendTruncates, self.first_new_entry(append), Ok(0)) {
             Err(what) => Accepted::Impossible(what),
             Ok(news) => {
                 self.take(now, append, news);
@@ -443,7 +449,7 @@ impl Raft {
     }
 
     /// The position in `append.entries` of the first entry that the log lacks or that conflicts with it.
-    fn first_news(&self, append: &AppendEntries) -> Result<usize, String> {
+    fn first_new_entry(&self, append: &AppendEntries) -> Result<usize, String> {
         for (position, entry) in append.entries.iter().enumerate() {
             let id = entry.header.id;
             match self.log.term_at(id.index) {
@@ -466,7 +472,7 @@ impl Raft {
         if first.header.id.index <= self.log.last().index {
             let previous =
                 Position { id: append.previous, chain: append.previous_chain, log_time: first.header.log_time };
-            self.log.truncate_behind(before.map_or(previous, EntryHeader::position));
+            self.log.truncate_after(before.map_or(previous, EntryHeader::position));
         }
         for entry in &append.entries[news..] {
             self.log.push(entry.clone());
@@ -484,20 +490,23 @@ impl Raft {
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = follower.leader else { return };
         let matched = sabotage!(MatchAboveMatched, durable.min(follower.matched), durable);
-        if follower.round == follower.told_round && matched == follower.told_matched && follower.reject.is_none() {
+        if follower.round == follower.reported_round
+            && matched == follower.reported_matched
+            && follower.reject.is_none()
+        {
             return;
         }
-        (follower.told_round, follower.told_matched) = (follower.round, matched);
+        (follower.reported_round, follower.reported_matched) = (follower.round, matched);
         let (round, reject) = (follower.round, follower.reject.take());
         let asked_span_us = std::mem::take(&mut follower.asked_span_us);
         let lease_span_us = self.promise(now, asked_span_us);
-        let (digest_index, digest) = self.digest_to_tell().unwrap_or((Index(0), self.rooms.own as u64));
+        let (digest_index, digest) = self.digest_to_report().unwrap_or((Index(0), self.capacities.own as u64));
         let reply = AppendReply { round, lease_span_us, matched, reject, digest_index, digest, queue_us, sync_us };
         self.send(leader, Message::AppendReply(reply));
     }
 
     /// Sends an empty reply, from which the leader of an older term learns the current term (T-06, T-21).
-    pub(super) fn tell_newer_term(&mut self, to: NodeId) {
+    pub(super) fn send_newer_term(&mut self, to: NodeId) {
         let reply = AppendReply { round: Round(0), ..AppendReply::default() };
         self.send(to, Message::AppendReply(reply));
     }

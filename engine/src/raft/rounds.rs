@@ -139,13 +139,13 @@ impl Raft {
     /// the next round, so load makes rounds larger instead of more frequent.
     pub(super) fn begin_round_if_due(&mut self, now: Time) {
         let committed_own = sabotage!(ReadBeforeOwnCommit, self.has_committed_in_own_term(), true);
-        let (heartbeat, patience) = (self.settings.tuning.heartbeat, self.settings.tuning.election_timeout_min);
+        let (heartbeat, timeout) = (self.settings.tuning.heartbeat, self.settings.tuning.election_timeout_min);
         let (commit, span) = (self.commit, self.lease_span());
         let Role::Leader(leader) = &mut self.role else { return };
         let heartbeat_due = now >= leader.heartbeat_at;
         let reads_due = committed_own && !leader.reads.arrived.is_empty() && leader.reads.waiting.is_empty();
         let next = Round(leader.round.0.checked_add(1).expect("rounds do not run out"));
-        let lease_due = leader.lease.renew_if_due(now, next, span);
+        let lease_due = leader.read_lease.renew_if_due(now, next, span);
         if !heartbeat_due && !reads_due && !lease_due {
             return;
         }
@@ -156,7 +156,7 @@ impl Raft {
             if confirmed > leader.confirmed_round {
                 leader.confirmed_round = confirmed;
                 let is_idle = leader.uncommitted.is_empty();
-                leader.clock.confirm(now, patience, (!is_idle).then_some(commit));
+                leader.clock.confirm(now, timeout, (!is_idle).then_some(commit));
             }
             leader.heartbeat_round = leader.round;
             leader.heartbeat_at = now + heartbeat;
@@ -191,11 +191,11 @@ impl Raft {
 
     /// Follower: requests a read index for new reads, and repeats requests that have been unanswered for two heartbeat intervals.
     pub(super) fn forward_reads(&mut self, now: Time) {
-        let patience = self.settings.tuning.heartbeat.times(2);
+        let timeout = self.settings.tuning.heartbeat.times(2);
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = follower.leader else { return };
         let forwarded = &mut follower.forwarded;
-        let overdue = |asked: &Asked| now.since(asked.at) >= patience;
+        let overdue = |asked: &Asked| now.since(asked.at) >= timeout;
         if forwarded.arrived.is_empty() && !forwarded.asked.iter().any(overdue) {
             return;
         }
@@ -240,20 +240,20 @@ const NS_PER_MS: u64 = 1_000_000;
 
 impl LogClock {
     /// Starts the clock at `last`, the log time of the last entry, or at the wall clock if the log is empty.
-    pub(super) fn new(now: Time, last: LogTime, log_is_empty: bool, wall: LogTime, patience: Span) -> Self {
+    pub(super) fn new(now: Time, last: LogTime, log_is_empty: bool, wall: LogTime, timeout: Span) -> Self {
         let start = sabotage!(LogTimeStartsAnew, if log_is_empty { wall } else { last }, wall);
-        let (value_ns, until) = (start.0.saturating_mul(NS_PER_MS), now + patience);
+        let (value_ns, until) = (start.0.saturating_mul(NS_PER_MS), now + timeout);
         Self { value_ns, at: now, until, moved: (now, Index(0)) }
     }
 
     /// Records that a majority has confirmed a round. `waits` is the commit index if there are uncommitted entries, and `None` otherwise.
-    pub(super) fn confirm(&mut self, now: Time, patience: Span, waits: Option<Index>) {
+    pub(super) fn confirm(&mut self, now: Time, timeout: Span, waits: Option<Index>) {
         self.advance(now);
         if waits.is_none_or(|commit| commit != self.moved.1) {
             self.moved = (now, waits.unwrap_or_default());
         }
-        if now.since(self.moved.0) < patience {
-            self.until = now + patience;
+        if now.since(self.moved.0) < timeout {
+            self.until = now + timeout;
         }
     }
 
@@ -268,7 +268,7 @@ impl LogClock {
 
 #[cfg(test)]
 mod tests {
-    use protocol::format::{Format, Member};
+    use protocol::format::{ClusterIdentity, Member};
     use protocol::message::{AppendEntries, Envelope};
     use protocol::{Chain, ClusterId, EntryId, Incarnation, Term};
 
@@ -276,14 +276,14 @@ mod tests {
     use crate::raft::{Input, Ready, Recovered, Settings, Tuning};
 
     #[test]
-    fn c18_the_answer_to_an_older_question_will_do() {
+    fn a_reply_to_an_older_read_index_request_is_accepted_c18() {
         let member = |id| Member {
             id: NodeId(id),
             incarnation: Incarnation(1),
             client_address: String::new(),
             peer_address: String::new(),
         };
-        let format = Format { cluster: ClusterId(1), members: (0..3).map(member).collect() };
+        let identity = ClusterIdentity { cluster: ClusterId(1), members: (0..3).map(member).collect() };
         let heartbeat = Span::millis(100);
         let settings = Settings {
             id: NodeId(1),
@@ -293,7 +293,7 @@ mod tests {
             seed: 1,
         };
         let mut now = Time(0);
-        let mut follower = Raft::new(now, settings, Recovered::empty(&format));
+        let mut follower = Raft::new(now, settings, Recovered::empty(&identity));
         let mut ready = Ready::default();
         let from_leader = |message| {
             let (cluster, incarnation) = (ClusterId(1), Incarnation(1));
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn c25_log_time_runs_at_the_rate_of_real_time_whatever_the_wall_clock_says() {
+    fn log_time_runs_at_the_rate_of_real_time_whatever_the_wall_clock_says_c25() {
         let (last, hour) = (1_700_000_000_000, 3_600_000);
         for wall in [last - hour, last, last + hour] {
             let mut clock = LogClock::new(Time(0), LogTime(last), false, LogTime(wall), Span::secs(10));
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn c25_only_an_empty_log_takes_the_wall_clock() {
+    fn only_an_empty_log_takes_the_wall_clock_c25() {
         let mut clock = LogClock::new(Time(5), LogTime(0), true, LogTime(77), Span::secs(1));
         assert_eq!(clock.advance(Time(5)), LogTime(77));
     }
@@ -350,19 +350,19 @@ mod tests {
     /// The log time after `ms` milliseconds. A round is confirmed every 100 ms except during `silent`, and entries stay uncommitted during
     /// `stuck`.
     fn passed(ms: u64, silent: std::ops::Range<u64>, stuck: std::ops::Range<u64>) -> u64 {
-        let patience = Span::secs(1);
-        let mut clock = LogClock::new(Time(0), LogTime(0), false, LogTime(0), patience);
+        let timeout = Span::secs(1);
+        let mut clock = LogClock::new(Time(0), LogTime(0), false, LogTime(0), timeout);
         for at in (100..=ms).step_by(100) {
             let now = Time(0) + Span::millis(at);
             if !silent.contains(&at) {
-                clock.confirm(now, patience, stuck.contains(&at).then_some(Index(7)));
+                clock.confirm(now, timeout, stuck.contains(&at).then_some(Index(7)));
             }
         }
         clock.advance(Time(0) + Span::millis(ms)).0
     }
 
     #[test]
-    fn c51_time_counts_only_while_a_majority_gets_on() {
+    fn log_time_advances_only_while_a_majority_makes_progress_c51() {
         assert_eq!(passed(60_000, 0..0, 0..0), 60_000);
         // All machines sleep, or no peer replies, for half a minute. Only an election timeout of that time counts.
         let slept = passed(60_000, 10_000..40_000, 0..0);
@@ -376,7 +376,7 @@ mod tests {
     #[test]
     fn sabotage_of_log_time_is_noticed() {
         use crate::sabotage::{must_fail, Bug};
-        must_fail(c51_time_counts_only_while_a_majority_gets_on, Bug::LogTimeWithoutMajority);
-        must_fail(c25_log_time_runs_at_the_rate_of_real_time_whatever_the_wall_clock_says, Bug::LogTimeCatchesUp);
+        must_fail(log_time_advances_only_while_a_majority_makes_progress_c51, Bug::LogTimeWithoutMajority);
+        must_fail(log_time_runs_at_the_rate_of_real_time_whatever_the_wall_clock_says_c25, Bug::LogTimeCatchesUp);
     }
 }

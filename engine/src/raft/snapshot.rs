@@ -30,7 +30,7 @@ pub(super) struct Snapshots {
 struct Fetch {
     running: bool,
     /// The request that has yet to be passed to the driver.
-    wish: Option<FetchSnapshot>,
+    request: Option<FetchSnapshot>,
     failures: u32,
     not_before: Time,
 }
@@ -53,7 +53,7 @@ impl Snapshots {
     /// replace it if its file is damaged. Among the others, the newest at or below `floor` is chosen. If the list is full and all are above
     /// `floor`, the oldest is chosen, and lagging followers are no longer waited for. The result may equal `base`: a node that could not verify
     /// the log before its snapshot starts with its base at that snapshot, while the older segments are still on disk.
-    fn cut(&self, base: Index, floor: Index) -> Option<Position> {
+    fn compaction_point(&self, base: Index, floor: Index) -> Option<Position> {
         let newest = sabotage!(CompactedToNewest, 1, 0);
         let older = self.ends.iter().take(self.ends.len().saturating_sub(newest));
         let full = self.ends.len() == limits::SNAPSHOTS_HELD_MAX;
@@ -148,7 +148,7 @@ impl Raft {
 
     /// Follower: handles a snapshot offer, which the leader sends when it has compacted entries that this node lacks.
     pub(super) fn snapshot_offered(&mut self, now: Time, from: NodeId, offer: SnapshotOffer) {
-        if !self.hear_from(now, from) {
+        if !self.accept_leader(now, from) {
             return;
         }
         let SnapshotOffer { last, chain, .. } = offer;
@@ -169,17 +169,17 @@ impl Raft {
         let fetch = &mut self.snapshots.fetch;
         if !fetch.running && now >= fetch.not_before {
             fetch.running = true;
-            fetch.wish = Some(FetchSnapshot { from, offer });
+            fetch.request = Some(FetchSnapshot { from, offer });
         }
     }
 
     /// Returns the pending fetch request, but only once the term of the offer is durable. Otherwise a crash could leave a snapshot file, and a
     /// log restarted after it, with a later term than the stored one.
-    pub(super) fn take_fetch_wish(&mut self) -> Option<FetchSnapshot> {
+    pub(super) fn take_fetch_request(&mut self) -> Option<FetchSnapshot> {
         if self.durable_hard_state.term != self.hard_state.term {
             return None;
         }
-        self.snapshots.fetch.wish.take()
+        self.snapshots.fetch.request.take()
     }
 
     /// Follower: counts all committed entries as matching, since they are in the log of every leader of this or a later term (C-11).
@@ -208,21 +208,21 @@ impl Raft {
             return None;
         }
         let (base, durable) = (self.log.base().id.index, self.log.durable());
-        let cut = self.snapshots.cut(base, self.needed_by_followers(now))?;
-        if cut.id.index > durable {
+        let compaction_point = self.snapshots.compaction_point(base, self.needed_by_followers(now))?;
+        if compaction_point.id.index > durable {
             return None;
         }
-        self.log.compact(cut);
-        self.snapshots.ends.retain(|end| end.id.index > cut.id.index);
-        Some(cut)
+        self.log.compact(compaction_point);
+        self.snapshots.ends.retain(|end| end.id.index > compaction_point.id.index);
+        Some(compaction_point)
     }
 
     /// The index after which entries are kept for followers that are making progress. A stalled follower does not delay compaction.
     fn needed_by_followers(&self, now: Time) -> Index {
         let Role::Leader(leader) = &self.role else { return Index(u64::MAX) };
-        let patience = self.settings.tuning.snapshot_patience;
-        let getting_on = leader.peers.iter().filter(|peer| now.since(peer.advanced) < patience);
-        let needs = getting_on.map(|peer| match peer.state {
+        let timeout = self.settings.tuning.snapshot_timeout;
+        let progressing = leader.peers.iter().filter(|peer| now.since(peer.advanced) < timeout);
+        let needs = progressing.map(|peer| match peer.state {
             State::Snapshot { needs, .. } => needs,
             State::Probe { .. } | State::Replicate(_) => peer.matched,
         });

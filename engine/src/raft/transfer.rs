@@ -14,7 +14,7 @@ pub(super) struct Transfer {
     /// When the transfer is abandoned.
     pub(super) until: Time,
     /// The heartbeat round in which TIMEOUT_NOW was last sent.
-    told: Option<Round>,
+    sent_in: Option<Round>,
 }
 
 impl Raft {
@@ -25,7 +25,7 @@ impl Raft {
         let is_linked = self.links.contains(&to);
         match &mut self.role {
             Role::Leader(leader) if leader.transfer.is_none() && is_linked => {
-                leader.transfer = Some(Transfer { to, until, told: None });
+                leader.transfer = Some(Transfer { to, until, sent_in: None });
                 true
             }
             _ => false,
@@ -43,7 +43,7 @@ impl Raft {
     /// Leader: the voters that could take over, each with its last durable index. A successor must be connected, responsive and replicating
     /// normally, and have at least this node's capacity.
     pub fn successors(&self, now: Time) -> impl Iterator<Item = (NodeId, Index)> + '_ {
-        let patience = self.settings.tuning.election_timeout_min;
+        let timeout = self.settings.tuning.election_timeout_min;
         let peers = match &self.role {
             Role::Leader(leader) => leader.peers.as_slice(),
             _ => &[],
@@ -51,8 +51,8 @@ impl Raft {
         let is_fit = move |peer: &&super::progress::Progress| {
             peer.votes
                 && self.links.contains(&peer.id)
-                && now.since(peer.heard) < patience
-                && peer.is_no_fuller_than(self.rooms.own)
+                && now.since(peer.contacted) < timeout
+                && peer.has_capacity_of(self.capacities.own)
                 && peer.follows_closely()
         };
         peers.iter().filter(is_fit).map(|peer| (peer.id, peer.matched))
@@ -73,27 +73,27 @@ impl Raft {
         let (round, peers) = (leader.heartbeat_round, &leader.peers);
         let Some(transfer) = &mut leader.transfer else { return };
         let has_all = commit == last && peers.iter().any(|peer| peer.id == transfer.to && peer.matched == last);
-        if has_all && transfer.told != Some(round) {
-            transfer.told = Some(round);
-            leader.lease.is_renounced = sabotage!(LeaseSurvivesTransfer, true, false);
+        if has_all && transfer.sent_in != Some(round) {
+            transfer.sent_in = Some(round);
+            leader.read_lease.is_renounced = sabotage!(LeaseSurvivesTransfer, true, false);
             let to = transfer.to;
             self.send(to, Message::TimeoutNow);
         }
     }
 
     /// Handles TIMEOUT_NOW. The leader may have abandoned the transfer since, so the rest of the input batch is processed before the campaign
-    /// starts ([`Raft::campaign_if_told`]).
-    pub(super) fn told_to_lead(&mut self, from: NodeId) {
+    /// starts ([`Raft::campaign_after_timeout_now`]).
+    pub(super) fn timeout_now_received(&mut self, from: NodeId) {
         if let Role::Follower(follower) = &mut self.role {
-            follower.is_told_to_lead = follower.leader == Some(from);
+            follower.has_timeout_now = follower.leader == Some(from);
         }
     }
 
     /// Starts the election requested by TIMEOUT_NOW, after the whole input batch has been processed. No PreVote is needed: this node has all
     /// committed entries, and the voters ignore leader stickiness.
-    pub(super) fn campaign_if_told(&mut self, now: Time) {
+    pub(super) fn campaign_after_timeout_now(&mut self, now: Time) {
         let Role::Follower(follower) = &mut self.role else { return };
-        if std::mem::take(&mut follower.is_told_to_lead) && !self.disk_hangs(now) && self.is_voter() {
+        if std::mem::take(&mut follower.has_timeout_now) && !self.disk_hangs(now) && self.is_voter() {
             crate::mark!("raft: told to lead");
             sabotage!(LeadsWhenTold: { return self.lead_at_once(now) });
             self.campaigns += 1;

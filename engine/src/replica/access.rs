@@ -95,7 +95,7 @@ impl Replica {
     }
 
     /// Whether the user may renew these leases. Many users share one renewal entry, so the leader checks this; a lease's user never changes.
-    pub(super) fn may_keep(&self, user: UserId, mut leases: Leases<'_>) -> bool {
+    pub(super) fn may_renew_leases(&self, user: UserId, mut leases: Leases<'_>) -> bool {
         let (users, sessions) = (self.store.users(), self.store.sessions());
         let may_write = users.may_somewhere(user, Rights::WRITE) || !self.has_applied_its_term();
         users.are_initial() || may_write && leases.all(|lease| sessions.is_open_to(user, lease, Sequence(0)))
@@ -109,7 +109,7 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
-    use protocol::format::Format;
+    use protocol::format::ClusterIdentity;
     use protocol::users::{UserAction, UserChange};
     use protocol::{ClusterId, Entry, EntryKind, Position, Term};
 
@@ -120,14 +120,14 @@ mod tests {
     use crate::time::Time;
 
     #[test]
-    fn c59_a_node_that_restarts_knows_the_users_in_its_log() {
-        let format = Format { cluster: ClusterId(1), members: Vec::new() };
-        let (mut log, mut body) = (raft::Recovered::empty(&format), Vec::new());
+    fn a_node_that_restarts_knows_the_users_in_its_log_c59() {
+        let identity = ClusterIdentity { cluster: ClusterId(1), members: Vec::new() };
+        let (mut log, mut body) = (raft::Recovered::empty(&identity), Vec::new());
         Command::ChangeUsers(UserChange { name: "app", action: UserAction::Add(None) }).encode(&mut body);
-        let entry = Entry::after(&Position::origin(format.cluster), Term(1), EntryKind::Command, body);
+        let entry = Entry::after(&Position::origin(identity.cluster), Term(1), EntryKind::Command, body);
         (log.last, log.hard_state.term) = (entry.header.position(), Term(1));
         log.runs.push(TermRun { term: Term(1), first: Index(1) });
-        let recovered = Recovered { format: Some(format), log, snapshot: None, user_changes: vec![entry] };
+        let recovered = Recovered { identity: Some(identity), log, snapshot: None, user_changes: vec![entry] };
         let replica = Replica::new(Time(0), Settings::for_tests(), recovered, Store::new());
         let known = replica.published.users.known();
         assert!(known.are_foreseen && known.users.named("app").is_some() && replica.store.users().are_initial());
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn sabotage_of_the_users_at_a_start_is_noticed() {
         crate::sabotage::must_fail(
-            c59_a_node_that_restarts_knows_the_users_in_its_log,
+            a_node_that_restarts_knows_the_users_in_its_log_c59,
             crate::sabotage::Bug::StartForgetsUsers,
         );
     }

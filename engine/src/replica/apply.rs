@@ -6,7 +6,7 @@ use protocol::reply::Reason;
 use protocol::{Entry, EntryHeader, EntryKind, Index};
 
 use super::effects::{Completion, Effects, Mark, Stop, WriteResult};
-use super::pending::{Committed, End};
+use super::pending::{Committed, Release};
 use super::{Phase, Replica};
 use crate::exit;
 use crate::kv::sessions::Origin;
@@ -27,7 +27,7 @@ impl Replica {
         } else {
             effects.more |= raft.ready_append_first(now, &mut ready);
         }
-        self.ballots.handed_out(ready.append.as_ref());
+        self.vote_replies.handed_out(ready.append.as_ref());
         effects.warnings.extend(raft.take_warnings());
         let mark = raft.diverged_index().map(|_| Mark::Diverged);
         assert!(effects.append.is_none() || ready.append.is_none(), "one append at a time");
@@ -105,11 +105,13 @@ impl Replica {
         self.kept(id, results.as_deref());
         match (self.pending.pop(id), executed) {
             (
-                Some(Committed::Own(End::Answer(reply_to))),
-                Some(WriteResult::Done(Outcome::Decided { held }, revision)),
+                Some(Committed::Own(Release::Answer(reply_to))),
+                Some(WriteResult::Done(Outcome::TransactionResult { held }, revision)),
             ) if results.is_some() => {
                 let results = results.expect("looked at");
-                effects.completions.push((reply_to.io_loop, Completion::Decided { reply_to, held, revision, results }));
+                effects
+                    .completions
+                    .push((reply_to.io_loop, Completion::TransactionResult { reply_to, held, revision, results }));
             }
             (Some(Committed::Own(end)), Some(executed)) => self.end(end, executed, effects),
             (Some(Committed::Own(_)), None) => panic!("a client waited for entry {id:?}, which is no command"),

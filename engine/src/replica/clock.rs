@@ -72,7 +72,7 @@ impl Replica {
     pub(super) fn propose_dated(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
         let leading = self.raft().and_then(|raft| Some((raft.term(), raft.log_time(now)?)));
         if leading.is_some_and(|(term, log_time)| self.clock.by_logged_offset(now, term, log_time).is_none()) {
-            self.tell_time(now);
+            self.append_time_entry(now);
         }
         let unix_ms = leading.map_or(0, |(term, log_time)| self.clock.unix_ms(now, term, log_time));
         let body = as_of(&write.proposal.body, unix_ms);

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use protocol::format::{Format, Hello, Life, Member, Start};
-use protocol::forward::{Verdict, Write};
+use protocol::format::{ClusterIdentity, Hello, Life, Member, Start};
+use protocol::forward::{ForwardResult, Write};
 use protocol::members::MemberAction;
-use protocol::message::{Envelope, Room};
+use protocol::message::{Capacity, Envelope};
 use protocol::reply::{OpenLease, Reason};
 use protocol::request::ViewId;
 use protocol::starts::StartReport;
@@ -17,7 +17,7 @@ use protocol::{
 use crate::kv::{Changes, Contents, Fate, Outcome, Restored, Retired};
 use crate::limits::memory::Budgets;
 use crate::raft::{self, Tuning};
-use crate::replica::history::History;
+use crate::replica::watch_history::History;
 use crate::time::{Span, Time};
 
 /// The replica's settings, fixed at startup.
@@ -73,7 +73,7 @@ pub struct Seen {
 #[derive(Clone, Debug)]
 pub struct Recovered {
     /// The cluster identity, if the node belongs to a cluster.
-    pub format: Option<Format>,
+    pub identity: Option<ClusterIdentity>,
     /// The log and the hard state. Without a cluster identity the log is empty, and is used only if there is a snapshot.
     pub log: raft::Recovered,
     /// The snapshot that the state machine was restored from, which ends at the log's [`applied`](raft::Recovered::applied).
@@ -322,7 +322,7 @@ pub enum Input {
     /// The bulk worker's answer to one of [`Effects::read_log`].
     LogRead(raft::LogRead),
     /// The kinds of writes that the disk has free space for from now on (C-41).
-    Room(Room),
+    Capacity(Capacity),
     /// The result of [`Effects::take_snapshot`].
     SnapshotTaken(Result<SnapshotFile, NotTaken>),
     /// The result of [`Effects::fetch_snapshot`]: the verified state and the size of its file, which is now durable on this node, or an
@@ -462,7 +462,7 @@ pub enum Completion {
         credit: bool,
     },
     /// A transaction was executed. Returns the request's credit.
-    Decided {
+    TransactionResult {
         /// The destination of the reply.
         reply_to: ReplyTo,
         /// Whether all conditions held.
@@ -477,7 +477,7 @@ pub enum Completion {
         /// The destination of the reply.
         reply_to: ReplyTo,
         /// The result of the write.
-        verdict: Verdict,
+        result: ForwardResult,
     },
     /// All key changes made by newly applied entries.
     Changes(Arc<Changes>),
@@ -631,10 +631,10 @@ impl Effects {
 
 impl Settings {
     /// The settings for Raft, once the cluster identity is known.
-    pub(super) fn raft(&self, format: &Format) -> raft::Settings {
+    pub(super) fn raft(&self, identity: &ClusterIdentity) -> raft::Settings {
         raft::Settings {
             id: self.id,
-            cluster: format.cluster,
+            cluster: identity.cluster,
             incarnation: self.incarnation,
             tuning: self.tuning,
             seed: self.seed,

@@ -13,16 +13,16 @@ use std::sync::Arc;
 
 use health::{peers_difference, Finding, Kind, Peer};
 use protocol::configuration::{Configuration, MEMBERS_LEVEL};
-use protocol::format::{Format, Hello, Member, Purpose};
+use protocol::format::{ClusterIdentity, Hello, Member, Purpose};
 use protocol::message::{Envelope, Message};
 use protocol::starts::START_REPORT_LEVEL;
 use protocol::{ClusterId, Incarnation, NodeId, Term};
 
 use super::effects::Settings;
-use super::lives::Lives;
 use super::refusal::Refusal;
+use super::start_records::StartRecords;
 use crate::kv::provisional;
-use crate::limits::{ADDRESS_BYTES_MAX, FORMAT_RESEND_MS, MEMBERS_MAX, WAITING_KEPT_MS};
+use crate::limits::{ADDRESS_BYTES_MAX, IDENTITY_RESEND_MS, MEMBERS_MAX, WAITING_KEPT_MS};
 use crate::time::{Span, Time};
 use rivals::Rivals;
 
@@ -36,8 +36,8 @@ pub(super) struct Formation {
     cluster_if_formed: ClusterId,
     /// The node waits to be admitted to a cluster, and never forms one (C-32).
     joins: bool,
-    lives: Lives,
-    stage: Formed,
+    start_records: StartRecords,
+    stage: FormationStage,
     /// The current configuration, committed or not (C-28). Empty without a cluster.
     configuration: Arc<Configuration>,
     /// The newest configuration known to be committed.
@@ -74,11 +74,11 @@ pub struct Waiting {
 }
 
 #[derive(Debug)]
-enum Formed {
-    Unformatted,
+enum FormationStage {
+    Uninitialised,
     /// The identity is chosen but not durable yet.
-    Storing(Format),
-    Formatted(Format),
+    Storing(ClusterIdentity),
+    Initialised(ClusterIdentity),
 }
 
 impl Waiting {
@@ -95,7 +95,7 @@ struct Connection {
     /// The peer's cluster, or 0 until its HELLO or any message shows that it is initialised.
     cluster: ClusterId,
     /// When to send or resend the cluster identity to the peer.
-    gift_due: Time,
+    identity_due: Time,
     /// Whether this node's start was reported on this connection. The next flag: whether this node, as leader, recorded the peer's start (C-38).
     is_start_reported: bool,
     is_start_accepted: bool,
@@ -109,11 +109,11 @@ pub(super) enum Sender {
     /// A member that was considered uninitialised until this message.
     NewMember,
     /// A node of another cluster or with another incarnation. The message must be dropped.
-    Stranger,
+    Foreign,
 }
 
 impl Formation {
-    pub(super) fn new(settings: &Settings, format: Option<Format>) -> Self {
+    pub(super) fn new(settings: &Settings, identity: Option<ClusterIdentity>) -> Self {
         let mut initial_members = settings.initial_members.clone();
         initial_members.sort();
         let mut formation = Self {
@@ -123,8 +123,8 @@ impl Formation {
             initial_members,
             cluster_if_formed: settings.cluster_if_formed,
             joins: settings.joins || sabotage!(DamagedFormsCluster, settings.life.former != NEW, false),
-            lives: Lives::new(settings.life.clone(), settings.seen.clone()),
-            stage: Formed::Unformatted,
+            start_records: StartRecords::new(settings.life.clone(), settings.seen.clone()),
+            stage: FormationStage::Uninitialised,
             configuration: Arc::default(),
             committed: Arc::default(),
             links: BTreeMap::new(),
@@ -135,17 +135,17 @@ impl Formation {
             moved: Vec::new(),
             waiting: Vec::new(),
         };
-        if let Some(format) = format {
-            formation.decide(Formed::Formatted(format));
+        if let Some(identity) = identity {
+            formation.decide(FormationStage::Initialised(identity));
         }
         formation
     }
 
     /// Adopts a cluster identity.
-    fn decide(&mut self, stage: Formed) {
+    fn decide(&mut self, stage: FormationStage) {
         self.stage = stage;
         self.rivals = Rivals::default();
-        let first = Arc::new(self.format().map(Configuration::of).unwrap_or_default());
+        let first = Arc::new(self.identity().map(Configuration::of).unwrap_or_default());
         self.set_configuration(&first, &first);
     }
 
@@ -163,7 +163,7 @@ impl Formation {
             (link.is_start_reported, link.is_start_accepted) = (false, false);
         }
         self.waiting.retain(|waiting| !configuration.names(waiting.member.id, waiting.member.incarnation));
-        self.note_connected_strangers();
+        self.note_connected_non_members();
         self.moved.retain(|moved| self.members.iter().any(|known| is_elsewhere(known, moved)));
         self.refusals.retain(|node, _| self.waiting.iter().any(|waiting| waiting.member.id == *node));
         let is_removed = |link: &&Connection| {
@@ -173,14 +173,15 @@ impl Formation {
     }
 
     /// Lists connected disks that are no longer members as waiting for admission, because they will not send a new HELLO (C-33).
-    fn note_connected_strangers(&mut self) {
-        let is_stranger = |link: &&Connection| {
+    fn note_connected_non_members(&mut self) {
+        let is_non_member = |link: &&Connection| {
             let (node, incarnation) = (link.hello.node, link.hello.incarnation);
             let waits = self.waiting.iter().any(|waiting| waiting.member.incarnation == incarnation);
             !waits && !self.configuration.names(node, incarnation) && !self.committed.has_removed(node, incarnation)
         };
-        let strangers: Vec<Hello> = self.links.values().filter(is_stranger).map(|link| link.hello.clone()).collect();
-        for hello in strangers {
+        let non_members: Vec<Hello> =
+            self.links.values().filter(is_non_member).map(|link| link.hello.clone()).collect();
+        for hello in non_members {
             self.note_waiting(Time(0), &hello);
         }
     }
@@ -226,15 +227,15 @@ impl Formation {
     }
 
     /// The cluster identity used for HELLO and refusals. It is durable or being stored.
-    pub(super) fn format(&self) -> Option<&Format> {
+    pub(super) fn identity(&self) -> Option<&ClusterIdentity> {
         match &self.stage {
-            Formed::Unformatted => None,
-            Formed::Storing(format) | Formed::Formatted(format) => Some(format),
+            FormationStage::Uninitialised => None,
+            FormationStage::Storing(identity) | FormationStage::Initialised(identity) => Some(identity),
         }
     }
 
     pub(super) fn cluster(&self) -> ClusterId {
-        self.format().map_or(ClusterId(0), |format| format.cluster)
+        self.identity().map_or(ClusterId(0), |identity| identity.cluster)
     }
 
     /// The current members sorted by id, or the initial members while there is no cluster.
@@ -252,11 +253,11 @@ impl Formation {
             node: self.id,
             incarnation: self.incarnation,
             // A member advertises its own addresses. Older versions ignore them.
-            initial_members: match self.format() {
+            initial_members: match self.identity() {
                 Some(_) => self.initial_members.iter().filter(|member| member.id == self.id).cloned().collect(),
                 None => self.initial_members.clone(),
             },
-            life: self.lives.own.clone(),
+            life: self.start_records.own.clone(),
         }
     }
 
@@ -264,17 +265,17 @@ impl Formation {
         if hello.node == self.id {
             return Err(Refusal::OwnNumber(hello.node));
         }
-        if self.lives.missing_start(hello).is_some() {
+        if self.start_records.missing_start(hello).is_some() {
             return Err(Refusal::MissingStart(hello.node));
         }
-        match self.format() {
-            Some(format) => self.admit_to_cluster(format, hello),
+        match self.identity() {
+            Some(identity) => self.admit_to_cluster(identity, hello),
             None => self.admit_without_cluster(hello),
         }
     }
 
     /// Admits members, and also nodes of this cluster that are not in this node's configuration, because this node may be behind (C-30).
-    fn admit_to_cluster(&self, format: &Format, hello: &Hello) -> Result<(), Refusal> {
+    fn admit_to_cluster(&self, identity: &ClusterIdentity, hello: &Hello) -> Result<(), Refusal> {
         let Hello { node, incarnation, cluster, .. } = *hello;
         let member = self.configuration.member(node);
         let is_member = member.is_some_and(|member| member.incarnation == incarnation);
@@ -282,19 +283,20 @@ impl Formation {
         let is_removed = sabotage!(RemovedIsHeard, certain.has_removed(node, incarnation), false);
         match cluster {
             ClusterId(0) => {}
-            theirs if theirs != format.cluster => {
-                return Err(Refusal::OtherCluster { node, theirs, own: self.id, ours: format.cluster });
+            theirs if theirs != identity.cluster => {
+                return Err(Refusal::OtherCluster { node, theirs, own: self.id, ours: identity.cluster });
             }
             _ if is_removed => {
                 // A retired machine whose node id now belongs to another machine must keep its data and stay out.
-                let is_here = |member: &&Member| {
+                let is_disk_connected = |member: &&Member| {
                     hello
                         .initial_members
                         .iter()
                         .any(|said| (said.id, &said.peer_address) == (node, &member.peer_address))
                 };
-                let successor =
-                    member.filter(is_here).filter(|_| !is_member && hello.feature_level >= START_REPORT_LEVEL);
+                let successor = member
+                    .filter(is_disk_connected)
+                    .filter(|_| !is_member && hello.feature_level >= START_REPORT_LEVEL);
                 return Err(
                     successor.map_or(Refusal::Removed(node), |by| Refusal::Replaced { node, by: by.incarnation })
                 );
@@ -307,7 +309,9 @@ impl Formation {
             _ if is_removed => Err(Refusal::Removed(node)),
             _ if !is_member && hello.feature_level < self.configuration.level => Err(Refusal::OldVersion(node)),
             _ if sabotage!(IncarnationIgnored, is_member, member.is_some()) => Ok(()),
-            Some(Member { incarnation: expected, .. }) if hello.life.former == *expected => Err(Refusal::Heals(node)),
+            Some(Member { incarnation: expected, .. }) if hello.life.former == *expected => {
+                Err(Refusal::Recovering(node))
+            }
             Some(Member { incarnation: expected, .. }) => {
                 Err(Refusal::OtherIncarnation { node, theirs: incarnation, expected: *expected })
             }
@@ -336,16 +340,21 @@ impl Formation {
         self.refusals.remove(&hello.node);
         self.turned_away.remove(&Some(hello.node));
         self.turned_away.remove(&None);
-        if self.format().is_some() && !self.configuration.names(hello.node, hello.incarnation) {
+        if self.identity().is_some() && !self.configuration.names(hello.node, hello.incarnation) {
             // The peer may be a member that this node does not know yet, or its disk may have been replaced while it was down.
             self.note_waiting(now, hello);
         }
-        let (cluster, gift_due) = (hello.cluster, now);
-        let link =
-            Connection { hello: hello.clone(), cluster, gift_due, is_start_reported: false, is_start_accepted: false };
+        let (cluster, identity_due) = (hello.cluster, now);
+        let link = Connection {
+            hello: hello.clone(),
+            cluster,
+            identity_due,
+            is_start_reported: false,
+            is_start_accepted: false,
+        };
         self.links.insert(hello.node, link);
         if hello.life.now().is_none() {
-            self.lives.accept(hello, &self.configuration);
+            self.start_records.accept(hello, &self.configuration);
         }
     }
 
@@ -357,14 +366,15 @@ impl Formation {
     /// Records a refusal, and whether the node could be admitted. Returns whether the published state has changed.
     pub(super) fn refused(&mut self, now: Time, hello: &Hello, text: String) -> bool {
         let node = hello.node;
-        if self.look_for_shadow(hello) {
+        if self.detect_second_cluster(hello) {
             return true;
         }
-        let may_join = self.format().is_some_and(|format| [ClusterId(0), format.cluster].contains(&hello.cluster))
-            && node != self.id
-            && hello.feature_level >= MEMBERS_LEVEL.max(self.configuration.level)
-            && !self.committed.has_removed(node, hello.incarnation)
-            && !self.configuration.names(node, hello.incarnation);
+        let may_join =
+            self.identity().is_some_and(|identity| [ClusterId(0), identity.cluster].contains(&hello.cluster))
+                && node != self.id
+                && hello.feature_level >= MEMBERS_LEVEL.max(self.configuration.level)
+                && !self.committed.has_removed(node, hello.incarnation)
+                && !self.configuration.names(node, hello.incarnation);
         if may_join && self.note_waiting(now, hello) {
             self.refusals.insert(node, (now, text));
             return true; // the node is still waiting
@@ -384,8 +394,8 @@ impl Formation {
 
     /// Detects that this node has formed a second cluster: a member of another cluster dials this node's id, but expects another disk. That
     /// disk was lost, and this node then formed its own cluster because its settings name no other member.
-    fn look_for_shadow(&mut self, hello: &Hello) -> bool {
-        let is_alone = self.format().is_some() && self.configuration.members().count() == 1;
+    fn detect_second_cluster(&mut self, hello: &Hello) -> bool {
+        let is_alone = self.identity().is_some() && self.configuration.members().count() == 1;
         let is_meant = |member: &Member| member.id == self.id && member.incarnation != self.incarnation;
         let called = hello.initial_members.iter().find(|member| member.id != hello.node);
         let is_other = ![ClusterId(0), self.cluster()].contains(&hello.cluster);
@@ -434,7 +444,7 @@ impl Formation {
 
     /// The reason why this node cannot become a working member: a second cluster, a rival cluster, or a peer's refusal.
     pub(super) fn obstacle(&self) -> Option<&String> {
-        let refused = self.turned_away.values().next().filter(|_| self.format().is_none());
+        let refused = self.turned_away.values().next().filter(|_| self.identity().is_none());
         self.shadowed_by.as_ref().or(self.rivals.reason()).or(refused)
     }
 
@@ -455,22 +465,22 @@ impl Formation {
     }
 
     /// Whether the peer is connected and its version supports TIMEOUT_NOW (feature level 1).
-    pub(super) fn can_be_told_to_lead(&self, id: NodeId) -> bool {
-        self.knows_level(id, 1)
+    pub(super) fn supports_transfer(&self, id: NodeId) -> bool {
+        self.supports_level(id, 1)
     }
 
     /// Whether the member is connected with exactly this disk.
-    pub(super) fn is_here(&self, member: &Member) -> bool {
+    pub(super) fn is_disk_connected(&self, member: &Member) -> bool {
         self.links.get(&member.id).is_some_and(|link| link.hello.incarnation == member.incarnation)
     }
 
     /// The nodes that could be admitted and are connected or have recently tried to connect.
     pub(super) fn waits_now(&self, now: Time) -> impl Iterator<Item = &Waiting> {
-        self.waiting.iter().filter(move |waiting| waiting.is_current(now) || self.is_here(&waiting.member))
+        self.waiting.iter().filter(move |waiting| waiting.is_current(now) || self.is_disk_connected(&waiting.member))
     }
 
     /// Whether the peer is connected and its version supports this feature level.
-    pub(super) fn knows_level(&self, id: NodeId, level: u32) -> bool {
+    pub(super) fn supports_level(&self, id: NodeId, level: u32) -> bool {
         self.links.get(&id).is_some_and(|link| link.hello.feature_level >= level)
     }
 
@@ -485,15 +495,15 @@ impl Formation {
 
     /// Classifies a message's sender. Any message from this cluster also shows that the sender is initialised.
     pub(super) fn sender(&mut self, envelope: &Envelope) -> Sender {
-        let Some(format) = self.format() else { return Sender::Stranger };
+        let Some(identity) = self.identity() else { return Sender::Foreign };
         // Also accept a connected node of this cluster that this node does not know as a member yet (C-30).
         let is_linked =
-            |link: &Connection| link.hello.incarnation == envelope.incarnation && link.cluster == format.cluster;
+            |link: &Connection| link.hello.incarnation == envelope.incarnation && link.cluster == identity.cluster;
         let is_member = self.configuration.names(envelope.from, envelope.incarnation);
         let named =
             sabotage!(IncarnationIgnored, is_member, true) || self.links.get(&envelope.from).is_some_and(is_linked);
-        if envelope.to != self.id || envelope.from == self.id || envelope.cluster != format.cluster || !named {
-            return Sender::Stranger;
+        if envelope.to != self.id || envelope.from == self.id || envelope.cluster != identity.cluster || !named {
+            return Sender::Foreign;
         }
         match self.links.get_mut(&envelope.from) {
             Some(link) if link.cluster == ClusterId(0) => {
@@ -506,42 +516,50 @@ impl Formation {
 
     /// Handles a cluster identity received by an uninitialised node. The identity is accepted only over a current connection, and only if it
     /// names this node's current disk or the node was admitted later.
-    pub(super) fn offered(&mut self, envelope: &Envelope, format: &Format) -> Result<Format, &'static str> {
-        let unformatted = matches!(self.stage, Formed::Unformatted);
-        if !sabotage!(SecondFormatTaken, unformatted, true) {
+    pub(super) fn offered(
+        &mut self,
+        envelope: &Envelope,
+        identity: &ClusterIdentity,
+    ) -> Result<ClusterIdentity, &'static str> {
+        let uninitialised = matches!(self.stage, FormationStage::Uninitialised);
+        if !sabotage!(SecondFormatTaken, uninitialised, true) {
             return Err("this node already has a cluster identity");
         }
-        let is_restored_for_other = self.is_restored_for_other_than(format.cluster);
+        let is_restored_for_other = self.is_restored_for_other_than(identity.cluster);
         let link = self.links.get_mut(&envelope.from).ok_or("its sender is not connected")?;
         if link.hello.incarnation != envelope.incarnation {
             return Err("it was sent from another data directory of its sender");
         }
-        if format.cluster == ClusterId(0) || envelope.cluster != format.cluster {
+        if identity.cluster == ClusterId(0) || envelope.cluster != identity.cluster {
             return Err("it does not match its sender's cluster");
         }
         if is_restored_for_other {
             return Err("this node was restored for another cluster");
         }
-        if format.cluster != self.cluster_if_formed && self.lives.own.former != NEW {
+        if identity.cluster != self.cluster_if_formed && self.start_records.own.former != NEW {
             return Err("this node's damaged data belongs to another cluster");
         }
         // The identity lists only the founders. A member sends it to a later node only once that node's admission is committed (C-32).
-        let is_admitted = link.hello.feature_level >= MEMBERS_LEVEL && link.hello.cluster == format.cluster;
-        let names_both = names(format, self.id, self.incarnation) && names(format, envelope.from, envelope.incarnation);
+        let is_admitted = link.hello.feature_level >= MEMBERS_LEVEL && link.hello.cluster == identity.cluster;
+        let names_both =
+            names(identity, self.id, self.incarnation) && names(identity, envelope.from, envelope.incarnation);
         if !names_both && !is_admitted {
             return Err("it does not list both nodes");
         }
-        if !is_sound(format) {
+        if !is_sound(identity) {
             return Err("its member list is unsorted, has a duplicate, or lacks a disk id");
         }
-        link.cluster = format.cluster;
-        self.decide(Formed::Storing(format.clone()));
-        Ok(format.clone())
+        link.cluster = identity.cluster;
+        self.decide(FormationStage::Storing(identity.clone()));
+        Ok(identity.clone())
     }
 
     /// Creates the cluster identity if this node has the lowest id and all founders are connected. `drawn` is the id for a restored cluster (C-42).
-    pub(super) fn create(&mut self, drawn: Option<ClusterId>) -> Option<Format> {
-        if self.joins || !matches!(self.stage, Formed::Unformatted) || !self.is_lowest() || !self.all_met_unformatted()
+    pub(super) fn create(&mut self, drawn: Option<ClusterId>) -> Option<ClusterIdentity> {
+        if self.joins
+            || !matches!(self.stage, FormationStage::Uninitialised)
+            || !self.is_lowest()
+            || !self.all_connected_uninitialised()
         {
             return None;
         }
@@ -554,60 +572,60 @@ impl Formation {
         });
         let takes_drawn = self.links.values().all(|link| link.hello.feature_level >= provisional::DRAWN_ID_LEVEL);
         let cluster = drawn.filter(|_| takes_drawn).unwrap_or(self.cluster_if_formed);
-        let format = Format { cluster, members: members.collect() };
-        assert!(names(&format, self.id, self.incarnation), "the flags name this node");
-        self.decide(Formed::Storing(format.clone()));
-        Some(format)
+        let identity = ClusterIdentity { cluster, members: members.collect() };
+        assert!(names(&identity, self.id, self.incarnation), "the flags name this node");
+        self.decide(FormationStage::Storing(identity.clone()));
+        Some(identity)
     }
 
     /// The connected peers that are not admissible under the newly chosen cluster identity, and must be disconnected.
-    pub(super) fn strangers(&self) -> Vec<(Hello, Refusal)> {
+    pub(super) fn non_members(&self) -> Vec<(Hello, Refusal)> {
         self.links.values().filter_map(|link| Some((link.hello.clone(), self.admit(&link.hello).err()?))).collect()
     }
 
     /// The messages that announce the cluster identity to all connected peers. They are sent once the identity is durable.
     pub(super) fn announcement(&mut self, now: Time) -> Vec<Envelope> {
         for link in self.links.values_mut() {
-            link.gift_due = now + Span::millis(FORMAT_RESEND_MS);
+            link.identity_due = now + Span::millis(IDENTITY_RESEND_MS);
         }
         let ids: Vec<NodeId> = self.links.keys().copied().collect();
-        ids.into_iter().map(|to| self.gift(to)).collect()
+        ids.into_iter().map(|to| self.identity_message(to)).collect()
     }
 
     /// Records that the cluster identity is durable.
-    pub(super) fn stored(&mut self) -> &Format {
-        self.stage = match std::mem::replace(&mut self.stage, Formed::Unformatted) {
-            Formed::Storing(format) => Formed::Formatted(format),
+    pub(super) fn stored(&mut self) -> &ClusterIdentity {
+        self.stage = match std::mem::replace(&mut self.stage, FormationStage::Uninitialised) {
+            FormationStage::Storing(identity) => FormationStage::Initialised(identity),
             other => panic!("no Format was being stored: {other:?}"),
         };
-        self.format().expect("it was just set")
+        self.identity().expect("it was just set")
     }
 
     /// Sends the cluster identity to every connected member that is not known to have it and whose resend time has come.
     pub(super) fn give(&mut self, now: Time, messages: &mut Vec<Envelope>) {
-        let durable = matches!(self.stage, Formed::Formatted(_));
-        if !sabotage!(FormatLeavesEarly, durable, self.format().is_some()) {
+        let durable = matches!(self.stage, FormationStage::Initialised(_));
+        if !sabotage!(FormatLeavesEarly, durable, self.identity().is_some()) {
             return;
         }
-        let due = |link: &Connection| self.awaits_format(link) && link.gift_due <= now;
+        let due = |link: &Connection| self.awaits_identity(link) && link.identity_due <= now;
         let ids: Vec<NodeId> = self.links.iter().filter(|(_, link)| due(link)).map(|(id, _)| *id).collect();
         for id in ids {
-            self.links.get_mut(&id).expect("it was just found").gift_due = now + Span::millis(FORMAT_RESEND_MS);
-            messages.push(self.gift(id));
+            self.links.get_mut(&id).expect("it was just found").identity_due = now + Span::millis(IDENTITY_RESEND_MS);
+            messages.push(self.identity_message(id));
         }
     }
 
     pub(super) fn next_deadline(&self) -> Time {
-        let durable = matches!(self.stage, Formed::Formatted(_));
-        if !sabotage!(FormatLeavesEarly, durable, self.format().is_some()) {
+        let durable = matches!(self.stage, FormationStage::Initialised(_));
+        if !sabotage!(FormatLeavesEarly, durable, self.identity().is_some()) {
             return self.rivals.deadline();
         }
-        let unformatted = self.links.values().filter(|link| self.awaits_format(link));
-        unformatted.map(|link| link.gift_due).min().unwrap_or(Time::NEVER)
+        let uninitialised = self.links.values().filter(|link| self.awaits_identity(link));
+        uninitialised.map(|link| link.identity_due).min().unwrap_or(Time::NEVER)
     }
 
     /// Whether the peer is an uninitialised member whose admission is committed. An uncommitted admission may still be undone (C-32).
-    fn awaits_format(&self, link: &Connection) -> bool {
+    fn awaits_identity(&self, link: &Connection) -> bool {
         let certain = sabotage!(AdmittedEarly, &self.committed, &self.configuration);
         link.cluster == ClusterId(0) && certain.names(link.hello.node, link.hello.incarnation)
     }
@@ -622,7 +640,7 @@ impl Formation {
             .collect();
         let mut findings = Vec::new();
         let mut find = |kind, text: &str| findings.push(Finding::new(kind, text));
-        match (self.format(), missing.is_empty()) {
+        match (self.identity(), missing.is_empty()) {
             // Waiting will not help, and the obstacle is reported below.
             (None, _) if self.obstacle().is_some() => {}
             (None, _) if self.joins => {
@@ -645,7 +663,7 @@ impl Formation {
             let text = format!("with an empty data directory, the settings of node {id} would form another cluster: start it with --join from now on");
             find(Kind::UnsafeSettings, &text);
         }
-        if self.lives.own.former != NEW && self.format().is_none() {
+        if self.start_records.own.former != NEW && self.identity().is_none() {
             find(
                 Kind::Replacement,
                 "its data was damaged or outdated, and is set aside: the cluster's leader will send it a new copy",
@@ -658,7 +676,7 @@ impl Formation {
 
     /// Warnings about differences between the `peers` setting and the stored member list, which takes precedence.
     pub(super) fn flag_warnings(&self) -> Vec<String> {
-        if self.format().is_none() || self.joins {
+        if self.identity().is_none() || self.joins {
             return Vec::new();
         }
         let mut warnings = Vec::new();
@@ -696,9 +714,9 @@ impl Formation {
         warnings
     }
 
-    fn gift(&self, to: NodeId) -> Envelope {
-        let format = self.format().expect("only a Format's holder gives it").clone();
-        self.envelope(to, Message::Format(format))
+    fn identity_message(&self, to: NodeId) -> Envelope {
+        let identity = self.identity().expect("only a Format's holder gives it").clone();
+        self.envelope(to, Message::Format(identity))
     }
 
     /// Wraps a message that is not part of Raft and has no term.
@@ -736,7 +754,7 @@ impl Formation {
         self.lowest() == self.id && self.initial_members.iter().any(|member| member.id == self.id)
     }
 
-    fn all_met_unformatted(&self) -> bool {
+    fn all_connected_uninitialised(&self) -> bool {
         let met = |member: &Member| {
             member.id == self.id || self.links.get(&member.id).is_some_and(|link| link.cluster == ClusterId(0))
         };
@@ -763,15 +781,15 @@ fn is_elsewhere(known: &Member, moved: &Member) -> bool {
 }
 
 /// Whether the identity is a valid configuration. Once stored, an invalid one would be trusted at every start.
-fn is_sound(format: &Format) -> bool {
-    format.members.windows(2).all(|pair| pair[0].id < pair[1].id)
-        && format.members.iter().all(|member| member.incarnation != Incarnation(0))
+fn is_sound(identity: &ClusterIdentity) -> bool {
+    identity.members.windows(2).all(|pair| pair[0].id < pair[1].id)
+        && identity.members.iter().all(|member| member.incarnation != Incarnation(0))
 }
 
 /// Whether the cluster identity lists this node with this disk.
-pub(super) fn names(format: &Format, id: NodeId, incarnation: Incarnation) -> bool {
+pub(super) fn names(identity: &ClusterIdentity, id: NodeId, incarnation: Incarnation) -> bool {
     let same = |theirs| sabotage!(IncarnationIgnored, theirs == incarnation, true);
-    format.members.iter().any(|member| member.id == id && same(member.incarnation))
+    identity.members.iter().any(|member| member.id == id && same(member.incarnation))
 }
 
 /// Formats node ids as "node 4" or "nodes 4, 5, 6".

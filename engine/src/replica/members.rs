@@ -14,7 +14,7 @@ use crate::time::{Span, Time};
 
 /// The state of membership changes in progress.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Changing {
+pub(super) struct MembershipChanges {
     /// The entry of a requested change, and the client that waits for it.
     asked: Option<(EntryId, ReplyTo)>,
     /// A request to remove this node, the leader. The node first transfers leadership, and the new leader then removes it.
@@ -31,12 +31,12 @@ pub(super) struct Changing {
 
 impl Replica {
     /// Handles an operator's request for a membership change.
-    pub(super) fn change_asked(&mut self, now: Time, reply_to: ReplyTo, change: &Change) {
+    pub(super) fn request_change(&mut self, now: Time, reply_to: ReplyTo, change: &Change) {
         let result = match change.change {
             MemberChange::Remove { node, incarnation } if self.leads_as(node, incarnation) => {
                 let can_go = self.raft().is_some_and(|raft| raft.successors(now).next().is_some());
                 match change.is_rehearsal {
-                    _ if !can_go && self.raft().is_some_and(|raft| raft.is_meeting_voters(now)) => {
+                    _ if !can_go && self.raft().is_some_and(|raft| raft.awaits_first_replies(now)) => {
                         Err(NotChanged::Busy)
                     }
                     true if can_go => Ok(None),
@@ -48,14 +48,16 @@ impl Replica {
         };
         match result {
             Ok(None) => self.answer_change(reply_to, Ok(())),
-            Ok(Some(id)) if self.changing.asked.is_none() => self.changing.asked = Some((id, reply_to)),
+            Ok(Some(id)) if self.membership_changes.asked.is_none() => {
+                self.membership_changes.asked = Some((id, reply_to))
+            }
             Ok(Some(_)) => self.answer_change(reply_to, Err(NotChanged::Unknown)),
             Err(why) => self.answer_change(reply_to, Err(why)),
         }
     }
 
     /// Answers completed change requests and, on the leader, makes the automatic changes that are due.
-    pub(super) fn tend_members(&mut self, now: Time, effects: &mut Effects) {
+    pub(super) fn maintain_members(&mut self, now: Time, effects: &mut Effects) {
         self.take_configuration(effects);
         self.answer_changes();
         let Phase::Member(raft) = &self.phase else { return };
@@ -66,7 +68,7 @@ impl Replica {
                 effects.notices.extend(matches!(was_made, Ok(Some(_))).then_some(notice));
                 effects.more |= was_made.is_ok();
                 let is_held = was_made == Err(NotChanged::LevelHeld);
-                if !std::mem::replace(&mut self.changing.has_warned_of_hold, is_held) && is_held {
+                if !std::mem::replace(&mut self.membership_changes.has_warned_of_hold, is_held) && is_held {
                     let text =
                         "`cluster-level = hold` blocks a member's new data directory or address: set it to `auto`";
                     effects.warnings.push(text.to_owned());
@@ -81,19 +83,19 @@ impl Replica {
     /// Transfers leadership if this node has moved, because only a leader that has reached it at the new addresses may append them (C-37). The
     /// addresses may be wrong, so the attempts are limited. Returns whether a transfer has begun.
     fn hand_over_if_moved(&mut self, now: Time) -> bool {
-        let Changing { move_attempts, next_move_attempt, .. } = self.changing;
+        let MembershipChanges { move_attempts, next_move_attempt, .. } = self.membership_changes;
         if move_attempts == 0 || now < next_move_attempt || self.is_level_held || self.is_handing_over() {
             return false;
         }
         if !self.formation.has_moved() {
-            self.changing.move_attempts = 0;
+            self.membership_changes.move_attempts = 0;
             return false;
         }
         self.hand_over(now);
         let has_begun = self.is_handing_over();
         let tuning = &self.settings.tuning;
-        self.changing.move_attempts -= u32::from(has_begun);
-        self.changing.next_move_attempt =
+        self.membership_changes.move_attempts -= u32::from(has_begun);
+        self.membership_changes.next_move_attempt =
             now + if has_begun { tuning.election_timeout_min.times(5) } else { tuning.heartbeat };
         has_begun
     }
@@ -104,7 +106,7 @@ impl Replica {
         self.formation.waits_now(now).filter_map(move |waiting| {
             let mut voters = self.formation.configuration().voters.iter();
             let lost = voters.find(|voter| voter.id == waiting.member.id)?;
-            let is_delayed = waiting.former != lost.incarnation && !self.formation.is_here(lost);
+            let is_delayed = waiting.former != lost.incarnation && !self.formation.is_disk_connected(lost);
             Some((waiting, waiting.since + delay.filter(|_| is_delayed)?))
         })
     }
@@ -112,8 +114,8 @@ impl Replica {
     /// Leader only: logs the countdown for a node with a new disk, once a minute.
     pub(super) fn announce_replacement(&mut self, now: Time, node: NodeId) {
         let due = self.replacements(now).find(|(waiting, _)| waiting.member.id == node).map(|(_, due)| due);
-        if let Some(due) = due.filter(|_| now >= self.changing.next_countdown) {
-            self.changing.next_countdown = now + Span::secs(60);
+        if let Some(due) = due.filter(|_| now >= self.membership_changes.next_countdown) {
+            self.membership_changes.next_countdown = now + Span::secs(60);
             self.outbox.warnings.push(countdown(node, due.since(now)));
         }
     }
@@ -148,10 +150,10 @@ impl Replica {
         let is_lost = |waiting: &Waiting, member: &Member| {
             if waiting.former == member.incarnation {
                 // The node itself reports the loss (C-34). If the reporter is a copy, the real member is silent only briefly.
-                let patience = Span::millis(limits::DAMAGED_SILENCE_MS);
-                return !self.formation.is_here(member) && raft.is_silent(now, member.id, patience);
+                let timeout = Span::millis(limits::DAMAGED_SILENCE_MS);
+                return !self.formation.is_disk_connected(member) && raft.is_silent(now, member.id, timeout);
             }
-            let patience = match configuration.is_voter(member.id) {
+            let timeout = match configuration.is_voter(member.id) {
                 // The operator's time to mount the volume begins when the new disk appears.
                 true => self
                     .settings
@@ -159,7 +161,8 @@ impl Replica {
                     .filter(|delay| sabotage!(ReplacedWithoutDelay, now.since(waiting.since) >= *delay, true)),
                 false => Some(self.settings.tuning.election_timeout_min), // a learner has no vote to lose
             };
-            !self.formation.is_here(member) && patience.is_some_and(|patience| raft.is_silent(now, member.id, patience))
+            !self.formation.is_disk_connected(member)
+                && timeout.is_some_and(|timeout| raft.is_silent(now, member.id, timeout))
         };
         let mut replaced = self.formation.waits_now(now).filter_map(|waiting| {
             let known = configuration.member(waiting.member.id).filter(|member| is_lost(waiting, member))?;
@@ -179,7 +182,7 @@ impl Replica {
         let current = raft.configuration();
         let Some(next) = changed(current, &change.change)? else { return Ok(None) };
         if let MemberChange::Admit { member, .. } = &change.change {
-            if current.member(member.id).is_some_and(|known| self.formation.is_here(known)) {
+            if current.member(member.id).is_some_and(|known| self.formation.is_disk_connected(known)) {
                 return Err(NotChanged::IsHere);
             }
         }
@@ -206,7 +209,7 @@ impl Replica {
             self.check_versions(current, &next)?;
         }
         if !raft.would_have_quorum(now, &next) {
-            return Err(if raft.is_meeting_voters(now) { NotChanged::Busy } else { NotChanged::NoQuorum });
+            return Err(if raft.awaits_first_replies(now) { NotChanged::Busy } else { NotChanged::NoQuorum });
         }
         if change.is_rehearsal {
             return Ok(None);
@@ -226,17 +229,17 @@ impl Replica {
     /// Starts the removal of this node, the leader, by transferring leadership. The new leader removes it when the client retries.
     fn leave(&mut self, now: Time, reply_to: ReplyTo) {
         let is_alone = self.formation.configuration().voters.len() == 1;
-        if is_alone || self.changing.leaves.is_some() {
+        if is_alone || self.membership_changes.leaves.is_some() {
             return self.answer_change(reply_to, Err(if is_alone { NotChanged::NoQuorum } else { NotChanged::Busy }));
         }
         self.hand_over(now);
-        self.changing.leaves = Some(reply_to);
+        self.membership_changes.leaves = Some(reply_to);
     }
 
     fn answer_changes(&mut self) {
         let Phase::Member(raft) = &self.phase else { return };
         let (leader, is_leader) = (raft.leader(), raft.is_leader());
-        if let Some((id, reply_to)) = self.changing.asked {
+        if let Some((id, reply_to)) = self.membership_changes.asked {
             let is_there = raft.term_at(id.index).is_none_or(|term| term == id.term) && raft.last().index >= id.index;
             let is_committed = raft.commit_index() >= id.index;
             let result = match (is_there, is_committed) {
@@ -245,12 +248,12 @@ impl Replica {
                 _ => Some(Err(NotChanged::Unknown)),
             };
             if let Some(result) = result {
-                self.changing.asked = None;
+                self.membership_changes.asked = None;
                 self.answer_change(reply_to, result);
             }
         }
         if !self.is_handing_over() {
-            if let Some(reply_to) = self.changing.leaves.take() {
+            if let Some(reply_to) = self.membership_changes.leaves.take() {
                 let why = if is_leader { NotChanged::LeadsAlone } else { NotChanged::NotLeader(leader) };
                 self.answer_change(reply_to, Err(why));
             }
@@ -295,13 +298,13 @@ pub fn changed(current: &Configuration, change: &MemberChange) -> Result<Option<
             return Err(NotChanged::Removed);
         }
         MemberChange::Admit { member, is_to_vote } => {
-            take_out(&mut next, member.id, false);
+            remove_member(&mut next, member.id, false);
             next.removed.retain(|disk| (disk.node, disk.incarnation) != (member.id, member.incarnation));
             next.learners.push(Learner { member: member.clone(), is_to_vote: *is_to_vote });
             next.learners.sort_by_key(|learner| learner.member.id);
         }
         MemberChange::Remove { node, incarnation } => match current.member(*node) {
-            Some(member) if member.incarnation == *incarnation => take_out(&mut next, *node, true),
+            Some(member) if member.incarnation == *incarnation => remove_member(&mut next, *node, true),
             Some(_) => return Err(NotChanged::OtherDisk),
             None if current.has_removed(*node, *incarnation) => return Ok(None),
             None => return Err(NotChanged::NoMember),
@@ -338,7 +341,7 @@ pub fn changed(current: &Configuration, change: &MemberChange) -> Result<Option<
 }
 
 /// Removes a member and records its disk as removed. With `is_final`, the disk can never be admitted again.
-fn take_out(configuration: &mut Configuration, node: NodeId, is_final: bool) {
+fn remove_member(configuration: &mut Configuration, node: NodeId, is_final: bool) {
     let Some(member) = configuration.member(node) else { return };
     let disk = RemovedDisk { node, incarnation: member.incarnation, is_final: false };
     configuration.voters.retain(|voter| voter.id != node);

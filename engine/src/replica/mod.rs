@@ -20,22 +20,19 @@
 
 mod access;
 mod apply;
-mod ballots;
-#[cfg(debug_assertions)]
-mod broken;
+mod capacity;
 mod clock;
 mod digests;
 mod effects;
-mod ending;
+mod expiry;
+mod feature_level;
 mod formation;
-mod groups;
-mod history;
-mod keeping;
-mod level;
-mod lives;
+mod group_commit;
+mod lease_renewals;
 mod members;
-mod offers;
 mod pending;
+#[cfg(debug_assertions)]
+mod planted_bugs;
 mod published;
 mod read_lease;
 mod reads;
@@ -43,17 +40,20 @@ mod reclaim;
 mod refusal;
 mod relay;
 mod requests;
-mod room;
+mod session_offers;
 mod snapshots;
-mod stale;
+mod stale_disks;
+mod start_records;
 mod transfer;
 mod views;
+mod vote_replies;
 mod waiting;
+mod watch_history;
 
 use std::sync::Arc;
 
 use protocol::configuration::Configuration;
-use protocol::format::{Format, Hello};
+use protocol::format::{ClusterIdentity, Hello};
 use protocol::message::{Envelope, Message};
 use protocol::{ClusterId, Entry, Incarnation, LogTime, NodeId, Position};
 
@@ -66,44 +66,44 @@ pub use effects::{
     Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, Stop, TakeSnapshot, WriteResult,
 };
 pub use formation::Waiting as WaitingNode;
-pub use history::History;
 pub use members::changed;
 pub use published::{Published, Standing, StateSize};
 pub use read_lease::{ReadLease, ReadsBy};
 pub use refusal::Refusal;
+pub use watch_history::History;
 
 use crate::kv::{provisional, Store};
 use crate::limits;
 use crate::raft::{self, Raft};
 use crate::time::Time;
-use ballots::Ballots;
+use capacity::OwnCapacity;
 use clock::Clock;
-use ending::Ending;
+use expiry::ExpirySchedule;
 use formation::{Formation, Sender};
-pub use groups::Hold;
-use history::Watching;
-use keeping::Keeping;
-use members::Changing;
-use pending::{End, Pending};
+pub use group_commit::Hold;
+use lease_renewals::LeaseRenewals;
+use members::MembershipChanges;
+use pending::{Pending, Release};
 pub(crate) use published::{Names, Numbers};
 use reads::Reads;
 use reclaim::Reclaim;
 use relay::Relay;
-use room::OwnRoom;
 use snapshots::Snapshots;
 use transfer::Transfer;
 use views::Views;
+use vote_replies::VoteReplies;
 use waiting::WaitingWrites;
+use watch_history::WatchState;
 
 /// The sequence number of the append that stores the cluster identity. Raft's own appends start above it.
-const FORMAT_SEQUENCE: raft::AppendSequence = raft::AppendSequence(0);
+const IDENTITY_SEQUENCE: raft::AppendSequence = raft::AppendSequence(0);
 
 /// One node's Raft instance, state machine and pending requests. See the module documentation.
 pub struct Replica {
     settings: Settings,
     formation: Formation,
     phase: Phase,
-    ballots: Ballots,
+    vote_replies: VoteReplies,
     /// The initial log and snapshot of a restored node whose cluster is not formed yet.
     beginning: Option<(raft::Recovered, SnapshotFile)>,
     store: Store,
@@ -116,19 +116,19 @@ pub struct Replica {
     views: Views,
     snapshots: Snapshots,
     reclaim: Reclaim,
-    room: OwnRoom,
+    capacity: OwnCapacity,
     /// The leadership transfer in progress.
     transfer: Option<Transfer>,
     /// Membership changes in progress.
-    changing: Changing,
+    membership_changes: MembershipChanges,
     /// Schedules the removal of expired keys and leases.
-    ending: Ending,
+    expiry: ExpirySchedule,
     /// Lease renewals that clients have requested.
-    keeping: Keeping,
+    lease_renewals: LeaseRenewals,
     /// The users that were published last.
     known_users: KnownUsers,
     /// Recent key changes and the io loops that watch them.
-    watching: Watching,
+    watching: WatchState,
     /// The node is shutting down and no longer accepts a leadership transfer.
     is_stopping: bool,
     /// The operator has forbidden raising the feature level (`cluster-level = hold`).
@@ -159,7 +159,7 @@ enum Phase {
 #[derive(Debug, Default)]
 struct Scratch {
     tokens: Vec<u64>,
-    ends: Vec<End>,
+    ends: Vec<Release>,
     expired: Vec<ReplyTo>,
     refused: Vec<reads::Refused>,
     granted: Vec<(reads::Reader, protocol::Index)>,
@@ -171,11 +171,11 @@ impl Replica {
     /// Creates a replica from the state recovered from disk. Call [`Replica::effects`] before the first input, because there may already be effects.
     pub fn new(now: Time, settings: Settings, recovered: Recovered, store: Store) -> Self {
         assert_ne!(settings.incarnation, Incarnation(0), "the incarnation is durable before there is a replica (C-17)");
-        let formation = Formation::new(&settings, recovered.format.clone());
+        let formation = Formation::new(&settings, recovered.identity.clone());
         let mut replica = Self {
             formation,
             phase: Phase::Forming,
-            ballots: Ballots::default(),
+            vote_replies: VoteReplies::default(),
             beginning: None,
             store,
             pending: Pending::new(),
@@ -187,13 +187,13 @@ impl Replica {
             views: Views::default(),
             snapshots: Snapshots::default(),
             reclaim: Reclaim::default(),
-            room: OwnRoom::default(),
+            capacity: OwnCapacity::default(),
             transfer: None,
-            changing: Changing::default(),
-            ending: Ending::default(),
-            keeping: Keeping::default(),
+            membership_changes: MembershipChanges::default(),
+            expiry: ExpirySchedule::default(),
+            lease_renewals: LeaseRenewals::default(),
             known_users: KnownUsers::default(),
-            watching: Watching::default(),
+            watching: WatchState::default(),
             is_stopping: false,
             is_level_held: false,
             digest_interval: limits::DIGEST_INTERVAL,
@@ -206,15 +206,15 @@ impl Replica {
             scratch: Scratch::default(),
             settings,
         };
-        match recovered.format {
-            Some(format) => {
-                replica.join(now, &format, recovered.log, recovered.snapshot);
+        match recovered.identity {
+            Some(identity) => {
+                replica.join(now, &identity, recovered.log, recovered.snapshot);
                 if let Phase::Member(raft) = &replica.phase {
                     replica.formation.set_configuration(raft.configuration(), raft.committed_configuration());
                 }
                 replica.outbox.warnings.extend(replica.formation.flag_warnings());
                 if replica.formation.has_moved() {
-                    replica.changing.move_attempts = limits::MOVE_ATTEMPTS_MAX;
+                    replica.membership_changes.move_attempts = limits::MOVE_ATTEMPTS_MAX;
                 }
             }
             None => replica.beginning = recovered.snapshot.map(|file| (recovered.log, file)),
@@ -254,12 +254,12 @@ impl Replica {
     }
 
     /// Whether a vote for another disk of the connecting node is still unsent. A connection with this disk would receive that vote (C-31).
-    pub fn owes_other_disk(&self, hello: &Hello) -> bool {
-        self.ballots.owes_other_disk(hello.node, hello.incarnation)
+    pub fn has_vote_for_other_disk(&self, hello: &Hello) -> bool {
+        self.vote_replies.has_vote_for_other_disk(hello.node, hello.incarnation)
     }
 
     /// Whether this node is a voter in a committed configuration, so that its admission cannot be undone.
-    pub fn votes_for_good(&self) -> bool {
+    pub fn is_committed_voter(&self) -> bool {
         let configuration = self.formation.configuration();
         let Settings { id, incarnation, .. } = self.settings;
         self.formation.is_settled() && configuration.is_voter(id) && configuration.names(id, incarnation)
@@ -291,10 +291,10 @@ impl Replica {
             Input::Request(request) => self.request(now, request),
             Input::Persisted { sequence, queue_us, sync_us } => match &mut self.phase {
                 Phase::Member(raft) => {
-                    self.ballots.persisted(sequence);
+                    self.vote_replies.persisted(sequence);
                     raft.step(now, raft::Input::Persisted { sequence, queue_us, sync_us });
                 }
-                Phase::Forming => self.formatted(now),
+                Phase::Forming => self.identity_stored(now),
             },
             Input::LogRead(read) => {
                 if let Phase::Member(raft) = &mut self.phase {
@@ -305,7 +305,7 @@ impl Replica {
             Input::SnapshotFetched(result) => self.snapshot_fetched(now, result),
             Input::SnapshotStored => self.snapshot_stored(),
             Input::SnapshotDamaged { last, why } => self.snapshot_damaged(last, &why),
-            Input::Room(room) => self.set_disk_room(room),
+            Input::Capacity(capacity) => self.set_disk_capacity(capacity),
             Input::SnapshotServed { to, last } => {
                 self.clock.is_wanted = true;
                 if let Phase::Member(raft) = &mut self.phase {
@@ -320,7 +320,7 @@ impl Replica {
     /// `now` must be read after all messages so far were received (C-14).
     pub fn effects(&mut self, now: Time, effects: &mut Effects) {
         effects.clear();
-        self.keep_gathered(now);
+        self.propose_renewals(now);
         self.send_relayed(now);
         std::mem::swap(effects, &mut self.outbox);
         if matches!(self.phase, Phase::Forming) {
@@ -328,22 +328,22 @@ impl Replica {
             self.try_to_form(now, effects);
         } else {
             self.propose_waiting(now);
-            self.waiting.groups.close(now);
-            self.look_at_room();
+            self.waiting.group_commit.close(now);
+            self.update_capacity();
             self.ask_reads(now);
             self.renew_read_lease();
             self.take_ready(now, effects);
             self.take_snapshot_if_due(now, effects);
             self.settle_leadership(now, effects);
             self.settle_transfer(now, effects);
-            self.tend_members(now, effects);
-            self.tend_starts(effects);
-            effects.more |= self.remove_ended_if_due(now);
+            self.maintain_members(now, effects);
+            self.check_starts(effects);
+            effects.more |= self.remove_expired_if_due(now);
             self.answer_reads(effects);
             self.announce_watches(effects);
         }
         self.answer_relayed(now, effects);
-        self.reclaim.look(now, &mut self.store);
+        self.reclaim.poll(now, &mut self.store);
         self.formation.give(now, &mut effects.messages);
         effects.seen = self.formation.take_seen();
         self.return_credits(effects);
@@ -383,8 +383,8 @@ impl Replica {
             self.views.next_deadline(),
             self.snapshots.next_deadline(),
             self.reclaim.next_deadline(),
-            self.ending.next,
-            self.keeping.due,
+            self.expiry.next,
+            self.lease_renewals.due,
             self.transfer.map_or(Time::NEVER, |transfer| transfer.until),
         ];
         others.into_iter().fold(raft, Time::min)
@@ -414,16 +414,16 @@ impl Replica {
     }
 
     fn peer(&mut self, now: Time, mut envelope: Envelope) {
-        if let Message::Format(format) = &envelope.message {
-            if self.formation.format().is_none() {
-                return self.offered(now, &envelope, format);
+        if let Message::Format(identity) = &envelope.message {
+            if self.formation.identity().is_none() {
+                return self.offered(now, &envelope, identity);
             }
         }
-        self.screen_promise(&mut envelope);
+        self.filter_promise(&mut envelope);
         let sender = self.formation.sender(&envelope);
         let Phase::Member(raft) = &mut self.phase else { return };
         match sender {
-            Sender::Stranger => return self.published.count_refused_message(),
+            Sender::Foreign => return self.published.count_refused_message(),
             Sender::NewMember => {
                 raft.step(now, raft::Input::Connected(envelope.from));
                 // A request for a promise shows the new member that this cluster uses read leases.
@@ -433,12 +433,14 @@ impl Replica {
             }
             Sender::Member => {}
         }
-        self.ballots.received(&envelope);
+        self.vote_replies.received(&envelope);
         match envelope.message {
             Message::Format(_) => {}
             Message::Watched => self.record(),
             Message::Forward { number, write } => self.forwarded(now, envelope.from, envelope.term, number, write),
-            Message::ForwardReply { number, verdict } => self.relay.judge(now, envelope.from, number, verdict),
+            Message::ForwardReply { number, verdict: result } => {
+                self.relay.record_result(now, envelope.from, number, result)
+            }
             Message::TimeoutNow if self.is_stopping => {}
             _ => raft.step(now, raft::Input::Message(envelope)),
         }
@@ -461,7 +463,7 @@ impl Replica {
     }
 
     fn disconnected(&mut self, now: Time, node: NodeId) {
-        self.watching.told.remove(&node);
+        self.watching.notified.remove(&node);
         self.relay.disconnected(node);
         let was_member = self.formation.has_member(node);
         if !self.formation.disconnected(node) {
@@ -481,12 +483,14 @@ impl Replica {
     }
 
     /// Handles a cluster identity received from a peer while this node has none.
-    fn offered(&mut self, now: Time, envelope: &Envelope, format: &Format) {
-        match self.formation.offered(envelope, format) {
-            Ok(format) => self.store_format(now, format),
+    fn offered(&mut self, now: Time, envelope: &Envelope, identity: &ClusterIdentity) {
+        match self.formation.offered(envelope, identity) {
+            Ok(identity) => self.store_identity(now, identity),
             Err(why) => {
                 self.published.count_refused_message();
-                self.outbox.warnings.push(format!("ignored the cluster identity sent by node {}: {why}", envelope.from));
+                self.outbox
+                    .warnings
+                    .push(format!("ignored the cluster identity sent by node {}: {why}", envelope.from));
             }
         }
     }
@@ -497,8 +501,8 @@ impl Replica {
             provisional::draw(cluster_if_formed, file.position.log_time, self.clock.wall(now), seed)
         };
         let drawn = self.beginning.as_ref().map(|(_, file)| draw(file));
-        if let Some(format) = self.formation.create(drawn) {
-            self.store_format(now, format);
+        if let Some(identity) = self.formation.create(drawn) {
+            self.store_identity(now, identity);
             std::mem::swap(&mut effects.append, &mut self.outbox.append);
             effects.members = self.outbox.members.take();
             effects.disconnect.append(&mut self.outbox.disconnect);
@@ -507,29 +511,29 @@ impl Replica {
     }
 
     /// Writes the chosen cluster identity to disk. Messages that depend on the identity wait until it is durable (C-10, C-17).
-    fn store_format(&mut self, now: Time, format: Format) {
+    fn store_identity(&mut self, now: Time, identity: ClusterIdentity) {
         self.formation.note_founded(now);
-        for (hello, refusal) in self.formation.strangers() {
+        for (hello, refusal) in self.formation.non_members() {
             self.outbox.disconnect.push(hello.node);
             self.refused(now, &hello, refusal.to_string());
         }
         self.outbox.members = Some(self.formation.members().to_vec());
         self.outbox.append = Some(raft::Append {
-            base: self.beginning.as_ref().map(|(_, file)| self.first_position(file, &format)),
-            format: Some(format),
+            base: self.beginning.as_ref().map(|(_, file)| self.first_position(file, &identity)),
+            identity: Some(identity),
             waiting: self.formation.announcement(now),
-            ..raft::Append::empty(FORMAT_SEQUENCE)
+            ..raft::Append::empty(IDENTITY_SEQUENCE)
         });
         self.names_changed = true;
     }
 
     /// Makes this node a member, once the cluster identity is durable.
-    fn formatted(&mut self, now: Time) {
-        let format = self.formation.stored().clone();
+    fn identity_stored(&mut self, now: Time) {
+        let identity = self.formation.stored().clone();
         let (log, newest) = match self.beginning.take() {
             Some((log, file)) => {
-                let configuration = Arc::new(Configuration::of(&format));
-                let base = self.first_position(&file, &format);
+                let configuration = Arc::new(Configuration::of(&identity));
+                let base = self.first_position(&file, &identity);
                 if base.id.index > self.store.applied() {
                     self.store.publish(base.id.index);
                 }
@@ -537,10 +541,10 @@ impl Replica {
                 let newest = Some(file).filter(|file| file.position == base);
                 (raft::Recovered { configuration, applied: base, base, last: base, ..log }, newest)
             }
-            None => (raft::Recovered::empty(&format), None),
+            None => (raft::Recovered::empty(&identity), None),
         };
-        self.join(now, &format, log, newest);
-        self.found_with_leases(&format);
+        self.join(now, &identity, log, newest);
+        self.enable_founder_leases(&identity);
         let ids: Vec<NodeId> = self.formation.connected_ids().collect();
         for id in ids.into_iter().filter(|id| self.formation.has_member(*id)) {
             if let Phase::Member(raft) = &mut self.phase {
@@ -550,14 +554,14 @@ impl Replica {
     }
 
     /// The position at which the log of a restored cluster begins (C-42).
-    fn first_position(&self, restored: &SnapshotFile, format: &Format) -> Position {
-        provisional::position((self.settings.cluster_if_formed, restored.position), format.cluster)
+    fn first_position(&self, restored: &SnapshotFile, identity: &ClusterIdentity) -> Position {
+        provisional::position((self.settings.cluster_if_formed, restored.position), identity.cluster)
     }
 
-    fn join(&mut self, now: Time, format: &Format, log: raft::Recovered, newest: Option<SnapshotFile>) {
+    fn join(&mut self, now: Time, identity: &ClusterIdentity, log: raft::Recovered, newest: Option<SnapshotFile>) {
         assert_eq!(log.applied.id.index, self.store.applied(), "the state machine is where the snapshot ends");
         let applied = log.applied;
-        let mut raft = Raft::new(now, self.settings.raft(format), log);
+        let mut raft = Raft::new(now, self.settings.raft(identity), log);
         raft.set_wall_clock(self.clock.wall(now));
         if let Some(file) = newest {
             raft.snapshot_taken(applied, file.bytes);
@@ -590,9 +594,9 @@ impl Replica {
                 deadlines: self.store.deadlines(),
                 sessions: self.store.sessions().counts(),
                 state: self.snapshots.size(self.store.bytes()),
-                room: raft.room(),
-                is_state_full: self.room.is_state_full(),
-                refused: self.room.refused(),
+                capacity: raft.capacity(),
+                is_state_full: self.capacity.is_state_full(),
+                refused: self.capacity.refused(),
                 paused: self.waiting.is_blocked() || self.relay.is_full() || self.snapshot_holds_writes_back(),
             };
             self.published.set_numbers(now, &numbers);

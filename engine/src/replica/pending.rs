@@ -37,7 +37,7 @@ struct Write {
 
 /// The action to take when a write leaves the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum Release {
     /// The client is still waiting. Reply, and return the credit with the reply.
     Answer(ReplyTo),
     /// The client was answered at its deadline. Only return the credit to this io loop.
@@ -48,9 +48,9 @@ pub(super) enum End {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Committed {
     /// The entry is the write's own.
-    Own(End),
+    Own(Release),
     /// The entry is from another term, so the write will never be executed.
-    Other(End),
+    Other(Release),
 }
 
 impl Pending {
@@ -88,7 +88,7 @@ impl Pending {
     }
 
     /// Removes the writes up to `index`, where an installed snapshot ends. The snapshot may or may not include them.
-    pub(super) fn cover(&mut self, index: Index, ends: &mut Vec<End>) {
+    pub(super) fn cover(&mut self, index: Index, ends: &mut Vec<Release>) {
         while self.base <= index && !self.slots.is_empty() {
             self.base = self.base.next();
             if let Some(write) = self.slots.pop_front().flatten() {
@@ -99,7 +99,7 @@ impl Pending {
     }
 
     /// Removes the writes above `commit` after the leader has stepped down. Committed writes stay, because their outcome will be known.
-    pub(super) fn step_down(&mut self, commit: Index, ends: &mut Vec<End>) {
+    pub(super) fn step_down(&mut self, commit: Index, ends: &mut Vec<Release>) {
         let keep = (commit.0 + 1).saturating_sub(self.base.0).min(self.slots.len() as u64);
         let keep = usize::try_from(keep).expect("not more than the deque holds");
         for write in self.slots.drain(keep..).flatten() {
@@ -140,11 +140,11 @@ impl Pending {
 }
 
 impl Write {
-    fn end(&self) -> End {
+    fn end(&self) -> Release {
         if self.answered {
-            End::Credit(self.reply_to.io_loop)
+            Release::Credit(self.reply_to.io_loop)
         } else {
-            End::Answer(self.reply_to)
+            Release::Answer(self.reply_to)
         }
     }
 }
@@ -176,48 +176,48 @@ mod tests {
     fn each_index_finds_its_own_write() {
         let mut pending = three();
         assert_eq!(pending.pop(id(1, 4)), None, "below all that waits");
-        assert_eq!(pending.pop(id(1, 5)), Some(Committed::Own(End::Answer(who(1)))));
-        assert_eq!(pending.pop(id(1, 6)), Some(Committed::Own(End::Answer(who(2)))));
+        assert_eq!(pending.pop(id(1, 5)), Some(Committed::Own(Release::Answer(who(1)))));
+        assert_eq!(pending.pop(id(1, 6)), Some(Committed::Own(Release::Answer(who(2)))));
         assert_eq!(pending.pop(id(1, 7)), None, "nobody waits there");
-        assert_eq!(pending.pop(id(1, 8)), Some(Committed::Own(End::Answer(who(4)))));
+        assert_eq!(pending.pop(id(1, 8)), Some(Committed::Own(Release::Answer(who(4)))));
         assert_eq!(pending.pop(id(1, 9)), None);
         assert_eq!(pending.newest_term(), None);
     }
 
     #[test]
-    fn c23_another_terms_entry_at_the_index_means_not_executed() {
+    fn another_terms_entry_at_the_index_means_not_executed_c23() {
         let mut pending = three();
-        assert_eq!(pending.pop(id(2, 5)), Some(Committed::Other(End::Answer(who(1)))));
+        assert_eq!(pending.pop(id(2, 5)), Some(Committed::Other(Release::Answer(who(1)))));
     }
 
     #[test]
-    fn c23_step_down_keeps_what_is_committed_and_ends_the_rest() {
+    fn step_down_releases_only_uncommitted_writes_c23() {
         let mut pending = three();
         let mut ends = Vec::new();
         pending.step_down(Index(5), &mut ends);
-        assert_eq!(ends, [End::Answer(who(2)), End::Answer(who(4))]);
-        assert_eq!(pending.pop(id(1, 5)), Some(Committed::Own(End::Answer(who(1)))));
+        assert_eq!(ends, [Release::Answer(who(2)), Release::Answer(who(4))]);
+        assert_eq!(pending.pop(id(1, 5)), Some(Committed::Own(Release::Answer(who(1)))));
         // The same node leads again and writes at an index that had been waited for.
         pending.push(id(3, 6), who(7), Time(300));
-        assert_eq!(pending.pop(id(3, 6)), Some(Committed::Own(End::Answer(who(7)))));
+        assert_eq!(pending.pop(id(3, 6)), Some(Committed::Own(Release::Answer(who(7)))));
     }
 
     #[test]
-    fn c23_what_a_snapshot_covers_ends_and_the_rest_waits_on() {
+    fn a_snapshot_releases_only_the_writes_that_it_covers_c23() {
         let mut pending = three();
         let mut ends = Vec::new();
         pending.cover(Index(7), &mut ends);
-        assert_eq!(ends, [End::Answer(who(1)), End::Answer(who(2))]);
-        assert_eq!(pending.pop(id(1, 8)), Some(Committed::Own(End::Answer(who(4)))));
+        assert_eq!(ends, [Release::Answer(who(1)), Release::Answer(who(2))]);
+        assert_eq!(pending.pop(id(1, 8)), Some(Committed::Own(Release::Answer(who(4)))));
         ends.clear();
         pending.cover(Index(100), &mut ends);
         assert_eq!((ends.len(), pending.next_deadline()), (0, Time::NEVER));
         pending.push(id(2, 101), who(9), Time(300));
-        assert_eq!(pending.pop(id(2, 101)), Some(Committed::Own(End::Answer(who(9)))));
+        assert_eq!(pending.pop(id(2, 101)), Some(Committed::Own(Release::Answer(who(9)))));
     }
 
     #[test]
-    fn c26_the_deadline_answers_but_keeps_the_credit_until_the_index_is_settled() {
+    fn the_deadline_answers_but_keeps_the_credit_until_the_index_is_settled_c26() {
         let mut pending = three();
         let mut expired = Vec::new();
         assert_eq!(pending.next_deadline(), Time(50));
@@ -229,10 +229,10 @@ mod tests {
         pending.expire(Time(150), &mut expired);
         assert_eq!(expired, [], "nobody is answered twice");
         assert_eq!(pending.next_deadline(), Time(200));
-        assert_eq!(pending.pop(id(1, 5)), Some(Committed::Own(End::Credit(1))));
+        assert_eq!(pending.pop(id(1, 5)), Some(Committed::Own(Release::Credit(1))));
         let mut ends = Vec::new();
         pending.step_down(Index(5), &mut ends);
-        assert_eq!(ends, [End::Answer(who(2)), End::Credit(4)]);
+        assert_eq!(ends, [Release::Answer(who(2)), Release::Credit(4)]);
         assert_eq!(pending.next_deadline(), Time::NEVER);
     }
 

@@ -7,7 +7,7 @@ use health::{Finding, Kind};
 use protocol::configuration::Configuration;
 use protocol::format::Member;
 use protocol::members::{MemberState, Members, Vote, WaitingNode};
-use protocol::message::Room;
+use protocol::message::Capacity;
 use protocol::reply::{MemberStatus, Role};
 use protocol::{ClusterId, Incarnation, Index, LogTime, NodeId, Term};
 
@@ -54,7 +54,7 @@ pub struct Published {
     snapshot_log_bytes: AtomicU64,
     refused_messages: AtomicU64,
     paused: AtomicBool,
-    room: AtomicU8,
+    capacity: AtomicU8,
     is_state_full: AtomicBool,
     writes_refused: AtomicU64,
     /// The digests of the state (C-43).
@@ -104,7 +104,7 @@ pub(crate) struct Numbers {
     pub(crate) sessions: SessionCounts,
     pub(crate) state: StateSize,
     pub(crate) paused: bool,
-    pub(crate) room: Room,
+    pub(crate) capacity: Capacity,
     pub(crate) is_state_full: bool,
     pub(crate) refused: u64,
 }
@@ -122,7 +122,7 @@ pub enum Standing {
 }
 
 /// Stands for "no leader" in the atomic; node ids have 32 bits.
-const NOBODY: u64 = u64::MAX;
+const NO_LEADER: u64 = u64::MAX;
 const NO_OFFSET: i64 = i64::MIN;
 
 /// The size of the state machine, and the amount of log since its newest snapshot.
@@ -143,7 +143,7 @@ impl Published {
             role: AtomicU8::new(Role::Follower as u8),
             standing: AtomicU8::new(Standing::Follows as u8),
             term: AtomicU64::new(0),
-            leader: AtomicU64::new(NOBODY),
+            leader: AtomicU64::new(NO_LEADER),
             leaderless_since: AtomicU64::new(now.0),
             leader_commit: AtomicU64::new(0),
             needs_snapshot: AtomicBool::new(false),
@@ -166,7 +166,7 @@ impl Published {
             snapshot_log_bytes: AtomicU64::new(0),
             refused_messages: AtomicU64::new(0),
             paused: AtomicBool::new(false),
-            room: AtomicU8::new(Room::Enough as u8),
+            capacity: AtomicU8::new(Capacity::Enough as u8),
             is_state_full: AtomicBool::new(false),
             writes_refused: AtomicU64::new(0),
             digests: PublishedDigests::default(),
@@ -336,12 +336,12 @@ impl Published {
 
     /// The kinds of writes that the node accepts. Writes are restricted when its disk space or memory is low, and on a leader also when
     /// that is true of a majority (C-41).
-    pub fn room(&self) -> Room {
-        match self.room.load(Ordering::Relaxed) {
-            0 => Room::Enough,
-            1 => Room::NoGrowth,
-            2 => Room::Removals,
-            _ => Room::None,
+    pub fn capacity(&self) -> Capacity {
+        match self.capacity.load(Ordering::Relaxed) {
+            0 => Capacity::Enough,
+            1 => Capacity::NoGrowth,
+            2 => Capacity::Removals,
+            _ => Capacity::None,
         }
     }
 
@@ -427,11 +427,11 @@ impl Published {
         if self.is_state_full() {
             find(Kind::StateFull, "the state has reached state-bytes-max");
         }
-        let refused = match self.room() {
-            Room::Enough => None,
-            Room::NoGrowth => Some("writes that enlarge the state"),
-            Room::Removals => Some("all writes but removals"),
-            Room::None => Some("all writes"),
+        let refused = match self.capacity() {
+            Capacity::Enough => None,
+            Capacity::NoGrowth => Some("writes that enlarge the state"),
+            Capacity::Removals => Some("all writes but removals"),
+            Capacity::None => Some("all writes"),
         };
         if let Some(writes) = refused.filter(|_| self.role() == Role::Leader) {
             find(Kind::WritesRefused, &format!("{writes} are refused until disk space or memory is freed"));
@@ -469,10 +469,10 @@ impl Published {
         self.snapshot.store(numbers.state.snapshot.0, Ordering::Relaxed);
         self.snapshot_log_bytes.store(numbers.state.log_bytes, Ordering::Relaxed);
         self.paused.store(numbers.paused, Ordering::Relaxed);
-        self.room.store(numbers.room as u8, Ordering::Relaxed);
+        self.capacity.store(numbers.capacity as u8, Ordering::Relaxed);
         self.is_state_full.store(numbers.is_state_full, Ordering::Relaxed);
         self.writes_refused.store(numbers.refused, Ordering::Relaxed);
-        self.leader.store(numbers.leader.map_or(NOBODY, |id| u64::from(id.0)), Ordering::Relaxed);
+        self.leader.store(numbers.leader.map_or(NO_LEADER, |id| u64::from(id.0)), Ordering::Relaxed);
         match numbers.leader {
             Some(_) => self.leaderless_since.store(Time::NEVER.0, Ordering::Relaxed),
             None if self.leaderless_since.load(Ordering::Relaxed) == Time::NEVER.0 => {
@@ -519,7 +519,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_reads_the_names_is_not_waited_for() {
+    fn publishing_does_not_wait_for_readers() {
         let published = Published::new(Time(0));
         let set = || {
             published
@@ -548,7 +548,7 @@ mod tests {
     }
 
     #[test]
-    fn says_for_how_long_there_was_no_leader() {
+    fn reports_how_long_there_has_been_no_leader() {
         let published = Published::new(Time(0));
         published.set_names(ClusterId(1), Names::default());
         let led = Numbers { leader: Some(NodeId(0)), ..Numbers::default() };
@@ -570,7 +570,7 @@ mod tests {
     }
 
     #[test]
-    fn ready_with_a_leader_and_about_all_that_it_has_committed() {
+    fn ready_with_a_leader_and_nearly_all_commits_applied() {
         let most = limits::READY_BEHIND_ENTRIES_MAX;
         let good = Numbers {
             leader: Some(NodeId(1)),

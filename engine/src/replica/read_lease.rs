@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use protocol::format::Format;
+use protocol::format::ClusterIdentity;
 use protocol::message::{Envelope, Message, READ_LEASE_LEVEL};
 
 use super::effects::Effects;
@@ -72,8 +72,8 @@ impl Replica {
     }
 
     /// Starts enabling read leases if this node is a founder. Called when the cluster identity has just been stored.
-    pub(super) fn found_with_leases(&mut self, format: &Format) {
-        if formation::names(format, self.settings.id, self.settings.incarnation) && self.may_promise() {
+    pub(super) fn enable_founder_leases(&mut self, identity: &ClusterIdentity) {
+        if formation::names(identity, self.settings.id, self.settings.incarnation) && self.may_promise() {
             self.founded = Founded::Unsure;
             self.meet_founders();
         }
@@ -86,7 +86,10 @@ impl Replica {
             return;
         }
         let Phase::Member(raft) = &mut self.phase else { return };
-        if raft.configuration().members().all(|member| member.id == self.settings.id || self.formation.is_here(member))
+        if raft
+            .configuration()
+            .members()
+            .all(|member| member.id == self.settings.id || self.formation.is_disk_connected(member))
         {
             self.founded = Founded::WithLeases;
             raft.store_lease_span();
@@ -94,12 +97,13 @@ impl Replica {
     }
 
     fn has_older_peer(&self) -> bool {
-        self.formation.connected_ids().any(|id| !self.formation.knows_level(id, READ_LEASE_LEVEL))
+        self.formation.connected_ids().any(|id| !self.formation.supports_level(id, READ_LEASE_LEVEL))
     }
 
     /// Clears the lease span in a request for a promise that this node will not give, and in an older version's reply, which only echoes it.
-    pub(super) fn screen_promise(&self, envelope: &mut Envelope) {
-        let keeps_promises = |id| sabotage!(OldVersionPromises, self.formation.knows_level(id, READ_LEASE_LEVEL), true);
+    pub(super) fn filter_promise(&self, envelope: &mut Envelope) {
+        let keeps_promises =
+            |id| sabotage!(OldVersionPromises, self.formation.supports_level(id, READ_LEASE_LEVEL), true);
         match &mut envelope.message {
             Message::AppendEntries(append) if !self.may_promise() => append.lease_span_us = 0,
             Message::AppendReply(reply) if !keeps_promises(envelope.from) => reply.lease_span_us = 0,
@@ -137,8 +141,8 @@ impl Replica {
     /// Whether this node uses read leases. Older versions cannot open a disk after its first promise, so none is requested while one is
     /// connected (C-36).
     pub(super) fn uses_leases(&self) -> bool {
-        let is_wished = self.reads_by == ReadsBy::Lease || self.founded == Founded::WithLeases;
-        self.may_promise() && (self.has_lease_span() || is_wished && !self.has_older_peer())
+        let is_requested = self.reads_by == ReadsBy::Lease || self.founded == Founded::WithLeases;
+        self.may_promise() && (self.has_lease_span() || is_requested && !self.has_older_peer())
     }
 
     /// Whether this node may give promises. Older versions refuse a disk with a lease span, so a held level prevents the first promise (C-36).

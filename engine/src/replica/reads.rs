@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn c18_waits_until_the_read_index_is_applied() {
+    fn waits_until_the_read_index_is_applied_c18() {
         let mut reads = Reads::default();
         reads.add(Time(0), reader(7), Time(1_000));
         assert_eq!(asked(&mut reads, Time(0)), [0]);
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_question_is_asked_again_until_the_deadline() {
+    fn a_refused_read_is_retried_until_the_deadline() {
         let mut reads = Reads::default();
         let deadline = Time(0) + Span::millis(READ_RETRY_MS * 4);
         reads.add(Time(0), reader(1), deadline);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_granted_read_that_is_never_applied_ends_at_its_deadline() {
+    fn a_granted_read_that_is_never_applied_times_out() {
         let mut reads = Reads::default();
         reads.add(Time(0), reader(1), Time(50));
         assert_eq!(asked(&mut reads, Time(0)), [0]);

@@ -22,7 +22,7 @@ impl Default for Reclaim {
 
 impl Reclaim {
     /// Frees a bounded number of old versions if the store is idle and the timer has expired.
-    pub(super) fn look(&mut self, now: Time, store: &mut Store) {
+    pub(super) fn poll(&mut self, now: Time, store: &mut Store) {
         let applied = store.applied();
         let is_idle = std::mem::replace(&mut self.applied, applied) == applied;
         if is_idle && now >= self.due {

@@ -36,7 +36,7 @@ pub enum Refusal {
     /// The peer's log lacks acknowledged entries, with no evidence of a copy. The end of the log may have been damaged (C-34).
     ShortLog(NodeId),
     /// The peer's data was damaged, and the leader will send it a new copy (C-34).
-    Heals(NodeId),
+    Recovering(NodeId),
     /// The peer has lost its data but still belongs to a cluster (C-34), and this node belongs to none.
     HasCluster {
         /// The refused node.
@@ -101,7 +101,7 @@ pub enum Refusal {
 }
 
 /// Marks a refusal that the refused node must store (C-38). Followers of older versions send the same reason code on weaker evidence.
-pub(super) const FOR_GOOD: &str = "That directory is refused for good";
+pub(super) const PERMANENT_REFUSAL: &str = "That directory is refused for good";
 
 impl Refusal {
     /// The machine-readable reason.
@@ -130,7 +130,7 @@ impl Refusal {
             | Refusal::OldVersion(node)
             | Refusal::Outrun(node)
             | Refusal::ShortLog(node)
-            | Refusal::Heals(node)
+            | Refusal::Recovering(node)
             | Refusal::HasCluster { node, .. }
             | Refusal::NoCluster { node, .. } => node,
             Refusal::OtherCluster { node, .. }
@@ -175,7 +175,7 @@ impl fmt::Display for Refusal {
             Refusal::Copy(node) => write!(
                 f,
                 "refused node {node}: its data directory is a copy, and the original runs at the address of node {node}, unharmed. \
-                 {FOR_GOOD}. For a drill, use `raftkv snapshot restore` with other addresses"
+                 {PERMANENT_REFUSAL}. For a drill, use `raftkv snapshot restore` with other addresses"
             ),
             Refusal::OldVersion(node) => {
                 write!(f, "refused node {node}: its version of raftkv is older than this cluster allows; start a newer one")
@@ -183,7 +183,7 @@ impl fmt::Display for Refusal {
             Refusal::Outrun(node) => write!(
                 f,
                 "refused node {node}: its data directory is a copy, or was restored from a backup, and lacks what node {node} has \
-                 acknowledged since. {FOR_GOOD}. Start the node with the directory that it last ran with. If that is lost, remove \
+                 acknowledged since. {PERMANENT_REFUSAL}. Start the node with the directory that it last ran with. If that is lost, remove \
                  this one: `raftkv member replace {node}` then admits the new data directory"
             ),
             Refusal::ShortLog(node) => write!(
@@ -192,7 +192,7 @@ impl fmt::Display for Refusal {
                  copy by itself. If its data directory is a copy, or was restored from a backup, start it with the original, or \
                  remove the directory: `raftkv member replace {node}` then admits the new data directory"
             ),
-            Refusal::Heals(node) => write!(
+            Refusal::Recovering(node) => write!(
                 f,
                 "refused node {node}: its data was damaged; the leader will admit it again and send it a copy, which takes a few seconds"
             ),

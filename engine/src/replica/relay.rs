@@ -9,7 +9,7 @@ mod queue;
 
 use bytes::Bytes;
 use protocol::command::Command;
-use protocol::forward::{Verdict, Write, FORWARD_LEVEL};
+use protocol::forward::{ForwardResult, Write, FORWARD_LEVEL};
 use protocol::message::{Envelope, Message};
 use protocol::program::DATED_LEVEL;
 use protocol::reply::Reason;
@@ -17,7 +17,7 @@ use protocol::{Entry, NodeId, RequestId, Term};
 
 use super::{as_of, Completion, ConnectionId, Effects, Replica, ReplyTo, Request, WriteResult};
 use crate::kv::Executed;
-use crate::limits::redis::WRITE_MS;
+use crate::limits::forwarding::WRITE_MS;
 use crate::time::{Span, Time};
 use queue::{Queue, Route};
 
@@ -43,8 +43,8 @@ impl Relay {
         self.queue.push(reply_to, write, body_checksum, deadline);
     }
 
-    pub(super) fn judge(&mut self, now: Time, from: NodeId, number: u64, verdict: Verdict) {
-        self.queue.judge(now, from, number, verdict);
+    pub(super) fn record_result(&mut self, now: Time, from: NodeId, number: u64, result: ForwardResult) {
+        self.queue.record_result(now, from, number, result);
     }
 
     pub(super) fn disconnected(&mut self, node: NodeId) {
@@ -67,19 +67,19 @@ impl Replica {
             return;
         }
         let route = self.route();
-        let (true, Some(Route { leader, term })) = (self.relay.queue.tend(now, route), route) else { return };
+        let (true, Some(Route { leader, term })) = (self.relay.queue.update_route(now, route), route) else { return };
         while let Some((number, slot)) = self.relay.queue.send() {
             let (mut write, body_checksum) = (slot.write.clone(), slot.body_checksum);
             if leader == self.settings.id {
                 self.propose_relayed(now, leader, number, write, body_checksum);
-            } else if self.formation.knows_level(leader, FORWARD_LEVEL) {
-                if Command::is_dated(&write.body) && !self.formation.knows_level(leader, DATED_LEVEL) {
+            } else if self.formation.supports_level(leader, FORWARD_LEVEL) {
+                if Command::is_dated(&write.body) && !self.formation.supports_level(leader, DATED_LEVEL) {
                     write.body = as_of(&write.body, self.clock.wall(now).0);
                 }
                 let envelope = self.formation.envelope(leader, Message::Forward { number, write });
                 self.outbox.messages.push(Envelope { term, ..envelope });
             } else {
-                self.relay.judge(now, leader, number, Verdict::NotExecuted(Reason::Version));
+                self.relay.record_result(now, leader, number, ForwardResult::NotExecuted(Reason::Version));
             }
         }
     }
@@ -95,7 +95,7 @@ impl Replica {
             }
             _ => Reason::UnknownKind,
         };
-        let reply = Message::ForwardReply { number, verdict: Verdict::NotExecuted(reason) };
+        let reply = Message::ForwardReply { number, verdict: ForwardResult::NotExecuted(reason) };
         self.outbox.messages.push(self.formation.envelope(from, reply));
     }
 
@@ -104,23 +104,25 @@ impl Replica {
         if self.relay.proposed > 0 {
             for (_, completion) in effects.completions.extract_if(.., |(io_loop, _)| *io_loop == RELAY) {
                 self.relay.proposed -= 1;
-                let (ReplyTo { connection, request: RequestId(number), .. }, verdict) = verdict_of(completion);
+                let (ReplyTo { connection, request: RequestId(number), .. }, result) = forward_result_of(completion);
                 let node = NodeId(connection.slot);
                 if node == self.settings.id {
-                    self.relay.judge(now, node, number, verdict);
-                } else if self.formation.knows_level(node, FORWARD_LEVEL) {
-                    effects.messages.push(self.formation.envelope(node, Message::ForwardReply { number, verdict }));
+                    self.relay.record_result(now, node, number, result);
+                } else if self.formation.supports_level(node, FORWARD_LEVEL) {
+                    effects
+                        .messages
+                        .push(self.formation.envelope(node, Message::ForwardReply { number, verdict: result }));
                 }
             }
         }
         if self.relay.queue.is_empty() {
             return;
         }
-        while let Some((reply_to, verdict)) = self.relay.queue.pop(now) {
-            effects.completions.push((reply_to.io_loop, Completion::Relayed { reply_to, verdict }));
+        while let Some((reply_to, result)) = self.relay.queue.pop(now) {
+            effects.completions.push((reply_to.io_loop, Completion::Relayed { reply_to, result }));
         }
         let route = self.route();
-        effects.more |= self.relay.queue.tend(now, route);
+        effects.more |= self.relay.queue.update_route(now, route);
     }
 
     fn route(&self) -> Option<Route> {
@@ -146,17 +148,19 @@ fn may_be_forwarded(command: &Command<'_>) -> bool {
         || matches!(command, Batch(_) | Transaction(_) | Program(_) | DatedProgram(_) | OpenSession | CloseSession)
 }
 
-fn verdict_of(completion: Completion) -> (ReplyTo, Verdict) {
+fn forward_result_of(completion: Completion) -> (ReplyTo, ForwardResult) {
     let (reply_to, result) = match completion {
-        Completion::Decided { reply_to, results, .. } => return (reply_to, Verdict::Many(Bytes::from_owner(results))),
+        Completion::TransactionResult { reply_to, results, .. } => {
+            return (reply_to, ForwardResult::Many(Bytes::from_owner(results)))
+        }
         Completion::Write { reply_to, result, .. } => (reply_to, result),
         other => unreachable!("{other:?} is not the end of a write"),
     };
-    let verdict = match result {
-        WriteResult::Done(outcome, revision) => Executed { outcome, revision }.verdict(),
-        WriteResult::NotExecuted { reason, .. } => Verdict::NotExecuted(reason),
-        WriteResult::Unknown { reason } => Verdict::Unknown(reason),
+    let result = match result {
+        WriteResult::Done(outcome, revision) => Executed { outcome, revision }.result(),
+        WriteResult::NotExecuted { reason, .. } => ForwardResult::NotExecuted(reason),
+        WriteResult::Unknown { reason } => ForwardResult::Unknown(reason),
         WriteResult::Fate(..) => unreachable!("queries are not relayed"),
     };
-    (reply_to, verdict)
+    (reply_to, result)
 }

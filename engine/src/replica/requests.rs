@@ -7,8 +7,8 @@ use protocol::users::USERS_LEVEL;
 use protocol::{EntryKind, Index, NodeId, UserId};
 
 use super::effects::{Completion, Effects, ReplyTo, Request, WriteResult};
-use super::level::Raised;
-use super::pending::End;
+use super::feature_level::Raised;
+use super::pending::Release;
 use super::reads::Reader;
 use super::relay::RELAY;
 use super::waiting::Waiting;
@@ -21,7 +21,7 @@ impl Replica {
         match request {
             Request::Propose { reply_to, body, user, deadline, .. } if Command::keeps_leases(&body) => {
                 if let Ok(Command::KeepLeases(leases)) = Command::decode(&body) {
-                    self.keep_asked(now, reply_to, user, deadline, leases);
+                    self.request_renewal(now, reply_to, user, deadline, leases);
                 }
             }
             Request::Propose { reply_to, body, body_checksum, session, sequence, user, deadline } => {
@@ -36,16 +36,16 @@ impl Replica {
                 let result = self.open_view(now);
                 self.outbox.completions.push((io_loop, Completion::View { token, result }));
             }
-            Request::TakeSnapshot { reply_to, deadline } => self.snapshot_asked(reply_to, deadline),
-            Request::Lead { reply_to, member } => self.lead_asked(now, reply_to, member),
-            Request::Change { reply_to, change } => self.change_asked(now, reply_to, &change),
+            Request::TakeSnapshot { reply_to, deadline } => self.request_snapshot(reply_to, deadline),
+            Request::Lead { reply_to, member } => self.request_transfer(now, reply_to, member),
+            Request::Change { reply_to, change } => self.request_change(now, reply_to, &change),
             Request::Leases { reply_to, after, user } => {
                 let leases = self.store.leases(user, after, self.published.log_time(now));
                 let completion = Completion::Leases { reply_to, revision: self.store.applied(), leases };
                 self.outbox.completions.push((reply_to.io_loop, completion));
             }
             Request::TouchView { view } => self.views.touched(now, view),
-            Request::Watch { io_loop, is_on } => self.watch_asked(io_loop, is_on),
+            Request::Watch { io_loop, is_on } => self.set_watching(io_loop, is_on),
             Request::CloseView { view } => {
                 if self.views.closed(view) {
                     self.store.close_view(view);
@@ -100,7 +100,7 @@ impl Replica {
         let Phase::Member(raft) = &self.phase else { return };
         let leads = raft.is_leader().then(|| raft.term());
         let (leader, commit) = (raft.leader(), raft.commit_index());
-        self.forget_keepers(leads, commit, Index(0));
+        self.abandon_renewals(leads, commit, Index(0));
         // All pending writes above the commit index were proposed in the same term, the newest.
         if self.pending.newest_term().is_some_and(|term| leads != Some(term)) {
             let mut ends = std::mem::take(&mut self.scratch.ends);
@@ -130,13 +130,13 @@ impl Replica {
     }
 
     /// Answers a write that waited for an index, or only returns its credit.
-    pub(super) fn end(&mut self, end: End, result: WriteResult, effects: &mut Effects) {
+    pub(super) fn end(&mut self, end: Release, result: WriteResult, effects: &mut Effects) {
         match end {
-            End::Answer(reply_to) => {
+            Release::Answer(reply_to) => {
                 effects.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
             }
-            End::Credit(RELAY) => {}
-            End::Credit(io_loop) => {
+            Release::Credit(RELAY) => {}
+            Release::Credit(io_loop) => {
                 let io_loop = usize::from(io_loop);
                 if self.scratch.credits.len() <= io_loop {
                     self.scratch.credits.resize(io_loop + 1, 0);
@@ -208,7 +208,7 @@ impl Replica {
         if write.reply_to.io_loop == RELAY && self.snapshot_holds_writes_back() {
             return Some(write);
         }
-        if !self.has_room_for(&write.proposal.body) {
+        if !self.has_capacity_for(&write.proposal.body) {
             self.not_executed(write.reply_to, Reason::NoSpace, None);
             return None;
         }
@@ -220,8 +220,8 @@ impl Replica {
                 return self.offer_session(now, write);
             }
             match self.raise_level(now, level) {
-                Ok(Raised::IsThere) => {}
-                Ok(Raised::Soon) => return Some(write),
+                Ok(Raised::Recorded) => {}
+                Ok(Raised::NotYet) => return Some(write),
                 Err(reason) => {
                     self.not_executed(write.reply_to, reason, None);
                     return None;
@@ -234,7 +234,7 @@ impl Replica {
         };
         match raft.propose(now, write.proposal.clone()) {
             Ok(id) => {
-                self.waiting.groups.add(id.index);
+                self.waiting.group_commit.add(id.index);
                 self.pending.push(id, write.reply_to, write.deadline);
             }
             Err(ProposeError::Full) => return Some(write),

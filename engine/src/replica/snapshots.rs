@@ -31,7 +31,7 @@ pub(super) struct Snapshots {
     damaged: bool,
     /// Bytes of entries applied since the newest snapshot, finished or in progress, was started.
     log_bytes: u64,
-    taking: Option<Taking>,
+    taking: Option<ActiveSnapshot>,
     /// The number of snapshots abandoned since the last successful one.
     abandoned: u32,
     /// The earliest time for the next attempt after a failure.
@@ -39,11 +39,11 @@ pub(super) struct Snapshots {
     /// The number of snapshots that failed since the last successful one.
     failures: u32,
     /// When to retry a failed snapshot, regardless of how much was logged since.
-    owed_at: Option<Time>,
+    retry_at: Option<Time>,
     /// A snapshot is due, regardless of how much was logged.
-    is_owed: bool,
+    is_forced: bool,
     /// The clients that wait for the next snapshot to start. The io loops' credits bound their number.
-    asked: Vec<Asker>,
+    asked: Vec<Waiter>,
     /// See `planted_bugs.rs`.
     #[cfg(debug_assertions)]
     pub(super) late: Option<TakeSnapshot>,
@@ -51,18 +51,18 @@ pub(super) struct Snapshots {
 
 /// A snapshot in progress.
 #[derive(Debug)]
-struct Taking {
+struct ActiveSnapshot {
     view: ViewId,
-    patient: bool,
+    is_blocking: bool,
     /// The log bytes to add back to the counter if the snapshot fails.
     log_bytes: u64,
-    askers: Vec<Asker>,
+    askers: Vec<Waiter>,
     /// An installed snapshot has replaced the state, so this snapshot does not become the newest even if it succeeds.
-    void: bool,
+    is_superseded: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Asker {
+struct Waiter {
     reply_to: ReplyTo,
     deadline: Time,
 }
@@ -75,7 +75,7 @@ impl Snapshots {
 
     /// Creates the state at startup. `applied` is where `newest` ends, if it exists. A restored state has no snapshot, and gets one at once.
     pub(super) fn new(applied: Position, newest: Option<SnapshotFile>) -> Self {
-        Self { applied, newest, is_owed: newest.is_none() && applied.id.index > Index(0), ..Self::default() }
+        Self { applied, newest, is_forced: newest.is_none() && applied.id.index > Index(0), ..Self::default() }
     }
 
     /// The [`StateSize`] to publish for a state of `bytes` bytes.
@@ -87,20 +87,20 @@ impl Snapshots {
     pub(super) fn next_deadline(&self) -> Time {
         let askers = self.asked.iter().chain(self.taking.iter().flat_map(|taking| &taking.askers));
         let next = askers.map(|asker| asker.deadline).min().unwrap_or(Time::NEVER);
-        self.not_before.into_iter().chain(self.owed_at).fold(next, Time::min)
+        self.not_before.into_iter().chain(self.retry_at).fold(next, Time::min)
     }
 
     /// Retries a failed snapshot without waiting for its retry time, because disk space is available again.
     pub(super) fn space_is_back(&mut self) {
-        self.is_owed |= self.owed_at.take().is_some();
+        self.is_forced |= self.retry_at.take().is_some();
     }
 
     fn askers(&self) -> usize {
         self.asked.len() + self.taking.as_ref().map_or(0, |taking| taking.askers.len())
     }
 
-    fn take_askers(&mut self, due: impl Fn(&Asker) -> bool) -> Vec<Asker> {
-        let mut askers: Vec<Asker> = self.asked.extract_if(.., |asker| due(asker)).collect();
+    fn take_askers(&mut self, due: impl Fn(&Waiter) -> bool) -> Vec<Waiter> {
+        let mut askers: Vec<Waiter> = self.asked.extract_if(.., |asker| due(asker)).collect();
         if let Some(taking) = &mut self.taking {
             askers.extend(taking.askers.extract_if(.., |asker| due(asker)));
         }
@@ -116,13 +116,13 @@ impl Replica {
     }
 
     /// Handles a client's request for a snapshot of everything applied so far.
-    pub(super) fn snapshot_asked(&mut self, reply_to: ReplyTo, deadline: Time) {
+    pub(super) fn request_snapshot(&mut self, reply_to: ReplyTo, deadline: Time) {
         match self.phase {
             Phase::Forming => self.answer_asker(reply_to, Err(Reason::Forming)),
             Phase::Member(_) if self.snapshots.askers() >= limits::SNAPSHOT_ASKERS_MAX => {
                 self.answer_asker(reply_to, Err(Reason::Overload));
             }
-            Phase::Member(_) => self.snapshots.asked.push(Asker { reply_to, deadline }),
+            Phase::Member(_) => self.snapshots.asked.push(Waiter { reply_to, deadline }),
         }
     }
 
@@ -139,10 +139,10 @@ impl Replica {
         let bytes = self.store.bytes() + self.store.sessions().bytes();
         let state = bytes.saturating_mul(self.settings.snapshot_state_percent) / 100;
         let due = self.settings.snapshot_log_bytes_min.max(state);
-        snapshots.is_owed |= snapshots.owed_at.take_if(|at| *at <= now).is_some();
+        snapshots.is_forced |= snapshots.retry_at.take_if(|at| *at <= now).is_some();
         // When disk space is low, the log must be compacted sooner.
-        let due_now = if self.room.is_disk_short() { due / limits::SNAPSHOT_SHORT_SHARE } else { due };
-        let enough = snapshots.damaged || snapshots.is_owed || snapshots.log_bytes >= due_now;
+        let due_now = if self.capacity.is_disk_short() { due / limits::SNAPSHOT_SHORT_SHARE } else { due };
+        let enough = snapshots.damaged || snapshots.is_forced || snapshots.log_bytes >= due_now;
         if !enough && snapshots.asked.is_empty() {
             return;
         }
@@ -151,8 +151,8 @@ impl Replica {
         if self.is_ahead_of_disk() && self.snapshots.log_bytes < due.saturating_mul(2) {
             return;
         }
-        let patient = self.snapshots.abandoned >= ABANDONED_MAX;
-        let Ok(view) = self.store.open_snapshot_view(self.settings.boot, patient) else {
+        let is_blocking = self.snapshots.abandoned >= ABANDONED_MAX;
+        let Ok(view) = self.store.open_snapshot_view(self.settings.boot, is_blocking) else {
             // The previous snapshot's view is still being closed.
             self.snapshots.not_before = Some(now + Span::millis(limits::SNAPSHOT_VIEW_RETRY_MS));
             return;
@@ -161,17 +161,17 @@ impl Replica {
         let configuration = self.raft().map(Raft::applied_configuration).filter(|members| members.level > 0).cloned();
         let contents = Contents {
             position: self.snapshots.applied,
-            format: self.formation.format().expect("a member has a Format").clone(),
+            identity: self.formation.identity().expect("a member has a Format").clone(),
             configuration,
             sessions: sabotage!(SnapshotWithoutSessions, self.store.capture_sessions(), Vec::new()),
-            has_ends: self.store.has_ends(),
+            has_expiry: self.store.has_expiry(),
             users: self.store.users().clone(),
         };
         assert_eq!(contents.position.id.index, self.store.applied(), "a view shows what is published");
-        (self.snapshots.is_owed, self.snapshots.owed_at) = (false, None); // this snapshot serves as the retry
+        (self.snapshots.is_forced, self.snapshots.retry_at) = (false, None); // this snapshot serves as the retry
         let log_bytes = std::mem::take(&mut self.snapshots.log_bytes);
         let askers = std::mem::take(&mut self.snapshots.asked);
-        self.snapshots.taking = Some(Taking { view, patient, log_bytes, askers, void: false });
+        self.snapshots.taking = Some(ActiveSnapshot { view, is_blocking, log_bytes, askers, is_superseded: false });
         sabotage!(SessionsCapturedLate: { return self.snapshots.late = Some(TakeSnapshot { contents, view }) });
         effects.take_snapshot = Some(TakeSnapshot { contents, view });
     }
@@ -185,13 +185,13 @@ impl Replica {
     pub(super) fn snapshot_taken(&mut self, now: Time, result: Result<SnapshotFile, NotTaken>) {
         let Some(taking) = self.snapshots.taking.take() else { return };
         self.store.close_view(taking.view);
-        if !taking.void && result.is_err() {
+        if !taking.is_superseded && result.is_err() {
             self.snapshots.log_bytes += taking.log_bytes;
         }
         match result {
             Ok(file) => {
                 (self.snapshots.abandoned, self.snapshots.failures) = (0, 0);
-                if let (Phase::Member(raft), false) = (&mut self.phase, taking.void) {
+                if let (Phase::Member(raft), false) = (&mut self.phase, taking.is_superseded) {
                     raft.snapshot_taken(file.position, file.bytes);
                     (self.snapshots.newest, self.snapshots.damaged) = (Some(file), false);
                 }
@@ -199,7 +199,7 @@ impl Replica {
             }
             // The clients get no reply yet, and wait for the next attempt.
             Err(NotTaken::Abandoned) => {
-                self.snapshots.abandoned += u32::from(!taking.void);
+                self.snapshots.abandoned += u32::from(!taking.is_superseded);
                 self.snapshots.asked.extend(taking.askers);
             }
             Err(NotTaken::NoSpace(text)) => self.snapshot_failed(now, taking.askers, Reason::NoSpace, &text),
@@ -209,13 +209,13 @@ impl Replica {
 
     /// Schedules a retry with exponential backoff, even if only a client requested the snapshot, because status reports the failure until a
     /// retry succeeds. Clients that wait for the next snapshot also get the error, so that they do not wait for the backoff.
-    fn snapshot_failed(&mut self, now: Time, mut askers: Vec<Asker>, reason: Reason, text: &str) {
+    fn snapshot_failed(&mut self, now: Time, mut askers: Vec<Waiter>, reason: Reason, text: &str) {
         self.outbox.warnings.push(format!("no snapshot could be taken: {text}"));
         let snapshots = &mut self.snapshots;
         askers.append(&mut snapshots.asked);
         let pause = Span::millis(limits::SNAPSHOT_RETAKE_MS);
         snapshots.not_before = Some(now + pause);
-        snapshots.owed_at = Some(now + pause.times(1 << snapshots.failures.min(limits::SNAPSHOT_RETAKE_DOUBLED_MAX)));
+        snapshots.retry_at = Some(now + pause.times(1 << snapshots.failures.min(limits::SNAPSHOT_RETAKE_DOUBLED_MAX)));
         snapshots.failures += 1;
         self.answer_askers(askers, Err(reason));
     }
@@ -236,8 +236,8 @@ impl Replica {
     /// Whether a blocking snapshot pins too many old versions (C-21). A leader then holds writes back. Any other node continues to
     /// append entries, but applies none.
     pub(super) fn snapshot_holds_too_much(&self) -> bool {
-        let bytes_max = self.settings.snapshot_held_bytes_max.min(self.room.view_bytes_max());
-        self.snapshots.taking.as_ref().is_some_and(|taking| taking.patient)
+        let bytes_max = self.settings.snapshot_held_bytes_max.min(self.capacity.view_bytes_max());
+        self.snapshots.taking.as_ref().is_some_and(|taking| taking.is_blocking)
             && self.store.snapshot_held_bytes() > bytes_max
     }
 
@@ -276,7 +276,7 @@ impl Replica {
         let Phase::Member(raft) = &mut self.phase else { return };
         let failure = match result {
             // Compare only the cluster id: the file from which a cluster was restored has backup marks in place of disk ids (C-42).
-            Ok((restored, _)) if restored.format.cluster != self.formation.cluster() => {
+            Ok((restored, _)) if restored.identity.cluster != self.formation.cluster() => {
                 self.outbox.discarded = Some(restored);
                 "it belongs to another cluster".to_owned()
             }
@@ -296,7 +296,7 @@ impl Replica {
     fn install(&mut self, now: Time, restored: Box<Restored>, bytes: u64) {
         let Phase::Member(raft) = &mut self.phase else { return };
         let position = restored.position;
-        let of_format = || Arc::new(self.formation.format().map(Configuration::of).unwrap_or_default());
+        let of_format = || Arc::new(self.formation.identity().map(Configuration::of).unwrap_or_default());
         let configuration = restored.configuration.clone().unwrap_or_else(of_format);
         match raft.install(now, position, bytes, configuration) {
             Installed::Ignored => self.outbox.discarded = Some(restored),
@@ -315,13 +315,13 @@ impl Replica {
     fn note_installed(&mut self, file: SnapshotFile) {
         let snapshots = &mut self.snapshots;
         (snapshots.applied, snapshots.newest, snapshots.log_bytes) = (file.position, Some(file), 0);
-        (snapshots.damaged, snapshots.is_owed, snapshots.owed_at) = (false, false, None);
+        (snapshots.damaged, snapshots.is_forced, snapshots.retry_at) = (false, false, None);
         if let Some(taking) = &mut snapshots.taking {
-            taking.void = true;
+            taking.is_superseded = true;
         }
         let mut ends = std::mem::take(&mut self.scratch.ends);
         self.pending.cover(file.position.id.index, &mut ends);
-        self.forget_keepers(None, Index(u64::MAX), file.position.id.index);
+        self.abandon_renewals(None, Index(u64::MAX), file.position.id.index);
         let mut effects = std::mem::take(&mut self.outbox);
         for end in ends.drain(..) {
             self.end(end, WriteResult::Unknown { reason: Reason::LeaderChanged }, &mut effects);
@@ -338,7 +338,7 @@ impl Replica {
         }
     }
 
-    fn answer_askers(&mut self, askers: Vec<Asker>, result: Result<SnapshotFile, Reason>) {
+    fn answer_askers(&mut self, askers: Vec<Waiter>, result: Result<SnapshotFile, Reason>) {
         askers.into_iter().for_each(|asker| self.answer_asker(asker.reply_to, result));
     }
 

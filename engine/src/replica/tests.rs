@@ -14,12 +14,12 @@ use crate::limits::{VIEWS_MAX, VIEW_IDLE_MS};
 use crate::time::Span;
 
 mod changes;
-mod lasting;
+mod expiry;
 mod members;
 mod read_lease;
 mod relay;
 mod snapshots;
-mod stale;
+mod stale_disks;
 mod transfer;
 
 struct Rig {
@@ -77,8 +77,8 @@ impl Rig {
             };
             tune(&mut settings);
             let empty = Recovered {
-                format: None,
-                log: raft::Recovered::empty(&Format { cluster: ClusterId(0), members: Vec::new() }),
+                identity: None,
+                log: raft::Recovered::empty(&ClusterIdentity { cluster: ClusterId(0), members: Vec::new() }),
                 snapshot: None,
                 user_changes: Vec::new(),
             };
@@ -180,11 +180,11 @@ impl Rig {
         }
     }
 
-    fn write(&mut self, node: usize, request: u64, patience: Span) {
-        self.propose(node, request, &Command::Update { key: &request.to_le_bytes(), value: &[b'v'; 1000] }, patience);
+    fn write(&mut self, node: usize, request: u64, timeout: Span) {
+        self.propose(node, request, &Command::Update { key: &request.to_le_bytes(), value: &[b'v'; 1000] }, timeout);
     }
 
-    fn propose(&mut self, node: usize, request: u64, command: &Command<'_>, patience: Span) {
+    fn propose(&mut self, node: usize, request: u64, command: &Command<'_>, timeout: Span) {
         let mut body = Vec::new();
         command.encode(&mut body);
         let request = Request::Propose {
@@ -194,7 +194,7 @@ impl Rig {
             body: body.into(),
             session: SessionId(0),
             sequence: Sequence(0),
-            deadline: self.now + patience,
+            deadline: self.now + timeout,
         };
         self.replicas[node].step(self.now, Input::Request(request));
     }
@@ -217,18 +217,18 @@ fn write(request: u64, result: WriteResult, credit: bool) -> Completion {
     Completion::Write { reply_to: reply_to(request), result, credit }
 }
 
-const PATIENCE: Span = Span::secs(5);
+const TIMEOUT: Span = Span::secs(5);
 
 /// The AppendEntries for one write carries the commit index of the previous write.
 #[test]
 fn a_follower_hands_new_entries_to_its_log_before_it_applies_the_committed_ones() {
-    let mut rig = Rig::unformed_with(3, |settings| settings.tuning.commit_notice = PATIENCE);
+    let mut rig = Rig::unformed_with(3, |settings| settings.tuning.commit_notice = TIMEOUT);
     let mut effects = Effects::default();
     rig.lead();
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.settle();
     let first = rig.replicas[0].store().applied();
-    rig.write(0, 2, PATIENCE);
+    rig.write(0, 2, TIMEOUT);
     rig.replicas[0].effects(rig.now, &mut effects);
     let append = effects.messages.drain(..).find(|envelope| envelope.to == NodeId(1)).expect("it is sent the second");
 
@@ -246,7 +246,7 @@ fn nothing_is_served_before_the_cluster_is_formed() {
     let mut rig = Rig::unformed(3);
     rig.replicas[0].step(Time(0), Input::Disconnected(NodeId(2)));
     rig.replicas[2].step(Time(0), Input::Disconnected(NodeId(0)));
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.ask(0, Request::Read { io_loop: 0, token: 4, deadline: Time::NEVER });
     let result = WriteResult::NotExecuted { reason: Reason::Forming, leader: None };
     let read = Completion::Read { token: 4, result: Err((Reason::Forming, None)) };
@@ -257,7 +257,7 @@ fn nothing_is_served_before_the_cluster_is_formed() {
 }
 
 #[test]
-fn c17_all_members_store_the_same_format_and_one_leads() {
+fn all_members_store_the_same_identity_and_one_leads_c17() {
     let rig = Rig::led(5);
     for replica in &rig.replicas {
         let published = replica.published();
@@ -271,8 +271,8 @@ fn c17_all_members_store_the_same_format_and_one_leads() {
 #[test]
 fn a_write_is_answered_by_the_leader_and_redirected_by_others() {
     let mut rig = Rig::led(3);
-    rig.write(0, 1, PATIENCE);
-    rig.write(1, 2, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
+    rig.write(1, 2, TIMEOUT);
     rig.settle();
     let done = rig.take_done();
     let elsewhere = WriteResult::NotExecuted { reason: Reason::NotLeader, leader: Some(NodeId(0)) };
@@ -283,9 +283,9 @@ fn a_write_is_answered_by_the_leader_and_redirected_by_others() {
 }
 
 #[test]
-fn c18_a_follower_reads_after_it_has_applied_what_the_leader_had_committed() {
+fn a_follower_reads_after_it_has_applied_what_the_leader_had_committed_c18() {
     let mut rig = Rig::led(3);
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.settle();
     rig.take_done();
     rig.ask(2, Request::Read { io_loop: 0, token: 9, deadline: Time::NEVER });
@@ -332,10 +332,10 @@ impl Rig {
 }
 
 #[test]
-fn c23_step_down_answers_unknown() {
+fn step_down_answers_unknown_c23() {
     let mut rig = Rig::led(3);
     rig.cut.insert(0);
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.settle();
     assert_eq!(rig.take_done(), []);
     rig.pass(Span::secs(1));
@@ -347,13 +347,13 @@ fn c23_step_down_answers_unknown() {
 /// The contract's counterexample, seen from node A of five, which received the write. A and B hold an entry. C leads the next term, overwrites
 /// the entry on A and dies. B wins the following term and commits the entry, so "not executed" would have been the wrong reply.
 #[test]
-fn c23_an_entry_that_was_overwritten_may_be_committed_all_the_same() {
+fn an_entry_that_was_overwritten_may_be_committed_all_the_same_c23() {
     let mut rig = Rig::led(5);
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.settle();
     rig.take_done();
     rig.cut.insert(0);
-    rig.write(0, 2, PATIENCE);
+    rig.write(0, 2, TIMEOUT);
     rig.settle();
     let handed =
         |index| rig.handed.iter().find(|entry| entry.header.id.index == Index(index)).expect("written").clone();
@@ -369,14 +369,14 @@ fn c23_an_entry_that_was_overwritten_may_be_committed_all_the_same() {
 }
 
 #[test]
-fn c23_another_terms_entry_committed_at_the_index_means_never() {
+fn another_terms_entry_committed_at_the_index_means_never_c23() {
     let mut rig = Rig::led(3);
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.settle();
     rig.take_done();
     rig.cut.insert(0);
-    rig.write(0, 2, PATIENCE);
-    rig.write(0, 3, PATIENCE);
+    rig.write(0, 2, TIMEOUT);
+    rig.write(0, 3, TIMEOUT);
     rig.settle();
     // In one batch, node 1 leads the next term and commits its own entry at index 3. The fate of index 4 is unknown.
     let last = rig.handed.iter().find(|entry| entry.header.id.index == Index(2)).expect("written").header;
@@ -391,7 +391,7 @@ fn c23_another_terms_entry_committed_at_the_index_means_never() {
 #[test]
 fn an_entry_that_cannot_be_applied_stops_with_its_reason_whatever_follows() {
     let mut rig = Rig::led(3);
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.settle();
     let last = rig.handed.iter().find(|entry| entry.header.id.index == Index(2)).expect("written").header;
     let first = Entry::after(&last.position(), last.id.term, EntryKind::Command, "\u{ff}");
@@ -420,7 +420,7 @@ fn an_entry_that_cannot_be_applied_stops_with_its_reason_whatever_follows() {
 }
 
 #[test]
-fn c26_at_the_bound_writes_park_and_their_credits_stay_out() {
+fn at_the_bound_writes_park_and_their_credits_stay_out_c26() {
     let mut rig = Rig::led(3);
     // Rounds are still echoed, but nothing becomes durable on a majority: the leader's appends are cut off.
     rig.cut.insert(0);
@@ -444,11 +444,11 @@ fn c26_at_the_bound_writes_park_and_their_credits_stay_out() {
 }
 
 #[test]
-fn c26_parked_writes_are_proposed_in_order_when_something_commits() {
+fn parked_writes_are_proposed_in_order_when_something_commits_c26() {
     let mut rig = Rig::led(3);
     rig.cut.extend([1, 2]);
     for request in 1..=8 {
-        rig.write(0, request, PATIENCE);
+        rig.write(0, request, TIMEOUT);
     }
     rig.settle();
     rig.cut.clear();
@@ -461,10 +461,10 @@ fn c26_parked_writes_are_proposed_in_order_when_something_commits() {
 
 /// The raft thread proposes writes before it runs timers.
 #[test]
-fn c26_a_write_that_has_waited_until_its_deadline_does_not_come_into_the_log() {
+fn a_write_that_has_waited_until_its_deadline_does_not_come_into_the_log_c26() {
     let mut rig = Rig::led(3);
     rig.cut.insert(0);
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.settle();
     rig.write(0, 2, Span::millis(1)); // waits for the first one to be committed
     rig.now += Span::micros(limits::PROPOSALS_WAIT_US);
@@ -475,7 +475,7 @@ fn c26_a_write_that_has_waited_until_its_deadline_does_not_come_into_the_log() {
 }
 
 #[test]
-fn c21_views_are_bounded_and_end_when_nobody_reads_them() {
+fn views_are_bounded_and_expire_when_idle_c21() {
     let mut rig = Rig::led(1);
     let open = |token| Request::OpenView { io_loop: 0, token };
     for token in 0..=VIEWS_MAX as u64 {
@@ -506,10 +506,10 @@ fn c21_views_are_bounded_and_end_when_nobody_reads_them() {
 }
 
 #[test]
-fn c21_a_view_that_was_abandoned_makes_room_for_another() {
+fn an_abandoned_view_frees_its_slot_c21() {
     let mut rig = Rig::led(1);
     rig.replicas[0].store.set_view_bytes_max(1);
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     for round in 0..2 * VIEWS_MAX as u64 {
         rig.ask(0, Request::OpenView { io_loop: 0, token: round });
         let done = rig.take_done();
@@ -518,7 +518,7 @@ fn c21_a_view_that_was_abandoned_makes_room_for_another() {
         let mut pins = rig.replicas[0].store().reader();
         // The view's keys are overwritten until it pins too many bytes. Then the store notices that its readers are gone.
         for _ in 0..3 {
-            rig.write(0, 1, PATIENCE);
+            rig.write(0, 1, TIMEOUT);
             rig.take_done();
             drop(pins.pin());
         }
@@ -538,14 +538,14 @@ fn a_message_of_another_cluster_or_disk_is_dropped() {
         term: term.next(),
         message: Message::AppendReply(Default::default()),
     };
-    let strangers = [
+    let non_members = [
         Envelope { cluster: ClusterId(8), ..good.clone() },
         Envelope { incarnation: Incarnation(999), ..good.clone() },
         Envelope { from: NodeId(5), ..good.clone() },
         Envelope { to: NodeId(2), ..good.clone() },
     ];
-    for stranger in strangers {
-        rig.replicas[0].step(rig.now, Input::Peer(stranger));
+    for unauthenticated in non_members {
+        rig.replicas[0].step(rig.now, Input::Peer(unauthenticated));
     }
     rig.settle();
     assert!(rig.leads(0), "none of them raised the term");
@@ -556,13 +556,13 @@ fn a_message_of_another_cluster_or_disk_is_dropped() {
 }
 
 #[test]
-fn c32_who_is_not_named_by_the_format_waits_for_the_log_to_name_it() {
+fn a_non_founder_waits_for_its_admission_in_the_log_c32() {
     let rig = Rig::formed(1);
-    let format = rig.replicas[0].formation.format().expect("formed").clone();
+    let identity = rig.replicas[0].formation.identity().expect("formed").clone();
     let settings = Settings { id: NodeId(5), incarnation: Incarnation(5), ..Settings::for_tests() };
     let recovered = Recovered {
-        log: raft::Recovered::empty(&format),
-        format: Some(format),
+        log: raft::Recovered::empty(&identity),
+        identity: Some(identity),
         snapshot: None,
         user_changes: Vec::new(),
     };

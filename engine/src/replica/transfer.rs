@@ -22,8 +22,8 @@ impl Replica {
         self.is_stopping = true;
         self.hand_over(now);
         // Log the time even without a successor, because the next leader resumes log time from the last entry (C-51).
-        if !self.is_handing_over() && self.raft().is_some_and(Raft::is_leader) && self.store.next_end().is_some() {
-            self.tell_time(now);
+        if !self.is_handing_over() && self.raft().is_some_and(Raft::is_leader) && self.store.next_expiry().is_some() {
+            self.append_time_entry(now);
         }
     }
 
@@ -44,7 +44,7 @@ impl Replica {
         self.transfer.is_some()
     }
 
-    pub(super) fn lead_asked(&mut self, now: Time, reply_to: ReplyTo, member: Option<NodeId>) {
+    pub(super) fn request_transfer(&mut self, now: Time, reply_to: ReplyTo, member: Option<NodeId>) {
         match self.begin_transfer(now, member) {
             Ok(Some(transfer)) => self.transfer = Some(Transfer { asker: Some(reply_to), ..transfer }),
             Ok(None) => self.answer_lead(reply_to, Ok(self.settings.id)),
@@ -68,17 +68,17 @@ impl Replica {
             return Err(NotLed::NoMember);
         }
         let fit: Vec<_> = raft.successors(now).filter(|(id, _)| member.is_none_or(|member| member == *id)).collect();
-        let able = fit.iter().filter(|(id, _)| self.formation.can_be_told_to_lead(*id));
+        let able = fit.iter().filter(|(id, _)| self.formation.supports_transfer(*id));
         // Choose the longest log, and the lowest id in a tie.
         let Some(&(to, _)) = able.max_by_key(|(id, matched)| (*matched, std::cmp::Reverse(*id))) else {
             return Err(match fit.is_empty() {
-                true if raft.is_meeting_voters(now) => NotLed::TooEarly,
+                true if raft.awaits_first_replies(now) => NotLed::TooEarly,
                 true => NotLed::Unfit,
                 false => NotLed::OldVersion,
             });
         };
-        if self.store.next_end().is_some() {
-            self.tell_time(now); // the next leader's clock starts from the last entry (C-51)
+        if self.store.next_expiry().is_some() {
+            self.append_time_entry(now); // the next leader's clock starts from the last entry (C-51)
         }
         let Phase::Member(raft) = &mut self.phase else { unreachable!("seen above") };
         if !raft.transfer(now, to) {

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn c21_a_view_ends_after_thirty_idle_seconds() {
+    fn a_view_expires_after_thirty_idle_seconds_c21() {
         let view = ViewId { boot: 1, revision: Index(3), serial: 0 };
         let mut views = Views::default();
         let start = Time(0);

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use protocol::Index;
 
 use super::effects::ReplyTo;
-use super::groups::{Groups, Hold};
+use super::group_commit::{GroupCommit, Hold};
 use crate::limits;
 use crate::raft::Proposal;
 use crate::time::Time;
@@ -33,7 +33,7 @@ pub(super) struct WaitingWrites {
     next_deadline: Time,
     /// The first write could not be proposed, for example because Raft is at its limit.
     is_blocked: bool,
-    pub(super) groups: Groups,
+    pub(super) group_commit: GroupCommit,
 }
 
 impl Default for WaitingWrites {
@@ -43,7 +43,7 @@ impl Default for WaitingWrites {
             bytes: 0,
             next_deadline: Time::NEVER,
             is_blocked: false,
-            groups: Groups::default(),
+            group_commit: GroupCommit::default(),
         }
     }
 }
@@ -52,15 +52,15 @@ impl WaitingWrites {
     /// Updates group commit with the leader's commit index. `commit` is `None` if this node is not the leader.
     pub(super) fn note_commit(&mut self, now: Time, commit: Option<Index>) {
         match commit {
-            Some(commit) => self.groups.look(now, commit, self.queue.len()),
-            None => self.groups.clear(),
+            Some(commit) => self.group_commit.update(now, commit, self.queue.len()),
+            None => self.group_commit.clear(),
         }
     }
 
     /// The group-commit wait for queued and newly arriving writes, or `None` if they should be proposed now.
     #[inline]
     pub(super) fn hold(&self, now: Time) -> Option<Hold> {
-        self.groups.hold(now, self.queue.len()).filter(|_| self.bytes < limits::PROPOSALS_WAITING_BYTES_MAX)
+        self.group_commit.hold(now, self.queue.len()).filter(|_| self.bytes < limits::PROPOSALS_WAITING_BYTES_MAX)
     }
 
     pub(super) fn push(&mut self, write: Waiting) {
@@ -117,7 +117,7 @@ impl WaitingWrites {
         match (self.queue.is_empty(), self.is_blocked) {
             (true, _) => Time::NEVER,
             (false, true) => self.next_deadline,
-            (false, false) => self.next_deadline.min(self.groups.held_until()),
+            (false, false) => self.next_deadline.min(self.group_commit.held_until()),
         }
     }
 }
@@ -147,8 +147,8 @@ mod tests {
     /// A queue with two writes, and a group up to entry 5 in flight.
     fn waiting() -> WaitingWrites {
         let mut writes = WaitingWrites::default();
-        writes.groups.add(Index(5));
-        writes.groups.close(AT);
+        writes.group_commit.add(Index(5));
+        writes.group_commit.close(AT);
         [1, 2].into_iter().for_each(|request| writes.push(write(request, 0)));
         writes
     }
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn large_writes_are_many_sooner() {
+    fn the_byte_limit_ends_the_group_wait() {
         let mut writes = waiting();
         writes.push(write(3, limits::PROPOSALS_WAITING_BYTES_MAX - 1));
         assert!(writes.hold(AT).is_some());

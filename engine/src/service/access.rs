@@ -57,7 +57,7 @@ impl Service {
     #[inline]
     pub fn must_log_in(&mut self, connection: &mut Connection) -> bool {
         let users = &self.known_users().users;
-        users.is_restricted() && users.is_stranger(connection.caller.user(users))
+        users.is_restricted() && users.is_unauthenticated(connection.caller.user(users))
     }
 
     /// Refuses an unauthenticated client.
@@ -163,7 +163,7 @@ impl Refusal {
     }
 
     fn denied(users: &Users, user: UserId, text: impl FnOnce(&dyn fmt::Display) -> String) -> Refusal {
-        match users.is_stranger(user) {
+        match users.is_unauthenticated(user) {
             true => Refusal::login_needed(),
             false => Refusal::invalid(Reason::Denied, text(&users.name_of(user))),
         }

@@ -67,7 +67,8 @@ impl Service {
     pub(super) fn begin_audit(&mut self, connection: &mut Connection, action: String) -> Option<Audited> {
         let users = &self.known_users().users;
         let user = connection.caller.user(users);
-        (!users.is_stranger(user)).then(|| Audited::begin(users.name_of(user), connection.caller.address, action))
+        (!users.is_unauthenticated(user))
+            .then(|| Audited::begin(users.name_of(user), connection.caller.address, action))
     }
 
     /// The address for a request's completion. An audited request gets an alias, because a client may use one tag for two requests.

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use protocol::forward::Verdict;
+use protocol::forward::ForwardResult;
 use protocol::reply::{OpenLease, Reason};
 use protocol::request::ViewId;
 use protocol::{Index, NodeId};
@@ -43,7 +43,7 @@ pub(super) enum Due {
 pub(super) enum Finished {
     Written(WriteResult),
     Transaction { held: bool, revision: Index, results: Arc<[u8]> },
-    Forwarded(Verdict),
+    Forwarded(ForwardResult),
     Snapshot(Result<SnapshotFile, Reason>),
     LeaderTransfer(Result<NodeId, NotLed>),
     MemberChange(Result<(), NotChanged>),
@@ -63,13 +63,13 @@ impl Service {
                 credits = credit.into();
                 (reply_to, Finished::Written(result))
             }
-            Completion::Decided { reply_to, held, revision, results } => {
+            Completion::TransactionResult { reply_to, held, revision, results } => {
                 (reply_to, Finished::Transaction { held, revision, results })
             }
             Completion::Relayed { reply_to, .. } if reply_to.connection == OVERDUE => {
                 return self.removed_overdue(reply_to.request)
             }
-            Completion::Relayed { reply_to, verdict } => (reply_to, Finished::Forwarded(verdict)),
+            Completion::Relayed { reply_to, result } => (reply_to, Finished::Forwarded(result)),
             Completion::Snapshot { reply_to, result } => (reply_to, Finished::Snapshot(result)),
             Completion::Changed { reply_to, result } => (reply_to, Finished::MemberChange(result)),
             Completion::Led { reply_to, result } => (reply_to, Finished::LeaderTransfer(result)),

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use protocol::command::Command;
 use protocol::forward::Write;
-use protocol::transaction::{Condition, Ends, TransactionBuilder};
+use protocol::transaction::{Condition, Expiry, TransactionBuilder};
 use protocol::{Entry, LogTime, RequestId, UserId};
 
 use super::reads::{Read, ReadKind};
@@ -43,7 +43,7 @@ impl Overdue {
 /// Whether the key's time to live has passed at `log_time`.
 #[inline]
 pub fn is_overdue(found: Option<Found<'_>>, log_time: impl FnOnce() -> LogTime) -> bool {
-    sabotage!(OverdueKeyRead, matches!(found, Some(Found { ends: Ends::At(time), .. }) if time <= log_time()), false)
+    sabotage!(OverdueKeyRead, matches!(found, Some(Found { ends: Expiry::At(time), .. }) if time <= log_time()), false)
 }
 
 impl Service {

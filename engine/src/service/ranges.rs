@@ -4,9 +4,9 @@
 //! after the scan has its read permit, so it shows the permitted state or a later one (C-18).
 
 use bytes::Bytes;
-use protocol::reply::{Item, KeyEnd, Page, Reason};
+use protocol::reply::{Item, KeyExpiry, Page, Reason};
 use protocol::request::{Scan, ViewId};
-use protocol::transaction::Ends;
+use protocol::transaction::Expiry;
 use protocol::LogTime;
 
 use super::{Connection, Refusal, Respond, Response, Service, Tag};
@@ -25,10 +25,10 @@ pub struct Walked<'a> {
 
 /// Passes the keys of `range` to `accept`, until it rejects one or `visited_max` nodes were visited.
 #[inline]
-pub fn walk<'a>(range: Range<'a>, visited_max: u64, mut accept: impl FnMut(Item<'a>, Ends) -> bool) -> Walked<'a> {
+pub fn walk<'a>(range: Range<'a>, visited_max: u64, mut accept: impl FnMut(Item<'a>, Expiry) -> bool) -> Walked<'a> {
     let mut range = range.at_most(visited_max);
     let resume = loop {
-        match range.next_with_ends() {
+        match range.next_with_expiry() {
             None => break range.rest(),
             Some((item, ends)) if !accept(item, ends) => break Some(item.key),
             Some(_) => {}
@@ -50,9 +50,9 @@ pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
 }
 
 /// A key's expiry with the time that is left at `log_time`.
-pub(super) fn expiry_at(ends: Ends, log_time: LogTime) -> KeyEnd {
-    let left_ms = if let Ends::At(time) = ends { time.0.saturating_sub(log_time.0) } else { 0 };
-    KeyEnd { ends, left_ms }
+pub(super) fn expiry_at(ends: Expiry, log_time: LogTime) -> KeyExpiry {
+    let left_ms = if let Expiry::At(time) = ends { time.0.saturating_sub(log_time.0) } else { 0 };
+    KeyExpiry { ends, left_ms }
 }
 
 /// A scan that waits for a read permit or a view.
@@ -72,7 +72,7 @@ pub(super) struct PendingScan {
 #[derive(Default)]
 struct PageBuilder<'a> {
     items: Vec<Item<'a>>,
-    expiries: Vec<(u32, KeyEnd)>,
+    expiries: Vec<(u32, KeyExpiry)>,
     count: u64,
     bytes: usize,
 }
@@ -115,7 +115,7 @@ impl Service {
         };
         let mut built = PageBuilder::default();
         let Walked { resume, visited } =
-            walk(range, limits::PAGE_LOOKED_KEYS_MAX, |item, ends| built.add(scan, item, ends));
+            walk(range, limits::PAGE_VISITED_KEYS_MAX, |item, ends| built.add(scan, item, ends));
         self.scanned(visited);
         match (scan.view, resume) {
             (None, None) => {}
@@ -140,7 +140,7 @@ impl PendingScan {
 
 impl<'a> PageBuilder<'a> {
     /// Adds a key, unless the page is full. The first key always fits.
-    fn add(&mut self, scan: &PendingScan, mut item: Item<'a>, ends: Ends) -> bool {
+    fn add(&mut self, scan: &PendingScan, mut item: Item<'a>, ends: Expiry) -> bool {
         if scan.limit != 0 && self.count >= scan.limit.into() {
             return false;
         }
@@ -156,9 +156,9 @@ impl<'a> PageBuilder<'a> {
         if self.bytes > limits::PAGE_BYTES_MAX && self.count > 0 {
             return false;
         }
-        if let Some(log_time) = scan.log_time.filter(|_| ends != Ends::Never) {
+        if let Some(log_time) = scan.log_time.filter(|_| ends != Expiry::Never) {
             self.expiries.push((self.items.len() as u32, expiry_at(ends, log_time)));
-            self.bytes += size_of::<(u32, KeyEnd)>();
+            self.bytes += size_of::<(u32, KeyExpiry)>();
         }
         self.items.push(item);
         self.count += 1;
@@ -178,7 +178,7 @@ mod tests {
         let scan = Scan { view: None, from: b"", to: b"", limit, keys_only: false, count_only };
         let (scan, mut page) = (PendingScan::new(&scan, None, Bytes::copy_from_slice), PageBuilder::default());
         let versioned = Versioned { value, revision: Index(1), create_revision: Index(1), version: 1 };
-        let accepted = (0..keys).take_while(|_| page.add(&scan, Item { key: b"k", versioned }, Ends::Never)).count();
+        let accepted = (0..keys).take_while(|_| page.add(&scan, Item { key: b"k", versioned }, Expiry::Never)).count();
         assert_eq!(accepted as u64, page.count);
         (page.count, page.items.len())
     }

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use protocol::forward::Verdict;
-use protocol::reply::{KeyEnd, OpenLease, Page, Reason, Versioned};
+use protocol::forward::ForwardResult;
+use protocol::reply::{KeyExpiry, OpenLease, Page, Reason, Versioned};
 use protocol::users::UserList;
 use protocol::watch::Part;
 use protocol::{Index, NodeId};
@@ -30,7 +30,7 @@ pub enum Response<'a> {
         results: &'a [u8],
     },
     /// The result of a write with [`Route::Forward`](super::Route::Forward).
-    Forwarded(Verdict),
+    Forwarded(ForwardResult),
     /// Any state that is pinned from now on may be shown to the client.
     Permit,
     Value {
@@ -39,13 +39,13 @@ pub enum Response<'a> {
         receipt: &'a [u8],
     },
     Expiry {
-        found: Option<KeyEnd>,
+        found: Option<KeyExpiry>,
         revision: Index,
     },
     /// One page of a scan. `expiries` lists the keys that expire, by position in the page, if the scan asked for them.
     Page {
         page: Page<'a>,
-        expiries: &'a [(u32, KeyEnd)],
+        expiries: &'a [(u32, KeyExpiry)],
         revision: Index,
     },
     /// Changes for a watch. More responses with the same tag follow, until [`Response::Refused`] or the front end ends the watch.

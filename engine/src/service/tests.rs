@@ -162,7 +162,7 @@ fn scan(view: Option<ViewId>, from: &[u8]) -> Query<'_> {
 }
 
 #[test]
-fn c18_the_read_lease_is_checked_by_a_clock_that_is_read_after_the_request() {
+fn the_read_lease_is_checked_by_a_clock_that_is_read_after_the_request_c18() {
     let mut rig = Rig::new();
     rig.service.published.read_lease.set(Some(Time(10)));
     rig.read(1, Query::Get(b"a"));
@@ -177,11 +177,11 @@ fn c18_the_read_lease_is_checked_by_a_clock_that_is_read_after_the_request() {
 #[test]
 fn sabotage_of_the_leases_clock_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(c18_the_read_lease_is_checked_by_a_clock_that_is_read_after_the_request, Bug::LeaseByEarlyClock);
+    must_fail(the_read_lease_is_checked_by_a_clock_that_is_read_after_the_request_c18, Bug::LeaseByEarlyClock);
 }
 
 #[test]
-fn c14_reads_under_the_read_lease_need_no_round_and_keep_their_order() {
+fn reads_under_the_read_lease_need_no_round_and_keep_their_order_c14() {
     let mut rig = Rig::new();
     rig.read(1, Query::Get(b"a"));
     let token = rig.end_turn();
@@ -196,7 +196,7 @@ fn c14_reads_under_the_read_lease_need_no_round_and_keep_their_order() {
 }
 
 #[test]
-fn c18_a_scan_reads_nothing_before_its_permit_and_opens_its_view_after_it() {
+fn a_scan_reads_nothing_before_its_permit_and_opens_its_view_after_it_c18() {
     let mut rig = Rig::new();
     rig.read(7, scan(None, b"a"));
     rig.answer(true);
@@ -215,7 +215,7 @@ fn c18_a_scan_reads_nothing_before_its_permit_and_opens_its_view_after_it() {
 }
 
 #[test]
-fn c21_a_view_that_is_gone_before_its_first_page_is_opened_again() {
+fn a_view_that_is_gone_before_its_first_page_is_opened_again_c21() {
     let mut rig = Rig::new();
     rig.permitted(7, scan(None, b"a"));
     rig.open_view(|store, view| assert!(store.close_view(view)));
@@ -233,7 +233,7 @@ fn a_range_that_fits_one_page_needs_no_view() {
 }
 
 #[test]
-fn c26_each_read_is_refused_at_its_own_deadline_and_returns_its_credit_once() {
+fn each_read_is_refused_at_its_own_deadline_and_returns_its_credit_once_c26() {
     let mut rig = Rig::new();
     (1..=2).for_each(|tag| rig.read(tag, Query::Get(b"a")));
     let token = rig.end_turn();
@@ -247,7 +247,7 @@ fn c26_each_read_is_refused_at_its_own_deadline_and_returns_its_credit_once() {
 }
 
 #[test]
-fn c26_the_credits_of_a_closed_connection_come_back() {
+fn the_credits_of_a_closed_connection_come_back_c26() {
     let mut rig = Rig::new();
     (1..=2).for_each(|tag| rig.read(tag, Query::Get(b"a")));
     let token = rig.end_turn();

@@ -19,7 +19,7 @@ use protocol::{Index, RequestId, UserId};
 
 use super::ranges::{upper_bound, walk};
 use super::{Events, Respond, Response, Tag};
-use crate::kv::{Changes, Noted, Pinned, Users};
+use crate::kv::{Changes, Pinned, RecordedChange, Users};
 use crate::limits;
 use crate::replica::{ConnectionId, History};
 use by_range::ByRange;
@@ -51,7 +51,7 @@ struct Watch {
     range: Arc<WatchedRange>,
     stage: Stage,
     /// What it was told last, for sure.
-    told: Index,
+    delivered: Index,
 }
 
 /// What is watched.
@@ -67,7 +67,7 @@ pub(super) struct WatchedRange {
 enum Stage {
     /// Told all up to the history's end, but for this.
     Live { hit: Option<Hit> },
-    /// Told all up to `told`.
+    /// Told all up to `delivered`.
     Behind,
     /// Sent the keys of the range below `next`.
     Reading(Reading),
@@ -164,7 +164,7 @@ impl Watches {
     /// A watch that was permitted at `permitted`: all that is committed by now is published.
     pub(super) fn begin(&mut self, id: WatchId, range: WatchedRange, start: Start, permitted: Index) {
         let reading = Stage::Reading(Reading { next: Some(range.from.clone()), page: None });
-        let (stage, told) = match start {
+        let (stage, delivered) = match start {
             Start::Now => (Stage::Behind, permitted),
             Start::State => (reading, Index(0)),
             // A revision that the cluster does not have yet is another one's.
@@ -177,7 +177,7 @@ impl Watches {
         }
         self.key_bytes += range.key_bytes();
         self.index.add(&range);
-        self.watches.insert(id, Watch { range: Arc::new(range), stage, told });
+        self.watches.insert(id, Watch { range: Arc::new(range), stage, delivered });
     }
 
     pub(super) fn end(&mut self, id: WatchId) -> bool {
@@ -222,7 +222,7 @@ impl Watches {
                 Stage::Live { hit: Some(_) } => watch.stage = Stage::Behind,
                 Stage::Live { hit } => {
                     *hit = Some(Hit { block, first, last });
-                    watch.told = before;
+                    watch.delivered = before;
                     due.push(id);
                 }
                 Stage::Behind | Stage::Reading(_) => {}
@@ -280,7 +280,7 @@ impl Watch {
         match &self.stage {
             Stage::Live { hit: None } => return Next::Wait,
             Stage::Reading(Reading { page: None, .. }) => {}
-            _ if history.goes_back_to(self.told) => {}
+            _ if history.goes_back_to(self.delivered) => {}
             // Changes that it needs are not known any more (C-46).
             _ => self.stage = Stage::Reading(Reading { next: Some(self.range.from.clone()), page: None }),
         }
@@ -294,7 +294,7 @@ impl Watch {
     fn fall_behind(&mut self, known: Option<Index>) {
         if let Stage::Live { hit } = self.stage {
             if let (None, Some(known)) = (hit, known) {
-                self.told = known;
+                self.delivered = known;
             }
             self.stage = Stage::Behind;
         }
@@ -302,13 +302,13 @@ impl Watch {
 
     /// Tells the next changes; when there are no more, the watch is live.
     fn catch_up(&mut self, id: WatchId, history: &History, shared: &mut SharedBatch, respond: Respond<'_>) -> Next {
-        if history.up_to() < self.told {
+        if history.up_to() < self.delivered {
             return Next::Wait; // the state is ahead of what was told of it
         }
         shared.gather(self, history);
         shared.send(id, respond);
-        self.told = shared.up_to;
-        if self.told < history.up_to() {
+        self.delivered = shared.up_to;
+        if self.delivered < history.up_to() {
             self.stage = Stage::Behind;
             return Next::Continue;
         }
@@ -333,34 +333,35 @@ impl Watch {
                 was_sent && page.is_none_or(|(first, of)| key < &**first || revision > *of)
             };
             let mut batch = EventBatch::default();
-            let changes = changes_after(history, self.told).filter(|noted| wants(noted.key, noted.revision));
+            let changes = changes_after(history, self.delivered).filter(|change| wants(change.key, change.revision));
             let up_to = batch.fill(changes, &self.range).unwrap_or(history.up_to());
             let is_all = up_to == history.up_to() && page.is_none_or(|(_, of)| up_to >= *of);
             if reading.next.is_none() && is_all {
                 batch.send(id, Part::Changes, up_to, respond);
-                (self.stage, self.told) = (Stage::Live { hit: None }, up_to);
+                (self.stage, self.delivered) = (Stage::Live { hit: None }, up_to);
                 return Next::Wait;
             }
             if batch.count > 0 {
                 batch.send(id, Part::More, up_to, respond);
             }
-            self.told = up_to;
+            self.delivered = up_to;
             if !is_all {
                 self.stage = Stage::Reading(reading);
                 return if up_to < history.up_to() { Next::Continue } else { Next::Wait };
             }
         } else {
-            self.told = history.up_to();
+            self.delivered = history.up_to();
         }
         let Some(from) = reading.next.take() else { return Next::Wait };
         let mut batch = EventBatch::default();
-        let walked = walk(pinned.range(&from, upper_bound(&self.range.to)), limits::PAGE_LOOKED_KEYS_MAX, |item, _| {
-            let fits = batch.encoded.len() < limits::PAGE_BYTES_MAX;
-            if fits {
-                batch.push_item(&item, self.range.keys_only);
-            }
-            fits
-        });
+        let walked =
+            walk(pinned.range(&from, upper_bound(&self.range.to)), limits::PAGE_VISITED_KEYS_MAX, |item, _| {
+                let fits = batch.encoded.len() < limits::PAGE_BYTES_MAX;
+                if fits {
+                    batch.push_item(&item, self.range.keys_only);
+                }
+                fits
+            });
         reading.next = walked.resume.map(Into::into);
         batch.send(id, if is_first { Part::First } else { Part::More }, pinned.applied(), respond);
         reading.page = Some((from, pinned.applied()));
@@ -393,7 +394,8 @@ struct SharedBatch {
 impl SharedBatch {
     /// Makes this the watch's next batch. The history must go back to what the watch was told.
     fn gather(&mut self, watch: &Watch, history: &History) {
-        let is_alike = self.of.as_ref().is_some_and(|(range, after)| *after == watch.told && *range == watch.range);
+        let is_alike =
+            self.of.as_ref().is_some_and(|(range, after)| *after == watch.delivered && *range == watch.range);
         if is_alike && (self.is_full || self.up_to == history.up_to()) {
             return;
         }
@@ -401,12 +403,12 @@ impl SharedBatch {
         self.batch.clear();
         let full_at = match watch.stage {
             Stage::Live { hit: Some(Hit { block, first, last }) } => {
-                let changes = history.blocks_after(watch.told).take(1).filter(|changes| changes.up_to() == block);
+                let changes = history.blocks_after(watch.delivered).take(1).filter(|changes| changes.up_to() == block);
                 self.batch.fill(changes.flat_map(|changes| (first..=last).map(|place| changes.at(place))), &watch.range)
             }
-            _ => self.batch.fill(changes_after(history, watch.told), &watch.range),
+            _ => self.batch.fill(changes_after(history, watch.delivered), &watch.range),
         };
-        self.of = Some((Arc::clone(&watch.range), watch.told));
+        self.of = Some((Arc::clone(&watch.range), watch.delivered));
         (self.up_to, self.is_full) = (full_at.unwrap_or(history.up_to()), full_at.is_some());
     }
 
@@ -422,7 +424,7 @@ impl SharedBatch {
 }
 
 /// All changes of the history after this revision.
-fn changes_after(history: &History, revision: Index) -> impl Iterator<Item = Noted<'_>> {
+fn changes_after(history: &History, revision: Index) -> impl Iterator<Item = RecordedChange<'_>> {
     history.blocks_after(revision).flat_map(move |changes| {
         // Bisection, because a large block is sent in many batches.
         let (mut first, mut end) = (0, changes.len());
@@ -436,14 +438,14 @@ fn changes_after(history: &History, revision: Index) -> impl Iterator<Item = Not
 
 impl EventBatch {
     /// Takes the range's changes, in whole revisions (C-45). Returns the last revision taken if the batch is full before the end.
-    fn fill<'a>(&mut self, changes: impl Iterator<Item = Noted<'a>>, range: &WatchedRange) -> Option<Index> {
+    fn fill<'a>(&mut self, changes: impl Iterator<Item = RecordedChange<'a>>, range: &WatchedRange) -> Option<Index> {
         let mut last = Index(0);
-        for noted in changes.filter(|noted| range.has(noted.key)) {
-            if noted.revision > last && self.encoded.len() >= limits::WATCH_FRAME_BYTES {
+        for change in changes.filter(|change| range.has(change.key)) {
+            if change.revision > last && self.encoded.len() >= limits::WATCH_FRAME_BYTES {
                 return Some(last);
             }
-            last = noted.revision;
-            self.push(noted, range);
+            last = change.revision;
+            self.push(change, range);
         }
         None
     }
@@ -454,8 +456,8 @@ impl EventBatch {
         self.encoded.shrink_to(limits::WATCH_BUFFER_BYTES_KEPT);
     }
 
-    fn push(&mut self, noted: Noted<'_>, range: &WatchedRange) {
-        noted.encode(range.keys_only, &mut self.encoded);
+    fn push(&mut self, change: RecordedChange<'_>, range: &WatchedRange) {
+        change.encode(range.keys_only, &mut self.encoded);
         self.count += 1;
     }
 

@@ -62,7 +62,9 @@ impl SnapshotError {
             Reason::NotASnapshot => {
                 "`raftkv snapshot save` writes such files, and `raftkv import` reads what `export` wrote"
             }
-            Reason::Truncated => "if the file was copied, copy it again; otherwise try an older snapshot, or one from another node",
+            Reason::Truncated => {
+                "if the file was copied, copy it again; otherwise try an older snapshot, or one from another node"
+            }
             _ => "try an older snapshot, or one from another node",
         }
     }
@@ -74,7 +76,7 @@ impl SnapshotError {
 
     /// Whether the file is damaged or unreadable, in which case another snapshot may be usable. Returns false for a file in a newer format
     /// version.
-    pub(super) fn is_rot(&self) -> bool {
+    pub(super) fn is_corruption(&self) -> bool {
         match self {
             SnapshotError::Damaged { damaged, .. } => !matches!(damaged.reason, Reason::Version(_)),
             SnapshotError::Disk(failed) => failed.operation == READ && !failed.is_full(),

@@ -10,7 +10,7 @@ use serde_json::{json, Value};
 use crate::disk::Disk;
 use crate::kv::snapshot::{Header, Piece};
 
-use super::reading::Reading;
+use super::reader::SnapshotReader;
 use super::{read_stream, SnapshotError, Summary};
 
 /// A description of a snapshot file.
@@ -39,16 +39,16 @@ pub fn verify_stream(stream: impl Read, name: &Path) -> Result<Report, SnapshotE
 }
 
 pub(super) fn inspect_on(disk: &Disk, file: &Path) -> Result<Report, SnapshotError> {
-    let header = Reading::open(disk, file.to_owned())?.header()?;
-    let summary = Reading::open(disk, file.to_owned())?.summary()?;
+    let header = SnapshotReader::open(disk, file.to_owned())?.header()?;
+    let summary = SnapshotReader::open(disk, file.to_owned())?.summary()?;
     Ok(Report { header, summary, verified: false })
 }
 
 pub(super) fn verify_on(disk: &Disk, file: &Path) -> Result<Report, SnapshotError> {
-    let mut reading = Reading::open(disk, file.to_owned())?;
-    let header = reading.header()?;
+    let mut reader = SnapshotReader::open(disk, file.to_owned())?;
+    let header = reader.header()?;
     loop {
-        if let Piece::End(footer) = reading.next()? {
+        if let Piece::End(footer) = reader.next()? {
             let summary = Summary::new(&header, &footer);
             return Ok(Report { header, summary, verified: true });
         }

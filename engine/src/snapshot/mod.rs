@@ -12,20 +12,20 @@
 //! A file gets its final name once it is fully synced, and is used once the directory is synced too. The header is authoritative, and the name
 //! only repeats its index. Layout: [`crate::kv::snapshot`].
 
-mod arriving;
+mod blocking_writer;
 mod error;
 mod inspect;
-mod loading;
-mod looking;
+mod loader;
+mod offline;
 mod output;
-mod reading;
-mod receiving;
+mod reader;
+mod receiver;
 mod restore;
-mod serving;
-mod taking;
+mod sender;
 #[cfg(test)]
 mod tests;
-mod whole;
+mod verifier;
+mod writer;
 
 use std::path::{Path, PathBuf};
 
@@ -35,17 +35,17 @@ use crate::disk::Disk;
 use crate::kv::{provisional, Restored};
 use crate::limits;
 
-use reading::Reading;
+use reader::SnapshotReader;
 
-pub use arriving::{read_stream, Arriving};
 pub use error::SnapshotError;
 pub use inspect::{inspect, verify, verify_stream, Report};
-pub use loading::Loading;
-pub use looking::{load, write, Newest};
-pub use receiving::{Offer, Receiving};
-pub use restore::{is_beginning, Backup, Beginning};
-pub use serving::{Checked, Rechecks, Serving};
-pub use taking::{Taker, Taking};
+pub use loader::SnapshotLoader;
+pub use offline::{load, write, Newest};
+pub use receiver::{Offer, SnapshotReceiver};
+pub use restore::{is_restore_point, Backup, RestorePoint};
+pub use sender::{Checked, Rechecks, SnapshotSender};
+pub use verifier::{read_stream, StreamVerifier};
+pub use writer::{IncrementalWriter, Taker};
 
 /// The result of one step of a snapshot operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ struct Kept {
     summary: Summary,
     path: PathBuf,
     /// The snapshot was found damaged or unreadable. The next start still tries to load it.
-    doubted: bool,
+    is_suspect: bool,
 }
 
 impl Snapshots {
@@ -102,9 +102,9 @@ impl Snapshots {
         for name in snapshots.names()? {
             let path = dir.join(&name);
             match name.rsplit_once('.') {
-                None => match Reading::open(disk, path.clone()).and_then(|mut reading| reading.summary()) {
-                    Ok(summary) => snapshots.kept.push(Kept { summary, path, doubted: false }),
-                    Err(error) if error.is_rot() => snapshots.set_aside_file(&path, &error)?,
+                None => match SnapshotReader::open(disk, path.clone()).and_then(|mut reader| reader.summary()) {
+                    Ok(summary) => snapshots.kept.push(Kept { summary, path, is_suspect: false }),
+                    Err(error) if error.is_corruption() => snapshots.set_aside_file(&path, &error)?,
                     Err(error) => return Err(error),
                 },
                 Some((_, TAKING)) => disk.unlink(&path).map_err(SnapshotError::io("remove", &path))?,
@@ -131,16 +131,16 @@ impl Snapshots {
             if let Some(expected) = cluster.filter(|&cluster| !provisional::becomes(summary.cluster, cluster)) {
                 return Err(foreign(expected));
             }
-            match Loading::begin(self, summary.position.id.index).and_then(Loading::run) {
+            match SnapshotLoader::begin(self, summary.position.id.index).and_then(SnapshotLoader::run) {
                 Ok(restored) => {
                     let cluster = cluster.unwrap_or(summary.cluster);
-                    let position = restore::position_in(cluster, &restored.format, restored.position);
+                    let position = restore::position_in(cluster, &restored.identity, restored.position);
                     return Ok(Some((
                         summary,
                         Restored { position: position.ok_or_else(|| foreign(cluster))?, ..restored },
                     )));
                 }
-                Err(error) if error.is_rot() => self.set_aside(summary.position.id.index, &error)?,
+                Err(error) if error.is_corruption() => self.set_aside(summary.position.id.index, &error)?,
                 Err(error) => return Err(error),
             }
         }
@@ -159,10 +159,10 @@ impl Snapshots {
 
     /// Marks the snapshot at `index` as suspect, because it was found damaged or unreadable. It no longer counts towards the number that
     /// [`Snapshots::prune`] keeps. The file stays until there are enough other snapshots, because it may be intact and the only copy.
-    pub fn doubt(&mut self, index: Index) {
-        let doubted = self.kept.iter_mut().rfind(|kept| kept.summary.position.id.index == index);
-        if let Some(kept) = doubted {
-            kept.doubted = true;
+    pub fn mark_suspect(&mut self, index: Index) {
+        let is_suspect = self.kept.iter_mut().rfind(|kept| kept.summary.position.id.index == index);
+        if let Some(kept) = is_suspect {
+            kept.is_suspect = true;
         }
     }
 
@@ -170,12 +170,12 @@ impl Snapshots {
     /// most `keep` of them stay. Returns the number of snapshots removed or set aside.
     pub fn prune(&mut self, keep: usize) -> Result<usize, SnapshotError> {
         let mut surplus = 0;
-        for doubted in [false, true] {
-            let trusted = self.kept.iter().filter(|kept| !kept.doubted).count();
-            let alike = self.kept.iter().filter(|kept| kept.doubted == doubted).count();
-            let stay = if doubted && trusted >= keep { 0 } else { keep };
+        for is_suspect in [false, true] {
+            let trusted = self.kept.iter().filter(|kept| !kept.is_suspect).count();
+            let alike = self.kept.iter().filter(|kept| kept.is_suspect == is_suspect).count();
+            let stay = if is_suspect && trusted >= keep { 0 } else { keep };
             for _ in stay..alike {
-                self.remove_oldest(doubted)?;
+                self.remove_oldest(is_suspect)?;
                 surplus += 1;
             }
         }
@@ -185,10 +185,11 @@ impl Snapshots {
         Ok(surplus)
     }
 
-    fn remove_oldest(&mut self, doubted: bool) -> Result<(), SnapshotError> {
-        let place = self.kept.iter().position(|kept| kept.doubted == doubted).expect("the caller has counted them");
+    fn remove_oldest(&mut self, is_suspect: bool) -> Result<(), SnapshotError> {
+        let place =
+            self.kept.iter().position(|kept| kept.is_suspect == is_suspect).expect("the caller has counted them");
         let path = self.kept[place].path.clone();
-        if doubted {
+        if is_suspect {
             log::warn!("{} was found damaged and is not needed any more: set aside", path.display());
             self.rename_damaged(&path)?;
         } else {
@@ -243,7 +244,7 @@ impl Snapshots {
         }
         self.kept.retain(|kept| kept.path != path);
         let place = self.kept.partition_point(|kept| kept.summary.position.id.index <= summary.position.id.index);
-        self.kept.insert(place, Kept { summary, path, doubted: false });
+        self.kept.insert(place, Kept { summary, path, is_suspect: false });
         Ok(())
     }
 

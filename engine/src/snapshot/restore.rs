@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use protocol::configuration::Configuration;
-use protocol::format::{Format, Member};
+use protocol::format::{ClusterIdentity, Member};
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, Position, Term};
 
 use crate::disk::Disk;
@@ -15,8 +15,8 @@ use crate::kv::provisional;
 use crate::kv::snapshot::{fold, Damaged, Header, Piece, Reason};
 use crate::limits;
 
-use super::reading::Reading;
-use super::whole::Whole;
+use super::blocking_writer::BlockingWriter;
+use super::reader::SnapshotReader;
 use super::{SnapshotError, Summary, Taker, PREFIX};
 
 /// A fully verified snapshot file of any cluster.
@@ -30,9 +30,9 @@ pub struct Backup {
 
 /// The starting point of a restored cluster. It is identical on all nodes that are restored from the same file with the same members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Beginning {
+pub struct RestorePoint {
     /// The identity of the new cluster. The members' incarnations are not known yet, so each is set to the hash of the source file.
-    pub format: Format,
+    pub identity: ClusterIdentity,
     /// The position after which the new log begins.
     pub position: Position,
     /// The configuration, if it differs from the members in the cluster identity.
@@ -42,15 +42,15 @@ pub struct Beginning {
 impl Backup {
     /// Reads and verifies a whole file.
     pub fn open(disk: &Disk, path: &Path) -> Result<Backup, SnapshotError> {
-        let mut reading = Reading::open(disk, path.to_owned())?;
-        let header = reading.header()?;
+        let mut reader = SnapshotReader::open(disk, path.to_owned())?;
+        let header = reader.header()?;
         let EntryId { term, index } = header.position.id;
         if term == Term(0) || !(1..u64::MAX / 2).contains(&index.0) {
             let damaged = Damaged { offset: 0, reason: Reason::Field("position") };
             return Err(SnapshotError::damaged(path, damaged));
         }
         loop {
-            if let Piece::End(footer) = reading.next()? {
+            if let Piece::End(footer) = reader.next()? {
                 let summary = Summary::new(&header, &footer);
                 return Ok(Backup { disk: disk.clone(), path: path.to_owned(), header, summary });
             }
@@ -69,7 +69,7 @@ impl Backup {
 
     /// The snapshot's position in the log of `cluster`, or `None` if the snapshot belongs to another cluster.
     pub fn position_in(&self, cluster: ClusterId) -> Option<Position> {
-        position_in(cluster, &self.header.format, self.header.position)
+        position_in(cluster, &self.header.identity, self.header.position)
     }
 
     /// The configuration at the snapshot's position, if the members have changed since the cluster was formed.
@@ -78,7 +78,7 @@ impl Backup {
     }
 
     /// The starting point of a new cluster of `members` that has this snapshot's state.
-    pub fn beginning(&self, members: &[Member]) -> Beginning {
+    pub fn restore_point(&self, members: &[Member]) -> RestorePoint {
         let mark = Incarnation(self.summary.hash.max(1));
         let mut members: Vec<Member> =
             members.iter().map(|member| Member { incarnation: mark, ..member.clone() }).collect();
@@ -88,36 +88,42 @@ impl Backup {
         let index = Index(id.index.0 + limits::RESTORE_REVISIONS_SKIPPED);
         let chain = Chain(fold(Chain::origin(cluster).0, &chain.0.to_le_bytes()));
         let position = Position { id: EntryId { index, ..id }, chain, log_time };
-        Beginning { format: Format { cluster, members }, position, configuration: None }
+        RestorePoint { identity: ClusterIdentity { cluster, members }, position, configuration: None }
     }
 
     /// Writes the initial snapshot of a node of the new cluster into `dir`. The contents are durable when this returns, but the caller must
     /// sync the directory.
-    pub fn write(&self, beginning: &Beginning, taker: Taker, boot: u64, dir: &Path) -> Result<Summary, SnapshotError> {
-        let Beginning { format, position, configuration } = beginning.clone();
+    pub fn write(
+        &self,
+        restore_point: &RestorePoint,
+        taker: Taker,
+        boot: u64,
+        dir: &Path,
+    ) -> Result<Summary, SnapshotError> {
+        let RestorePoint { identity, position, configuration } = restore_point.clone();
         let path = dir.join(format!("{PREFIX}{:016x}", position.id.index.0));
-        let (node, incarnation, has_ends) = (taker.node, taker.incarnation, self.header.has_ends);
+        let (node, incarnation, has_expiry) = (taker.node, taker.incarnation, self.header.has_expiry);
         let header = Header {
             node,
             incarnation,
             boot,
             position,
-            format,
+            identity,
             configuration,
-            has_ends,
+            has_expiry,
             users: self.header.users.clone(),
         };
-        let mut reading = Reading::open(&self.disk, self.path.clone())?;
-        let mut whole = Whole::create(&self.disk, &path, &header)?;
+        let mut reader = SnapshotReader::open(&self.disk, self.path.clone())?;
+        let mut blocking_writer = BlockingWriter::create(&self.disk, &path, &header)?;
         loop {
-            match reading.next()? {
+            match reader.next()? {
                 Piece::Part | Piece::Header(_) => {}
-                Piece::Items(items) => whole.items(items)?,
-                Piece::Sessions(sessions) => whole.sessions(sessions.iter())?,
+                Piece::Items(items) => blocking_writer.items(items)?,
+                Piece::Sessions(sessions) => blocking_writer.sessions(sessions.iter())?,
                 Piece::End(footer) if footer.hash != self.summary.hash => {
                     return Err(SnapshotError::NotAsOffered { what: "hash" });
                 }
-                Piece::End(_) => return whole.finish(),
+                Piece::End(_) => return blocking_writer.finish(),
             }
         }
     }
@@ -125,20 +131,21 @@ impl Backup {
 
 /// Whether a snapshot with this cluster identity was written by a restore, rather than taken by a member. In that case all members have the
 /// same placeholder incarnation, and the cluster id is derived from the member list.
-pub fn is_beginning(format: &Format) -> bool {
-    let mark = format.members.first().map(|member| member.incarnation);
-    format.members.iter().all(|member| Some(member.incarnation) == mark)
-        && format.cluster == cluster_of(&format.members)
+pub fn is_restore_point(identity: &ClusterIdentity) -> bool {
+    let mark = identity.members.first().map(|member| member.incarnation);
+    identity.members.iter().all(|member| Some(member.incarnation) == mark)
+        && identity.cluster == cluster_of(&identity.members)
 }
 
 /// Maps the position of a snapshot with this cluster identity to the log of `cluster`. Returns `None` if the snapshot belongs to another cluster.
-pub(super) fn position_in(cluster: ClusterId, format: &Format, position: Position) -> Option<Position> {
-    let is_own = format.cluster == cluster || is_beginning(format) && provisional::becomes(format.cluster, cluster);
-    is_own.then(|| provisional::position((format.cluster, position), cluster))
+pub(super) fn position_in(cluster: ClusterId, identity: &ClusterIdentity, position: Position) -> Option<Position> {
+    let is_own =
+        identity.cluster == cluster || is_restore_point(identity) && provisional::becomes(identity.cluster, cluster);
+    is_own.then(|| provisional::position((identity.cluster, position), cluster))
 }
 
 fn cluster_of(members: &[Member]) -> ClusterId {
     let mut bytes = b"raftkv restored".to_vec();
-    Format { cluster: ClusterId(0), members: members.to_vec() }.encode(&mut bytes);
+    ClusterIdentity { cluster: ClusterId(0), members: members.to_vec() }.encode(&mut bytes);
     ClusterId(fold(0, &bytes).max(1))
 }

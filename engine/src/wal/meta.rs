@@ -21,7 +21,7 @@
 use std::path::{Path, PathBuf};
 
 use byteorder::{ByteOrder, LittleEndian};
-use protocol::format::{Format, HardState};
+use protocol::format::{ClusterIdentity, HardState};
 use protocol::{Incarnation, NodeId, Term};
 
 use crate::disk::{self, Disk, File};
@@ -50,7 +50,7 @@ pub(super) struct MetaFiles {
 
 /// The result of reading one meta file.
 #[derive(Debug)]
-enum Found {
+enum MetaCopy {
     Missing,
     Bad(&'static str),
     Valid { sequence: u64, meta: Meta },
@@ -80,10 +80,10 @@ impl MetaFiles {
         for (name, found) in NAMES.iter().zip(found) {
             let path = dir.join(name);
             let file = match found {
-                Found::Missing => create_file(disk, dir, name, &bytes)?.1,
+                MetaCopy::Missing => create_file(disk, dir, name, &bytes)?.1,
                 found => {
                     let file = disk.open(&path).map_err(WalError::io("open", &path))?;
-                    if !matches!(found, Found::Valid { sequence: theirs, .. } if theirs == sequence) {
+                    if !matches!(found, MetaCopy::Valid { sequence: theirs, .. } if theirs == sequence) {
                         log::warn!("{}: repaired from the other copy", path.display());
                         write(&path, &file, &whole_file(&bytes))?;
                     }
@@ -99,7 +99,7 @@ impl MetaFiles {
     }
 
     /// Returns the contents of the newer valid file, without changing either file.
-    pub(super) fn look(disk: &Disk, dir: &Path) -> Result<Meta, WalError> {
+    pub(super) fn read(disk: &Disk, dir: &Path) -> Result<Meta, WalError> {
         newer(dir, &[find(disk, dir, NAMES[0])?, find(disk, dir, NAMES[1])?]).map(|(_, meta)| meta)
     }
 
@@ -144,45 +144,45 @@ fn whole_file(used: &[u8]) -> Vec<u8> {
     whole
 }
 
-fn find(disk: &Disk, dir: &Path, name: &str) -> Result<Found, WalError> {
+fn find(disk: &Disk, dir: &Path, name: &str) -> Result<MetaCopy, WalError> {
     let path = dir.join(name);
     let file = match disk.open(&path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Found::Missing),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(MetaCopy::Missing),
         file => file.map_err(WalError::io("open", &path))?,
     };
     file.drop_cache().map_err(WalError::io("sync and re-read", &path))?; // C-6
     let mut bytes = vec![0; FILE_BYTES];
     if file.size().map_err(WalError::io("read", &path))? < FILE_BYTES as u64 {
-        return Ok(Found::Bad("it is too short"));
+        return Ok(MetaCopy::Bad("it is too short"));
     }
     match file.read_at(0, &mut bytes) {
-        Err(error) if disk::is_unreadable(&error) => return Ok(Found::Bad("the disk cannot read it")),
+        Err(error) if disk::is_unreadable(&error) => return Ok(MetaCopy::Bad("the disk cannot read it")),
         read => read.map_err(WalError::io("read", &path))?,
     }
     Ok(match decode(&bytes) {
-        Ok((sequence, meta)) => Found::Valid { sequence, meta },
-        Err(reason) => Found::Bad(reason),
+        Ok((sequence, meta)) => MetaCopy::Valid { sequence, meta },
+        Err(reason) => MetaCopy::Bad(reason),
     })
 }
 
-fn newer(dir: &Path, found: &[Found; 2]) -> Result<(u64, Meta), WalError> {
-    if found.iter().any(|found| matches!(found, Found::Bad(LATER))) {
+fn newer(dir: &Path, found: &[MetaCopy; 2]) -> Result<(u64, Meta), WalError> {
+    if found.iter().any(|found| matches!(found, MetaCopy::Bad(LATER))) {
         return Err(WalError::refused(format!(
             "{} was written by a later version of raftkv: start that version",
             dir.display()
         )));
     }
     let valid = found.iter().filter_map(|found| match found {
-        Found::Valid { sequence, meta } => Some((*sequence, meta)),
+        MetaCopy::Valid { sequence, meta } => Some((*sequence, meta)),
         _ => None,
     });
     if let Some((sequence, meta)) = valid.max_by_key(|(sequence, _)| *sequence) {
         return Ok((sequence, meta.clone()));
     }
-    let describe = |found: &Found| match found {
-        Found::Missing => "it is missing",
-        Found::Bad(reason) => reason,
-        Found::Valid { .. } => unreachable!("handled above"),
+    let describe = |found: &MetaCopy| match found {
+        MetaCopy::Missing => "it is missing",
+        MetaCopy::Bad(reason) => reason,
+        MetaCopy::Valid { .. } => unreachable!("handled above"),
     };
     Err(WalError::lost(format!(
         "neither {} nor {} in {} can be read ({}; {}): this node's term and vote are lost, and guessing them could elect \
@@ -197,12 +197,15 @@ fn newer(dir: &Path, found: &[Found; 2]) -> Result<(u64, Meta), WalError> {
 
 fn encode(meta: &Meta, sequence: u64) -> Result<Vec<u8>, WalError> {
     let mut bytes = vec![0; FIXED_BYTES];
-    if let Some(format) = &meta.format {
-        format.encode(&mut bytes);
+    if let Some(identity) = &meta.identity {
+        identity.encode(&mut bytes);
     }
     let used = bytes.len();
     if used > FILE_BYTES {
-        return Err(WalError::impossible(format!("a cluster identity of {} bytes does not fit the meta file", used - FIXED_BYTES)));
+        return Err(WalError::impossible(format!(
+            "a cluster identity of {} bytes does not fit the meta file",
+            used - FIXED_BYTES
+        )));
     }
     bytes[0..8].copy_from_slice(MAGIC);
     LittleEndian::write_u32(&mut bytes[8..], if meta.level > 0 { VERSION } else { VERSION_WITHOUT_LEVEL });
@@ -238,10 +241,10 @@ fn decode(file: &[u8]) -> Result<(u64, Meta), &'static str> {
     if level > protocol::FEATURE_LEVEL {
         return Err(LATER);
     }
-    let format = match LittleEndian::read_u32(&bytes[64..]) as usize {
+    let identity = match LittleEndian::read_u32(&bytes[64..]) as usize {
         0 => None,
         len if len == used - FIXED_BYTES => {
-            Some(Format::decode(&bytes[FIXED_BYTES..]).map_err(|_| "its cluster identity cannot be read")?)
+            Some(ClusterIdentity::decode(&bytes[FIXED_BYTES..]).map_err(|_| "its cluster identity cannot be read")?)
         }
         _ => return Err("the length of its cluster identity is wrong"),
     };
@@ -258,7 +261,7 @@ fn decode(file: &[u8]) -> Result<(u64, Meta), &'static str> {
         node: NodeId(LittleEndian::read_u32(&bytes[20..])),
         incarnation: Incarnation(LittleEndian::read_u64(&bytes[32..])),
         hard_state,
-        format,
+        identity,
         level,
     };
     Ok((LittleEndian::read_u64(&bytes[24..]), meta))

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use protocol::configuration::{Configuration, MEMBERS_LEVEL};
-use protocol::format::{Format, HardState};
+use protocol::format::{ClusterIdentity, HardState};
 use protocol::message::READ_LEASE_LEVEL;
 use protocol::{ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Term};
 
@@ -21,9 +21,9 @@ use crate::limits;
 use crate::random::SplitMix64;
 
 mod error;
-mod frozen;
 mod index;
 mod meta;
+mod offline;
 mod prepare;
 mod reader;
 mod record;
@@ -35,8 +35,8 @@ mod tip;
 mod writer;
 
 pub use error::WalError;
-pub use frozen::{Frozen, FrozenLog};
 pub use meta::VERSION as META_VERSION;
+pub use offline::{OfflineDirectory, OfflineLog};
 pub use prepare::Preparer;
 pub use reader::{LogReader, ReadResult};
 pub use record::VERSION as LOG_VERSION;
@@ -82,7 +82,7 @@ pub struct Meta {
     /// Term, vote and read lease span.
     pub hard_state: HardState,
     /// The cluster identity, once the cluster is formed.
-    pub format: Option<Format>,
+    pub identity: Option<ClusterIdentity>,
     /// The minimum feature level that a program needs to use this directory. Raised to the cluster's level by a membership change (C-36), and
     /// by the first read lease promise.
     pub level: u32,
@@ -202,7 +202,7 @@ impl Directory {
     /// Durably records that this new node was restored from a snapshot of `term`. Only a restored node has a term without a cluster, so later
     /// starts know that the snapshot must exist (C-42).
     pub fn set_restored(&mut self, term: Term) -> Result<(), WalError> {
-        assert!(self.meta().format.is_none(), "only a node without a cluster is restored");
+        assert!(self.meta().identity.is_none(), "only a node without a cluster is restored");
         let hard_state = HardState { term, ..HardState::default() };
         self.meta.store(Meta { hard_state, ..self.meta().clone() }).map(|_| ())
     }
@@ -211,7 +211,7 @@ impl Directory {
 impl Meta {
     /// Whether the node was restored from a snapshot and its cluster is not formed yet.
     pub fn is_restored(&self) -> bool {
-        self.format.is_none() && self.hard_state.term > Term(0)
+        self.identity.is_none() && self.hard_state.term > Term(0)
     }
 }
 
@@ -253,12 +253,12 @@ impl Wal {
     pub fn push(
         &mut self,
         hard_state: Option<HardState>,
-        format: Option<&Format>,
+        identity: Option<&ClusterIdentity>,
         entries: &[Entry],
     ) -> Result<(), WalError> {
         self.refuse_if_poisoned()?;
-        if hard_state.is_some() || format.is_some() {
-            self.push_meta(hard_state, format)?;
+        if hard_state.is_some() || identity.is_some() {
+            self.push_meta(hard_state, identity)?;
         }
         if entries.is_empty() {
             return Ok(());
@@ -282,7 +282,9 @@ impl Wal {
         match (&self.writer, self.next_meta.as_ref().and_then(owner)) {
             (Some(_), _) => self.group.add_base(base),
             (None, Some(_)) => self.beginning = Some(base),
-            (None, None) => return Err(WalError::impossible("the log was restarted before the cluster identity was set")),
+            (None, None) => {
+                return Err(WalError::impossible("the log was restarted before the cluster identity was set"))
+            }
         }
         Ok(())
     }
@@ -395,7 +397,10 @@ impl Wal {
         recovery::check_owner(&segments.readable, owner)?;
         let replayed = segments.replay(&self.view, options.snapshot, options.tail_bytes)?;
         for lost in &segments.lost {
-            log::warn!("{} or a later log file is damaged; a snapshot has all its entries, so the file is removed", lost.display());
+            log::warn!(
+                "{} or a later log file is damaged; a snapshot has all its entries, so the file is removed",
+                lost.display()
+            );
             self.remove_file(lost)?;
         }
         let recovered = Recovered {
@@ -442,7 +447,7 @@ impl Wal {
         Ok(())
     }
 
-    fn push_meta(&mut self, hard_state: Option<HardState>, format: Option<&Format>) -> Result<(), WalError> {
+    fn push_meta(&mut self, hard_state: Option<HardState>, identity: Option<&ClusterIdentity>) -> Result<(), WalError> {
         let next = self.next_meta.get_or_insert_with(|| self.meta.meta().clone());
         if let Some(hard_state) = hard_state {
             let old = next.hard_state;
@@ -458,7 +463,7 @@ impl Wal {
                 next.level = next.level.max(READ_LEASE_LEVEL);
             }
         }
-        match (format, &next.format) {
+        match (identity, &next.identity) {
             (Some(new), Some(old)) if new != old => {
                 self.poisoned = true;
                 Err(WalError::impossible("a second, different cluster identity"))
@@ -468,7 +473,7 @@ impl Wal {
                     new.members.iter().any(|member| (member.id, member.incarnation) == (next.node, next.incarnation));
                 // A node that joined after formation needs the log to know the members, which older versions do not support.
                 next.level = if is_named { next.level } else { next.level.max(MEMBERS_LEVEL) };
-                next.format = Some(new.clone());
+                next.identity = Some(new.clone());
                 Ok(())
             }
             (None, _) => Ok(()),
@@ -570,14 +575,14 @@ impl Recovered {
 }
 
 fn owner(meta: &Meta) -> Option<Owner> {
-    let format = meta.format.as_ref()?;
-    Some(Owner { cluster: format.cluster, node: meta.node, incarnation: meta.incarnation })
+    let identity = meta.identity.as_ref()?;
+    Some(Owner { cluster: identity.cluster, node: meta.node, incarnation: meta.incarnation })
 }
 
 /// The cluster and incarnation of a data directory, from its meta files or else from any readable segment.
-pub fn whose(disk: &Disk, dir: &Path) -> Option<(ClusterId, Incarnation)> {
-    if let Ok(meta) = MetaFiles::look(disk, dir) {
-        return meta.format.map(|format| (format.cluster, meta.incarnation));
+pub fn directory_identity(disk: &Disk, dir: &Path) -> Option<(ClusterId, Incarnation)> {
+    if let Ok(meta) = MetaFiles::read(disk, dir) {
+        return meta.identity.map(|identity| (identity.cluster, meta.incarnation));
     }
     let names = disk.list(dir).ok()?;
     let mut segments = names.iter().filter(|name| segment::is_segment(name)).map(|name| dir.join(name));
@@ -609,6 +614,6 @@ fn open_meta(disk: &Disk, dir: &Path, options: &Options, salts: &mut SplitMix64)
         )));
     }
     let incarnation = Incarnation(salts.draw().max(1));
-    let meta = Meta { node: options.node, incarnation, hard_state: HardState::default(), format: None, level: 0 };
+    let meta = Meta { node: options.node, incarnation, hard_state: HardState::default(), identity: None, level: 0 };
     MetaFiles::create(disk, dir, meta)
 }

@@ -19,11 +19,11 @@ use super::{Options, WalError, Writes};
 /// Prepares the next segment, from any thread.
 #[derive(Clone, Debug)]
 pub struct Preparer {
-    workshop: Arc<Workshop>,
+    shared: Arc<Shared>,
 }
 
 #[derive(Debug)]
-struct Workshop {
+struct Shared {
     disk: Disk,
     dir: PathBuf,
     segment_bytes: u64,
@@ -46,7 +46,7 @@ struct Next {
     sequence: u64,
     /// Seeded once per process, so no two segments created by one process have the same salt.
     salts: SplitMix64,
-    making: Option<Unfinished>,
+    unfinished: Option<Unfinished>,
     ready: Option<Active>,
     /// The file of the last full segment, which is still to be dropped from the page cache.
     full: Option<File>,
@@ -60,15 +60,15 @@ const STEP_BYTES_MAX: u64 = 1024 * 1024;
 const READY: u64 = u64::MAX;
 
 /// Keeps the unfinished segment for another attempt, unless its sync failed, in which case it must be started again (C-6).
-fn keep_if_usable(next: &mut Next, making: Unfinished, error: &WalError) {
+fn keep_if_usable(next: &mut Next, unfinished: Unfinished, error: &WalError) {
     let is_lost = matches!(error, WalError::Disk(failed) if failed.operation == SYNC_NEW);
-    next.making = Some(making).filter(|_| !is_lost);
+    next.unfinished = Some(unfinished).filter(|_| !is_lost);
 }
 
 impl Preparer {
     pub(super) fn new(disk: &Disk, dir: PathBuf, options: &Options, salts: SplitMix64) -> Preparer {
-        let next = Mutex::new(Next { owner: None, sequence: 0, salts, making: None, ready: None, full: None });
-        let workshop = Workshop {
+        let next = Mutex::new(Next { owner: None, sequence: 0, salts, unfinished: None, ready: None, full: None });
+        let shared = Shared {
             disk: disk.clone(),
             dir,
             segment_bytes: options.segment_bytes,
@@ -79,12 +79,12 @@ impl Preparer {
             group_bytes: AtomicU64::new(0),
             given_up: AtomicBool::new(false),
         };
-        Preparer { workshop: Arc::new(workshop) }
+        Preparer { shared: Arc::new(shared) }
     }
 
     /// Whether preparation lags behind the log. If so, call [`Preparer::step`] on a thread that may block on the disk.
     pub fn needed(&self) -> bool {
-        let Workshop { wanted, filled, given_up, .. } = &*self.workshop;
+        let Shared { wanted, filled, given_up, .. } = &*self.shared;
         // These are only hints. `step` checks again under the lock.
         filled.load(Ordering::Relaxed) < wanted.load(Ordering::Relaxed) && !given_up.load(Ordering::Relaxed)
     }
@@ -100,42 +100,42 @@ impl Preparer {
             full.uncache();
             next = self.lock();
         }
-        let result = self.make_some(&mut next);
+        let result = self.prepare_step(&mut next);
         if result.as_ref().is_err_and(WalError::is_no_space) {
-            self.workshop.given_up.store(true, Ordering::Relaxed);
+            self.shared.given_up.store(true, Ordering::Relaxed);
         }
         result
     }
 
     /// Resumes preparation after a full disk, because space may be available again.
     pub fn try_again(&self) {
-        self.workshop.given_up.store(false, Ordering::Relaxed);
+        self.shared.given_up.store(false, Ordering::Relaxed);
     }
 
-    fn make_some(&self, next: &mut Next) -> Result<(), WalError> {
+    fn prepare_step(&self, next: &mut Next) -> Result<(), WalError> {
         if next.owner.is_none() || next.ready.is_some() {
             self.note_filled(READY);
             return Ok(());
         }
-        let mut making = match next.making.take() {
-            Some(making) => making,
-            None => self.begin(next, 0, self.workshop.segment_bytes)?,
+        let mut unfinished = match next.unfinished.take() {
+            Some(unfinished) => unfinished,
+            None => self.begin(next, 0, self.shared.segment_bytes)?,
         };
-        let behind = self.workshop.wanted.load(Ordering::Relaxed).saturating_sub(making.filled());
+        let behind = self.shared.wanted.load(Ordering::Relaxed).saturating_sub(unfinished.filled());
         let step = behind.max(self.step_bytes()).min(STEP_BYTES_MAX).next_multiple_of(PAGE_BYTES);
-        let are_groups_large = self.workshop.group_bytes.load(Ordering::Relaxed) >= self.step_bytes() / 2;
+        let are_groups_large = self.shared.group_bytes.load(Ordering::Relaxed) >= self.step_bytes() / 2;
         if let Err(error) =
-            if are_groups_large { making.allocate(step.max(8 * self.step_bytes())) } else { making.fill(step) }
+            if are_groups_large { unfinished.allocate(step.max(8 * self.step_bytes())) } else { unfinished.fill(step) }
         {
-            keep_if_usable(next, making, &error);
+            keep_if_usable(next, unfinished, &error);
             return Err(error);
         }
-        if making.is_filled() {
-            next.ready = Some(self.finish(next, making)?);
+        if unfinished.is_filled() {
+            next.ready = Some(self.finish(next, unfinished)?);
             self.note_filled(READY);
         } else {
-            self.note_filled(making.filled());
-            next.making = Some(making);
+            self.note_filled(unfinished.filled());
+            next.unfinished = Some(unfinished);
         }
         Ok(())
     }
@@ -154,7 +154,7 @@ impl Preparer {
 
     /// Updates the preparation target after the log wrote `written` bytes. The current segment has `used` of its `of` bytes in use.
     pub(super) fn keep_pace(&self, written: u64, used: u64, of: u64) {
-        let Workshop { segment_bytes, wanted, group_bytes, .. } = &*self.workshop;
+        let Shared { segment_bytes, wanted, group_bytes, .. } = &*self.shared;
         // Cap the sample, so that one huge group among small ones does not dominate the average.
         let mean = (7 * group_bytes.load(Ordering::Relaxed) + written.min(2 * self.step_bytes())) / 8;
         group_bytes.store(mean, Ordering::Relaxed);
@@ -168,7 +168,7 @@ impl Preparer {
     pub(super) fn start(&self, owner: Owner, sequence: u64) {
         let mut next = self.lock();
         (next.owner, next.sequence) = (Some(owner), sequence);
-        (next.making, next.ready) = (None, None);
+        (next.unfinished, next.ready) = (None, None);
     }
 
     /// Returns the next segment, with capacity for an item of `item_bytes`. Uses the prepared or partly prepared segment if that is large
@@ -189,25 +189,25 @@ impl Preparer {
 
     fn take_from(&self, next: &mut Next, item_bytes: u64) -> Result<Active, WalError> {
         let needed = BATCH_BYTES + item_bytes;
-        let urgent = self.workshop.segment_bytes.min(limits::SEGMENT_URGENT_BYTES);
-        let ready = next.ready.take().filter(|active| active.room() >= needed);
-        let making = next.making.take().filter(|making| ready.is_none() && making.room() >= needed);
-        let active = match (ready, making) {
+        let urgent = self.shared.segment_bytes.min(limits::SEGMENT_URGENT_BYTES);
+        let ready = next.ready.take().filter(|active| active.capacity() >= needed);
+        let unfinished = next.unfinished.take().filter(|unfinished| ready.is_none() && unfinished.capacity() >= needed);
+        let active = match (ready, unfinished) {
             (Some(active), _) => active,
-            (None, Some(mut making)) => {
+            (None, Some(mut unfinished)) => {
                 // The writer is waiting, so end the segment where the filling has got to.
-                making.shorten(urgent.max((RECORDS_AT + needed).next_multiple_of(PAGE_BYTES)));
-                self.finish(next, making)?
+                unfinished.shorten(urgent.max((RECORDS_AT + needed).next_multiple_of(PAGE_BYTES)));
+                self.finish(next, unfinished)?
             }
             (None, None) => {
-                let making = self.begin(next, item_bytes, urgent)?;
-                self.finish(next, making)?
+                let unfinished = self.begin(next, item_bytes, urgent)?;
+                self.finish(next, unfinished)?
             }
         };
         next.sequence += 1;
         self.note_filled(0);
-        self.workshop.given_up.store(false, Ordering::Relaxed);
-        self.workshop.wanted.store(1, Ordering::Relaxed);
+        self.shared.given_up.store(false, Ordering::Relaxed);
+        self.shared.wanted.store(1, Ordering::Relaxed);
         Ok(active)
     }
 
@@ -216,29 +216,29 @@ impl Preparer {
         let owner = next.owner.expect("segments are made for a formed cluster");
         let header =
             SegmentHeader { sequence: next.sequence, salt: next.salts.draw(), bytes: bytes_min.max(needed), owner };
-        Unfinished::begin(&self.workshop.disk, &self.workshop.dir, header, self.workshop.writes)
+        Unfinished::begin(&self.shared.disk, &self.shared.dir, header, self.shared.writes)
     }
 
     /// Completes and opens the segment. If the disk is full, the next attempt resumes where this one stopped.
-    fn finish(&self, next: &mut Next, mut making: Unfinished) -> Result<Active, WalError> {
-        match making.complete(&self.workshop.disk, &self.workshop.dir) {
-            Ok(()) => making.open(),
+    fn finish(&self, next: &mut Next, mut unfinished: Unfinished) -> Result<Active, WalError> {
+        match unfinished.complete(&self.shared.disk, &self.shared.dir) {
+            Ok(()) => unfinished.open(),
             Err(error) => {
-                keep_if_usable(next, making, &error);
+                keep_if_usable(next, unfinished, &error);
                 Err(error)
             }
         }
     }
 
     fn step_bytes(&self) -> u64 {
-        (self.workshop.segment_bytes / 8).clamp(PAGE_BYTES, STEP_BYTES)
+        (self.shared.segment_bytes / 8).clamp(PAGE_BYTES, STEP_BYTES)
     }
 
     fn note_filled(&self, bytes: u64) {
-        self.workshop.filled.store(bytes, Ordering::Relaxed);
+        self.shared.filled.store(bytes, Ordering::Relaxed);
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Next> {
-        self.workshop.next.lock().expect("no panic holds it")
+        self.shared.next.lock().expect("no panic holds it")
     }
 }

@@ -75,13 +75,13 @@ pub(super) fn open_segments(disk: &Disk, dir: &std::path::Path) -> Result<Segmen
     }
     let hole = segments.readable.windows(2).rposition(|pair| pair[1].header.sequence != pair[0].header.sequence + 1);
     if let Some(hole) = hole {
-        let (before, behind) = (&segments.readable[hole], &segments.readable[hole + 1]);
+        let (before, following) = (&segments.readable[hole], &segments.readable[hole + 1]);
         let why = WalError::lost(format!(
             "the log has a hole: {} is segment {} and {} is segment {}. Put the missing file back",
             before.path.display(),
             before.header.sequence,
-            behind.path.display(),
-            behind.header.sequence
+            following.path.display(),
+            following.header.sequence
         ));
         segments.lose(hole, why);
     }
@@ -254,7 +254,7 @@ impl Replay<'_> {
     }
 
     /// Replays the last segment. The log ends at the first invalid record, unless that record had been synced, which is damage (C-3).
-    fn last_segment(&mut self, segment: &Arc<Segment>, behind: &[Arc<Segment>]) -> Result<u64, WalError> {
+    fn last_segment(&mut self, segment: &Arc<Segment>, following: &[Arc<Segment>]) -> Result<u64, WalError> {
         let mut offset = RECORDS_AT;
         let reason = loop {
             match record::read(segment.bytes(), segment.salt(), offset) {
@@ -275,7 +275,7 @@ impl Replay<'_> {
         };
         let cut = segment.position(offset);
         let here = largest_synced_to(segment, offset);
-        let later = behind.iter().filter_map(|segment| largest_synced_to(segment, RECORDS_AT)).max();
+        let later = following.iter().filter_map(|segment| largest_synced_to(segment, RECORDS_AT)).max();
         match here.max(later) {
             Some(synced_to) if sabotage!(DamageIsCut, synced_to > cut, false) => Err(segment.damaged(
                 offset,
@@ -283,8 +283,8 @@ impl Replay<'_> {
             )),
             _ => {
                 // Check two pages, because the first may have been lost entirely.
-                let behind = segment.bytes().iter().skip(offset as usize);
-                self.is_torn = behind.take(2 * PAGE_BYTES as usize).any(|byte| *byte != 0);
+                let following = segment.bytes().iter().skip(offset as usize);
+                self.is_torn = following.take(2 * PAGE_BYTES as usize).any(|byte| *byte != 0);
                 if self.is_torn {
                     crate::mark!("wal: torn end cut");
                 }
@@ -372,7 +372,7 @@ impl Replay<'_> {
     fn finish(mut self, end: FilePosition) -> Result<Replayed, WalError> {
         let before = self.tip.last;
         self.view.set_cut(self.tip.base.id.index);
-        let restart = self.lay_snapshot()?;
+        let restart = self.reconcile_snapshot()?;
         if restart {
             self.tail.clear();
             self.configurations.clear();
@@ -395,7 +395,7 @@ impl Replay<'_> {
     }
 
     /// Reconciles the replayed log with the snapshot (C-5). Returns true if the log must be dropped.
-    fn lay_snapshot(&mut self) -> Result<bool, WalError> {
+    fn reconcile_snapshot(&mut self) -> Result<bool, WalError> {
         let begin = self.tip.base.id.index;
         let Some(snapshot) = self.snapshot else {
             return match begin {
@@ -426,8 +426,8 @@ impl Replay<'_> {
     fn begin_at(&mut self, snapshot: Position) {
         self.tip.runs.retain(|run| run.1 > snapshot.id.index);
         let first = snapshot.id.index.next();
-        let term_goes_on = self.tip.last.id.index >= first && self.tip.runs.first().is_none_or(|run| run.1 > first);
-        if term_goes_on {
+        let term_continues = self.tip.last.id.index >= first && self.tip.runs.first().is_none_or(|run| run.1 > first);
+        if term_continues {
             self.tip.runs.insert(0, (snapshot.id.term, first));
         }
         (self.tip.base, self.tip.base_known) = (snapshot, true);

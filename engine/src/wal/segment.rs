@@ -90,7 +90,7 @@ impl Unfinished {
     }
 
     /// The bytes of records that the finished segment can hold.
-    pub(super) fn room(&self) -> u64 {
+    pub(super) fn capacity(&self) -> u64 {
         self.header.bytes - record::RECORDS_AT
     }
 
@@ -215,7 +215,7 @@ impl Segment {
             reason => damaged(reason),
         })?;
         // Older versions leave trailing zeroes in a segment that they created on a full disk.
-        if !bytes.get(header.bytes as usize..).is_some_and(|behind| behind.iter().all(|byte| *byte == 0)) {
+        if !bytes.get(header.bytes as usize..).is_some_and(|following| following.iter().all(|byte| *byte == 0)) {
             return Err(damaged("the file's length does not match its header"));
         }
         Ok(Segment::new(header, path, map, header.bytes))
@@ -242,8 +242,8 @@ impl Segment {
 
     /// Whether the segment has no record after its first Batch.
     pub(super) fn is_blank(&self) -> bool {
-        let behind = record::RECORDS_AT + record::BATCH_BYTES;
-        self.first_batch().is_none() || record::read(self.bytes(), self.salt(), behind).is_err()
+        let following = record::RECORDS_AT + record::BATCH_BYTES;
+        self.first_batch().is_none() || record::read(self.bytes(), self.salt(), following).is_err()
     }
 
     pub(super) fn salt(&self) -> u64 {
@@ -269,7 +269,7 @@ impl Segment {
 
 impl Active {
     /// The remaining capacity in bytes.
-    pub(super) fn room(&self) -> u64 {
+    pub(super) fn capacity(&self) -> u64 {
         self.segment.header.bytes - self.end
     }
 }

@@ -67,7 +67,7 @@ impl Tip {
     }
 
     /// Makes the log begin after `base`, which must be one of its entries, and forgets the earlier terms.
-    pub(super) fn begin_behind(&mut self, base: Position) {
+    pub(super) fn begin_after(&mut self, base: Position) {
         let first = base.id.index.next();
         let ended = self.runs.partition_point(|run| run.1 <= first).saturating_sub(1);
         self.runs.drain(..ended);

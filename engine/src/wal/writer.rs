@@ -96,7 +96,7 @@ impl Writer {
     /// Makes the log begin after `base`, unless it already begins there or later.
     pub(super) fn compact(&mut self, base: Position) {
         if base.id.index > self.tip.base.id.index {
-            self.tip.begin_behind(base);
+            self.tip.begin_after(base);
         }
     }
 
@@ -127,7 +127,7 @@ impl Writer {
         let has_items = !items.is_empty();
         loop {
             let first_bytes = items.first().map_or(0, Item::bytes);
-            if self.active.room() < BATCH_BYTES + first_bytes {
+            if self.active.capacity() < BATCH_BYTES + first_bytes {
                 self.roll(first_bytes)?;
             }
             let taken = self.encode(items);
@@ -163,7 +163,7 @@ impl Writer {
             before: self.tip.last,
         };
         let (mut taken, mut bytes) = (0, BATCH_BYTES);
-        while let Some(item) = items.get(taken).filter(|item| bytes + item.bytes() <= self.active.room()) {
+        while let Some(item) = items.get(taken).filter(|item| bytes + item.bytes() <= self.active.capacity()) {
             (taken, bytes) = (taken + 1, bytes + item.bytes());
         }
         let buffer = self.pages.begin(start, bytes as usize);

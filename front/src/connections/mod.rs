@@ -213,7 +213,7 @@ impl Connections {
     /// The longest time that the host may sleep if the loop is not busy, or `None` if there is no limit.
     pub fn sleep_max(&self, clock: impl FnOnce() -> Time) -> Option<Span> {
         // Paused connections are polled, because buffers return and uncommitted bytes fall without an event.
-        let interval = Span::millis(if self.paused.is_empty() { limits::SWEEP_MS } else { limits::PAUSED_LOOK_MS });
+        let interval = Span::millis(if self.paused.is_empty() { limits::SWEEP_MS } else { limits::PAUSED_POLL_MS });
         match self.service.next_deadline() {
             Time::NEVER => (!self.clients.is_empty()).then_some(interval),
             deadline => Some(deadline.since(clock()).min(interval)),

@@ -149,7 +149,7 @@ fn without_a_buffer_the_socket_is_not_read() {
     let mut rig = Rig::with(Settings::unlimited(1), 0);
     let id = rig.client();
     assert!(!rig.host.socket(id).input.is_empty() && !rig.front.is_busy());
-    assert_eq!(rig.front.sleep_max(|| Time(0)), Some(Span::millis(limits::PAUSED_LOOK_MS)));
+    assert_eq!(rig.front.sleep_max(|| Time(0)), Some(Span::millis(limits::PAUSED_POLL_MS)));
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn a_deep_pipeline_does_not_delay_other_connections() {
 }
 
 #[test]
-fn c26_a_connection_without_a_credit_continues_when_one_returns() {
+fn a_connection_without_a_credit_continues_when_one_returns_c26() {
     let mut rig = Rig::with(Settings::unlimited(1), 1 << 24);
     let id = rig.client();
     rig.send(id, &frames(PUT, 2));
@@ -178,7 +178,7 @@ fn c26_a_connection_without_a_credit_continues_when_one_returns() {
 }
 
 #[test]
-fn c23_an_unknown_outcome_is_504_and_a_write_that_was_not_executed_is_503() {
+fn an_unknown_outcome_is_504_and_a_write_that_was_not_executed_is_503_c23() {
     let mut rig = Rig::new();
     let id = rig.client();
     for (result, status, effect) in [
@@ -195,7 +195,7 @@ fn c23_an_unknown_outcome_is_504_and_a_write_that_was_not_executed_is_503() {
 }
 
 #[test]
-fn c59_a_write_in_a_session_that_is_too_long_to_read_is_not_called_denied() {
+fn a_write_in_a_session_that_is_too_long_to_read_is_not_called_denied_c59() {
     let mut rig = Rig::new();
     let changes = [
         ("root", UserAction::Add(None)),
@@ -209,7 +209,7 @@ fn c59_a_write_in_a_session_that_is_too_long_to_read_is_not_called_denied() {
     rig.front.service().published().users.set(rig.store.users().clone(), false);
     for (session, reason) in [(0, Reason::Denied), (1 << 56, Reason::SessionExpired)] {
         let (id, mut frame) = (rig.client(), Vec::new());
-        let write = Wire::Write(Command::Put { key: b"a", value: &[0; limits::STRANGER_BYTES_MAX] });
+        let write = Wire::Write(Command::Put { key: b"a", value: &[0; limits::UNAUTHENTICATED_REQUEST_BYTES_MAX] });
         write.encode(&RequestHeader { session: SessionId(session), ..RequestHeader::default() }, &mut frame);
         rig.send(id, &frame);
         rig.turn();
@@ -230,7 +230,7 @@ fn a_partial_frame_times_out_and_an_idle_connection_does_not() {
 }
 
 #[test]
-fn c26_unsent_output_counts_against_the_budget_until_it_is_sent_or_dropped() {
+fn unsent_output_counts_against_the_budget_until_it_is_sent_or_dropped_c26() {
     let mut settings = Settings::unlimited(8);
     settings.budgets.unsent = 150_000;
     let mut rig = Rig::with(settings, 1 << 24);
@@ -258,7 +258,7 @@ fn many_watches_are_served_over_several_iterations_and_get_more_per_frame() {
 }
 
 #[test]
-fn c47_a_client_that_does_not_read_is_sent_nothing_and_misses_nothing() {
+fn a_client_that_does_not_read_is_sent_nothing_and_misses_nothing_c47() {
     let mut rig = Rig::new();
     let id = rig.watcher(4);
     rig.host.socket(id).output_max = 100_000;
@@ -275,5 +275,5 @@ fn c47_a_client_that_does_not_read_is_sent_nothing_and_misses_nothing() {
 #[test]
 fn sabotage_of_slow_watchers_is_noticed() {
     use engine::sabotage::{must_fail, Bug};
-    must_fail(c47_a_client_that_does_not_read_is_sent_nothing_and_misses_nothing, Bug::UnreadWatchIsTold);
+    must_fail(a_client_that_does_not_read_is_sent_nothing_and_misses_nothing_c47, Bug::UnreadWatchIsTold);
 }

@@ -18,7 +18,7 @@ impl Connections {
         self.next_sweep = now + Span::millis(limits::SWEEP_MS);
         // A client that does not read gets less time while it holds the others up.
         let output_cutoff = match self.unsent.pressure() {
-            Pressure::Full => now + Span::millis(limits::CLIENT_SILENCE_MS - limits::CLIENT_SILENCE_SPENT_MS),
+            Pressure::Full => now + Span::millis(limits::CLIENT_SILENCE_MS - limits::CLIENT_SILENCE_UNDER_PRESSURE_MS),
             _ => now,
         };
         let is_restricted = self.service.known_users().users.is_restricted();
@@ -34,7 +34,7 @@ impl Connections {
         }
         unauthenticated.sort_by_key(|(opened, _)| *opened);
         let overdue = unauthenticated.partition_point(|(opened, _)| *opened + self.settings.login_timeout <= now);
-        let surplus = unauthenticated.len().saturating_sub(limits::STRANGERS_MAX);
+        let surplus = unauthenticated.len().saturating_sub(limits::UNAUTHENTICATED_CONNECTIONS_MAX);
         late.extend(unauthenticated.iter().take(overdue.max(surplus)).map(|(_, id)| *id));
         for id in late {
             self.recorder.count(Counter::ClientConnectionsRefused);

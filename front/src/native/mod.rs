@@ -18,6 +18,7 @@ use protocol::{Kind, NodeId, RequestId};
 
 use crate::protocols::{After, Step, Turn};
 use crate::Host;
+pub use replies::write_body;
 
 /// The position of a frame's kind.
 const KIND_AT: usize = 12;
@@ -115,7 +116,7 @@ impl FrontEnd {
         }
         let mut bytes_max = frame::client_frame_bytes_max(limits::KEY_BYTES_MAX, turn.service.sizes().value_bytes_max);
         if turn.service.must_log_in(turn.connection) {
-            bytes_max = bytes_max.min(limits::STRANGER_BYTES_MAX);
+            bytes_max = bytes_max.min(limits::UNAUTHENTICATED_REQUEST_BYTES_MAX);
         }
         match frame::split(bytes, bytes_max) {
             Ok(Some((frame, length))) => {

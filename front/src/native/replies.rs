@@ -1,12 +1,14 @@
 //! Encodes responses as reply frames. Status 503 means not executed, 504 an unknown outcome, and 302 that another node is the leader.
 
-use engine::kv::Executed;
+use engine::kv::{Executed, Outcome};
 use engine::replica::{NotChanged, NotLed, Published, SnapshotFile, WriteResult};
 use engine::service::{Events, Refusal, Response};
 use engine::{limits, sabotage};
-use protocol::reply::{Answer, Effect, LeaderHint, Reason, Reply, ReplyBody, ReplyHeader, Status, TakenSnapshot};
-use protocol::transaction::{Decided, Results};
-use protocol::{watch, Index, NodeId, RequestId};
+use protocol::reply::{
+    Answer, Detail, Effect, LeaderHint, Reason, Reply, ReplyBody, ReplyHeader, SessionTerms, Status, TakenSnapshot,
+};
+use protocol::transaction::{Results, TransactionResult};
+use protocol::{watch, Index, NodeId, RequestId, SessionId};
 
 use super::FrontEnd;
 use crate::Host;
@@ -44,8 +46,13 @@ impl FrontEnd {
                     revision,
                 };
                 let results = Some(Results::decode(results).expect("the state machine has encoded them"));
-                Reply { header, leader: None, body: ReplyBody::Decided(Decided { held, results }), trailer: &[] }
-                    .encode(out);
+                Reply {
+                    header,
+                    leader: None,
+                    body: ReplyBody::Decided(TransactionResult { held, results }),
+                    trailer: &[],
+                }
+                .encode(out);
             }
             Response::Page { page, expiries, revision } => {
                 let mut trailer = Vec::new();
@@ -138,10 +145,29 @@ fn write(out: &mut Vec<u8>, request: RequestId, result: &WriteResult, published:
     }
 }
 
+/// The body of the reply to an executed write, without the results of a transaction's steps.
+#[inline]
+pub fn write_body(executed: Executed) -> ReplyBody<'static> {
+    let session = |id, ttl_ms, window| ReplyBody::Session(SessionTerms { id, ttl_ms, window });
+    let (id, window) = (SessionId(executed.revision.0), limits::SESSION_WINDOW as u32);
+    match (executed.outcome, executed.answer().detail) {
+        (Outcome::SessionOpened, _) => session(id, limits::SESSION_TTL_MS, window),
+        (Outcome::SessionOffered, _) => session(SessionId::single(executed.revision), limits::SESSION_TTL_MS, 1),
+        (Outcome::LeaseOpened { ttl_ms }, _) => session(id, ttl_ms, window),
+        (Outcome::Denied, _) => ReplyBody::Message(
+            "the user lacks a permission for one of its keys or for administration, or the session is another user's",
+        ),
+        (_, Detail::Held(held)) => ReplyBody::Decided(TransactionResult { held, results: None }),
+        (_, Detail::Number(number)) => ReplyBody::Number(number),
+        (_, Detail::Refused(refused)) => ReplyBody::Refused(refused),
+        _ => ReplyBody::Empty,
+    }
+}
+
 fn done(out: &mut Vec<u8>, request: RequestId, executed: Executed, receipt: &[u8]) {
     let Answer { status, reason, effect, revision, .. } = executed.answer();
     let header = ReplyHeader { request, status, reason, effect, revision };
-    Reply { header, leader: None, body: executed.body(), trailer: receipt }.encode(out);
+    Reply { header, leader: None, body: write_body(executed), trailer: receipt }.encode(out);
 }
 
 /// Certainly not executed: a redirect if somebody else leads, else 503.

@@ -7,12 +7,13 @@ use protocol::{Entry, Sequence, SessionId};
 
 use super::compiler::Compiler;
 use super::errors::{self, Done, Halt};
+use super::limits as redis;
 use super::shape::Shape;
 use super::table::{self, Compile, Run};
 use super::{Awaited, Client, Context, Permit, Scratch, Shared, Step, Taken};
 use crate::resp::{Arguments, Bounds, Malformed, Parser, Skipper, Writer};
 use engine::kv;
-use engine::limits::{self, redis};
+use engine::limits;
 use engine::service::{self, is_overdue, Route, Tag, Write};
 
 /// A session and a sequence in it; zeroes for an ordinary write.
@@ -25,7 +26,7 @@ pub(super) struct Call<'c, 't> {
     pub(super) client: &'c mut Client,
     pub(super) turn: &'c mut Context<'t>,
     /// What has arrived behind the commands that this call takes.
-    pub(super) behind: &'c [u8],
+    pub(super) following: &'c [u8],
     /// The number of those commands.
     pub(super) commands: u32,
 }
@@ -214,7 +215,7 @@ impl Call<'_, '_> {
 
     /// Refuses to keep more for a connection once all of them keep too much.
     pub(super) fn check_held(&self) -> Done {
-        if self.scratch.held < self.shared.settings.budgets.redis_held {
+        if self.scratch.held < self.shared.settings.budgets.front_end {
             return Ok(());
         }
         Err(Halt::refused("OOM too many transactions are open on this node; not executed, try again"))
@@ -259,7 +260,7 @@ impl Call<'_, '_> {
     }
 
     fn fail(&mut self, halt: &Halt) {
-        let is_alone = self.client.pipeline.is_next_alone(!self.behind.is_empty() || self.turn.has_unread);
+        let is_alone = self.client.pipeline.is_next_alone(!self.following.is_empty() || self.turn.has_unread);
         halt.write(is_alone, &mut self.out());
         self.client.walk = None;
         if let (Some(transaction), Halt::Refused(_)) = (&mut self.client.transaction, halt) {

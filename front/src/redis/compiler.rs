@@ -5,9 +5,9 @@ use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When, U
 use super::call::Call;
 use super::errors::{self, Done, Halt};
 use super::scripts::Loaded;
+use crate::redis::limits::DATABASES;
 use crate::resp::Arguments;
 use engine::kv;
-use engine::limits::redis::DATABASES;
 use engine::limits::KEY_BYTES_MAX;
 use engine::replica::Published;
 use engine::service::SizeLimits;
@@ -105,7 +105,7 @@ impl<'c> Compiler<'c> {
             self.fault = Some("ERR the value is longer than value-bytes-max; not executed");
         }
         // A script repeats its arguments for each of its keys.
-        if self.program.bytes() > 2 * engine::limits::redis::COMMAND_BYTES_MAX {
+        if self.program.bytes() > 2 * crate::redis::limits::COMMAND_BYTES_MAX {
             self.fault = Some("ERR the command names too many keys; not executed, split it");
         }
         if self.fault.is_none() {
@@ -222,7 +222,7 @@ mod tests {
     use super::current_offset;
 
     #[test]
-    fn c72_an_offset_from_before_an_outage_is_not_used() {
+    fn an_offset_from_before_an_outage_is_not_used_c72() {
         assert_eq!([7, 3_600_000].map(|estimate| current_offset(Some(0), estimate)), [0, 3_600_000]);
     }
 }

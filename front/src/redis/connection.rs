@@ -6,9 +6,9 @@ use super::call::Call;
 use super::compiler::{integer, take, Keyword};
 use super::errors::{self, Done, Halt};
 use super::info::REDIS_VERSION;
-use super::{cards, Choices, Mode, Step};
+use super::{client_list, Choices, Mode, Step};
+use crate::redis::limits::DATABASES;
 use crate::resp::{Arguments, Version};
-use engine::limits::redis::DATABASES;
 
 pub(super) fn hello(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
     let version = match arguments.next().map(integer) {
@@ -22,7 +22,7 @@ pub(super) fn hello(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Do
     while let Some(option) = arguments.next() {
         match Keyword::of(option).bytes() {
             b"auth" => credentials = Some(take(&mut arguments)?),
-            b"setname" => name = Some(cards::name(arguments.next().ok_or(errors::SYNTAX)?)?),
+            b"setname" => name = Some(client_list::name(arguments.next().ok_or(errors::SYNTAX)?)?),
             _ => return Err(errors::SYNTAX),
         }
     }
@@ -31,7 +31,7 @@ pub(super) fn hello(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Do
         None => call.check_logged_in()?,
     }
     call.client.choices.version = version;
-    call.edit_card(|card| card.name = name.or(card.name.take()));
+    call.edit_info(|info| info.name = name.or(info.name.take()));
     let (id, mode) = (call.client.id.cast_signed(), call.mode_name());
     let role = if call.takes_writes() { "master" } else { "replica" };
     let mut out = call.out();
@@ -68,7 +68,7 @@ pub(super) fn select(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> D
         Some(transaction) => transaction.selects = Some(database),
         None => call.client.choices.database = database,
     }
-    call.edit_card(|_| ());
+    call.edit_info(|_| ());
     call.ok()
 }
 
@@ -82,7 +82,7 @@ pub(super) fn reset(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
     (client.choices, client.transaction, client.watched) = (Choices::default(), None, ProgramBuilder::default());
     client.subscriptions.clear();
     call.log_out();
-    call.edit_card(|card| card.name = None);
+    call.edit_info(|info| info.name = None);
     call.out().status("RESET");
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::limits::redis::CURSOR_BYTES_MAX;
+use crate::redis::limits::CURSOR_BYTES_MAX;
 
 /// Bytes that a cursor takes besides its key.
 const OVERHEAD_BYTES: usize = 96;
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn c73_a_long_scan_evicts_no_other_but_abandoned_ones_are_bounded() {
+    fn a_long_scan_evicts_no_other_but_abandoned_ones_are_bounded_c73() {
         let (mut cursors, key) = (Cursors::new(u64::MAX), [7; 4096]);
         let (slow, mut fast) = (cursors.add(b"slow", 0), 0);
         for _ in 0..CURSOR_BYTES_MAX / key.len() {

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use protocol::reply::Reason;
 
 use super::Step;
+use crate::redis::limits::REPLY_BYTES_MAX;
 use crate::resp::{Arguments, Writer};
-use engine::limits::redis::REPLY_BYTES_MAX;
 
 /// Bytes of a client's word that an error quotes.
 const QUOTED_BYTES_MAX: usize = 128;

@@ -6,16 +6,16 @@ use super::call::Call;
 use super::compiler::{take, Keyword};
 use super::errors::{self, Done, Halt};
 use super::{locked, topology, Mode};
+use crate::redis::limits::DATABASES;
 use crate::resp::{glob, Arguments};
 use engine::kv::Deadlines;
-use engine::limits::redis::DATABASES;
 
 /// The version whose replies are followed; clients choose commands by it.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
 pub(super) fn info(call: &mut Call<'_, '_>, wanted: Arguments<'_>) -> Done {
     let published = call.turn.service.published();
-    let (clients, connections) = locked(&call.shared.cards).counts();
+    let (clients, connections) = locked(&call.shared.client_list).counts();
     let uptime = call.turn.service.now().since(call.shared.started).as_millis() / 1000;
     let server = format!(
         "redis_version:{REDIS_VERSION} raftkv_version:{} redis_mode:{} os:Linux arch_bits:{} \

@@ -11,13 +11,14 @@
 
 mod access;
 mod call;
-mod cards;
+mod client_list;
 mod compiler;
 mod connection;
 mod cursors;
 mod errors;
 mod info;
 mod keys;
+pub mod limits;
 mod pipeline;
 mod scripts;
 mod series;
@@ -34,7 +35,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use protocol::forward::Verdict;
+use protocol::forward::ForwardResult;
 use protocol::program::ProgramBuilder;
 use protocol::reply::Reason;
 use protocol::NodeId;
@@ -43,8 +44,8 @@ use crate::protocols::{After, Pressure, Step, Turn};
 use crate::resp::{self, Parsed, Parser, Skipper, Version, Writer};
 use call::Call;
 use engine::kv::Pinned;
-use engine::limits;
-use engine::limits::redis::WRITES_KEPT;
+use engine::limits::memory::Budgets;
+use engine::limits::CLIENT_OUT_BYTES_MAX;
 use engine::random::SplitMix64;
 use engine::service::{Connection, Response, Service};
 use engine::time::{Span, Time};
@@ -74,7 +75,7 @@ pub struct Settings {
     /// Reads the processor time of the process, in user mode and in the kernel.
     pub cpu_time: Option<fn() -> [Span; 2]>,
     /// The shares of the memory.
-    pub budgets: limits::memory::Budgets,
+    pub budgets: Budgets,
 }
 
 /// State that all io threads of a node share. Commands about keys do not touch its locks.
@@ -84,7 +85,7 @@ pub struct Shared {
     started: Time,
     cursors: Mutex<cursors::Cursors>,
     scripts: scripts::Loaded,
-    cards: Mutex<cards::Cards>,
+    client_list: Mutex<client_list::ClientList>,
     /// Commands that were taken, added once for each turn of a connection.
     commands: AtomicU64,
 }
@@ -208,7 +209,7 @@ impl Shared {
             started,
             cursors,
             scripts: scripts::Loaded::default(),
-            cards: Mutex::default(),
+            client_list: Mutex::default(),
             commands: AtomicU64::new(0),
         }
     }
@@ -232,7 +233,7 @@ impl FrontEnd {
     pub(crate) fn open(&self, now: Time, mode: Mode, address: Option<SocketAddr>) -> Client {
         let address = address.map(|address| address.to_string()).unwrap_or_default();
         Client {
-            id: locked(&self.shared.cards).add(now, address),
+            id: locked(&self.shared.client_list).add(now, address),
             mode,
             parser: Parser::default(),
             skipper: None,
@@ -258,7 +259,7 @@ impl FrontEnd {
     /// Its connection is closed.
     pub(crate) fn close(&mut self, client: &Client) {
         self.scratch.held -= client.held;
-        locked(&self.shared.cards).remove(client.id);
+        locked(&self.shared.client_list).remove(client.id);
     }
 
     pub(crate) fn take(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
@@ -267,8 +268,8 @@ impl FrontEnd {
         }
         // Many clients send a whole pipeline before they read. Only half of the thread's output budget is available for that.
         let unsent_max = match turn.pressure {
-            Pressure::Low => limits::redis::OUT_BYTES_MAX,
-            Pressure::High => limits::CLIENT_OUT_BYTES_MAX,
+            Pressure::Low => limits::OUT_BYTES_MAX,
+            Pressure::High => CLIENT_OUT_BYTES_MAX,
             Pressure::Full => 0,
         };
         if turn.output.unsent().len() >= unsent_max {
@@ -280,7 +281,7 @@ impl FrontEnd {
             pinned.warm(std::iter::from_fn(|| resp::take_get(&mut rest)).take(allowed as usize));
         }
         let (out, has_unread) = (turn.output.out(), turn.has_unread);
-        let out_max = out.len() + limits::CLIENT_OUT_BYTES_MAX;
+        let out_max = out.len() + CLIENT_OUT_BYTES_MAX;
         let mut context = Context { service: turn.service, pinned, connection: turn.connection, out, has_unread };
         let step = loop {
             if turn.requests_left == 0 || context.out.len() >= out_max {
@@ -318,13 +319,14 @@ impl FrontEnd {
             };
         }
         let mut call =
-            Call { shared: &self.shared, scratch: &mut self.scratch, client, turn, behind: &[], commands: 1 };
+            Call { shared: &self.shared, scratch: &mut self.scratch, client, turn, following: &[], commands: 1 };
         let bounds = call.bounds();
         let step = match call.client.parser.parse(bytes, bounds, &mut self.line) {
             Ok(Parsed::Needs(len)) => return Err(Step::Needs(len)),
             Ok(Parsed::Command(arguments, len)) => {
-                call.behind = &bytes[len..];
-                call.run(arguments).map(|()| Taken { bytes: bytes.len() - call.behind.len(), commands: call.commands })
+                call.following = &bytes[len..];
+                call.run(arguments)
+                    .map(|()| Taken { bytes: bytes.len() - call.following.len(), commands: call.commands })
             }
             Err(malformed) => call.refuse_stream(malformed, bytes),
         };
@@ -350,8 +352,8 @@ impl Client {
             Response::Permit => (self.permit, self.has_large_write) = (Permit::Granted, false),
             Response::Refused(refusal) => self.refuse(refusal.reason()),
             Response::Login(result) => self.login = access::Login::Ended(result.map_err(|refusal| refusal.reason())),
-            Response::Forwarded(verdict) => {
-                self.answer(&verdict, has_more, out);
+            Response::Forwarded(result) => {
+                self.answer(&result, has_more, out);
                 if !has_more {
                     self.all_taken();
                 }
@@ -385,26 +387,26 @@ impl Client {
     }
 
     /// Each write gets a reply of its own, whatever became of it (C-67).
-    fn answer(&mut self, verdict: &Verdict, has_more: bool, out: &mut Vec<u8>) {
+    fn answer(&mut self, result: &ForwardResult, has_more: bool, out: &mut Vec<u8>) {
         let Awaited { shape, commands, is_muted, selects } =
             self.writes.pop_front().expect("each write has one verdict");
         if self.writes.is_empty() {
             self.drains = false;
-            self.writes.shrink_to(WRITES_KEPT);
+            self.writes.shrink_to(limits::WRITES_KEPT);
         }
-        if matches!(verdict, Verdict::NotExecuted(Reason::NoLeader)) {
+        if matches!(result, ForwardResult::NotExecuted(Reason::NoLeader)) {
             self.refuse(Reason::NoLeader);
         }
         if let Some(walk) = &mut self.walk {
-            return walk.removed(verdict);
+            return walk.removed(result);
         }
-        if let (Some(database), Verdict::One(_) | Verdict::Many(_)) = (selects, verdict) {
+        if let (Some(database), ForwardResult::One(_) | ForwardResult::Many(_)) = (selects, result) {
             self.choices.database = database;
         }
         if !is_muted {
             let mut out = Writer::new(out, self.choices.version);
             let is_alone = self.pipeline.is_taken_alone(has_more);
-            (0..commands).for_each(|_| shape.write_verdict(verdict, is_alone, &mut out));
+            (0..commands).for_each(|_| shape.write_result(result, is_alone, &mut out));
         }
     }
 }

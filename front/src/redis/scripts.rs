@@ -12,8 +12,8 @@ use super::compiler::{integer, take, Compiler, Keyword};
 use super::errors::{self, Done, Halt};
 use super::locked;
 use super::shape::Shape;
+use crate::redis::limits::{SCRIPTS_MAX, SCRIPT_BYTES_MAX, UNKNOWN_SCRIPTS_LOGGED_MAX};
 use crate::resp::Arguments;
-use engine::limits::redis::{SCRIPTS_MAX, SCRIPT_BYTES_MAX, UNKNOWN_SCRIPTS_LOGGED_MAX};
 use forms::{Form, KNOWN};
 
 /// A SHA-1 in lower-case hexadecimal digits.

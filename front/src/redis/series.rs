@@ -4,7 +4,7 @@
 //! alone is larger than many a SET. A read between writes joins them, since it would otherwise wait for a sync and then for a permission; from
 //! there on other writes join too. No key is written twice, so watches see every value.
 
-use protocol::message::Room;
+use protocol::message::Capacity;
 use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When};
 use protocol::users::Rights;
 
@@ -12,8 +12,8 @@ use super::call::{Call, Numbered};
 use super::errors::Done;
 use super::shape::{Part, Shape};
 use super::table::{self, Command, Run};
+use crate::redis::limits::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_IN_FLIGHT_MAX, SERIES_READ_BYTES_MAX};
 use crate::resp::{Arguments, Bounds, Parsed, Parser};
-use engine::limits::redis::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_READ_BYTES_MAX, SERIES_UNDER_WAY_MAX};
 
 /// The series that is being collected; keeps its capacity.
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ impl Call<'_, '_> {
     /// As [`Call::execute`]. If the program in the scratch can begin a series, the commands after it are taken too.
     pub(super) fn execute_series(&mut self, shape: &mut Shape) -> Done {
         self.scratch.series.clear();
-        let (window, mut taken) = (&self.behind[..self.behind.len().min(SERIES_BYTES_MAX)], 0);
+        let (window, mut taken) = (&self.following[..self.following.len().min(SERIES_BYTES_MAX)], 0);
         let is_read = !matches!(shape, Shape::Ok);
         if !self.may_begin_series(is_read) || !self.join(shape, is_read, window) {
             return self.execute(shape);
@@ -62,7 +62,7 @@ impl Call<'_, '_> {
             false => (Shape::Series(std::mem::take(&mut series.parts)), 1),
         };
         self.client.has_lone_set = commands == 1 && !is_read;
-        if commands > 1 && self.client.writes.len() >= SERIES_UNDER_WAY_MAX {
+        if commands > 1 && self.client.writes.len() >= SERIES_IN_FLIGHT_MAX {
             self.after_writes()?;
         }
         match reads_stored {
@@ -70,16 +70,16 @@ impl Call<'_, '_> {
             false => self.propose_now(&mut shape, Numbered::default())?,
         }
         self.client.writes.back_mut().expect("it was just proposed").commands = repeats;
-        (self.behind, self.commands) = (&self.behind[taken..], commands);
+        (self.following, self.commands) = (&self.following[taken..], commands);
         Ok(())
     }
 
     /// Without room, one new key would have the SETs refused that enlarge nothing (C-41).
     fn may_begin_series(&self, is_read: bool) -> bool {
-        !self.behind.is_empty()
+        !self.following.is_empty()
             && (is_read || !self.client.has_lone_set)
             && self.client.choices.muted == 0
-            && self.turn.service.published().room() == Room::Enough
+            && self.turn.service.published().capacity() == Capacity::Enough
     }
 
     /// Joins the command that `bytes` begin with, and tells its length. None: it is left for its own turn, also with its errors.

@@ -1,8 +1,8 @@
 //! How the results of a program become the reply of its command.
 
-use protocol::forward::Verdict;
+use protocol::forward::ForwardResult;
 use protocol::reply::Reason;
-use protocol::transaction::{Ends, Results, StepResult};
+use protocol::transaction::{Expiry, Results, StepResult};
 
 use super::errors::{self, Halt};
 use crate::resp::Writer;
@@ -59,26 +59,26 @@ pub(super) struct Part {
 }
 
 impl Shape {
-    pub(super) fn write_verdict(&self, verdict: &Verdict, is_alone: bool, out: &mut Writer<'_>) {
-        if let (Self::Series(parts), Verdict::NotExecuted(_) | Verdict::Unknown(_)) = (self, verdict) {
+    pub(super) fn write_result(&self, result: &ForwardResult, is_alone: bool, out: &mut Writer<'_>) {
+        if let (Self::Series(parts), ForwardResult::NotExecuted(_) | ForwardResult::Unknown(_)) = (self, result) {
             // A read has no effect, and the values of a series outgrow their bound only if another client enlarges them meanwhile.
-            let is_too_large = *verdict == Verdict::NotExecuted(Reason::ResultsTooLarge);
+            let is_too_large = *result == ForwardResult::NotExecuted(Reason::ResultsTooLarge);
             return parts.iter().for_each(|part| match part.is_read || is_too_large {
                 true => {
                     Halt::Unavailable("it shared an entry with other commands, and that has failed").write(false, out)
                 }
-                false => part.shape.write_verdict(verdict, false, out),
+                false => part.shape.write_result(result, false, out),
             });
         }
-        match verdict {
-            Verdict::One(result) => self.write(&mut std::iter::once(*result), out),
-            Verdict::Many(results) => {
+        match result {
+            ForwardResult::One(result) => self.write(&mut std::iter::once(*result), out),
+            ForwardResult::Many(results) => {
                 self.write(&mut Results::decode(results).expect("a verdict's results are checked"), out);
             }
-            Verdict::Stopped => _ = out.null_array(),
-            Verdict::ResultsGone => _ = out.error("ERR executed before; the session no longer keeps the result"),
-            Verdict::NotExecuted(reason) => errors::not_executed(*reason).write(is_alone, out),
-            Verdict::Unknown(reason) => errors::unknown(*reason).write(is_alone, out),
+            ForwardResult::Stopped => _ = out.null_array(),
+            ForwardResult::ResultsGone => _ = out.error("ERR executed before; the session no longer keeps the result"),
+            ForwardResult::NotExecuted(reason) => errors::not_executed(*reason).write(is_alone, out),
+            ForwardResult::Unknown(reason) => errors::unknown(*reason).write(is_alone, out),
         }
     }
 
@@ -128,7 +128,7 @@ impl Shape {
             (Self::TimeLeft { unit }, Number { sum: left @ 0.., .. }) => {
                 out.integer(left.saturating_add(unit / 2) / unit)
             }
-            (Self::Deadline { offset, unit }, Found { ends: Ends::At(time), .. }) => {
+            (Self::Deadline { offset, unit }, Found { ends: Expiry::At(time), .. }) => {
                 out.integer(offset.saturating_add_unsigned(time.0).saturating_add(unit / 2) / unit)
             }
             (Self::Deadline { .. }, _) => out.integer(if result == Missing { -2 } else { -1 }),

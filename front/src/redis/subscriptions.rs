@@ -5,8 +5,8 @@ use super::errors::{Done, Halt};
 use super::table::Command;
 use super::topology::{self, MASTER_NAME};
 use super::{Client, FrontEnd, Mode};
+use crate::redis::limits::{NAME_BYTES_MAX, SUBSCRIPTIONS_MAX};
 use crate::resp::{glob, Arguments, Version, Writer};
-use engine::limits::redis::{NAME_BYTES_MAX, SUBSCRIPTIONS_MAX};
 use engine::replica::Published;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

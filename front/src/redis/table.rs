@@ -10,7 +10,7 @@ use super::shape::Shape;
 use super::strings::look;
 use super::subscriptions::Kind::{Channel, Pattern};
 use super::{
-    access, cards, connection, info, keys, scripts, strings, subscriptions, topology, transaction, walk, Step,
+    access, client_list, connection, info, keys, scripts, strings, subscriptions, topology, transaction, walk, Step,
 };
 use crate::resp::{glob, Arguments, Writer};
 use Run::{Alone, Control, Local, Pipelined, Read, Write};
@@ -117,7 +117,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row("echo", 2, NONE, Local(connection::echo)),
     row("quit", -1, NONE, Control(connection::quit)),
     row("reset", 1, NONE, Control(connection::reset)),
-    row("client", -2, NONE, Local(cards::client)),
+    row("client", -2, NONE, Local(client_list::client)),
     row("command", -1, NONE, Local(command)),
     row("info", -1, NONE, Local(info::info)),
     row("config", -2, NONE, Local(info::config)),
@@ -180,7 +180,7 @@ fn command(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
             asked.iter().fold(out.map(asked.len()), |out, command| {
                 let group = if command.keys == NONE { "server" } else { "string" };
                 out.bulk(command.name).fields(&[
-                    ("summary", "See docs/redis.md."),
+                    ("summary", "See docs/clients/redis.md."),
                     ("since", "7.0.0"),
                     ("group", group),
                 ])

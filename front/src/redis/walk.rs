@@ -1,16 +1,17 @@
 //! Commands that go over a range of keys, in steps of bounded work: SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHDB, KV.RANGE (C-70, C-73).
 
-use protocol::forward::Verdict;
+use protocol::forward::ForwardResult;
 use protocol::program::{Instruction, Op, When};
 
 use super::call::{Call, Numbered};
 use super::compiler::{integer, take, unsigned, Keyword, PREFIXES};
 use super::errors::{self, Done, Halt};
+use super::limits as redis;
 use super::shape::Shape;
 use super::{locked, Context, Step};
 use crate::resp::{glob, Arguments, Version, Writer};
 use engine::kv::Item;
-use engine::limits::{self, redis};
+use engine::limits;
 use engine::service::ranges::{self, prefix_end, upper_bound};
 
 /// A range of one database, and what was collected of it so far.
@@ -35,10 +36,10 @@ impl Walk {
     }
 
     /// The verdict on one step of FLUSHDB.
-    pub(super) fn removed(&mut self, verdict: &Verdict) {
-        self.failure = match verdict {
-            Verdict::NotExecuted(reason) if self.count == 0 => Some(errors::not_executed(*reason)),
-            Verdict::NotExecuted(_) | Verdict::Unknown(_) => Some(interrupted()),
+    pub(super) fn removed(&mut self, result: &ForwardResult) {
+        self.failure = match result {
+            ForwardResult::NotExecuted(reason) if self.count == 0 => Some(errors::not_executed(*reason)),
+            ForwardResult::NotExecuted(_) | ForwardResult::Unknown(_) => Some(interrupted()),
             _ => None,
         };
         self.count += 1;
@@ -96,7 +97,7 @@ impl Walk {
         out
     }
 
-    fn has_room(&self, count_max: u64) -> bool {
+    fn has_capacity(&self, count_max: u64) -> bool {
         (self.count as u64) < count_max && self.encoded.len() < limits::PAGE_BYTES_MAX
     }
 
@@ -133,7 +134,7 @@ pub(super) fn scan(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Don
     walk.next = walk.next.filter(|_| wants_strings);
     walk.step(call.turn, pattern, |walk, item| {
         walk.list(item.key);
-        walk.has_room(count)
+        walk.has_capacity(count)
     });
     let next = walk.next.map_or(0, |key| locked(&call.shared.cursors).add(&key, cursor));
     call.out().array(2).bulk(next.to_string()).array(walk.count).raw(&walk.encoded);
@@ -232,7 +233,7 @@ pub(super) fn range(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Do
     walk.step(call.turn, b"*", |walk, Item { key, versioned }| {
         Writer::new(&mut walk.encoded, Version::Two).array(3);
         walk.list(key).bulk(versioned.value).integer(versioned.revision.0.cast_signed());
-        walk.has_room(limit)
+        walk.has_capacity(limit)
     });
     let mut out = call.out();
     match &walk.next {

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::inline;
-use engine::limits::redis::{SHORT_COMMAND_BYTES_MAX, SKIPPED_ARGUMENT_BYTES_MAX};
+use crate::redis::limits::{SHORT_COMMAND_BYTES_MAX, SKIPPED_ARGUMENT_BYTES_MAX};
 
 /// Digits of a length; more than any bound needs.
 const DIGITS_MAX: usize = 9;

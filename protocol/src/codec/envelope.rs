@@ -5,8 +5,8 @@ use bytes::{BufMut, Bytes};
 use super::entry::verify_body;
 use crate::entry::{Chain, Entry, EntryHeader, EntryId};
 use crate::error::{ChainError, DecodeError};
-use crate::format::Format;
-use crate::forward::{Verdict, Write};
+use crate::format::ClusterIdentity;
+use crate::forward::{ForwardResult, Write};
 use crate::frame::{self, Frame, Out, HEADER_BYTES};
 use crate::ids::{ClusterId, Incarnation, Index, NodeId, Round, Term};
 use crate::kind::{Group, Kind};
@@ -178,10 +178,10 @@ impl Message {
             Kind::Watched => Self::Watched,
             Kind::Forward => Self::Forward { number: fields.u64("number")?, write: Write::decode(fields, keep)? },
             Kind::ForwardReply => {
-                Self::ForwardReply { number: fields.u64("number")?, verdict: Verdict::decode(fields, keep)? }
+                Self::ForwardReply { number: fields.u64("number")?, verdict: ForwardResult::decode(fields, keep)? }
             }
             Kind::Format => {
-                let format = Format::decode(fields.rest())?;
+                let format = ClusterIdentity::decode(fields.rest())?;
                 fields.take(fields.rest().len(), "format")?;
                 Self::Format(format)
             }

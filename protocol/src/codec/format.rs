@@ -4,7 +4,7 @@ use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
 
 use crate::error::DecodeError;
-use crate::format::{Format, Hello, HelloReply, Life, Member, Purpose, Refusal};
+use crate::format::{ClusterIdentity, Hello, HelloReply, Life, Member, Purpose, Refusal};
 use crate::frame::{self, Frame, Out, HEADER_BYTES};
 use crate::ids::{ClusterId, Incarnation, Index, NodeId, Term};
 use crate::kind::{Group, Kind};
@@ -185,8 +185,8 @@ impl Refusal {
     }
 }
 
-impl Format {
-    /// Returns the number of bytes that [`Format::encode`] appends.
+impl ClusterIdentity {
+    /// Returns the number of bytes that [`ClusterIdentity::encode`] appends.
     pub fn encoded_len(&self) -> usize {
         8 + members_len(&self.members)
     }

@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes};
 
 use crate::error::DecodeError;
-use crate::forward::{Verdict, Write};
+use crate::forward::{ForwardResult, Write};
 use crate::ids::{Sequence, SessionId, UserId};
 use crate::reply::Reason;
 use crate::transaction::{Results, StepResult};
@@ -31,7 +31,7 @@ impl Write {
     }
 }
 
-impl Verdict {
+impl ForwardResult {
     pub(super) fn encoded_len(&self) -> usize {
         1 + match self {
             Self::One(StepResult::Number { .. } | StepResult::Mismatch(_)) => 12,

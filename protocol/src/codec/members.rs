@@ -15,7 +15,7 @@ const ADMIT: u8 = 1;
 const REMOVE: u8 = 2;
 const PROMOTE: u8 = 3;
 const MOVE: u8 = 4;
-const IS_REHEARSAL: u8 = 1;
+const IS_DRY_RUN: u8 = 1;
 const IS_TO_VOTE: u8 = 2;
 
 /// The size of a `MemberState` in addition to its `Member`.
@@ -39,7 +39,7 @@ impl<'a> MemberChange<'a> {
             MemberAction::Move { .. } => (MOVE, 0),
         };
         out.put_u8(action);
-        out.put_u8(flag | if self.is_rehearsal { IS_REHEARSAL } else { 0 });
+        out.put_u8(flag | if self.is_rehearsal { IS_DRY_RUN } else { 0 });
         out.put_slice(&[0, 0]);
         out.put_u32_le(self.node.0);
         out.put_u64_le(self.incarnation.0);
@@ -50,7 +50,7 @@ impl<'a> MemberChange<'a> {
 
     pub(super) fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
         let action = fields.u8("member action")?;
-        let flags = fields.flags(IS_REHEARSAL | IS_TO_VOTE, "member action flags")?;
+        let flags = fields.flags(IS_DRY_RUN | IS_TO_VOTE, "member action flags")?;
         fields.zeroes(2, "member action reserved")?;
         let (node, incarnation) = (NodeId(fields.u32("member")?), Incarnation(fields.u64("member disk")?));
         let (client_address, peer_address) = (fields.text("client address")?, fields.text("peer address")?);
@@ -61,7 +61,7 @@ impl<'a> MemberChange<'a> {
             MOVE => MemberAction::Move { client_address, peer_address },
             other => return Err(DecodeError::Value { field: "member action", value: other.into() }),
         };
-        let change = Self { action, is_rehearsal: flags & IS_REHEARSAL != 0, node, incarnation };
+        let change = Self { action, is_rehearsal: flags & IS_DRY_RUN != 0, node, incarnation };
         let has_addresses = !client_address.is_empty() || !peer_address.is_empty();
         if change.addresses() == ("", "") && has_addresses || flags & IS_TO_VOTE != 0 && !change.is_admission() {
             return Err(DecodeError::Reserved("member action"));

@@ -11,11 +11,11 @@ use crate::ids::{Index, NodeId, RequestId, SessionId, Term};
 use crate::kind::Kind;
 use crate::members::Members;
 use crate::reply::{
-    Effect, Fate, Item, KeyEnd, LeaderHint, NodeStatus, OpenLease, Page, Reason, RefusedOperation, Reply, ReplyBody,
+    Effect, Fate, Item, KeyExpiry, LeaderHint, NodeStatus, OpenLease, Page, Reason, RefusedOperation, Reply, ReplyBody,
     ReplyHeader, SessionTerms, Status, TakenSnapshot, Versioned,
 };
 use crate::request::ViewId;
-use crate::transaction::{Decided, Ends};
+use crate::transaction::{Expiry, TransactionResult};
 use crate::users::UserList;
 use crate::wire::{bytes_len, put_bytes, put_count, Fields};
 
@@ -51,7 +51,7 @@ const LEASES: u8 = 13;
 const USERS: u8 = 14;
 /// Bytes of an open lease.
 const LEASE_BYTES: usize = 32;
-/// The size of an encoded `KeyEnd`.
+/// The size of an encoded `KeyExpiry`.
 const KEY_END_BYTES: usize = 24;
 
 impl Status {
@@ -280,8 +280,8 @@ impl<'a> ReplyBody<'a> {
             SESSION => SessionTerms::decode(fields).map(Self::Session),
             REFUSED => RefusedOperation::decode(fields).map(Self::Refused),
             FATE => Fate::decode(fields).map(Self::Fate),
-            DECIDED => Decided::decode(fields).map(Self::Decided),
-            KEY_END => KeyEnd::decode(fields).map(Self::KeyEnd),
+            DECIDED => TransactionResult::decode(fields).map(Self::Decided),
+            KEY_END => KeyExpiry::decode(fields).map(Self::KeyEnd),
             LEASES => {
                 let count = fields.count(LEASE_BYTES, "leases")?;
                 (0..count).map(|_| OpenLease::decode(fields)).collect::<Result<_, _>>().map(Self::Leases)
@@ -293,7 +293,7 @@ impl<'a> ReplyBody<'a> {
     }
 }
 
-impl KeyEnd {
+impl KeyExpiry {
     /// Appends this expiry to a reply's trailer, for the key at `position` in the page.
     pub fn add_to_page(&self, position: u32, trailer: &mut Vec<u8>) {
         trailer.put_u32_le(position);
@@ -302,7 +302,7 @@ impl KeyEnd {
 
     /// Decodes a reply's trailer into one expiry per key, for a page with `keys` keys.
     pub fn of_page(keys: usize, trailer: &[u8]) -> Result<Vec<Self>, DecodeError> {
-        let (mut ends, mut fields) = (vec![Self { ends: Ends::Never, left_ms: 0 }; keys], Fields::new(trailer));
+        let (mut ends, mut fields) = (vec![Self { ends: Expiry::Never, left_ms: 0 }; keys], Fields::new(trailer));
         while !fields.rest().is_empty() {
             let position = fields.u32("position of a key")?;
             let end = ends.get_mut(position as usize);
@@ -323,7 +323,7 @@ impl KeyEnd {
     fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
         let kind = fields.u8("expiry kind")?;
         fields.zeroes(7, "expiry reserved")?;
-        Ok(Self { ends: Ends::from_wire(kind, fields.u64("expiry")?)?, left_ms: fields.u64("time left")? })
+        Ok(Self { ends: Expiry::from_wire(kind, fields.u64("expiry")?)?, left_ms: fields.u64("time left")? })
     }
 }
 

@@ -25,7 +25,7 @@ const LOG_LEVEL_FIXED_BYTES: usize = 4;
 const SCAN_FIXED_BYTES: usize = 8 + VIEW_BYTES;
 
 /// The node id in a LEAD request that lets the leader choose its successor.
-const ANYBODY: u32 = u32::MAX;
+const ANY_NODE: u32 = u32::MAX;
 
 const EXPLAIN: u8 = 1;
 const HAS_VIEW: u8 = 1;
@@ -117,7 +117,7 @@ impl<'a> Request<'a> {
                 }
                 Self::ChangeMembers(change) => change.encode(out),
                 Self::LogLevel(wanted) => wanted.encode(out),
-                Self::Lead(member) => out.put_u32_le(member.map_or(ANYBODY, |member| member.0)),
+                Self::Lead(member) => out.put_u32_le(member.map_or(ANY_NODE, |member| member.0)),
             }
         });
     }
@@ -144,7 +144,7 @@ impl<'a> Request<'a> {
             Kind::Status => Self::Status,
             Kind::SnapshotTake => Self::TakeSnapshot,
             Kind::LogLevel => Self::LogLevel(LogLevel::decode(&mut fields)?),
-            Kind::Lead => Self::Lead(Some(fields.u32("member")?).filter(|member| *member != ANYBODY).map(NodeId)),
+            Kind::Lead => Self::Lead(Some(fields.u32("member")?).filter(|member| *member != ANY_NODE).map(NodeId)),
             Kind::Members => Self::Members,
             Kind::Login => {
                 Self::Login { user: fields.text("user name")?, password: Password(fields.bytes("password")?) }

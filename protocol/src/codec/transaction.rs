@@ -39,8 +39,8 @@ use crate::command::Operation;
 use crate::error::DecodeError;
 use crate::ids::{Index, LogTime, SessionId};
 use crate::transaction::{
-    Action, Comparison, Condition, Conditions, Counts, Decided, Ends, Fact, Lasts, Results, Step, StepResult, Steps,
-    Transaction, RESULTS_BYTES_MAX, STEPS_MAX,
+    Action, CompareTarget, Comparison, Condition, Conditions, Counts, Expiry, Results, Step, StepResult, Steps,
+    Transaction, TransactionResult, Ttl, RESULTS_BYTES_MAX, STEPS_MAX,
 };
 use crate::wire::{bytes_len, put_bytes, put_count, Fields};
 
@@ -68,7 +68,7 @@ impl Comparison {
     }
 }
 
-impl Ends {
+impl Expiry {
     /// Returns the expiry's kind number and its log time or lease id.
     pub fn to_wire(self) -> (u8, u64) {
         match self {
@@ -78,7 +78,7 @@ impl Ends {
         }
     }
 
-    /// Decodes the output of [`Ends::to_wire`].
+    /// Decodes the output of [`Expiry::to_wire`].
     pub fn from_wire(kind: u8, number: u64) -> Result<Self, DecodeError> {
         match (kind, number) {
             (0, 0) => Ok(Self::Never),
@@ -90,7 +90,7 @@ impl Ends {
     }
 }
 
-impl Lasts {
+impl Ttl {
     fn to_wire(self) -> (u8, u64) {
         match self {
             Self::AsBefore => (0, 0),
@@ -115,11 +115,11 @@ impl Lasts {
 impl<'a> Condition<'a> {
     pub(crate) fn encode(&self, out: &mut impl BufMut) {
         let (fact, number, value): (u8, u64, &[u8]) = match self.fact {
-            Fact::Revision(revision) => (REVISION, revision.0, &[]),
-            Fact::CreateRevision(revision) => (CREATE_REVISION, revision.0, &[]),
-            Fact::Version(version) => (VERSION, version, &[]),
-            Fact::Value(value) => (VALUE, 0, value),
-            Fact::Owner(session) => (OWNER, session.0, &[]),
+            CompareTarget::Revision(revision) => (REVISION, revision.0, &[]),
+            CompareTarget::CreateRevision(revision) => (CREATE_REVISION, revision.0, &[]),
+            CompareTarget::Version(version) => (VERSION, version, &[]),
+            CompareTarget::Value(value) => (VALUE, 0, value),
+            CompareTarget::Owner(session) => (OWNER, session.0, &[]),
         };
         out.put_u8(fact);
         out.put_u8(self.is as u8);
@@ -144,11 +144,11 @@ impl<'a> Condition<'a> {
             return Err(DecodeError::Reserved("condition"));
         }
         let fact = match fact {
-            REVISION => Fact::Revision(Index(number)),
-            CREATE_REVISION => Fact::CreateRevision(Index(number)),
-            VERSION => Fact::Version(number),
-            VALUE => Fact::Value(value),
-            OWNER => Fact::Owner(SessionId(number)),
+            REVISION => CompareTarget::Revision(Index(number)),
+            CREATE_REVISION => CompareTarget::CreateRevision(Index(number)),
+            VERSION => CompareTarget::Version(number),
+            VALUE => CompareTarget::Value(value),
+            OWNER => CompareTarget::Owner(SessionId(number)),
             other => return Err(DecodeError::Value { field: "compare target", value: other.into() }),
         };
         Ok(Self { key, fact, is })
@@ -181,7 +181,7 @@ impl<'a> Step<'a> {
         let key_len = fields.u32("key length")? as usize;
         let value_len = fields.u32("value length")? as usize;
         let number = fields.u64("expected revision or increment")?;
-        let lasts = Lasts::from_wire(lasts, fields.u64("TTL")?)?;
+        let lasts = Ttl::from_wire(lasts, fields.u64("TTL")?)?;
         let key = fields.take(key_len, "key")?;
         let value = fields.take(value_len, "value")?;
         let action = match kind {
@@ -191,7 +191,7 @@ impl<'a> Step<'a> {
             kind => Action::Change(Operation::of_parts(kind, key, number, value)?),
         };
         let leaves_a_value = !matches!(action, Action::Get { .. } | Action::Change(Operation::Remove { .. }));
-        if !leaves_a_value && lasts != Lasts::AsBefore {
+        if !leaves_a_value && lasts != Ttl::AsBefore {
             return Err(DecodeError::Reserved("TTL kind"));
         }
         Ok(Self { action, lasts, may_be_refused })
@@ -316,7 +316,7 @@ impl<'a> StepResult<'a> {
             3 => Self::Removed,
             4 => Self::Number { sum: fields.u64("sum")?.cast_signed(), created: flag != 0 },
             5 => {
-                let ends = Ends::from_wire(flag, fields.u64("expiry")?)?;
+                let ends = Expiry::from_wire(flag, fields.u64("expiry")?)?;
                 Self::Found { versioned: crate::reply::Versioned::decode(fields)?, ends }
             }
             6 => Self::Missing,
@@ -354,7 +354,7 @@ impl<'a> Iterator for Results<'a> {
     }
 }
 
-impl<'a> Decided<'a> {
+impl<'a> TransactionResult<'a> {
     pub(super) fn encoded_len(&self) -> usize {
         4 + self.results.map_or(0, |results| bytes_len(results.encoded))
     }
@@ -387,20 +387,20 @@ mod tests {
     fn example() -> TransactionBuilder {
         let mut builder = TransactionBuilder::default();
         let facts = [
-            Fact::Revision(Index(7)),
-            Fact::CreateRevision(Index(6)),
-            Fact::Version(5),
-            Fact::Value(b"value"),
-            Fact::Owner(SessionId(4)),
+            CompareTarget::Revision(Index(7)),
+            CompareTarget::CreateRevision(Index(6)),
+            CompareTarget::Version(5),
+            CompareTarget::Value(b"value"),
+            CompareTarget::Owner(SessionId(4)),
         ];
         let comparisons = [Comparison::Equal, Comparison::Unequal, Comparison::Less, Comparison::Greater];
         for (fact, is) in facts.into_iter().zip(comparisons.into_iter().cycle()) {
             assert!(builder.condition(Condition { key: b"key", fact, is }));
         }
-        assert!(builder.then(Step::change(Operation::Put { key: b"a", value: b"1" }).lasting(Lasts::For(9))));
+        assert!(builder.then(Step::change(Operation::Put { key: b"a", value: b"1" }).with_ttl(Ttl::For(9))));
         assert!(builder.then(Step::change(Operation::Remove { key: b"b" }).or_not()));
         assert!(builder.otherwise(Step::get(b"c")));
-        let keep = Step { action: Action::Keep { key: b"d" }, lasts: Lasts::With(SessionId(3)), may_be_refused: false };
+        let keep = Step { action: Action::Keep { key: b"d" }, lasts: Ttl::With(SessionId(3)), may_be_refused: false };
         assert!(builder.otherwise(keep));
         builder
     }
@@ -426,11 +426,8 @@ mod tests {
     fn what_is_not_used_is_zero() {
         let mut builder = TransactionBuilder::default();
         let put = Step::change(Operation::Put { key: b"k", value: b"" });
-        let unsound = [
-            Step::get(b"k").lasting(Lasts::Forever),
-            put.lasting(Lasts::For(0)),
-            put.lasting(Lasts::With(SessionId(0))),
-        ];
+        let unsound =
+            [Step::get(b"k").with_ttl(Ttl::Forever), put.with_ttl(Ttl::For(0)), put.with_ttl(Ttl::With(SessionId(0)))];
         assert!(unsound.into_iter().all(|step| !builder.then(step) && !builder.otherwise(step)));
         assert!(builder.then(Step::get(b"k")));
         let mut bytes = Vec::new();
@@ -449,9 +446,9 @@ mod tests {
             StepResult::Updated,
             StepResult::Removed,
             StepResult::Number { sum: -4, created: true },
-            StepResult::Found { versioned, ends: Ends::Never },
-            StepResult::Found { versioned, ends: Ends::At(LogTime(0)) },
-            StepResult::Found { versioned, ends: Ends::With(SessionId(2)) },
+            StepResult::Found { versioned, ends: Expiry::Never },
+            StepResult::Found { versioned, ends: Expiry::At(LogTime(0)) },
+            StepResult::Found { versioned, ends: Expiry::With(SessionId(2)) },
             StepResult::Missing,
             StepResult::Exists,
             StepResult::Mismatch(Index(9)),

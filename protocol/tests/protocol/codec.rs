@@ -212,7 +212,7 @@ fn bodies_share_the_read_buffer() {
 }
 
 #[test]
-fn entries_lie_in_the_vector_that_is_handed_in() {
+fn decoded_entries_reuse_the_spare_vector() {
     let mut runner = TestRunner::deterministic();
     let mut filled = 0;
     for _ in 0..50 {
@@ -232,7 +232,7 @@ fn entries_lie_in_the_vector_that_is_handed_in() {
 }
 
 #[test]
-fn a_write_brings_the_entry_body_as_it_is() {
+fn a_write_carries_the_entry_body_unchanged() {
     let mut runner = TestRunner::deterministic();
     for _ in 0..50 {
         let sample = Sample::any(Kind::Write).new_tree(&mut runner).unwrap().current();
@@ -252,7 +252,7 @@ fn a_write_brings_the_entry_body_as_it_is() {
 }
 
 #[test]
-fn each_kind_is_at_home_on_one_side_only() {
+fn each_kind_is_accepted_by_only_one_decoder() {
     for_every_kind(5, |kind, sample| {
         let bytes = sample.encode();
         let (frame, _) = split(&bytes, MAX).unwrap().unwrap();
@@ -302,7 +302,7 @@ proptest! {
         let _ = Sample::receive(&bytes);
         let _ = raftkv_protocol::format::Hello::recognise(&bytes);
         let _ = raftkv_protocol::command::Command::decode(&bytes);
-        let _ = raftkv_protocol::format::Format::decode(&bytes);
+        let _ = raftkv_protocol::format::ClusterIdentity::decode(&bytes);
     }
 
     #[test]
@@ -312,7 +312,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_payloads_behind_a_good_checksum_never_panic(
+    fn damaged_payloads_with_a_valid_checksum_never_panic(
         which in 0..Kind::ALL.len(),
         seed: [u8; 32],
         damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),

@@ -51,8 +51,8 @@ fn a_hello_is_recognised_from_any_number_of_its_bytes() {
 }
 
 #[test]
-fn other_protocols_are_not_taken_for_ours() {
-    let strangers: [&[u8]; 6] = [
+fn other_protocols_are_rejected() {
+    let other_protocols: [&[u8]; 6] = [
         b"GET / HTTP/1.1\r\n",
         b"*1\r\n$4\r\nPING\r\n",
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
@@ -60,9 +60,9 @@ fn other_protocols_are_not_taken_for_ours() {
         &[0x16, 0x03, 0x01, 0x02, 0x00, 0x01],
         b"\n\n\n\n\n\n\n\n",
     ];
-    for stranger in strangers {
-        assert_eq!(Hello::recognise(&stranger[..4]), Err(DecodeError::NotRaftkv), "{stranger:?}");
-        assert!(matches!(split(stranger, Hello::FRAME_BYTES_MAX), Err(FrameError::TooLong { .. })));
+    for other_protocol in other_protocols {
+        assert_eq!(Hello::recognise(&other_protocol[..4]), Err(DecodeError::NotRaftkv), "{other_protocol:?}");
+        assert!(matches!(split(other_protocol, Hello::FRAME_BYTES_MAX), Err(FrameError::TooLong { .. })));
     }
 }
 

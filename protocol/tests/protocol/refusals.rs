@@ -118,7 +118,7 @@ fn terms_neither_fall_nor_exceed_the_senders() {
 }
 
 #[test]
-fn a_wrong_chain_is_the_receivers_to_find() {
+fn a_wrong_chain_is_found_by_verification_not_by_decoding() {
     let mut other = append();
     other.previous_chain = Chain(98);
     assert!(matches!(receive(5, other), Err(Refused::Chain(error)) if error.id.index == Index(11)));
@@ -183,7 +183,7 @@ fn flags_of_the_frame_header_are_refused() {
 }
 
 #[test]
-fn damage_is_told_before_the_frame_is_complete() {
+fn damage_is_reported_before_the_frame_is_complete() {
     let sample = Sample::Envelope(envelope(5, Message::AppendEntries(append())));
     let mut frame = sample.encode();
     frame[40] ^= 1;
@@ -192,7 +192,7 @@ fn damage_is_told_before_the_frame_is_complete() {
 }
 
 #[test]
-fn unknown_kinds_have_names_and_tell_their_request() {
+fn unknown_kinds_report_their_number_and_request_id() {
     let frame = raw_frame(0x7f, None, &[9; 40]);
     assert_eq!(Sample::receive(&frame), decode_error(DecodeError::UnknownKind(0x7f)));
     let (frame, _) = split(&frame, MAX).unwrap().unwrap();
@@ -227,7 +227,7 @@ fn commands_are_exact() {
 }
 
 #[test]
-fn increments_bring_no_value_and_session_commands_nothing() {
+fn increments_have_no_value_and_session_commands_no_payload() {
     let refused = |command: Command<'_>, damage: &dyn Fn(&mut Vec<u8>)| {
         let mut body = Vec::new();
         command.encode(&mut body);
@@ -349,7 +349,7 @@ fn peer_messages_of_another_version_are_refused() {
 }
 
 #[test]
-fn what_is_absent_is_zero() {
+fn absent_fields_must_be_zero() {
     let reply = Message::AppendReply(AppendReply {
         reject: Some(RejectHint { rejected: Index(4), hint: EntryId::default() }),
         ..AppendReply::default()
@@ -365,7 +365,7 @@ fn what_is_absent_is_zero() {
 }
 
 #[test]
-fn a_snapshot_covers_something_of_its_senders_past() {
+fn a_snapshot_offer_needs_an_index_and_no_future_term() {
     let last = EntryId { term: Term(5), index: Index(9) };
     let offer = Message::InstallSnapshot(SnapshotOffer { last, chain: Chain(1), bytes: 7 });
     let offer = Sample::Envelope(envelope(5, offer)).encode();
@@ -376,7 +376,7 @@ fn a_snapshot_covers_something_of_its_senders_past() {
 }
 
 #[test]
-fn a_log_level_says_what_is_wrong() {
+fn invalid_log_level_requests_name_the_field() {
     let header = RequestHeader::default();
     let encode = |request| Sample::Request(header, request).encode();
     let change = encode(OwnedRequest::ChangeLogLevel("raft=debug".to_owned()));

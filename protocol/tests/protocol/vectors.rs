@@ -6,8 +6,8 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use raftkv_protocol::command::{BatchBuilder, Command, Leases, Operation};
-use raftkv_protocol::format::{Format, Hello, HelloReply, Life, Member, Purpose, Refusal};
-use raftkv_protocol::forward::{Verdict, Write};
+use raftkv_protocol::format::{ClusterIdentity, Hello, HelloReply, Life, Member, Purpose, Refusal};
+use raftkv_protocol::forward::{ForwardResult, Write};
 use raftkv_protocol::kind::Kind;
 use raftkv_protocol::members::{MemberState, Members, Vote, WaitingNode};
 use raftkv_protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
@@ -15,12 +15,12 @@ use raftkv_protocol::password::PasswordHash;
 use raftkv_protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When};
 use raftkv_protocol::receipt::{MemberTimes, Receipt, Stage};
 use raftkv_protocol::reply::{
-    Answer, Build, Detail, Effect, Fate, KeyEnd, MemberStatus, NodeStatus, OpenLease, Reason, RefusedOperation,
+    Answer, Build, Detail, Effect, Fate, KeyExpiry, MemberStatus, NodeStatus, OpenLease, Reason, RefusedOperation,
     ReplyHeader, Role, SessionTerms, Status, TakenSnapshot,
 };
 use raftkv_protocol::request::{ReadMode, RequestHeader, ViewId};
 use raftkv_protocol::snapshot::{Fetch, GoneReason};
-use raftkv_protocol::transaction::{Condition, Ends, Lasts, Step, StepResult, TransactionBuilder};
+use raftkv_protocol::transaction::{Condition, Expiry, Step, StepResult, TransactionBuilder, Ttl};
 use raftkv_protocol::users::{Grant, Rights, User, UserAction, UserChange, UserList};
 use raftkv_protocol::watch::{Part, Start};
 use raftkv_protocol::UserId;
@@ -309,13 +309,13 @@ fn replies() -> Vec<(&'static str, &'static str, Sample)> {
             reply(
                 header(Status::Ok, Reason::None, Applied, 51),
                 None,
-                OwnedBody::Decided(true, Some(results(&value(b"raftkv", 42)))),
+                OwnedBody::TransactionResult(true, Some(results(&value(b"raftkv", 42)))),
             ),
         ),
         (
             "decided_again",
             "The same as an answer to a copy, when the results are not kept any more.",
-            reply(header(Status::Ok, Reason::None, Applied, 51), None, OwnedBody::Decided(true, None)),
+            reply(header(Status::Ok, Reason::None, Applied, 51), None, OwnedBody::TransactionResult(true, None)),
         ),
         (
             "key_end",
@@ -323,7 +323,7 @@ fn replies() -> Vec<(&'static str, &'static str, Sample)> {
             reply(
                 header(Status::Ok, Reason::None, Nothing, 50),
                 None,
-                OwnedBody::KeyEnd(KeyEnd { ends: Ends::At(LogTime(1_700_000_000_000)), left_ms: 30_000 }),
+                OwnedBody::KeyExpiry(KeyExpiry { ends: Expiry::At(LogTime(1_700_000_000_000)), left_ms: 30_000 }),
             ),
         ),
         (
@@ -482,7 +482,7 @@ fn gone(revision: u64) -> OwnedVersioned {
 fn results(found: &OwnedVersioned) -> Vec<u8> {
     let mut encoded = Vec::new();
     StepResult::Created.encode(&mut encoded);
-    StepResult::Found { versioned: found.borrow(), ends: Ends::With(SessionId(9)) }.encode(&mut encoded);
+    StepResult::Found { versioned: found.borrow(), ends: Expiry::With(SessionId(9)) }.encode(&mut encoded);
     encoded
 }
 
@@ -569,7 +569,7 @@ fn peer_messages() -> Vec<(&'static str, &'static str, Sample)> {
         sync_us: 220,
     };
     let hint = RejectHint { rejected: Index(10), hint: EntryId { term: Term(2), index: Index(7) } };
-    let format = Format { cluster: ClusterId(0x1122_3344_5566_7788), members: members([0xa0, 0xa1, 0xa2]) };
+    let format = ClusterIdentity { cluster: ClusterId(0x1122_3344_5566_7788), members: members([0xa0, 0xa1, 0xa2]) };
     vec![
         (
             "pre_vote",
@@ -630,7 +630,7 @@ fn peer_messages() -> Vec<(&'static str, &'static str, Sample)> {
             "Write 7 brought the number 42.",
             message(Message::ForwardReply {
                 number: 7,
-                verdict: Verdict::One(StepResult::Number { sum: 42, created: true }),
+                result: ForwardResult::One(StepResult::Number { sum: 42, created: true }),
             }),
         ),
         (
@@ -702,7 +702,7 @@ fn commands_are_encoded_as_committed() {
     assert!(operations.push(Operation::Increment { key: b"hits", by: -2 }));
     let batch = operations.batch().unwrap();
     let mut lock = TransactionBuilder::default();
-    let take = Step::change(Operation::Put { key: b"lock", value: b"me" }).lasting(Lasts::With(SessionId(42)));
+    let take = Step::change(Operation::Put { key: b"lock", value: b"me" }).with_ttl(Ttl::With(SessionId(42)));
     assert!(lock.condition(Condition::missing(b"lock")) && lock.then(take) && lock.otherwise(Step::get(b"lock")));
     let query = Command::QueryOutcome { session: SessionId(42), sequence: Sequence(7) };
     let hash = PasswordHash::new(b"secret", [b's'; 16]);

@@ -128,8 +128,8 @@ impl Connection {
 
     fn fill(&mut self) -> io::Result<Filled> {
         let mut bytes = [0; 1024];
-        let room = limits::ADMIN_HEAD_BYTES_MAX.saturating_sub(self.input.len()).clamp(1, bytes.len());
-        Ok(match self.stream.receive(&mut bytes[..room])? {
+        let capacity = limits::ADMIN_HEAD_BYTES_MAX.saturating_sub(self.input.len()).clamp(1, bytes.len());
+        Ok(match self.stream.receive(&mut bytes[..capacity])? {
             Received::More(read) | Received::All(read) => {
                 self.input.extend_from_slice(&bytes[..read]);
                 Filled::Some

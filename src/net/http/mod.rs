@@ -88,7 +88,7 @@ pub fn parse(bytes: &[u8]) -> Parsed {
     let mut headers = [httparse::EMPTY_HEADER; limits::ADMIN_HEADERS_MAX];
     let mut head = httparse::Request::new(&mut headers);
     match head.parse(bytes) {
-        Ok(httparse::Status::Complete(len)) => understand(&head, len),
+        Ok(httparse::Status::Complete(len)) => validate(&head, len),
         Ok(httparse::Status::Partial) if bytes.len() < limits::ADMIN_HEAD_BYTES_MAX => Parsed::Incomplete,
         Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => Parsed::Refused(Status::HeadTooLarge),
         Err(httparse::Error::Version) => Parsed::Refused(Status::VersionNotSupported),
@@ -96,7 +96,7 @@ pub fn parse(bytes: &[u8]) -> Parsed {
     }
 }
 
-fn understand(head: &httparse::Request<'_, '_>, len: usize) -> Parsed {
+fn validate(head: &httparse::Request<'_, '_>, len: usize) -> Parsed {
     let is_1_1 = head.version == Some(1);
     if !has_one_host(head.headers, is_1_1) {
         return Parsed::Refused(Status::BadRequest);
@@ -149,13 +149,13 @@ fn has_one_host(fields: &[Header<'_>], is_1_1: bool) -> bool {
     let mut hosts = values(fields, "host");
     match (hosts.next(), hosts.next()) {
         (None, _) => !is_1_1,
-        (Some(host), None) => host.is_empty() || is_authority(host),
+        (Some(host), None) => host.is_empty() || is_host_port(host),
         (Some(_), Some(_)) => false,
     }
 }
 
 /// Returns true for `host` or `host:port`, where the host is a name, an address, or `[address]`.
-fn is_authority(bytes: &[u8]) -> bool {
+fn is_host_port(bytes: &[u8]) -> bool {
     let host_end = match bytes.iter().position(|byte| *byte == b']') {
         Some(end) if bytes[0] == b'[' => end + 1,
         Some(_) => return false,
@@ -190,8 +190,8 @@ fn path(target: &str) -> Option<&str> {
         return Some(target);
     }
     let (scheme, rest) = target.split_at_checked(SCHEME.len())?;
-    let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    (scheme.eq_ignore_ascii_case(SCHEME) && is_authority(authority.as_bytes())).then_some(path)
+    let (host_port, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    (scheme.eq_ignore_ascii_case(SCHEME) && is_host_port(host_port.as_bytes())).then_some(path)
 }
 
 impl Basic {
@@ -227,7 +227,7 @@ impl Status {
     }
 
     /// Returns the body of an error response with this status.
-    fn words(self) -> &'static str {
+    fn explanation(self) -> &'static str {
         match self {
             Status::Unauthorized | Status::Forbidden => "this page requires authorization",
             Status::NotFound => "there is no such page",
@@ -248,7 +248,7 @@ impl Answer {
 
     /// Returns the standard error response for `status`.
     pub fn refusal(status: Status) -> Answer {
-        Answer::text(status, format!("{}\n", status.words()))
+        Answer::text(status, format!("{}\n", status.explanation()))
     }
 
     /// Appends the encoded response to `out`.
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_say_whether_the_connection_goes_on() {
+    fn keep_alive_follows_the_version_and_the_connection_header() {
         let keeps = |text: &str| match parse(text.as_bytes()) {
             Parsed::Request(request) => request.keep_alive,
             other => panic!("{text:?}: {other:?}"),
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_says_how_long_it_is_also_to_head() {
+    fn a_head_response_has_a_content_length() {
         let mut out = Vec::new();
         Answer::text(Status::Ok, "ok\n".to_owned()).write(true, false, &mut out);
         let text = String::from_utf8(out).expect("text");

@@ -8,28 +8,28 @@ use x509_parser::prelude::{FromDer as _, GeneralName, GeneralSubtree, NameConstr
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
     /// The first valid second (`notBefore`).
-    pub begins: i64,
+    pub not_before: i64,
     /// The last valid second (`notAfter`).
-    pub ends: i64,
+    pub not_after: i64,
 }
 
 impl Validity {
     pub(super) fn of(der: &[u8]) -> Option<Validity> {
         let validity = parse(der)?.tbs_certificate.validity;
-        Some(Validity { begins: validity.not_before.timestamp(), ends: validity.not_after.timestamp() })
+        Some(Validity { not_before: validity.not_before.timestamp(), not_after: validity.not_after.timestamp() })
     }
 
     /// Formats the expiry date for display.
     pub fn end(&self) -> String {
-        date(self.ends)
+        date(self.not_after)
     }
 
     /// Returns a warning during the last 14 days of validity. A short-lived certificate warns only in its last quarter, because
     /// tools renew it after two thirds.
     pub fn warning(&self, now: i64) -> Option<String> {
-        let ahead = EXPIRY_WARNING_S.min((self.ends - self.begins) / 4);
-        let verb = if now > self.ends { "expired" } else { "expires" };
-        (now >= self.ends - ahead)
+        let ahead = EXPIRY_WARNING_S.min((self.not_after - self.not_before) / 4);
+        let verb = if now > self.not_after { "expired" } else { "expires" };
+        (now >= self.not_after - ahead)
             .then(|| format!("the TLS certificate or its issuer {verb} on {}: renew it", self.end()))
     }
 }
@@ -69,9 +69,8 @@ pub fn names(der: &[u8]) -> Vec<String> {
 pub fn user_names<C: AsRef<[u8]>>(chain: &[C], trusted: &[C]) -> Option<Vec<String>> {
     let mut names = names(chain.first()?.as_ref());
     let chain: Vec<_> = chain.iter().filter_map(|der| parse(der.as_ref())).collect();
-    let is_named = |authority: &X509Certificate<'_>| {
-        chain.iter().any(|issued| issued.issuer().as_raw() == authority.subject().as_raw())
-    };
+    let is_named =
+        |ca: &X509Certificate<'_>| chain.iter().any(|issued| issued.issuer().as_raw() == ca.subject().as_raw());
     let trusted: Vec<_> = trusted.iter().filter_map(|der| parse(der.as_ref())).filter(is_named).collect();
     for issuer in chain.iter().skip(1).chain(&trusted) {
         let Some(constraints) = issuer.name_constraints().ok().flatten() else { continue };

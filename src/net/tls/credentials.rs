@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use engine::limits::tls::AUTHORITIES_MAX;
+use engine::limits::tls::CA_CERTIFICATES_MAX;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -18,7 +18,7 @@ use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersi
 use super::material::{read_revocations, Identity, Material};
 use super::pem::PemFile;
 use super::revocations::Revocations;
-use super::verifier::{hint, verify_issued, Authority, ClientVerifier, NodeVerifier, Trust, PROVIDER};
+use super::verifier::{hint, verify_issued, ClientVerifier, NodeVerifier, Trust, TrustedCa, PROVIDER};
 use super::{Policy, Session};
 use crate::net::port::Port;
 use crate::net::stream::Stream;
@@ -37,7 +37,7 @@ pub struct Credentials {
     newer_lists: Vec<Arc<Revocations>>,
     identities: Arc<Identities>,
     /// The client CAs that have name constraints.
-    confined: Arc<[CertificateDer<'static>]>,
+    constrained: Arc<[CertificateDer<'static>]>,
     for_clients: Arc<ServerConfig>,
     for_admin: Arc<ServerConfig>,
     for_peers: Arc<ServerConfig>,
@@ -57,9 +57,9 @@ impl Credentials {
     /// Returns credentials for reloaded files. CAs that were removed from the files stay trusted, along with their revocation lists.
     pub fn renewed(&self, material: Material) -> Credentials {
         let (new, mut trust) = (&material.trust, material.trust.clone());
-        let former = self.trust.authorities.iter().filter(|authority| !new.authorities.contains(authority));
-        trust.authorities.extend(former.take(engine::sabotage!(FormerAuthorityDropped, AUTHORITIES_MAX, 0)).cloned());
-        if trust.authorities.len() > new.authorities.len() {
+        let former = self.trust.ca_certs.iter().filter(|ca| !new.ca_certs.contains(ca));
+        trust.ca_certs.extend(former.take(engine::sabotage!(FormerAuthorityDropped, CA_CERTIFICATES_MAX, 0)).cloned());
+        if trust.ca_certs.len() > new.ca_certs.len() {
             let lists = self.trust.revocations.iter().chain(&self.newer_lists);
             trust
                 .revocations
@@ -82,14 +82,14 @@ impl Credentials {
     }
 
     /// Returns the number of CAs that are still trusted although they were removed from the files.
-    pub fn former_authorities(&self) -> usize {
-        self.trust.authorities.len() - self.material.trust.authorities.len()
+    pub fn former_ca_count(&self) -> usize {
+        self.trust.ca_certs.len() - self.material.trust.ca_certs.len()
     }
 
     /// Returns true if a node's chain verifies without the former CAs.
     pub fn is_current(&self, chain: &[CertificateDer<'_>]) -> bool {
-        let authorities = &self.material.trust.authorities;
-        chain.split_first().is_some_and(|(own, rest)| verify_issued(authorities, own, rest, UnixTime::now()).is_ok())
+        let ca_certs = &self.material.trust.ca_certs;
+        chain.split_first().is_some_and(|(own, rest)| verify_issued(ca_certs, own, rest, UnixTime::now()).is_ok())
     }
 
     /// Upgrades an accepted stream to TLS, using the configuration of its port.
@@ -99,7 +99,7 @@ impl Credentials {
             Port::Admin | Port::Probes => &self.for_admin,
             _ => &self.for_clients,
         };
-        stream.secure(|socket| Ok(Session::accept(socket, config.clone())?.trusting(self.confined.clone())))
+        stream.secure(|socket| Ok(Session::accept(socket, config.clone())?.trusting(self.constrained.clone())))
     }
 
     /// Upgrades an outgoing stream to another node to TLS.
@@ -119,11 +119,10 @@ impl Credentials {
         material: Arc<Material>,
         earlier: &[Identity],
     ) -> Credentials {
-        let identities = Arc::new(Identities::new(&material.identity, earlier, &trust.authorities));
+        let identities = Arc::new(Identities::new(&material.identity, earlier, &trust.ca_certs));
         let revocations = [&trust.revocations[..], &newer_lists].concat();
-        let trust_in =
-            |authorities: &[Authority]| Trust { authorities: authorities.to_vec(), revocations: revocations.clone() };
-        let nodes = Arc::new(NodeVerifier::new(trust_in(&trust.authorities), policy.cluster_name.clone()));
+        let trust_in = |ca_certs: &[TrustedCa]| Trust { ca_certs: ca_certs.to_vec(), revocations: revocations.clone() };
+        let nodes = Arc::new(NodeVerifier::new(trust_in(&trust.ca_certs), policy.cluster_name.clone()));
         let mut for_dials = ClientConfig::builder_with_provider(PROVIDER.clone())
             .with_protocol_versions(ONLY_TLS13)
             .expect("the provider has TLS 1.3")
@@ -131,14 +130,14 @@ impl Credentials {
             .with_custom_certificate_verifier(nodes.clone())
             .with_client_cert_resolver(identities.clone());
         for_dials.resumption = Resumption::disabled();
-        let authorities = material.client_authorities.as_ref().unwrap_or(&trust.authorities);
+        let ca_certs = material.client_ca_certs.as_ref().unwrap_or(&trust.ca_certs);
         let for_others = |is_mandatory| {
-            let clients = ClientVerifier::new(trust_in(authorities), is_mandatory);
+            let clients = ClientVerifier::new(trust_in(ca_certs), is_mandatory);
             let versions = if policy.allows_tls12 { rustls::ALL_VERSIONS } else { ONLY_TLS13 };
             server(versions, Arc::new(clients), Arc::new(SingleCertAndKey::from(material.identity.key.clone())))
         };
         Credentials {
-            confined: authorities.iter().filter_map(Authority::confined).collect(),
+            constrained: ca_certs.iter().filter_map(TrustedCa::constrained).collect(),
             for_clients: for_others(policy.requires_client_certs),
             for_admin: for_others(false), // probes need no certificate (C-63)
             for_peers: server(ONLY_TLS13, nodes, identities.clone()),
@@ -176,7 +175,7 @@ fn server(
 
 impl Identities {
     /// Keeps the newest certificate from each `trusted` CA.
-    fn new(newest: &Identity, earlier: &[Identity], trusted: &[Authority]) -> Identities {
+    fn new(newest: &Identity, earlier: &[Identity], trusted: &[TrustedCa]) -> Identities {
         let mut kept = vec![newest.clone()];
         for identity in earlier {
             let is_uncovered =

@@ -8,12 +8,12 @@
 
 mod certificate;
 mod credentials;
+mod errors;
 mod material;
 mod pem;
 mod revocations;
 mod session;
 mod verifier;
-mod words;
 
 use std::path::PathBuf;
 
@@ -21,12 +21,12 @@ use rustls::pki_types::DnsName;
 
 pub use certificate::{user_names, Validity};
 pub use credentials::Credentials;
+pub use errors::explain;
 pub use material::{Contents, Material};
 pub use pem::FileError;
 pub use session::Session;
-pub use words::explain;
 
-use super::port::Speech;
+use super::port::PortProtocol;
 
 /// The steps from a plaintext cluster to an encrypted one. Nodes in adjacent modes can communicate (C-54).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,12 +70,14 @@ pub struct Files {
 }
 
 /// Returns whether a connection starts with TLS, or `None` if more bytes are needed to decide.
-pub fn begins(speech: Speech, first_bytes: &[u8]) -> Option<bool> {
+pub fn begins(protocol_kind: PortProtocol, first_bytes: &[u8]) -> Option<bool> {
     const HANDSHAKE: u8 = 0x16;
-    match (speech, first_bytes) {
-        (_, []) | (Speech::Frames, [HANDSHAKE] | [HANDSHAKE, _]) => None,
+    match (protocol_kind, first_bytes) {
+        (_, []) | (PortProtocol::Frames, [HANDSHAKE] | [HANDSHAKE, _]) => None,
         // A HELLO begins with its length, which is below 65,536. In TLS the third byte is the minor version.
-        (Speech::Frames, [HANDSHAKE, _, third, ..]) => Some(engine::sabotage!(FirstByteMeansTls, *third != 0, true)),
+        (PortProtocol::Frames, [HANDSHAKE, _, third, ..]) => {
+            Some(engine::sabotage!(FirstByteMeansTls, *third != 0, true))
+        }
         (_, [first, ..]) => Some(*first == HANDSHAKE),
     }
 }

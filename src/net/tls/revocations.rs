@@ -45,7 +45,7 @@ impl Revocations {
 
 fn issuer_key<'a>(extensions: &'a [X509Extension<'a>]) -> Option<&'a [u8]> {
     extensions.iter().find_map(|extension| match extension.parsed_extension() {
-        ParsedExtension::AuthorityKeyIdentifier(authority) => Some(authority.key_identifier.as_ref()?.0),
+        ParsedExtension::AuthorityKeyIdentifier(ca) => Some(ca.key_identifier.as_ref()?.0),
         _ => None,
     })
 }

@@ -40,7 +40,7 @@ pub struct Session {
     /// The user names in the other side's verified certificate.
     names: Option<Vec<String>>,
     /// The trusted CAs that have name constraints. They are kept here because the other side need not send them in its chain.
-    confined: Arc<[CertificateDer<'static>]>,
+    constrained: Arc<[CertificateDer<'static>]>,
     has_failed: bool,
 }
 
@@ -94,14 +94,14 @@ impl Session {
             encrypted: 0,
             allowance,
             names: None,
-            confined: Arc::default(),
+            constrained: Arc::default(),
             has_failed: false,
         }
     }
 
     /// Sets the name-constrained CAs that may have issued the other side's certificate.
-    pub(super) fn trusting(mut self, confined: Arc<[CertificateDer<'static>]>) -> Session {
-        self.confined = confined;
+    pub(super) fn trusting(mut self, constrained: Arc<[CertificateDer<'static>]>) -> Session {
+        self.constrained = constrained;
         self
     }
 
@@ -124,7 +124,7 @@ impl Session {
     pub(in crate::net) fn handshake(&mut self) -> io::Result<bool> {
         while self.flush()? {
             if !self.state().is_handshaking() {
-                self.names = certificate::user_names(self.chain(), &self.confined);
+                self.names = certificate::user_names(self.chain(), &self.constrained);
                 return Ok(true);
             }
             if self.allowance == 0 {
@@ -213,11 +213,11 @@ impl Session {
 
     /// Processes all complete records and keeps the remainder. Returns the number of bytes written to `into`.
     fn decrypt(&mut self, mut records: &mut [u8], mut into: &mut [u8]) -> io::Result<usize> {
-        let room = into.len();
+        let capacity = into.len();
         loop {
-            let (discard, goes_on) = self.step(records, &mut into).inspect_err(|_| self.fail())?;
+            let (discard, has_more) = self.step(records, &mut into).inspect_err(|_| self.fail())?;
             records = &mut records[discard..];
-            if !goes_on {
+            if !has_more {
                 break;
             }
         }
@@ -226,7 +226,7 @@ impl Session {
             return Err(invalid("a TLS message is longer than a record"));
         }
         self.partial = records.to_vec();
-        Ok(room - into.len())
+        Ok(capacity - into.len())
     }
 
     fn step(&mut self, records: &mut [u8], into: &mut &mut [u8]) -> io::Result<(usize, bool)> {

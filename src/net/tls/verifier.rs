@@ -17,7 +17,7 @@ use super::revocations::Revocations;
 
 /// The cryptographic algorithms of all ports (C-56). Nodes prefer AES-128-GCM, which is the cheapest.
 pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-    #[allow(deprecated, reason = "ring has no post-quantum key exchange: docs/tls.md says so")]
+    #[allow(deprecated, reason = "ring has no post-quantum key exchange: docs/operating/tls.md says so")]
     let ring = crypto::ring::default_provider();
     let mut provider = CryptoProvider { kx_groups: vec![kx_group::X25519, kx_group::SECP256R1], ..ring };
     provider.cipher_suites.sort_by_key(|suite| *suite != cipher_suite::TLS13_AES_128_GCM_SHA256);
@@ -26,7 +26,7 @@ pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
 
 /// A trusted root or intermediate CA. Two CAs are equal if they have the same name and key, even if their dates differ.
 #[derive(Clone, Debug)]
-pub struct Authority {
+pub struct TrustedCa {
     anchor: TrustAnchor<'static>,
     certificate: CertificateDer<'static>,
 }
@@ -35,7 +35,7 @@ pub struct Authority {
 #[derive(Clone, Debug, Default)]
 pub struct Trust {
     /// The CAs. A valid chain must end at one of them.
-    pub authorities: Vec<Authority>,
+    pub ca_certs: Vec<TrustedCa>,
     /// The revocation lists. No certificate in a valid chain may appear in any of them.
     pub revocations: Vec<Arc<Revocations>>,
 }
@@ -59,22 +59,22 @@ pub struct ClientVerifier {
 
 /// Returns the name by which a node announces that it trusts a CA. Its common name is a hash of the CA's subject and key. The subject
 /// alone would be ambiguous, because a CA's successor often has the same name.
-pub fn hint(authority: &Authority) -> DistinguishedName {
+pub fn hint(ca: &TrustedCa) -> DistinguishedName {
     /// The DER encoding of SET { SEQUENCE { commonName, UTF8String of 32 bytes } }, without the 32 bytes.
     const HEAD: [u8; 11] = [0x31, 41, 0x30, 39, 0x06, 3, 0x55, 4, 3, 0x0c, 32];
-    let hash = digest(&SHA256, &[&*authority.anchor.subject, &*authority.anchor.subject_public_key_info].concat());
+    let hash = digest(&SHA256, &[&*ca.anchor.subject, &*ca.anchor.subject_public_key_info].concat());
     let hex: String = hash.as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
     DistinguishedName::in_sequence(&[&HEAD, hex.as_bytes()].concat())
 }
 
-/// Checks that a certificate is valid for servers, and that one of `authorities` has issued it.
+/// Checks that a certificate is valid for servers, and that one of `ca_certs` has issued it.
 pub fn verify_issued(
-    authorities: &[Authority],
+    ca_certs: &[TrustedCa],
     own: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
     now: UnixTime,
 ) -> Result<(), Error> {
-    let (roots, algorithms) = (roots(authorities), PROVIDER.signature_verification_algorithms.all);
+    let (roots, algorithms) = (roots(ca_certs), PROVIDER.signature_verification_algorithms.all);
     verify_server_cert_signed_by_trust_anchor(
         &ParsedCertificate::try_from(own)?,
         &roots,
@@ -84,26 +84,26 @@ pub fn verify_issued(
     )
 }
 
-fn roots(authorities: &[Authority]) -> RootCertStore {
-    authorities.iter().map(|authority| authority.anchor.clone()).collect()
+fn roots(ca_certs: &[TrustedCa]) -> RootCertStore {
+    ca_certs.iter().map(|ca| ca.anchor.clone()).collect()
 }
 
-impl Authority {
+impl TrustedCa {
     /// Parses a CA certificate. Returns `None` if it is malformed.
-    pub fn new(certificate: CertificateDer<'static>) -> Option<Authority> {
+    pub fn new(certificate: CertificateDer<'static>) -> Option<TrustedCa> {
         let mut store = RootCertStore::empty();
         store.add(certificate.clone()).ok()?;
-        Some(Authority { anchor: store.roots.pop()?, certificate })
+        Some(TrustedCa { anchor: store.roots.pop()?, certificate })
     }
 
     /// Returns the certificate if it has name constraints.
-    pub fn confined(&self) -> Option<CertificateDer<'static>> {
+    pub fn constrained(&self) -> Option<CertificateDer<'static>> {
         self.anchor.name_constraints.is_some().then(|| self.certificate.clone())
     }
 }
 
-impl PartialEq for Authority {
-    fn eq(&self, other: &Authority) -> bool {
+impl PartialEq for TrustedCa {
+    fn eq(&self, other: &TrustedCa) -> bool {
         self.anchor == other.anchor
     }
 }
@@ -111,9 +111,8 @@ impl PartialEq for Authority {
 impl Trust {
     /// Removes revoked CAs. An intermediate that is trusted directly appears in no chain, so its revocation must be checked here.
     fn without_revoked(self) -> Trust {
-        let unrevoked =
-            self.authorities.iter().filter(|authority| self.refuse_revoked(&authority.certificate, &[]).is_ok());
-        Trust { authorities: unrevoked.cloned().collect(), ..self }
+        let unrevoked = self.ca_certs.iter().filter(|ca| self.refuse_revoked(&ca.certificate, &[]).is_ok());
+        Trust { ca_certs: unrevoked.cloned().collect(), ..self }
     }
 
     fn refuse_revoked(&self, own: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
@@ -131,7 +130,7 @@ impl NodeVerifier {
     /// Creates a verifier that requires the DNS name `cluster_name`.
     pub fn new(trust: Trust, cluster_name: DnsName<'static>) -> NodeVerifier {
         let trust = trust.without_revoked();
-        NodeVerifier { hints: trust.authorities.iter().map(hint).collect(), trust, cluster_name }
+        NodeVerifier { hints: trust.ca_certs.iter().map(hint).collect(), trust, cluster_name }
     }
 
     /// Checks a node's chain.
@@ -141,7 +140,7 @@ impl NodeVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        verify_issued(&self.trust.authorities, own, intermediates, now)?;
+        verify_issued(&self.trust.ca_certs, own, intermediates, now)?;
         if !engine::sabotage!(AnyCertificateIsNode, certificate::has_dns_name(own, self.cluster_name.as_ref()), true) {
             return Err(CertificateError::NotValidForName.into());
         }
@@ -153,7 +152,7 @@ impl ClientVerifier {
     /// Creates a verifier. A missing certificate is rejected only if `is_mandatory`; an invalid certificate is always rejected.
     pub fn new(trust: Trust, is_mandatory: bool) -> ClientVerifier {
         let trust = trust.without_revoked();
-        let roots = Arc::new(roots(&trust.authorities));
+        let roots = Arc::new(roots(&trust.ca_certs));
         let chains = WebPkiClientVerifier::builder_with_provider(roots, PROVIDER.clone()).build();
         ClientVerifier { trust, chains: chains.ok(), is_mandatory }
     }

@@ -28,7 +28,7 @@ impl Logins {
 
     /// Returns the connections whose password check has completed.
     pub(super) fn decided(&self) -> impl Iterator<Item = Key> + '_ {
-        self.waiting.iter().filter(|(_, verdict)| verdict.get().is_some()).map(|(key, _)| *key)
+        self.waiting.iter().filter(|(_, result)| result.get().is_some()).map(|(key, _)| *key)
     }
 
     pub(super) fn forget(&mut self, key: Key) {
@@ -45,8 +45,8 @@ impl Logins {
         stream: &Stream,
         process: &Process,
     ) -> Option<Result<(), Answer>> {
-        if let Some((_, verdict)) = self.waiting.iter().find(|(other, _)| *other == key) {
-            let result = judged(verdict.get()?);
+        if let Some((_, result)) = self.waiting.iter().find(|(other, _)| *other == key) {
+            let result = to_admission(result.get()?);
             self.forget(key);
             return Some(result);
         }
@@ -57,23 +57,25 @@ impl Logins {
         if !users.is_restricted() || caller.user(&users) != UserId::ANONYMOUS {
             return Some(Ok(()));
         }
-        let Some(Basic { name, password }) = request.login.clone() else { return Some(judged(&Verification::Wrong)) };
+        let Some(Basic { name, password }) = request.login.clone() else {
+            return Some(to_admission(&Verification::Wrong));
+        };
         let slot = Arc::new(OnceLock::new());
         let (filled, parking) = (Arc::clone(&slot), Arc::clone(&self.parking));
-        let tell = move |verdict| {
-            filled.get_or_init(|| verdict);
+        let on_result = move |result| {
+            filled.get_or_init(|| result);
             parking.notify();
         };
-        let verdict = process.passwords.verify(now, Attempt { name, password, address: caller.address }, tell);
-        if verdict.is_none() {
+        let result = process.passwords.verify(now, Attempt { name, password, address: caller.address }, on_result);
+        if result.is_none() {
             self.waiting.push((key, slot));
         }
-        verdict.as_ref().map(judged)
+        result.as_ref().map(to_admission)
     }
 }
 
-fn judged(verdict: &Verification) -> Result<(), Answer> {
-    let (status, why) = match verdict {
+fn to_admission(result: &Verification) -> Result<(), Answer> {
+    let (status, why) = match result {
         Verification::Accepted(Some(_)) => return Ok(()),
         Verification::Accepted(None) | Verification::Wrong => {
             (Status::Unauthorized, "this page needs the name and password, or the certificate, of a user")

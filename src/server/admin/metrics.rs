@@ -6,7 +6,7 @@ use engine::metrics::{Counter, Measure, Metrics, Unit};
 use engine::time::Time;
 use protocol::reply::Build;
 
-use super::super::numbers::{Kind, Value, TABLE};
+use super::super::metrics_table::{Kind, Value, TABLE};
 use super::super::process::Process;
 
 /// Renders all metrics.

@@ -45,13 +45,16 @@ impl Pages {
                 let content_type = "text/plain; version=0.0.4; charset=utf-8";
                 Answer { status: Status::Ok, content_type, body: metrics::text(&self.process, now) }
             }
-            "/livez" => verdict(live(&self.process.gauges, now)),
-            "/readyz" => verdict(self.process.ready().map_err(|finding| finding.text)),
+            "/livez" => probe_answer(live(&self.process.gauges, now)),
+            "/readyz" => probe_answer(self.process.ready().map_err(|finding| finding.text)),
             "/status" => {
                 let body = format!("{}\n", (self.status_as_json)(&self.process.status(now)));
                 Answer { status: Status::Ok, content_type: "application/json", body }
             }
-            _ => Answer::text(Status::NotFound, "not found; the pages are /metrics, /livez, /readyz and /status\n".to_owned()),
+            _ => Answer::text(
+                Status::NotFound,
+                "not found; the pages are /metrics, /livez, /readyz and /status\n".to_owned(),
+            ),
         }
     }
 }
@@ -68,8 +71,8 @@ fn refusal(path: &str, port: Port, origin: Origin<'_>, policy: Option<&Policy>) 
     Some(Answer::text(status, format!("{why}\n")))
 }
 
-fn verdict(verdict: Result<(), String>) -> Answer {
-    match verdict {
+fn probe_answer(probe_answer: Result<(), String>) -> Answer {
+    match probe_answer {
         Ok(()) => Answer::text(Status::Ok, "ok\n".to_owned()),
         Err(why) => Answer::text(Status::Unavailable, format!("{why}\n")),
     }
@@ -100,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn c63_probes_are_open_and_other_pages_follow_the_port_for_clients() {
+    fn probes_are_open_and_other_pages_follow_the_port_for_clients_c63() {
         let origins = [Origin::Plain, Origin::Tls, Origin::Certified(&[])];
         for (mode, requires_client_certs, shown) in [
             (Mode::Prefer, true, [true, false, true]),
@@ -123,14 +126,14 @@ mod tests {
     #[test]
     fn sabotage_of_probes_is_noticed() {
         use engine::sabotage::{must_fail, Bug};
-        must_fail(c63_probes_are_open_and_other_pages_follow_the_port_for_clients, Bug::ProbesNeedCertificate);
+        must_fail(probes_are_open_and_other_pages_follow_the_port_for_clients_c63, Bug::ProbesNeedCertificate);
     }
 
     #[test]
-    fn a_verdict_is_a_status_and_the_reason() {
-        let answer = verdict(Err("stopping".to_owned()));
+    fn a_probe_answer_has_a_status_and_the_reason() {
+        let answer = probe_answer(Err("stopping".to_owned()));
         assert!(matches!(answer.status, Status::Unavailable));
         assert_eq!(answer.body, "stopping\n");
-        assert!(matches!(verdict(Ok(())).status, Status::Ok));
+        assert!(matches!(probe_answer(Ok(())).status, Status::Ok));
     }
 }

@@ -3,15 +3,15 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use engine::node::fetch::Wanted;
-use engine::node::snapshots::SnapshotWorker;
+use engine::node::snapshot_fetcher::Wanted;
+use engine::node::snapshot_worker::SnapshotWorker;
 use engine::time::Time;
 use log::{debug, Level};
 use mio::event::Event;
 use mio::{Interest, Registry, Token};
 
-use crate::logging::complaints::Complaints;
-use crate::net::patience::Patience;
+use crate::logging::throttle::LogThrottle;
+use crate::net::keepalive::Keepalive;
 use crate::net::peer::{PeerConnection, Turn};
 use crate::net::stream::Stream;
 use crate::net::tls;
@@ -32,12 +32,12 @@ pub(crate) struct Fetching {
     registry: Registry,
     /// `None` if TLS is off. This thread may be slow, so it performs its own handshakes.
     certificates: Option<Arc<Certificates>>,
-    link: Option<Holder>,
+    link: Option<SenderConnection>,
     /// Throttles log lines, because a failed fetch is retried every two seconds.
-    attempts: Complaints,
+    attempts: LogThrottle,
 }
 
-struct Holder {
+struct SenderConnection {
     socket: PeerConnection,
     /// The TCP connection is established, and the TLS handshake, if any, is complete.
     is_connected: bool,
@@ -47,16 +47,16 @@ struct Holder {
 
 impl Fetching {
     pub(super) fn new(registry: Registry, certificates: Option<Arc<Certificates>>) -> Fetching {
-        Fetching { registry, certificates, link: None, attempts: Complaints::default() }
+        Fetching { registry, certificates, link: None, attempts: LogThrottle::default() }
     }
 
     /// Starts a fetch, and abandons any fetch in progress.
     pub(super) fn begin(&mut self, now: Time, fetch: Fetch, snapshots: &mut SnapshotWorker) {
         self.close();
-        self.attempts.tell(now, Level::Info, format!("fetching {}", fetch.wanted));
+        self.attempts.log_at(now, Level::Info, format!("fetching {}", fetch.wanted));
         snapshots.fetcher.begin(now, fetch.wanted);
         match self.connect(fetch.address) {
-            Ok(socket) => self.link = Some(Holder { socket, is_connected: false, ready: false }),
+            Ok(socket) => self.link = Some(SenderConnection { socket, is_connected: false, ready: false }),
             Err(error) => snapshots.fetcher.disconnected(&error.to_string(), &mut snapshots.shared),
         }
     }
@@ -86,7 +86,7 @@ impl Fetching {
             Some(certificates) => certificates.dial(address)?,
             None => Stream::dial(address)?,
         });
-        Patience::SNAPSHOT.apply(socket.stream())?;
+        Keepalive::SNAPSHOT.apply(socket.stream())?;
         self.registry.register(socket.stream().source(), TOKEN, Interest::READABLE | Interest::WRITABLE)?;
         Ok(socket)
     }
@@ -99,7 +99,7 @@ impl Fetching {
     }
 }
 
-impl Holder {
+impl SenderConnection {
     /// Exchanges frames with the sender. An error means that the connection is closed, and gives the reason.
     fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Result<(), String> {
         let SnapshotWorker { fetcher, shared, .. } = snapshots;

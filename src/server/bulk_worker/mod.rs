@@ -1,8 +1,8 @@
 //! The bulk worker: an event loop for work that blocks on the disk or takes long. Reads of old log entries come first. Then each task
 //! in progress gets one step per iteration: preparing the next segment, snapshots ([`engine::node::snapshots`]), and snapshot transfers.
 
+mod disk_space;
 mod fetching;
-mod rooms;
 mod serving;
 
 use std::io;
@@ -12,9 +12,9 @@ use std::time::Duration;
 use engine::kv::{Restored, Retired};
 use engine::mailbox::{Receiver, Sender};
 use engine::metrics::Counter;
-use engine::node::old_entries;
-use engine::node::snapshots::SnapshotWorker;
-use engine::node::starts::Starts;
+use engine::node::log_reads;
+use engine::node::snapshot_worker::SnapshotWorker;
+use engine::node::start_history::Starts;
 use engine::raft::ReadLog;
 use engine::replica::{Input, NotTaken, Seen, Stop, TakeSnapshot};
 use engine::service::Caller;
@@ -34,10 +34,10 @@ use crate::net::peer::PeerConnection;
 use crate::net::sockets::WAKER;
 use crate::restore::damaged;
 use crate::system;
+use disk_space::SpaceMonitor;
 pub(super) use fetching::Fetch;
 use fetching::Fetching;
-use rooms::Rooms;
-use serving::{Asker, Serving};
+use serving::{Requester, Serving};
 
 /// A job that the raft thread sends to the bulk worker.
 pub(super) enum Job {
@@ -65,7 +65,7 @@ pub(super) struct BulkWorker {
     preparer: Preparer,
     snapshots: SnapshotWorker,
     starts: Starts,
-    room: Rooms,
+    space_monitor: SpaceMonitor,
     /// When the data directory is checked next.
     directory_due: Time,
     serving: Serving,
@@ -100,7 +100,7 @@ impl BulkWorker {
             preparer: wal.preparer(),
             snapshots,
             starts,
-            room: Rooms::new(space, process.clone(), wal.preparer()),
+            space_monitor: SpaceMonitor::new(space, process.clone(), wal.preparer()),
             directory_due: Time(0),
             serving: Serving::new(registry()?)?,
             fetching: Fetching::new(registry()?, process.certificates.clone()),
@@ -161,7 +161,7 @@ impl BulkWorker {
         for clients in &mut self.links.clients {
             while let Some(mut batch) = clients.take() {
                 for (socket, caller) in batch.drain(..) {
-                    let client = Asker::Client(caller, self.process.published.clone());
+                    let client = Requester::Client(caller, self.process.published.clone());
                     self.serving.add(now, client, socket, &mut self.snapshots);
                 }
             }
@@ -175,11 +175,11 @@ impl BulkWorker {
                 match job {
                     Job::ReadLog(wanted) => {
                         snapshots.shared.recorder.count(Counter::LogReads);
-                        let read = old_entries::read(&self.reader, wanted);
+                        let read = log_reads::read(&self.reader, wanted);
                         let read = read.unwrap_or_else(|error| wal_loop::fail(&error));
                         snapshots.shared.inputs.push(Input::LogRead(read));
                     }
-                    Job::Take(wanted) => match self.room.check_snapshot() {
+                    Job::Take(wanted) => match self.space_monitor.check_snapshot() {
                         Ok(()) => snapshots.writer.begin(*wanted, &mut snapshots.shared),
                         Err(why) => {
                             let end = Err(NotTaken::NoSpace(why));
@@ -189,7 +189,7 @@ impl BulkWorker {
                     Job::Fetch(wanted) => self.fetching.begin(now, *wanted, snapshots),
                     Job::Serve(fetcher) => {
                         let Fetcher { node, socket } = *fetcher;
-                        self.serving.add(now, Asker::Node(node), socket, snapshots);
+                        self.serving.add(now, Requester::Node(node), socket, snapshots);
                     }
                     Job::Free(state) => snapshots.free(state),
                     Job::Drop(state) => drop(state),
@@ -234,9 +234,9 @@ impl BulkWorker {
 
     /// Advances every task in progress by one step. Returns when the next step is due.
     fn turn(&mut self, now: Time) -> Time {
-        let Self { snapshots, room, serving, fetching, .. } = self;
+        let Self { snapshots, space_monitor, serving, fetching, .. } = self;
         let turns = [
-            room.turn(now, snapshots),
+            space_monitor.turn(now, snapshots),
             serving.turn(now, snapshots),
             fetching.turn(now, snapshots),
             snapshots.step(now), // processes the data just received
@@ -246,14 +246,14 @@ impl BulkWorker {
 
     fn send_inputs(&mut self) {
         let inputs = &mut self.snapshots.shared.inputs;
-        note_ends(&self.process.background, inputs);
+        record_results(&self.process.background, inputs);
         self.links.done.batch().append(inputs);
         self.links.done.flush();
     }
 }
 
 /// Records the results of snapshot tasks. This must precede sending them to the replica, because its replies quote the cause of a failure.
-fn note_ends(background: &Background, inputs: &[Input]) {
+fn record_results(background: &Background, inputs: &[Input]) {
     for input in inputs {
         match input {
             Input::SnapshotTaken(Ok(_)) => background.succeeded(Task::TakeSnapshot),

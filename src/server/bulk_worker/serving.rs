@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use engine::limits;
-use engine::node::serve;
-use engine::node::snapshots::SnapshotWorker;
+use engine::node::snapshot_server;
+use engine::node::snapshot_worker::SnapshotWorker;
 use engine::replica::Published;
 use engine::service::Caller;
 use engine::time::Time;
@@ -14,9 +14,9 @@ use mio::event::Event;
 use mio::Registry;
 use protocol::NodeId;
 
-use crate::logging::complaints::Complaints;
+use crate::logging::throttle::LogThrottle;
 use crate::net::accept::Listeners;
-use crate::net::patience::Patience;
+use crate::net::keepalive::Keepalive;
 use crate::net::peer::{PeerConnection, Turn};
 use crate::net::sockets::{Key, Socket, Sockets};
 use crate::net::stream::Stream;
@@ -25,11 +25,11 @@ use crate::net::stream::Stream;
 pub(crate) struct Serving {
     links: Sockets<Served>,
     /// Throttles log lines about closed connections, because a node whose fetch fails retries every two seconds.
-    ends: Complaints,
+    close_log: LogThrottle,
 }
 
 /// The member or client that fetches a snapshot.
-pub(super) enum Asker {
+pub(super) enum Requester {
     /// An admitted member.
     Node(NodeId),
     /// An administrator. The published user table is used to check that the client keeps that right.
@@ -37,11 +37,11 @@ pub(super) enum Asker {
 }
 
 struct Served {
-    asker: Asker,
+    requester: Requester,
     /// "node 1", or "a client".
     name: String,
     socket: PeerConnection,
-    connection: serve::Connection,
+    connection: snapshot_server::Connection,
     /// The poll reported an event, or the last iteration left input unread.
     ready: bool,
     has_asked: bool,
@@ -55,18 +55,24 @@ impl Socket for Served {
 
 impl Serving {
     pub(crate) fn new(registry: Registry) -> io::Result<Serving> {
-        Ok(Serving { links: Sockets::new(registry, Listeners::default())?, ends: Complaints::default() })
+        Ok(Serving { links: Sockets::new(registry, Listeners::default())?, close_log: LogThrottle::default() })
     }
 
     /// Adds the connection of a member or client that wants a snapshot.
-    pub(super) fn add(&mut self, now: Time, asker: Asker, mut socket: PeerConnection, snapshots: &mut SnapshotWorker) {
-        let peer = if let Asker::Node(node) = asker { Some(node) } else { None };
+    pub(super) fn add(
+        &mut self,
+        now: Time,
+        requester: Requester,
+        mut socket: PeerConnection,
+        snapshots: &mut SnapshotWorker,
+    ) {
+        let peer = if let Requester::Node(node) = requester { Some(node) } else { None };
         let name = peer.map_or_else(|| "a client".to_owned(), |node| format!("node {node}"));
         let mut output = Vec::new();
         let connection = snapshots.server.open(now, peer, &mut output);
         socket.send_frames(output);
-        let link = Served { asker, name, socket, connection, ready: true, has_asked: false };
-        if let Err((error, Served { name, connection, .. })) = self.links.insert(Some(Patience::SNAPSHOT), link) {
+        let link = Served { requester, name, socket, connection, ready: true, has_asked: false };
+        if let Err((error, Served { name, connection, .. })) = self.links.insert(Some(Keepalive::SNAPSHOT), link) {
             warn!("cannot serve a snapshot to {name}: {error}");
             snapshots.server.close(connection);
         }
@@ -91,7 +97,7 @@ impl Serving {
                         self.links.take(key).expect("the key was just listed");
                     // A probe of this node's address sends no request, and is not logged (C-77).
                     if has_asked {
-                        self.ends.tell(
+                        self.close_log.log_at(
                             now,
                             Level::Info,
                             format!("{name} stopped fetching a snapshot from this node: {why}"),
@@ -105,10 +111,10 @@ impl Serving {
     }
 }
 
-impl Asker {
+impl Requester {
     /// Authorises a client. Called for every request (C-59).
     fn check(&mut self) -> Result<(), &'static str> {
-        let Asker::Client(caller, published) = self else { return Ok(()) };
+        let Requester::Client(caller, published) = self else { return Ok(()) };
         // A new node stores the leader's snapshot before it has loaded the users from that snapshot.
         let (is_catching_up, users) =
             (published.needs_snapshot() || published.is_joining(), published.users.known().users);
@@ -132,7 +138,7 @@ impl Served {
         loop {
             if let Some(frame) = self.socket.next_frame(limits::SNAPSHOT_FRAME_BYTES_MAX).map_err(text)? {
                 self.has_asked = true;
-                self.asker.check()?;
+                self.requester.check()?;
                 let mut output = Vec::new();
                 server.answer(now, &mut self.connection, &frame, shared, &mut output)?;
                 self.socket.send_frames(output);

@@ -8,12 +8,12 @@ use engine::disk::{Disk, VirtualDisk};
 use engine::kv::{Contents, Store};
 use engine::limits;
 use engine::metrics::Metrics;
-use engine::node::fetch::Wanted;
-use engine::node::snapshots::SnapshotOptions;
+use engine::node::snapshot_fetcher::Wanted;
+use engine::node::snapshot_worker::SnapshotOptions;
 use engine::replica::FetchSnapshot;
 use engine::snapshot::{self, Progress, Snapshots, Summary, Taker};
 use protocol::command::Command;
-use protocol::format::{Format, Hello, HelloReply, Purpose};
+use protocol::format::{ClusterIdentity, Hello, HelloReply, Purpose};
 use protocol::snapshot::GoneReason;
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, LogTime, NodeId, Position, Term};
 
@@ -62,19 +62,19 @@ fn registry(poll: &Poll) -> mio::Registry {
 fn take(store: &mut Store, snapshots: &mut Snapshots, boot: u64) -> Summary {
     let index = store.applied();
     let position = Position { id: EntryId { term: Term(2), index }, chain: Chain(index.0 * 3), log_time: LogTime(5) };
-    let format = Format { cluster: CLUSTER, members: Vec::new() };
+    let identity = ClusterIdentity { cluster: CLUSTER, members: Vec::new() };
     let view = store.open_snapshot_view(boot, false).expect("a free view");
     let contents = Contents {
         position,
-        format,
+        identity,
         configuration: None,
         sessions: Vec::new(),
-        has_ends: false,
+        has_expiry: false,
         users: Default::default(),
     };
     let taker = Taker { node: FROM, incarnation: Incarnation(3) };
     let mut reader = store.reader();
-    let mut taking = snapshot::Taking::begin(snapshots, taker, contents, view).expect("a file");
+    let mut taking = snapshot::IncrementalWriter::begin(snapshots, taker, contents, view).expect("a file");
     loop {
         match taking.step(snapshots, &mut reader).expect("a good disk") {
             Progress::Done(summary) => {
@@ -139,12 +139,12 @@ impl Rig {
         let (stream, _) = self.listener.accept().expect("it connects");
         stream.set_nonblocking(true).expect("non-blocking");
         let mut same_socket = Some(stream.try_clone().expect("a second handle"));
-        let mut stranger = Some(PeerConnection::new(Stream::from_std(stream)));
+        let mut pending = Some(PeerConnection::new(Stream::from_std(stream)));
         let before = self.metrics.total(Counter::SnapshotBytesReceived);
         while self.metrics.total(Counter::SnapshotBytesReceived) - before < bytes_max {
             let now = system::now();
-            if let Some(socket) = stranger.take_if(greeted) {
-                self.serving.add(now, Asker::Node(NodeId(1)), socket, &mut self.sender);
+            if let Some(socket) = pending.take_if(greeted) {
+                self.serving.add(now, Requester::Node(NodeId(1)), socket, &mut self.sender);
                 let socket = same_socket.take().expect("one is served");
                 let silence = socket2::SockRef::from(&socket).tcp_user_timeout().expect("an option");
                 assert_eq!(silence, Some(Duration::from_secs(30)), "a receiver may have to sync a slow disk");
@@ -184,16 +184,16 @@ impl Rig {
         let address = self.listener.local_addr().expect("bound").to_string();
         self.listener.set_nonblocking(true).expect("non-blocking");
         let mut events = Events::with_capacity(8);
-        let heard = std::thread::scope(|scope| {
+        let output = std::thread::scope(|scope| {
             let client = scope.spawn(|| talk(&address));
-            let mut strangers = Vec::new();
+            let mut pending = Vec::new();
             while !client.is_finished() {
                 if let Ok((stream, _)) = self.listener.accept() {
                     stream.set_nonblocking(true).expect("non-blocking");
-                    strangers.push(PeerConnection::new(Stream::from_std(stream)));
+                    pending.push(PeerConnection::new(Stream::from_std(stream)));
                 }
-                for socket in strangers.extract_if(.., greeted) {
-                    let client = Asker::Client(Default::default(), engine::replica::Published::new(Time(0)).into());
+                for socket in pending.extract_if(.., greeted) {
+                    let client = Requester::Client(Default::default(), engine::replica::Published::new(Time(0)).into());
                     self.serving.add(system::now(), client, socket, &mut self.sender);
                 }
                 self.polls[0].poll(&mut events, Some(Duration::from_millis(1))).expect("it polls");
@@ -203,7 +203,7 @@ impl Rig {
             client.join().expect("no panic")
         });
         self.listener.set_nonblocking(false).expect("blocking again");
-        heard
+        output
     }
 }
 
@@ -239,7 +239,7 @@ fn a_snapshot_arrives_whole_and_becomes_the_same_state() {
 }
 
 #[test]
-fn a_transfer_that_broke_off_goes_on_where_it_was() {
+fn an_interrupted_transfer_resumes() {
     let mut rig = Rig::new();
     let offer = rig.offer();
     assert!(rig.fetch(&offer, offer.bytes / 2).is_none(), "it breaks off");
@@ -253,7 +253,7 @@ fn a_transfer_that_broke_off_goes_on_where_it_was() {
 }
 
 #[test]
-fn another_file_of_the_same_offer_begins_anew() {
+fn a_different_file_for_the_same_offer_restarts_the_transfer() {
     let mut rig = Rig::new();
     let offer = rig.offer();
     assert!(rig.fetch(&offer, offer.bytes / 2).is_none(), "it breaks off");
@@ -269,7 +269,7 @@ fn another_file_of_the_same_offer_begins_anew() {
 }
 
 #[test]
-fn a_snapshot_that_is_gone_and_one_of_another_chain_are_refused_in_words() {
+fn missing_and_mismatched_snapshots_are_refused() {
     let mut rig = Rig::new();
     let offer = rig.offer();
     let gone = FetchSnapshot { last: EntryId { term: Term(2), index: offer.last.index.next() }, ..offer.clone() };
@@ -300,7 +300,7 @@ fn a_replaced_state_is_freed_once_its_readers_have_left() {
     let pinned = reader.pin();
     rig.receiver.free(store.replace(*restored));
     let now = system::now();
-    assert_eq!(rig.receiver.step(now), now + Span::millis(limits::RETIRED_LOOK_MS));
+    assert_eq!(rig.receiver.step(now), now + Span::millis(limits::RETIRED_POLL_MS));
     drop(pinned);
     assert!((0..1000).any(|_| rig.receiver.step(now) == Time::NEVER), "it is never freed");
 }
@@ -308,7 +308,7 @@ fn a_replaced_state_is_freed_once_its_readers_have_left() {
 /// A client, which sends node id 0, saves the snapshot of node 0. Newer snapshots are taken. The client's connection breaks, and it
 /// reconnects before the sender has noticed.
 #[test]
-fn a_client_goes_on_with_a_file_that_was_replaced_and_is_taken_for_no_member() {
+fn a_client_resumes_a_replaced_file_and_is_not_mistaken_for_a_member() {
     let mut rig = Rig::new();
     let newest = rig.newest();
     let (first, file, mut bytes) = rig.serve(|address| {
@@ -335,14 +335,14 @@ fn a_client_goes_on_with_a_file_that_was_replaced_and_is_taken_for_no_member() {
     });
     drop(first);
     bytes.extend(rest);
-    let mut arriving = snapshot::Arriving::default();
+    let mut arriving = snapshot::StreamVerifier::default();
     arriving.push(&bytes).expect("every block is good");
     assert!(arriving.is_whole());
     assert!(rig.sender.shared.inputs.is_empty(), "a leader would take a client for node 0, and wait for it");
 }
 
 #[test]
-fn clients_have_places_of_their_own() {
+fn backups_do_not_use_up_the_slots_of_followers() {
     let mut rig = Rig::new();
     rig.serve(|address| {
         let open = || SnapshotFetch::open(address, Duration::from_secs(10)).expect("a connection");

@@ -19,7 +19,7 @@ use protocol::request::LogLevel;
 
 use crate::background::Task;
 use crate::net::accept::Listeners;
-use crate::net::patience::Patience;
+use crate::net::keepalive::Keepalive;
 use crate::net::peer::PeerConnection;
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
@@ -71,7 +71,7 @@ impl IoHost {
         self.recorder.add(Counter::ClientConnectionsPlain, (stream.origin() == Origin::Plain).into());
         let protocol = stream.port().protocol().expect("io threads listen only at ports for clients");
         let (caller, needs_restricted_default) = (caller_of(&stream), self.process.needs_restricted_default(&stream));
-        let id = self.sockets.insert(Some(Patience::CLIENT), stream).map_err(|(error, _)| error);
+        let id = self.sockets.insert(Some(Keepalive::CLIENT), stream).map_err(|(error, _)| error);
         let id = id.inspect_err(|_| self.count_closed())?;
         Ok(Some(Accepted { id, protocol, caller, needs_restricted_default }))
     }
@@ -111,7 +111,7 @@ impl Host for IoHost {
         self.count_closed();
         let refusals = &self.process.gauges.refusals;
         match how {
-            Closed::OtherProtocol(bytes) => refusals.stranger(system::now(), Cause::of(bytes), &mut stream),
+            Closed::OtherProtocol(bytes) => refusals.wrong_protocol(system::now(), Cause::of(bytes), &mut stream),
             Closed::Peer => refusals.closed(system::now(), Port::Clients, Cause::OtherPort, &stream),
             // Each waiting download holds a buffer, so those that the bulk worker cannot keep up with are closed.
             Closed::Backup { caller, received, unsent } if self.backups.batch().len() < limits::BACKUPS_WAITING_MAX => {

@@ -39,7 +39,7 @@ impl IoThreads {
         let places = readers.iter().map(|_| Place::in_poll()).collect::<io::Result<Vec<_>>>()?;
         let (others, handed_over): (Vec<_>, Vec<_>) =
             places[1..].iter().map(|place| places[0].link_to::<Vec<Stream>, _>(place)).unzip();
-        handshakes::put_before(&places[0], Port::Clients, &mut listeners, process)?;
+        handshakes::spawn_for(&places[0], Port::Clients, &mut listeners, process)?;
         let first = (listeners, Source::Accepts(others));
         let given = handed_over.into_iter().map(|sockets| (Listeners::default(), Source::HandedOver(sockets)));
         let sources = std::iter::once(first).chain(given);

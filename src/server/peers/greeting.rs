@@ -7,7 +7,7 @@ use engine::time::Time;
 use protocol::format::{Hello, HelloReply, Purpose, Refusal};
 use protocol::{frame, Frame};
 
-use super::{note, Peers, Wrong};
+use super::{note, PeerError, Peers};
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::sockets::Key;
@@ -20,27 +20,27 @@ impl Peers {
         key: Key,
         stage: Stage,
         replica: &mut Replica,
-    ) -> Result<bool, Wrong> {
-        let senseless = |error: &dyn std::fmt::Display| Wrong::Senseless(error.to_string());
+    ) -> Result<bool, PeerError> {
+        let malformed = |error: &dyn std::fmt::Display| PeerError::Malformed(error.to_string());
         let socket = &mut self.connections[key].socket;
         if stage == Stage::Doubted {
             let next =
-                frame::split(socket.untaken(), limits::PEER_FRAME_BYTES_MAX).map_err(|error| senseless(&error))?;
+                frame::split(socket.untaken(), limits::PEER_FRAME_BYTES_MAX).map_err(|error| malformed(&error))?;
             let Some((frame, _)) = next else { return Ok(false) };
             if let Some(refusal) = refusal_in(&frame) {
-                return Err(Wrong::TurnedAway(refusal));
+                return Err(PeerError::Refused(refusal));
             }
             self.trust(now, key, replica);
             return Ok(true);
         }
-        Hello::recognise(socket.untaken()).map_err(|error| senseless(&error))?;
-        let frame = socket.next_frame(Hello::FRAME_BYTES_MAX).map_err(|error| senseless(&error))?;
+        Hello::recognise(socket.untaken()).map_err(|error| malformed(&error))?;
+        let frame = socket.next_frame(Hello::FRAME_BYTES_MAX).map_err(|error| malformed(&error))?;
         let Some(frame) = frame else { return Ok(false) };
-        let answered = if let Stage::Asked(_) = stage {
-            let answer = HelloReply::decode(&frame).map_err(|error| senseless(&error))?;
+        let answered = if let Stage::HelloSent(_) = stage {
+            let answer = HelloReply::decode(&frame).map_err(|error| malformed(&error))?;
             self.links.answer(now, key, answer, replica)
         } else {
-            let hello = Hello::decode(&frame).map_err(|error| senseless(&error))?;
+            let hello = Hello::decode(&frame).map_err(|error| malformed(&error))?;
             if hello.purpose == Purpose::Client {
                 self.process.gauges.refusals.closed(now, Port::Peers, Cause::OtherPort, socket.stream());
             }
@@ -51,23 +51,23 @@ impl Peers {
     }
 
     /// Queues the reply to a HELLO, if there is one, and applies the decision about the connection.
-    pub(super) fn answer(&mut self, now: Time, key: Key, (reply, verdict): Answered<Key>, replica: &mut Replica) {
+    pub(super) fn answer(&mut self, now: Time, key: Key, (reply, action): Answered<Key>, replica: &mut Replica) {
         if let Some((reply, connection)) = reply.zip(self.connections.get_mut(key)) {
             connection.socket.send_hello_reply(&reply);
             note(&mut self.unsent, key);
         }
-        self.carry_out(now, key, verdict, replica);
+        self.carry_out(now, key, action, replica);
     }
 
     /// Closes a connection that sent malformed data.
-    pub(super) fn close_senseless(&mut self, now: Time, key: Key, replica: &mut Replica, why: &str) {
+    pub(super) fn close_malformed(&mut self, now: Time, key: Key, replica: &mut Replica, why: &str) {
         let Some(connection) = self.connections.get_mut(key) else { return };
         match self.links.stage(key) {
             Some(Stage::Accepted) => {
                 let cause = Cause::of(connection.socket.untaken());
-                self.process.gauges.refusals.stranger(now, cause, connection.socket.stream());
+                self.process.gauges.refusals.wrong_protocol(now, cause, connection.socket.stream());
             }
-            Some(Stage::Asked(target)) => {
+            Some(Stage::HelloSent(target)) => {
                 self.complain(now, format!("the server at {target}'s address is not a raftkv peer: {why}"))
             }
             _ => self.complain(now, format!("closed a peer connection: {why}")),

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use engine::metrics::Counter;
-use engine::node::fetch::Wanted;
+use engine::node::snapshot_fetcher::Wanted;
 use engine::replica::{Effects, FetchSnapshot, Input};
 use engine::time::Time;
 use log::info;

@@ -1,7 +1,7 @@
 //! Expensive checks that run rarely: durability on copies of the disks, and the final state.
 
 use engine::disk::VirtualDisk;
-use engine::node::start::Storage;
+use engine::node::startup::Storage;
 use engine::wal::{LogReader, ReadResult};
 use protocol::configuration::Configuration;
 use protocol::message::{Envelope, Message};

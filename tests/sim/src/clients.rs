@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use client::machine::{
-    Action, ConnectionId, End, EndpointId, Input, Kind, Machine, Number, Settings, Span, Time, Token,
+    Action, ConnectionId, EndpointId, Input, Kind, Machine, Number, OperationResult, Settings, Span, Time, Token,
 };
 use engine::kv::Fate;
 use engine::limits;
@@ -19,7 +19,7 @@ use crate::counters::Counters;
 use crate::ends::Leases;
 use crate::linearizability::history::Action as Asked;
 use crate::node::client_address;
-use crate::operation::{check_fate, check_write, Ask, Operation, Owed};
+use crate::operation::{check_fate, check_write, Ask, IndeterminateWrite, Operation};
 use crate::oracle::{violated, Oracle};
 use crate::profile::{Profile, KEEP_ALIVE_WAIT};
 use crate::random::Random;
@@ -51,11 +51,11 @@ pub enum Wire {
 
 /// The behaviour of the clients in the current phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mood {
+pub enum ClientMode {
     /// Clients issue operations with the profile's timeout.
-    Drawn,
+    Normal,
     /// Clients issue operations with a timeout long enough for a healed cluster to answer.
-    Patient,
+    LongTimeout,
     /// Clients issue no new operations and wait for their last answers.
     Done,
 }
@@ -64,7 +64,7 @@ pub enum Mood {
 type Sent = (Number, RequestId, Vec<u8>);
 
 /// Maximum number of concurrent operations per client.
-const UNDER_WAY_MAX: usize = 4;
+const IN_FLIGHT_MAX: usize = 4;
 /// Maximum number of unanswered requests. A real client would fill its socket buffer if it kept sending to a node that does not read.
 const UNANSWERED_MAX: u32 = 10;
 /// Duration of the sleeping client's sleep. It exceeds the session TTL on every node's clock.
@@ -86,7 +86,7 @@ pub struct Client {
     /// Follow-up scan pages, each with the endpoint that holds its view.
     next_pages: Vec<(Operation, EndpointId)>,
     /// Indeterminate writes whose outcome has yet to be queried.
-    owed: Vec<Owed>,
+    indeterminate: Vec<IndeterminateWrite>,
     /// Executed requests, kept so that they can be resent much later. Holds slightly more than one session window.
     executed: VecDeque<Sent>,
     /// Requests that the cluster reported as never executed. They are then delivered anyway, to test that guarantee.
@@ -147,7 +147,7 @@ impl Client {
             operations: BTreeMap::new(),
             tokens: 0,
             next_pages: Vec::new(),
-            owed: Vec::new(),
+            indeterminate: Vec::new(),
             executed: VecDeque::new(),
             never: Vec::new(),
             sent: BTreeMap::new(),
@@ -164,7 +164,7 @@ impl Client {
 
     pub fn is_idle(&self, oracle: &Oracle) -> bool {
         let knows_all = self.watcher.as_ref().is_none_or(|watcher| watcher.is_complete(oracle));
-        knows_all && self.operations.is_empty() && self.next_pages.is_empty() && self.owed.is_empty()
+        knows_all && self.operations.is_empty() && self.next_pages.is_empty() && self.indeterminate.is_empty()
     }
 
     /// Returns the wake-up time if the client is asleep. A sleeping client receives no events.
@@ -172,35 +172,35 @@ impl Client {
         (now < self.asleep_until).then_some(self.asleep_until)
     }
 
-    pub fn next_deadline(&self, mood: Mood) -> Option<Time> {
-        let asks = mood != Mood::Done || !self.owed.is_empty();
-        let watcher = self.watcher.as_ref().map(|watcher| watcher.next_deadline(mood));
-        let tenant = self.tenant.as_ref().and_then(|tenant| tenant.next_deadline(mood));
+    pub fn next_deadline(&self, mode: ClientMode) -> Option<Time> {
+        let asks = mode != ClientMode::Done || !self.indeterminate.is_empty();
+        let watcher = self.watcher.as_ref().map(|watcher| watcher.next_deadline(mode));
+        let tenant = self.tenant.as_ref().and_then(|tenant| tenant.next_deadline(mode));
         let wakes = [self.machine.next_deadline(), asks.then_some(self.next_operation), watcher, tenant];
         wakes.into_iter().flatten().min()
     }
 
     /// Fires due timers and possibly starts a new operation.
-    pub fn run(&mut self, now: Time, oracle: &mut Oracle, mood: Mood, wires: &mut Vec<Wire>) {
+    pub fn run(&mut self, now: Time, oracle: &mut Oracle, mode: ClientMode, wires: &mut Vec<Wire>) {
         self.machine.step(now, Input::Tick);
         self.act(now, None, oracle, wires);
         if let Some(watcher) = &mut self.watcher {
-            watcher.run(now, mood, wires);
+            watcher.run(now, mode, wires);
         }
         if let Some(tenant) = &mut self.tenant {
-            tenant.run(now, mood, oracle, wires);
+            tenant.run(now, mode, oracle, wires);
         }
         while let Some((page, endpoint)) = self.next_pages.pop() {
-            self.start(now, mood, page, Some(endpoint), oracle);
+            self.start(now, mode, page, Some(endpoint), oracle);
             self.act(now, None, oracle, wires);
         }
         if now >= self.next_operation {
             let pause = self.random.around(self.profile.think.0);
             self.next_operation = Time(now.0 + 100_000 + pause);
             let unanswered: u32 = self.sent.values().map(|(_, unanswered)| unanswered).sum();
-            let under_way_max = if self.only_keeps_alive() { 1 } else { UNDER_WAY_MAX };
-            if self.operations.len() < under_way_max && unanswered < UNANSWERED_MAX {
-                self.ask(now, mood, oracle);
+            let in_flight_max = if self.only_keeps_alive() { 1 } else { IN_FLIGHT_MAX };
+            if self.operations.len() < in_flight_max && unanswered < UNANSWERED_MAX {
+                self.ask(now, mode, oracle);
                 self.act(now, None, oracle, wires);
             }
         }
@@ -213,17 +213,17 @@ impl Client {
     }
 
     /// Starts an outcome query for an indeterminate write if there is one, and a new operation otherwise.
-    fn ask(&mut self, now: Time, mood: Mood, oracle: &mut Oracle) {
-        let operation = if let Some(owed) = self.owed.pop() {
-            Operation::new(Ask::Outcome(owed), oracle.floor(), Kind::Repeatable)
-        } else if mood == Mood::Done {
+    fn ask(&mut self, now: Time, mode: ClientMode, oracle: &mut Oracle) {
+        let operation = if let Some(indeterminate) = self.indeterminate.pop() {
+            Operation::new(Ask::Outcome(indeterminate), oracle.floor(), Kind::Repeatable)
+        } else if mode == ClientMode::Done {
             return;
         } else if self.only_keeps_alive() {
-            Operation::new(Ask::Ending(self.leases.keep_alive()), oracle.floor(), Kind::Repeatable)
+            Operation::new(Ask::ExpiryCommand(self.leases.keep_alive()), oracle.floor(), Kind::Repeatable)
         } else if self.profile.ends && self.random.chance(200) {
-            let ending = self.leases.draw();
-            let kind = if ending.is_numbered() { Kind::Write } else { Kind::Repeatable };
-            Operation::new(Ask::Ending(ending), oracle.floor(), kind)
+            let expiry_command = self.leases.draw();
+            let kind = if expiry_command.is_numbered() { Kind::Write } else { Kind::Repeatable };
+            Operation::new(Ask::ExpiryCommand(expiry_command), oracle.floor(), kind)
         } else {
             let action = self.workload.draw();
             let kind = match action {
@@ -235,17 +235,19 @@ impl Client {
         };
         // Clients stay with a leader as long as it answers, but a stale read lease is only visible next to answers from other nodes.
         // Only short runs send reads to random nodes: reads that wait for a dead node would keep long runs from their coverage targets.
-        let may_roam =
-            self.profile.read_leases && self.profile.is_short && mood == Mood::Drawn && operation.kind == Kind::Read;
+        let may_roam = self.profile.read_leases
+            && self.profile.is_short
+            && mode == ClientMode::Normal
+            && operation.kind == Kind::Read;
         let node = (may_roam && self.random.chance(300)).then(|| self.random.below(self.profile.nodes.into()) as u32);
         let only = node.and_then(|node| self.machine.endpoint(&client_address(node)));
-        self.start(now, mood, operation, only, oracle);
+        self.start(now, mode, operation, only, oracle);
     }
 
     fn start(
         &mut self,
         now: Time,
-        mood: Mood,
+        mode: ClientMode,
         mut operation: Operation,
         only: Option<EndpointId>,
         oracle: &mut Oracle,
@@ -254,11 +256,11 @@ impl Client {
         let (token, kind) = (Token(self.tokens), operation.kind);
         operation.recorded = operation.action().map(|action| oracle.recorder.asked(self.number, action));
         let may_be_abandoned = matches!(operation.ask, Ask::Keys(_) | Ask::Page { .. });
-        let is_about_lease = matches!(operation.ask, Ask::Ending(_)) && kind == Kind::Repeatable;
+        let is_about_lease = matches!(operation.ask, Ask::ExpiryCommand(_)) && kind == Kind::Repeatable;
         self.operations.insert(token, operation);
-        let patience = if mood == Mood::Patient { 5_000_000_000 } else { self.profile.patience.0 };
-        let mut span = self.random.between(patience / 4, patience);
-        if mood == Mood::Drawn && may_be_abandoned && self.random.chance(self.profile.abandons) {
+        let timeout = if mode == ClientMode::LongTimeout { 5_000_000_000 } else { self.profile.timeout.0 };
+        let mut span = self.random.between(timeout / 4, timeout);
+        if mode == ClientMode::Normal && may_be_abandoned && self.random.chance(self.profile.abandons) {
             span = self.random.between(1_000_000, 1_000_000 + 3 * self.profile.delay.0);
         }
         if self.sleeps_at.is_some_and(|at| now >= at) {
@@ -494,23 +496,26 @@ impl Client {
         }
     }
 
-    fn end(&mut self, operation: Operation, end: End, reply: Option<&Reply<'_>>, oracle: &mut Oracle) {
+    fn end(&mut self, operation: Operation, end: OperationResult, reply: Option<&Reply<'_>>, oracle: &mut Oracle) {
         let (status, reason) = match end {
-            End::Answered { endpoint, .. } => {
+            OperationResult::Answered { endpoint, .. } => {
                 let reply = reply.expect("an answer comes with its reply");
                 let node = node_at(self.machine.address(endpoint));
                 match (reply.header.status, &operation.ask) {
                     (Status::Ok | Status::Created, _) => {
                         return self.settle(operation, (node, endpoint), reply, oracle)
                     }
-                    (Status::NotFound | Status::Exists | Status::ConditionFailed, Ask::Keys(_) | Ask::Ending(_)) => {
+                    (
+                        Status::NotFound | Status::Exists | Status::ConditionFailed,
+                        Ask::Keys(_) | Ask::ExpiryCommand(_),
+                    ) => {
                         return self.settle(operation, (node, endpoint), reply, oracle);
                     }
                     (Status::ViewExpired, Ask::Page { .. }) => return,
                     (status, _) => (status, reply.header.reason),
                 }
             }
-            End::Failed(failure) => (failure.status, failure.reason),
+            OperationResult::Failed(failure) => (failure.status, failure.reason),
         };
         if self.only_keeps_alive() {
             violated("C-44: a frozen leader costs no lease", u32::MAX, format!("{status:?}, {reason:?}"));
@@ -524,13 +529,13 @@ impl Client {
             engine::mark!("simulation: session expired with a retry under way");
         }
         match operation.ask {
-            Ask::Ending(ref ending) => {
-                self.leases.lost(ending);
+            Ask::ExpiryCommand(ref expiry_command) => {
+                self.leases.lost(expiry_command);
                 if status != Status::Unknown && !operation.copied {
                     deny(&operation, oracle);
                 }
             }
-            Ask::Outcome(owed) => self.owed.push(owed),
+            Ask::Outcome(indeterminate) => self.indeterminate.push(indeterminate),
             _ if operation.write().is_none() || (status != Status::Unknown && !operation.copied) => {
                 deny(&operation, oracle);
             }
@@ -538,16 +543,21 @@ impl Client {
             _ if status != Status::Unknown && operation.number.is_none() => {
                 oracle.recorder.not_executed(operation.recorded.expect("it is about keys"));
             }
-            _ => self.lose_sight(&operation),
+            _ => self.mark_indeterminate(&operation),
         }
     }
 
     /// Records a write as indeterminate, and queues an outcome query if the write has a sequence number.
-    fn lose_sight(&mut self, operation: &Operation) {
+    fn mark_indeterminate(&mut self, operation: &Operation) {
         let (Some(write), Some(recorded)) = (operation.write(), operation.recorded) else { return };
         self.counters.unknown(write);
         if let Some(number) = operation.number {
-            self.owed.push(Owed { action: write.clone(), recorded, floor: operation.floor, number });
+            self.indeterminate.push(IndeterminateWrite {
+                action: write.clone(),
+                recorded,
+                floor: operation.floor,
+                number,
+            });
         }
     }
 
@@ -559,17 +569,17 @@ impl Client {
         oracle: &mut Oracle,
     ) {
         let index = reply.header.revision.0;
-        if let Ask::Ending(ending) = &operation.ask {
+        if let Ask::ExpiryCommand(expiry_command) = &operation.ask {
             oracle.answered(node, index, operation.floor, true);
-            ending.check(node, reply, oracle);
+            expiry_command.check(node, reply, oracle);
             oracle.recorder.answered(operation.recorded.expect("only questions are not recorded"), reply);
-            self.leases.answered(ending, reply);
+            self.leases.answered(expiry_command, reply);
             self.tally.executed += 1;
             return;
         }
-        if let Ask::Outcome(owed) = &operation.ask {
+        if let Ask::Outcome(indeterminate) = &operation.ask {
             oracle.answered(node, index, operation.floor, true);
-            return self.settle_owed(owed, node, reply, oracle);
+            return self.settle_indeterminate(indeterminate, node, reply, oracle);
         }
         let is_write = operation.write().is_some();
         oracle.answered(node, index, operation.floor, is_write);
@@ -605,33 +615,47 @@ impl Client {
     }
 
     /// Handles the reply to an outcome query for an indeterminate write.
-    fn settle_owed(&mut self, owed: &Owed, node: u32, reply: &Reply<'_>, oracle: &mut Oracle) {
-        let fate = check_fate(owed, node, reply, oracle);
+    fn settle_indeterminate(
+        &mut self,
+        indeterminate: &IndeterminateWrite,
+        node: u32,
+        reply: &Reply<'_>,
+        oracle: &mut Oracle,
+    ) {
+        let fate = check_fate(indeterminate, node, reply, oracle);
         self.tally.asked_about += u64::from(matches!(fate, Fate::Executed(_) | Fate::Never));
         match fate {
             Fate::Executed(executed) => {
                 let protocol::reply::Answer { status, reason, effect, revision, .. } = executed.answer();
-                oracle.answered(node, revision.0, owed.floor, true);
+                oracle.answered(node, revision.0, indeterminate.floor, true);
                 let header = ReplyHeader { request: RequestId(0), status, reason, effect, revision };
-                let late = Reply { header, leader: None, body: executed.body(), trailer: &[] };
+                let late = Reply { header, leader: None, body: front::native::write_body(executed), trailer: &[] };
                 // Other writes were just checked against the log. Recording their answers would make the search try each at every earlier position.
-                if matches!(owed.action, Asked::CompareAndSet { .. } | Asked::Increment { .. } | Asked::Batch(_)) {
-                    oracle.recorder.answered(owed.recorded, &late);
+                if matches!(
+                    indeterminate.action,
+                    Asked::CompareAndSet { .. } | Asked::Increment { .. } | Asked::Batch(_)
+                ) {
+                    oracle.recorder.answered(indeterminate.recorded, &late);
                 }
-                self.counters.settled(&owed.action);
+                self.counters.settled(&indeterminate.action);
                 if effect == Effect::Applied {
-                    self.counters.executed(&owed.action);
+                    self.counters.executed(&indeterminate.action);
                 }
             }
             Fate::Never => {
-                self.counters.settled(&owed.action);
+                self.counters.settled(&indeterminate.action);
                 if self.profile.copies > 0 {
-                    let again = Operation::new(Ask::Keys(owed.action.clone()), owed.floor, Kind::Repeatable);
+                    let again =
+                        Operation::new(Ask::Keys(indeterminate.action.clone()), indeterminate.floor, Kind::Repeatable);
                     let request = reply.header.request;
-                    self.never.push((owed.number, request, again.encode(request, Some(owed.number), 1_000)));
+                    self.never.push((
+                        indeterminate.number,
+                        request,
+                        again.encode(request, Some(indeterminate.number), 1_000),
+                    ));
                 }
-                oracle.recorder.not_executed(owed.recorded);
-                oracle.never(&owed.action);
+                oracle.recorder.not_executed(indeterminate.recorded);
+                oracle.never(&indeterminate.action);
             }
             Fate::Forgotten | Fate::SessionExpired => {}
         }

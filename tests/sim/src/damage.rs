@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use engine::disk::{Disk, VirtualDisk};
-use engine::node::start::Storage;
+use engine::node::startup::Storage;
 use engine::time::Span;
 use engine::wal;
 use protocol::configuration::Configuration;
@@ -158,7 +158,7 @@ impl World {
     /// Checks for a misdirected write after a node has written to its disk.
     pub fn note_written_pages(&mut self, id: u32) {
         let node = &mut self.nodes[id as usize];
-        if let Some(path) = node.disk.take_astray() {
+        if let Some(path) = node.disk.take_misdirected() {
             engine::mark!("simulation: page astray");
             let file = path.file_name().expect("it is a file's").to_string_lossy().into_owned();
             node.damage.harm(&file);
@@ -299,7 +299,7 @@ impl World {
             true => keeps_vote && running == starts.own().now(),
             false => keeps_vote || self.is_outrun(id, starts.own()),
         };
-        if recovered.format.is_some() && is_bearable {
+        if recovered.identity.is_some() && is_bearable {
             engine::mark!("simulation: disk restored from a backup");
             self.crash(id, true, back_after);
             let node = &mut self.nodes[id as usize];
@@ -358,7 +358,7 @@ impl World {
 
     /// Returns the cluster id and disk id of a node's disk, if any file still records them.
     pub fn former(&self, id: u32) -> Option<(ClusterId, Incarnation)> {
-        wal::whose(&Disk::virtual_(self.nodes[id as usize].disk.clone()), Path::new(DATA))
+        wal::directory_identity(&Disk::virtual_(self.nodes[id as usize].disk.clone()), Path::new(DATA))
     }
 
     /// Whether a node's disk may be wiped. At least one disk must keep a record of the cluster.

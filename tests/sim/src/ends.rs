@@ -4,14 +4,14 @@
 use engine::kv;
 use protocol::command::{Command, Leases as Kept, Operation as Change};
 use protocol::reply::{Reply, ReplyBody};
-use protocol::transaction::{Condition, Decided, Lasts, Step, TransactionBuilder};
+use protocol::transaction::{Condition, Step, TransactionBuilder, TransactionResult, Ttl};
 use protocol::{Index, SessionId};
 
 use crate::oracle::{violated, Oracle};
 use crate::random::Random;
 
 /// The prefix of all expiring keys. Scans stop before it.
-pub const ENDING: &[u8] = b"~";
+pub const EXPIRING_PREFIX: &[u8] = b"~";
 /// Number of expiring keys, shared by all clients.
 const KEYS: u64 = 6;
 /// Maximum number of leases per client.
@@ -19,7 +19,7 @@ const LEASES_MAX: usize = 3;
 
 /// An encoded transaction or lease command.
 #[derive(Clone, Debug)]
-pub struct Ending(Vec<u8>);
+pub struct ExpiryCommand(Vec<u8>);
 
 /// One client's leases.
 #[derive(Debug)]
@@ -29,11 +29,11 @@ pub struct Leases {
 }
 
 /// Draws one of the expiring keys.
-pub fn ending_key(random: &mut Random) -> Vec<u8> {
-    [ENDING, random.below(KEYS).to_string().as_bytes()].concat()
+pub fn expiring_key(random: &mut Random) -> Vec<u8> {
+    [EXPIRING_PREFIX, random.below(KEYS).to_string().as_bytes()].concat()
 }
 
-impl Ending {
+impl ExpiryCommand {
     fn new(command: &Command<'_>) -> Self {
         let mut encoded = Vec::new();
         command.encode(&mut encoded);
@@ -62,18 +62,18 @@ impl Ending {
             violated("an answered write is the entry at its revision", node, format!("revision {index}"));
         }
         let body = match &reply.body {
-            ReplyBody::Decided(Decided { held, results: Some(results) }) => {
+            ReplyBody::Decided(TransactionResult { held, results: Some(results) }) => {
                 let mut encoded = Vec::new();
                 (*results).for_each(|result| result.encode(&mut encoded));
                 if oracle.model.results(index.0) != Some(&encoded[..]) {
                     let results: Vec<_> = results.collect();
                     violated("C-48: results follow from the log", node, format!("{results:?} at {index}"));
                 }
-                ReplyBody::Decided(Decided { held: *held, results: None })
+                ReplyBody::Decided(TransactionResult { held: *held, results: None })
             }
             body => body.clone(),
         };
-        if (reply.header.status, &body) != (executed.answer().status, &executed.body()) {
+        if (reply.header.status, &body) != (executed.answer().status, &front::native::write_body(executed)) {
             let text = format!("{:?} {body:?} at {index}: {executed:?}", reply.header.status);
             violated("outcomes follow from the log", node, text);
         }
@@ -99,34 +99,34 @@ impl Leases {
     }
 
     /// Draws the next command.
-    pub fn draw(&mut self) -> Ending {
+    pub fn draw(&mut self) -> ExpiryCommand {
         let lease = (!self.open.is_empty()).then(|| self.random.pick(&self.open));
         match (self.random.below(10), lease) {
             (0 | 1, _) | (_, None) if self.open.len() < LEASES_MAX => {
                 let ttl_ms = self.random.between(2_000, 20_000);
-                Ending::new(&Command::OpenLease { ttl_ms })
+                ExpiryCommand::new(&Command::OpenLease { ttl_ms })
             }
-            (2 | 3, Some(lease)) => Ending::new(&Command::KeepLeases(Kept::one(&lease.0.to_le_bytes()))),
+            (2 | 3, Some(lease)) => ExpiryCommand::new(&Command::KeepLeases(Kept::one(&lease.0.to_le_bytes()))),
             (4, Some(lease)) => {
                 self.open.retain(|open| *open != lease);
-                Ending::new(&Command::CloseLease { lease })
+                ExpiryCommand::new(&Command::CloseLease { lease })
             }
             _ => self.transaction(lease),
         }
     }
 
     /// The next request of a client that holds one lease.
-    pub fn keep_alive(&self) -> Ending {
+    pub fn keep_alive(&self) -> ExpiryCommand {
         match self.open.first() {
-            Some(lease) => Ending::new(&Command::KeepLeases(Kept::one(&lease.0.to_le_bytes()))),
-            None => Ending::new(&Command::OpenLease { ttl_ms: 10_000 }),
+            Some(lease) => ExpiryCommand::new(&Command::KeepLeases(Kept::one(&lease.0.to_le_bytes()))),
+            None => ExpiryCommand::new(&Command::OpenLease { ttl_ms: 10_000 }),
         }
     }
 
-    fn transaction(&mut self, lease: Option<SessionId>) -> Ending {
+    fn transaction(&mut self, lease: Option<SessionId>) -> ExpiryCommand {
         let mut builder = TransactionBuilder::default();
         for _ in 0..self.random.below(3) {
-            let key = ending_key(&mut self.random);
+            let key = expiring_key(&mut self.random);
             let condition = match self.random.below(3) {
                 0 => Condition::exists(&key),
                 1 => Condition::missing(&key),
@@ -135,7 +135,7 @@ impl Leases {
             assert!(builder.condition(condition));
         }
         for _ in 0..self.random.between(1, 5) {
-            let (key, value) = (ending_key(&mut self.random), self.random.next().to_string());
+            let (key, value) = (expiring_key(&mut self.random), self.random.next().to_string());
             let (key, value) = (&key[..], value.as_bytes());
             let change = match self.random.below(6) {
                 0 => Step::get(key),
@@ -147,27 +147,27 @@ impl Leases {
             let can_last = !matches!(change.action, protocol::transaction::Action::Get { .. })
                 && !matches!(change.action, protocol::transaction::Action::Change(Change::Remove { .. }));
             let lasts = match (self.random.below(4), lease) {
-                (0, Some(lease)) => Lasts::With(lease),
-                (1, _) => Lasts::For(self.random.between(1, 15_000)),
-                (2, _) => Lasts::Forever,
-                _ => Lasts::AsBefore,
+                (0, Some(lease)) => Ttl::With(lease),
+                (1, _) => Ttl::For(self.random.between(1, 15_000)),
+                (2, _) => Ttl::Forever,
+                _ => Ttl::AsBefore,
             };
-            let step = if can_last { change.lasting(lasts) } else { change };
+            let step = if can_last { change.with_ttl(lasts) } else { change };
             assert!(if self.random.chance(700) { builder.then(step) } else { builder.otherwise(step) });
         }
-        Ending::new(&Command::Transaction(builder.transaction()))
+        ExpiryCommand::new(&Command::Transaction(builder.transaction()))
     }
 
     /// Remembers the new lease if the reply is to an `OpenLease`.
-    pub fn answered(&mut self, ending: &Ending, reply: &Reply<'_>) {
-        if let (Command::OpenLease { .. }, ReplyBody::Session(terms)) = (ending.command(), &reply.body) {
+    pub fn answered(&mut self, expiry_command: &ExpiryCommand, reply: &Reply<'_>) {
+        if let (Command::OpenLease { .. }, ReplyBody::Session(terms)) = (expiry_command.command(), &reply.body) {
             self.open.push(terms.id);
         }
     }
 
     /// Handles a failed request. A lease whose renewal failed is no longer used.
-    pub fn lost(&mut self, ending: &Ending) {
-        if let Command::KeepLeases(mut leases) = ending.command() {
+    pub fn lost(&mut self, expiry_command: &ExpiryCommand) {
+        if let Command::KeepLeases(mut leases) = expiry_command.command() {
             let lease = leases.next();
             self.open.retain(|open| Some(*open) != lease);
         }

@@ -1,7 +1,7 @@
 //! A deterministic simulation of whole clusters. The real replica, log, state machine, codec and client state machine run on one thread,
 //! with a virtual network, virtual disks and virtual time. A run is fully determined by its seed.
 //!
-//! `main.rs` is the command-line tool, and `docs/testing.md` is its manual. [`hunt`] tests the simulator itself by planting bugs.
+//! `main.rs` is the command-line tool, and `docs/internals/testing.md` is its manual. [`hunt`] tests the simulator itself by planting bugs.
 #![allow(missing_docs, reason = "nobody but the project's tests uses this crate")]
 
 mod checks;

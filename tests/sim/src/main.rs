@@ -166,15 +166,15 @@ fn replay(path: &std::path::Path) -> ExitCode {
         }
     };
     runs::SCENARIO.get_or_init(|| path.display().to_string());
-    told(run_scheduled(scenario.profile, Some(scenario.schedule)).0)
+    print_result(run_scheduled(scenario.profile, Some(scenario.schedule)).0)
 }
 
 fn one(profile: Profile) -> ExitCode {
     println!("{profile:?}");
-    told(run(profile))
+    print_result(run(profile))
 }
 
-fn told(result: Result<runs::Summary, String>) -> ExitCode {
+fn print_result(result: Result<runs::Summary, String>) -> ExitCode {
     match result {
         Ok(summary) => {
             println!("{summary:?}");

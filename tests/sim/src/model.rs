@@ -9,7 +9,7 @@ use protocol::configuration::Configuration;
 use protocol::entry::{Entry, EntryHeader, EntryKind};
 use protocol::program::{Instruction, Op};
 use protocol::reply::Versioned;
-use protocol::transaction::{Action, Ends, Fact, Lasts, Step, StepResult, Transaction};
+use protocol::transaction::{Action, CompareTarget, Expiry, Step, StepResult, Transaction, Ttl};
 use protocol::{Index, LogTime, SessionId};
 
 use crate::oracle::violated;
@@ -25,7 +25,7 @@ pub struct Model {
     /// The lowest revision that a new single write may name. `None` until the cluster reaches the required feature level.
     singles_from: Option<u64>,
     /// The expiry of each existing key that has a TTL or a lease.
-    ends: BTreeMap<Vec<u8>, Ends>,
+    ends: BTreeMap<Vec<u8>, Expiry>,
     /// The encoded step results of each transaction, by revision.
     results: BTreeMap<u64, Vec<u8>>,
     replies: Vec<Option<Reply>>,
@@ -117,7 +117,7 @@ impl Model {
     fn execute(&mut self, header: &EntryHeader, command: &Command<'_>) -> Reply {
         let (revision, id, now) = (header.id.index, header.session.0, header.log_time.0);
         if self.sessions.get(&id).is_some_and(|session| session.is_overdue(now)) {
-            self.end_lease(revision.0, id);
+            self.remove_lease(revision.0, id);
         }
         let outcome = match command {
             _ if self.permissions.deny(header.user, command) => Outcome::Denied,
@@ -161,7 +161,7 @@ impl Model {
             }
             Command::CloseLease { lease } => match self.sessions.get(&lease.0) {
                 Some(session) if session.lease_ms.is_some() => {
-                    self.end_lease(revision.0, lease.0);
+                    self.remove_lease(revision.0, lease.0);
                     Outcome::SessionClosed
                 }
                 _ => Outcome::SessionExpired,
@@ -182,7 +182,7 @@ impl Model {
                     reported.get_or_insert(self.operate(revision.0, now, &Command::Update { key, value }));
                 }
                 let is_list = program.instructions().any(|instruction| !instruction.op.writes());
-                reported.filter(|_| !is_list).unwrap_or(Outcome::Decided { held: true })
+                reported.filter(|_| !is_list).unwrap_or(Outcome::TransactionResult { held: true })
             }
             Command::RemoveEnded => {
                 self.remove_ended(revision.0, now);
@@ -196,7 +196,7 @@ impl Model {
             _ => match self.sessions.get_mut(&id) {
                 None => Outcome::SessionExpired,
                 Some(_) if *command == Command::CloseSession => {
-                    self.end_lease(revision.0, id);
+                    self.remove_lease(revision.0, id);
                     Outcome::SessionClosed
                 }
                 Some(session) => {
@@ -244,7 +244,7 @@ impl Model {
     }
 
     fn forget_singles(&mut self, now: u64) {
-        for _ in 0..limits::SINGLES_ENDED_PER_ENTRY {
+        for _ in 0..limits::SINGLES_EXPIRED_PER_ENTRY {
             let oldest = self.singles_by_time.first().filter(|(kept, ..)| kept + limits::SESSION_TTL_MS < now);
             let Some(&(_, named, sequence)) = oldest else { return };
             self.singles_by_time.pop_first();
@@ -273,7 +273,7 @@ impl Model {
         if let Command::Transaction(transaction) = command {
             return self.transact(revision, now, transaction);
         }
-        command.operations().for_each(|operation| self.end_if_due(revision, now, operation.key()));
+        command.operations().for_each(|operation| self.expire_if_due(revision, now, operation.key()));
         let mut written = Written::new();
         let mut last = Outcome::BatchApplied;
         for (position, operation) in (0..).zip(command.operations()) {
@@ -306,14 +306,14 @@ impl Model {
         self.write(revision, BTreeMap::from([(key, None)]));
     }
 
-    fn end_if_due(&mut self, revision: u64, now: u64, key: &[u8]) {
-        if matches!(self.ends.get(key), Some(Ends::At(time)) if time.0 <= now) {
+    fn expire_if_due(&mut self, revision: u64, now: u64, key: &[u8]) {
+        if matches!(self.ends.get(key), Some(Expiry::At(time)) if time.0 <= now) {
             self.remove(revision, key.to_vec());
         }
     }
 
     /// Removes a lease or session together with all its keys.
-    fn end_lease(&mut self, revision: u64, id: u64) {
+    fn remove_lease(&mut self, revision: u64, id: u64) {
         self.sessions.remove(&id);
         for key in self.owned_by(id) {
             self.remove(revision, key);
@@ -321,19 +321,19 @@ impl Model {
     }
 
     fn owned_by(&self, id: u64) -> Vec<Vec<u8>> {
-        let owned = self.ends.iter().filter(|(_, ends)| **ends == Ends::With(SessionId(id)));
+        let owned = self.ends.iter().filter(|(_, ends)| **ends == Expiry::With(SessionId(id)));
         owned.map(|(key, _)| key.clone()).collect()
     }
 
     fn remove_ended(&mut self, revision: u64, now: u64) {
-        let due_at = |(key, ends): (&Vec<u8>, &Ends)| match ends {
-            Ends::At(time) if time.0 <= now => Some((time.0, key.clone())),
+        let due_at = |(key, ends): (&Vec<u8>, &Expiry)| match ends {
+            Expiry::At(time) if time.0 <= now => Some((time.0, key.clone())),
             _ => None,
         };
         let mut due: Vec<(u64, Vec<u8>)> = self.ends.iter().filter_map(due_at).collect();
         due.sort();
-        due.truncate(limits::KEYS_ENDED_PER_ENTRY);
-        let mut left = limits::KEYS_ENDED_PER_ENTRY - due.len();
+        due.truncate(limits::KEYS_EXPIRED_PER_ENTRY);
+        let mut left = limits::KEYS_EXPIRED_PER_ENTRY - due.len();
         due.into_iter().for_each(|(_, key)| self.remove(revision, key));
         let leases = self.sessions.iter().filter(|(_, session)| session.is_overdue(now));
         let mut leases: Vec<(u64, u64)> = leases.map(|(id, session)| (session.expiry(), *id)).collect();
@@ -344,7 +344,7 @@ impl Model {
                 return;
             }
             left -= count;
-            self.end_lease(revision, id);
+            self.remove_lease(revision, id);
         }
     }
 
@@ -355,12 +355,14 @@ impl Model {
 
     fn transact(&mut self, revision: u64, now: u64, transaction: &Transaction<'_>) -> Outcome {
         let keys: Vec<Vec<u8>> = transaction.keys().map(<[u8]>::to_vec).collect();
-        keys.iter().for_each(|key| self.end_if_due(revision, now, key));
+        keys.iter().for_each(|key| self.expire_if_due(revision, now, key));
         let held = transaction.conditions().all(|condition| {
             let found = self.at(condition.key, revision);
             match condition.fact {
-                Fact::Revision(at) => condition.is.holds(&found.map_or(0, |found| found.revision), &at.0),
-                Fact::Version(version) => condition.is.holds(&found.map_or(0, |found| found.version), &version),
+                CompareTarget::Revision(at) => condition.is.holds(&found.map_or(0, |found| found.revision), &at.0),
+                CompareTarget::Version(version) => {
+                    condition.is.holds(&found.map_or(0, |found| found.version), &version)
+                }
                 other => unreachable!("no client asks for {other:?}"),
             }
         });
@@ -378,7 +380,7 @@ impl Model {
         self.write(revision, written);
         self.ends = ends;
         self.results.insert(revision, results);
-        Outcome::Decided { held }
+        Outcome::TransactionResult { held }
     }
 
     fn step(
@@ -386,7 +388,7 @@ impl Model {
         revision: u64,
         now: u64,
         written: &mut Written,
-        ends: &mut BTreeMap<Vec<u8>, Ends>,
+        ends: &mut BTreeMap<Vec<u8>, Expiry>,
         step: &Step<'_>,
     ) -> Result<Vec<u8>, Refusal> {
         let key = step.key().to_vec();
@@ -404,13 +406,13 @@ impl Model {
             Err(other) => unreachable!("no client bears {other:?}"),
         };
         let after = match step.lasts {
-            _ if outcome == Outcome::Removed => Ends::Never,
-            Lasts::For(ms) => Ends::At(LogTime(now + ms)),
-            Lasts::With(session) => Ends::With(session),
-            Lasts::Forever => Ends::Never,
+            _ if outcome == Outcome::Removed => Expiry::Never,
+            Ttl::For(ms) => Expiry::At(LogTime(now + ms)),
+            Ttl::With(session) => Expiry::With(session),
+            Ttl::Forever => Expiry::Never,
             _ => before,
         };
-        if let (Ends::With(session), true) = (after, after != before) {
+        if let (Expiry::With(session), true) = (after, after != before) {
             if self.sessions.get(&session.0).is_none_or(|session| session.lease_ms.is_none()) {
                 return Err(Refusal::OwnerEnded);
             }
@@ -418,7 +420,7 @@ impl Model {
             (stored.create_revision, stored.version) = (revision, 1);
         }
         ends.remove(&key);
-        if after != Ends::Never {
+        if after != Expiry::Never {
             ends.insert(key, after);
         }
         Ok(encoded(match outcome {

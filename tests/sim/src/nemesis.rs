@@ -6,11 +6,11 @@ use engine::time::Span;
 
 use crate::profile::{Profile, KEEP_ALIVE_WAIT};
 use crate::random::Random;
-use crate::schedule::{record, Deed, ScheduledFault};
+use crate::schedule::{record, FaultAction, ScheduledFault};
 use crate::world::{World, START};
 
 /// Disk damage starts after this percentage of the fault phase.
-const HARM_BEHIND_PERCENT: u64 = 50;
+const DAMAGE_AFTER_PERCENT: u64 = 50;
 
 pub struct Nemesis {
     profile: Profile,
@@ -140,18 +140,18 @@ impl Nemesis {
         }
     }
 
-    fn deeds(&mut self, fault: Fault, node: u32, world: &World) -> Vec<Deed> {
+    fn deeds(&mut self, fault: Fault, node: u32, world: &World) -> Vec<FaultAction> {
         let back_after = Span::millis(self.random.pick(&[1, 100, 700, 3_000]));
         let nodes = self.profile.nodes;
         let deed = match fault {
-            Fault::Kill => Deed::Crash { node, power: false, back_after },
-            Fault::PowerCut if self.random.chance(500) => Deed::Crash { node, power: true, back_after },
-            Fault::PowerCut => Deed::PowerGoesInSync { node, back_after },
+            Fault::Kill => FaultAction::Crash { node, power: false, back_after },
+            Fault::PowerCut if self.random.chance(500) => FaultAction::Crash { node, power: true, back_after },
+            Fault::PowerCut => FaultAction::PowerGoesInSync { node, back_after },
             Fault::AllAtOnce => {
                 let power = self.profile.power_cuts;
                 let mut crash = |node| {
                     let back_after = Span::millis(self.random.below(500));
-                    Deed::Crash { node, power, back_after }
+                    FaultAction::Crash { node, power, back_after }
                 };
                 return (0..nodes).map(&mut crash).collect();
             }
@@ -160,49 +160,52 @@ impl Nemesis {
                 let mut deeds = Vec::new();
                 // Either both ends notice the partition at once, or neither does until a timeout.
                 if self.random.chance(500) {
-                    deeds.extend(blocked.iter().map(|(from, to)| Deed::Close { from: *from, to: *to }));
+                    deeds.extend(blocked.iter().map(|(from, to)| FaultAction::Close { from: *from, to: *to }));
                 }
-                deeds.push(Deed::Block(blocked));
+                deeds.push(FaultAction::Block(blocked));
                 return deeds;
             }
             Fault::CutOff => {
                 // The node's peers notice, but its clients do not and keep sending requests during the election (C-15, C-18).
-                let mut deeds = vec![Deed::CloseAll { node }];
+                let mut deeds = vec![FaultAction::CloseAll { node }];
                 if self.random.chance(500) {
                     let others = (0..nodes).filter(|id| *id != node);
-                    deeds.push(Deed::Block(others.flat_map(|id| [(id, node), (node, id)]).collect()));
+                    deeds.push(FaultAction::Block(others.flat_map(|id| [(id, node), (node, id)]).collect()));
                 }
                 return deeds;
             }
-            Fault::Heal => Deed::Block(BTreeSet::new()),
+            Fault::Heal => FaultAction::Block(BTreeSet::new()),
             Fault::Chase => {
                 self.chased = self.random.pick(&[1, 3, 10]);
                 return Vec::new();
             }
-            Fault::Pause => Deed::Pause { node, span: Span::millis(self.random.pick(&[5, 200, 1_000, 4_000])) },
+            Fault::Pause => FaultAction::Pause { node, span: Span::millis(self.random.pick(&[5, 200, 1_000, 4_000])) },
             Fault::Reset => match self.random.below(u64::from(nodes)) as u32 {
-                peer if peer == node => Deed::ResetClients { node },
-                peer => Deed::Close { from: node, to: peer },
+                peer if peer == node => FaultAction::ResetClients { node },
+                peer => FaultAction::Close { from: node, to: peer },
             },
             Fault::FailedSync if world.nodes[node as usize].process.is_none() => return Vec::new(),
-            Fault::FailedSync => Deed::FailSync { node, nth: self.random.between(1, 4) },
+            Fault::FailedSync => FaultAction::FailSync { node, nth: self.random.between(1, 4) },
             // Syncs block without reporting an error, for longer than an election or until the node is killed (C-13).
-            Fault::HungDisk => Deed::HangDisk { node, span: Span::millis(self.random.pick(&[300, 2_000, 30_000])) },
-            Fault::FullDisk => Deed::FillDisk { node },
-            Fault::HandOver => Deed::HandOver { node },
+            Fault::HungDisk => {
+                FaultAction::HangDisk { node, span: Span::millis(self.random.pick(&[300, 2_000, 30_000])) }
+            }
+            Fault::FullDisk => FaultAction::FillDisk { node },
+            Fault::HandOver => FaultAction::HandOver { node },
             Fault::Change => {
                 let node = self.random.below(u64::from(nodes)) as u32;
-                Deed::Change { node, action: self.random.pick(&[0, 0, 1, 2, 3]) }
+                FaultAction::Change { node, action: self.random.pick(&[0, 0, 1, 2, 3]) }
             }
             // Bring back a lost disk before losing another.
-            Fault::Wipe if world.has_lost_and_kept() => Deed::Change { node, action: 3 },
+            Fault::Wipe if world.has_lost_and_kept() => FaultAction::Change { node, action: 3 },
             Fault::Drill => {
-                let drill = Deed::Drill { node, has_own_address: self.random.chance(500), seed: self.random.next() };
+                let drill =
+                    FaultAction::Drill { node, has_own_address: self.random.chance(500), seed: self.random.next() };
                 // A node that is not connected to the original may be reached by the copy first.
                 let other = (node + 1 + self.random.below(u64::from(nodes) - 1) as u32) % nodes;
                 return match self.random.chance(500) {
-                    true => vec![drill, Deed::Crash { node: other, power: false, back_after }],
-                    false => vec![drill, Deed::Close { from: node, to: other }],
+                    true => vec![drill, FaultAction::Crash { node: other, power: false, back_after }],
+                    false => vec![drill, FaultAction::Close { from: node, to: other }],
                 };
             }
             // Space the freezes out so that one lease renewal meets at most one frozen leader.
@@ -210,13 +213,13 @@ impl Nemesis {
                 return Vec::new();
             }
             Fault::Freeze if world.oracle.commit_index() == 0 => return Vec::new(),
-            Fault::Freeze => Deed::Pause { node, span: KEEP_ALIVE_WAIT.times(2) },
+            Fault::Freeze => FaultAction::Pause { node, span: KEEP_ALIVE_WAIT.times(2) },
             Fault::Rot | Fault::Misdirect | Fault::Wipe | Fault::OldDisk | Fault::Revert => {
                 return self.harm(fault, world, back_after).unwrap_or_default();
             }
             Fault::ClockJump => {
                 let hours = self.random.between(0, 48) as i64 - 24;
-                Deed::ClockJump { node, ms: hours * 3_600_000 }
+                FaultAction::ClockJump { node, ms: hours * 3_600_000 }
             }
         };
         vec![deed]
@@ -224,13 +227,14 @@ impl Nemesis {
 
     /// Draws a disk fault. Returns `None` if no disk may be damaged or if it is too early. Damage is delayed because a three-node cluster
     /// with one lost disk needs both other nodes for every commit, so no log suffix would be overwritten after that.
-    fn harm(&mut self, fault: Fault, world: &World, back_after: Span) -> Option<Vec<Deed>> {
-        let early = world.elapsed() < Span(self.profile.turmoil.0 / 100 * HARM_BEHIND_PERCENT);
+    fn harm(&mut self, fault: Fault, world: &World, back_after: Span) -> Option<Vec<FaultAction>> {
+        let early = world.elapsed() < Span(self.profile.turmoil.0 / 100 * DAMAGE_AFTER_PERCENT);
         // Runs with membership changes replace lost disks, so they need no delay.
         if early && !self.profile.early_harm && !self.profile.beyond && !self.profile.changes {
             // Taking a backup does no damage, and an older backup loses more data when it is restored.
             let node = self.random.below(u64::from(self.profile.nodes)) as u32;
-            return matches!(fault, Fault::OldDisk).then(|| vec![Deed::BackUp { node, seed: self.random.next() }]);
+            return matches!(fault, Fault::OldDisk)
+                .then(|| vec![FaultAction::BackUp { node, seed: self.random.next() }]);
         }
         let may: Vec<u32> = (0..self.profile.nodes).filter(|id| world.may_harm(*id)).collect();
         let node = *may.get(self.random.below(may.len() as u64) as usize)?;
@@ -240,22 +244,24 @@ impl Nemesis {
                 let mut deeds = vec![self.rot(node, world)?];
                 // Sometimes crash the node, so that its next start finds the rot.
                 if self.random.chance(300) {
-                    deeds.push(Deed::Crash { node, power: self.random.chance(500), back_after });
+                    deeds.push(FaultAction::Crash { node, power: self.random.chance(500), back_after });
                 }
                 deeds
             }
-            Fault::Misdirect => vec![Deed::Misdirect { node, seed }],
-            Fault::Wipe => vec![Deed::Wipe { node, back_after }],
-            Fault::Revert => vec![Deed::Revert { node, after: Span::millis(self.random.between(20, 400)), seed }],
+            Fault::Misdirect => vec![FaultAction::Misdirect { node, seed }],
+            Fault::Wipe => vec![FaultAction::Wipe { node, back_after }],
+            Fault::Revert => {
+                vec![FaultAction::Revert { node, after: Span::millis(self.random.between(20, 400)), seed }]
+            }
             _ => match may.into_iter().find(|id| world.may_restore(*id)) {
-                Some(node) if self.random.chance(700) => vec![Deed::Restore { node, back_after }],
-                _ => vec![Deed::BackUp { node, seed }],
+                Some(node) if self.random.chance(700) => vec![FaultAction::Restore { node, back_after }],
+                _ => vec![FaultAction::BackUp { node, seed }],
             },
         })
     }
 
     /// Draws a file to corrupt. The kind of file is drawn first, because meta files are few but critical.
-    fn rot(&mut self, node: u32, world: &World) -> Option<Deed> {
+    fn rot(&mut self, node: u32, world: &World) -> Option<FaultAction> {
         let kind = self.random.pick(&["log-", "log-", "meta-", "snapshot-"]);
         let files = world.nodes[node as usize].disk.files();
         let named = files.iter().filter_map(|(path, bytes)| Some((path.file_name()?.to_str()?, *bytes)));
@@ -263,7 +269,7 @@ impl Nemesis {
         let (file, bytes) = *alike.get(self.random.below(alike.len() as u64) as usize)?;
         // Only the beginning of a meta file holds data.
         let offset = self.random.below(if kind == "meta-" { bytes.min(300) } else { bytes });
-        Some(Deed::Rot { node, file: file.to_owned(), offset, seed: self.random.next() })
+        Some(FaultAction::Rot { node, file: file.to_owned(), offset, seed: self.random.next() })
     }
 
     /// Picks the node to hit. Half of the time this is the leader, where most bugs show.

@@ -130,8 +130,8 @@ impl Network {
     pub fn close(&mut self, queue: &mut Queue<Event>, connection: ConnectionNumber, silent: bool) {
         let Some(closed) = self.connections.remove(&connection) else { return };
         for (end, (at, life)) in closed.ends.into_iter().enumerate() {
-            let patience = if silent { USER_TIMEOUT.0 } else { 0 };
-            let delay = Span(patience + self.random.around(self.profile.delay.0));
+            let timeout = if silent { USER_TIMEOUT.0 } else { 0 };
+            let delay = Span(timeout + self.random.around(self.profile.delay.0));
             let time = (queue.now() + delay).max(closed.last_arrival[end] + Span(1));
             queue.at(time, Event::Lost { at, life, connection });
         }

@@ -6,15 +6,15 @@ use std::path::Path;
 use engine::disk::{Disk, VirtualDisk};
 use engine::node::links::Links;
 use engine::node::log_writer::LogWriter;
-use engine::node::start::{self, Storage, StorageError};
-use engine::node::starts::Starts;
+use engine::node::start_history::Starts;
+use engine::node::startup::{self, Storage, StorageError};
 use engine::raft::{self, Tuning};
 use engine::replica::{Effects, Input, ReadsBy, Replica, Settings};
 use engine::snapshot::{SnapshotError, Taker};
 use engine::time::{Span, Time};
 use engine::wal::{LogReader, Options, Preparer, WalError};
 use protocol::format::{Life, Member};
-use protocol::message::Room;
+use protocol::message::Capacity;
 use protocol::{ClusterId, Incarnation, LogTime, NodeId, Position};
 
 use crate::clock::Clock;
@@ -58,7 +58,7 @@ pub struct Node {
     pub disk_hangs_until: Time,
     pub disk_is_full: bool,
     /// The free-space level that the server would report for this disk.
-    pub room: Room,
+    pub capacity: Capacity,
     clock: Clock,
     /// An upcoming sync will fail.
     pub disk_fails: bool,
@@ -108,7 +108,7 @@ impl Node {
             power_goes_in_sync: None,
             disk_hangs_until: Time(0),
             disk_is_full: false,
-            room: Room::Enough,
+            capacity: Capacity::Enough,
             clock: Clock::new(profile, id),
             disk_fails: false,
             damage: Damage::default(),
@@ -133,7 +133,7 @@ impl Node {
         self.damage.is_covered_once |= ends == Some(last) && last == log_base.id;
         let now = self.local(now);
         store.set_view_bytes_max(profile.view_bytes);
-        let settings = self.settings(profile, incarnation, &starts, recovered.format.is_some());
+        let settings = self.settings(profile, incarnation, &starts, recovered.identity.is_some());
         let reader = store.reader();
         let taker = Taker { node: NodeId(self.id), incarnation };
         let bulk = Bulk::new(snapshots, store.reader(), taker);
@@ -158,7 +158,7 @@ impl Node {
             log_base,
             bulk,
             starts,
-            inbox: vec![Arrived::Input(Input::Room(self.room))],
+            inbox: vec![Arrived::Input(Input::Capacity(self.capacity))],
             links: Links::new(NodeId(self.id), Vec::new(), &self.addresses_to_join(profile), self.random.next()),
             effects: Effects::default(),
             next_run: Time::NEVER,
@@ -240,13 +240,19 @@ impl Node {
     pub fn fill_disk(&mut self) {
         self.disk.set_free_space(Some(self.random.below(20_000)));
         self.disk_is_full = true;
-        self.room = self.random.pick(&[Room::Enough, Room::NoGrowth, Room::NoGrowth, Room::Removals, Room::None]);
+        self.capacity = self.random.pick(&[
+            Capacity::Enough,
+            Capacity::NoGrowth,
+            Capacity::NoGrowth,
+            Capacity::Removals,
+            Capacity::None,
+        ]);
     }
 
     pub fn empty_disk(&mut self) {
         self.disk.set_free_space(None);
         self.disk_is_full = false;
-        self.room = Room::Enough;
+        self.capacity = Capacity::Enough;
     }
 
     pub fn wall_clock(&self, now: Time) -> LogTime {
@@ -316,7 +322,7 @@ impl Node {
 /// Opens and recovers the storage on a disk, as a starting node does.
 pub fn open(disk: VirtualDisk, options: Options) -> Result<Storage, StorageError> {
     let disk = Disk::virtual_(disk);
-    start::open(&disk, &disk, Path::new(DATA), options)
+    startup::open(&disk, &disk, Path::new(DATA), options)
 }
 
 /// Whether the error is an I/O failure or a full disk, in which case the stored data may be intact.

@@ -7,7 +7,7 @@ use protocol::reply::{Page, Reply, ReplyBody, Status, Versioned};
 use protocol::request::{ReadMode, Request, RequestHeader, Scan, ViewId};
 use protocol::{Index, RequestId};
 
-use crate::ends::{Ending, ENDING};
+use crate::ends::{ExpiryCommand, EXPIRING_PREFIX};
 use crate::linearizability::history::Action;
 use crate::model::Stored;
 use crate::oracle::{violated, Oracle};
@@ -40,14 +40,14 @@ pub enum Ask {
     /// A later page of a scan.
     Page { from: Vec<u8>, view: ViewId },
     /// A query for the outcome of an earlier write (C-24).
-    Outcome(Owed),
+    Outcome(IndeterminateWrite),
     /// A transaction on expiring keys, or a lease command.
-    Ending(Ending),
+    ExpiryCommand(ExpiryCommand),
 }
 
 /// A write whose outcome is unknown to its client.
 #[derive(Clone)]
-pub struct Owed {
+pub struct IndeterminateWrite {
     pub action: Action,
     pub recorded: usize,
     pub floor: u64,
@@ -66,18 +66,18 @@ impl Operation {
             // A later page shows the revision of its view, which is stored in `floor`.
             Ask::Page { from, .. } => Some(Action::Page {
                 from: from[..].into(),
-                to: Some(ENDING.into()),
+                to: Some(EXPIRING_PREFIX.into()),
                 limit: PAGE as usize,
                 view: Some(self.floor),
             }),
-            Ask::Ending(ending) => recorder::asked(&ending.command()),
+            Ask::ExpiryCommand(expiry_command) => recorder::asked(&expiry_command.command()),
             Ask::Outcome(_) => None,
         }
     }
 
     /// Whether the operation goes through the log and changes keys or leases.
     pub fn changes(&self) -> bool {
-        self.write().is_some() || matches!(self.ask, Ask::Ending(_))
+        self.write().is_some() || matches!(self.ask, Ask::ExpiryCommand(_))
     }
 
     /// Returns the action if the operation is a plain write.
@@ -94,15 +94,15 @@ impl Operation {
         let header = RequestHeader { request, session, sequence, deadline_ms, read_mode, ..RequestHeader::default() };
         let mut frame = Vec::new();
         let scan = |view, from| {
-            Request::Scan(Scan { view, from, to: ENDING, limit: PAGE, keys_only: false, count_only: false })
+            Request::Scan(Scan { view, from, to: EXPIRING_PREFIX, limit: PAGE, keys_only: false, count_only: false })
         };
         match &self.ask {
             Ask::Keys(Action::Get { key }) => Request::Get { key }.encode(&header, &mut frame),
             Ask::Keys(Action::Page { from, .. }) => scan(None, from).encode(&header, &mut frame),
             Ask::Page { from, view } => scan(Some(*view), from).encode(&header, &mut frame),
             Ask::Keys(write) => with_command(write, |command| Request::Write(command).encode(&header, &mut frame)),
-            Ask::Ending(ending) => Request::Write(ending.command()).encode(&header, &mut frame),
-            Ask::Outcome(Owed { number: Number { session, sequence }, .. }) => {
+            Ask::ExpiryCommand(expiry_command) => Request::Write(expiry_command.command()).encode(&header, &mut frame),
+            Ask::Outcome(IndeterminateWrite { number: Number { session, sequence }, .. }) => {
                 let (session, sequence) = (*session, *sequence);
                 Request::Write(Command::QueryOutcome { session, sequence }).encode(&header, &mut frame);
             }
@@ -142,7 +142,8 @@ impl Operation {
         if view.is_some_and(|view| view.revision != revision) {
             violated("C-21: every page shows the same moment", node, format!("{revision}, the view is {view:?}"));
         }
-        let mut expected = oracle.model.range_at(from, revision.0).take_while(|(key, _)| key.as_slice() < ENDING);
+        let mut expected =
+            oracle.model.range_at(from, revision.0).take_while(|(key, _)| key.as_slice() < EXPIRING_PREFIX);
         for item in items {
             let (key, stored) = expected.next().unzip();
             if key.is_none_or(|key| key != item.key) || stored.is_none_or(|stored| !is_same(&item.versioned, stored)) {
@@ -180,14 +181,14 @@ pub fn check_write(action: &Action, node: u32, reply: &Reply<'_>, oracle: &Oracl
         Outcome::BatchRefused { .. } => executed.answer().status,
         other => violated("outcomes follow from the log", node, format!("{other:?} at {index}")),
     };
-    if reply.header.status != expected || reply.body != executed.body() {
+    if reply.header.status != expected || reply.body != front::native::write_body(executed) {
         let text = format!("{:?} {:?} at {index}, not {expected:?}: {executed:?}", reply.header.status, reply.body);
         violated("outcomes follow from the log", node, text);
     }
 }
 
 /// Checks the reply to an outcome query against the log, and returns the outcome.
-pub fn check_fate(owed: &Owed, node: u32, reply: &Reply<'_>, oracle: &Oracle) -> kv::Fate {
+pub fn check_fate(indeterminate: &IndeterminateWrite, node: u32, reply: &Reply<'_>, oracle: &Oracle) -> kv::Fate {
     let index = reply.header.revision;
     let Some(kv::Reply::Fate(fate)) = oracle.model.reply(index.0) else {
         violated("a question about a write is an entry", node, format!("{reply:?}"));
@@ -196,7 +197,7 @@ pub fn check_fate(owed: &Owed, node: u32, reply: &Reply<'_>, oracle: &Oracle) ->
         violated("C-24: what became of a write follows from the log", node, format!("{:?}, not {fate:?}", reply.body));
     }
     if let Fate::Executed(executed) = fate {
-        if executed_at(&owed.action, node, executed.revision, oracle) != executed {
+        if executed_at(&indeterminate.action, node, executed.revision, oracle) != executed {
             violated("C-24: a write has one result", node, format!("{executed:?} is told at {index}"));
         }
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use engine::raft::{self, Raft};
 use protocol::command::level_of;
 use protocol::configuration::Configuration;
-use protocol::format::{Format, Member};
+use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{Envelope, Message};
 use protocol::{Entry, EntryId, EntryKind, Incarnation, Index, NodeId};
 
@@ -31,7 +31,7 @@ pub struct Oracle {
     pub model: Model,
     pub recorder: Recorder,
     /// The identity of the cluster, set at the first commit.
-    pub formed: Option<Format>,
+    pub formed: Option<ClusterIdentity>,
     /// The last committed configuration. `None` while the initial members still apply.
     pub changed: Option<Configuration>,
     /// The disks that have appeared in any committed configuration entry.
@@ -291,7 +291,7 @@ impl Oracle {
             return true;
         }
         let is = |member: &protocol::format::Member| (member.id.0, member.incarnation) == (node, incarnation);
-        self.formed.as_ref().is_some_and(|format| format.members.iter().any(is))
+        self.formed.as_ref().is_some_and(|identity| identity.members.iter().any(is))
     }
 
     /// Records that a node has a new, empty disk. Its earlier votes stay on record.

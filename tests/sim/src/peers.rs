@@ -1,6 +1,6 @@
 //! A node's side of its peer connections: the production logic of [`engine::node::links`], run over virtual connections.
 
-use engine::node::links::{Answered, Call, Stage, Verdict};
+use engine::node::links::{Answered, Call, LinkAction, Stage};
 use engine::replica::Input;
 use engine::time::{Span, Time};
 use protocol::format::{Hello, HelloReply};
@@ -112,7 +112,7 @@ impl World {
         let stage = links.stage(connection);
         if frame.kind().is_ok_and(|kind| kind.group() == Group::Hello) {
             let answered = match (stage, HelloReply::decode(&frame)) {
-                (Some(Stage::Asked(_)), Ok(answer)) => links.answer(now, connection, answer, replica),
+                (Some(Stage::HelloSent(_)), Ok(answer)) => links.answer(now, connection, answer, replica),
                 (Some(Stage::Accepted), _) => {
                     links.hello(now, connection, Hello::decode(&frame).expect("nodes understand each other"), replica)
                 }
@@ -125,8 +125,8 @@ impl World {
             return self.answer(id, now, connection, answered);
         }
         if stage == Some(Stage::Doubted) {
-            let verdict = links.trusted(now, connection, replica);
-            self.carry_out(id, now, connection, verdict);
+            let action = links.trusted(now, connection, replica);
+            self.carry_out(id, now, connection, action);
         }
         let process = self.process(id);
         let stage = process.links.stage(connection);
@@ -138,7 +138,7 @@ impl World {
         } else if matches!(stage, Some(Stage::Up(_))) || self.network.are_late_bytes_taken(id) {
             let envelope =
                 Envelope::decode(&frame, bytes::Bytes::copy_from_slice).expect("nodes understand each other");
-            self.note_heard(id, &envelope);
+            self.note_received(id, &envelope);
             self.check_rollback(id, &envelope);
             let process = self.process(id);
             process.replica.step(now, Input::Peer(envelope));
@@ -150,30 +150,30 @@ impl World {
         id: u32,
         now: Time,
         connection: ConnectionNumber,
-        (reply, verdict): Answered<ConnectionNumber>,
+        (reply, action): Answered<ConnectionNumber>,
     ) {
         if let Some(reply) = reply {
             self.check_refusal(id, connection, &reply);
             self.greet(id, connection, |out| reply.encode(out));
         }
-        self.carry_out(id, now, connection, verdict);
+        self.carry_out(id, now, connection, action);
     }
 
-    fn carry_out(&mut self, id: u32, now: Time, connection: ConnectionNumber, verdict: Verdict<ConnectionNumber>) {
-        if let (Verdict::Up { node, .. }, false) = (&verdict, id == self.drill_machine()) {
+    fn carry_out(&mut self, id: u32, now: Time, connection: ConnectionNumber, action: LinkAction<ConnectionNumber>) {
+        if let (LinkAction::Up { node, .. }, false) = (&action, id == self.drill_machine()) {
             self.check_not_a_copy(id, connection);
             self.check_disk(id, connection, node.0);
         }
-        match verdict {
-            Verdict::Wait => {}
-            Verdict::Up { instead_of: None, .. } => {}
-            Verdict::Up { instead_of: Some(old), .. } => {
+        match action {
+            LinkAction::Wait => {}
+            LinkAction::Up { instead_of: None, .. } => {}
+            LinkAction::Up { instead_of: Some(old), .. } => {
                 engine::mark!("simulation: a connection took another one's place");
                 self.network.close(&mut self.queue, old, false);
             }
             // The simulator sends snapshots over separate connections. This one is an address probe, which the caller closes.
-            Verdict::Snapshot(_) => {}
-            Verdict::Close | Verdict::Drop(_) => {
+            LinkAction::Snapshot(_) => {}
+            LinkAction::Close | LinkAction::Drop(_) => {
                 let process = self.process(id);
                 process.links.closed(now, connection, &mut process.replica);
                 self.network.close(&mut self.queue, connection, false);
@@ -185,7 +185,7 @@ impl World {
     pub fn disconnect(&mut self, id: u32, now: Time, peer: NodeId) {
         let process = self.process(id);
         if let Some(connection) = process.links.of(peer) {
-            self.carry_out(id, now, connection, Verdict::Drop("it does not belong to this cluster"));
+            self.carry_out(id, now, connection, LinkAction::Drop("it does not belong to this cluster"));
         }
     }
 

@@ -6,7 +6,7 @@ use engine::time::{Span, Time};
 use engine::{marks, raft};
 use protocol::NodeId;
 
-use crate::clients::Mood;
+use crate::clients::ClientMode;
 use crate::node::ELECTION_TIMEOUT_MIN;
 use crate::oracle::violated;
 use crate::runs::{Features, COMPLETED_MIN};
@@ -15,7 +15,7 @@ use crate::world::{Event, World};
 /// Maximum extension of the fault phase for a run that has not reached its coverage targets.
 const MORE_FAULTS_MAX: Span = Span::secs(240);
 /// Interval between checks of whether a run has reached its coverage targets.
-pub const DOSE_LOOK_EVERY: Span = Span::secs(5);
+pub const COVERAGE_POLL_INTERVAL: Span = Span::secs(5);
 /// A healed quorum must elect a leader and commit within this many election timeouts (I-24).
 const ELECTION_TIMEOUTS: u64 = 20;
 /// An append message of this size holds only one entry.
@@ -25,7 +25,7 @@ const LAST_WRITES: Span = Span::secs(2);
 /// All nodes must have converged this long after they were healed.
 const CONVERGE_WITHIN: Span = Span::secs(60);
 /// Interval between checks of whether a phase is over.
-const LOOK_EVERY: Span = Span::millis(50);
+const PHASE_POLL_INTERVAL: Span = Span::millis(50);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
@@ -42,18 +42,22 @@ pub struct Quorum {
     /// The nodes of the quorum, one bit per node.
     members: u64,
     since: Time,
+    /// The last time at which a node outside the quorum was the leader, or else `since`.
+    free_since: Time,
     executed_before: u64,
     /// The index that all nodes of the quorum must apply. Set once a write has been answered.
     target: Option<u64>,
 }
 
 impl World {
-    pub fn mood(&self) -> Mood {
+    pub fn mode(&self) -> ClientMode {
         match self.phase {
-            Phase::Safety => Mood::Drawn,
-            Phase::Liveness(_) => Mood::Patient,
-            Phase::Equal { since, .. } if self.queue.now() < since + LAST_WRITES || !self.works() => Mood::Patient,
-            Phase::Equal { .. } => Mood::Done,
+            Phase::Safety => ClientMode::Normal,
+            Phase::Liveness(_) => ClientMode::LongTimeout,
+            Phase::Equal { since, .. } if self.queue.now() < since + LAST_WRITES || !self.works() => {
+                ClientMode::LongTimeout
+            }
+            Phase::Equal { .. } => ClientMode::Done,
         }
     }
 
@@ -67,7 +71,7 @@ impl World {
     }
 
     /// Whether the fault phase may stop: the run is short, has reached its coverage targets, or has used up its extension.
-    pub fn has_its_dose(&self) -> bool {
+    pub fn has_enough_coverage(&self) -> bool {
         let is_late = self.elapsed() >= self.profile.turmoil + MORE_FAULTS_MAX;
         self.profile.is_short || is_late || (self.completed() >= COMPLETED_MIN && self.features().has_all())
     }
@@ -91,7 +95,7 @@ impl World {
         // quorum may not exist. With membership changes, the nodes may disagree about the members.
         if self.oracle.commit_index() == 0 || self.profile.beyond || self.profile.changes {
             self.heal_all();
-            return self.queue.after(LOOK_EVERY, Event::Check);
+            return self.queue.after(PHASE_POLL_INTERVAL, Event::Check);
         }
         let is_whole = |id: &u32| self.can_run(*id) && !self.nodes[*id as usize].damage.harmed;
         let mut ids: Vec<u32> = (0..self.profile.nodes).filter(is_whole).collect();
@@ -102,11 +106,11 @@ impl World {
         assert!(ids.len() > self.profile.nodes as usize / 2, "no more disks are harmed than may be");
         let members = ids.iter().fold(0, |members, id| members | 1 << id);
         let (since, executed_before) = (self.queue.now(), self.executed());
-        self.phase = Phase::Liveness(Quorum { members, since, executed_before, target: None });
+        self.phase = Phase::Liveness(Quorum { members, since, free_since: since, executed_before, target: None });
         let within = |a: &u32, b: &u32| members >> a & 1 == 1 && members >> b & 1 == 1;
         let rest = self.network.blocked().iter().copied().filter(|(a, b)| !within(a, b)).collect();
         self.heal(&ids, rest);
-        self.queue.after(LOOK_EVERY, Event::Check);
+        self.queue.after(PHASE_POLL_INTERVAL, Event::Check);
     }
 
     fn heal_all(&mut self) {
@@ -123,7 +127,7 @@ impl World {
             (node.paused_until, node.disk_hangs_until) = (Time(0), Time(0));
             node.empty_disk();
             let life = node.life;
-            self.tell_room(*id);
+            self.report_free_space(*id);
             self.queue.after(Span::millis(1), Event::Synced { node: *id, life });
             self.queue.after(Span::millis(1), Event::Boot { node: *id });
             self.wake(*id, self.queue.now());
@@ -146,7 +150,7 @@ impl World {
                 }
             }
         }
-        self.queue.after(LOOK_EVERY, Event::Check);
+        self.queue.after(PHASE_POLL_INTERVAL, Event::Check);
         false
     }
 
@@ -169,6 +173,12 @@ impl World {
         if led_from_outside && late > ELECTION_TIMEOUT_MIN.times(ELECTION_TIMEOUTS) {
             return true;
         }
+        // The quorum's own time to elect a leader starts when such a leader has gone.
+        if led_from_outside {
+            quorum.free_since = self.queue.now();
+            self.phase = Phase::Liveness(quorum);
+        }
+        let late = self.queue.now().since(quorum.free_since);
         // The first write may have to wait for a lagging member that catches up one entry per round trip.
         let is_one_by_one = self.profile.inflight_messages == 1 && self.profile.append_bytes <= ONE_ENTRY_BYTES;
         let catches_up = if is_one_by_one { CONVERGE_WITHIN } else { Span::ZERO };

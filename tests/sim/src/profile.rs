@@ -82,7 +82,7 @@ pub struct Profile {
     pub inflight_messages: usize,
     pub credits: u32,
     /// Longest time a client waits for an operation.
-    pub patience: Span,
+    pub timeout: Span,
     /// Rate of requests that are duplicated, to the same node or to another.
     pub copies: u64,
     /// Rate of operations that the client abandons shortly after sending them.
@@ -103,7 +103,7 @@ pub struct Profile {
 const SLEEPER: Span = Span::secs(480);
 /// The timeout of a lease renewal in runs with frozen leaders.
 pub const KEEP_ALIVE_WAIT: Span = Span::secs(6);
-/// The longest clock stall that the read lease's margin covers when clocks also drift by 5 % (docs/guarantees.md).
+/// The longest clock stall that the read lease's margin covers when clocks also drift by 5 % (docs/concepts/guarantees.md).
 pub const STALL_WITHIN_MARGIN: Span = Span::millis(6);
 
 impl Profile {
@@ -162,7 +162,7 @@ impl Profile {
             clients: 8,
             keys: 1,
             think: Span::millis(30),
-            patience: Span::millis(100),
+            timeout: Span::millis(100),
             delay: Span::micros(100),
             sync: Span::micros(50),
             fault_every: Span::millis(150),
@@ -289,7 +289,7 @@ impl Profile {
             append_bytes: r.pick(if is_slow { &[20_000, 100_000] } else { &[100, 500, 8_000, 100_000] }),
             inflight_messages: r.pick(if is_slow { &[8, 64] } else { &[1, 4, 64] }),
             credits: r.pick(&[8, 64]) as u32,
-            patience: Span::millis(r.pick(&[100, 1_000, 5_000])).max(delay.times(32)),
+            timeout: Span::millis(r.pick(&[100, 1_000, 5_000])).max(delay.times(32)),
             rot: r.chance(500),
             misdirected: r.chance(200),
             wipes: r.chance(150),

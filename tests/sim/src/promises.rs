@@ -54,7 +54,7 @@ impl World {
             Message::PreVote { .. } | Message::PreVoteReply { .. } => true,
             // The term in this message is the receiver's, and only serves to address it.
             Message::Forward { .. } => true,
-            Message::Format(format) => stored.format.as_ref() == Some(format),
+            Message::Format(identity) => stored.identity.as_ref() == Some(identity),
             Message::RequestVote { .. } => self.has_voted(id, term.0, envelope.from),
             Message::RequestVoteReply { granted: true } => self.has_voted(id, term.0, envelope.to),
             _ => stored.hard_state.term >= term,
@@ -68,7 +68,7 @@ impl World {
     }
 
     /// Detects a busy loop, in which events keep occurring while virtual time stands still.
-    pub fn check_rest(&mut self) {
+    pub fn check_no_busy_loop(&mut self) {
         let now = self.elapsed().as_millis();
         if self.watch.millisecond.0 != now {
             self.watch.millisecond = (now, self.events);
@@ -85,7 +85,7 @@ impl World {
     }
 
     /// Records that a node is about to process a message.
-    pub fn note_heard(&mut self, id: u32, envelope: &Envelope) {
+    pub fn note_received(&mut self, id: u32, envelope: &Envelope) {
         if let Envelope { from, message: Message::AppendReply(_), .. } = envelope {
             self.watch.heard.insert((id, from.0), self.queue.now());
         }
@@ -129,17 +129,17 @@ impl World {
             *leads = (term, now);
         }
         let since = leads.1;
-        let patience = ELECTION_TIMEOUT_MIN.times(2);
+        let timeout = ELECTION_TIMEOUT_MIN.times(2);
         let voters = &raft.configuration().voters;
         let peers = voters.iter().map(|voter| voter.id.0).filter(|peer| *peer != id);
         let heard = peers.map(|peer| self.watch.heard.get(&(id, peer)).copied().unwrap_or(since).max(since));
-        let near = heard.filter(|heard| now.since(*heard) <= patience).count() + 1;
+        let near = heard.filter(|heard| now.since(*heard) <= timeout).count() + 1;
         if near <= voters.len() / 2 {
             violated("I-20: nobody leads without a quorum", id, format!("term {term}, {near} nodes heard"));
         }
         // A paused process cannot step down, so time spent paused does not count as a disk hang.
         let since = since.max(self.nodes[id as usize].paused_until);
-        let writes = self.watch.writes.get(&id).filter(|began| now.since((**began).max(since)) > patience);
+        let writes = self.watch.writes.get(&id).filter(|began| now.since((**began).max(since)) > timeout);
         if let Some(began) = writes {
             violated("C-13: nobody leads on a hung disk", id, format!("term {term}, it has hung since {began:?}"));
         }
@@ -195,7 +195,7 @@ impl World {
     pub fn check_bounds(&self, id: u32) {
         let process = self.nodes[id as usize].process.as_ref().expect("it runs");
         let Some(raft) = process.replica.raft() else { return };
-        let (held, profile) = (raft.held(), &self.profile);
+        let (held, profile) = (raft.memory_usage(), &self.profile);
         let append = profile.append_bytes.max(ENTRY_BYTES_MAX);
         let is_quiet =
             raft.last().index == process.replica.store().applied() && raft.durable_index() == raft.last().index;

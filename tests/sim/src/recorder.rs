@@ -3,13 +3,13 @@
 use engine::kv::{self, Executed, Outcome};
 use protocol::command::{Command, Operation};
 use protocol::reply::{Reason, Reply, ReplyBody, Status, Versioned};
-use protocol::transaction::{self, Comparison, Decided, Fact, StepResult};
+use protocol::transaction::{self, CompareTarget, Comparison, StepResult, TransactionResult};
 use protocol::Entry;
 
-use crate::ends::ENDING;
+use crate::ends::EXPIRING_PREFIX;
 use crate::linearizability::by_index::{self, Log};
-use crate::linearizability::history::{Action, Answer, Condition, Found, History, Lasts, Step};
-use crate::linearizability::wgl::{self, Verdict};
+use crate::linearizability::history::{Action, Answer, Condition, Found, History, Step, Ttl};
+use crate::linearizability::wgl::{self, SearchResult};
 use crate::oracle::violated;
 use crate::tenant::TENANT_KEY;
 
@@ -18,7 +18,7 @@ const SEARCHED_PER_KEY: usize = 5_000;
 /// Maximum number of search steps per key. A search that needs more counts as a failure.
 const STEPS_MAX: usize = 30_000_000;
 /// Maximum number of search steps for all expiring keys together. It is lower because each step may keep a whole state in memory.
-const ENDING_STEPS_MAX: usize = 1_000_000;
+const EXPIRING_STEPS_MAX: usize = 1_000_000;
 
 #[derive(Default)]
 pub struct Recorder {
@@ -50,21 +50,21 @@ impl Recorder {
         let settled = by_index::check(&self.history, log).and_then(|()| by_index::settled(&self.history, log));
         // Transactions connect all expiring keys, and the search cannot handle hundreds of unknown outcomes, so resolve those from the log.
         let mut ending = settled.unwrap_or_else(|text| violated("linearizable by log index", u32::MAX, text));
-        ending.operations.retain(|operation| is_about_ends(&operation.action));
+        ending.operations.retain(|operation| concerns_expiry(&operation.action));
         let mut plain = self.history.clone();
-        plain.operations.retain(|operation| !is_about_ends(&operation.action));
-        for (searched, steps_max) in [(plain.up_to(SEARCHED_PER_KEY), STEPS_MAX), (ending, ENDING_STEPS_MAX)] {
+        plain.operations.retain(|operation| !concerns_expiry(&operation.action));
+        for (searched, steps_max) in [(plain.up_to(SEARCHED_PER_KEY), STEPS_MAX), (ending, EXPIRING_STEPS_MAX)] {
             match wgl::check(&searched, steps_max) {
-                Verdict::Linearizable => {}
-                Verdict::Not(text) => violated("linearizable", u32::MAX, text),
-                Verdict::Undecided => violated("linearizable", u32::MAX, "the search was not finished"),
+                SearchResult::Linearizable => {}
+                SearchResult::Not(text) => violated("linearizable", u32::MAX, text),
+                SearchResult::Undecided => violated("linearizable", u32::MAX, "the search was not finished"),
             }
         }
     }
 }
 
-fn is_about_ends(action: &Action) -> bool {
-    action.concerns_lifetimes() || action.keys().iter().any(|key| key.starts_with(ENDING))
+fn concerns_expiry(action: &Action) -> bool {
+    action.concerns_lifetimes() || action.keys().iter().any(|key| key.starts_with(EXPIRING_PREFIX))
 }
 
 /// Returns the action that a committed entry performed on keys and leases. `None` if the entry was a duplicate or came too late.
@@ -101,9 +101,9 @@ pub fn asked(command: &Command<'_>) -> Option<Action> {
 
 fn condition(condition: transaction::Condition<'_>) -> Condition {
     let (revision, equal) = match (condition.fact, condition.is) {
-        (Fact::Version(0), Comparison::Greater) => (0, false),
-        (Fact::Version(0), Comparison::Equal) => (0, true),
-        (Fact::Revision(revision), Comparison::Equal) => (revision.0, true),
+        (CompareTarget::Version(0), Comparison::Greater) => (0, false),
+        (CompareTarget::Version(0), Comparison::Equal) => (0, true),
+        (CompareTarget::Revision(revision), Comparison::Equal) => (revision.0, true),
         other => unreachable!("no client asks for {other:?}"),
     };
     Condition { key: condition.key.into(), revision, equal }
@@ -116,10 +116,10 @@ fn step(step: transaction::Step<'_>) -> Step {
         other => unreachable!("no client asks for {other:?}"),
     };
     let lasts = match step.lasts {
-        transaction::Lasts::AsBefore => Lasts::AsBefore,
-        transaction::Lasts::Forever => Lasts::Forever,
-        transaction::Lasts::For(ms) => Lasts::For(ms),
-        transaction::Lasts::With(session) => Lasts::With(session.0),
+        transaction::Ttl::AsBefore => Ttl::AsBefore,
+        transaction::Ttl::Forever => Ttl::Forever,
+        transaction::Ttl::For(ms) => Ttl::For(ms),
+        transaction::Ttl::With(session) => Ttl::With(session.0),
         other => unreachable!("no client asks for {other:?}"),
     };
     Step { action, lasts, may_be_refused: step.may_be_refused }
@@ -157,8 +157,8 @@ fn answer(action: &Action, reply: &Reply<'_>) -> Answer {
             };
             Answer::Refused { position: refused.position as usize, answer: Box::new(why) }
         }
-        (ReplyBody::Decided(Decided { held, results }), _) => {
-            Answer::Decided { held: *held, results: results.map(|results| results.map(result).collect()) }
+        (ReplyBody::Decided(TransactionResult { held, results }), _) => {
+            Answer::TransactionResult { held: *held, results: results.map(|results| results.map(result).collect()) }
         }
         (ReplyBody::Session(terms), _) => Answer::Opened(terms.id.0),
         _ => by_status(action, reply.header.status),

@@ -20,12 +20,12 @@ use crate::world::{World, WHERE};
 /// One in this many seeds is run twice, and both runs must have the same trace.
 const TWICE_EVERY: u64 = 50;
 /// Maximum number of consecutive seeds to skip while looking for one that matches [`ONLY`].
-const PASSED_OVER_MAX: usize = 1_000_000;
+const SKIPPED_SEEDS_MAX: usize = 1_000_000;
 /// Coverage targets for one seed: the minimum length of its fault phase, and the minimum number of operations completed in it.
 const SAFETY_MIN: Span = Span::secs(120);
 pub const COMPLETED_MIN: u64 = 2_000;
 /// Minimum share (per mille) of a long run's seeds that must meet the coverage targets. The same share must have all [`Features`].
-const DOSE_PERMILLE_MIN: u64 = 800;
+const COVERAGE_PERMILLE_MIN: u64 = 800;
 const COUNTED: &str = "2,000 operations in at least 120 s of faults";
 const ALL_FEATURES: &str = "all five of these";
 /// A run with at least this many seeds counts as long. It must hit every mark, and every feature must be common in it.
@@ -280,7 +280,7 @@ fn run_seeds(first: u64, profile: fn(u64) -> Profile, more: impl Fn(&Totals) -> 
     let mut totals = Totals::default();
     let mut seeds = first..;
     while more(&totals) {
-        let Some(seed) = seeds.by_ref().take(PASSED_OVER_MAX).find(|seed| is_wanted(&profile(*seed))) else {
+        let Some(seed) = seeds.by_ref().take(SKIPPED_SEEDS_MAX).find(|seed| is_wanted(&profile(*seed))) else {
             totals.failures.push("SIM FAIL no seed draws the numbers of --only".to_owned());
             break;
         };
@@ -341,7 +341,7 @@ impl Totals {
         }
         let silent = MARKS.iter().filter(|name| marks::ARE_COUNTED && !self.marks.contains_key(*name));
         let silent = silent.map(|name| format!("mark \"{name}\" was never hit"));
-        let rare = self.seeds_with.iter().filter(|(_, seeds)| **seeds * 1_000 < self.seeds * DOSE_PERMILLE_MIN);
+        let rare = self.seeds_with.iter().filter(|(_, seeds)| **seeds * 1_000 < self.seeds * COVERAGE_PERMILLE_MIN);
         silent.chain(rare.map(|(name, seeds)| format!("only {seeds} of {} seeds have {name}", self.seeds))).collect()
     }
 }

@@ -13,12 +13,12 @@ use crate::world::{Event, World};
 pub struct ScheduledFault {
     /// Time since the start of the run.
     pub at: Span,
-    pub deed: Deed,
+    pub deed: FaultAction,
 }
 
 /// A concrete fault, including all of its randomly drawn parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Deed {
+pub enum FaultAction {
     Crash {
         node: u32,
         power: bool,
@@ -124,22 +124,22 @@ pub fn take_recorded() -> Vec<ScheduledFault> {
     RECORDED.take()
 }
 
-impl Deed {
+impl FaultAction {
     pub fn commit(&self, world: &mut World) {
         let now = world.queue.now();
         match *self {
-            Deed::Crash { node, power, back_after } => world.crash(node, power, back_after),
-            Deed::PowerGoesInSync { node, back_after } => {
+            FaultAction::Crash { node, power, back_after } => world.crash(node, power, back_after),
+            FaultAction::PowerGoesInSync { node, back_after } => {
                 world.nodes[node as usize].power_goes_in_sync = Some(back_after);
             }
-            Deed::Close { from, to } => world.network.close_between(&mut world.queue, from, to),
-            Deed::CloseAll { node } => world.network.close_all_of(&mut world.queue, node, false),
-            Deed::Block(ref blocked) => {
+            FaultAction::Close { from, to } => world.network.close_between(&mut world.queue, from, to),
+            FaultAction::CloseAll { node } => world.network.close_all_of(&mut world.queue, node, false),
+            FaultAction::Block(ref blocked) => {
                 world.network.partition(&mut world.queue, blocked.clone());
             }
-            Deed::Pause { node, span } => world.nodes[node as usize].paused_until = now + span,
-            Deed::ResetClients { node } => world.reset_clients_of(node),
-            Deed::FailSync { node, nth } => {
+            FaultAction::Pause { node, span } => world.nodes[node as usize].paused_until = now + span,
+            FaultAction::ResetClients { node } => world.reset_clients_of(node),
+            FaultAction::FailSync { node, nth } => {
                 let node = &mut world.nodes[node as usize];
                 // In a shrunk schedule, the node may be down at this point.
                 if node.process.is_some() {
@@ -147,24 +147,24 @@ impl Deed {
                     node.disk_fails = true;
                 }
             }
-            Deed::HangDisk { node, span } => world.nodes[node as usize].disk_hangs_until = now + span,
-            Deed::FillDisk { node } => {
+            FaultAction::HangDisk { node, span } => world.nodes[node as usize].disk_hangs_until = now + span,
+            FaultAction::FillDisk { node } => {
                 world.nodes[node as usize].fill_disk();
-                world.tell_room(node);
+                world.report_free_space(node);
             }
-            Deed::ClockJump { node, ms } => world.nodes[node as usize].wall_clock += ms,
-            Deed::HandOver { node } => world.hand_over(node),
-            Deed::Change { node, action } => world.change_members(node, action),
-            Deed::Rot { node, ref file, offset, seed } => world.rot(node, file, offset, seed),
-            Deed::Misdirect { node, seed } => world.misdirect(node, seed),
-            Deed::Wipe { node, back_after } => world.wipe(node, back_after),
-            Deed::BackUp { node, seed } => world.back_up(node, seed),
-            Deed::Restore { node, back_after } => world.restore(node, back_after),
-            Deed::Revert { node, after, seed } => {
+            FaultAction::ClockJump { node, ms } => world.nodes[node as usize].wall_clock += ms,
+            FaultAction::HandOver { node } => world.hand_over(node),
+            FaultAction::Change { node, action } => world.change_members(node, action),
+            FaultAction::Rot { node, ref file, offset, seed } => world.rot(node, file, offset, seed),
+            FaultAction::Misdirect { node, seed } => world.misdirect(node, seed),
+            FaultAction::Wipe { node, back_after } => world.wipe(node, back_after),
+            FaultAction::BackUp { node, seed } => world.back_up(node, seed),
+            FaultAction::Restore { node, back_after } => world.restore(node, back_after),
+            FaultAction::Revert { node, after, seed } => {
                 world.back_up(node, seed);
                 world.queue.after(after, Event::Revert { node });
             }
-            Deed::Drill { node, has_own_address, seed } => world.begin_drill(node, has_own_address, seed),
+            FaultAction::Drill { node, has_own_address, seed } => world.begin_drill(node, has_own_address, seed),
         }
     }
 }
@@ -174,30 +174,32 @@ impl fmt::Display for ScheduledFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ", self.at.0)?;
         match &self.deed {
-            Deed::Crash { node, power: false, back_after } => write!(f, "kill {node} back {}", back_after.0),
-            Deed::Crash { node, power: true, back_after } => write!(f, "power-cut {node} back {}", back_after.0),
-            Deed::PowerGoesInSync { node, back_after } => write!(f, "power-cut-in-sync {node} back {}", back_after.0),
-            Deed::Close { from, to } => write!(f, "close {from} {to}"),
-            Deed::CloseAll { node } => write!(f, "close-all {node}"),
-            Deed::Block(blocked) => {
+            FaultAction::Crash { node, power: false, back_after } => write!(f, "kill {node} back {}", back_after.0),
+            FaultAction::Crash { node, power: true, back_after } => write!(f, "power-cut {node} back {}", back_after.0),
+            FaultAction::PowerGoesInSync { node, back_after } => {
+                write!(f, "power-cut-in-sync {node} back {}", back_after.0)
+            }
+            FaultAction::Close { from, to } => write!(f, "close {from} {to}"),
+            FaultAction::CloseAll { node } => write!(f, "close-all {node}"),
+            FaultAction::Block(blocked) => {
                 f.write_str("block")?;
                 blocked.iter().try_for_each(|(from, to)| write!(f, " {from}>{to}"))
             }
-            Deed::Pause { node, span } => write!(f, "pause {node} for {}", span.0),
-            Deed::ResetClients { node } => write!(f, "reset-clients {node}"),
-            Deed::FailSync { node, nth } => write!(f, "fail-sync {node} nth {nth}"),
-            Deed::HangDisk { node, span } => write!(f, "hang-disk {node} for {}", span.0),
-            Deed::FillDisk { node } => write!(f, "fill-disk {node}"),
-            Deed::ClockJump { node, ms } => write!(f, "clock-jump {node} ms {ms}"),
-            Deed::HandOver { node } => write!(f, "hand-over {node}"),
-            Deed::Change { node, action } => write!(f, "change {node} by {action}"),
-            Deed::Rot { node, file, offset, seed } => write!(f, "rot {node} {file} at {offset} seed {seed}"),
-            Deed::Misdirect { node, seed } => write!(f, "misdirect {node} seed {seed}"),
-            Deed::Wipe { node, back_after } => write!(f, "wipe {node} back {}", back_after.0),
-            Deed::BackUp { node, seed } => write!(f, "back-up {node} seed {seed}"),
-            Deed::Restore { node, back_after } => write!(f, "restore {node} back {}", back_after.0),
-            Deed::Revert { node, after, seed } => write!(f, "revert {node} after {} seed {seed}", after.0),
-            Deed::Drill { node, has_own_address, seed } => {
+            FaultAction::Pause { node, span } => write!(f, "pause {node} for {}", span.0),
+            FaultAction::ResetClients { node } => write!(f, "reset-clients {node}"),
+            FaultAction::FailSync { node, nth } => write!(f, "fail-sync {node} nth {nth}"),
+            FaultAction::HangDisk { node, span } => write!(f, "hang-disk {node} for {}", span.0),
+            FaultAction::FillDisk { node } => write!(f, "fill-disk {node}"),
+            FaultAction::ClockJump { node, ms } => write!(f, "clock-jump {node} ms {ms}"),
+            FaultAction::HandOver { node } => write!(f, "hand-over {node}"),
+            FaultAction::Change { node, action } => write!(f, "change {node} by {action}"),
+            FaultAction::Rot { node, file, offset, seed } => write!(f, "rot {node} {file} at {offset} seed {seed}"),
+            FaultAction::Misdirect { node, seed } => write!(f, "misdirect {node} seed {seed}"),
+            FaultAction::Wipe { node, back_after } => write!(f, "wipe {node} back {}", back_after.0),
+            FaultAction::BackUp { node, seed } => write!(f, "back-up {node} seed {seed}"),
+            FaultAction::Restore { node, back_after } => write!(f, "restore {node} back {}", back_after.0),
+            FaultAction::Revert { node, after, seed } => write!(f, "revert {node} after {} seed {seed}", after.0),
+            FaultAction::Drill { node, has_own_address, seed } => {
                 write!(f, "drill {node} moved {has_own_address} seed {seed}")
             }
         }
@@ -212,41 +214,43 @@ impl ScheduledFault {
         let node = |word: &str| word.parse::<u32>().ok();
         let span = |word: &str| word.parse().ok().map(Span);
         let deed = match *words {
-            ["kill", id, "back", back] => Deed::Crash { node: node(id)?, power: false, back_after: span(back)? },
-            ["power-cut", id, "back", back] => Deed::Crash { node: node(id)?, power: true, back_after: span(back)? },
-            ["power-cut-in-sync", id, "back", back] => {
-                Deed::PowerGoesInSync { node: node(id)?, back_after: span(back)? }
+            ["kill", id, "back", back] => FaultAction::Crash { node: node(id)?, power: false, back_after: span(back)? },
+            ["power-cut", id, "back", back] => {
+                FaultAction::Crash { node: node(id)?, power: true, back_after: span(back)? }
             }
-            ["close", from, to] => Deed::Close { from: node(from)?, to: node(to)? },
-            ["close-all", id] => Deed::CloseAll { node: node(id)? },
+            ["power-cut-in-sync", id, "back", back] => {
+                FaultAction::PowerGoesInSync { node: node(id)?, back_after: span(back)? }
+            }
+            ["close", from, to] => FaultAction::Close { from: node(from)?, to: node(to)? },
+            ["close-all", id] => FaultAction::CloseAll { node: node(id)? },
             ["block", ref pairs @ ..] => {
                 let pair = |word: &&str| word.split_once('>').and_then(|(from, to)| Some((node(from)?, node(to)?)));
-                Deed::Block(pairs.iter().map(pair).collect::<Option<_>>()?)
+                FaultAction::Block(pairs.iter().map(pair).collect::<Option<_>>()?)
             }
-            ["pause", id, "for", length] => Deed::Pause { node: node(id)?, span: span(length)? },
-            ["reset-clients", id] => Deed::ResetClients { node: node(id)? },
-            ["fail-sync", id, "nth", nth] => Deed::FailSync { node: node(id)?, nth: nth.parse().ok()? },
-            ["hang-disk", id, "for", length] => Deed::HangDisk { node: node(id)?, span: span(length)? },
-            ["fill-disk", id] => Deed::FillDisk { node: node(id)? },
-            ["hand-over", id] => Deed::HandOver { node: node(id)? },
-            ["change", id, "by", action] => Deed::Change { node: node(id)?, action: action.parse().ok()? },
-            ["rot", id, file, "at", offset, "seed", seed] => Deed::Rot {
+            ["pause", id, "for", length] => FaultAction::Pause { node: node(id)?, span: span(length)? },
+            ["reset-clients", id] => FaultAction::ResetClients { node: node(id)? },
+            ["fail-sync", id, "nth", nth] => FaultAction::FailSync { node: node(id)?, nth: nth.parse().ok()? },
+            ["hang-disk", id, "for", length] => FaultAction::HangDisk { node: node(id)?, span: span(length)? },
+            ["fill-disk", id] => FaultAction::FillDisk { node: node(id)? },
+            ["hand-over", id] => FaultAction::HandOver { node: node(id)? },
+            ["change", id, "by", action] => FaultAction::Change { node: node(id)?, action: action.parse().ok()? },
+            ["rot", id, file, "at", offset, "seed", seed] => FaultAction::Rot {
                 node: node(id)?,
                 file: file.to_owned(),
                 offset: offset.parse().ok()?,
                 seed: seed.parse().ok()?,
             },
-            ["misdirect", id, "seed", seed] => Deed::Misdirect { node: node(id)?, seed: seed.parse().ok()? },
-            ["wipe", id, "back", back] => Deed::Wipe { node: node(id)?, back_after: span(back)? },
-            ["back-up", id, "seed", seed] => Deed::BackUp { node: node(id)?, seed: seed.parse().ok()? },
-            ["restore", id, "back", back] => Deed::Restore { node: node(id)?, back_after: span(back)? },
+            ["misdirect", id, "seed", seed] => FaultAction::Misdirect { node: node(id)?, seed: seed.parse().ok()? },
+            ["wipe", id, "back", back] => FaultAction::Wipe { node: node(id)?, back_after: span(back)? },
+            ["back-up", id, "seed", seed] => FaultAction::BackUp { node: node(id)?, seed: seed.parse().ok()? },
+            ["restore", id, "back", back] => FaultAction::Restore { node: node(id)?, back_after: span(back)? },
             ["revert", id, "after", after, "seed", seed] => {
-                Deed::Revert { node: node(id)?, after: span(after)?, seed: seed.parse().ok()? }
+                FaultAction::Revert { node: node(id)?, after: span(after)?, seed: seed.parse().ok()? }
             }
             ["drill", id, "moved", moved, "seed", seed] => {
-                Deed::Drill { node: node(id)?, has_own_address: moved.parse().ok()?, seed: seed.parse().ok()? }
+                FaultAction::Drill { node: node(id)?, has_own_address: moved.parse().ok()?, seed: seed.parse().ok()? }
             }
-            ["clock-jump", id, "ms", ms] => Deed::ClockJump { node: node(id)?, ms: ms.parse().ok()? },
+            ["clock-jump", id, "ms", ms] => FaultAction::ClockJump { node: node(id)?, ms: ms.parse().ok()? },
             _ => return None,
         };
         Some(Self { at: span(at)?, deed })

@@ -169,28 +169,28 @@ impl Shrinking {
 
 /// Whether all node ids in a schedule are less than `nodes`.
 fn names_below(schedule: &[ScheduledFault], nodes: u64) -> bool {
-    use crate::schedule::Deed;
+    use crate::schedule::FaultAction;
     let below = |id: u32| u64::from(id) < nodes;
     schedule.iter().all(|fault| match &fault.deed {
-        Deed::Close { from, to } => below(*from) && below(*to),
-        Deed::Block(blocked) => blocked.iter().all(|(from, to)| below(*from) && below(*to)),
-        Deed::Crash { node, .. }
-        | Deed::PowerGoesInSync { node, .. }
-        | Deed::CloseAll { node }
-        | Deed::Pause { node, .. }
-        | Deed::ResetClients { node }
-        | Deed::FailSync { node, .. }
-        | Deed::HangDisk { node, .. }
-        | Deed::FillDisk { node }
-        | Deed::Rot { node, .. }
-        | Deed::Misdirect { node, .. }
-        | Deed::Wipe { node, .. }
-        | Deed::BackUp { node, .. }
-        | Deed::Restore { node, .. }
-        | Deed::Revert { node, .. }
-        | Deed::Drill { node, .. }
-        | Deed::ClockJump { node, .. }
-        | Deed::HandOver { node }
-        | Deed::Change { node, .. } => below(*node),
+        FaultAction::Close { from, to } => below(*from) && below(*to),
+        FaultAction::Block(blocked) => blocked.iter().all(|(from, to)| below(*from) && below(*to)),
+        FaultAction::Crash { node, .. }
+        | FaultAction::PowerGoesInSync { node, .. }
+        | FaultAction::CloseAll { node }
+        | FaultAction::Pause { node, .. }
+        | FaultAction::ResetClients { node }
+        | FaultAction::FailSync { node, .. }
+        | FaultAction::HangDisk { node, .. }
+        | FaultAction::FillDisk { node }
+        | FaultAction::Rot { node, .. }
+        | FaultAction::Misdirect { node, .. }
+        | FaultAction::Wipe { node, .. }
+        | FaultAction::BackUp { node, .. }
+        | FaultAction::Restore { node, .. }
+        | FaultAction::Revert { node, .. }
+        | FaultAction::Drill { node, .. }
+        | FaultAction::ClockJump { node, .. }
+        | FaultAction::HandOver { node }
+        | FaultAction::Change { node, .. } => below(*node),
     })
 }

@@ -11,7 +11,7 @@ use protocol::users::{Rights, UserAction, UserChange};
 use protocol::watch::{Events, Start, Watch};
 use protocol::{split, ClusterId, Kind, RequestId, UserId};
 
-use crate::clients::{Mood, Wire};
+use crate::clients::{ClientMode, Wire};
 use crate::connections::FRAME_BYTES_MAX;
 use crate::oracle::{violated, Oracle};
 use crate::profile::Profile;
@@ -19,7 +19,7 @@ use crate::random::Random;
 
 /// The tenant's key. It sorts after the keys of all other clients.
 pub const TENANT_KEY: &[u8] = b"~~t";
-const BEHIND: &[u8] = b"~~u";
+const RANGE_END: &[u8] = b"~~u";
 const NAME: &str = "tenant";
 /// An endpoint id that the client state machine never uses.
 const ENDPOINT: EndpointId = EndpointId(u32::MAX - 1);
@@ -82,12 +82,12 @@ impl Tenant {
         }
     }
 
-    pub fn next_deadline(&self, mood: Mood) -> Option<Time> {
-        (mood != Mood::Done).then_some(self.next)
+    pub fn next_deadline(&self, mode: ClientMode) -> Option<Time> {
+        (mode != ClientMode::Done).then_some(self.next)
     }
 
-    pub fn run(&mut self, now: Time, mood: Mood, oracle: &Oracle, wires: &mut Vec<Wire>) {
-        if self.next_deadline(mood).is_none_or(|next| now < next) {
+    pub fn run(&mut self, now: Time, mode: ClientMode, oracle: &Oracle, wires: &mut Vec<Wire>) {
+        if self.next_deadline(mode).is_none_or(|next| now < next) {
             return;
         }
         self.next = Time(now.0 + 1 + self.random.around(PAUSE));
@@ -111,7 +111,7 @@ impl Tenant {
     }
 
     fn ask(&mut self, oracle: &Oracle, wires: &mut Vec<Wire>) {
-        let (key, from, to) = (TENANT_KEY, TENANT_KEY, BEHIND);
+        let (key, from, to) = (TENANT_KEY, TENANT_KEY, RANGE_END);
         let request = match self.random.below(6) {
             0 | 1 => Request::Write(Command::Update { key, value: b"" }),
             _ if self.connection.life.is_multiple_of(2) => Request::Write(self.change(&oracle.model.permissions)),

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use engine::kv::Reader;
 use engine::metrics::Metrics;
-use engine::node::fetch::Wanted;
 use engine::node::greeting::greet_node;
-use engine::node::serve;
-use engine::node::snapshots::{SnapshotOptions, SnapshotWorker};
+use engine::node::snapshot_fetcher::Wanted;
+use engine::node::snapshot_server;
+use engine::node::snapshot_worker::{SnapshotOptions, SnapshotWorker};
 use engine::replica::{Effects, Input};
 use engine::snapshot::{Snapshots, Taker};
 use engine::time::{Span, Time};
@@ -41,7 +41,7 @@ pub struct Bulk {
 }
 
 struct Serving {
-    connection: serve::Connection,
+    connection: snapshot_server::Connection,
     arrived: VecDeque<Vec<u8>>,
 }
 

@@ -11,9 +11,9 @@ use protocol::request::{Request, RequestHeader};
 use protocol::watch::{Events, Happened, Part, Start, Watch};
 use protocol::{ClusterId, Index, RequestId};
 
-use crate::clients::{Mood, Wire};
+use crate::clients::{ClientMode, Wire};
 use crate::connections::FRAME_BYTES_MAX;
-use crate::ends::ENDING;
+use crate::ends::EXPIRING_PREFIX;
 use crate::model::Model;
 use crate::oracle::{violated, Oracle};
 use crate::profile::Profile;
@@ -51,8 +51,8 @@ impl Watcher {
         let mut random = Random::of(profile.seed, &format!("watcher {client}"));
         let (from, to) = match random.below(4) {
             0 => (Vec::new(), Vec::new()),
-            1 => (ENDING.to_vec(), Vec::new()),
-            2 => ([ENDING, b"1"].concat(), [ENDING, b"1\0"].concat()),
+            1 => (EXPIRING_PREFIX.to_vec(), Vec::new()),
+            2 => ([EXPIRING_PREFIX, b"1"].concat(), [EXPIRING_PREFIX, b"1\0"].concat()),
             _ => (b"k".to_vec(), b"l".to_vec()),
         };
         Self {
@@ -77,10 +77,10 @@ impl Watcher {
         connection.endpoint == ENDPOINT
     }
 
-    pub fn next_deadline(&self, mood: Mood) -> Time {
+    pub fn next_deadline(&self, mode: ClientMode) -> Time {
         let silence = Time(self.heard.0 + SILENCE);
         match self.connection {
-            Some(_) if mood == Mood::Done => silence,
+            Some(_) if mode == ClientMode::Done => silence,
             Some(_) => self.next.min(silence),
             None => self.next,
         }
@@ -91,8 +91,8 @@ impl Watcher {
         self.position.is_some_and(|position| self.expected(&oracle.model, position, oracle.commit_index()).is_empty())
     }
 
-    pub fn run(&mut self, now: Time, mood: Mood, wires: &mut Vec<Wire>) {
-        if now < self.next_deadline(mood) {
+    pub fn run(&mut self, now: Time, mode: ClientMode, wires: &mut Vec<Wire>) {
+        if now < self.next_deadline(mode) {
             return;
         }
         if let Some(connection) = self.connection {

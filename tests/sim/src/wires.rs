@@ -25,12 +25,12 @@ type MachineTime = client::machine::Time;
 impl World {
     pub fn client(&mut self, number: u32, f: impl FnOnce(&mut Client, MachineTime, &mut Oracle, &mut Vec<Wire>)) {
         let now = client::machine::Time(self.queue.now().0);
-        let mood = self.mood();
+        let mode = self.mode();
         let mut wires = Vec::new();
         let client = &mut self.clients[number as usize];
         f(client, now, &mut self.oracle, &mut wires);
-        client.run(now, &mut self.oracle, mood, &mut wires);
-        if let Some(time) = client.next_deadline(mood) {
+        client.run(now, &mut self.oracle, mode, &mut wires);
+        if let Some(time) = client.next_deadline(mode) {
             let time = time.max(client::machine::Time(now.0 + 1));
             if time < client.next_run {
                 client.next_run = time;
@@ -43,7 +43,7 @@ impl World {
     }
 
     /// Defers an event for a sleeping client until the client wakes. Returns the event if it can be handled now.
-    pub fn for_the_awake(&mut self, event: Event) -> Option<Event> {
+    pub fn defer_if_asleep(&mut self, event: Event) -> Option<Event> {
         let client = match &event {
             Event::ClientRun { client }
             | Event::ClientConnect { client, .. }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::ends::{ending_key, ENDING};
+use crate::ends::{expiring_key, EXPIRING_PREFIX};
 use crate::linearizability::history::{Action, Key, Value};
 use crate::operation::PAGE;
 use crate::profile::Profile;
@@ -99,11 +99,11 @@ impl Workload {
             Verb::Increment => one_more(counter_name(counter % COUNTERS)),
             Verb::CountTwice => Action::Batch(vec![one_more(counter_name(COUNTERS)); 2]),
             Verb::GetCounter => {
-                let ending = self.ending.as_mut().and_then(|random| random.chance(700).then(|| ending_key(random)));
+                let ending = self.ending.as_mut().and_then(|random| random.chance(700).then(|| expiring_key(random)));
                 Action::Get { key: ending.map_or_else(|| counter_name(counter), Key::from) }
             }
             Verb::Scan => {
-                Action::Page { from: Key::from(""), to: Some(ENDING.into()), limit: PAGE as usize, view: None }
+                Action::Page { from: Key::from(""), to: Some(EXPIRING_PREFIX.into()), limit: PAGE as usize, view: None }
             }
             // A batch uses one fixed pair of keys, so that batches do not connect all keys into one search.
             Verb::Batch => {

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use client::machine::ConnectionId as ClientConnection;
 use engine::exit;
-use engine::node::old_entries;
+use engine::node::log_reads;
 use engine::raft;
 use engine::replica::{Change, Input, Mark, MemberChange, Stop};
 use engine::time::{Span, Time};
@@ -22,7 +22,7 @@ use crate::network::{ConnectionNumber, Network};
 use crate::node::{self, is_io, moved, Node};
 use crate::oracle::{violated, Held, Oracle};
 use crate::peers::Arrived;
-use crate::phases::{Phase, DOSE_LOOK_EVERY};
+use crate::phases::{Phase, COVERAGE_POLL_INTERVAL};
 use crate::profile::Profile;
 use crate::promises::Watch;
 use crate::queue::Queue;
@@ -227,7 +227,7 @@ impl World {
     }
 
     fn handle(&mut self, event: Event) {
-        let Some(event) = self.for_the_awake(event) else { return };
+        let Some(event) = self.defer_if_asleep(event) else { return };
         match event {
             Event::Boot { node } => self.boot(node),
             Event::Run { node, life } => self.run_node(node, life),
@@ -246,8 +246,8 @@ impl World {
             Event::Revert { node } => self.revert(node),
             Event::Fault => self.fault(),
             Event::StrikeElected { node } => self.strike_elected(node),
-            Event::HealQuorum if self.has_its_dose() => self.heal_quorum(),
-            Event::HealQuorum => self.queue.after(DOSE_LOOK_EVERY, event),
+            Event::HealQuorum if self.has_enough_coverage() => self.heal_quorum(),
+            Event::HealQuorum => self.queue.after(COVERAGE_POLL_INTERVAL, event),
             Event::ClientRun { client: number } => {
                 let client = &mut self.clients[number as usize];
                 if client.next_run.0 <= self.queue.now().0 || client.next_run.0 == u64::MAX {
@@ -345,7 +345,7 @@ impl World {
         }
     }
 
-    /// Submits an operator's membership change to the leader. See [`crate::schedule::Deed::Change`] for the values of `action`.
+    /// Submits an operator's membership change to the leader. See [`crate::schedule::FaultAction::Change`] for the values of `action`.
     pub fn change_members(&mut self, id: u32, action: u64) {
         if action == 3 {
             return self.find_lost_disk();
@@ -390,11 +390,11 @@ impl World {
     }
 
     /// Reports the disk's free-space level to the replica, as the bulk worker would.
-    pub fn tell_room(&mut self, id: u32) {
+    pub fn report_free_space(&mut self, id: u32) {
         if let Some(process) = self.nodes[id as usize].process.as_ref() {
             process.preparer.try_again();
         }
-        self.input(id, Input::Room(self.nodes[id as usize].room));
+        self.input(id, Input::Capacity(self.nodes[id as usize].capacity));
     }
 
     /// Runs one iteration of a raft thread: all input, then the timers, then the effects.
@@ -553,7 +553,7 @@ impl World {
             let process = self.nodes[id as usize].process.as_ref().expect("it runs");
             self.oracle
                 .formed
-                .get_or_insert_with(|| process.writer.wal().meta().format.clone().expect("who commits has one"));
+                .get_or_insert_with(|| process.writer.wal().meta().identity.clone().expect("who commits has one"));
         }
         self.note_replaced(id);
         self.check_log_time(id, before, after);
@@ -625,7 +625,7 @@ impl World {
                 }
                 if node.random.chance(20) {
                     node.empty_disk();
-                    self.tell_room(id);
+                    self.report_free_space(id);
                 }
                 return self.queue.after(Span::millis(100), Event::Synced { node: id, life });
             }
@@ -657,7 +657,7 @@ impl World {
         stepping(id);
         let node = &self.nodes[id as usize];
         let Some(process) = node.process.as_ref().filter(|_| node.life == life) else { return };
-        match old_entries::read(&process.log_reader, ask) {
+        match log_reads::read(&process.log_reader, ask) {
             Ok(read) => self.input(id, Input::LogRead(read)),
             Err(error) if node.damage.harmed && error.exit_code() == 78 => {
                 engine::mark!("simulation: rot found by a read");
@@ -745,7 +745,7 @@ impl World {
 
     fn record(&mut self, event: &Event) {
         self.events += 1;
-        self.check_rest();
+        self.check_no_busy_loop();
         let now = self.queue.now().0;
         if crate::verbose() {
             let ms = now.saturating_sub(START.0) as f64 / 1e6;

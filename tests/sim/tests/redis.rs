@@ -1,14 +1,14 @@
 //! Tests of the Redis interface's contracts, in virtual time.
 
 use engine::service::SizeLimits;
-use protocol::forward::Verdict;
+use protocol::forward::ForwardResult;
 use protocol::reply::Reason;
 use protocol::{Index, LogTime};
 use support::resp::{assert_replies, encode};
 use support::rig::{replies, Rig, WALL_CLOCK_MS};
 
 #[test]
-fn c65_a_read_sees_the_writes_before_it_and_none_behind() {
+fn a_read_sees_the_writes_before_it_and_none_after_c65() {
     let mut rig = Rig::new();
     rig.check(
         "SET x 1; GET x; DEL x; GET x; INCR x; PING; INCR x; NO; GET x",
@@ -25,7 +25,7 @@ fn c65_a_read_sees_the_writes_before_it_and_none_behind() {
 }
 
 #[test]
-fn c65_each_packet_needs_its_own_permission() {
+fn each_packet_needs_its_own_read_permit_c65() {
     let mut rig = Rig::new();
     rig.check("GET x", "nil");
     rig.refusal = Some(Reason::NoLeader);
@@ -33,7 +33,7 @@ fn c65_each_packet_needs_its_own_permission() {
 }
 
 #[test]
-fn c66_conditions_and_sums_are_evaluated_at_apply() {
+fn conditions_and_sums_are_evaluated_at_apply_c66() {
     let mut rig = Rig::new();
     rig.refusal = Some(Reason::NoLeader);
     rig.check("SET k a XX; SETNX k a; SETNX k b; SET k c NX GET; APPEND k b; GETSET k 9", "nil; :1; :0; a; :2; ab");
@@ -47,7 +47,7 @@ fn c66_conditions_and_sums_are_evaluated_at_apply() {
 }
 
 #[test]
-fn c66_a_transaction_is_one_entry_and_a_refusal_is_a_result() {
+fn a_transaction_is_one_entry_and_a_refusal_is_a_result_c66() {
     let mut rig = Rig::new();
     let commands = "MULTI; SET k x; SET k 0 NX; INCR k; SET k 1 EX no; PING; MGET k j; EXEC";
     rig.check(commands, "...+QUEUED; [+OK nil -ERR...range -ERR...range +PONG [x nil]]");
@@ -57,7 +57,7 @@ fn c66_a_transaction_is_one_entry_and_a_refusal_is_a_result() {
 }
 
 #[test]
-fn c66_watch_compares_revisions() {
+fn watch_compares_revisions_c66() {
     let mut rig = Rig::new();
     for (meanwhile, expected) in [("SET k v", "nil"), ("SET k v PX 5", "nil"), ("SETNX k w", "[:1]")] {
         rig.check("WATCH j k", "+OK");
@@ -70,7 +70,7 @@ fn c66_watch_compares_revisions() {
 }
 
 #[test]
-fn c66_a_transaction_beyond_its_bounds_writes_nothing() {
+fn a_transaction_beyond_its_bounds_writes_nothing_c66() {
     let mut rig = Rig::new();
     rig.check(&format!("SET big {}", "v".repeat(600_000)), "+OK");
     rig.check("MULTI; SET k v; RENAME big b; GET b; GET b; EXEC", "...-ERR...not executed, split it");
@@ -80,15 +80,15 @@ fn c66_a_transaction_beyond_its_bounds_writes_nothing() {
 }
 
 #[test]
-fn c67_each_write_gets_its_own_error_and_the_connection_stays() {
+fn each_write_gets_its_own_error_and_the_connection_stays_c67() {
     let mut rig = Rig::new();
-    rig.verdict = Some(Verdict::Unknown(Reason::LeaderChanged));
+    rig.result = Some(ForwardResult::Unknown(Reason::LeaderChanged));
     rig.check(&format!("{}PING", "INCR n; ".repeat(8)), &format!("{}+PONG", "-ERR outcome unknown...; ".repeat(8)));
     assert!(!rig.is_closed);
 }
 
 #[test]
-fn c68_one_wait_stands_for_a_packet_and_a_failed_watch_stops_its_transaction() {
+fn one_wait_stands_for_a_packet_and_a_failed_watch_stops_its_transaction_c68() {
     let mut rig = Rig::new();
     rig.refusal = Some(Reason::NoLeader);
     rig.check("WATCH k; INCR k", "-ERR unavailable...; -ERR unavailable...");
@@ -97,7 +97,7 @@ fn c68_one_wait_stands_for_a_packet_and_a_failed_watch_stops_its_transaction() {
 }
 
 #[test]
-fn c68_loading_answers_only_a_command_that_is_alone() {
+fn loading_answers_only_a_command_that_is_alone_c68() {
     for reason in [Reason::NoLeader, Reason::Overload, Reason::Forming] {
         for pipeline in
             ["INCR n; INCR n", "SET a 1; SET b 1", "INCR n; GET n", "GET n; INCR n", "DEL n; MULTI; DEL n; EXEC"]
@@ -112,7 +112,7 @@ fn c68_loading_answers_only_a_command_that_is_alone() {
         let mut rig = Rig::new();
         rig.check("SELECT 1; PING", "+OK; +PONG");
         rig.check("SET k v", "+OK");
-        rig.verdict = Some(Verdict::NotExecuted(reason));
+        rig.result = Some(ForwardResult::NotExecuted(reason));
         rig.check("FLUSHDB", "-LOADING...");
         rig.refusal = Some(reason);
         for alone in ["GET n", "INCR n", "MULTI; INCR n; INCR n; EXEC", "GET n"] {
@@ -122,7 +122,7 @@ fn c68_loading_answers_only_a_command_that_is_alone() {
 }
 
 #[test]
-fn c68_a_pipeline_goes_on_over_packets() {
+fn a_pipeline_spans_packets_c68() {
     for command in ["GET n", "INCR n"] {
         let mut rig = Rig::refusing(Reason::NoLeader);
         for has_unread in [true, false] {
@@ -135,13 +135,13 @@ fn c68_a_pipeline_goes_on_over_packets() {
 }
 
 #[test]
-fn c68_a_pipeline_waits_once() {
+fn a_pipeline_waits_once_c68() {
     for first in ["GET n", "INCR n"] {
         let mut rig = Rig::refusing(Reason::NoLeader);
         rig.has_unread = true;
         rig.check(first, "-ERR unavailable...");
         // From now on, the cluster would serve any new request.
-        (rig.refusal, rig.verdict) = (None, None);
+        (rig.refusal, rig.result) = (None, None);
         rig.check("GET n", "-ERR unavailable...");
         rig.has_unread = false;
         rig.check("INCR n", "-ERR unavailable...");
@@ -151,34 +151,34 @@ fn c68_a_pipeline_waits_once() {
 
 /// redis-py sends a pipeline in pieces of whole commands.
 #[test]
-fn c68_a_client_may_stall_within_its_pipeline() {
+fn a_client_may_stall_within_its_pipeline_c68() {
     for (executed, rest) in
         [("INCR n; INCR n", "INCR n"), ("INCR n; GET n", "GET n"), ("INCR n; MULTI", "INCR n; EXEC")]
     {
         let mut rig = Rig::new();
         rig.check(executed, ":1; ...");
-        (rig.refusal, rig.verdict) = (Some(Reason::NoLeader), Some(Verdict::NotExecuted(Reason::NoLeader)));
+        (rig.refusal, rig.result) = (Some(Reason::NoLeader), Some(ForwardResult::NotExecuted(Reason::NoLeader)));
         rig.check(rest, "...-ERR unavailable...");
     }
 }
 
 #[test]
-fn c70_databases_are_prefixes() {
+fn databases_are_prefixes_c70() {
     let mut rig = Rig::new();
     rig.check("MSET k 0 @db16/k 0; SELECT 10; SET k 10; MULTI; SELECT 1; SET k 1; EXEC; GET k", "...[+OK +OK]; 1");
     assert_eq!(rig.store.get(b"@db1/k").map(|found| found.value), Some(&b"1"[..]));
     rig.fill("many", 20);
     rig.check("DBSIZE; KEYS *19999; SELECT 16", ":20001; [many19999]; -ERR...");
     assert_replies(&rig.ask(1, "DBSIZE; SCAN 0; FLUSHDB"), ":2; [0 [@db16/k k]]; -ERR...redis-flush-db0");
-    rig.verdict = Some(Verdict::Unknown(Reason::Deadline));
+    rig.result = Some(ForwardResult::Unknown(Reason::Deadline));
     rig.check("FLUSHDB", "-ERR outcome unknown...");
-    rig.verdict = None;
+    rig.result = None;
     rig.check("SET z 1; FLUSHDB; RANDOMKEY; SELECT 10; RANDOMKEY; RESET; GET k", "+OK; +OK; nil; +OK; k; +RESET; 0");
     assert_eq!(rig.store.keys(), 3);
 }
 
 #[test]
-fn c71_scripts_are_known_by_their_normalised_text() {
+fn scripts_are_known_by_their_normalised_text_c71() {
     let mut rig = Rig::new();
     let text = "--\tunlock\nif\tredis.call('GET',KEYS[1])==ARGV[1]\tthen\r\nreturn\tredis.call(\"Del\",KEYS[1]);end\treturn\t0";
     let sha = rig.ask(1, &format!("SCRIPT LOAD {text}"));
@@ -191,7 +191,7 @@ fn c71_scripts_are_known_by_their_normalised_text() {
 }
 
 #[test]
-fn c72_wall_clock_times_become_relative() {
+fn wall_clock_times_become_relative_c72() {
     let (mut rig, at) = (Rig::new(), WALL_CLOCK_MS / 1000 + 60);
     rig.check(&format!("SET k 1 EXAT {at}; PTTL k; EXPIRETIME k"), &format!("+OK; :60000; :{at}"));
     rig.check(
@@ -203,7 +203,7 @@ fn c72_wall_clock_times_become_relative() {
 }
 
 #[test]
-fn c73_a_cursor_serves_every_connection_and_stays_in_its_range() {
+fn a_cursor_serves_every_connection_and_stays_in_its_range_c73() {
     let mut rig = Rig::new();
     rig.fill("a/", 17);
     rig.fill("b/", 1);
@@ -221,7 +221,7 @@ fn c73_a_cursor_serves_every_connection_and_stays_in_its_range() {
 }
 
 #[test]
-fn c74_refusals_have_the_words_that_clients_look_for() {
+fn refusals_have_the_words_that_clients_look_for_c74() {
     let mut rig = Rig::new();
     rig.check("HELLO 4; LPUSH k\r\n v; CLUSTER NODES", "-NOPROTO...; -ERR unknown command...; -ERR...support disabled");
     for promise in
@@ -242,7 +242,7 @@ fn c74_refusals_have_the_words_that_clients_look_for() {
 }
 
 #[test]
-fn c74_the_operators_limits_hold() {
+fn the_operators_limits_hold_c74() {
     let mut rig = Rig::new();
     let (key, value) = (vec![b'k'; 4096], vec![b'v'; 1 << 20]);
     assert_eq!(rig.send(0, &encode(&[b"SET", &key, &value, b"NX", b"GET"])), b"$-1\r\n");
@@ -274,7 +274,7 @@ fn own_commands_show_revisions_and_execute_once() {
 
 #[test]
 fn every_command_is_documented() {
-    let words: Vec<_> = include_str!("../../../docs/redis.md").split([' ', ',', '`', '\n']).collect();
+    let words: Vec<_> = include_str!("../../../docs/clients/redis.md").split([' ', ',', '`', '\n']).collect();
     for name in Rig::new().ask(0, "COMMAND LIST").to_uppercase().trim_matches(['[', ']']).split(' ') {
         assert!(words.contains(&name), "{name}");
     }
@@ -284,21 +284,21 @@ fn every_command_is_documented() {
 #[cfg(debug_assertions)]
 fn sabotage_of_each_rule_is_noticed() {
     use engine::sabotage::{must_fail, Bug};
-    must_fail(c65_a_read_sees_the_writes_before_it_and_none_behind, Bug::ReadOvertakesWrite);
-    must_fail(c50_a_read_waits_for_one_entry_that_removes_its_overdue_keys, Bug::OverdueKeyRead);
-    must_fail(c65_each_packet_needs_its_own_permission, Bug::PermitOutlivesPacket);
-    must_fail(c66_watch_compares_revisions, Bug::ProgramTestHolds);
-    must_fail(c67_each_write_gets_its_own_error_and_the_connection_stays, Bug::UnknownIsLoading);
-    must_fail(c68_loading_answers_only_a_command_that_is_alone, Bug::PipelineIsLoading);
-    must_fail(c70_databases_are_prefixes, Bug::SelectIgnored);
-    must_fail(c71_scripts_are_known_by_their_normalised_text, Bug::AnyScriptRuns);
-    must_fail(c72_wall_clock_times_become_relative, Bug::WallTimeKept);
-    must_fail(c73_a_cursor_serves_every_connection_and_stays_in_its_range, Bug::CursorLeavesRange);
-    must_fail(c74_refusals_have_the_words_that_clients_look_for, Bug::LengthNotChecked);
+    must_fail(a_read_sees_the_writes_before_it_and_none_after_c65, Bug::ReadOvertakesWrite);
+    must_fail(a_read_waits_for_one_entry_that_removes_its_overdue_keys_c50, Bug::OverdueKeyRead);
+    must_fail(each_packet_needs_its_own_read_permit_c65, Bug::PermitOutlivesPacket);
+    must_fail(watch_compares_revisions_c66, Bug::ProgramTestHolds);
+    must_fail(each_write_gets_its_own_error_and_the_connection_stays_c67, Bug::UnknownIsLoading);
+    must_fail(loading_answers_only_a_command_that_is_alone_c68, Bug::PipelineIsLoading);
+    must_fail(databases_are_prefixes_c70, Bug::SelectIgnored);
+    must_fail(scripts_are_known_by_their_normalised_text_c71, Bug::AnyScriptRuns);
+    must_fail(wall_clock_times_become_relative_c72, Bug::WallTimeKept);
+    must_fail(a_cursor_serves_every_connection_and_stays_in_its_range_c73, Bug::CursorLeavesRange);
+    must_fail(refusals_have_the_words_that_clients_look_for_c74, Bug::LengthNotChecked);
 }
 
 #[test]
-fn c75_pipelined_sets_of_different_keys_share_an_entry() {
+fn pipelined_sets_of_different_keys_share_an_entry_c75() {
     let many: String = (0..70).map(|n| format!("SET k{n} v; ")).collect();
     let large: String = (0..5).map(|n| format!("SET k{n} {}; ", "v".repeat(1_500))).collect();
     for (commands, entries) in [
@@ -329,7 +329,7 @@ fn c75_pipelined_sets_of_different_keys_share_an_entry() {
 }
 
 #[test]
-fn c75_a_series_takes_whole_commands_and_each_gets_its_verdict() {
+fn a_series_takes_whole_commands_and_each_gets_its_result_c75() {
     let sets = [b"a", b"b", b"c"].map(|key| encode(&[b"SET", key, b"v"]));
     let packet = sets.concat();
     for arrived in 1..=packet.len() {
@@ -338,13 +338,13 @@ fn c75_a_series_takes_whole_commands_and_each_gets_its_verdict() {
         assert_eq!(rig.store.keys(), whole as u64);
     }
     let mut rig = Rig::new();
-    rig.verdict = Some(Verdict::Unknown(Reason::LeaderChanged));
+    rig.result = Some(ForwardResult::Unknown(Reason::LeaderChanged));
     let replies = replies(rig.send(0, &packet));
     assert!(replies.len() == 3 && replies.iter().all(|reply| reply.starts_with("-ERR outcome unknown")), "{replies:?}");
 }
 
 #[test]
-fn c75_reads_of_a_series_are_never_unknown_and_large_values_stay_out() {
+fn reads_of_a_series_are_never_unknown_and_large_values_stay_out_c75() {
     let mut rig = Rig::new();
     rig.check(
         &format!("SET a {0}; SET b {0}; GET a; GET b; SET c 1", "v".repeat(600_000)),
@@ -352,28 +352,28 @@ fn c75_reads_of_a_series_are_never_unknown_and_large_values_stay_out() {
     );
     rig.check("SET c 1; GET a; GET b; SET d 1", "+OK; v...; v...; +OK");
     rig.check("SET a x; GET a; SET b y; GET b; SET c z", "+OK; x; +OK; y; +OK");
-    rig.verdict = Some(Verdict::Unknown(Reason::LeaderChanged));
+    rig.result = Some(ForwardResult::Unknown(Reason::LeaderChanged));
     rig.check("SET c 1; GET c; SET d 1", "-ERR outcome unknown...; -ERR unavailable...; -ERR outcome unknown...");
 }
 
 #[test]
-fn c50_a_read_waits_for_one_entry_that_removes_its_overdue_keys() {
+fn a_read_waits_for_one_entry_that_removes_its_overdue_keys_c50() {
     let mut rig = Rig::new();
     rig.check("SET a 1 PX 5; SET b 1 PX 5; SET c 1 PX 5; SET d 1 PX 5; SET later 1 PX 6", "+OK...");
     rig.log_time = LogTime(5);
     rig.check("GET later; MGET a later b; EXISTS a b", "1; [nil 1 nil]; :0");
     assert_eq!(rig.store.applied(), Index(2), "other reads cost no entry");
     rig.check("WATCH c; MULTI; INCR n; EXEC", "+OK; +OK; +QUEUED; [:1]");
-    rig.verdict = Some(Verdict::NotExecuted(Reason::NoSpace));
+    rig.result = Some(ForwardResult::NotExecuted(Reason::NoSpace));
     rig.check("GET d", "1");
 }
 
 #[test]
-fn c75_a_connection_has_a_bounded_number_of_series_under_way() {
+fn a_connection_has_a_bounded_number_of_series_in_flight_c75() {
     let (mut rig, sets) = (Rig::with_credits(4_096), 40_000);
     let packet: Vec<u8> = (0..sets).flat_map(|n: usize| encode(&[b"SET", &n.to_le_bytes(), b"v"])).collect();
     assert_eq!(replies(rig.send(0, &packet)), vec!["+OK"; sets]);
-    assert_eq!((rig.store.keys(), rig.most_under_way), (sets as u64, engine::limits::redis::SERIES_UNDER_WAY_MAX));
+    assert_eq!((rig.store.keys(), rig.most_in_flight), (sets as u64, front::redis::limits::SERIES_IN_FLIGHT_MAX));
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn seeds() {
 }
 
 #[test]
-fn beyond_the_promise_no_answer_is_wrong() {
+fn no_answer_is_wrong_beyond_the_tolerated_faults() {
     let count = number("RAFTKV_SEEDS").unwrap_or(amount(6, 20));
     let first = number("RAFTKV_SEED").unwrap_or(0);
     let profile = Profile::short_beyond;
@@ -36,7 +36,7 @@ fn beyond_the_promise_no_answer_is_wrong() {
 
 /// Read leases need the bound on clock error and heartbeat rounds do not. The checks detect the stale read when the bound is broken.
 #[test]
-fn c14_clocks_beyond_the_margin_make_a_read_stale() {
+fn clocks_beyond_the_margin_make_a_read_stale_c14() {
     let fails = |profile: Profile| runs::run(profile.clone()).err().map(|line| (profile, line));
     let (profile, line) = (0..200).map(Profile::bad_clocks).find_map(fails).expect("a seed finds one");
     println!("{line}");
@@ -132,7 +132,7 @@ mod sabotage {
     }
 
     #[test]
-    fn c44_a_frozen_leader_costs_no_lease() {
+    fn a_frozen_leader_costs_no_lease_c44() {
         assert_found(Bug::KeepAliveWaits, "C-44", (0..10).map(Profile::frozen_leaders));
         for seed in 0..amount(2, 100) {
             runs::run(Profile::frozen_leaders(seed)).expect("each keep-alive is answered");

@@ -14,7 +14,7 @@ use front::memory::MemoryHost;
 use front::redis::Mode;
 use front::{Accepted, Connections, Protocol, Settings};
 use protocol::command::Command;
-use protocol::forward::{Verdict, Write};
+use protocol::forward::{ForwardResult, Write};
 use protocol::reply::Reason;
 use protocol::LogTime;
 
@@ -28,7 +28,7 @@ pub struct Rig {
     pub store: Store,
     pub log_time: LogTime,
     /// If set, every write gets this result and is not executed.
-    pub verdict: Option<Verdict>,
+    pub result: Option<ForwardResult>,
     /// If set, every read permit is refused for this reason.
     pub refusal: Option<Reason>,
     /// More input is on its way after each packet.
@@ -36,7 +36,7 @@ pub struct Rig {
     /// The last packet made the server close its connection.
     pub is_closed: bool,
     /// The largest number of requests that were in flight at a time.
-    pub most_under_way: usize,
+    pub most_in_flight: usize,
     credits: u32,
     /// Each connection has its own loop, as on two io threads.
     loops: [Connections; 2],
@@ -74,11 +74,11 @@ impl Rig {
         Rig {
             store,
             log_time: LogTime(0),
-            verdict: None,
+            result: None,
             refusal: None,
             has_unread: false,
             is_closed: false,
-            most_under_way: 0,
+            most_in_flight: 0,
             credits,
             loops,
             host,
@@ -115,7 +115,7 @@ impl Rig {
                 self.is_closed = self.host.sockets[who].is_closed;
                 return &self.host.sockets[who].output;
             }
-            self.most_under_way = self.most_under_way.max(self.requests.len());
+            self.most_in_flight = self.most_in_flight.max(self.requests.len());
             self.complete(who);
         }
     }
@@ -131,8 +131,8 @@ impl Rig {
                     Completion::Read { token, result }
                 }
                 Request::Relay { reply_to, write, .. } => {
-                    let verdict = self.verdict.clone().unwrap_or_else(|| apply(&mut self.store, write, self.log_time));
-                    Completion::Relayed { reply_to, verdict }
+                    let result = self.result.clone().unwrap_or_else(|| apply(&mut self.store, write, self.log_time));
+                    Completion::Relayed { reply_to, result }
                 }
                 other => panic!("{other:?}"),
             };
@@ -150,7 +150,7 @@ impl Rig {
 
     pub fn refusing(reason: Reason) -> Rig {
         let mut rig = Rig::new();
-        (rig.refusal, rig.verdict) = (Some(reason), Some(Verdict::NotExecuted(reason)));
+        (rig.refusal, rig.result) = (Some(reason), Some(ForwardResult::NotExecuted(reason)));
         rig
     }
 
@@ -168,7 +168,7 @@ impl Rig {
     }
 }
 
-fn apply(store: &mut Store, Write { user, session, sequence, body }: Write, log_time: LogTime) -> Verdict {
+fn apply(store: &mut Store, Write { user, session, sequence, body }: Write, log_time: LogTime) -> ForwardResult {
     let body = if Command::is_dated(&body) { engine::replica::as_of(&body, WALL_CLOCK_MS) } else { body };
     let (revision, command) = (store.applied().next(), Command::decode(&body).expect("a command"));
     let Reply::Executed(executed) = store.execute(revision, Origin { session, sequence, user, log_time }, &command)
@@ -176,7 +176,7 @@ fn apply(store: &mut Store, Write { user, session, sequence, body }: Write, log_
         panic!("nobody asks for a fate")
     };
     store.publish(revision);
-    store.take_results().map_or_else(|| executed.verdict(), |results| Verdict::Many(results.to_vec().into()))
+    store.take_results().map_or_else(|| executed.result(), |results| ForwardResult::Many(results.to_vec().into()))
 }
 
 pub fn replies(mut bytes: &[u8]) -> Vec<String> {

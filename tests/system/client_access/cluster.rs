@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Client, Denial, Election, Event, Queue, Session, Settings, Start, Watch, WatchOptions};
+use client::{Client, Denial, Election, Event, Lease, Queue, Settings, Start, Watch, WatchOptions};
 use support::Ports;
 
 use super::{Shell, SECRET};
@@ -67,12 +67,12 @@ fn a_local_cluster_gets_tls_and_keeps_it() {
     shell.run("dev start --tls", 2, "`raftkv dev stop` first");
     shell.run("dev stop", 0, "stopped");
     shell.run("dev start --tls", 0, "running");
-    shell.run("dev restart 0", 0, "runs again");
+    shell.run("dev restart 0", 0, "is running again");
     for line in ["get k", "watch", "status"] {
         shell.run(line, 7, "error[TLS_REQUIRED]");
     }
     shell.run("get k --tls-ca raftkv-dev/tls/ca.crt", 0, "kept");
-    shell.run("dev wipe", 0, "is gone\n");
+    shell.run("dev wipe", 0, "was removed\n");
 }
 
 #[test]
@@ -100,8 +100,8 @@ fn users_are_managed_and_every_command_acts_as_one() {
         (ROOT, "user remove app1", 0, "removed"),
         (ROOT, "user remove app1", 3, "there is no user `app1`"),
         ("--user nobody --password-file secret", "get k", 7, "error[LOGIN_FAILED]"),
-        ("-otext", "dev restart 1", 0, "runs again"),
-        ("-otext", "dev start", 0, "ran already"),
+        ("-otext", "dev restart 1", 0, "is running again"),
+        ("-otext", "dev start", 0, "already running"),
         (ROOT, "member lead 0", 0, "node 0 leads"),
         ("--endpoints unix:raftkv-dev/node-0", "user add app2 --no-password", 0, "added"),
         ("--endpoints unix:raftkv-dev/node-1", "user remove app2", 7, "on the machine of the leader at 127.0.0.1:"),
@@ -132,7 +132,7 @@ fn recipes_and_watches_carry_the_access_until_it_is_revoked() {
     let Dev { shell, ports } = &Dev::restricted(1);
     let (access, settings) =
         (shell.app1(shell.tls()), Settings { timeout: LONG, ..Settings::new(vec![ports.client(0)]) });
-    let [first, second] = [(); 2].map(|()| Session::open_with(settings.clone(), access.clone(), LONG).expect("opened"));
+    let [first, second] = [(); 2].map(|()| Lease::open_with(settings.clone(), access.clone(), LONG).expect("opened"));
     // Long enough to begin a watch, whose denial would be an error.
     let moment = Duration::from_millis(300);
     let mut election = Election::with_access(settings.clone(), access.clone(), b"app1/e").expect("made");

@@ -13,7 +13,7 @@ fn keys_are_private_and_nothing_is_replaced_unasked() {
     let before = all();
     shell.run("certificate new-authority", 4, "never replaced");
     shell.run("certificate new app1", 4, "--force");
-    shell.run("certificate new ca --force", 2, "the authority's files");
+    shell.run("certificate new ca --force", 2, "the CA's files");
     shell.run("certificate new app2 --host db1", 2, "--node");
     shell.write("half.crt", "");
     shell.run("certificate new half", 4, "exists");
@@ -69,7 +69,7 @@ fn flags_and_variables_work_or_are_refused_by_name() {
     shell.run("get k --tls-server-name db2 -o json", 7, r#""code":"NODE_CERTIFICATE""#);
     shell.run("get k --user app1", 2, "there is no terminal");
     shell.run(&format!("get k --user app1 --password={SECRET}"), 2, "--password-file");
-    shell.run(&format!("user add app1 {SECRET}"), 2, "not taken from the command line");
+    shell.run(&format!("user add app1 {SECRET}"), 2, "not accepted on the command line");
     shell.run("user grant app1 read app1/*", 2, "write 'app1/'");
     shell.variables.push(("RAFTKV_PASSWORD", SECRET.to_owned()));
     shell.run("get k", 2, "need --user");

@@ -63,10 +63,10 @@ fn each_denial_is_named_by_clients_watches_and_fetches() {
     client(&[&node], &named("db1.example")).put(b"k", b"v").expect("a name of --host");
     let login = Access::default().with_login("app1", b"x");
     for (node, access, denial, words) in [
-        (&node, shell.app1(other.tls()), Denial::NodeAuthority, "from an unknown authority"),
+        (&node, shell.app1(other.tls()), Denial::NodeAuthority, "from an unknown CA"),
         (&node, named("db2"), Denial::NodeName, "is for db1, db1.example, raftkv, localhost, 127.0.0.1"),
         (&node, Access::default().with_tls(shell.tls()), Denial::ClientCertificate, "requires a client certificate"),
-        (&node, other.app1(shell.tls()), Denial::ClientCertificate, "does not trust the authority"),
+        (&node, other.app1(shell.tls()), Denial::ClientCertificate, "does not trust the CA"),
         (&node, good.clone().with_login("app1", b"wrong"), Denial::Login, "password is wrong"),
         (&encrypted(&shell, "app1", Script::Leads), named("app1"), Denial::NodeCertificate, "cannot be accepted"),
         (&odd_node(&shell, "127.0.0.1", 2001), good.clone(), Denial::NodeCertificate, "has expired"),
@@ -110,7 +110,7 @@ fn a_bad_node_is_skipped_unless_it_leads() {
 }
 
 #[test]
-fn a_login_that_a_node_cannot_decide_goes_elsewhere_and_is_no_denial() {
+fn an_undecided_login_is_retried_on_another_node() {
     let access = Access::default().with_login("app1", SECRET.as_bytes());
     let unsure = plain(Script::Refuses(Status::NotExecuted, Reason::NoLeader));
     client(&[&unsure, &plain(Script::Leads)], &access).put(b"k", b"v").expect("the second one decides");

@@ -96,11 +96,11 @@ fn write(endpoints: Vec<String>, access: Access, prefix: &str, depth: usize, cou
     let settings = Settings { timeout: Duration::from_secs(10), ..Settings::new(endpoints) };
     let mut pipeline = Pipeline::with_access(settings, access).expect("a client");
     let mut ledger = Ledger::default();
-    let (mut next, mut told) = (0_u64, 0_u64);
+    let (mut next, mut acknowledged) = (0_u64, 0_u64);
     let mut next_burst = Instant::now();
     loop {
         let ending = shared.stop.load(Ordering::Acquire) || next >= count;
-        let is_due = told < shared.wanted.load(Ordering::Acquire) || Instant::now() >= next_burst;
+        let is_due = acknowledged < shared.wanted.load(Ordering::Acquire) || Instant::now() >= next_burst;
         if is_due {
             next_burst = Instant::now() + PACE;
         }
@@ -121,7 +121,7 @@ fn write(endpoints: Vec<String>, access: Access, prefix: &str, depth: usize, cou
             let (key, value) = (format!("{prefix}/{number:07}"), format!("value {number}"));
             let list = match completion.result {
                 Ok(_) => {
-                    told += 1;
+                    acknowledged += 1;
                     ledger.times.push(Instant::now());
                     &mut ledger.acknowledged
                 }
@@ -131,7 +131,7 @@ fn write(endpoints: Vec<String>, access: Access, prefix: &str, depth: usize, cou
             assert!(list.insert(key, value).is_none(), "told twice about {number}");
         };
         pipeline.poll(Duration::from_millis(20), &mut done).expect("the client can wait");
-        shared.acknowledged.store(told, Ordering::Release);
+        shared.acknowledged.store(acknowledged, Ordering::Release);
     }
 }
 

@@ -50,7 +50,7 @@ pub fn encoded(number: u64, request: &Request<'_>) -> Vec<u8> {
 }
 
 /// Recomputes a frame's checksum after its bytes were changed.
-pub fn with_fitting_checksum(frame: &mut [u8]) {
+pub fn fix_checksum(frame: &mut [u8]) {
     let length = u32::from_le_bytes(frame[..4].try_into().expect("four bytes"));
     let checksum = crc32c::crc32c_append(length, &frame[8..]);
     frame[4..8].copy_from_slice(&checksum.to_le_bytes());

@@ -16,7 +16,7 @@ use crate::harness::again::{again, role};
 const LAST_LINES: u64 = 5_000;
 
 #[test]
-fn lines_before_the_end_are_written() {
+fn queued_lines_are_written_before_exit() {
     match role() {
         Some(end) => log_and_die(&end),
         None => ["panic", "abort", "fault", "killed", "exit", "synchronous"].into_iter().for_each(check_all_lines),
@@ -24,7 +24,7 @@ fn lines_before_the_end_are_written() {
 }
 
 #[test]
-fn lines_that_repeated_before_the_end_are_counted() {
+fn repeated_lines_are_counted_before_exit() {
     let ends = ["repeated-panic", "repeated-fault", "repeated-killed", "repeated-exit"];
     match role() {
         Some(end) => log_and_die(&end),
@@ -33,7 +33,7 @@ fn lines_that_repeated_before_the_end_are_counted() {
 }
 
 #[test]
-fn a_reader_that_does_not_read_holds_nobody_up() {
+fn a_full_pipe_blocks_only_the_logging_thread() {
     if let Some(end) = role() {
         return log_where_nobody_reads(&end);
     }
@@ -72,8 +72,8 @@ fn log_and_die(end: &str) {
         "fault" => read_what_may_not_be_read(),
         // SAFETY: raise takes a signal's number and touches no memory.
         "killed" => drop(unsafe { libc::raise(libc::SIGSEGV) }),
-        "synchronous" => logging::end_process_at_once(9),
-        _ => logging::end_process(9),
+        "synchronous" => logging::exit_process_immediately(9),
+        _ => logging::exit_process(9),
     }
 }
 
@@ -87,10 +87,10 @@ fn log_where_nobody_reads(end: &str) {
         "stuck-panic" => panic!("on purpose"),
         // Exit as the wal thread does after a failed sync (C-6).
         "stuck-at-once" => {
-            logging::say(format_args!("the log cannot be written: on purpose"));
-            logging::end_process_at_once(74)
+            logging::write_stderr(format_args!("the log cannot be written: on purpose"));
+            logging::exit_process_immediately(74)
         }
-        _ => logging::end_process(9),
+        _ => logging::exit_process(9),
     }
 }
 
@@ -115,7 +115,7 @@ fn read_what_may_not_be_read() {
 }
 
 /// Runs a logging process that exits in the way `end` names, and returns its log.
-fn log_of_one_that_ends(end: &str) -> String {
+fn log_after_exit(end: &str) -> String {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("log");
     let mut child = logger(end).env("LOGGING_FILE", &file).spawn().expect("it starts");
@@ -131,7 +131,7 @@ fn log_of_one_that_ends(end: &str) -> String {
 }
 
 fn check_repeated_lines(end: &str) {
-    let text = log_of_one_that_ends(end);
+    let text = log_after_exit(end);
     let lines: Vec<&str> = text.lines().collect();
     let counted = |line: &str| match line.split_once(" (repeated ") {
         Some((_, count)) => count.split(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0),
@@ -143,7 +143,7 @@ fn check_repeated_lines(end: &str) {
 }
 
 fn check_all_lines(end: &str) {
-    let text = log_of_one_that_ends(end);
+    let text = log_after_exit(end);
     assert_eq!(text.lines().count() as u64, LAST_LINES, "{end}: all lines, each once");
     assert!(text.ends_with(&format!("last words, number {LAST_LINES}\n")), "{end}");
     println!("{end}: all {LAST_LINES} queued lines are written");
@@ -188,12 +188,12 @@ fn a_line_that_a_kill_cut_is_not_continued() {
     let mut pipe = std::fs::OpenOptions::new().read(true).write(true).open(&path).expect("it opens");
     let child = Killed(logger("fixed-lines").env("LOGGING_FILE", &path).spawn().expect("it starts"));
     let full = wait_for(Duration::from_secs(30), "the pipe is full", || {
-        let (held, room) = (bytes_in(&pipe), capacity(&pipe));
-        if held < room && !is_writable(&pipe) {
+        let (held, size) = (bytes_in(&pipe), capacity(&pipe));
+        if held < size && !is_writable(&pipe) {
             // A short write left part of a page that the next write does not fit into, so the writer may have stopped between lines. Start over.
             pipe.read_exact(&mut vec![0; held]).expect("as much as it holds");
         }
-        (held == room).then_some(held)
+        (held == size).then_some(held)
     });
     drop(child);
     let mut cut = vec![0; full];

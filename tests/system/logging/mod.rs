@@ -49,22 +49,22 @@ fn put_works(cluster: &Cluster, key: &str) {
 }
 
 #[test]
-fn a_hangup_opens_the_files_anew() {
+fn sighup_reopens_the_log_files() {
     let name = "log-hangup";
     let cluster = one(name, |logs| vec!["--log-file".into(), logs.join("log").display().to_string()]);
     let (log, moved) = (logs(name).join("log"), logs(name).join("moved"));
     wait_for_text(&log, "listens for clients");
     fs::rename(&log, &moved).expect("moved");
     cluster.signal(0, libc::SIGHUP);
-    wait_for_text(&log, "opened anew");
-    assert!(read(&moved).contains("listens for clients") && !read(&moved).contains("opened anew"));
+    wait_for_text(&log, "reopened the log files");
+    assert!(read(&moved).contains("listens for clients") && !read(&moved).contains("reopened the log files"));
     put_works(&cluster, "after");
     fs::remove_dir_all(logs(name)).expect("removed");
 }
 
 /// Checks the order of system calls: the compressed copy is synced and renamed, the directory is synced, and only then is the original removed.
 #[test]
-fn a_rotated_file_leaves_when_its_compressed_copy_is_on_the_disk() {
+fn a_rotated_file_is_removed_only_after_its_compressed_copy_is_durable() {
     if Command::new("strace").arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status().is_err() {
         println!("SKIPPED order of a compression's syncs: strace is not installed");
         return;
@@ -128,7 +128,7 @@ fn a_vanished_directory_under_the_log_does_not_stop_the_server() {
     fs::create_dir(logs(name)).expect("made again");
     wait_for(LONG, "the file is begun anew", || logs(name).join("log").exists().then_some(()));
     cluster.signal(0, libc::SIGHUP);
-    wait_for_text(&logs(name).join("log"), "opened anew");
+    wait_for_text(&logs(name).join("log"), "reopened the log files");
     fs::remove_dir_all(logs(name)).expect("removed");
 }
 
@@ -158,7 +158,7 @@ fn levels_change_at_run_time_on_one_node() {
     let nobody = cluster.cli(&["log", "level", "--node", "7"]);
     assert_eq!(nobody.status.code(), Some(2), "{}", String::from_utf8_lossy(&nobody.stderr));
     cluster.kill(0);
-    for (arguments, told, silent) in [
+    for (arguments, expected, silent) in [
         (
             &["log", "level", "raft=debug"][..],
             "node 1: info,raft=debug\nnode 2: info,raft=debug\n",
@@ -170,18 +170,18 @@ fn levels_change_at_run_time_on_one_node() {
         let output = cluster.cli(arguments);
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(if silent.is_empty() { 0 } else { 5 }), "{arguments:?}: {stderr}");
-        assert_eq!(String::from_utf8_lossy(&output.stdout), told, "{arguments:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{arguments:?}");
         assert!(stderr.contains(silent), "{arguments:?}: {stderr}");
     }
 }
 
 /// Sends bytes that are not a frame, and waits until the node closes the connection.
 fn send_garbage(address: &str) {
-    let mut stranger = TcpStream::connect(address).expect("it listens");
-    stranger.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
+    let mut stream = TcpStream::connect(address).expect("it listens");
+    stream.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");
     // The node may close the connection before it has read everything.
-    let _ = stranger.write_all(&b"canary-value-91bd ".repeat(20));
-    match stranger.read_to_end(&mut Vec::new()) {
+    let _ = stream.write_all(&b"canary-value-91bd ".repeat(20));
+    match stream.read_to_end(&mut Vec::new()) {
         Ok(_) => {}
         Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => {}
         Err(error) => panic!("the connection stays open: {error}"),
@@ -221,7 +221,7 @@ fn a_hangup_reloads_what_is_logged() {
 }
 
 #[test]
-fn a_server_goes_on_behind_half_a_line() {
+fn a_server_starts_a_new_line_after_a_partial_line() {
     let name = "log-killed";
     let mut cluster = one(name, |logs| {
         ["--log", "trace", "--log-file", &logs.join("log").display().to_string()].map(String::from).to_vec()
@@ -243,7 +243,7 @@ fn a_server_goes_on_behind_half_a_line() {
 
 /// Even at trace level, lines mention nodes and indexes but never keys or values.
 #[test]
-fn no_key_and_no_value_stands_in_a_line() {
+fn keys_and_values_are_never_logged() {
     let flags = ["--log", "trace", "--value-bytes-max", "4KiB"].map(String::from).to_vec();
     let setup = Setup { flags, ..Setup::default() };
     let mut cluster = Cluster::prepare("log-secrets", 3, setup);
@@ -254,12 +254,12 @@ fn no_key_and_no_value_stands_in_a_line() {
     for address in [cluster.ports.client(leader), cluster.ports.peer(leader)] {
         send_garbage(&address);
     }
-    assert_eq!(say_something(&cluster, "trace,mio=trace", &[0, 1, 2]), Some(0));
+    assert_eq!(change_filter_and_wait(&cluster, "trace,mio=trace", &[0, 1, 2]), Some(0));
     cluster.kill(leader);
     cluster.wait_for_leader();
     assert_eq!(cluster.cli(&["update", key, value]).status.code(), Some(0));
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
-    assert_eq!(say_something(&cluster, "trace,mio=debug", &others), Some(5), "one node is down");
+    assert_eq!(change_filter_and_wait(&cluster, "trace,mio=debug", &others), Some(5), "one node is down");
     for node in 0..3 {
         let text = read(&cluster.dir.join(format!("node-{node}.err")));
         assert!(text.contains("leads in term"), "node {node} logs");
@@ -273,7 +273,7 @@ fn no_key_and_no_value_stands_in_a_line() {
 
 /// Changes the log filter, and waits until each of `nodes` has logged the change, which follows all its earlier lines. Returns the
 /// command's exit code.
-fn say_something(cluster: &Cluster, filter: &str, nodes: &[usize]) -> Option<i32> {
+fn change_filter_and_wait(cluster: &Cluster, filter: &str, nodes: &[usize]) -> Option<i32> {
     let changed = cluster.cli(&["log", "level", filter]);
     for node in nodes {
         let stderr = cluster.dir.join(format!("node-{node}.err"));

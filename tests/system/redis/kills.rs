@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 
 use engine::random::SplitMix64;
 use sim::linearizability::history::{Action, Answer, Found, History, Text};
-use sim::linearizability::wgl::{self, Verdict};
+use sim::linearizability::wgl::{self, SearchResult};
 use support::resp::Resp;
 use support::wait_for;
 
-use super::servers::{lead, start, start_node, PATIENCE};
+use super::servers::{lead, start, start_node, TIMEOUT};
 
 /// The number of operations after which the clients switch to new keys, to keep the linearizability search short.
 const PER_KEY: u64 = 60;
@@ -23,7 +23,7 @@ struct Run {
 }
 
 #[test]
-fn c69_histories_are_linearizable_across_kills_and_transfers() {
+fn histories_are_linearizable_across_kills_and_transfers_c69() {
     let (mut cluster, run) = (start("redis-kills", 3, &[]), Arc::new(Run::default()));
     let spawn = |number: u32| {
         let (run, port) = (run.clone(), cluster.ports.redis(number as usize % 3));
@@ -42,19 +42,19 @@ fn c69_histories_are_linearizable_across_kills_and_transfers() {
     run.is_over.store(true, Relaxed);
     clients.into_iter().for_each(|client| client.join().expect("no reply is a surprise"));
     println!("{:?} operations, {:?} answered", run.begun, run.answered);
-    assert_eq!(wgl::check(&run.history.lock().expect("no panic"), 10_000_000), Verdict::Linearizable);
+    assert_eq!(wgl::check(&run.history.lock().expect("no panic"), 10_000_000), SearchResult::Linearizable);
 }
 
 impl Run {
     fn progress(&self) {
         let goal = self.answered.load(Relaxed) + 500;
-        wait_for(PATIENCE, "clients get on", || (self.answered.load(Relaxed) >= goal).then_some(()));
+        wait_for(TIMEOUT, "clients get on", || (self.answered.load(Relaxed) >= goal).then_some(()));
     }
 
     fn client(&self, number: u32, port: u16) {
         let mut random = SplitMix64::new(number.into());
         while !self.is_over.load(Relaxed) {
-            let mut connection = wait_for(PATIENCE, "the node is back", || Resp::try_connect(port).ok());
+            let mut connection = wait_for(TIMEOUT, "the node is back", || Resp::try_connect(port).ok());
             while self.pipeline(number, &mut connection, &mut random).is_ok() {
                 if self.is_over.load(Relaxed) {
                     return;

@@ -11,7 +11,7 @@ use support::wait_for;
 
 use crate::harness::{Cluster, Setup};
 
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Flags with timeouts long enough that a busy machine causes neither failed commands nor elections.
 pub const CALM: &[&str] = &["--redis-leader-wait", "30s", "--election-timeout", "3s", "--io-threads", "2"];
 
@@ -28,19 +28,19 @@ pub fn start_node(cluster: &mut Cluster, node: usize) {
     command
         .args([format!("--listen-redis=127.0.0.1:{port}"), format!("--listen-redis-cluster=127.0.0.1:{}", port + 1)]);
     cluster.start_as(node, command);
-    wait_for(PATIENCE, "the Redis port", || Resp::try_connect(port).ok());
+    wait_for(TIMEOUT, "the Redis port", || Resp::try_connect(port).ok());
 }
 
 /// Transfers leadership to `node`.
 pub fn lead(cluster: &Cluster, node: usize) {
-    wait_for(PATIENCE, "another leader", || {
+    wait_for(TIMEOUT, "another leader", || {
         cluster.cli(&["member", "lead", &node.to_string()]);
         cluster.leader().filter(|leader| *leader == node)
     });
 }
 
 #[test]
-fn c69_both_ports_lead_to_the_leader() {
+fn both_ports_lead_to_the_leader_c69() {
     let cluster = start("redis-ways", 3, CALM);
     let leader = cluster.wait_for_leader();
     let [old, new] = [leader, (leader + 1) % 3].map(|node| cluster.ports.redis(node));
@@ -62,7 +62,7 @@ fn c69_both_ports_lead_to_the_leader() {
 }
 
 #[test]
-fn c72_each_node_returns_the_unix_time_that_was_set_and_no_key_after_it() {
+fn each_node_returns_the_unix_time_that_was_set_and_no_key_after_it_c72() {
     let cluster = start("redis-deadlines", 3, CALM);
     let now_ms = || std::time::UNIX_EPOCH.elapsed().expect("a clock").as_millis();
     let mut nodes = [0, 1, 2].map(|node| Resp::connect(cluster.ports.redis(node)));
@@ -75,20 +75,20 @@ fn c72_each_node_returns_the_unix_time_that_was_set_and_no_key_after_it() {
     for _ in 0..20 {
         leader.check("SET short v PX 5", "+OK");
         let overdue = now_ms() + 8;
-        wait_for(PATIENCE, "the deadline", || (now_ms() >= overdue).then_some(()));
+        wait_for(TIMEOUT, "the deadline", || (now_ms() >= overdue).then_some(()));
         leader.check("EXISTS short", ":0");
     }
 }
 
 #[test]
-fn c74_a_value_above_the_limit_gets_an_error_and_the_connection_goes_on() {
+fn a_value_above_the_limit_gets_an_error_and_the_connection_stays_open_c74() {
     let cluster = start("redis-large", 1, CALM);
     let mut client = Resp::connect(cluster.ports.redis(0));
     client.check(&format!("SET k {}; SET k v; GET k", "x".repeat(8 << 20)), "-ERR...; +OK; v");
 }
 
 #[test]
-fn c65_pipelined_writes_keep_their_order_while_the_leader_changes() {
+fn pipelined_writes_keep_their_order_while_the_leader_changes_c65() {
     let cluster = start("redis-order", 3, CALM);
     let (mut client, mut last, mut unknown) = (Resp::connect(cluster.ports.redis(0)), 0, 0);
     std::thread::scope(|scope| {
@@ -109,7 +109,7 @@ fn c65_pipelined_writes_keep_their_order_while_the_leader_changes() {
 }
 
 #[test]
-fn c69_verdicts_with_large_values_reach_a_follower() {
+fn forwarded_results_with_large_values_reach_a_follower_c69() {
     let cluster = start("redis-verdicts", 3, CALM);
     let (port, value) = (cluster.ports.redis((cluster.wait_for_leader() + 1) % 3), "v".repeat(1 << 20));
     let mut clients = [port; 12].map(Resp::connect);
@@ -130,7 +130,7 @@ fn leaderless(name: &str) -> Cluster {
 }
 
 #[test]
-fn c68_commands_wait_for_a_leader_and_then_say_loading() {
+fn commands_wait_for_a_leader_and_then_return_loading_c68() {
     let mut cluster = leaderless("redis-leaderless");
     let mut hasty = Resp::connect(cluster.ports.redis(0));
     hasty.check("GET n; PING", "-ERR unavailable...; +PONG");
@@ -146,15 +146,15 @@ fn c68_commands_wait_for_a_leader_and_then_say_loading() {
     cluster.kill(0);
     cluster.set_flags(CALM);
     start_node(&mut cluster, 0);
-    let mut patient = Resp::connect(cluster.ports.redis(0));
-    patient.send(&["PING", "INCR n", "INCR n", "GET n"]).expect("it is open");
-    assert_eq!(patient.reply().expect("a reply"), "+PONG");
+    let mut waiting = Resp::connect(cluster.ports.redis(0));
+    waiting.send(&["PING", "INCR n", "INCR n", "GET n"]).expect("it is open");
+    assert_eq!(waiting.reply().expect("a reply"), "+PONG");
     start_node(&mut cluster, 1);
-    assert_eq!([(); 3].map(|()| patient.reply().expect("a reply")), [":1", ":2", "2"]);
+    assert_eq!([(); 3].map(|()| waiting.reply().expect("a reply")), [":1", ":2", "2"]);
 }
 
 #[test]
-fn c68_a_pipeline_that_has_given_up_is_served_once_there_is_a_leader() {
+fn a_pipeline_that_has_given_up_is_served_once_there_is_a_leader_c68() {
     let mut cluster = leaderless("redis-endless");
     let mut client = Resp::connect(cluster.ports.redis(0));
     // The next command has always begun, so the pipeline never ends.
@@ -164,17 +164,17 @@ fn c68_a_pipeline_that_has_given_up_is_served_once_there_is_a_leader() {
     };
     assert_replies(&ask(b"DEL n\r\nD"), "-ERR unavailable...");
     start_node(&mut cluster, 1);
-    wait_for(PATIENCE, "a write", || (ask(b"EL n\r\nD") == ":0").then_some(()));
+    wait_for(TIMEOUT, "a write", || (ask(b"EL n\r\nD") == ":0").then_some(()));
 }
 
 #[test]
-fn c67_writes_at_a_silent_leader_get_an_error_each_and_are_not_repeated() {
+fn writes_at_a_silent_leader_get_an_error_each_and_are_not_repeated_c67() {
     let mut cluster = start("redis-unknown", 3, CALM);
     let leader = cluster.wait_for_leader();
     let mut client = Resp::connect(cluster.ports.redis((leader + 1) % 3));
     client.check("INCR n", ":1");
     cluster.signal(leader, libc::SIGSTOP);
-    wait_for(PATIENCE, "all threads stop", || {
+    wait_for(TIMEOUT, "all threads stop", || {
         let mut threads = std::fs::read_dir(format!("/proc/{}/task", cluster.pid(leader))).ok()?.flatten();
         threads
             .all(|thread| std::fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(") T ")))
@@ -186,12 +186,12 @@ fn c67_writes_at_a_silent_leader_get_an_error_each_and_are_not_repeated() {
 }
 
 #[test]
-fn c69_a_forwarded_write_is_its_users() {
+fn a_forwarded_write_has_its_users_permissions_c69() {
     let cluster = start("redis-users", 3, CALM);
     let port = cluster.ports.redis((cluster.wait_for_leader() + 1) % 3);
     Resp::connect(port).check("HELLO 2 AUTH default any; SET secret s", "[server...; +OK");
     let settings = client::Settings::new((0..3).map(|node| cluster.ports.client(node)).collect());
-    let mut admin = client::Client::new(client::Settings { timeout: PATIENCE, ..settings }).expect("a client");
+    let mut admin = client::Client::new(client::Settings { timeout: TIMEOUT, ..settings }).expect("a client");
     admin.add_user("app", Some(b"app-password")).expect("added");
     admin.add_user("root", Some(b"root-password")).expect("added");
     let both = Rights::READ.with(Rights::WRITE);
@@ -248,7 +248,7 @@ fn long_pipelines_are_answered_and_their_writes_survive_a_restart() {
 }
 
 #[test]
-fn c75_at_the_quota_each_set_is_judged_alone() {
+fn at_the_quota_each_set_is_judged_alone_c75() {
     let cluster = start("redis-quota", 1, &[CALM, &["--state-bytes-max", "1048576"]].concat());
     let (mut client, value) = (Resp::connect(cluster.ports.redis(0)), "v".repeat(600_000));
     client.check("SET old 1", "+OK");

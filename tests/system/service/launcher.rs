@@ -93,17 +93,17 @@ fn confine(root: Option<&CString>, user: Option<(u32, u32)>, program: &[libc::so
 
 impl Running {
     /// Receives the node's next notification.
-    pub fn said(&mut self) -> String {
+    pub fn notification(&mut self) -> String {
         let mut bytes = [0; 256];
-        let heard = self.manager.recv(&mut bytes);
+        let received = self.manager.recv(&mut bytes);
         let ended = self.child.try_wait().expect("a child can be asked");
-        let len = heard.unwrap_or_else(|error| panic!("the node says nothing ({error}); ended: {ended:?}"));
+        let len = received.unwrap_or_else(|error| panic!("the node says nothing ({error}); ended: {ended:?}"));
         String::from_utf8_lossy(&bytes[..len]).into_owned()
     }
 
     /// Waits for this notification, and returns those that preceded it.
-    pub fn until_said(&mut self, message: &str) -> Vec<String> {
-        std::iter::from_fn(|| Some(self.said()).filter(|said| said != message)).collect()
+    pub fn wait_for_notification(&mut self, message: &str) -> Vec<String> {
+        std::iter::from_fn(|| Some(self.notification()).filter(|notification| notification != message)).collect()
     }
 
     /// Stops the service as systemd does.
@@ -111,7 +111,7 @@ impl Running {
         let pid = i32::try_from(self.child.id()).expect("pids fit");
         // SAFETY: the child is not reaped yet, so the pid still refers to it; no memory is touched.
         assert_eq!(unsafe { libc::kill(pid, libc::SIGTERM) }, 0);
-        self.until_said("STOPPING=1");
+        self.wait_for_notification("STOPPING=1");
         wait_for(LONG, "the service ends", || self.child.try_wait().expect("a child can be asked"))
     }
 }

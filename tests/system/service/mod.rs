@@ -45,16 +45,16 @@ fn client(service: &Service, ports: &Ports, arguments: &[&str]) -> String {
 }
 
 /// Puts and gets a key, restarts the node and gets the key again, checking the node's notifications throughout.
-fn do_the_main_job(service: &Service, ports: &Ports) {
+fn put_get_and_restart(service: &Service, ports: &Ports) {
     for life in ["first", "second"] {
         let mut running = service.start();
-        running.until_said("READY=1");
+        running.wait_for_notification("READY=1");
         if life == "first" {
             client(service, ports, &["put", "hello", "raftkv"]);
         }
         assert_eq!(client(service, ports, &["get", "hello"]), "raftkv", "in its {life} life");
         // Several notifications show that the idle thread wakes up to send them.
-        (0..3).for_each(|_| assert_eq!(running.said(), "WATCHDOG=1"));
+        (0..3).for_each(|_| assert_eq!(running.notification(), "WATCHDOG=1"));
         assert_eq!(running.stop().code(), Some(0), "the end of its {life} life");
     }
 }
@@ -91,7 +91,7 @@ fn a_node_starts_again_under_every_filter_that_units_use() {
         let command =
             [crate::harness::raftkv(), "serve", "--id", "0", "--peers", &peers, "--data", data.to_str().expect("text")];
         let command = command.map(str::to_owned).to_vec();
-        do_the_main_job(&Service { command, root: "/".into(), user: None, filter }, &ports);
+        put_get_and_restart(&Service { command, root: "/".into(), user: None, filter }, &ports);
         for (path, mode) in modes(&data) {
             assert_eq!(mode, if path == data { 0o700 } else { 0o600 }, "{}", path.display());
         }
@@ -99,7 +99,7 @@ fn a_node_starts_again_under_every_filter_that_units_use() {
 }
 
 #[test]
-fn the_unit_says_what_the_node_keeps_to() {
+fn the_unit_file_matches_the_nodes_behaviour() {
     let unit = shipped_unit();
     assert_eq!([unit.value("Type"), unit.value("NotifyAccess")], ["notify", "main"]);
     let is_prevented =
@@ -115,14 +115,14 @@ fn the_unit_says_what_the_node_keeps_to() {
 fn fill_in(settings: &str, ports: &Ports) -> String {
     let mut lines = settings.lines();
     let before: Vec<&str> = lines.by_ref().take_while(|line| !line.starts_with("peers = ")).collect();
-    let behind: Vec<&str> = lines.skip_while(|line| *line != "]").skip(1).collect();
-    assert!(!behind.is_empty(), "the settings have a list of peers to be edited");
+    let after: Vec<&str> = lines.skip_while(|line| *line != "]").skip(1).collect();
+    assert!(!after.is_empty(), "the settings have a list of peers to be edited");
     let peers = format!("id = 0\npeers = [\"0={}/{}\"]", ports.client(0), ports.peer(0));
-    [before.join("\n"), peers, behind.join("\n")].join("\n")
+    [before.join("\n"), peers, after.join("\n")].join("\n")
 }
 
 #[test]
-fn the_installed_package_does_the_main_job() {
+fn the_installed_package_starts_serves_and_restarts() {
     let Some(root) = std::env::var_os("RAFTKV_SERVICE_ROOT").map(PathBuf::from) else {
         println!("SKIPPED installed package: RAFTKV_SERVICE_ROOT names no root (.ci/package makes one)");
         return;
@@ -151,7 +151,7 @@ fn the_installed_package_does_the_main_job() {
     assert_eq!(fs::read_dir(&state).expect("the state directory").count(), 0, "nothing was written");
 
     fs::write(&settings, fill_in(&shipped, &ports)).expect("edited");
-    do_the_main_job(&service, &ports);
+    put_get_and_restart(&service, &ports);
 }
 
 /// Builds a command whose file size is limited to `bytes` (`ulimit -f`, LimitFSIZE=).

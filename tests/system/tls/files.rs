@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use raftkv::net::tls::{user_names, Validity};
 use rcgen::{date_time_ymd, GeneralSubtree, NameConstraints};
 
-use super::pki::{load, load_as, of_authority, of_node, params, Holder};
+use super::pki::{ca_params, load, load_as, node_params, params, Identity};
 use super::{cli, counter, file_flags, get, prepare, secure, start, status, until};
 use crate::harness::{raftkv, Cluster};
 
@@ -25,8 +25,8 @@ fn check(cluster: &Cluster, flags: &str) -> (i32, String) {
 
 #[test]
 fn files_work_as_editors_and_tools_leave_them() {
-    let authority = Holder::authority();
-    let node = authority.node();
+    let ca = Identity::ca();
+    let node = ca.node();
     let changes: [fn(&str) -> String; 5] = [
         |text| format!("\u{feff}{}", text.replace('\n', "\r\n")),
         |text| text.replace('\n', "\r"),
@@ -35,29 +35,29 @@ fn files_work_as_editors_and_tools_leave_them() {
         |text| text.trim_end().repeat(2),
     ];
     for change in changes {
-        load([&node.pem, &node.key, &authority.pem].map(|text| change(text)), None).expect("it loads");
+        load([&node.pem, &node.key, &ca.pem].map(|text| change(text)), None).expect("it loads");
     }
     let both = format!("{}{}", node.key, node.pem);
-    load([&both, &both, &authority.pem], None).expect("key and certificate in one file");
+    load([&both, &both, &ca.pem], None).expect("key and certificate in one file");
 }
 
 #[test]
 fn a_wrong_file_is_named_with_the_cause_and_never_quoted() {
-    let authority = Holder::authority();
-    let node = authority.node();
+    let ca = Identity::ca();
+    let node = ca.node();
     let cases: [(usize, Vec<u8>, &str, &str); 9] = [
         (0, node.pem.encode_utf16().flat_map(u16::to_le_bytes).collect(), "tls-cert", "UTF-16"),
         (0, node.chain()[0].to_vec(), "tls-cert", "DER"),
         (0, node.key.clone().into(), "tls-cert", "no certificate"),
         (1, node.key[..120].into(), "tls-key", "cut off"),
         (1, node.key.replace("PRIVATE", "ENCRYPTED PRIVATE").into(), "tls-key", "passphrase"),
-        (1, authority.key.clone().into(), "tls-key", "not the key"),
+        (1, ca.key.clone().into(), "tls-key", "not the key"),
         (2, Vec::new(), "tls-ca", "no certificate"),
-        (2, authority.pem.repeat(33).into(), "tls-ca", "more than 32"),
-        (2, Holder::authority().pem.into(), "tls-cert", "another authority"),
+        (2, ca.pem.repeat(33).into(), "tls-ca", "more than 32"),
+        (2, Identity::ca().pem.into(), "tls-cert", "another CA"),
     ];
     for (position, bytes, key, words) in cases {
-        let mut contents = [&node.pem, &node.key, &authority.pem].map(String::as_bytes);
+        let mut contents = [&node.pem, &node.key, &ca.pem].map(String::as_bytes);
         contents[position] = &bytes;
         let error = load(contents, None).err().expect(words);
         assert!(error.key == key && error.why.contains(words), "{words}: {error}");
@@ -66,17 +66,17 @@ fn a_wrong_file_is_named_with_the_cause_and_never_quoted() {
 }
 
 #[test]
-fn c57_a_wildcard_is_not_the_cluster_s_name() {
-    let authority = Holder::authority();
+fn a_wildcard_is_not_the_cluster_s_name_c57() {
+    let ca = Identity::ca();
     for (name, is_node) in [("KV.example.test", true), ("*.example.test", false)] {
-        let node = authority.issue(params("node", &[name]), |_| {});
-        assert_eq!(load_as("kv.example.test", [&node.pem, &node.key, &authority.pem], None).is_ok(), is_node, "{name}");
+        let node = ca.issue(params("node", &[name]), |_| {});
+        assert_eq!(load_as("kv.example.test", [&node.pem, &node.key, &ca.pem], None).is_ok(), is_node, "{name}");
     }
 }
 
 #[test]
 fn config_check_reads_the_files_and_knows_which_ports_they_guard() {
-    let cluster = prepare("tls-check", 1, &Holder::authority(), &[]);
+    let cluster = prepare("tls-check", 1, &Identity::ca(), &[]);
     for (flags, code, words) in [
         ("", 0, "tls      require, valid until 4096-01-01"),
         ("--tls-cluster-name=other", 78, "lacks `other` (tls-cluster-name)"),
@@ -86,7 +86,7 @@ fn config_check_reads_the_files_and_knows_which_ports_they_guard() {
         ("--listen-client=127.0.0.2:7400", 0, "does not name 127.0.0.2"),
         ("--listen-client=0.0.0.0:7400 --listen-peer=0.0.0.0:7401 --listen-admin=0.0.0.0:7402", 0, "all is well"),
         ("--listen-client=0.0.0.0:7400 --listen-peer=0.0.0.0:7401 --tls-client-certs=optional", 0, "all is well"),
-        ("--listen-peer=0.0.0.0:7401 --tls=prefer", 78, "plain connections are let in"),
+        ("--listen-peer=0.0.0.0:7401 --tls=prefer", 78, "plain connections are accepted"),
         ("--listen-peer=0.0.0.0:7401 --tls=prefer --insecure", 0, "all is well"),
         ("--listen-client=0.0.0.0:7400 --tls=off", 78, "nothing is encrypted"),
         ("--listen-probes=0.0.0.0:7409 --tls=off", 0, "probes   0.0.0.0:7409"),
@@ -98,54 +98,53 @@ fn config_check_reads_the_files_and_knows_which_ports_they_guard() {
 
 #[test]
 fn the_warning_begins_14_days_ahead_or_in_a_short_life_s_last_quarter() {
-    for (ends, first) in [(90 * DAY, 76 * DAY), (DAY, DAY * 3 / 4)] {
-        let validity = Validity { begins: 0, ends };
+    for (not_after, first) in [(90 * DAY, 76 * DAY), (DAY, DAY * 3 / 4)] {
+        let validity = Validity { not_before: 0, not_after };
         assert_eq!(validity.warning(first - 1), None);
         assert!(validity.warning(first).is_some_and(|words| words.contains("expires on 1970-")));
-        assert!(validity.warning(ends + 1).is_some_and(|words| words.contains("expired on 1970-")));
+        assert!(validity.warning(not_after + 1).is_some_and(|words| words.contains("expired on 1970-")));
     }
 }
 
 #[test]
-fn c58_status_tells_of_the_expiry_and_of_files_that_do_not_match() {
-    let authority = Holder::authority();
-    let cluster = prepare("tls-expiry", 1, &authority, &[]);
-    let ends = UNIX_EPOCH.elapsed().expect("a clock").as_secs() + 13 * DAY as u64;
-    let soon = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(ends);
-    let ending = authority.issue(of_node(), |params| params.not_after = soon);
-    ending.install(&cluster.dir, 0, &authority.pem);
+fn status_reports_expiry_and_mismatched_files_c58() {
+    let ca = Identity::ca();
+    let cluster = prepare("tls-expiry", 1, &ca, &[]);
+    let not_after = UNIX_EPOCH.elapsed().expect("a clock").as_secs() + 13 * DAY as u64;
+    let soon = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(not_after);
+    let ending = ca.issue(node_params(), |params| params.not_after = soon);
+    ending.install(&cluster.dir, 0, &ca.pem);
     let (cluster, warning) = (start(cluster), format!("expires on {}", soon.date()));
     let notes = || status(&cluster, 0)["notes"].to_string();
     assert!(notes().contains(&warning) && check(&cluster, "").1.contains(&warning));
-    let metrics = get(secure(&cluster.ports.admin(0), &authority, Some(&ending)), "/metrics").expect("a page");
-    assert!(metrics.contains(&format!("\nraftkv_tls_expiry_timestamp_seconds {ends}\n")), "{metrics}");
+    let metrics = get(secure(&cluster.ports.admin(0), &ca, Some(&ending)), "/metrics").expect("a page");
+    assert!(metrics.contains(&format!("\nraftkv_tls_expiry_timestamp_seconds {not_after}\n")), "{metrics}");
 
-    let renewed = authority.node();
-    Holder { key: ending.key, ..renewed.clone() }.install(&cluster.dir, 0, &authority.pem);
+    let renewed = ca.node();
+    Identity { key: ending.key, ..renewed.clone() }.install(&cluster.dir, 0, &ca.pem);
     until("the mismatch is noted", || notes().contains("it is not the key"));
-    assert_eq!(counter(&cluster, 0, "tls_expiry"), ends);
-    let nameless = authority.issue(params("node", &["raftkv"]), |_| {});
-    nameless.install(&cluster.dir, 0, &authority.pem);
+    assert_eq!(counter(&cluster, 0, "tls_expiry"), not_after);
+    let nameless = ca.issue(params("node", &["raftkv"]), |_| {});
+    nameless.install(&cluster.dir, 0, &ca.pem);
     until("the missing host is noted", || notes().contains("no longer names 127.0.0.1"));
-    assert_eq!(counter(&cluster, 0, "tls_expiry"), ends);
-    renewed.install(&cluster.dir, 0, &authority.pem);
+    assert_eq!(counter(&cluster, 0, "tls_expiry"), not_after);
+    renewed.install(&cluster.dir, 0, &ca.pem);
     until("the files are loaded without a signal", || notes() == "[]");
     assert!(cli(&cluster, &["status"]).contains("4096-01-01"));
 }
 
 #[test]
 fn an_expired_certificate_that_the_path_does_not_need_is_no_problem() {
-    let authority = Holder::authority();
-    let node = authority.node();
-    let spare =
-        Holder::authority().issue(of_authority("former"), |params| params.not_after = date_time_ymd(2001, 1, 1));
-    let material = load([&(node.pem.clone() + &spare.pem), &node.key, &authority.pem], None).expect("it is good");
-    assert_eq!(material.validity, node.material(&authority, None).validity);
+    let ca = Identity::ca();
+    let node = ca.node();
+    let spare = Identity::ca().issue(ca_params("former"), |params| params.not_after = date_time_ymd(2001, 1, 1));
+    let material = load([&(node.pem.clone() + &spare.pem), &node.key, &ca.pem], None).expect("it is good");
+    assert_eq!(material.validity, node.material(&ca, None).validity);
 }
 
 #[test]
 fn a_confined_issuer_names_no_user_outside_its_domain() {
-    let team = Holder::authority().issue(of_authority("team"), |params| {
+    let team = Identity::ca().issue(ca_params("team"), |params| {
         let permitted_subtrees = vec![GeneralSubtree::DnsName("team.example".to_owned())];
         params.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
     });

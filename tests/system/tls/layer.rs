@@ -11,7 +11,7 @@ use raftkv::net::tls::{self, Credentials, Session};
 use rcgen::SanType;
 use support::wait_for;
 
-use super::pki::{client_config, of_authority, of_node, openssl, params, server_config, Holder};
+use super::pki::{ca_params, client_config, node_params, openssl, params, server_config, Identity};
 use super::{bad, until, LONG};
 
 /// Connects two streams and completes the handshake. Returns the dialled and the accepted end.
@@ -33,16 +33,16 @@ fn nodes(one: &Credentials, other: &Credentials) -> io::Result<(Stream, Stream)>
     join(|stream| one.dial(stream), |stream| other.accept(stream))
 }
 
-/// Dials a node of the CA `authority` with the certificate `visitor`, and returns the accepted end.
-fn visit(authority: &Holder, visitor: &Holder) -> io::Result<Stream> {
-    let (config, name) = (client_config(authority, Some(visitor)), "localhost".try_into().expect("a name"));
-    let node = authority.node().credentials(authority, None);
+/// Dials a node of the CA `ca` with the certificate `visitor`, and returns the accepted end.
+fn visit(ca: &Identity, visitor: &Identity) -> io::Result<Stream> {
+    let (config, name) = (client_config(ca, Some(visitor)), "localhost".try_into().expect("a name"));
+    let node = ca.node().credentials(ca, None);
     Ok(join(|stream| stream.secure(|socket| Session::dial(socket, config, name)), |stream| node.accept(stream))?.1)
 }
 
 fn pair() -> (Stream, Stream) {
-    let authority = Holder::authority();
-    let node = authority.node().credentials(&authority, None);
+    let ca = Identity::ca();
+    let node = ca.node().credentials(&ca, None);
     nodes(&node, &node).expect("a handshake")
 }
 
@@ -51,8 +51,8 @@ fn next(stream: &mut Stream, into: &mut [u8]) -> io::Result<Received> {
 }
 
 /// Reads all available input, as a thread does after one poll event.
-fn drain(stream: &mut Stream, room: usize, all: &mut Vec<u8>) {
-    let mut into = vec![0; room];
+fn drain(stream: &mut Stream, size: usize, all: &mut Vec<u8>) {
+    let mut into = vec![0; size];
     loop {
         match stream.receive(&mut into).expect("a read") {
             Received::More(n) => all.extend_from_slice(&into[..n]),
@@ -63,17 +63,17 @@ fn drain(stream: &mut Stream, room: usize, all: &mut Vec<u8>) {
 }
 
 #[test]
-fn c54_no_hello_is_taken_for_tls() {
-    let frames = Port::Peers.speech();
+fn no_hello_is_taken_for_tls_c54() {
+    let frames = Port::Peers.protocol_kind();
     for length in 0..=protocol::format::Hello::FRAME_BYTES_MAX as u32 - 4 {
         assert_eq!(tls::begins(frames, &length.to_le_bytes()[..3]), Some(false), "{length}");
     }
     assert_eq!([0, 1, 2, 3].map(|n| tls::begins(frames, &[0x16, 3, 1][..n])), [None, None, None, Some(true)]);
-    assert_eq!([b"\x16", b"G"].map(|first| tls::begins(Port::Admin.speech(), first)), [Some(true), Some(false)]);
+    assert_eq!([b"\x16", b"G"].map(|first| tls::begins(Port::Admin.protocol_kind(), first)), [Some(true), Some(false)]);
 }
 
 #[test]
-fn c55_decrypted_bytes_keep_a_stream_readable() {
+fn decrypted_bytes_keep_a_stream_readable_c55() {
     let (mut one, mut other) = pair();
     one.write_all(b"firstsecnd").expect("one record");
     let mut into = [0; 5];
@@ -83,7 +83,7 @@ fn c55_decrypted_bytes_keep_a_stream_readable() {
 }
 
 #[test]
-fn c55_pending_ciphertext_counts_as_unsent() {
+fn pending_ciphertext_counts_as_unsent_c55() {
     let (mut one, mut other) = pair();
     let mut output = Output::default();
     let (mut sent, mut received) = (Vec::new(), Vec::new());
@@ -109,7 +109,7 @@ fn c55_pending_ciphertext_counts_as_unsent() {
 }
 
 #[test]
-fn c55_the_end_follows_the_data_with_and_without_close_notify() {
+fn the_end_follows_the_data_with_and_without_close_notify_c55() {
     for notifies in [true, false] {
         let (mut one, mut other) = pair();
         assert_eq!(one.write_vectored(&[IoSlice::new(b"la"), IoSlice::new(b"st")]).expect("a write"), 4);
@@ -137,26 +137,26 @@ fn a_damaged_record_ends_the_stream() {
 }
 
 #[test]
-fn c56_a_handshake_has_at_most_16_kib() {
-    let authority = Holder::authority();
+fn a_handshake_has_at_most_16_kib_c56() {
+    let ca = Identity::ca();
     let padded = |bytes: usize| {
         let name = SanType::URI("u".repeat(bytes).try_into().expect("ASCII"));
-        visit(&authority, &authority.issue(of_node(), |params| params.subject_alt_names.push(name)))
+        visit(&ca, &ca.issue(node_params(), |params| params.subject_alt_names.push(name)))
     };
     padded(14_500).expect("it fits");
     assert_eq!(padded(16_000).expect_err("too long").to_string(), "the handshake is longer than 16384 bytes");
 }
 
 #[test]
-fn c57_a_node_dials_only_nodes() {
-    let authority = Holder::authority();
-    let node = authority.node().credentials(&authority, Some(&authority.revoke(&bad::REVOKED)));
-    let dial = |other: &Holder| {
+fn a_node_dials_only_nodes_c57() {
+    let ca = Identity::ca();
+    let node = ca.node().credentials(&ca, Some(&ca.revoke(&bad::REVOKED)));
+    let dial = |other: &Identity| {
         let config = server_config(other);
         join(|stream| node.dial(stream), |stream| stream.secure(|socket| Session::accept(socket, config)))
     };
-    dial(&authority.node()).expect("a node");
-    for (what, other) in bad::anywhere(&authority).into_iter().chain(bad::for_peers(&authority)) {
+    dial(&ca.node()).expect("a node");
+    for (what, other) in bad::anywhere(&ca).into_iter().chain(bad::for_peers(&ca)) {
         let words = tls::explain(&dial(&other).expect_err(what));
         assert!(words.starts_with("its certificate "), "{what}: {words}");
     }
@@ -164,22 +164,22 @@ fn c57_a_node_dials_only_nodes() {
 
 #[test]
 fn the_origin_has_the_names_in_order() {
-    let authority = Holder::authority();
+    let ca = Identity::ca();
     let text = |text: &str| text.try_into().expect("ASCII");
     let names = vec![
         SanType::Rfc822Name(text("a@b.test")),
         SanType::URI(text("spiffe://b/a")),
         SanType::DnsName(text("raftkv")),
     ];
-    let stream = visit(&authority, &authority.issue(params("app", &[]), |params| params.subject_alt_names = names));
+    let stream = visit(&ca, &ca.issue(params("app", &[]), |params| params.subject_alt_names = names));
     let expected = ["app", "raftkv", "spiffe://b/a", "a@b.test"].map(str::to_owned);
     assert_eq!(stream.expect("a handshake").origin(), Origin::Certified(&expected));
 }
 
 #[test]
-fn c58_a_renewed_node_works_with_both_authorities_until_the_former_is_retired() {
-    let (old, new) = (Holder::authority(), Holder::authority());
-    let revoked = |authority: &Holder| authority.issue(of_node(), |params| params.serial_number = Some(7.into()));
+fn a_renewed_node_works_with_both_cas_until_the_former_is_retired_c58() {
+    let (old, new) = (Identity::ca(), Identity::ca());
+    let revoked = |ca: &Identity| ca.issue(node_params(), |params| params.serial_number = Some(7.into()));
     let behind = old.node().credentials(&old, Some(&old.revoke(&[7])));
     let renewed = behind.renewed(new.node().material(&new, None)).renewed(new.node().material(&new, None));
     let (ahead, retired) = (revoked(&new).credentials(&new, None), renewed.without_former());
@@ -193,28 +193,28 @@ fn c58_a_renewed_node_works_with_both_authorities_until_the_former_is_retired() 
 
 /// `openssl ca` writes version 1 revocation lists, which identify their CA by name and not by key.
 #[test]
-fn c58_the_list_of_a_successor_with_the_same_name_undoes_no_revocation() {
-    let list = |authority: &Holder, index: &str| {
+fn the_list_of_a_successor_with_the_same_name_undoes_no_revocation_c58() {
+    let list = |ca: &Identity, index: &str| {
         let dir = tempfile::tempdir().expect("a directory");
-        authority.install(dir.path(), "own", "");
+        ca.install(dir.path(), "own", "");
         std::fs::write(dir.path().join("config"), "[own]\ndatabase = index\n").expect("a file");
         std::fs::write(dir.path().join("index"), index).expect("a file");
         openssl(dir.path(), "ca -config config -name own -gencrl -crldays 1 -md sha256 -cert own.cert -keyfile own.key")
     };
-    let (old, new) = (Holder::authority(), Holder::authority());
+    let (old, new) = (Identity::ca(), Identity::ca());
     let node =
         old.node().credentials(&old, Some(&list(&old, "R\t491231000000Z\t200101000000Z\t07\tunknown\t/CN=node\n")));
     let node = node.renewed(new.node().material(&new, Some(&list(&new, ""))));
-    let other = |serial: u64| old.issue(of_node(), |params| params.serial_number = Some(serial.into()));
+    let other = |serial: u64| old.issue(node_params(), |params| params.serial_number = Some(serial.into()));
     assert_eq!([7, 8].map(|serial| nodes(&other(serial).credentials(&old, None), &node).is_ok()), [false, true]);
 }
 
 #[test]
-fn a_revoked_intermediate_is_no_authority() {
-    let root = Holder::authority();
-    let between = root.issue(of_authority("between"), |params| params.serial_number = Some(7.into()));
-    let both = Holder { pem: format!("{}{}", root.pem, between.pem), ..root.clone() };
-    let other = Holder { is_root: true, ..between }.node().credentials(&both, None);
+fn a_revoked_intermediate_is_not_trusted() {
+    let root = Identity::ca();
+    let intermediate = root.issue(ca_params("between"), |params| params.serial_number = Some(7.into()));
+    let both = Identity { pem: format!("{}{}", root.pem, intermediate.pem), ..root.clone() };
+    let other = Identity { is_root: true, ..intermediate }.node().credentials(&both, None);
     let node = |serial| root.node().credentials(&both, Some(&root.revoke(&[serial])));
     assert_eq!([7, 8].map(|serial| nodes(&other, &node(serial)).is_ok()), [false, true]);
 }
@@ -223,9 +223,9 @@ fn a_revoked_intermediate_is_no_authority() {
 #[test]
 fn sabotage_of_each_rule_is_noticed() {
     use engine::sabotage::{must_fail, Bug};
-    must_fail(c54_no_hello_is_taken_for_tls, Bug::FirstByteMeansTls);
-    must_fail(c55_decrypted_bytes_keep_a_stream_readable, Bug::DecryptedIsForgotten);
-    must_fail(c56_a_handshake_has_at_most_16_kib, Bug::HandshakeUnbounded);
-    must_fail(c57_a_node_dials_only_nodes, Bug::AnyCertificateIsNode);
-    must_fail(c58_a_renewed_node_works_with_both_authorities_until_the_former_is_retired, Bug::FormerAuthorityDropped);
+    must_fail(no_hello_is_taken_for_tls_c54, Bug::FirstByteMeansTls);
+    must_fail(decrypted_bytes_keep_a_stream_readable_c55, Bug::DecryptedIsForgotten);
+    must_fail(a_handshake_has_at_most_16_kib_c56, Bug::HandshakeUnbounded);
+    must_fail(a_node_dials_only_nodes_c57, Bug::AnyCertificateIsNode);
+    must_fail(a_renewed_node_works_with_both_cas_until_the_former_is_retired_c58, Bug::FormerAuthorityDropped);
 }

@@ -19,15 +19,15 @@ use rustls::{ClientConnection, StreamOwned};
 use support::wait_for;
 
 use crate::harness::{Cluster, Setup};
-use pki::Holder;
+use pki::Identity;
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Prepares a cluster whose nodes and client have certificates from the CA `authority`, without starting it.
-fn prepare(name: &str, size: usize, authority: &Holder, flags: &[&str]) -> Cluster {
+/// Prepares a cluster whose nodes and client have certificates from the CA `ca`, without starting it.
+fn prepare(name: &str, size: usize, ca: &Identity, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(name, size, Setup::default());
-    (0..size).for_each(|node| authority.node().install(&cluster.dir, node, &authority.pem));
-    authority.client().install(&cluster.dir, "client", &authority.pem);
+    (0..size).for_each(|node| ca.node().install(&cluster.dir, node, &ca.pem));
+    ca.client().install(&cluster.dir, "client", &ca.pem);
     cluster.client_flags = file_flags(&cluster, "client");
     set_flags(&mut cluster, flags);
     cluster
@@ -87,8 +87,8 @@ fn plain(address: &str) -> TcpStream {
 }
 
 /// Opens a TLS connection. The handshake happens on the first read or write.
-fn secure(address: &str, authority: &Holder, own: Option<&Holder>) -> StreamOwned<ClientConnection, TcpStream> {
-    let connection = ClientConnection::new(pki::client_config(authority, own), "localhost".try_into().expect("a name"));
+fn secure(address: &str, ca: &Identity, own: Option<&Identity>) -> StreamOwned<ClientConnection, TcpStream> {
+    let connection = ClientConnection::new(pki::client_config(ca, own), "localhost".try_into().expect("a name"));
     StreamOwned::new(connection.expect("a connection"), plain(address))
 }
 

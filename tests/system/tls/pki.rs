@@ -17,7 +17,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 /// A certificate with its key, in PEM.
 #[derive(Clone)]
-pub struct Holder {
+pub struct Identity {
     /// The certificate, then its intermediates.
     pub pem: String,
     pub key: String,
@@ -31,47 +31,47 @@ pub fn params(common_name: &str, names: &[&str]) -> CertificateParams {
     params
 }
 
-pub fn of_authority(name: &str) -> CertificateParams {
+pub fn ca_params(name: &str) -> CertificateParams {
     let mut params = params(name, &[]);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params
 }
 
 /// Parameters of a node certificate that every port accepts.
-pub fn of_node() -> CertificateParams {
+pub fn node_params() -> CertificateParams {
     let mut params = params("node", &["raftkv", "localhost", "127.0.0.1"]);
     params.extended_key_usages = vec![ServerAuth, ClientAuth];
     params
 }
 
-impl Holder {
+impl Identity {
     /// Creates a CA. All test CAs have the same name, as successive CAs often do.
-    pub fn authority() -> Holder {
-        Holder::self_signed(of_authority("authority"))
+    pub fn ca() -> Identity {
+        Identity::self_signed(ca_params("authority"))
     }
 
-    pub fn self_signed(params: CertificateParams) -> Holder {
+    pub fn self_signed(params: CertificateParams) -> Identity {
         let key = KeyPair::generate().expect("a key");
-        Holder { pem: params.self_signed(&key).expect("signed").pem(), key: key.serialize_pem(), is_root: true }
+        Identity { pem: params.self_signed(&key).expect("signed").pem(), key: key.serialize_pem(), is_root: true }
     }
 
-    pub fn issue(&self, mut params: CertificateParams, change: impl FnOnce(&mut CertificateParams)) -> Holder {
+    pub fn issue(&self, mut params: CertificateParams, change: impl FnOnce(&mut CertificateParams)) -> Identity {
         change(&mut params);
         let key = KeyPair::generate().expect("a key");
         self.above(params.signed_by(&key, &self.issuer()).expect("signed").pem(), key.serialize_pem())
     }
 
-    pub fn node(&self) -> Holder {
-        self.issue(of_node(), |_| {})
+    pub fn node(&self) -> Identity {
+        self.issue(node_params(), |_| {})
     }
 
     /// Issues a client certificate with both extended key usages, as common CAs do.
-    pub fn client(&self) -> Holder {
+    pub fn client(&self) -> Identity {
         self.issue(params("app", &[]), |params| params.extended_key_usages = vec![ServerAuth, ClientAuth])
     }
 
     /// Creates a certificate with `openssl req` and these arguments. Without an issuer it is self-signed.
-    pub fn by_openssl(issuer: Option<&Holder>, arguments: &str) -> Holder {
+    pub fn by_openssl(issuer: Option<&Identity>, arguments: &str) -> Identity {
         let dir = tempfile::tempdir().expect("a directory");
         issuer.inspect(|issuer| issuer.install(dir.path(), "issuer", ""));
         let signer = issuer.map_or("", |_| "-CA issuer.cert -CAkey issuer.key");
@@ -79,7 +79,7 @@ impl Holder {
         let key = fs::read_to_string(dir.path().join("key")).expect("a key");
         match issuer {
             Some(issuer) => issuer.above(pem, key),
-            None => Holder { pem, key, is_root: true },
+            None => Identity { pem, key, is_root: true },
         }
     }
 
@@ -104,8 +104,8 @@ impl Holder {
     }
 
     /// Writes NAME.cert, NAME.key and NAME.ca, one after the other and in place.
-    pub fn install(&self, dir: &Path, name: impl Display, authorities: &str) {
-        for (kind, text) in [("cert", self.pem.as_str()), ("key", &self.key), ("ca", authorities)] {
+    pub fn install(&self, dir: &Path, name: impl Display, ca_certs: &str) {
+        for (kind, text) in [("cert", self.pem.as_str()), ("key", &self.key), ("ca", ca_certs)] {
             let path = dir.join(format!("{name}.{kind}"));
             fs::write(&path, text).expect("a file");
             fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("a file");
@@ -124,17 +124,17 @@ impl Holder {
     }
 
     /// Loads this certificate as a node would.
-    pub fn material(&self, authority: &Holder, revoked: Option<&str>) -> Material {
-        load([&self.pem, &self.key, &authority.pem], revoked).expect("the files match")
+    pub fn material(&self, ca: &Identity, revoked: Option<&str>) -> Material {
+        load([&self.pem, &self.key, &ca.pem], revoked).expect("the files match")
     }
 
-    pub fn credentials(&self, authority: &Holder, revoked: Option<&str>) -> Credentials {
-        Credentials::new(policy(), self.material(authority, revoked))
+    pub fn credentials(&self, ca: &Identity, revoked: Option<&str>) -> Credentials {
+        Credentials::new(policy(), self.material(ca, revoked))
     }
 
     /// Returns client library settings that present this certificate.
-    pub fn access(&self, authorities: &str) -> client::Access {
-        let tls = client::Tls::new(authorities.as_bytes()).expect("authorities");
+    pub fn access(&self, ca_certs: &str) -> client::Access {
+        let tls = client::Tls::new(ca_certs.as_bytes()).expect("authorities");
         client::Access::default()
             .with_tls(tls.with_certificate(self.pem.as_bytes(), self.key.as_bytes()).expect("a pair"))
     }
@@ -143,8 +143,8 @@ impl Holder {
         Issuer::from_ca_cert_der(&self.chain()[0], KeyPair::from_pem(&self.key).expect("a key")).expect("an issuer")
     }
 
-    fn above(&self, issued: String, key: String) -> Holder {
-        Holder { pem: if self.is_root { issued } else { issued + &self.pem }, key, is_root: false }
+    fn above(&self, issued: String, key: String) -> Identity {
+        Identity { pem: if self.is_root { issued } else { issued + &self.pem }, key, is_root: false }
     }
 }
 
@@ -178,14 +178,14 @@ fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-pub fn server_config(own: &Holder) -> Arc<ServerConfig> {
+pub fn server_config(own: &Identity) -> Arc<ServerConfig> {
     let config = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     Arc::new(config.expect("TLS 1.3").with_no_client_auth().with_cert_resolver(own.resolver()))
 }
 
-pub fn client_config(authority: &Holder, own: Option<&Holder>) -> Arc<ClientConfig> {
+pub fn client_config(ca: &Identity, own: Option<&Identity>) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(authority.chain());
+    roots.add_parsable_certificates(ca.chain());
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.expect("TLS 1.3").with_root_certificates(roots);
     Arc::new(match own {
@@ -202,8 +202,7 @@ pub fn openssl(dir: &Path, arguments: &str) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// Arguments for [`Holder::by_openssl`].
+/// Arguments for [`Identity::by_openssl`].
 pub const P256: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256";
-pub const IS_AUTHORITY: &str =
-    "-addext basicConstraints=critical,CA:TRUE -addext keyUsage=critical,keyCertSign,cRLSign";
+pub const IS_CA: &str = "-addext basicConstraints=critical,CA:TRUE -addext keyUsage=critical,keyCertSign,cRLSign";
 pub const NAMES: &str = "DNS:raftkv,DNS:localhost,IP:127.0.0.1";

@@ -9,7 +9,7 @@ use engine::limits::tls::{CLIENT_HANDSHAKES_MAX, PEER_HANDSHAKES_MAX};
 use protocol::reply::Reason;
 use protocol::request::Request;
 
-use super::pki::{of_node, Holder};
+use super::pki::{node_params, Identity};
 use super::{
     assert_alert, bad, cli, counter, get, greet, hello, log, ping, plain, prepare, read_frame, refusal, secure,
     set_flags, start, until,
@@ -17,23 +17,23 @@ use super::{
 use crate::harness::raw::encoded;
 
 #[test]
-fn c57_bad_certificates_are_refused_at_every_port() {
-    let authority = Holder::authority();
-    let mut cluster = prepare("tls-bad", 1, &authority, &[]);
+fn bad_certificates_are_refused_at_every_port_c57() {
+    let ca = Identity::ca();
+    let mut cluster = prepare("tls-bad", 1, &ca, &[]);
     let redis = [cluster.ports.client(1), cluster.ports.client(2)];
     set_flags(&mut cluster, &["--tls-crl=DIR/crl", "--listen-redis", &redis[0], "--listen-redis-cluster", &redis[1]]);
-    fs::write(cluster.dir.join("crl"), authority.revoke(&bad::REVOKED)).expect("a file");
+    fs::write(cluster.dir.join("crl"), ca.revoke(&bad::REVOKED)).expect("a file");
     let cluster = start(cluster);
-    let client = |own: Option<&Holder>| greet(secure(&cluster.ports.client(0), &authority, own));
-    let peer = |own: Option<&Holder>| greet(secure(&cluster.ports.peer(0), &authority, own));
-    let admin = |own: Option<&Holder>| get(secure(&cluster.ports.admin(0), &authority, own), "/status");
-    for (what, own) in bad::anywhere(&authority) {
+    let client = |own: Option<&Identity>| greet(secure(&cluster.ports.client(0), &ca, own));
+    let peer = |own: Option<&Identity>| greet(secure(&cluster.ports.peer(0), &ca, own));
+    let admin = |own: Option<&Identity>| get(secure(&cluster.ports.admin(0), &ca, own), "/status");
+    for (what, own) in bad::anywhere(&ca) {
         assert_alert(client(Some(&own)), what);
         assert_alert(peer(Some(&own)), what);
         assert_alert(admin(Some(&own)), what);
-        redis.iter().for_each(|address| assert_alert(ping(secure(address, &authority, Some(&own))), what));
+        redis.iter().for_each(|address| assert_alert(ping(secure(address, &ca, Some(&own))), what));
     }
-    for (what, own) in bad::for_peers(&authority) {
+    for (what, own) in bad::for_peers(&ca) {
         assert_alert(peer(Some(&own)), what);
         assert_eq!(refusal(&client(Some(&own)).expect(what)), None);
     }
@@ -41,23 +41,23 @@ fn c57_bad_certificates_are_refused_at_every_port() {
     assert_alert(peer(None), "none");
     assert!(admin(None).expect("an answer").starts_with("HTTP/1.1 403"));
     for address in &redis {
-        assert_alert(ping(secure(address, &authority, None)), "none");
+        assert_alert(ping(secure(address, &ca, None)), "none");
         assert!(ping(plain(address)).expect("an answer").contains("TLS"));
-        assert_eq!(ping(secure(address, &authority, Some(&authority.client()))).expect("an answer"), "+PONG\r\n");
+        assert_eq!(ping(secure(address, &ca, Some(&ca.client()))).expect("an answer"), "+PONG\r\n");
     }
-    for good in [authority.node(), bad::below_rsa(&authority, 2048, "sha256")] {
+    for good in [ca.node(), bad::below_rsa(&ca, 2048, "sha256")] {
         assert_eq!(refusal(&client(Some(&good)).expect("an answer")), None);
         peer(Some(&good)).expect("an answer");
         assert!(admin(Some(&good)).expect("an answer").starts_with("HTTP/1.1 200"));
     }
     assert!(counter(&cluster, 0, "tls_handshakes_failed") >= 14 * 5 + 3 + 4);
-    until("the log has the cause", || log(&cluster, 0).contains("(its certificate is not from a trusted authority"));
+    until("the log has the cause", || log(&cluster, 0).contains("(its certificate is not from a trusted CA"));
 }
 
 #[test]
-fn c63_without_tls_only_probes_and_the_local_socket_are_served() {
-    let authority = Holder::authority();
-    let mut cluster = prepare("tls-plain", 1, &authority, &[]);
+fn without_tls_only_probes_and_the_local_socket_are_served_c63() {
+    let ca = Identity::ca();
+    let mut cluster = prepare("tls-plain", 1, &ca, &[]);
     let (admin, probes) = (cluster.ports.admin(0), cluster.ports.admin(1));
     set_flags(&mut cluster, &["--listen-probes", &probes]);
     let cluster = start(cluster);
@@ -69,7 +69,7 @@ fn c63_without_tls_only_probes_and_the_local_socket_are_served() {
     until("it is ready", || get(plain(&probes), "/readyz").expect("an answer").ends_with("ok\n"));
     for (address, others) in [(&admin, "403"), (&probes, "404")] {
         for (path, code) in [("/livez", "200"), ("/readyz", "200"), ("/metrics", others), ("/status", others)] {
-            for page in [get(plain(address), path), get(secure(address, &authority, None), path)] {
+            for page in [get(plain(address), path), get(secure(address, &ca, None), path)] {
                 assert_eq!(&page.expect("an answer")[9..12], code, "{path}");
             }
         }
@@ -80,16 +80,16 @@ fn c63_without_tls_only_probes_and_the_local_socket_are_served() {
 }
 
 #[test]
-fn clients_may_have_an_authority_of_their_own_and_be_revoked_while_the_node_runs() {
-    let (nodes, clients) = (Holder::authority(), Holder::authority());
+fn clients_may_have_an_ca_of_their_own_and_be_revoked_while_the_node_runs() {
+    let (nodes, clients) = (Identity::ca(), Identity::ca());
     let flags = ["--tls-client-ca=DIR/clients", "--tls-client-certs=optional", "--tls-crl=DIR/crl"];
     let cluster = prepare("tls-clients", 1, &nodes, &flags);
     fs::write(cluster.dir.join("clients"), &clients.pem).expect("a file");
     fs::write(cluster.dir.join("crl"), clients.revoke(&[])).expect("a file");
     clients.client().install(&cluster.dir, "client", &nodes.pem);
     let cluster = start(cluster);
-    let connect = |own: Option<&Holder>| secure(&cluster.ports.client(0), &nodes, own);
-    let own = clients.issue(of_node(), |params| params.serial_number = Some(7.into()));
+    let connect = |own: Option<&Identity>| secure(&cluster.ports.client(0), &nodes, own);
+    let own = clients.issue(node_params(), |params| params.serial_number = Some(7.into()));
     greet(connect(None)).expect("a certificate is optional");
     assert_alert(greet(connect(Some(&nodes.node()))), "a node's");
     assert_alert(greet(secure(&cluster.ports.peer(0), &nodes, Some(&own))), "the clients' authority makes no nodes");
@@ -104,11 +104,11 @@ fn clients_may_have_an_authority_of_their_own_and_be_revoked_while_the_node_runs
 
 /// The first requests arrive with the end of the handshake, and the last ones wait for credits after the socket is drained.
 #[test]
-fn c55_requests_that_share_a_record_and_wait_for_credits_are_all_answered() {
-    let authority = Holder::authority();
-    let cluster = start(prepare("tls-credits", 1, &authority, &["--credits=16", "--io-threads=2"]));
+fn requests_that_share_a_record_and_wait_for_credits_are_all_answered_c55() {
+    let ca = Identity::ca();
+    let cluster = start(prepare("tls-credits", 1, &ca, &["--credits=16", "--io-threads=2"]));
     cli(&cluster, &["put", "key", &"v".repeat(9_000)]);
-    let mut stream = secure(&cluster.ports.client(0), &authority, Some(&authority.client()));
+    let mut stream = secure(&cluster.ports.client(0), &ca, Some(&ca.client()));
     let requests: Vec<u8> = (1..=1_000).flat_map(|number| encoded(number, &Request::Get { key: b"key" })).collect();
     stream.conn.writer().write_all(&[hello(), requests.clone()].concat()).expect("it is buffered");
     assert_eq!(refusal(&read_frame(&mut stream).expect("an answer")), None);
@@ -121,11 +121,11 @@ fn c55_requests_that_share_a_record_and_wait_for_credits_are_all_answered() {
 }
 
 #[test]
-fn c56_stalled_handshakes_are_bounded_and_end_and_keep_no_peer_out() {
+fn stalled_handshakes_are_bounded_time_out_and_do_not_block_peers_c56() {
     raftkv::system::raise_file_limit();
-    let authority = Holder::authority();
-    let (cluster, own) = (start(prepare("tls-stalled", 1, &authority, &[]).with_short_timeouts()), authority.node());
-    let connect = |address: String| secure(&address, &authority, Some(&own));
+    let ca = Identity::ca();
+    let (cluster, own) = (start(prepare("tls-stalled", 1, &ca, &[]).with_short_timeouts()), ca.node());
+    let connect = |address: String| secure(&address, &ca, Some(&own));
     let mut open = connect(cluster.ports.client(0));
     greet(&mut open).expect("an answer");
     let stall = |address: String| {
@@ -147,14 +147,14 @@ fn c56_stalled_handshakes_are_bounded_and_end_and_keep_no_peer_out() {
 }
 
 #[test]
-fn c68_a_record_that_has_begun_continues_a_pipeline() {
-    let authority = Holder::authority();
-    let mut cluster = prepare("tls-pipeline", 3, &authority, &[]);
+fn a_record_that_has_begun_continues_a_pipeline_c68() {
+    let ca = Identity::ca();
+    let mut cluster = prepare("tls-pipeline", 3, &ca, &[]);
     let address = cluster.ports.client(3);
     set_flags(&mut cluster, &["--listen-redis", &address, "--redis-leader-wait=100ms"]);
     cluster.start_node(0);
     until("it listens", || TcpStream::connect(&address).is_ok());
-    let mut client = secure(&address, &authority, Some(&authority.client()));
+    let mut client = secure(&address, &ca, Some(&ca.client()));
     assert_eq!(ping(&mut client).expect("an answer"), "+PONG\r\n");
     for (missing, expected) in [(0, "-LOADING"), (1, "-ERR unavailable")] {
         let mut records = Vec::new();
@@ -178,10 +178,10 @@ fn from_elsewhere(address: &str) -> TcpStream {
 }
 
 #[test]
-fn c56_an_address_has_a_bound_with_and_without_tls() {
+fn an_address_has_a_bound_with_and_without_tls_c56() {
     const BOUND: &str = "--clients-per-address=8";
     for has_tls in [false, true] {
-        let mut cluster = prepare("tls-address", 1, &Holder::authority(), &["--tls=prefer", BOUND]);
+        let mut cluster = prepare("tls-address", 1, &Identity::ca(), &["--tls=prefer", BOUND]);
         if !has_tls {
             cluster.set_flags(&[BOUND, "--listen-redis", &cluster.ports.client(1)]);
             cluster.client_flags.clear();
@@ -203,38 +203,38 @@ fn c56_an_address_has_a_bound_with_and_without_tls() {
 }
 
 #[test]
-fn c56_silent_connections_push_out_no_peer_in_its_handshake() {
-    let authority = Holder::authority();
-    let (cluster, own) = (start(prepare("tls-pushed", 1, &authority, &[])), authority.node());
-    let mut peer = secure(&cluster.ports.peer(0), &authority, Some(&own));
+fn idle_connections_do_not_evict_a_peers_handshake_c56() {
+    let ca = Identity::ca();
+    let (cluster, own) = (start(prepare("tls-pushed", 1, &ca, &[])), ca.node());
+    let mut peer = secure(&cluster.ports.peer(0), &ca, Some(&own));
     peer.conn.write_tls(&mut peer.sock).expect("a ClientHello");
     peer.sock.peek(&mut [0]).expect("its answer");
     let _silent: Vec<_> = (0..2 * PEER_HANDSHAKES_MAX).map(|_| plain(&cluster.ports.peer(0))).collect();
-    greet(secure(&cluster.ports.peer(0), &authority, Some(&own))).expect("all before it were accepted");
+    greet(secure(&cluster.ports.peer(0), &ca, Some(&own))).expect("all before it were accepted");
     greet(peer).expect("it has kept its place");
 }
 
 #[test]
-fn c58_a_list_that_revokes_the_node_s_own_certificate_counts() {
-    let authority = Holder::authority();
-    let leaked = authority.issue(of_node(), |params| params.serial_number = Some(7.into()));
-    let cluster = prepare("tls-leaked", 1, &authority, &["--tls-crl=DIR/crl"]);
-    leaked.install(&cluster.dir, 0, &authority.pem);
-    fs::write(cluster.dir.join("crl"), authority.revoke(&[])).expect("a file");
+fn a_list_that_revokes_the_node_s_own_certificate_counts_c58() {
+    let ca = Identity::ca();
+    let leaked = ca.issue(node_params(), |params| params.serial_number = Some(7.into()));
+    let cluster = prepare("tls-leaked", 1, &ca, &["--tls-crl=DIR/crl"]);
+    leaked.install(&cluster.dir, 0, &ca.pem);
+    fs::write(cluster.dir.join("crl"), ca.revoke(&[])).expect("a file");
     let cluster = start(cluster);
-    let connect = || greet(secure(&cluster.ports.peer(0), &authority, Some(&leaked)));
+    let connect = || greet(secure(&cluster.ports.peer(0), &ca, Some(&leaked)));
     connect().expect("not revoked yet");
-    fs::write(cluster.dir.join("crl"), authority.revoke(&[7])).expect("a file");
+    fs::write(cluster.dir.join("crl"), ca.revoke(&[7])).expect("a file");
     until("the node has read the list", || log(&cluster, 0).contains("the certificate is revoked"));
     assert_alert(connect(), "revoked");
 }
 
 #[test]
-fn a_damaged_record_behind_the_last_answer_harms_nobody() {
-    let authority = Holder::authority();
-    let cluster = start(prepare("tls-drained", 1, &authority, &[]));
+fn a_damaged_record_after_the_last_response_is_harmless() {
+    let ca = Identity::ca();
+    let cluster = start(prepare("tls-drained", 1, &ca, &[]));
     for _ in 0..2 {
-        let mut stream = secure(&cluster.ports.admin(0), &authority, None);
+        let mut stream = secure(&cluster.ports.admin(0), &ca, None);
         get(&mut stream, "/livez").expect("an answer");
         stream.sock.write_all(&[&[0x17, 3, 3, 0, 32][..], &[0; 32]].concat()).expect("a write");
     }

@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 
 use client::{Client, Settings};
 
-use super::pki::Holder;
+use super::pki::Identity;
 use super::{assert_alert, cli, counter, get, greet, log, prepare, secure, set_flags, start, status, until, LONG};
 use crate::harness::load::{Ledger, Load};
 use crate::harness::Cluster;
@@ -28,9 +28,9 @@ fn assert_no_request_failed(load: Load) -> Ledger {
 }
 
 #[test]
-fn c54_from_off_to_require_without_a_failed_request() {
-    let authority = Holder::authority();
-    let mut cluster = prepare("tls-enable", 3, &authority, &["--tls=off"]);
+fn from_off_to_require_without_a_failed_request_c54() {
+    let ca = Identity::ca();
+    let mut cluster = prepare("tls-enable", 3, &ca, &["--tls=off"]);
     let with_tls = std::mem::take(&mut cluster.client_flags);
     let mut cluster = start(cluster);
     let roll = |cluster: &mut Cluster, mode, load: &Load| {
@@ -45,7 +45,7 @@ fn c54_from_off_to_require_without_a_failed_request() {
     assert_eq!(counter(&cluster, 2, "tls_handshakes"), 0);
     roll(&mut cluster, "prefer", &plain);
     assert!(counter(&cluster, 2, "tls_handshakes") >= 2);
-    let secure = Load::paced_with(&cluster, authority.client().access(&authority.pem), "secure", 2);
+    let secure = Load::paced_with(&cluster, ca.client().access(&ca.pem), "secure", 2);
     let plain = assert_no_request_failed(plain);
     cluster.client_flags = with_tls;
     roll(&mut cluster, "require", &secure);
@@ -53,27 +53,27 @@ fn c54_from_off_to_require_without_a_failed_request() {
     plain.check(&cluster);
 }
 
-/// Gives a node new files that contain only the CA `authority`, and waits until it presents the new certificate.
-fn renew(cluster: &Cluster, node: usize, authority: &Holder) {
-    let own = authority.node();
-    own.install(&cluster.dir, node, &authority.pem);
+/// Gives a node new files that contain only the CA `ca`, and waits until it presents the new certificate.
+fn renew(cluster: &Cluster, node: usize, ca: &Identity) {
+    let own = ca.node();
+    own.install(&cluster.dir, node, &ca.pem);
     cluster.signal(node, libc::SIGHUP);
     until("the new certificate is presented", || {
-        let mut stream = secure(&cluster.ports.admin(node), authority, None);
+        let mut stream = secure(&cluster.ports.admin(node), ca, None);
         get(&mut stream, "/livez").is_ok() && stream.conn.peer_certificates() == Some(&own.chain())
     });
 }
 
 #[test]
-fn c58_twenty_rotations_and_a_new_authority_without_a_failed_request() {
-    let (old, new, clients) = (Holder::authority(), Holder::authority(), Holder::authority());
+fn twenty_rotations_and_a_new_ca_without_a_failed_request_c58() {
+    let (old, new, clients) = (Identity::ca(), Identity::ca(), Identity::ca());
     let both = format!("{}{}", old.pem, new.pem);
     let cluster = prepare("tls-rotate", 3, &old, &["--tls-client-ca=DIR/clients"]);
     std::fs::write(cluster.dir.join("clients"), &clients.pem).expect("a file");
     clients.client().install(&cluster.dir, "client", &both);
     let mut cluster = start(cluster);
-    let rotate = |cluster: &Cluster, authority, load: &Load| {
-        (0..3).for_each(|node| renew(cluster, node, authority));
+    let rotate = |cluster: &Cluster, ca, load: &Load| {
+        (0..3).for_each(|node| renew(cluster, node, ca));
         load.wait_for_more(10, LONG);
     };
     let load = Load::paced_with(&cluster, clients.client().access(&both), "key", 2);
@@ -97,8 +97,8 @@ fn c58_twenty_rotations_and_a_new_authority_without_a_failed_request() {
 }
 
 #[test]
-fn c58_clients_of_a_retired_authority_are_refused() {
-    let (old, new) = (Holder::authority(), Holder::authority());
+fn clients_of_a_retired_ca_are_refused_c58() {
+    let (old, new) = (Identity::ca(), Identity::ca());
     let cluster = start(prepare("tls-retired", 1, &old, &[]));
     renew(&cluster, 0, &new);
     new.client().install(&cluster.dir, "client", &new.pem);
@@ -107,8 +107,8 @@ fn c58_clients_of_a_retired_authority_are_refused() {
 }
 
 #[test]
-fn nodes_that_skip_a_step_say_so() {
-    let mut cluster = prepare("tls-skipped", 2, &Holder::authority(), &[]);
+fn nodes_with_incompatible_tls_modes_log_why() {
+    let mut cluster = prepare("tls-skipped", 2, &Identity::ca(), &[]);
     cluster.start_node(0);
     set_flags(&mut cluster, &["--tls=off"]);
     cluster.start_node(1);
@@ -165,10 +165,10 @@ fn forward(mut from: &TcpStream, mut to: &TcpStream, record: &Mutex<Vec<u8>>) {
 
 /// Records the traffic on the client ports and on the peer ports during writes, a read, a snapshot transfer and a backup.
 fn record(mode: &str) -> [String; 2] {
-    let authority = Holder::authority();
+    let ca = Identity::ca();
     let flags = ["--tls", mode, "--segment-bytes=256KiB", "--value-bytes-max=128KiB", "--log=debug"];
-    let mut cluster = prepare(&format!("tls-proxy-{mode}"), 3, &authority, &flags);
-    let mut access = authority.client().access(&authority.pem);
+    let mut cluster = prepare(&format!("tls-proxy-{mode}"), 3, &ca, &flags);
+    let mut access = ca.client().access(&ca.pem);
     if mode == "off" {
         (cluster.client_flags, access) = Default::default();
     }

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use super::pki::{openssl, Holder, IS_AUTHORITY, NAMES, P256};
+use super::pki::{openssl, Identity, IS_CA, NAMES, P256};
 use super::{cli, hello, prepare, read_frame, start};
 use crate::harness::Cluster;
 
@@ -29,9 +29,9 @@ fn curl(cluster: &Cluster, path: &str, flags: &str) -> String {
 }
 
 #[test]
-fn c56_openssl_and_curl_connect_with_the_versions_and_groups_that_are_allowed() {
+fn openssl_and_curl_connect_with_the_versions_and_groups_that_are_allowed_c56() {
     for (version, has_tls12) in [("1.3", false), ("1.2", true)] {
-        let cluster = start(prepare("tls-tools", 1, &Holder::authority(), &["--tls-version-min", version]));
+        let cluster = start(prepare("tls-tools", 1, &Identity::ca(), &["--tls-version-min", version]));
         for (flags, answered) in [
             ("-groups X25519", [true, true]),
             ("-groups P-384:P-256", [true, true]), // needs a HelloRetryRequest
@@ -49,23 +49,23 @@ fn c56_openssl_and_curl_connect_with_the_versions_and_groups_that_are_allowed() 
 }
 
 /// Asserts that two nodes with this certificate replicate a write, and that curl accepts them. `key_form` is an argument of `openssl pkey`.
-fn assert_works(name: &str, node: &Holder, key_form: &str, authority: &str, client: &Holder) {
-    let cluster = prepare(name, 2, &Holder::authority(), &[]);
-    node.install(&cluster.dir, 0, authority);
-    let node = Holder { key: openssl(&cluster.dir, &format!("pkey -in 0.key {key_form}")), ..node.clone() };
-    (0..2).for_each(|id| node.install(&cluster.dir, id, authority));
-    client.install(&cluster.dir, "client", authority);
+fn assert_works(name: &str, node: &Identity, key_form: &str, ca: &str, client: &Identity) {
+    let cluster = prepare(name, 2, &Identity::ca(), &[]);
+    node.install(&cluster.dir, 0, ca);
+    let node = Identity { key: openssl(&cluster.dir, &format!("pkey -in 0.key {key_form}")), ..node.clone() };
+    (0..2).for_each(|id| node.install(&cluster.dir, id, ca));
+    client.install(&cluster.dir, "client", ca);
     let cluster = start(cluster);
     cli(&cluster, &["put", "key", "value"]);
     assert_eq!(curl(&cluster, "/status", "--cert client.cert --key client.key"), "200");
 }
 
-fn authority(issuer: Option<&Holder>, key: &str, subject: &str) -> Holder {
-    Holder::by_openssl(issuer, &format!("{key} -subj {subject} {IS_AUTHORITY}"))
+fn ca(issuer: Option<&Identity>, key: &str, subject: &str) -> Identity {
+    Identity::by_openssl(issuer, &format!("{key} -subj {subject} {IS_CA}"))
 }
 
-fn leaf(issuer: &Holder, arguments: &str, usages: &str) -> Holder {
-    Holder::by_openssl(
+fn leaf(issuer: &Identity, arguments: &str, usages: &str) -> Identity {
+    Identity::by_openssl(
         Some(issuer),
         &format!("{arguments} -addext subjectAltName={NAMES} -addext extendedKeyUsage={usages}"),
     )
@@ -74,9 +74,9 @@ fn leaf(issuer: &Holder, arguments: &str, usages: &str) -> Holder {
 /// RSA in PKCS#1, an empty subject, critical names, no extended key usage.
 #[test]
 fn certificates_shaped_like_cert_manager_s_work() {
-    let root = authority(None, P256, "/CN=selfsigned-ca");
+    let root = ca(None, P256, "/CN=selfsigned-ca");
     let usage = "-addext keyUsage=critical,digitalSignature,keyEncipherment -addext basicConstraints=critical,CA:FALSE";
-    let node = Holder::by_openssl(
+    let node = Identity::by_openssl(
         Some(&root),
         &format!("-newkey rsa:2048 -subj / -addext subjectAltName=critical,{NAMES} {usage}"),
     );
@@ -86,17 +86,17 @@ fn certificates_shaped_like_cert_manager_s_work() {
 /// P-256 in SEC1, an intermediate, one day, a private extension.
 #[test]
 fn certificates_shaped_like_step_ca_s_work() {
-    let root = authority(None, P256, "/O=step/CN=Root");
-    let between = authority(Some(&root), P256, "/O=step/CN=Intermediate");
+    let root = ca(None, P256, "/O=step/CN=Root");
+    let intermediate = ca(Some(&root), P256, "/O=step/CN=Intermediate");
     let arguments = format!("{P256} -days 1 -subj /CN=db1 -addext 1.3.6.1.4.1.37476.9000.64.1=DER:3003020101");
-    let node = leaf(&between, &arguments, "serverAuth,clientAuth");
+    let node = leaf(&intermediate, &arguments, "serverAuth,clientAuth");
     assert_works("tls-step", &node, "-traditional", &root.pem, &node);
 }
 
 /// RSA in PKCS#8 below RSA-3072, no common name, only serverAuth.
 #[test]
 fn certificates_shaped_like_mkcert_s_work() {
-    let root = authority(None, "-newkey rsa:3072", "/O=mkcert/OU=me@host/CN=mkcert");
+    let root = ca(None, "-newkey rsa:3072", "/O=mkcert/OU=me@host/CN=mkcert");
     let node = leaf(&root, "-newkey rsa:2048 -subj /O=mkcert/OU=me@host", "serverAuth");
     assert_works("tls-mkcert", &node, "", &root.pem, &leaf(&root, "-newkey ed25519 -subj /O=mkcert", "clientAuth"));
 }
@@ -104,10 +104,10 @@ fn certificates_shaped_like_mkcert_s_work() {
 /// A chain that includes the root and has no final newline. The issuing intermediate is the trusted CA.
 #[test]
 fn certificates_shaped_like_vault_s_work() {
-    let root = authority(None, "-newkey rsa:2048", "/CN=Root");
-    let between = authority(Some(&root), "-newkey rsa:2048", "/CN=Intermediate");
+    let root = ca(None, "-newkey rsa:2048", "/CN=Root");
+    let intermediate = ca(Some(&root), "-newkey rsa:2048", "/CN=Intermediate");
     let usage = "-addext keyUsage=critical,digitalSignature,keyEncipherment,keyAgreement";
-    let mut node = leaf(&between, &format!("-newkey rsa:2048 -subj /CN=db1 {usage}"), "serverAuth,clientAuth");
+    let mut node = leaf(&intermediate, &format!("-newkey rsa:2048 -subj /CN=db1 {usage}"), "serverAuth,clientAuth");
     node.pem += root.pem.trim_end();
-    assert_works("tls-vault", &node, "-traditional", between.pem.trim_end(), &node);
+    assert_works("tls-vault", &node, "-traditional", intermediate.pem.trim_end(), &node);
 }

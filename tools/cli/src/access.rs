@@ -122,37 +122,35 @@ impl AccessArgs {
     }
 
     /// Returns settings without a login, ignoring the environment variables.
-    pub(crate) fn anonymous(authority: Option<PathBuf>) -> Result<Self, Report> {
-        let flags = Self::default().trusting(authority);
+    pub(crate) fn anonymous(ca: Option<PathBuf>) -> Result<Self, Report> {
+        let flags = Self::default().trusting(ca);
         Ok(Self { loaded: flags.with_login(None)?.into(), ..flags })
     }
 
     /// Returns the same credentials for a cluster with the given CA, or without TLS for `None`.
-    pub(crate) fn trusting(&self, authority: Option<PathBuf>) -> Self {
+    pub(crate) fn trusting(&self, ca: Option<PathBuf>) -> Self {
         let (tls_cert, tls_key) =
-            if authority.is_some() { (self.tls_cert.clone(), self.tls_key.clone()) } else { (None, None) };
-        Self { tls_ca: authority, tls_cert, tls_key, tls_server_name: None, loaded: OnceLock::new(), ..self.clone() }
+            if ca.is_some() { (self.tls_cert.clone(), self.tls_key.clone()) } else { (None, None) };
+        Self { tls_ca: ca, tls_cert, tls_key, tls_server_name: None, loaded: OnceLock::new(), ..self.clone() }
     }
 
     fn tls(&self) -> Result<Option<Tls>, Report> {
         if self.tls_key.is_some() && self.tls_cert.is_none() {
-            return Err(Report::usage("--tls-key needs --tls-cert").hinting(hint(Denial::ClientCertificate)));
+            return Err(Report::usage("--tls-key needs --tls-cert").with_hint(hint(Denial::ClientCertificate)));
         }
-        let Some(authority) = &self.tls_ca else {
+        let Some(ca) = &self.tls_ca else {
             if self.tls_cert.is_some() || self.tls_server_name.is_some() {
-                return Err(
-                    Report::usage("--tls-cert and --tls-server-name need --tls-ca").hinting(hint(Denial::TlsRequired))
-                );
+                return Err(Report::usage("--tls-cert and --tls-server-name need --tls-ca")
+                    .with_hint(hint(Denial::TlsRequired)));
             }
             return Ok(None);
         };
-        let mut tls =
-            Tls::new(&read_pem("--tls-ca", authority)?).map_err(|error| unfit("--tls-ca", authority, error))?;
+        let mut tls = Tls::new(&read_pem("--tls-ca", ca)?).map_err(|error| invalid("--tls-ca", ca, error))?;
         if let Some((certificate, key)) = self.tls_cert.as_ref().zip(self.key_file()) {
             let chain = read_pem("--tls-cert", certificate)?;
             tls = tls.with_certificate(&chain, &read_pem("--tls-key", &key)?).map_err(|error| match error {
-                TlsError::Key(_) => unfit("--tls-key", &key, error),
-                _ => unfit("--tls-cert", certificate, error),
+                TlsError::Key(_) => invalid("--tls-key", &key, error),
+                _ => invalid("--tls-cert", certificate, error),
             })?;
         }
         if let Some(name) = &self.tls_server_name {
@@ -169,7 +167,7 @@ impl AccessArgs {
             if self.password_file.is_some() || variable.is_some() {
                 let hint =
                     "name the user with --user or RAFTKV_USER; to set a password with `raftkv user`, use --new-password-file";
-                return Err(Report::usage("--password-file and RAFTKV_PASSWORD need --user").hinting(hint));
+                return Err(Report::usage("--password-file and RAFTKV_PASSWORD need --user").with_hint(hint));
             }
             return Ok(None);
         };
@@ -193,9 +191,9 @@ pub(crate) fn read(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
     let path = existing_or_intended(path, true).map_err(|why| Report::usage(format!("{flag}: {why}")))?;
     let mut bytes = Vec::new();
     let read = File::open(&path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    match read.map_err(|error| unfit(flag, &path, error))? as u64 {
+    match read.map_err(|error| invalid(flag, &path, error))? as u64 {
         0..=FILE_BYTES_MAX => Ok(bytes),
-        _ => Err(unfit(flag, &path, "it is larger than 1 MiB")),
+        _ => Err(invalid(flag, &path, "it is larger than 1 MiB")),
     }
 }
 
@@ -205,9 +203,9 @@ pub(crate) fn read_pem(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
     Ok(decode(&bytes).map(|text| text.as_bytes().to_vec()).unwrap_or(bytes))
 }
 
-fn unfit(flag: &str, path: &Path, why: impl std::fmt::Display) -> Report {
+fn invalid(flag: &str, path: &Path, why: impl std::fmt::Display) -> Report {
     Report::usage(format!("{flag} {}: {why}", path.display()))
-        .hinting("fix that file or name another; the value may come from a RAFTKV_ variable instead of the flag")
+        .with_hint("fix that file or name another; the value may come from a RAFTKV_ variable instead of the flag")
 }
 
 fn parse_truth(text: &str, _: bool) -> Result<bool, String> {

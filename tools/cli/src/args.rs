@@ -115,7 +115,7 @@ pub enum ClientCommand {
         value: String,
         /// The key's TTL or lease
         #[command(flatten)]
-        lasts: LastsArgs,
+        lasts: ExpiryArgs,
     },
     /// Create or replace a key
     #[command(before_help = examples::UPDATE)]
@@ -128,7 +128,7 @@ pub enum ClientCommand {
         value: String,
         /// The key's TTL or lease
         #[command(flatten)]
-        lasts: LastsArgs,
+        lasts: ExpiryArgs,
     },
     /// Show a key's value
     #[command(before_help = examples::GET)]
@@ -202,7 +202,7 @@ pub enum ClientCommand {
     Elect(ElectArgs),
     /// Manage leases; a key attached to a lease expires with it
     #[command(alias = "session", before_help = examples::LEASE)]
-    Lease(SessionArgs),
+    Lease(LeaseArgs),
     /// Look up the result of a write whose outcome is unknown
     #[command(before_help = examples::OUTCOME)]
     Outcome {
@@ -269,7 +269,7 @@ pub enum ClientCommand {
 
 /// Flags that set when a written key expires.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LastsArgs {
+pub struct ExpiryArgs {
     /// Time to live: 30s, 5m, 2h; `none` = never expire [default: unchanged; none for a new key]
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     pub ttl: Option<TtlArg>,
@@ -347,15 +347,15 @@ pub struct ElectArgs {
 
 /// Arguments of `lease`.
 #[derive(Args, Clone, Debug)]
-pub struct SessionArgs {
+pub struct LeaseArgs {
     /// The subcommand
     #[command(subcommand)]
-    pub verb: SessionVerb,
+    pub verb: LeaseVerb,
 }
 
 /// Subcommands of `lease`.
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
-pub enum SessionVerb {
+pub enum LeaseVerb {
     /// Open a lease and print its id
     #[command(before_help = examples::LEASE)]
     Open {
@@ -659,8 +659,7 @@ fn parse_wait(text: &str) -> Result<Duration, String> {
 fn parse_lease(text: &str) -> Result<u64, String> {
     let (shortest, longest) = (2_000, 24 * 3_600_000);
     let out_of_bounds = || format!("`{text}` is out of bounds; a lease's time to live must be from 2s to 24h");
-    lease::millis(text)
-        .and_then(|ms| Some(ms).filter(|ms| (shortest..=longest).contains(ms)).ok_or_else(out_of_bounds))
+    lease::millis(text).and_then(|ms| Some(ms).filter(|ms| (shortest..=longest).contains(ms)).ok_or_else(out_of_bounds))
 }
 
 /// Parses a directory and expands `~`, which shells do not expand in `--dir=~/kv`.

@@ -19,7 +19,7 @@ use crate::{exit, output, text};
 struct Line {
     /// The line number, starting at 1.
     number: u64,
-    what: What,
+    what: LineOperation,
     key: Vec<u8>,
     value: Vec<u8>,
 }
@@ -27,7 +27,7 @@ struct Line {
 const HINT_TOO_LARGE: &str =
     "a batch's keys and values together must not exceed the size of one maximum key and value: split the batch";
 
-enum What {
+enum LineOperation {
     Put,
     Update,
     Remove,
@@ -42,8 +42,8 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
         Report { hint, ..Report::usage(format!("nothing was applied: {what}")) }
     })?;
     let mut builder = BatchBuilder::default();
-    let has_room = lines.iter().all(|line| builder.push(line.operation()));
-    assert!(has_room, "they were counted when they were read");
+    let has_capacity = lines.iter().all(|line| builder.push(line.operation()));
+    assert!(has_capacity, "they were counted when they were read");
     let Some(batch) = builder.batch() else { return Err(Report::usage("the input contains no operations")) };
     let written = client.batch(batch).map_err(|error| refused(&error, &lines))?;
     match globals.output {
@@ -99,15 +99,15 @@ fn line_of(fields: &Fields) -> Result<Line, String> {
         return Err("no \"op\"; `raftkv import` loads keys with their values".to_owned());
     };
     let (what, has_value) = match op.as_str() {
-        Some("put") => (What::Put, true),
-        Some("update") => (What::Update, true),
-        Some("remove") => (What::Remove, false),
+        Some("put") => (LineOperation::Put, true),
+        Some("update") => (LineOperation::Update, true),
+        Some("remove") => (LineOperation::Remove, false),
         Some("cas") => {
             let revision = fields.part("revision")?.as_u64().ok_or("\"revision\" is not a non-negative integer")?;
-            (What::CompareAndSet(revision), true)
+            (LineOperation::CompareAndSet(revision), true)
         }
         Some("increment") => {
-            (What::Increment(fields.part("by")?.as_i64().ok_or("\"by\" is not a 64-bit integer")?), false)
+            (LineOperation::Increment(fields.part("by")?.as_i64().ok_or("\"by\" is not a 64-bit integer")?), false)
         }
         _ => {
             let op = text::excerpt(&op.to_string());
@@ -118,8 +118,8 @@ fn line_of(fields: &Fields) -> Result<Line, String> {
     let is_known = |name: &str| match name {
         "op" | "key" => true,
         "value" => has_value,
-        "revision" => matches!(what, What::CompareAndSet(_)),
-        "by" => matches!(what, What::Increment(_)),
+        "revision" => matches!(what, LineOperation::CompareAndSet(_)),
+        "by" => matches!(what, LineOperation::Increment(_)),
         _ => false,
     };
     if let Some(unknown) = fields.names().find(|name| !is_known(name)) {
@@ -133,11 +133,13 @@ impl Line {
     fn operation(&self) -> Operation<'_> {
         let Self { number: _, what, key, value } = self;
         match *what {
-            What::Put => Operation::Put { key, value },
-            What::Update => Operation::Update { key, value },
-            What::Remove => Operation::Remove { key },
-            What::CompareAndSet(revision) => Operation::CompareAndSet { key, expected: Index(revision), value },
-            What::Increment(by) => Operation::Increment { key, by },
+            LineOperation::Put => Operation::Put { key, value },
+            LineOperation::Update => Operation::Update { key, value },
+            LineOperation::Remove => Operation::Remove { key },
+            LineOperation::CompareAndSet(revision) => {
+                Operation::CompareAndSet { key, expected: Index(revision), value }
+            }
+            LineOperation::Increment(by) => Operation::Increment { key, by },
         }
     }
 }
@@ -203,7 +205,10 @@ mod tests {
             ("\"put\"", "line 1: expected a JSON object, {..}, but found `\"put\"`"),
             ("\n{\"op\":\"put\",\"key\":\"a\"}", "line 2: no \"value\""),
             ("{\"op\":\"push\",\"key\":\"a\"}", "\"push\" is not an operation"),
-            ("{\"op\":\"cas\",\"key\":\"a\",\"revision\":-1,\"value\":\"\"}", "\"revision\" is not a non-negative integer"),
+            (
+                "{\"op\":\"cas\",\"key\":\"a\",\"revision\":-1,\"value\":\"\"}",
+                "\"revision\" is not a non-negative integer",
+            ),
             ("{\"op\":\"increment\",\"key\":\"a\",\"by\":1.5}", "\"by\" is not a 64-bit integer"),
             ("{\"key\":\"a\"}", "no \"op\""),
             (

@@ -20,7 +20,7 @@ use issue::{Holder, Issued};
 pub(crate) const CLUSTER_NAME: &str = "raftkv";
 /// The loopback names included in every node certificate, for clients on the node's machine.
 pub(crate) const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-pub(crate) const AUTHORITY_DAYS: u32 = 3650;
+pub(crate) const CA_DAYS: u32 = 3650;
 const DAYS_MAX: i64 = 36_500;
 
 /// Arguments of `certificate`.
@@ -37,9 +37,9 @@ pub struct CertificateArgs {
 enum Verb {
     /// Create a CA: distribute ca.crt and keep ca.key secret
     #[command(name = "new-authority", before_help = examples::CERTIFICATE)]
-    NewAuthority {
+    NewCa {
         /// Validity period in days
-        #[arg(long, default_value_t = AUTHORITY_DAYS, value_parser = value_parser!(u32).range(1..=DAYS_MAX), value_name = "N")]
+        #[arg(long, default_value_t = CA_DAYS, value_parser = value_parser!(u32).range(1..=DAYS_MAX), value_name = "N")]
         days: u32,
     },
     /// Issue NAME.crt and NAME.key for a user, or for a node
@@ -71,12 +71,12 @@ struct NewArgs {
 
 pub(crate) fn run(arguments: &CertificateArgs, globals: &Globals) -> Result<ExitCode, Report> {
     match &arguments.verb {
-        Verb::NewAuthority { days } => {
-            let (pair, issued) = (Pair::authority(&arguments.dir), issue::authority(*days)?);
+        Verb::NewCa { days } => {
+            let (pair, issued) = (Pair::ca(&arguments.dir), issue::ca(*days)?);
             pair.write(&issued, Existing::Refuse("a CA is never replaced: choose another --dir"))?;
             let next = "Anyone with ca.key can impersonate any user or node: keep it off the nodes.\n\
                         Next: `raftkv certificate new HOST --node` for each node";
-            tell(globals, &pair, &issued, "a CA", &[], next)
+            print_result(globals, &pair, &issued, "a CA", &[], next)
         }
         Verb::New(new) => issue_one(new, &arguments.dir, globals),
     }
@@ -84,12 +84,10 @@ pub(crate) fn run(arguments: &CertificateArgs, globals: &Globals) -> Result<Exit
 
 fn issue_one(new: &NewArgs, dir: &Path, globals: &Globals) -> Result<ExitCode, Report> {
     let NewArgs { name, cluster_name, .. } = new;
-    if name.eq_ignore_ascii_case(files::AUTHORITY) {
-        return Err(
-            Report::usage(format!("`{name}` is reserved for the CA's files")).hinting("choose another name")
-        );
+    if name.eq_ignore_ascii_case(files::CA) {
+        return Err(Report::usage(format!("`{name}` is reserved for the CA's files")).with_hint("choose another name"));
     }
-    let (authority, pair) = (Pair::authority(dir), Pair::of(dir, name));
+    let (ca, pair) = (Pair::ca(dir), Pair::of(dir, name));
     let mut names = if new.node { names_of_node(new)? } else { Vec::new() };
     let mut dropped: Vec<String> = pair.hosts().into_iter().filter(|host| !names.contains(host)).collect();
     // A plain renewal keeps the names at which clients reach the node.
@@ -97,21 +95,21 @@ fn issue_one(new: &NewArgs, dir: &Path, globals: &Globals) -> Result<ExitCode, R
         names.append(&mut dropped);
     }
     let holder = if new.node { Holder::Node(&names) } else { Holder::User };
-    let issued = authority.read_authority()?.issue(name, holder, new.days)?;
+    let issued = ca.read_ca()?.issue(name, holder, new.days)?;
     pair.write(&issued, if new.force { Existing::Replace } else { Existing::Refuse("--force replaces it") })?;
     if !dropped.is_empty() {
         eprintln!("note: unlike the previous certificate, this one is not valid for {}", dropped.join(", "));
     }
-    let flags = format!("--tls-ca {} --tls-cert {}", authority.certificate.display(), pair.certificate.display());
+    let flags = format!("--tls-ca {} --tls-cert {}", ca.certificate.display(), pair.certificate.display());
     if new.node {
         let next = format!(
             "Next: raftkv serve {flags} \\\n        --tls-key {} --tls-cluster-name {cluster_name}",
             pair.key.display()
         );
-        tell(globals, &pair, &issued, &format!("a node at {}", names.join(", ")), &names, &next)
+        print_result(globals, &pair, &issued, &format!("a node at {}", names.join(", ")), &names, &next)
     } else {
         let next = format!("Next: raftkv user add {name} --no-password\n      raftkv {flags} user whoami");
-        tell(globals, &pair, &issued, &format!("the user {name}"), &names, &next)
+        print_result(globals, &pair, &issued, &format!("the user {name}"), &names, &next)
     }
 }
 
@@ -125,7 +123,7 @@ fn names_of_node(new: &NewArgs) -> Result<Vec<String>, Report> {
     Ok(names)
 }
 
-fn tell(
+fn print_result(
     globals: &Globals,
     pair: &Pair,
     issued: &Issued,

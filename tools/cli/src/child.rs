@@ -61,7 +61,7 @@ impl<'a> Launcher<'a> {
     pub(crate) fn start(&self, prepare: impl FnOnce(&mut Command) -> &mut Command) -> Result<Job<'_>, Report> {
         let (program, arguments) = self.command.split_first().expect("there is a command");
         let mut command = Command::new(program);
-        signals::bound(prepare(&mut command).args(arguments).process_group(0));
+        signals::bind_to_parent(prepare(&mut command).args(arguments).process_group(0));
         if self.ignores_children {
             let ignore = || {
                 // SAFETY: the call takes numbers, and may be made between fork and exec.
@@ -81,7 +81,7 @@ impl<'a> Launcher<'a> {
 
 impl Job<'_> {
     /// Waits up to `timeout` for a signal and forwards it to the group. Returns the signal if it is a stop signal.
-    pub(crate) fn tend(&mut self, signals: &Signals, timeout: Duration) -> Option<c_int> {
+    pub(crate) fn forward_signal(&mut self, signals: &Signals, timeout: Duration) -> Option<c_int> {
         let event = signals.wait_for(timeout);
         self.reap();
         match event? {

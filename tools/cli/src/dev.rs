@@ -29,7 +29,7 @@ const LEADER_WITHIN: Duration = Duration::from_secs(3);
 /// The time a server has to exit after SIGTERM.
 const STOP_WITHIN: Duration = Duration::from_secs(5);
 /// The polling interval.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The exit code for a port in use; the server uses the same code.
 const BUSY: u8 = 73;
 
@@ -84,9 +84,7 @@ fn open_or_make(arguments: &DevArgs) -> Result<Locked, Report> {
     }
     let base_port = arguments.base_port.unwrap_or(crate::LOCAL_BASE_PORT);
     if base_port.checked_add(100).is_none() || base_port < 1024 {
-        return Err(Report::usage(format!(
-            "{base_port} is not a valid base port: it must be from 1024 to 65435"
-        )));
+        return Err(Report::usage(format!("{base_port} is not a valid base port: it must be from 1024 to 65435")));
     }
     let locked = State::open_or_make(&arguments.dir, nodes, base_port)
         .map_err(|error| failed("the cluster's directory cannot be created", &error))?;
@@ -99,10 +97,10 @@ fn open_or_make(arguments: &DevArgs) -> Result<Locked, Report> {
         report.hint = "omit --nodes and --base-port, choose another --dir, or run `raftkv dev wipe`".to_owned();
         return Err(report);
     }
-    if arguments.tls && tls::authority(locked.dir()).is_none() {
+    if arguments.tls && tls::ca(locked.dir()).is_none() {
         if (0..made.nodes).any(|node| made.running(node).is_some()) {
             let hint = format!("run `raftkv dev stop{}` first; the data is kept", dir_flag(&arguments.dir));
-            return Err(Report::usage("the cluster runs without TLS").hinting(&hint));
+            return Err(Report::usage("the cluster runs without TLS").with_hint(&hint));
         }
         tls::create(locked.dir())?;
     }
@@ -111,7 +109,7 @@ fn open_or_make(arguments: &DevArgs) -> Result<Locked, Report> {
 
 /// Creates a client for polling nodes during startup, without the user's credentials.
 fn probe(globals: &Globals, dir: &Path, endpoints: Vec<String>) -> Result<Client, Report> {
-    let access = AccessArgs::anonymous(tls::authority(dir))?;
+    let access = AccessArgs::anonymous(tls::ca(dir))?;
     crate::client_of(&Globals { timeout: Some(Duration::from_millis(500)), access, ..globals.clone() }, endpoints)
 }
 
@@ -129,8 +127,8 @@ fn start_missing(locked: &mut Locked, outlives: Outlives) -> Result<Vec<(u32, Ch
             if TcpListener::bind(("127.0.0.1", port)).is_err() {
                 let mut report = Report::local(format!("port {port} for node {node} is already in use"), Effect::None);
                 report.exit = BUSY;
-                report.hint =
-                    "stop the process that uses it (see `ss -ltnp`), or choose another --base-port and --dir".to_owned();
+                report.hint = "stop the process that uses it (see `ss -ltnp`), or choose another --base-port and --dir"
+                    .to_owned();
                 return Err(report);
             }
         }
@@ -173,7 +171,7 @@ fn wait_until_ready(globals: &Globals, state: &State, dir: &Path) -> Result<u32,
             };
             return Err(Report::local(what, Effect::None));
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -198,7 +196,7 @@ fn start(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
     );
     let fields = json!({
         "nodes": state.nodes, "started": started.len(), "leader": leader, "dir": arguments.dir,
-        "endpoints": state.endpoints(), "tls_ca": tls::authority(locked.dir()),
+        "endpoints": state.endpoints(), "tls_ca": tls::ca(locked.dir()),
     });
     done(globals, &text, fields)
 }
@@ -207,7 +205,7 @@ fn foreground(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report
     let signals = signals::Signals::block();
     let began = Instant::now();
     let mut locked = open_or_make(arguments)?;
-    let mut children = start_missing(&mut locked, Outlives::Nobody)?;
+    let mut children = start_missing(&mut locked, Outlives::Nothing)?;
     let state = locked.state().clone();
     let ran = state.nodes as usize - children.len();
     // Release the lock, so that other terminals can kill and restart nodes.
@@ -226,7 +224,7 @@ fn foreground(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report
     output::line(&format!("  leader   node {leader}"))?;
     output::line(&format!(
         "  admin    {}://127.0.0.1:{}/metrics, /status, /livez, /readyz",
-        if tls::authority(&arguments.dir).is_some() { "https" } else { "http" },
+        if tls::ca(&arguments.dir).is_some() { "https" } else { "http" },
         state.client_port(leader) + 2
     ))?;
     let redis = state.client_port(leader) + 3;
@@ -288,7 +286,7 @@ fn stop_all(locked: &mut Locked) -> Result<usize, Report> {
     }
     let deadline = Instant::now() + STOP_WITHIN;
     while running.iter().any(Process::is_alive) && Instant::now() < deadline {
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     for process in running.iter().filter(|process| process.is_alive()) {
         eprintln!("node {} did not stop within {} s and was killed", process.id, STOP_WITHIN.as_secs());
@@ -343,7 +341,7 @@ fn show(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
         output::line(table::render(&["node", "process", "pid", "port", "log"], &[0, 2, 3], &rows).trim_end())?;
         output::line("")?;
     }
-    let access = globals.access.trusting(tls::authority(locked.dir()));
+    let access = globals.access.trusting(tls::ca(locked.dir()));
     let mut client = crate::client_of(&Globals { access, ..globals.clone() }, state.endpoints())?;
     status::run(&mut client, globals, false)
 }
@@ -378,7 +376,7 @@ fn restart(arguments: &DevArgs, globals: &Globals, node: u32) -> Result<ExitCode
         process.signal(rustix::process::Signal::TERM);
         let deadline = Instant::now() + STOP_WITHIN;
         while process.is_alive() && Instant::now() < deadline {
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
         process.kill_and_wait();
     }
@@ -403,7 +401,7 @@ fn restart(arguments: &DevArgs, globals: &Globals, node: u32) -> Result<ExitCode
                 Effect::None,
             ));
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -425,8 +423,8 @@ fn next_steps(state: &State, dir: &Path, leader: u32, background: bool) -> Strin
     if state.base_port != crate::LOCAL_BASE_PORT {
         let _ = writeln!(text, "  export RAFTKV_ENDPOINTS={}", state.endpoints().join(","));
     }
-    if let Some(authority) = tls::authority(dir) {
-        let _ = writeln!(text, "  export RAFTKV_TLS_CA='{}'", authority.to_string_lossy().replace('\'', r"'\''"));
+    if let Some(ca) = tls::ca(dir) {
+        let _ = writeln!(text, "  export RAFTKV_TLS_CA='{}'", ca.to_string_lossy().replace('\'', r"'\''"));
     }
     let flag = dir_flag(dir);
     let more = if background { format!("\n  raftkv dev stop{flag}") } else { String::new() };

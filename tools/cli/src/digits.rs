@@ -26,7 +26,9 @@ pub(crate) fn from_padded_base64(text: &str) -> Result<Vec<u8>, String> {
 fn words(error: DecodeError) -> String {
     match error {
         DecodeError::InvalidByte(_, b'=') => "`=` is allowed only at its end".to_owned(),
-        DecodeError::InvalidByte(_, letter @ b'!'..=b'~') => format!("`{}` is not a valid character", char::from(letter)),
+        DecodeError::InvalidByte(_, letter @ b'!'..=b'~') => {
+            format!("`{}` is not a valid character", char::from(letter))
+        }
         DecodeError::InvalidByte(_, byte) => format!("the byte {byte:02x} is not a valid character"),
         _ => "its end is missing or damaged".to_owned(),
     }

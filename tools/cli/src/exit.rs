@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exit_codes_are_these_for_ever() {
+    fn exit_codes_are_stable() {
         let table = [
             (Status::Ok, Reason::None, 0),
             (Status::Created, Reason::None, 0),

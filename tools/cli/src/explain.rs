@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_receipt_says_where_the_time_went_and_who_closed_the_quorum() {
+    fn a_receipt_shows_stage_times_and_the_node_that_completed_the_quorum() {
         let member = |node, durable_us| MemberTimes { node: NodeId(node), durable_us, queue_us: 20, sync_us: 700 };
         let receipt = Receipt {
             node: NodeId(1),

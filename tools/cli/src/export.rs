@@ -17,7 +17,7 @@ use crate::report::Report;
 use crate::scan::{note_pattern, range};
 use crate::{exit, json, lasting, output, text};
 
-const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs) -> Result<ExitCode, Report> {
     let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose().map_err(Report::usage)?;
@@ -36,7 +36,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
         note_pattern(globals, arguments.prefix.as_deref());
     }
     let Some(status) = before else { return Ok(ExitCode::from(exit::DONE)) };
-    if let Some(why) = doubt(&status, revision) {
+    if let Some(why) = why_incomplete(&status, revision) {
         let keys = text::counted(count, "key");
         return Err(Report {
             name: "UNCERTAIN".to_owned(),
@@ -55,13 +55,13 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
     Ok(ExitCode::from(exit::DONE))
 }
 
-/// Waits until the node has applied its initial commit index, or until `patience` elapses, and returns its status.
-pub(crate) fn caught_up(client: &mut Client, address: &str, patience: Duration) -> Result<NodeStatus, Error> {
+/// Waits until the node has applied its initial commit index, or until `timeout` elapses, and returns its status.
+pub(crate) fn caught_up(client: &mut Client, address: &str, timeout: Duration) -> Result<NodeStatus, Error> {
     let begun = Instant::now();
     let mut status = client.status_of(address)?;
     let commit_index = status.commit_index;
-    while status.applied_index < commit_index && begun.elapsed() < patience {
-        std::thread::sleep(BETWEEN_LOOKS);
+    while status.applied_index < commit_index && begun.elapsed() < timeout {
+        std::thread::sleep(POLL_INTERVAL);
         status = client.status_of(address)?;
     }
     Ok(NodeStatus { commit_index, ..status })
@@ -123,10 +123,12 @@ fn whole<T>(written: io::Result<T>) -> Result<T, Report> {
 }
 
 /// Explains why a node's local state may lack acknowledged writes. Returns `None` if the node has a leader and has caught up.
-pub(crate) fn doubt(status: &NodeStatus, revision: u64) -> Option<String> {
+pub(crate) fn why_incomplete(status: &NodeStatus, revision: u64) -> Option<String> {
     let committed = status.commit_index.0;
     if committed > revision {
-        return Some(format!("the node knows of committed writes up to revision {committed}, but has not applied them yet"));
+        return Some(format!(
+            "the node knows of committed writes up to revision {committed}, but has not applied them yet"
+        ));
     }
     if status.leader.is_some() {
         return None;
@@ -154,13 +156,13 @@ mod tests {
             durable_index: Index(durable),
             ..NodeStatus::default()
         };
-        assert_eq!(doubt(&status(Some(NodeId(1)), 7, 9), 7), None);
+        assert_eq!(why_incomplete(&status(Some(NodeId(1)), 7, 9), 7), None);
         for (status, word) in [
             (status(Some(NodeId(1)), 9, 9), "up to revision 9"),
             (status(None, 7, 7), "what the others have committed"),
             (status(None, 0, 12), "the last 5 entries"),
         ] {
-            let why = doubt(&status, 7).expect("doubtful");
+            let why = why_incomplete(&status, 7).expect("doubtful");
             assert!(why.contains(word), "{why}");
         }
     }

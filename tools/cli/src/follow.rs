@@ -17,7 +17,7 @@ use crate::signals::{self, Signals};
 use crate::{endpoints_of_one_cluster, json, output, records, text};
 
 /// The timeout of one wait for events. The wait is repeated indefinitely.
-const PATIENCE: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time without events after which a warning is printed. A healthy cluster sends events more often.
 const QUIET: Duration = Duration::from_secs(3);
 /// The initial and maximum delay before a failed command is run again.
@@ -42,8 +42,16 @@ pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, 
     (options.from, options.to, options.start, options.keys_only) = (from, to, start, arguments.keys_only);
     let access = globals.access.load()?;
     let watch = Watch::with_access(endpoints.clone(), options.clone(), access.clone());
-    let mut events =
-        Events { watch, access, endpoints, options, heard: Instant::now(), is_told: false, has_begun: false, globals };
+    let mut events = Events {
+        watch,
+        access,
+        endpoints,
+        options,
+        last_event_at: Instant::now(),
+        is_reported: false,
+        has_begun: false,
+        globals,
+    };
     if has_command {
         return run_each(&mut events, &arguments.command);
     }
@@ -68,9 +76,9 @@ struct Events<'a> {
     endpoints: Vec<String>,
     options: WatchOptions,
     /// The arrival time of the last event. Nodes send at least one event per second.
-    heard: Instant,
+    last_event_at: Instant,
     /// Whether the current outage has been reported.
-    is_told: bool,
+    is_reported: bool,
     has_begun: bool,
     globals: &'a Globals,
 }
@@ -78,26 +86,26 @@ struct Events<'a> {
 impl Events<'_> {
     fn next(&mut self) -> Result<Event, Report> {
         loop {
-            match self.watch.next(PATIENCE) {
+            match self.watch.next(POLL_TIMEOUT) {
                 Ok(Some(event)) => {
-                    if self.is_told {
+                    if self.is_reported {
                         eprintln!("the watch has resumed");
                     }
-                    (self.heard, self.is_told, self.has_begun) = (Instant::now(), false, true);
+                    (self.last_event_at, self.is_reported, self.has_begun) = (Instant::now(), false, true);
                     return Ok(event);
                 }
                 Ok(None) => {}
                 Err(error) if error.cause != client::Cause::Unreachable => return Err(Report::of(&error, "watch")),
                 Err(error) => {
-                    if !self.has_begun && self.heard.elapsed() >= self.globals.timeout() {
+                    if !self.has_begun && self.last_event_at.elapsed() >= self.globals.timeout() {
                         return Err(Report::of(&error, "watch"));
                     }
                     std::thread::sleep(PAUSE);
                 }
             }
-            if !self.is_told && self.heard.elapsed() >= QUIET {
+            if !self.is_reported && self.last_event_at.elapsed() >= QUIET {
                 eprintln!("the watch is interrupted: no node is reachable, or there is no majority; retrying");
-                self.is_told = true;
+                self.is_reported = true;
             }
         }
     }
@@ -105,7 +113,7 @@ impl Events<'_> {
     /// Returns an event that has already arrived, unless `until` has passed. Errors are left for the next call of [`Events::next`].
     fn next_at_once(&mut self, until: Instant) -> Option<Event> {
         let event = (Instant::now() < until).then(|| self.watch.next(BACKLOG_GAP))?.ok()??;
-        self.heard = Instant::now();
+        self.last_event_at = Instant::now();
         Some(event)
     }
 
@@ -113,7 +121,7 @@ impl Events<'_> {
     fn renew(&mut self) {
         self.options.start = Start::State;
         self.watch = Watch::with_access(self.endpoints.clone(), self.options.clone(), self.access.clone());
-        self.heard = Instant::now();
+        self.last_event_at = Instant::now();
     }
 }
 
@@ -168,7 +176,7 @@ fn run_once(launcher: &Launcher<'_>, lines: Vec<String>) -> Result<ExitStatus, R
     fed.map_err(|error| Report::local(format!("the command's input cannot be written: {error}"), Effect::None))?;
     let mut stop = None;
     let status = loop {
-        stop = job.tend(&signals, PAUSE).or(stop);
+        stop = job.forward_signal(&signals, PAUSE).or(stop);
         if let Some(status) = job.status().filter(|_| stop.is_none() || job.is_over()) {
             break status;
         }

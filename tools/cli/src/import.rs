@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 
-use client::{Client, Completion, Error, Lasts, Operation, Step, Submission, Token, TransactionBuilder};
+use client::{Client, Completion, Error, Operation, Step, Submission, Token, TransactionBuilder, Ttl};
 use protocol::command::Command;
 use protocol::reply::{Effect, Status};
 use protocol::request::Request;
@@ -27,7 +27,7 @@ const DEPTH_BYTES: usize = 4 * 1024 * 1024;
 const CHUNKS: usize = 4;
 const CHUNK_BYTES: usize = 256 * 1024;
 /// The default timeout per record, long enough for an import to survive elections.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of duplicate keys named in the output.
 const NAMED_MAX: usize = 5;
 const HINT_FORM: &str = r#"a record is {"key":"..","value":".."}, with {"b64":".."} for data that is not UTF-8"#;
@@ -60,7 +60,7 @@ struct InFlight {
 }
 
 impl InFlight {
-    fn has_room(&self, key: &[u8], value_bytes: usize) -> bool {
+    fn has_capacity(&self, key: &[u8], value_bytes: usize) -> bool {
         let fits = self.sent.is_empty() || self.bytes + key.len() + value_bytes <= DEPTH_BYTES;
         fits && self.sent.len() < DEPTH && !self.busy.contains(key)
     }
@@ -101,7 +101,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ImportArgs
     let mut import = Import {
         client,
         creates: arguments.create,
-        timeout: globals.timeout.unwrap_or(PATIENCE),
+        timeout: globals.timeout.unwrap_or(RECORD_TIMEOUT),
         progress: Progress::new(input.size()),
         input,
         count: 0,
@@ -110,7 +110,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ImportArgs
         broken: None,
     };
     // A regular file is validated before any record is written. A pipe cannot be read twice.
-    let fault = match import.look_through() {
+    let fault = match import.validate_file() {
         None => import.write_all()?,
         fault => fault,
     };
@@ -120,7 +120,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ImportArgs
 
 impl Import<'_> {
     /// Validates a regular file in full, and returns its first error.
-    fn look_through(&mut self) -> Option<Fault> {
+    fn validate_file(&mut self) -> Option<Fault> {
         if !self.input.is_regular() {
             return None;
         }
@@ -162,7 +162,7 @@ impl Import<'_> {
 
     /// Sends a record as soon as the in-flight limits allow. Fails if the import has been aborted.
     fn write(&mut self, pair: &Pair) -> io::Result<()> {
-        while !self.in_flight.has_room(&pair.key, pair.value.len()) && !self.has_ended() {
+        while !self.in_flight.has_capacity(&pair.key, pair.value.len()) && !self.has_ended() {
             self.settle();
         }
         if self.has_ended() {
@@ -182,10 +182,10 @@ impl Import<'_> {
         let operation = if self.creates { Operation::Put { key, value } } else { Operation::Update { key, value } };
         let mut builder = TransactionBuilder::default();
         // A key that was about to expire is still written, and replaces any existing value.
-        let expiry = pair.ttl_ms.map(|ms| Lasts::For(ms.max(1))).or(pair.was_owned.then_some(Lasts::Forever));
+        let expiry = pair.ttl_ms.map(|ms| Ttl::For(ms.max(1))).or(pair.was_owned.then_some(Ttl::Forever));
         let command = match expiry {
             Some(expiry) => {
-                builder.then(Step::change(operation).lasting(expiry));
+                builder.then(Step::change(operation).with_ttl(expiry));
                 Command::Transaction(builder.transaction())
             }
             None => operation.into(),
@@ -220,9 +220,8 @@ impl Import<'_> {
         let (tally, took) = (&self.tally, self.progress.elapsed().as_secs_f64());
         if tally.were_owned > 0 {
             let owned = tally.were_owned;
-            let text = format!(
-                "records with a lease ({owned}) were imported as permanent keys: remove any that were locks"
-            );
+            let text =
+                format!("records with a lease ({owned}) were imported as permanent keys: remove any that were locks");
             output::note(globals, &text);
         }
         let code = if tally.duplicates > 0 { exit::CONFLICT } else { exit::DONE };
@@ -237,7 +236,9 @@ impl Import<'_> {
         match (self.trouble(fault), output::try_line(&said)) {
             // An import error takes precedence over a failure to print the summary.
             (Some(report), _) => Err(report),
-            (None, Err(error)) if error.kind() != ErrorKind::BrokenPipe => Err(unsaid(tally, &said, &error)),
+            (None, Err(error)) if error.kind() != ErrorKind::BrokenPipe => {
+                Err(result_not_printed(tally, &said, &error))
+            }
             (None, _) => Ok(ExitCode::from(code)),
         }
     }
@@ -264,9 +265,9 @@ impl Import<'_> {
 impl Tally {
     /// Records a failure. The first one is reported, except that a possibly applied write takes precedence over unapplied ones.
     fn fail(&mut self, sent: Sent, error: Error) {
-        let is_told =
+        let is_reported =
             self.failed.as_ref().is_some_and(|(_, told)| told.effect != Effect::None || error.effect == Effect::None);
-        if !is_told {
+        if !is_reported {
             self.failed = Some((sent, error));
         }
     }
@@ -363,14 +364,14 @@ impl Read for Ahead<'_, '_> {
     }
 }
 
-fn unsaid(tally: &Tally, said: &str, error: &std::io::Error) -> Report {
+fn result_not_printed(tally: &Tally, said: &str, error: &std::io::Error) -> Report {
     if tally.done == 0 {
         return Report::local(
             format!("nothing was imported, and standard output cannot be written: {error}"),
             Effect::None,
         );
     }
-    Report { hint: "the import can safely be repeated".to_owned(), ..Report::unsaid(said, error) }
+    Report { hint: "the import can safely be repeated".to_owned(), ..Report::result_not_printed(said, error) }
 }
 
 #[cfg(test)]
@@ -384,25 +385,25 @@ mod tests {
     fn a_record_waits_for_the_earlier_one_of_its_key() {
         let mut in_flight = InFlight::default();
         in_flight.begin(1, 7, b"a", 1);
-        assert!(in_flight.has_room(b"b", 1) && !in_flight.has_room(b"a", 1));
+        assert!(in_flight.has_capacity(b"b", 1) && !in_flight.has_capacity(b"a", 1));
         assert_eq!(in_flight.end(1), Sent { line: 7, key: b"a".to_vec(), value_bytes: 1 });
-        assert!(in_flight.has_room(b"a", 1));
+        assert!(in_flight.has_capacity(b"a", 1));
         (0..DEPTH as u64).for_each(|number| in_flight.begin(number, number, &number.to_le_bytes(), 1));
-        assert!(!in_flight.has_room(b"a", 1));
+        assert!(!in_flight.has_capacity(b"a", 1));
     }
 
     #[test]
-    fn large_records_wait_until_their_bytes_have_room() {
+    fn large_records_wait_for_byte_capacity() {
         let mut in_flight = InFlight::default();
-        assert!(in_flight.has_room(b"a", 2 * DEPTH_BYTES), "one goes alone, however large it is");
+        assert!(in_flight.has_capacity(b"a", 2 * DEPTH_BYTES), "one goes alone, however large it is");
         in_flight.begin(1, 1, b"a", DEPTH_BYTES - 10);
-        assert!(in_flight.has_room(b"b", 8) && !in_flight.has_room(b"b", 9));
+        assert!(in_flight.has_capacity(b"b", 8) && !in_flight.has_capacity(b"b", 9));
         in_flight.end(1);
-        assert!(in_flight.has_room(b"b", 9));
+        assert!(in_flight.has_capacity(b"b", 9));
     }
 
     #[test]
-    fn a_record_that_may_have_been_imported_is_told_before_those_that_were_not() {
+    fn a_possibly_imported_record_is_reported_before_unapplied_ones() {
         let error = |effect| Error {
             status: if effect == Effect::None { Status::NotExecuted } else { Status::Unknown },
             reason: Reason::NoLeader,

@@ -21,8 +21,11 @@ pub(crate) fn to_bytes(value: &Value) -> Result<Vec<u8>, String> {
     }
     let encoded = value.as_object().filter(|object| object.len() == 1).and_then(|object| object.get("b64"));
     let Some(encoded) = encoded.and_then(Value::as_str) else {
-        let document =
-            if value.is_object() || value.is_array() { "; `jq '.value |= tojson'` converts it to a string" } else { "" };
+        let document = if value.is_object() || value.is_array() {
+            "; `jq '.value |= tojson'` converts it to a string"
+        } else {
+            ""
+        };
         let value = text::excerpt(&value.to_string());
         return Err(format!("{value} is neither a string nor {{\"b64\": \"..\"}}{document}"));
     };
@@ -55,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_named_and_not_repeated_whole() {
+    fn a_non_string_value_is_reported_with_an_excerpt() {
         let long = Value::from(vec!["0".repeat(100); 3000]);
         for (value, word) in [
             (json!(1), "1 is neither a string"),

@@ -3,31 +3,31 @@
 use std::process::ExitCode;
 
 use client::{
-    Action, Client, Condition, Decision, Ends, Error, KeyEnd, Lasts, More, Operation, Reason, SessionId, Status, Step,
-    StepResult, TransactionBuilder,
+    Action, Client, Condition, Decision, Error, Expiry, KeyExpiry, More, Operation, Reason, SessionId, Status, Step,
+    StepResult, TransactionBuilder, Ttl,
 };
 use protocol::reply::{Effect, RefusedOperation};
 use protocol::Index;
 use serde_json::{json, Value};
 
-use crate::args::{Globals, LastsArgs, Output, TtlArg};
+use crate::args::{ExpiryArgs, Globals, Output, TtlArg};
 use crate::report::Report;
 use crate::{exit, json, output, status, text};
 
-impl LastsArgs {
+impl ExpiryArgs {
     /// Converts the flags to the expiry of a write.
-    pub(crate) fn lasts(&self) -> Lasts {
+    pub(crate) fn lasts(&self) -> Ttl {
         match (self.ttl, self.owner) {
-            (_, Some(owner)) => Lasts::With(SessionId(owner)),
-            (Some(TtlArg::Never), None) => Lasts::Forever,
-            (Some(TtlArg::For(ms)), None) => Lasts::For(ms),
-            (None, None) => Lasts::AsBefore,
+            (_, Some(owner)) => Ttl::With(SessionId(owner)),
+            (Some(TtlArg::Never), None) => Ttl::Forever,
+            (Some(TtlArg::For(ms)), None) => Ttl::For(ms),
+            (None, None) => Ttl::AsBefore,
         }
     }
 }
 
 /// Applies one operation with an expiry, as a one-step transaction. Returns whether the key was created, and the revision.
-pub(crate) fn change(client: &mut Client, operation: Operation<'_>, lasts: Lasts) -> Result<(bool, Index), Error> {
+pub(crate) fn change(client: &mut Client, operation: Operation<'_>, lasts: Ttl) -> Result<(bool, Index), Error> {
     let step = Step { action: Action::Change(operation), lasts, may_be_refused: false };
     let decision = steps(client, &[], &[step], &[])?;
     let created = matches!(decision.results().and_then(|mut results| results.next()), Some(StepResult::Created));
@@ -78,7 +78,7 @@ pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option
     let key = text::parse_key(key).map_err(Report::usage)?.bytes;
     let failed = |error: Error| Report::of(&error, &text::name(&key));
     if let Some(ttl) = ttl {
-        let lasts = LastsArgs { ttl: Some(ttl), owner: None }.lasts();
+        let lasts = ExpiryArgs { ttl: Some(ttl), owner: None }.lasts();
         let keep = Step { action: Action::Keep { key: &key }, lasts, may_be_refused: false };
         let decision = steps(client, &[], &[keep], &[]).map_err(failed)?;
         let (words, ttl_ms) = match ttl {
@@ -95,7 +95,7 @@ pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option
         output::applied(&line)?;
         return Ok(ExitCode::from(exit::DONE));
     }
-    let Some(end) = client.end_of(&key).map_err(failed)? else {
+    let Some(end) = client.expiry_of(&key).map_err(failed)? else {
         let missing = Error { status: Status::NotFound, ..no_key() };
         return Err(Report::of(&missing, &text::name(&key)));
     };
@@ -110,18 +110,18 @@ pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option
 }
 
 /// Returns a key's remaining milliseconds and its lease id, for the JSON fields `ttl_ms` and `owner`.
-pub(crate) fn ttl_and_owner(end: Option<KeyEnd>) -> (Option<u64>, Option<u64>) {
+pub(crate) fn ttl_and_owner(end: Option<KeyExpiry>) -> (Option<u64>, Option<u64>) {
     match end {
-        Some(KeyEnd { ends: Ends::At(_), left_ms }) => (Some(left_ms), None),
-        Some(KeyEnd { ends: Ends::With(owner), .. }) => (None, Some(owner.0)),
+        Some(KeyExpiry { ends: Expiry::At(_), left_ms }) => (Some(left_ms), None),
+        Some(KeyExpiry { ends: Expiry::With(owner), .. }) => (None, Some(owner.0)),
         _ => (None, None),
     }
 }
 
-fn words(end: &KeyEnd) -> String {
+fn words(end: &KeyExpiry) -> String {
     match end.ends {
-        Ends::At(_) => format!("expires in {}", status::span(end.left_ms)),
-        Ends::With(session) => format!("expires with lease {session}"),
+        Expiry::At(_) => format!("expires in {}", status::span(end.left_ms)),
+        Expiry::With(session) => format!("expires with lease {session}"),
         _ => "never expires".to_owned(),
     }
 }
@@ -141,7 +141,7 @@ fn no_key() -> Error {
 }
 
 /// Adds `ttl_ms` or `owner` to a key's JSON object if the key has a TTL or a lease.
-pub(crate) fn with_end(mut object: Value, end: Option<KeyEnd>) -> Value {
+pub(crate) fn with_expiry_fields(mut object: Value, end: Option<KeyExpiry>) -> Value {
     let (ttl_ms, owner) = ttl_and_owner(end);
     for (name, number) in [("ttl_ms", ttl_ms), ("owner", owner)] {
         if let Some(number) = number {

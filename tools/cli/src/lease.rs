@@ -7,14 +7,14 @@ use client::{Client, Effect, Error, OpenLease, Reason, SessionId};
 use notation::Millis;
 use serde_json::json;
 
-use crate::args::{Globals, Output, SessionVerb};
+use crate::args::{Globals, LeaseVerb, Output};
 use crate::report::Report;
 use crate::{exit, output, status, table};
 
-pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &SessionVerb) -> Result<ExitCode, Report> {
+pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &LeaseVerb) -> Result<ExitCode, Report> {
     let failed = |error: Error| Report::of(&error, "lease");
     let (id, did, text) = match verb {
-        SessionVerb::Open { ttl } => {
+        LeaseVerb::Open { ttl } => {
             let terms = client.open_lease(Duration::from_millis(*ttl)).map_err(failed)?;
             let text = match globals.output {
                 // Only the id is printed, for `$(raftkv lease open)`.
@@ -26,15 +26,15 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &SessionVerb) ->
             output::applied(&text)?;
             return Ok(ExitCode::from(exit::DONE));
         }
-        SessionVerb::List => {
+        LeaseVerb::List => {
             output::line(&list(&client.leases().map_err(failed)?, globals.output))?;
             return Ok(ExitCode::from(exit::DONE));
         }
-        SessionVerb::Keep { session } => {
+        LeaseVerb::Keep { session } => {
             client.keep_lease(SessionId(*session)).map_err(|error| missing(*session, &error))?;
             (*session, "kept", format!("lease {session} renewed"))
         }
-        SessionVerb::Close { session } => {
+        LeaseVerb::Close { session } => {
             client.close_lease(SessionId(*session)).map_err(|error| missing(*session, &error))?;
             (*session, "closed", format!("lease {session} closed; its keys were removed"))
         }

@@ -52,7 +52,7 @@ mod watch;
 
 use std::time::Duration;
 
-use client::{Client, Lasts, Settings};
+use client::{Client, Settings, Ttl};
 use protocol::reply::Effect;
 
 pub use args::{ClientCommand, Globals, Output};
@@ -67,9 +67,9 @@ use verbs::Verb;
 const LOCAL_NODES: u16 = 9;
 const LOCAL_BASE_PORT: u16 = 7400;
 /// The timeout for asking a local node which cluster it belongs to.
-const LOCAL_PATIENCE: Duration = Duration::from_millis(500);
+const LOCAL_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time after which a cluster that cannot be reached is reported as unreachable.
-const UNREACHABLE_PATIENCE: Duration = Duration::from_secs(2);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints a usage error as JSON and returns the exit code.
 pub fn usage_as_json(what: &str) -> ExitCode {
@@ -159,7 +159,7 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
             verbs::remove_unchanged(client, globals, &key, revision)
         }
         ClientCommand::Remove { key, revision: None } => {
-            verbs::write(client, globals, Verb::Remove, &key, None, Lasts::AsBefore)
+            verbs::write(client, globals, Verb::Remove, &key, None, Ttl::AsBefore)
         }
         ClientCommand::Ttl { key, ttl } => lasting::ttl(client, globals, &key, ttl),
         ClientCommand::Transaction { file } => transaction::run(client, globals, file.as_deref()),
@@ -213,7 +213,7 @@ fn checked_endpoints(globals: &Globals) -> Result<Vec<String>, Report> {
 fn endpoints_of_one_cluster(globals: &Globals) -> Result<Vec<String>, Report> {
     let mut endpoints = checked_endpoints(globals)?;
     if globals.endpoints.is_empty() {
-        let settings = Settings { timeout: LOCAL_PATIENCE, ..Settings::new(endpoints.clone()) };
+        let settings = Settings { timeout: LOCAL_TIMEOUT, ..Settings::new(endpoints.clone()) };
         let reports = client_with(globals, settings)?.status_all();
         let answers = reports.iter().filter_map(|report| Some((&report.address, report.status.as_ref().ok()?.cluster)));
         let formed: Vec<_> = answers.filter(|(_, cluster)| cluster.0 != 0).collect();
@@ -240,7 +240,7 @@ fn settings_of(globals: &Globals, endpoints: Vec<String>) -> Settings {
     Settings {
         timeout: globals.timeout(),
         follow_redirects: !globals.no_redirect,
-        unreachable_patience: Some(UNREACHABLE_PATIENCE.min(globals.timeout())),
+        unreachable_patience: Some(UNREACHABLE_TIMEOUT.min(globals.timeout())),
         seed: u64::from(std::process::id()),
         ..Settings::new(endpoints)
     }

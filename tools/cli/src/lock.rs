@@ -3,7 +3,7 @@
 use std::process::{ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
 
-use client::{Lock, Session, Settings};
+use client::{Lease, Lock, Settings};
 use protocol::reply::{Effect, Reason};
 use serde_json::json;
 
@@ -14,12 +14,12 @@ use crate::signals::Signals;
 use crate::{connect, endpoints_of_one_cluster, exit, json, output, settings_of, text};
 
 /// The interval between checks that the command is running and the lock is still held.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, Report> {
     let name = text::parse_key(&arguments.name).map_err(Report::usage)?.bytes;
     let who = format!("process {} of {}", std::process::id(), host());
-    let wanted = Wanted { name: &name, value: who.as_bytes(), ttl: arguments.ttl, wait: arguments.wait };
+    let wanted = LockRequest { name: &name, value: who.as_bytes(), ttl: arguments.ttl, wait: arguments.wait };
     let settings = settings_of(globals, endpoints_of_one_cluster(globals)?);
     let access = globals.access.load()?;
     let signals = Signals::block_for_child();
@@ -30,7 +30,10 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
             name: "STOPPED".to_owned(),
             exit: exit::NOT_APPLIED,
             hint: "run it again to continue waiting".to_owned(),
-            ..Report::local(format!("`{}` was still held when a stop signal arrived; the command was not run", text::name(&name)), Effect::None)
+            ..Report::local(
+                format!("`{}` was still held when a stop signal arrived; the command was not run", text::name(&name)),
+                Effect::None,
+            )
         }),
         Err(GaveUp::TimeIsUp) => {
             let has = connect(globals).ok().and_then(|mut client| client::holder(&mut client, &name).ok().flatten());
@@ -49,7 +52,7 @@ pub(crate) fn elect(globals: &Globals, arguments: &ElectArgs) -> Result<ExitCode
     let name = text::parse_key(&arguments.name).map_err(Report::usage)?.bytes;
     let Some(value) = &arguments.value else { return show_leader(globals, &name) };
     let value = text::parse(value).map_err(Report::usage)?;
-    let wanted = Wanted { name: &name, value: &value, ttl: arguments.ttl, wait: None };
+    let wanted = LockRequest { name: &name, value: &value, ttl: arguments.ttl, wait: None };
     let settings = settings_of(globals, endpoints_of_one_cluster(globals)?);
     let access = globals.access.load()?;
     let signals = Signals::block_for_child();
@@ -71,7 +74,7 @@ fn lead(globals: &Globals, signals: &Signals, lock: &Lock<'_>, name: &[u8]) -> R
             json!({ "ok": true, "did": "elected", "name": json::from_bytes(name), "token": token.0 }).to_string()
         }
     })?;
-    while !signals.is_stopped_within(LOOK) {
+    while !signals.is_stopped_within(POLL_INTERVAL) {
         if !lock.is_held() {
             return Err(lost(name));
         }
@@ -80,7 +83,7 @@ fn lead(globals: &Globals, signals: &Signals, lock: &Lock<'_>, name: &[u8]) -> R
 }
 
 /// The parameters for acquiring a lock.
-struct Wanted<'a> {
+struct LockRequest<'a> {
     name: &'a [u8],
     value: &'a [u8],
     ttl: u64,
@@ -96,7 +99,7 @@ enum GaveUp {
     Stopped,
 }
 
-impl Wanted<'_> {
+impl LockRequest<'_> {
     /// Acquires the lock and runs `job` while holding it. If the lease expires during the wait, a new lease is opened.
     fn hold(
         &self,
@@ -109,7 +112,7 @@ impl Wanted<'_> {
         let mut was_open = false;
         loop {
             let mut gave_up = None;
-            let mut goes_on = || {
+            let mut should_continue = || {
                 if signals.is_stopped_within(Duration::ZERO) {
                     gave_up = Some(GaveUp::Stopped);
                 } else if until.is_some_and(|until| Instant::now() >= until) {
@@ -117,20 +120,20 @@ impl Wanted<'_> {
                 }
                 gave_up.is_none()
             };
-            let session = match Session::open_with(settings.clone(), access.clone(), Duration::from_millis(self.ttl)) {
+            let session = match Lease::open_with(settings.clone(), access.clone(), Duration::from_millis(self.ttl)) {
                 Ok(session) => session,
-                Err(error) if was_open && error.denial().is_none() && goes_on() => {
-                    std::thread::sleep(LOOK);
+                Err(error) if was_open && error.denial().is_none() && should_continue() => {
+                    std::thread::sleep(POLL_INTERVAL);
                     continue;
                 }
                 Err(error) => return Err(self.not_held(&error)),
             };
             was_open = true;
-            let taken = Lock::acquire_while(settings, &session, self.name, self.value, &mut goes_on);
+            let taken = Lock::acquire_while(settings, &session, self.name, self.value, &mut should_continue);
             match taken {
                 Ok(Some(lock)) => return job(&lock).map(Ok),
                 Ok(None) => return Ok(Err(gave_up.unwrap_or(GaveUp::TimeIsUp))),
-                Err(error) if error.reason == Reason::SessionExpired && goes_on() => {}
+                Err(error) if error.reason == Reason::SessionExpired && should_continue() => {}
                 Err(error) => return Err(self.not_held(&error)),
             }
         }
@@ -182,7 +185,7 @@ fn run(
     })?;
     let (mut is_lost, mut kill_at) = (false, None::<Instant>);
     loop {
-        let is_asked = job.tend(signals, LOOK).is_some();
+        let is_asked = job.forward_signal(signals, POLL_INTERVAL).is_some();
         // The lock may have been lost while this process was suspended and the command kept running.
         let has_just_lost = !is_lost && !lock.is_held();
         is_lost |= has_just_lost;
@@ -214,7 +217,10 @@ fn lost(name: &[u8]) -> Report {
         hint: "work done since then is safe only where RAFTKV_LOCK_TOKEN was checked; the key was removed, or its \
                lease was closed or not renewed in time; `raftkv status` shows the cluster's health"
             .to_owned(),
-        ..Report::local(format!("`{}` was lost and may now be held by another process", text::name(name)), Effect::Unknown)
+        ..Report::local(
+            format!("`{}` was lost and may now be held by another process", text::name(name)),
+            Effect::Unknown,
+        )
     }
 }
 

@@ -66,7 +66,7 @@ fn rows(client: &mut Client, wanted: Option<u32>, only_known: bool) -> Result<Ve
     let reports = client.status_all();
     let mut rows = status::rows(&reports, only_known);
     if rows.iter().all(|row| row.status.is_none()) {
-        return Err(Report::of_nobody(&reports, "log level"));
+        return Err(Report::of_no_answer(&reports, "log level"));
     }
     let Some(wanted) = wanted else { return Ok(rows) };
     rows.retain(|row| row.id == Some(wanted));

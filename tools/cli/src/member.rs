@@ -18,7 +18,7 @@ use crate::status::{self, Row};
 use crate::{exit, output, table, text};
 
 /// The interval for polling a new member's progress.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time without progress after which the command stops waiting for a new member. The leader continues to replicate to it.
 const STUCK: Duration = Duration::from_secs(60);
 /// The JSON `result` of a removal. Scripts may compare it, so it keeps its released wording.
@@ -63,10 +63,10 @@ struct Cluster {
     members: Members,
 }
 
-fn look(client: &mut Client, only_known: bool) -> Result<Cluster, Report> {
+fn poll(client: &mut Client, only_known: bool) -> Result<Cluster, Report> {
     let reports = client.status_all();
     if reports.iter().all(|report| report.status.is_err()) {
-        return Err(Report::of_nobody(&reports, "member"));
+        return Err(Report::of_no_answer(&reports, "member"));
     }
     let rows = status::rows(&reports, only_known);
     let mut members = Members::default();
@@ -106,7 +106,7 @@ impl Cluster {
     }
 
     /// Whether the node answers but its data directory belongs to no cluster.
-    fn has_empty_disk(&self, id: u32) -> bool {
+    fn has_empty_data_directory(&self, id: u32) -> bool {
         self.rows.iter().any(|row| row.id == Some(id) && row.status.is_some() && !row.has_cluster())
     }
 }
@@ -126,7 +126,7 @@ fn tolerated_in_words(tolerated: Option<usize>) -> String {
 }
 
 fn list(client: &mut Client, globals: &Globals, only_known: bool) -> Result<(), Report> {
-    let cluster = look(client, only_known)?;
+    let cluster = poll(client, only_known)?;
     let Cluster { rows, members } = &cluster;
     let peer_address = |row: &Row| {
         let statuses = rows.iter().filter_map(|row| row.status.as_ref());
@@ -176,7 +176,7 @@ fn list(client: &mut Client, globals: &Globals, only_known: bool) -> Result<(), 
                 };
                 vec![row.name(), role, row.address.clone(), peer_address(row).unwrap_or_default()]
             };
-            let is_in_no_row = |node: &&WaitingNode| !cluster.has_empty_disk(node.member.id.0);
+            let is_in_no_row = |node: &&WaitingNode| !cluster.has_empty_data_directory(node.member.id.0);
             let waiting = members.waiting.iter().filter(is_in_no_row).map(|node| {
                 let Member { id, client_address, peer_address, .. } = &node.member;
                 vec![id.to_string(), "waits".to_owned(), client_address.clone(), peer_address.clone()]
@@ -198,7 +198,7 @@ fn admission(cluster: &Cluster, node: &WaitingNode) -> String {
     let id = node.member.id;
     match cluster.state(id.0) {
         None => format!("node {id} waits to be admitted: raftkv member add {id}"),
-        Some(state) if state.is_connected && !cluster.has_empty_disk(id.0) => {
+        Some(state) if state.is_connected && !cluster.has_empty_data_directory(id.0) => {
             format!("another machine also claims to be node {id}: give it an unused id")
         }
         Some(_) if cluster.tolerated().is_none() => {
@@ -207,7 +207,9 @@ fn admission(cluster: &Cluster, node: &WaitingNode) -> String {
                  if a majority is lost for good, see `raftkv recover --help`"
             )
         }
-        Some(_) => format!("node {id} has a new data directory, which waits to be admitted: raftkv member replace {id}"),
+        Some(_) => {
+            format!("node {id} has a new data directory, which waits to be admitted: raftkv member replace {id}")
+        }
     }
 }
 
@@ -220,7 +222,7 @@ fn admit(
     is_rehearsal: bool,
     replaces: bool,
 ) -> Result<(), Report> {
-    let cluster = look(client, false)?;
+    let cluster = poll(client, false)?;
     let waiting = cluster.members.waiting.iter().find(|node| node.member.id.0 == id);
     if let Some(state) = cluster.state(id).filter(|_| !replaces) {
         let (what, hint) = match waiting {
@@ -264,10 +266,10 @@ fn admit(
     let change = MemberChange { action, is_rehearsal, node: member.id, incarnation: member.incarnation };
     client.change_members(change).map_err(|error| Report::of(&error, &format!("node {id}")))?;
     if is_rehearsal {
-        return rehearsed(globals, id, "can be admitted", &cluster, Some(is_to_vote));
+        return print_dry_run(globals, id, "can be admitted", &cluster, Some(is_to_vote));
     }
     follow(client, &member, is_to_vote)?;
-    let now = look(client, false)?;
+    let now = poll(client, false)?;
     let vote = now.state(id).map_or(Vote::Gets, |state| state.vote);
     said(globals, id, if vote == Vote::Has { "is a member with a vote" } else { "is a member without a vote" }, &now)
 }
@@ -297,7 +299,7 @@ fn check_reachable(members: &Members, id: u32, [client, peer]: [&str; 2]) -> Res
 fn follow(client: &mut Client, member: &Member, is_to_vote: bool) -> Result<(), Report> {
     let (mut progress, mut last, mut moved) = (Progress::new(None), None, Instant::now());
     while moved.elapsed() < STUCK {
-        let cluster = look(client, false)?;
+        let cluster = poll(client, false)?;
         let Some(state) = cluster.state(member.id.0).filter(|state| state.member.incarnation == member.incarnation)
         else {
             break;
@@ -310,7 +312,7 @@ fn follow(client: &mut Client, member: &Member, is_to_vote: bool) -> Result<(), 
             (last, moved) = (Some(part), Instant::now());
             progress.say(&format!("node {} has {part} % of the log", member.id));
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     progress.clear();
     Ok(())
@@ -325,7 +327,7 @@ fn change(
     is_rehearsal: bool,
     done: &str,
 ) -> Result<(), Report> {
-    let cluster = look(client, false)?;
+    let cluster = poll(client, false)?;
     let Some(state) = cluster.state(id) else {
         let hint = "`raftkv member list` shows the members".to_owned();
         return Err(refused("NO_SUCH_NODE", exit::NOT_FOUND, format!("node {id} is not a member"), hint));
@@ -341,9 +343,9 @@ fn change(
             MemberAction::Promote => ("can get a vote", Some(true)),
             _ => ("can be moved", None),
         };
-        return rehearsed(globals, id, what, &cluster, votes);
+        return print_dry_run(globals, id, what, &cluster, votes);
     }
-    let now = look(client, false)?;
+    let now = poll(client, false)?;
     said(globals, id, done, &now)
 }
 
@@ -357,7 +359,7 @@ fn said(globals: &Globals, id: u32, what: &str, cluster: &Cluster) -> Result<(),
 }
 
 /// Prints a dry run: the voters and tolerated failures before and after. `votes` is whether the node votes afterwards; `None` means unchanged.
-fn rehearsed(globals: &Globals, id: u32, what: &str, cluster: &Cluster, votes: Option<bool>) -> Result<(), Report> {
+fn print_dry_run(globals: &Globals, id: u32, what: &str, cluster: &Cluster, votes: Option<bool>) -> Result<(), Report> {
     let (before, mut after) = (cluster.voters(), cluster.voters());
     if let Some(votes) = votes {
         after.0.remove(&id);
@@ -423,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn only_voters_that_the_leader_hears_count() {
+    fn only_voters_connected_to_the_leader_count() {
         assert_eq!([3, 2, 1].map(|heard| cluster("db", heard).tolerated()), [Some(1), Some(0), None]);
     }
 

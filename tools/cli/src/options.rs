@@ -14,11 +14,11 @@ const APPLY: &[(&[&str], &[&str])] = &[
     (&["bench", "calibrate"], &[TIMEOUT, OUTPUT]),
     (&["serve"], &[OUTPUT]),
     (&["config"], &[OUTPUT]),
-    (&["snapshot", "take"], ASKS),
+    (&["snapshot", "take"], READ_ONLY),
     (&["snapshot", "inspect"], &[OUTPUT]),
     (&["snapshot", "verify"], &[OUTPUT]),
     (&["snapshot", "restore"], &[OUTPUT]),
-    (&["snapshot"], ASKS),
+    (&["snapshot"], READ_ONLY),
     (&["dev", "status"], &[TIMEOUT, OUTPUT]),
     (&["dev"], &[OUTPUT]),
     (&["bench", "compare"], &[TIMEOUT, OUTPUT]),
@@ -31,19 +31,19 @@ const APPLY: &[(&[&str], &[&str])] = &[
     (&["bench", "restart"], &[OUTPUT]),
     (&["bench", "snapshot"], &[OUTPUT]),
     (&["bench", "storage"], &[OUTPUT]),
-    (&["bench"], ASKS),
-    (&["flamegraph"], ASKS),
-    (&["get"], ASKS),
-    (&["scan"], ASKS),
-    (&["export"], ASKS),
-    (&["status"], ASKS),
-    (&["log"], ASKS),
+    (&["bench"], READ_ONLY),
+    (&["flamegraph"], READ_ONLY),
+    (&["get"], READ_ONLY),
+    (&["scan"], READ_ONLY),
+    (&["export"], READ_ONLY),
+    (&["status"], READ_ONLY),
+    (&["log"], READ_ONLY),
 ];
 const ENDPOINTS: &str = "endpoints";
 const TIMEOUT: &str = "timeout";
 const OUTPUT: &str = "output";
 /// The options of a command that writes no keys, and is therefore never redirected by a follower.
-const ASKS: &[&str] = &[ENDPOINTS, TIMEOUT, OUTPUT];
+const READ_ONLY: &[&str] = &[ENDPOINTS, TIMEOUT, OUTPUT];
 
 /// Hides the common options that do not apply from each command's help.
 pub fn fit(whole: Command) -> Command {

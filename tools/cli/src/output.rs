@@ -41,7 +41,7 @@ pub(crate) fn line(text: &str) -> Result<(), Report> {
 /// Prints the result of an applied write. If printing fails, the error still states that the write was applied, so that the user
 /// does not repeat it.
 pub(crate) fn applied(text: &str) -> Result<(), Report> {
-    or_report(try_line(text), |error| Report::unsaid(text, error))
+    or_report(try_line(text), |error| Report::result_not_printed(text, error))
 }
 
 /// Writes one line and returns any I/O error to the caller.

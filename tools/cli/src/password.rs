@@ -28,7 +28,7 @@ pub(crate) fn prompt(question: &str, otherwise: &str) -> Result<Vec<u8>, Report>
     let typed =
         if has_terminal { rpassword::prompt_password(question) } else { Err(io::Error::other("there is no terminal")) };
     let typed = typed
-        .map_err(|error| Report::usage(format!("cannot prompt for the password: {error}")).hinting(otherwise))?;
+        .map_err(|error| Report::usage(format!("cannot prompt for the password: {error}")).with_hint(otherwise))?;
     from_line("the prompt", typed.as_bytes())
 }
 
@@ -38,20 +38,20 @@ pub(crate) fn from_line(source: &str, mut line: &[u8]) -> Result<Vec<u8>, Report
         line = before;
     }
     match line.len() {
-        0 => Err(unfit(source, "is empty")),
-        _ if line.contains(&b'\n') => Err(unfit(source, "has several lines")),
+        0 => Err(invalid(source, "is empty")),
+        _ if line.contains(&b'\n') => Err(invalid(source, "has several lines")),
         1..=PASSWORD_BYTES_MAX => Ok(line.to_vec()),
-        _ => Err(unfit(source, "is too long")),
+        _ => Err(invalid(source, "is too long")),
     }
 }
 
 fn from_text(source: &str, bytes: &[u8]) -> Result<Vec<u8>, Report> {
-    from_line(source, decode(bytes).map_err(|_| unfit(source, "is neither UTF-8 nor UTF-16"))?.as_bytes())
+    from_line(source, decode(bytes).map_err(|_| invalid(source, "is neither UTF-8 nor UTF-16"))?.as_bytes())
 }
 
-fn unfit(source: &str, why: &str) -> Report {
+fn invalid(source: &str, why: &str) -> Report {
     Report::usage(format!("the password from {source} {why}"))
-        .hinting(&format!("a password is one line of 1 to {PASSWORD_BYTES_MAX} bytes"))
+        .with_hint(&format!("a password is one line of 1 to {PASSWORD_BYTES_MAX} bytes"))
 }
 
 #[cfg(test)]

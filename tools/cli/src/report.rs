@@ -31,8 +31,7 @@ impl Report {
             exit: exit::USAGE,
             effect: Effect::None,
             what: what.into(),
-            hint: "`raftkv --help` shows the commands, `raftkv COMMAND --help` shows a command's arguments"
-                .to_owned(),
+            hint: "`raftkv --help` shows the commands, `raftkv COMMAND --help` shows a command's arguments".to_owned(),
             leader: None,
         }
     }
@@ -50,15 +49,17 @@ impl Report {
     }
 
     /// Reports that a write was applied but its result could not be printed.
-    pub(crate) fn unsaid(line: &str, error: &std::io::Error) -> Self {
+    pub(crate) fn result_not_printed(line: &str, error: &std::io::Error) -> Self {
         let answer = line.lines().next().unwrap_or_default();
-        let what = format!("the request was applied, but standard output cannot be written: {error}; the answer was: {answer}");
+        let what = format!(
+            "the request was applied, but standard output cannot be written: {error}; the answer was: {answer}"
+        );
         let hint = "do not repeat the command, or it will be applied twice".to_owned();
         Self { hint, ..Self::local(what, Effect::Applied) }
     }
 
     /// Replaces the hint.
-    pub(crate) fn hinting(self, hint: &str) -> Self {
+    pub(crate) fn with_hint(self, hint: &str) -> Self {
         Self { hint: hint.to_owned(), ..self }
     }
 
@@ -67,12 +68,12 @@ impl Report {
         Self {
             name: access::name(denial).to_owned(),
             exit: exit::DENIED,
-            ..Self::usage(what).hinting(access::hint(denial))
+            ..Self::usage(what).with_hint(access::hint(denial))
         }
     }
 
     /// Reports that no node returned its status. A denial is preferred over other errors, because it is more informative.
-    pub(crate) fn of_nobody(reports: &[NodeReport], subject: &str) -> Self {
+    pub(crate) fn of_no_answer(reports: &[NodeReport], subject: &str) -> Self {
         let errors = reports.iter().filter_map(|report| report.status.as_ref().err());
         Self::of(errors.min_by_key(|error| error.denial().is_none()).expect("someone was asked"), subject)
     }
@@ -311,7 +312,7 @@ mod tests {
 
     #[test]
     fn a_terminal_gets_lines_that_are_broken_at_blanks() {
-        let report = Report::usage("the key is empty").hinting("see /a/very/long/path/that/stays/whole");
+        let report = Report::usage("the key is empty").with_hint("see /a/very/long/path/that/stays/whole");
         assert_eq!(
             report.wrapped(22),
             "error[USAGE]: the key\n  is empty\neffect: not applied\nhint: see\n  /a/very/long/path/that/stays/whole"
@@ -319,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn c24_an_unknown_outcome_says_how_to_ask_about_it() {
+    fn an_unknown_outcome_says_how_to_ask_about_it_c24() {
         let number = client::Number { session: protocol::SessionId(40), sequence: protocol::Sequence(7) };
         let mut unknown = error(Status::Unknown, Reason::None, Effect::Unknown, Cause::Deadline);
         unknown.more = More::Number(number);
@@ -338,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_sent_and_a_scan_that_cannot_go_on_have_names_of_their_own() {
+    fn oversized_requests_and_lost_scans_have_their_own_codes() {
         let long = error(Status::TooLarge, Reason::None, Effect::None, Cause::TooLong);
         let report = Report::of(&long, "k");
         assert_eq!((report.name.as_str(), report.exit, report.effect), ("TOO_LARGE", 8, Effect::None));
@@ -350,9 +351,9 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_cannot_be_written_is_told_with_its_effect() {
+    fn an_unprintable_result_is_reported_with_its_effect() {
         let full = std::io::Error::other("full");
-        let report = Report::unsaid("created k (revision 7)\n\nstages", &full);
+        let report = Report::result_not_printed("created k (revision 7)\n\nstages", &full);
         assert_eq!((report.exit, report.effect), (1, Effect::Applied));
         assert!(report.what.ends_with("written: full; the answer was: created k (revision 7)"), "{}", report.what);
         assert!(report.text().contains("\neffect: applied\n"), "{}", report.text());

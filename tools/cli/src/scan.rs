@@ -87,7 +87,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
             (Output::Text, true) => text::show(&item.key),
             (Output::Text, false) => records::show_row(&item.key, &item.entry.value),
             (Output::Json, true) => json!({ "key": json::from_bytes(&item.key) }).to_string(),
-            (Output::Json, false) => lasting::with_end(
+            (Output::Json, false) => lasting::with_expiry_fields(
                 json!({
                     "key": json::from_bytes(&item.key),
                     "value": json::from_bytes(&item.entry.value),

@@ -10,14 +10,14 @@ const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 const TOP: &str = "\x1b[H\x1b[J";
 
 /// The terminating signals that must restore the normal screen.
-const ENDS: [i32; 4] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGQUIT];
+const STOP_SIGNALS: [i32; 4] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGQUIT];
 
 /// Keeps standard output on the alternate screen until it is dropped or a signal terminates the process.
 pub(crate) struct Screen;
 
 impl Screen {
     pub(crate) fn enter() -> io::Result<Self> {
-        for signal in ENDS {
+        for signal in STOP_SIGNALS {
             on(signal, end, libc::SA_RESETHAND);
         }
         on(libc::SIGTSTP, pause, libc::SA_RESTART);

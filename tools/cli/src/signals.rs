@@ -27,7 +27,7 @@ pub(crate) struct Signals {
 }
 
 /// Configures `command` to start with no signals blocked, and to receive SIGTERM when this process exits.
-pub(crate) fn bound(command: &mut Command) -> &mut Command {
+pub(crate) fn bind_to_parent(command: &mut Command) -> &mut Command {
     use std::os::unix::process::CommandExt as _;
     let (parent, none) = (std::process::id(), set_of([]));
     let prepare = move || {
@@ -48,7 +48,7 @@ pub(crate) fn bound(command: &mut Command) -> &mut Command {
 
 impl Signals {
     /// Blocks SIGINT, SIGTERM, SIGHUP and SIGCHLD, so that they are received even if ignored. Call this before spawning threads, and
-    /// start processes with [`bound`].
+    /// start processes with [`bind_to_parent`].
     pub(crate) fn block() -> Self {
         Self::of([SIGINT, SIGTERM, SIGHUP, SIGCHLD])
     }

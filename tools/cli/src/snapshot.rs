@@ -67,7 +67,7 @@ pub(crate) fn leader(reports: &[NodeReport]) -> Option<String> {
 fn address_of(client: &mut Client, node: u32) -> Result<String, Report> {
     let reports = client.status_all();
     if reports.iter().all(|report| report.status.is_err()) {
-        let report = Report::of_nobody(&reports, "snapshot");
+        let report = Report::of_no_answer(&reports, "snapshot");
         if report.exit == exit::DENIED {
             return Err(report);
         }

@@ -21,16 +21,16 @@ use crate::{exit, output};
 const SCHEMA: u32 = 1;
 
 /// The formatted result of one status poll.
-pub(crate) struct Look {
+pub(crate) struct StatusOutput {
     pub(crate) text: String,
     /// Whether the cluster has no problems other than warnings.
-    pub(crate) is_well: bool,
+    pub(crate) is_healthy: bool,
 }
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, only_known: bool) -> Result<ExitCode, Report> {
-    let look = look(client, globals, only_known)?;
-    output::line(&look.text)?;
-    Ok(ExitCode::from(if look.is_well { exit::DONE } else { exit::PROBLEMS }))
+    let poll = poll(client, globals, only_known)?;
+    output::line(&poll.text)?;
+    Ok(ExitCode::from(if poll.is_healthy { exit::DONE } else { exit::PROBLEMS }))
 }
 
 /// Shows the status of the node at the first endpoint. Succeeds if the node answers, even if it reports problems.
@@ -53,17 +53,17 @@ pub(crate) fn run_local(client: &mut Client, globals: &Globals) -> Result<ExitCo
 }
 
 /// Polls all nodes. Fails if no node answers.
-pub(crate) fn look(client: &mut Client, globals: &Globals, only_known: bool) -> Result<Look, Report> {
+pub(crate) fn poll(client: &mut Client, globals: &Globals, only_known: bool) -> Result<StatusOutput, Report> {
     let reports = client.status_all();
     if reports.iter().all(|report| report.status.is_err()) {
-        return Err(Report::of_nobody(&reports, "status"));
+        return Err(Report::of_no_answer(&reports, "status"));
     }
     let rows = rows(&reports, only_known);
     let text = match globals.output {
         Output::Json => as_json(&rows).to_string(),
         Output::Text => view::text(&rows, output::is_coloured()),
     };
-    Ok(Look { text, is_well: health::judge(&rows).iter().all(|finding| finding.kind.is_warning()) })
+    Ok(StatusOutput { text, is_healthy: health::judge(&rows).iter().all(|finding| finding.kind.is_warning()) })
 }
 
 /// Returns the nodes sorted by id. `only_known` omits addresses that neither answer nor appear in a member list.
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_empty_disks_leads_to_recover() {
+    fn a_majority_of_empty_data_directories_suggests_recover() {
         let advice = "node 1 has a new disk: `raftkv member replace 1`".to_owned();
         let survivor = changed(node(0, Role::Follower), |status| status.notes.push(advice));
         let said = problems(&rows(&[survivor.clone(), with_empty_disk(1), with_empty_disk(2)], true)).join("\n");
@@ -287,8 +287,9 @@ mod tests {
             reporting(report, &[(health::Kind::NotConnected, "not connected: node 2")])
         };
         let without_two = rows(&[survivor(0, Role::Leader), survivor(1, Role::Follower), down("h:2")], true);
-        assert!(view::text(&without_two, false)
-            .starts_with("down: node 2; start each node, or check its server log\nid"));
+        assert!(
+            view::text(&without_two, false).starts_with("down: node 2; start each node, or check its server log\nid")
+        );
         assert_eq!(as_json(&without_two)["findings"][0]["kind"], "down");
         let cut_off = rows(&[survivor(0, Role::Leader), survivor(1, Role::Follower), node(2, Role::Follower)], true);
         assert_eq!(problems(&cut_off), ["nodes 0, 1: not connected: node 2"]);
@@ -334,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn down_nodes_are_shown_by_number_and_strangers_only_if_asked_for() {
+    fn down_nodes_are_shown_by_id_and_unknown_addresses_only_if_given() {
         let reports = [node(0, Role::Follower), down("h:1"), down("h:2"), down("h:9")];
         let known = rows(&reports, true);
         assert_eq!(known.iter().map(|row| row.id).collect::<Vec<_>>(), [Some(0), Some(1), Some(2)]);

@@ -8,9 +8,9 @@ use notation::{decode, intended_path};
 use crate::{digits, escaped};
 
 /// The maximum number of characters of a key shown in a message. Valid keys have at most 4 KiB.
-const NAME_LETTERS_MAX: usize = 4096;
+const NAME_CHARS_MAX: usize = 4096;
 /// The maximum number of characters of invalid input quoted in an error message.
-const EXCERPT_LETTERS_MAX: usize = 80;
+const EXCERPT_CHARS_MAX: usize = 80;
 
 /// A key parsed from the command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,8 +72,9 @@ fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
 /// Parses the notations that [`show`] prints, which are all except `-` and `@file`.
 pub(crate) fn parse_line(typed: &str) -> Result<Vec<u8>, String> {
     if let Some(digits) = typed.strip_prefix("hex:") {
-        return digits::from_hex(digits)
-            .ok_or_else(|| format!("`{}` is not hexadecimal: write hex: followed by pairs of 0-9, a-f", excerpt(typed)));
+        return digits::from_hex(digits).ok_or_else(|| {
+            format!("`{}` is not hexadecimal: write hex: followed by pairs of 0-9, a-f", excerpt(typed))
+        });
     }
     if let Some(encoded) = typed.strip_prefix("b64:") {
         return digits::from_base64(encoded).map_err(|error| format!("`{}` is not base64: {error}", excerpt(typed)));
@@ -111,7 +112,7 @@ fn hex(bytes: &[u8]) -> String {
 /// Formats a key for a message, like [`show`] but truncated if it is long.
 pub(crate) fn name(bytes: &[u8]) -> String {
     let shown = show(bytes);
-    match shown.char_indices().nth(NAME_LETTERS_MAX) {
+    match shown.char_indices().nth(NAME_CHARS_MAX) {
         Some((end, _)) => format!("{}... ({} bytes)", &shown[..end], bytes.len()),
         None => shown,
     }
@@ -119,7 +120,7 @@ pub(crate) fn name(bytes: &[u8]) -> String {
 
 /// Returns the start of invalid input, escaped for use in an error message.
 pub(crate) fn excerpt(text: &str) -> String {
-    match text.char_indices().nth(EXCERPT_LETTERS_MAX) {
+    match text.char_indices().nth(EXCERPT_CHARS_MAX) {
         Some((end, _)) => format!("{}...", printable(&text[..end])),
         None => printable(text),
     }
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_from_a_file_loses_the_line_end_behind_it_and_a_value_does_not() {
+    fn a_trailing_newline_is_stripped_from_a_key_file_but_not_a_value_file() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("key");
         let typed = format!("@{}", path.display());

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use client::{
-    Action, Client, Comparison, Condition, Effect, Ends, Fact, Lasts, More, Operation, SessionId, Step, StepResult,
-    TransactionBuilder,
+    Action, Client, CompareTarget, Comparison, Condition, Effect, Expiry, More, Operation, SessionId, Step, StepResult,
+    TransactionBuilder, Ttl,
 };
 use protocol::Index;
 use serde_json::{json, Map, Value};
@@ -18,24 +18,24 @@ use crate::{exit, json, lasting, lease, output, text};
 
 /// A parsed step that owns its key and value.
 #[derive(Debug)]
-struct Typed {
+struct ParsedStep {
     op: String,
     key: Vec<u8>,
     value: Vec<u8>,
     number: u64,
-    lasts: Lasts,
+    lasts: Ttl,
     may_be_refused: bool,
 }
 
 #[derive(Debug)]
-struct TypedCondition {
+struct ParsedCondition {
     key: Vec<u8>,
-    fact: TypedFact,
+    fact: ParsedTarget,
     is: Comparison,
 }
 
 #[derive(Debug)]
-enum TypedFact {
+enum ParsedTarget {
     Revision(u64),
     CreateRevision(u64),
     Version(u64),
@@ -44,10 +44,10 @@ enum TypedFact {
 }
 
 #[derive(Debug, Default)]
-struct Whole {
-    conditions: Vec<TypedCondition>,
-    then: Vec<Typed>,
-    otherwise: Vec<Typed>,
+struct ParsedTransaction {
+    conditions: Vec<ParsedCondition>,
+    then: Vec<ParsedStep>,
+    otherwise: Vec<ParsedStep>,
 }
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -> Result<ExitCode, Report> {
@@ -63,7 +63,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
         return Err(wrong("the transaction has more than 4,096 steps or conditions".to_owned()));
     }
     let decision = client.transaction(builder.transaction()).map_err(|error| {
-        let steps: Vec<&Typed> = whole.then.iter().chain(&whole.otherwise).collect();
+        let steps: Vec<&ParsedStep> = whole.then.iter().chain(&whole.otherwise).collect();
         let refused = match error.more {
             More::Refused(refused) => steps.get(refused.position as usize).map(|step| (refused.position, *step)),
             _ => None,
@@ -109,7 +109,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
 }
 
 /// Describes the condition that failed. The reply does not identify it, so the keys are read again.
-fn failed_condition(client: &mut Client, conditions: &[TypedCondition]) -> String {
+fn failed_condition(client: &mut Client, conditions: &[ParsedCondition]) -> String {
     let failed = match conditions {
         [_] => Some(0),
         _ => conditions.iter().map_while(|condition| condition.holds_now(client)).position(|holds| !holds),
@@ -122,7 +122,10 @@ fn failed_condition(client: &mut Client, conditions: &[TypedCondition]) -> Strin
                 text::name(&conditions[position].key)
             )
         }
-        None => "a condition in \"if\" does not hold; the keys have changed or cannot be read, so it cannot be identified".to_owned(),
+        None => {
+            "a condition in \"if\" does not hold; the keys have changed or cannot be read, so it cannot be identified"
+                .to_owned()
+        }
     }
 }
 
@@ -151,7 +154,7 @@ fn object(result: &StepResult<'_>) -> Value {
             json!({ "did": "incremented", "sum": sum, "sum_text": sum.to_string(), "created": created })
         }
         StepResult::Found { versioned, ends } => {
-            let owner = if let Ends::With(owner) = ends { json!(owner.0) } else { Value::Null };
+            let owner = if let Expiry::With(owner) = ends { json!(owner.0) } else { Value::Null };
             json!({
                 "found": true, "value": json::from_bytes(versioned.value), "revision": versioned.revision.0,
                 "create_revision": versioned.create_revision.0, "version": versioned.version, "owner": owner,
@@ -166,27 +169,29 @@ fn object(result: &StepResult<'_>) -> Value {
     }
 }
 
-fn parse(input: impl Read) -> Result<Whole, String> {
+fn parse(input: impl Read) -> Result<ParsedTransaction, String> {
     let value = records::one_value(input)?;
-    let object = value.as_object().ok_or("the input is not a JSON object, {\"if\":[..],\"then\":[..],\"else\":[..]}")?;
+    let object =
+        value.as_object().ok_or("the input is not a JSON object, {\"if\":[..],\"then\":[..],\"else\":[..]}")?;
     if let Some(unknown) = object.keys().find(|name| !["if", "then", "else"].contains(&name.as_str())) {
         return Err(format!("\"{}\" is none of \"if\", \"then\" and \"else\"", text::excerpt(unknown)));
     }
     let each = |name: &str| -> Result<Vec<&Map<String, Value>>, String> {
         let Some(list) = object.get(name) else { return Ok(Vec::new()) };
         let list = list.as_array().ok_or_else(|| format!("\"{name}\" is not an array, [..]"))?;
-        let objects =
-            list.iter().map(|item| item.as_object().ok_or_else(|| format!("\"{name}\" contains an element that is not an object")));
+        let objects = list.iter().map(|item| {
+            item.as_object().ok_or_else(|| format!("\"{name}\" contains an element that is not an object"))
+        });
         objects.collect()
     };
     let at = |name: &'static str| move |(place, why): (usize, String)| format!("\"{name}\", {place}: {why}");
-    let steps = |name: &'static str| -> Result<Vec<Typed>, String> {
-        let steps = (1..).zip(each(name)?).map(|(place, step)| Typed::read(step).map_err(|why| (place, why)));
+    let steps = |name: &'static str| -> Result<Vec<ParsedStep>, String> {
+        let steps = (1..).zip(each(name)?).map(|(place, step)| ParsedStep::read(step).map_err(|why| (place, why)));
         steps.collect::<Result<_, _>>().map_err(at(name))
     };
-    let conditions = (1..).zip(each("if")?).map(|(place, it)| TypedCondition::read(it).map_err(|why| (place, why)));
+    let conditions = (1..).zip(each("if")?).map(|(place, it)| ParsedCondition::read(it).map_err(|why| (place, why)));
     let conditions = conditions.collect::<Result<_, _>>().map_err(at("if"))?;
-    let whole = Whole { conditions, then: steps("then")?, otherwise: steps("else")? };
+    let whole = ParsedTransaction { conditions, then: steps("then")?, otherwise: steps("else")? };
     if whole.then.is_empty() && whole.otherwise.is_empty() {
         return Err("there is no step in \"then\" or \"else\"".to_owned());
     }
@@ -199,7 +204,7 @@ fn number(object: &Map<String, Value>, name: &str) -> Result<Option<u64>, String
 }
 
 /// Rejects unknown fields, because ignoring a mistyped name would run a different transaction than intended.
-fn only(object: &Map<String, Value>, known: &[&str]) -> Result<(), String> {
+fn reject_unknown_fields(object: &Map<String, Value>, known: &[&str]) -> Result<(), String> {
     match object.keys().find(|name| !known.contains(&name.as_str())) {
         Some(unknown) => Err(format!("there is no field \"{}\" here", text::excerpt(unknown))),
         None => Ok(()),
@@ -210,9 +215,12 @@ fn bytes(object: &Map<String, Value>, name: &str) -> Result<Vec<u8>, String> {
     json::to_bytes(object.get(name).ok_or_else(|| format!("no \"{name}\""))?)
 }
 
-impl TypedCondition {
+impl ParsedCondition {
     fn read(object: &Map<String, Value>) -> Result<Self, String> {
-        only(object, &["key", "exists", "revision", "create_revision", "version", "owner", "value", "is"])?;
+        reject_unknown_fields(
+            object,
+            &["key", "exists", "revision", "create_revision", "version", "owner", "value", "is"],
+        )?;
         let key = bytes(object, "key")?;
         let (is, or_equal) = match object.get("is").map(|is| is.as_str().unwrap_or_default()) {
             None | Some("=" | "==") => (Comparison::Equal, false),
@@ -224,18 +232,18 @@ impl TypedCondition {
         if let Some(exists) = object.get("exists") {
             let exists = exists.as_bool().ok_or("\"exists\" must be true or false")?;
             let is = if exists { Comparison::Greater } else { Comparison::Equal };
-            return Ok(Self { key, fact: TypedFact::Version(0), is });
+            return Ok(Self { key, fact: ParsedTarget::Version(0), is });
         }
         let fact = if let Some(revision) = number(object, "revision")? {
-            TypedFact::Revision(revision)
+            ParsedTarget::Revision(revision)
         } else if let Some(revision) = number(object, "create_revision")? {
-            TypedFact::CreateRevision(revision)
+            ParsedTarget::CreateRevision(revision)
         } else if let Some(version) = number(object, "version")? {
-            TypedFact::Version(version)
+            ParsedTarget::Version(version)
         } else if let Some(owner) = number(object, "owner")? {
-            TypedFact::Owner(owner)
+            ParsedTarget::Owner(owner)
         } else if object.contains_key("value") {
-            TypedFact::Value(bytes(object, "value")?)
+            ParsedTarget::Value(bytes(object, "value")?)
         } else {
             return Err(
                 "a condition needs one of exists, revision, create_revision, version, owner or value".to_owned()
@@ -251,10 +259,12 @@ impl TypedCondition {
 
     /// Converts `<=` and `>=` to the protocol's strict comparisons by moving the bound. No revision, version or lease id reaches `u64::MAX`.
     fn or_equal(mut self) -> Result<Self, String> {
-        use TypedFact::{CreateRevision, Owner, Revision, Value, Version};
+        use ParsedTarget::{CreateRevision, Owner, Revision, Value, Version};
         match (&mut self.fact, self.is) {
             (Value(value), Comparison::Less) => value.push(0),
-            (Value(_), _) => return Err("\">=\" is not supported for values: use \"<\", and swap \"then\" and \"else\"".to_owned()),
+            (Value(_), _) => {
+                return Err("\">=\" is not supported for values: use \"<\", and swap \"then\" and \"else\"".to_owned())
+            }
             (Revision(bound) | CreateRevision(bound) | Version(bound) | Owner(bound), is) => {
                 (self.is, *bound) = match (is, bound.checked_sub(1)) {
                     (Comparison::Less, _) => (is, bound.saturating_add(1)),
@@ -270,32 +280,32 @@ impl TypedCondition {
     fn holds_now(&self, client: &mut Client) -> Option<bool> {
         let entry = client.get(&self.key).ok()?;
         let (found, wanted) = match (&self.fact, &entry) {
-            (TypedFact::Value(value), Some(entry)) => return Some(self.is.holds(&entry.value[..], value)),
-            (TypedFact::Value(_), None) => return Some(self.is == Comparison::Unequal),
-            (TypedFact::Revision(wanted), _) => (entry.map(|entry| entry.revision.0), wanted),
-            (TypedFact::CreateRevision(wanted), _) => (entry.map(|entry| entry.create_revision.0), wanted),
-            (TypedFact::Version(wanted), _) => (entry.map(|entry| entry.version), wanted),
-            (TypedFact::Owner(wanted), _) => (lasting::ttl_and_owner(client.end_of(&self.key).ok()?).1, wanted),
+            (ParsedTarget::Value(value), Some(entry)) => return Some(self.is.holds(&entry.value[..], value)),
+            (ParsedTarget::Value(_), None) => return Some(self.is == Comparison::Unequal),
+            (ParsedTarget::Revision(wanted), _) => (entry.map(|entry| entry.revision.0), wanted),
+            (ParsedTarget::CreateRevision(wanted), _) => (entry.map(|entry| entry.create_revision.0), wanted),
+            (ParsedTarget::Version(wanted), _) => (entry.map(|entry| entry.version), wanted),
+            (ParsedTarget::Owner(wanted), _) => (lasting::ttl_and_owner(client.expiry_of(&self.key).ok()?).1, wanted),
         };
         Some(self.is.holds(&found.unwrap_or(0), wanted))
     }
 
     fn borrow(&self) -> Condition<'_> {
         let fact = match &self.fact {
-            TypedFact::Revision(revision) => Fact::Revision(Index(*revision)),
-            TypedFact::CreateRevision(revision) => Fact::CreateRevision(Index(*revision)),
-            TypedFact::Version(version) => Fact::Version(*version),
-            TypedFact::Owner(owner) => Fact::Owner(SessionId(*owner)),
-            TypedFact::Value(value) => Fact::Value(value),
+            ParsedTarget::Revision(revision) => CompareTarget::Revision(Index(*revision)),
+            ParsedTarget::CreateRevision(revision) => CompareTarget::CreateRevision(Index(*revision)),
+            ParsedTarget::Version(version) => CompareTarget::Version(*version),
+            ParsedTarget::Owner(owner) => CompareTarget::Owner(SessionId(*owner)),
+            ParsedTarget::Value(value) => CompareTarget::Value(value),
         };
         Condition { key: &self.key, fact, is: self.is }
     }
 }
 
-impl Typed {
+impl ParsedStep {
     fn read(object: &Map<String, Value>) -> Result<Self, String> {
         let op = object.get("op").and_then(Value::as_str).ok_or("no \"op\"")?.to_owned();
-        let (own, has_value, can_last): (&[&str], bool, bool) = match op.as_str() {
+        let (own, has_value, can_expire): (&[&str], bool, bool) = match op.as_str() {
             "put" | "update" => (&[], true, true),
             "cas" => (&["revision"], true, true),
             "increment" => (&["by"], false, true),
@@ -303,22 +313,24 @@ impl Typed {
             "remove" | "get" => (&[], false, false),
             _ => {
                 let op = text::excerpt(&op);
-                return Err(format!("\"{op}\" is not an operation: use get, put, update, remove, cas, increment or keep"));
+                return Err(format!(
+                    "\"{op}\" is not an operation: use get, put, update, remove, cas, increment or keep"
+                ));
             }
         };
         let mut known = vec!["op", "key", "optional"];
         known.extend(own);
         known.extend(has_value.then_some("value"));
-        known.extend(can_last.then_some(["ttl", "owner"]).into_iter().flatten());
-        only(object, &known)?;
+        known.extend(can_expire.then_some(["ttl", "owner"]).into_iter().flatten());
+        reject_unknown_fields(object, &known)?;
         let lasts = match (object.get("ttl"), number(object, "owner")?) {
             (Some(_), Some(_)) => return Err("a step can have \"ttl\" or \"owner\", but not both".to_owned()),
-            (None, None) => Lasts::AsBefore,
+            (None, None) => Ttl::AsBefore,
             (None, Some(0)) => return Err("\"owner\" must be a lease id, and 0 is not valid".to_owned()),
-            (None, Some(owner)) => Lasts::With(SessionId(owner)),
+            (None, Some(owner)) => Ttl::With(SessionId(owner)),
             (Some(ttl), None) => match ttl.as_str() {
-                Some("none") => Lasts::Forever,
-                Some(ttl) => Lasts::For(lease::ttl(ttl)?),
+                Some("none") => Ttl::Forever,
+                Some(ttl) => Ttl::For(lease::ttl(ttl)?),
                 None => return Err("\"ttl\" must be a string such as \"30s\", or \"none\"".to_owned()),
             },
         };
@@ -369,12 +381,12 @@ mod tests {
         )
         .expect("it is one");
         assert_eq!(whole.conditions[0].borrow(), Condition::missing(b"a"));
-        let less = Condition { key: b"a", fact: Fact::Revision(Index(7)), is: Comparison::Less };
+        let less = Condition { key: b"a", fact: CompareTarget::Revision(Index(7)), is: Comparison::Less };
         assert_eq!(whole.conditions[1].borrow(), less);
-        let steps: Vec<Step<'_>> = whole.then.iter().map(Typed::borrow).collect();
-        let put = Step::change(Operation::Put { key: b"a", value: b"1" }).lasting(Lasts::For(30_000));
+        let steps: Vec<Step<'_>> = whole.then.iter().map(ParsedStep::borrow).collect();
+        let put = Step::change(Operation::Put { key: b"a", value: b"1" }).with_ttl(Ttl::For(30_000));
         assert_eq!((steps[0], steps[1]), (put, Step::change(Operation::Increment { key: b"n", by: -2 }).or_not()));
-        assert_eq!((steps[2].lasts, steps[3].lasts), (Lasts::Forever, Lasts::With(SessionId(9))));
+        assert_eq!((steps[2].lasts, steps[3].lasts), (Ttl::Forever, Ttl::With(SessionId(9))));
         assert_eq!(whole.otherwise[0].borrow(), Step::get(b"a"));
     }
 
@@ -382,11 +394,11 @@ mod tests {
     fn comparisons_with_equality_become_strict_ones() {
         use Comparison::{Equal, Greater, Less};
         for (typed, fact, is) in [
-            (r#""version":5,"is":"==""#, Fact::Version(5), Equal),
-            (r#""version":5,"is":">=""#, Fact::Version(4), Greater),
-            (r#""version":0,"is":">=""#, Fact::Version(u64::MAX), Less),
-            (r#""version":5,"is":"<=""#, Fact::Version(6), Less),
-            (r#""value":"v","is":"<=""#, Fact::Value(b"v\0"), Less),
+            (r#""version":5,"is":"==""#, CompareTarget::Version(5), Equal),
+            (r#""version":5,"is":">=""#, CompareTarget::Version(4), Greater),
+            (r#""version":0,"is":">=""#, CompareTarget::Version(u64::MAX), Less),
+            (r#""version":5,"is":"<=""#, CompareTarget::Version(6), Less),
+            (r#""value":"v","is":"<=""#, CompareTarget::Value(b"v\0"), Less),
         ] {
             let text = format!(r#"{{"if":[{{"key":"a",{typed}}}],"then":[{{"op":"get","key":"a"}}]}}"#);
             assert_eq!(parse(text.as_bytes()).expect(typed).conditions[0].borrow(), Condition { key: b"a", fact, is });

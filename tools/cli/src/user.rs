@@ -134,9 +134,8 @@ impl Credentials {
     fn read_password(&self) -> Result<Option<Vec<u8>>, Report> {
         let hint = "give it with --new-password-file FILE (- = standard input), or use --no-password";
         if self.stray.is_some() {
-            return Err(
-                Report::usage("a password is not accepted on the command line, where others can read it").hinting(hint)
-            );
+            return Err(Report::usage("a password is not accepted on the command line, where others can read it")
+                .with_hint(hint));
         }
         match &self.new_password_file {
             Some(file) if file.as_os_str() == "-" => password::from_input().map(Some),
@@ -145,7 +144,7 @@ impl Credentials {
             None => {
                 let typed = password::prompt(&format!("New password for {}: ", self.name), hint)?;
                 if password::prompt("Repeat the password: ", hint)? != typed {
-                    return Err(Report::usage("the two passwords differ").hinting("run it again"));
+                    return Err(Report::usage("the two passwords differ").with_hint("run it again"));
                 }
                 Ok(Some(typed))
             }
@@ -159,9 +158,7 @@ fn refused(error: &Error, name: &str) -> Report {
         (Status::NotFound, _) => {
             (format!("there is no user `{name}`"), "`raftkv user list` shows the users, `raftkv user add` creates one")
         }
-        (Status::Exists, _) => {
-            (format!("the user `{name}` exists"), "`raftkv user password` changes its password")
-        }
+        (Status::Exists, _) => (format!("the user `{name}` exists"), "`raftkv user password` changes its password"),
         (Status::ConditionFailed, reason) => {
             let hint = match reason {
                 Reason::LastAdministrator => {
@@ -174,7 +171,7 @@ fn refused(error: &Error, name: &str) -> Report {
         }
         _ => return report,
     };
-    Report { what, ..report.hinting(hint) }
+    Report { what, ..report.with_hint(hint) }
 }
 
 pub(crate) fn parse_name(text: &str) -> Result<String, String> {
@@ -187,14 +184,16 @@ fn parse_rights(text: &str) -> Result<Rights, String> {
     let right =
         |word: &str| Rights::NAMED.iter().find(|(_, name)| name.eq_ignore_ascii_case(word)).map(|named| named.0);
     let rights = items(text).into_iter().try_fold(Rights::NONE, |all, word| Some(all.with(right(word)?)));
-    rights.filter(|rights| *rights != Rights::NONE).ok_or_else(|| "expected read, write, read,write or admin".to_owned())
+    rights
+        .filter(|rights| *rights != Rights::NONE)
+        .ok_or_else(|| "expected read, write, read,write or admin".to_owned())
 }
 
 /// Parses a key prefix. A trailing `*`, as in Redis or shell patterns, is rejected because it would silently match almost no keys.
 fn parse_prefix(typed: &str) -> Result<Vec<u8>, Report> {
     if let Some(meant) = typed.strip_suffix('*').filter(|_| !typed.starts_with("text:")) {
         let hint = format!("write '{meant}'; 'text:{typed}' matches keys with a literal `*`");
-        return Err(Report::usage("a prefix is not a pattern and needs no `*`").hinting(&hint));
+        return Err(Report::usage("a prefix is not a pattern and needs no `*`").with_hint(&hint));
     }
     Ok(text::parse_key(typed).map_err(Report::usage)?.bytes)
 }

@@ -3,7 +3,7 @@
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
-use client::{Client, Error, Lasts, Operation, Written};
+use client::{Client, Error, Operation, Ttl, Written};
 use protocol::reply::{Reason, Status};
 use protocol::Index;
 use serde_json::json;
@@ -27,7 +27,7 @@ pub(crate) fn write(
     verb: Verb,
     key: &str,
     value: Option<&str>,
-    lasts: Lasts,
+    lasts: Ttl,
 ) -> Result<ExitCode, Report> {
     let (Key { bytes: key, as_given }, value) =
         text::parse_both(key, value.unwrap_or_default()).map_err(Report::usage)?;
@@ -36,8 +36,8 @@ pub(crate) fn write(
         Ok(Written { created, revision })
     };
     let written = match verb {
-        Verb::Put if lasts != Lasts::AsBefore => lasting(client, Operation::Put { key: &key, value: &value }),
-        Verb::Update if lasts != Lasts::AsBefore => lasting(client, Operation::Update { key: &key, value: &value }),
+        Verb::Put if lasts != Ttl::AsBefore => lasting(client, Operation::Put { key: &key, value: &value }),
+        Verb::Update if lasts != Ttl::AsBefore => lasting(client, Operation::Update { key: &key, value: &value }),
         Verb::Put => client.put(&key, &value),
         Verb::Update => client.update(&key, &value),
         Verb::Remove => client.remove(&key),
@@ -153,12 +153,12 @@ pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str) -> Result<E
                 "create_revision": entry.create_revision.0,
                 "version": entry.version,
             });
-            let end = match client.end_of(&key) {
+            let end = match client.expiry_of(&key) {
                 // The node's version does not support key expiry.
                 Err(error) if error.reason == Reason::UnknownKind => None,
                 end => end.map_err(|error| Report::of(&error, &text::name(&key)))?,
             };
-            output::line(&lasting::with_end(object, end).to_string())?;
+            output::line(&lasting::with_expiry_fields(object, end).to_string())?;
         }
     }
     Ok(ExitCode::from(exit::DONE))

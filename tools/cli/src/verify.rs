@@ -58,7 +58,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, only_known: bool) -> R
     loop {
         let reports = client.status_all();
         if reports.iter().all(|report| report.status.is_err()) {
-            return Err(Report::of_nobody(&reports, "verify"));
+            return Err(Report::of_no_answer(&reports, "verify"));
         }
         nodes = seen(nodes, status::rows(&reports, only_known));
         let compared = compare(&nodes);
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn c43_equal_nodes_are_shown_as_equal() {
+    fn equal_nodes_are_shown_as_equal_c43() {
         let nodes = seen(Vec::new(), rows(&[Some(&[(9, 5), (8, 4)]), Some(&[(8, 4)]), Some(&[(8, 4), (7, 1)])]));
         assert_eq!(
             text(&nodes, &compare(&nodes)),
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn c43_a_node_that_differs_is_named() {
+    fn a_node_that_differs_is_named_c43() {
         let differs = |digests: [u64; 3]| {
             let shown = digests.map(|digest| [(u64::MAX, digest)]);
             said(&seen(Vec::new(), rows(&shown.each_ref().map(|shown| Some(shown.as_slice())))))
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn c43_who_cannot_be_compared_is_no_success() {
+    fn verify_fails_if_a_node_cannot_be_compared_c43() {
         let mut old = row(2, Some(&[]));
         old.status.as_mut().expect("it answers").counters.clear();
         let nodes = seen(Vec::new(), vec![row(0, Some(&[(8, 4)])), row(1, None), old]);
@@ -264,7 +264,7 @@ mod tests {
 
     /// Under load, each poll finds the nodes at different indexes.
     #[test]
-    fn c43_digests_of_several_looks_are_compared() {
+    fn digests_from_several_polls_are_compared_c43() {
         let nodes = seen(Vec::new(), rows(&[Some(&[(9, 1)]), Some(&[(8, 4)])]));
         assert_eq!(said(&nodes).1, ["alone", "late"]);
         let nodes = seen(nodes, rows(&[Some(&[(12, 3)]), Some(&[(9, 1)])]));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::args::{Globals, Output};
 use crate::report::Report;
 use crate::screen::Screen;
-use crate::status::{self, Look};
+use crate::status::{self, StatusOutput};
 use crate::{connect, output};
 
 /// Polls every `interval` until the process is interrupted or its output is closed. A terminal is redrawn on the alternate screen.
@@ -14,23 +14,23 @@ use crate::{connect, output};
 /// the error is shown and polling continues.
 pub(crate) fn run(globals: &Globals, interval: Duration) -> Result<ExitCode, Report> {
     // Report usage errors before switching screens.
-    let mut next = match look(globals) {
+    let mut next = match poll(globals) {
         Err(report) if report.is_usage() => return Err(report),
-        look => look,
+        poll => poll,
     };
     let redraws = globals.output == Output::Text && output::is_screen(&std::io::stdout());
     let screen = if redraws { Some(output::check(Screen::enter())?) } else { None };
     loop {
         match (&screen, next) {
-            (Some(screen), Ok(look)) => output::check(screen.draw(&look.text))?,
+            (Some(screen), Ok(poll)) => output::check(screen.draw(&poll.text))?,
             (Some(screen), Err(report)) => output::check(screen.draw(&report.text()))?,
-            (None, Ok(look)) => output::line(&look.text)?,
+            (None, Ok(poll)) => output::line(&poll.text)?,
             (None, Err(report)) => {
                 let _ = report.show(globals.output);
             }
         }
         std::thread::sleep(interval);
-        next = look(globals);
+        next = poll(globals);
         if screen.is_none() && globals.output == Output::Text {
             output::line("")?;
         }
@@ -38,6 +38,6 @@ pub(crate) fn run(globals: &Globals, interval: Duration) -> Result<ExitCode, Rep
 }
 
 /// Polls once with a new client, which does not remember earlier connection failures.
-fn look(globals: &Globals) -> Result<Look, Report> {
-    connect(globals).and_then(|mut client| status::look(&mut client, globals, globals.endpoints.is_empty()))
+fn poll(globals: &Globals) -> Result<StatusOutput, Report> {
+    connect(globals).and_then(|mut client| status::poll(&mut client, globals, globals.endpoints.is_empty()))
 }

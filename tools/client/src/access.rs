@@ -47,7 +47,7 @@ struct Login {
 
 /// Extra time added to the connect timeout once the node has answered HELLO. A node verifies only a few passwords at a time, and
 /// after a failover all clients log in at once.
-pub(crate) const LOGIN_PATIENCE: Duration = Duration::from_secs(3);
+pub(crate) const LOGIN_EXTRA_TIME: Duration = Duration::from_secs(3);
 /// The request id that is reserved for LOGIN.
 const LOGIN: RequestId = RequestId(u64::MAX);
 

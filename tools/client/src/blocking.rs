@@ -10,7 +10,7 @@ use protocol::format::{negotiate, Hello, HelloReply};
 use protocol::frame::{self, Frame};
 use protocol::reply::Reply;
 
-use crate::access::{Access, LOGIN_PATIENCE};
+use crate::access::{Access, LOGIN_EXTRA_TIME};
 use crate::address::{host_of, socket_path};
 use crate::denial::{check_login, Denied};
 use crate::socket::{connect_unix, Socket};
@@ -25,42 +25,42 @@ pub(crate) struct Connection {
     input: Vec<u8>,
     /// The length of the last returned frame, which is still at the start of `input`.
     taken: usize,
-    heard: Instant,
+    last_received: Instant,
 }
 
 const READ_BYTES: usize = 64 * 1024;
 const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 impl Connection {
-    /// Connects, sends `hello`, and logs in if the node accepts it. `patience` applies to each step and to every later write.
+    /// Connects, sends `hello`, and logs in if the node accepts it. `timeout` applies to each step and to every later write.
     pub(crate) fn open(
         endpoint: &str,
         access: &Access,
         hello: &Hello,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<(Self, HelloReply)> {
         let (stream, access) = match socket_path(endpoint) {
             Some(path) => {
                 let stream = UnixStream::from(connect_unix(path)?);
                 stream.set_nonblocking(false)?;
-                stream.set_write_timeout(Some(patience))?;
+                stream.set_write_timeout(Some(timeout))?;
                 (Transport::plain(Socket::Unix(stream)), Access::default())
             }
             None => {
                 let access = access.current();
-                (dial(endpoint, &access, patience)?, access)
+                (dial(endpoint, &access, timeout)?, access)
             }
         };
-        let mut connection = Self { stream, input: Vec::new(), taken: 0, heard: Instant::now() };
+        let mut connection = Self { stream, input: Vec::new(), taken: 0, last_received: Instant::now() };
         let mut out = Vec::new();
         access.greet(hello, &mut out);
         connection.send(&out)?;
-        let reply = HelloReply::decode(&connection.receive(patience)?).map_err(invalid)?;
+        let reply = HelloReply::decode(&connection.receive(timeout)?).map_err(invalid)?;
         match &reply {
             HelloReply::Accepted(theirs) => {
                 negotiate(hello, theirs).map_err(invalid)?;
                 if access.user().is_some() {
-                    let frame = connection.receive(patience.saturating_add(LOGIN_PATIENCE))?;
+                    let frame = connection.receive(timeout.saturating_add(LOGIN_EXTRA_TIME))?;
                     check_login(&Reply::decode(&frame).map_err(invalid)?)?;
                 }
             }
@@ -74,36 +74,36 @@ impl Connection {
         self.stream.flush()
     }
 
-    /// Returns the next frame. Fails with `TimedOut` if the frame is incomplete after `patience`; a later call resumes reading it.
-    pub(crate) fn receive(&mut self, patience: Duration) -> io::Result<Frame<'_>> {
-        self.wait(patience)?;
+    /// Returns the next frame. Fails with `TimedOut` if the frame is incomplete after `timeout`; a later call resumes reading it.
+    pub(crate) fn receive(&mut self, timeout: Duration) -> io::Result<Frame<'_>> {
+        self.wait(timeout)?;
         let split = frame::split(&self.input, FRAME_BYTES_MAX).map_err(invalid)?;
         let (frame, bytes) = split.ok_or_else(|| invalid("half a frame"))?;
         self.taken = bytes;
         Ok(frame)
     }
 
-    /// Like `receive`, but times out only if the node sends no bytes at all for the length of `patience`.
-    pub(crate) fn receive_unless_silent(&mut self, patience: Duration) -> io::Result<Frame<'_>> {
-        let mut left = patience;
+    /// Like `receive`, but times out only if the node sends no bytes at all for the length of `timeout`.
+    pub(crate) fn receive_unless_silent(&mut self, timeout: Duration) -> io::Result<Frame<'_>> {
+        let mut left = timeout;
         while let Err(error) = self.wait(left) {
-            left = patience.saturating_sub(self.silence());
+            left = timeout.saturating_sub(self.silence());
             if error.kind() != ErrorKind::TimedOut || left.is_zero() {
                 return Err(error);
             }
         }
-        self.receive(patience)
+        self.receive(timeout)
     }
 
     /// The time since the node last sent something.
     pub(crate) fn silence(&self) -> Duration {
-        self.heard.elapsed()
+        self.last_received.elapsed()
     }
 
     /// Reads until `input` starts with a complete frame that has not been returned yet.
-    fn wait(&mut self, patience: Duration) -> io::Result<()> {
+    fn wait(&mut self, timeout: Duration) -> io::Result<()> {
         self.input.drain(..std::mem::take(&mut self.taken));
-        let until = crate::driver::deadline(patience);
+        let until = crate::driver::deadline(timeout);
         loop {
             let whole = frame::needed(&self.input, FRAME_BYTES_MAX).map_err(invalid)?;
             let have = self.input.len();
@@ -120,7 +120,7 @@ impl Connection {
             self.input.truncate(have + *read.as_ref().unwrap_or(&0));
             match read {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-                Ok(_) => self.heard = Instant::now(),
+                Ok(_) => self.last_received = Instant::now(),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Err(ErrorKind::TimedOut.into()),
                 Err(error) => return Err(error),
@@ -130,13 +130,13 @@ impl Connection {
 }
 
 /// Tries the resolved addresses of `endpoint` in order until one connects.
-fn dial(endpoint: &str, access: &Access, patience: Duration) -> io::Result<Stream> {
+fn dial(endpoint: &str, access: &Access, timeout: Duration) -> io::Result<Stream> {
     let mut connected = Err(io::Error::new(ErrorKind::NotFound, "the name has no address"));
     for address in endpoint.to_socket_addrs()? {
         connected = Transport::connect(access, host_of(endpoint), address, |address| {
-            let stream = TcpStream::connect_timeout(&address, patience)?;
+            let stream = TcpStream::connect_timeout(&address, timeout)?;
             stream.set_nodelay(true)?;
-            stream.set_write_timeout(Some(patience))?;
+            stream.set_write_timeout(Some(timeout))?;
             Ok(Socket::Tcp(stream))
         });
         if connected.is_ok() {

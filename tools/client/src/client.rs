@@ -6,7 +6,7 @@ use std::time::Duration;
 use protocol::command::{Batch, Command};
 use protocol::members::{MemberChange, Members};
 use protocol::receipt::Receipt;
-use protocol::reply::{Fate, KeyEnd, MemberStatus, NodeStatus, Reason, Reply, ReplyBody, Status, TakenSnapshot};
+use protocol::reply::{Fate, KeyExpiry, MemberStatus, NodeStatus, Reason, Reply, ReplyBody, Status, TakenSnapshot};
 use protocol::request::{LogLevel, ReadMode, Request, ViewId};
 use protocol::{ClusterId, Index, NodeId};
 
@@ -93,8 +93,8 @@ pub struct Scan<'a> {
     holder: Option<EndpointId>,
     page: VecDeque<ScanItem>,
     /// The expiries of the keys in `page`, if requested.
-    ends: Option<VecDeque<KeyEnd>>,
-    last_expiry: Option<KeyEnd>,
+    expiries: Option<VecDeque<KeyExpiry>>,
+    last_expiry: Option<KeyExpiry>,
     handed: u64,
     revision: Option<Index>,
     state: ScanState,
@@ -115,13 +115,13 @@ impl Scan<'_> {
 
     /// Also requests each key's TTL or lease: see [`Scan::last_expiry`]. Call this before reading the first key.
     pub fn with_expiry(mut self) -> Self {
-        self.ends = (self.state == ScanState::First).then(VecDeque::new);
+        self.expiries = (self.state == ScanState::First).then(VecDeque::new);
         self
     }
 
     /// Returns the expiry of the most recently returned key. Returns `None` without [`Scan::with_expiry`], or if the server is too old to
     /// report expiries.
-    pub fn last_expiry(&self) -> Option<KeyEnd> {
+    pub fn last_expiry(&self) -> Option<KeyExpiry> {
         self.last_expiry
     }
 
@@ -137,11 +137,11 @@ impl Scan<'_> {
         };
         let call = Call { read_mode: self.options.read_mode, only: self.holder, ..Call::default() };
         let is_first = self.state == ScanState::First;
-        let request = if self.ends.is_some() { Request::ScanWithExpiry(scan) } else { Request::Scan(scan) };
+        let request = if self.expiries.is_some() { Request::ScanWithExpiry(scan) } else { Request::Scan(scan) };
         let page = self.client.fetch_page(request, call);
         if page.as_ref().is_err_and(|error| error.reason == Reason::Unsupported)
             && is_first
-            && self.ends.take().is_some()
+            && self.expiries.take().is_some()
         {
             return self.fetch();
         }
@@ -149,7 +149,7 @@ impl Scan<'_> {
         self.revision = Some(page.revision);
         (self.view, self.holder) = (page.view, Some(page.endpoint));
         self.page = page.items.into();
-        self.ends = self.ends.take().and(page.ends).map(VecDeque::from);
+        self.expiries = self.expiries.take().and(page.expiries).map(VecDeque::from);
         self.from = page.resume;
         self.state = if self.view.is_some() { ScanState::More } else { ScanState::Ended };
         Ok(())
@@ -166,7 +166,7 @@ impl Iterator for Scan<'_> {
             }
             if let Some(item) = self.page.pop_front() {
                 self.handed += 1;
-                self.last_expiry = self.ends.as_mut().and_then(VecDeque::pop_front);
+                self.last_expiry = self.expiries.as_mut().and_then(VecDeque::pop_front);
                 return Some(Ok(item));
             }
             if self.state == ScanState::Ended {
@@ -225,7 +225,7 @@ struct OwnedPage {
     count: u64,
     items: Vec<ScanItem>,
     /// One expiry per item, if requested.
-    ends: Option<Vec<KeyEnd>>,
+    expiries: Option<Vec<KeyExpiry>>,
     resume: Vec<u8>,
 }
 
@@ -275,7 +275,7 @@ impl Client {
             ReplyBody::Number(sum) => Some((sum, written(reply))),
             _ => None,
         })?;
-        answer.ok_or_else(|| Error::senseless("an increment was answered without its sum"))
+        answer.ok_or_else(|| Error::unexpected("an increment was answered without its sum"))
     }
 
     /// Applies all operations of a batch atomically at one revision. If one fails, none is applied.
@@ -291,7 +291,7 @@ impl Client {
             ReplyBody::Fate(fate) => Some(fate),
             _ => None,
         })?;
-        answer.ok_or_else(|| Error::senseless("the outcome query got an unexpected reply"))
+        answer.ok_or_else(|| Error::unexpected("the outcome query got an unexpected reply"))
     }
 
     pub(crate) fn write(&mut self, command: Command<'_>) -> Result<Written, Error> {
@@ -321,7 +321,7 @@ impl Client {
             view: None,
             holder,
             page: VecDeque::new(),
-            ends: None,
+            expiries: None,
             last_expiry: None,
             handed: 0,
             revision: None,
@@ -379,7 +379,7 @@ impl Client {
     pub fn lead(&mut self, member: Option<NodeId>) -> Result<NodeId, Error> {
         let call = Call { repeatable: true, ..Call::default() };
         let leader = self.call(Request::Lead(member), call, |reply| reply.leader.map(|leader| leader.node))?;
-        leader.ok_or_else(|| Error::senseless("the reply does not name the leader"))
+        leader.ok_or_else(|| Error::unexpected("the reply does not name the leader"))
     }
 
     /// Returns the cluster's members, as known to the node at `address`.
@@ -390,7 +390,7 @@ impl Client {
             ReplyBody::Members(members) => Some((**members).clone()),
             _ => None,
         })?;
-        members.ok_or_else(|| Error::senseless("the answer does not name the members"))
+        members.ok_or_else(|| Error::unexpected("the answer does not name the members"))
     }
 
     /// Changes the cluster's members. The change includes the node's disk id, so it is safe to retry.
@@ -407,7 +407,7 @@ impl Client {
             let receipt = Some(reply.trailer).filter(|trailer| !trailer.is_empty()).map(Receipt::decode);
             (written(reply), receipt.transpose())
         })?;
-        let receipt = receipt.map_err(|_| Error::senseless("the receipt cannot be read"))?;
+        let receipt = receipt.map_err(|_| Error::unexpected("the receipt cannot be read"))?;
         Ok(Explained { created: done.created, revision: done.revision, receipt })
     }
 
@@ -436,7 +436,7 @@ impl Client {
                 match report.status {
                     // From this client's network, the address reaches a different node than it does inside the cluster.
                     Ok(status) if !is_of(&status, cluster, &member) => {
-                        NodeReport { status: Err(Error::stranger(&report.address)), ..report }
+                        NodeReport { status: Err(Error::wrong_node(&report.address)), ..report }
                     }
                     _ => report,
                 }
@@ -465,7 +465,7 @@ impl Client {
                     _ => NodeStatus::default(),
                 }));
             };
-            if let Err(error) = self.pipeline.poll(PATIENCE, &mut done) {
+            if let Err(error) = self.pipeline.poll(POLL_TIMEOUT, &mut done) {
                 let failed = || Some(Err(Error::cannot_wait(&error)));
                 answers.iter_mut().filter(|answer| answer.is_none()).for_each(|answer| *answer = failed());
             }
@@ -486,8 +486,8 @@ impl Client {
                     .iter()
                     .map(|item| ScanItem { key: item.key.to_vec(), entry: owned(&item.versioned) })
                     .collect(),
-                ends: matches!(scan, Request::ScanWithExpiry(_))
-                    .then(|| KeyEnd::of_page(page.items.len(), reply.trailer).ok())
+                expiries: matches!(scan, Request::ScanWithExpiry(_))
+                    .then(|| KeyExpiry::of_page(page.items.len(), reply.trailer).ok())
                     .flatten(),
                 resume: page.resume.to_vec(),
             },
@@ -497,7 +497,7 @@ impl Client {
                 view: None,
                 count: 0,
                 items: Vec::new(),
-                ends: None,
+                expiries: None,
                 resume: Vec::new(),
             },
         });
@@ -523,7 +523,7 @@ impl Client {
                     end = Some(completion.result.map(|reply| take(&reply)));
                 }
             };
-            if let Err(error) = self.pipeline.poll(PATIENCE, &mut done) {
+            if let Err(error) = self.pipeline.poll(POLL_TIMEOUT, &mut done) {
                 return Err(Error::cannot_wait(&error));
             }
         }
@@ -554,7 +554,7 @@ fn is_of(status: &NodeStatus, cluster: ClusterId, member: &MemberStatus) -> bool
 }
 
 /// The timeout of a single poll. The caller keeps polling until its operation completes.
-const PATIENCE: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn written(reply: &Reply<'_>) -> Written {
     Written { created: reply.header.status == Status::Created, revision: reply.header.revision }

@@ -133,9 +133,7 @@ impl Denied {
     fn of_alert(alert: Alert) -> Self {
         let why = match alert {
             Alert::CertificateRequired => "the node requires a client certificate",
-            Alert::UnknownCA | Alert::DecryptError => {
-                "the node does not trust the CA of the client's certificate"
-            }
+            Alert::UnknownCA | Alert::DecryptError => "the node does not trust the CA of the client's certificate",
             Alert::CertificateExpired => "the client's certificate has expired, or is not valid yet",
             Alert::CertificateRevoked => "the client's certificate is revoked",
             Alert::BadCertificate | Alert::UnsupportedCertificate | Alert::CertificateUnknown | Alert::AccessDenied => {

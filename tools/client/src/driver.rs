@@ -18,13 +18,14 @@ use protocol::reply::{Reason, Reply, ReplyBody};
 use protocol::request::{ReadMode, Request, RequestHeader};
 use protocol::{ClusterId, RequestId};
 
-use crate::access::{Access, LOGIN_PATIENCE};
+use crate::access::{Access, LOGIN_EXTRA_TIME};
 use crate::address::{host_of, socket_path};
 use crate::denial::{Denial, Denied};
 use crate::error::{Cause, Error, More};
-use crate::link::{Arrived, Ended, Link, Route};
+use crate::link::{Arrived, CloseReason, Link, Route};
 use crate::machine::{
-    self, Action, ConnectionId, End, EndpointId, Failure, Input, Kind, Machine, Number, Own, Span, Time, Token,
+    self, Action, ConnectionId, EndpointId, Failure, Input, Kind, Machine, Number, OperationResult, Own, Span, Time,
+    Token,
 };
 use crate::names::{Known, Names};
 
@@ -138,7 +139,7 @@ pub struct Pipeline {
     /// The endpoint and reason of the last refusal, including refusals of the client's internal requests.
     last_refusal: Option<(EndpointId, Reason)>,
     /// The node's message for `last_refusal`.
-    last_words: String,
+    last_refusal_message: String,
     /// The leader address that a node reported most recently.
     named_leader: String,
     last_answered: EndpointId,
@@ -205,7 +206,7 @@ impl Pipeline {
             failed: Vec::new(),
             unsent: Vec::new(),
             last_refusal: None,
-            last_words: String::new(),
+            last_refusal_message: String::new(),
             named_leader: String::new(),
             last_answered: EndpointId(0),
         })
@@ -262,10 +263,10 @@ impl Pipeline {
         let mut count = 0;
         loop {
             self.flush();
-            count += self.hand_out_failed(done);
+            count += self.deliver_failures(done);
             let left = until.saturating_duration_since(Instant::now());
-            let patience = if count > 0 { Duration::ZERO } else { left.min(self.machine_patience()) };
-            match self.poll.poll(&mut self.events, Some(patience)) {
+            let timeout = if count > 0 { Duration::ZERO } else { left.min(self.time_to_next_deadline()) };
+            match self.poll.poll(&mut self.events, Some(timeout)) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 result => result?,
             }
@@ -276,7 +277,7 @@ impl Pipeline {
                 self.act();
             }
             self.flush();
-            count += self.hand_out_failed(done);
+            count += self.deliver_failures(done);
             if count > 0 || Instant::now() >= until || self.operations.is_empty() {
                 return Ok(count);
             }
@@ -336,7 +337,7 @@ impl Pipeline {
     }
 
     /// Returns the time until the state machine's next deadline, rounded up to whole milliseconds, the resolution of `poll`.
-    fn machine_patience(&self) -> Duration {
+    fn time_to_next_deadline(&self) -> Duration {
         let now = self.now();
         let left = self.machine.next_deadline().map_or(u64::MAX, |due| due.0.saturating_sub(now.0));
         Duration::from_nanos(left.saturating_add(999_999) / 1_000_000 * 1_000_000)
@@ -360,10 +361,10 @@ impl Pipeline {
                 Action::SendOwn { connection, request, own, deadline_ms } => {
                     self.send_own(connection, request, own, deadline_ms);
                 }
-                Action::Done { token, end: End::Answered { endpoint, attempts } } => {
+                Action::Done { token, end: OperationResult::Answered { endpoint, attempts } } => {
                     answered = Some((token, endpoint, attempts));
                 }
-                Action::Done { token, end: End::Failed(failure) } => self.failed.push((token, failure)),
+                Action::Done { token, end: OperationResult::Failed(failure) } => self.failed.push((token, failure)),
             }
         }
         answered
@@ -408,24 +409,24 @@ impl Pipeline {
                 self.links.insert(connection.endpoint, link);
             }
             Err(error) => {
-                self.note_end(connection, error.into());
+                self.record_close(connection, error.into());
                 let now = self.now();
                 self.machine.step(now, Input::Closed { connection, sent: RequestId(0), incompatible: false });
             }
         }
     }
 
-    fn note_end(&mut self, connection: ConnectionId, ended: Ended) {
+    fn record_close(&mut self, connection: ConnectionId, ended: CloseReason) {
         self.undecided.remove(&connection.endpoint);
         match ended {
-            Ended::Denied(denied) if !denied.is_guess || self.cluster == ClusterId(0) => {
+            CloseReason::Denied(denied) if !denied.is_guess || self.cluster == ClusterId(0) => {
                 self.machine.denied(self.now(), connection);
                 self.denials.insert(connection.endpoint, denied);
             }
-            Ended::Undecided(reason) => {
+            CloseReason::Undecided(reason) => {
                 self.undecided.insert(connection.endpoint, reason);
             }
-            Ended::Denied(_) | Ended::Lost | Ended::Incompatible => {}
+            CloseReason::Denied(_) | CloseReason::Lost | CloseReason::Incompatible => {}
         }
     }
 
@@ -476,14 +477,14 @@ impl Pipeline {
         let failed: Vec<ConnectionId> =
             self.links.values_mut().filter_map(|link| link.flush().is_err().then(|| link.id())).collect();
         for connection in failed {
-            self.close(connection, Ended::Lost);
+            self.close(connection, CloseReason::Lost);
         }
     }
 
-    fn close(&mut self, connection: ConnectionId, ended: Ended) {
+    fn close(&mut self, connection: ConnectionId, ended: CloseReason) {
         let Some(link) = self.links.remove(&connection.endpoint) else { return };
-        let (sent, incompatible) = (link.sent(), matches!(ended, Ended::Incompatible));
-        self.note_end(connection, ended);
+        let (sent, incompatible) = (link.sent(), matches!(ended, CloseReason::Incompatible));
+        self.record_close(connection, ended);
         let next = if incompatible { None } else { link.open_next(self.poll.registry()) };
         if let Some(next) = next {
             self.links.insert(connection.endpoint, next);
@@ -519,7 +520,7 @@ impl Pipeline {
         let ended = loop {
             match link.next(FRAME_BYTES_MAX) {
                 Ok(Arrived::Nothing) => break None,
-                Ok(Arrived::LoggingIn) => self.machine.logging_in(connection, span(LOGIN_PATIENCE)),
+                Ok(Arrived::LoggingIn) => self.machine.logging_in(connection, span(LOGIN_EXTRA_TIME)),
                 Ok(Arrived::Welcome(cluster)) => {
                     if cluster != ClusterId(0) && !self.machine.is_named_only(endpoint) {
                         self.cluster = cluster;
@@ -551,9 +552,9 @@ impl Pipeline {
         let header = reply.header;
         if header.reason != Reason::None {
             self.last_refusal = Some((connection.endpoint, header.reason));
-            self.last_words.clear();
+            self.last_refusal_message.clear();
             if let ReplyBody::Message(words) = reply.body {
-                self.last_words.push_str(words);
+                self.last_refusal_message.push_str(words);
             }
         }
         let leader = reply.leader.map(|leader| leader.address);
@@ -638,7 +639,7 @@ impl Pipeline {
 
     /// Replaces the cause `Unreachable` if a node did answer an earlier attempt. That node's reason explains the failure, and "no node
     /// could be reached" would be false.
-    fn with_who_answered(&self, failure: Failure) -> Failure {
+    fn with_last_refusal(&self, failure: Failure) -> Failure {
         let undecided = failure.endpoint.and_then(|endpoint| self.undecided.get(&endpoint));
         if let (Cause::Unreachable, Some(&reason)) = (failure.cause, undecided) {
             return Failure { cause: Cause::Answered, reason, ..failure };
@@ -652,17 +653,17 @@ impl Pipeline {
     }
 
     /// Returns the message of the refusal that caused `failure`, or an empty string if a different refusal has arrived since.
-    fn words_for(&self, failure: &Failure) -> String {
+    fn message_for(&self, failure: &Failure) -> String {
         let said = failure.endpoint.map(|endpoint| (endpoint, failure.reason));
         let is_its = failure.cause == Cause::Answered && said.is_some() && said == self.last_refusal;
         if is_its {
-            self.last_words.clone()
+            self.last_refusal_message.clone()
         } else {
             String::new()
         }
     }
 
-    fn hand_out_failed(&mut self, done: &mut dyn FnMut(Completion<'_>)) -> usize {
+    fn deliver_failures(&mut self, done: &mut dyn FnMut(Completion<'_>)) -> usize {
         let (failed, unsent) = (std::mem::take(&mut self.failed), std::mem::take(&mut self.unsent));
         let count = failed.len() + unsent.len();
         for (token, error) in unsent {
@@ -670,9 +671,9 @@ impl Pipeline {
         }
         for (token, failure) in failed {
             self.forget(token);
-            let failure = self.with_who_answered(failure);
+            let failure = self.with_last_refusal(failure);
             let address = |endpoint: EndpointId| self.machine.address(endpoint).to_owned();
-            let message = self.words_for(&failure);
+            let message = self.message_for(&failure);
             let error = Error {
                 status: failure.status,
                 reason: failure.reason,
@@ -717,6 +718,6 @@ pub(crate) fn random() -> u64 {
 }
 
 /// Returns the deadline for a wait that starts now. `Duration::MAX` is capped at several centuries instead of overflowing.
-pub(crate) fn deadline(patience: Duration) -> Instant {
-    Instant::now() + Duration::from_nanos(span(patience).0)
+pub(crate) fn deadline(timeout: Duration) -> Instant {
+    Instant::now() + Duration::from_nanos(span(timeout).0)
 }

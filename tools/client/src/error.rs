@@ -86,7 +86,7 @@ impl Error {
     }
 
     /// Creates the error for a reply that does not match its request.
-    pub(crate) fn senseless(what: &str) -> Self {
+    pub(crate) fn unexpected(what: &str) -> Self {
         let message = what.to_owned();
         Self {
             status: Status::Internal,
@@ -97,7 +97,7 @@ impl Error {
     }
 
     /// Creates the error for a member address at which a different node answers.
-    pub(crate) fn stranger(address: &str) -> Self {
+    pub(crate) fn wrong_node(address: &str) -> Self {
         Self {
             status: Status::NotExecuted,
             effect: Effect::None,
@@ -163,7 +163,9 @@ impl fmt::Display for Error {
                 self.denial().map_or(Ok(()), |denial| write!(f, "; {}", denial.remedy()))
             }
             Cause::TooLong => write!(f, "{}; it was not sent", self.message),
-            Cause::ViewLost => write!(f, "the node{at} has gone away, and no other node can continue the scan; start it again"),
+            Cause::ViewLost => {
+                write!(f, "the node{at} has gone away, and no other node can continue the scan; start it again")
+            }
         }
     }
 }

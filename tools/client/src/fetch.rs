@@ -34,7 +34,7 @@ pub struct SnapshotFile {
 #[derive(Debug)]
 pub struct SnapshotFetch {
     connection: Connection,
-    patience: Duration,
+    timeout: Duration,
     /// The offset up to which the file has been requested.
     asked: Option<u64>,
 }
@@ -63,16 +63,16 @@ pub enum FetchError {
 }
 
 impl SnapshotFetch {
-    /// Connects to the node with this client address. `patience` limits how long the node may be silent, here and in all later calls.
-    pub fn open(address: &str, patience: Duration) -> Result<Self, FetchError> {
-        Self::open_with(address, &Access::default(), patience)
+    /// Connects to the node with this client address. `timeout` limits how long the node may be silent, here and in all later calls.
+    pub fn open(address: &str, timeout: Duration) -> Result<Self, FetchError> {
+        Self::open_with(address, &Access::default(), timeout)
     }
 
     /// Like [`SnapshotFetch::open`], but with TLS or a login.
-    pub fn open_with(address: &str, access: &Access, patience: Duration) -> Result<Self, FetchError> {
+    pub fn open_with(address: &str, access: &Access, timeout: Duration) -> Result<Self, FetchError> {
         let hello = Hello { purpose: Purpose::Snapshot, ..Hello::client() };
-        match Connection::open(address, access, &hello, patience)? {
-            (connection, HelloReply::Accepted(_)) => Ok(Self { connection, patience, asked: None }),
+        match Connection::open(address, access, &hello, timeout)? {
+            (connection, HelloReply::Accepted(_)) => Ok(Self { connection, timeout, asked: None }),
             (_, HelloReply::Refused(refusal)) if refusal.reason == Reason::Unsupported => Err(FetchError::Unsupported),
             (_, HelloReply::Refused(refusal)) => Err(FetchError::Refused(refusal.text)),
         }
@@ -82,7 +82,7 @@ impl SnapshotFetch {
     pub fn describe(&mut self, index: Index) -> Result<SnapshotFile, FetchError> {
         self.ask(index, 0, 0)?;
         self.asked = None;
-        let chunk = chunk(&self.connection.receive_unless_silent(self.patience)?)?;
+        let chunk = chunk(&self.connection.receive_unless_silent(self.timeout)?)?;
         Ok(SnapshotFile { index: chunk.index, bytes: chunk.total, hash: chunk.hash })
     }
 
@@ -98,7 +98,7 @@ impl SnapshotFetch {
         if offset >= file.bytes {
             return Ok(Vec::new());
         }
-        let chunk = chunk(&self.connection.receive_unless_silent(self.patience)?)?;
+        let chunk = chunk(&self.connection.receive_unless_silent(self.timeout)?)?;
         let expected = (file.bytes - offset).min(CHUNK_BYTES.into());
         if (chunk.total, chunk.hash) != (file.bytes, file.hash) {
             let text = "the file was replaced by another snapshot".to_owned();
@@ -122,9 +122,9 @@ impl SnapshotFetch {
 
 fn chunk<'a>(frame: &Frame<'a>) -> Result<protocol::snapshot::Chunk<'a>, FetchError> {
     if frame.kind() == Ok(Kind::Reply) {
-        return Err(refusal(&Reply::decode(frame).map_err(senseless)?));
+        return Err(refusal(&Reply::decode(frame).map_err(unexpected)?));
     }
-    match Transfer::decode(frame).map_err(senseless)? {
+    match Transfer::decode(frame).map_err(unexpected)? {
         Transfer::Chunk(chunk) => Ok(chunk),
         Transfer::Gone(gone) => Err(FetchError::Gone { reason: gone.reason, text: gone.text.to_owned() }),
         other => Err(FetchError::Senseless(format!("an unexpected {}", other.kind()))),
@@ -141,7 +141,7 @@ fn refusal(reply: &Reply<'_>) -> FetchError {
     }
 }
 
-fn senseless(error: impl fmt::Display) -> FetchError {
+fn unexpected(error: impl fmt::Display) -> FetchError {
     FetchError::Senseless(error.to_string())
 }
 
@@ -149,7 +149,7 @@ impl From<io::Error> for FetchError {
     fn from(error: io::Error) -> Self {
         match Denied::within(&error) {
             Some(denied) if !denied.is_guess => FetchError::Denied(denied.denial, denied.text.clone()),
-            _ if error.kind() == io::ErrorKind::InvalidData => senseless(error),
+            _ if error.kind() == io::ErrorKind::InvalidData => unexpected(error),
             _ => FetchError::Broken(error),
         }
     }

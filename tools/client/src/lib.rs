@@ -25,7 +25,7 @@
 //!
 //! * [`Client`] is the simple, blocking interface: one request at a time, on one thread.
 //! * [`Watch`] reports every change to a range of keys.
-//! * [`Session`] is a lease that is renewed in the background. Its keys are removed when it expires or is dropped. [`Lock`],
+//! * [`Lease`] is a lease that is renewed in the background. Its keys are removed when it expires or is dropped. [`Lock`],
 //!   [`Election`] and [`Queue`] are built on leases and watches.
 //! * [`Pipeline`] keeps many requests in flight, sends them in batches and accepts replies in any order. Use it for bulk work
 //!   and load generators.
@@ -43,7 +43,7 @@
 
 /// Compiles the manual's examples as doctests.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/recipes.md")]
+#[doc = include_str!("../../../docs/clients/recipes.md")]
 struct Recipes;
 
 mod access;
@@ -55,6 +55,7 @@ mod denial;
 mod driver;
 mod error;
 mod fetch;
+mod lease;
 mod link;
 mod lock;
 pub mod machine;
@@ -64,7 +65,6 @@ pub mod pem;
 mod queue;
 #[cfg(all(feature = "sabotage", debug_assertions))]
 pub mod sabotage;
-mod session;
 mod socket;
 mod tls;
 mod transaction;
@@ -79,10 +79,10 @@ pub use denial::Denial;
 pub use driver::{Completion, Pipeline, Settings, Submission};
 pub use error::{Cause, Error, More};
 pub use fetch::{FetchError, SnapshotFetch, SnapshotFile};
+pub use lease::Lease;
 pub use lock::{holder, Election, Lock};
 pub use machine::{EndpointId, Number, Token};
 pub use queue::{Job, Queue};
-pub use session::Session;
 pub use tls::{Tls, TlsError};
 pub use transaction::Decision;
 pub use transport::Transport;
@@ -92,12 +92,13 @@ pub use protocol;
 pub use protocol::command::{Batch, BatchBuilder, Command, Operation};
 pub use protocol::receipt::{MemberTimes, Receipt, Stage};
 pub use protocol::reply::{
-    Answer, Build, Detail, Effect, Fate, KeyEnd, MemberStatus, NodeStatus, OpenLease, Reason, RefusedOperation, Reply,
-    ReplyBody, Role, Status, TakenSnapshot,
+    Answer, Build, Detail, Effect, Fate, KeyExpiry, MemberStatus, NodeStatus, OpenLease, Reason, RefusedOperation,
+    Reply, ReplyBody, Role, Status, TakenSnapshot,
 };
 pub use protocol::request::{LogLevel, ReadMode, Request};
 pub use protocol::transaction::{
-    Action, Comparison, Condition, Ends, Fact, Lasts, Results, Step, StepResult, Transaction, TransactionBuilder,
+    Action, CompareTarget, Comparison, Condition, Expiry, Results, Step, StepResult, Transaction, TransactionBuilder,
+    Ttl,
 };
 pub use protocol::users::{Grant, Rights, User, UserList};
 pub use protocol::watch::Start;

@@ -88,7 +88,7 @@ pub(crate) enum Arrived<'a> {
 
 /// The reason why a connection closed.
 #[derive(Debug)]
-pub(crate) enum Ended {
+pub(crate) enum CloseReason {
     /// Another attempt may succeed.
     Lost,
     /// The other side is not a raftkv node, or has no protocol version in common with this client.
@@ -187,8 +187,8 @@ impl Link {
     }
 
     /// Returns the next reply or handshake event from the connection.
-    pub(crate) fn next(&mut self, frame_bytes_max: usize) -> Result<Arrived<'_>, Ended> {
-        let incompatible = |_| Ended::Incompatible;
+    pub(crate) fn next(&mut self, frame_bytes_max: usize) -> Result<Arrived<'_>, CloseReason> {
+        let incompatible = |_| CloseReason::Incompatible;
         loop {
             let unread = &self.input[self.parsed..self.filled];
             let whole = frame::needed(unread, frame_bytes_max).map_err(incompatible)?;
@@ -207,7 +207,7 @@ impl Link {
     }
 
     /// Reads once, into a buffer that holds at least a frame of `whole` bytes.
-    fn fill(&mut self, whole: usize) -> Result<(), Ended> {
+    fn fill(&mut self, whole: usize) -> Result<(), CloseReason> {
         if self.parsed > 0 {
             self.input.copy_within(self.parsed..self.filled, 0);
             (self.filled, self.parsed) = (self.filled - self.parsed, 0);
@@ -216,7 +216,7 @@ impl Link {
             self.input.resize(whole.max(READ_BYTES), 0);
         }
         match self.stream.read(&mut self.input[self.filled..]) {
-            Ok(0) => return Err(Ended::Lost),
+            Ok(0) => return Err(CloseReason::Lost),
             Ok(bytes) => {
                 self.filled += bytes;
                 self.drained = self.stream.is_drained() && !self.closing;
@@ -232,16 +232,16 @@ impl Link {
         [self.cluster, cluster].contains(&ClusterId(0)) || self.cluster == cluster
     }
 
-    fn arrived(&mut self, start: usize, frame_bytes_max: usize) -> Result<Arrived<'_>, Ended> {
+    fn arrived(&mut self, start: usize, frame_bytes_max: usize) -> Result<Arrived<'_>, CloseReason> {
         let split = frame::split(&self.input[start..self.filled], frame_bytes_max);
         let (frame, _) = split.ok().flatten().expect("looked at");
-        let wrong = Err(Ended::Incompatible);
+        let wrong = Err(CloseReason::Incompatible);
         match frame.kind() {
             Ok(_) if self.stage == Stage::Hello => match HelloReply::decode(&frame) {
                 Ok(HelloReply::Accepted(theirs)) if negotiate(&Hello::client(), &theirs).is_ok() => {
                     if !self.is_wanted(theirs.cluster) {
                         // This address leads to another cluster, so the intended node is elsewhere.
-                        return Err(Ended::Lost);
+                        return Err(CloseReason::Lost);
                     }
                     if self.others.access.user().is_some() {
                         self.stage = Stage::Login(theirs.cluster);
@@ -251,7 +251,7 @@ impl Link {
                     Ok(Arrived::Welcome(theirs.cluster))
                 }
                 Ok(HelloReply::Refused(refusal)) => {
-                    Err(Denied::of_hello(&refusal).map_or(Ended::Incompatible, Ended::Denied))
+                    Err(Denied::of_hello(&refusal).map_or(CloseReason::Incompatible, CloseReason::Denied))
                 }
                 _ => wrong,
             },
@@ -259,7 +259,9 @@ impl Link {
                 let Ok(reply) = Reply::decode(&frame) else { return wrong };
                 let Stage::Login(cluster) = self.stage else { return Ok(Arrived::Reply(reply)) };
                 check_login(&reply).map_err(|error| {
-                    Denied::within(&error).cloned().map_or(Ended::Undecided(reply.header.reason), Ended::Denied)
+                    Denied::within(&error)
+                        .cloned()
+                        .map_or(CloseReason::Undecided(reply.header.reason), CloseReason::Denied)
                 })?;
                 self.stage = Stage::Open;
                 Ok(Arrived::Welcome(cluster))
@@ -288,7 +290,7 @@ impl Route {
     }
 }
 
-impl From<io::Error> for Ended {
+impl From<io::Error> for CloseReason {
     fn from(error: io::Error) -> Self {
         Denied::within(&error).cloned().map_or(Self::Lost, Self::Denied)
     }
@@ -358,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn c23_a_frame_that_was_taken_before_the_connection_broke_counts_as_sent() {
+    fn a_frame_written_before_the_connection_broke_counts_as_sent() {
         for (taken, sent) in [(0, 0), (9, 0), (10, 1), (19, 1), (20, 2), (29, 2)] {
             let mut out = Outbox::default();
             for request in 1..=3 {

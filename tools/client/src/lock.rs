@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use protocol::command::Operation;
 use protocol::reply::{Effect, Status};
-use protocol::transaction::{Comparison, Condition, Fact, Lasts, Step, TransactionBuilder};
+use protocol::transaction::{CompareTarget, Comparison, Condition, Step, TransactionBuilder, Ttl};
 use protocol::watch::Start;
 use protocol::Index;
 
@@ -15,7 +15,7 @@ use crate::access::Access;
 use crate::client::{Client, ScanItem, ScanOptions};
 use crate::driver::Settings;
 use crate::error::Error;
-use crate::session::{lost, Session, LOOK};
+use crate::lease::{lost, Lease, POLL_INTERVAL};
 use crate::watch::{Event, Watch, WatchOptions};
 
 /// A held lock or a won election. Dropping the value releases the lock.
@@ -24,7 +24,7 @@ use crate::watch::{Event, Watch, WatchOptions};
 /// watches only the key before its own, so a release wakes exactly one waiter.
 #[derive(Debug)]
 pub struct Lock<'s> {
-    session: &'s Session,
+    lease: &'s Lease,
     client: Client,
     key: Vec<u8>,
     token: Index,
@@ -33,39 +33,39 @@ pub struct Lock<'s> {
 }
 
 impl<'s> Lock<'s> {
-    /// Acquires the lock `name`, waiting at most `patience`. Returns `None` if another client still holds the lock.
+    /// Acquires the lock `name`, waiting at most `timeout`. Returns `None` if another client still holds the lock.
     ///
     /// `value` is visible to other clients and typically identifies the holder. Fails with [`Status::Exists`] if the lease already holds
     /// or is waiting for this lock. Connections use the lease's [`Access`].
     pub fn acquire(
         settings: &Settings,
-        session: &'s Session,
+        lease: &'s Lease,
         name: &[u8],
         value: &[u8],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Option<Self>, Error> {
         let began = Instant::now();
-        Self::acquire_while(settings, session, name, value, || began.elapsed() < patience)
+        Self::acquire_while(settings, lease, name, value, || began.elapsed() < timeout)
     }
 
-    /// Like [`Lock::acquire`], but waits as long as `goes_on` returns `true`. The closure is called several times per second.
+    /// Like [`Lock::acquire`], but waits as long as `keep_waiting` returns `true`. The closure is called several times per second.
     pub fn acquire_while(
         settings: &Settings,
-        session: &'s Session,
+        lease: &'s Lease,
         name: &[u8],
         value: &[u8],
-        goes_on: impl FnMut() -> bool,
+        keep_waiting: impl FnMut() -> bool,
     ) -> Result<Option<Self>, Error> {
-        let mut client = Client::with_access(settings.clone(), session.access().clone())
+        let mut client = Client::with_access(settings.clone(), lease.access().clone())
             .map_err(|error| Error::cannot_wait(&error))?;
-        let key = [name, format!("/{:016x}", session.id().0).as_bytes()].concat();
-        if session.is_leaving(&key) {
+        let key = [name, format!("/{:016x}", lease.id().0).as_bytes()].concat();
+        if lease.is_being_removed(&key) {
             return Err(taken());
         }
-        let token = queue_up(&mut client, session, &key, value).inspect_err(|error| session.undo(&key, error))?;
+        let token = queue_up(&mut client, lease, &key, value).inspect_err(|error| lease.undo(&key, error))?;
         // From here on, dropping `lock` gives up the place in the queue.
-        let lock = Self { session, client, key, token, is_removed: Arc::default() };
-        lock.wait(settings, name, goes_on)
+        let lock = Self { lease, client, key, token, is_removed: Arc::default() };
+        lock.wait(settings, name, keep_waiting)
     }
 
     /// Returns the fencing token, which increases with each holder. A resource protected by the lock should reject tokens lower than the
@@ -79,16 +79,16 @@ impl<'s> Lock<'s> {
         &self.key
     }
 
-    /// Returns whether the lock is still held: the lease is alive ([`Session::is_alive`]) and no removal of the key has been observed. A
+    /// Returns whether the lock is still held: the lease is alive ([`Lease::is_alive`]) and no removal of the key has been observed. A
     /// removal by another client is detected after a short delay, and only while a node is reachable.
     pub fn is_held(&self) -> bool {
-        self.session.is_alive() && !self.is_removed.load(Ordering::Relaxed)
+        self.lease.is_alive() && !self.is_removed.load(Ordering::Relaxed)
     }
 
     /// Changes the value that other clients see, keeping the token. Returns `false` and writes nothing if the lock was lost.
     pub fn proclaim(&mut self, value: &[u8]) -> Result<bool, Error> {
         let (key, mut builder) = (&self.key[..], TransactionBuilder::default());
-        let is_held = Condition { key, fact: Fact::CreateRevision(self.token), is: Comparison::Equal };
+        let is_held = Condition { key, fact: CompareTarget::CreateRevision(self.token), is: Comparison::Equal };
         let is_built = builder.condition(is_held) && builder.then(Step::change(Operation::Update { key, value }));
         assert!(is_built, "it has one condition and one step");
         Ok(self.client.transaction(builder.transaction())?.held)
@@ -98,15 +98,15 @@ impl<'s> Lock<'s> {
         mut self,
         settings: &Settings,
         name: &[u8],
-        mut goes_on: impl FnMut() -> bool,
+        mut keep_waiting: impl FnMut() -> bool,
     ) -> Result<Option<Self>, Error> {
         loop {
             let (waiting, revision) = match holders(&mut self.client, name) {
                 Ok(found) => found,
                 Err(error) if error.denial().is_some() => return Err(error),
                 // The place in the queue is kept as long as the lease is alive.
-                Err(_) if goes_on() && !self.session.wait_lost(LOOK) => continue,
-                Err(error) => return Err(if self.session.is_alive() { error } else { lost() }),
+                Err(_) if keep_waiting() && !self.lease.wait_lost(POLL_INTERVAL) => continue,
+                Err(error) => return Err(if self.lease.is_alive() { error } else { lost() }),
             };
             if !waiting.iter().any(|item| item.key == self.key && item.entry.create_revision == self.token) {
                 return Err(lost());
@@ -115,7 +115,7 @@ impl<'s> Lock<'s> {
             let key = before.map_or(&self.key, |before| &before.key);
             let start = Start::After(revision);
             let options = WatchOptions { from: key.clone(), to: [&key[..], &[0]].concat(), start, keys_only: true };
-            let mut watch = Watch::with_access(settings.endpoints.clone(), options, self.session.access().clone());
+            let mut watch = Watch::with_access(settings.endpoints.clone(), options, self.lease.access().clone());
             if before.is_none() {
                 let (token, is_removed) = (self.token, Arc::downgrade(&self.is_removed));
                 let thread = std::thread::Builder::new().name("lock".to_owned());
@@ -123,23 +123,23 @@ impl<'s> Lock<'s> {
                 return Ok(Some(self));
             }
             loop {
-                if !self.session.is_alive() {
+                if !self.lease.is_alive() {
                     return Err(lost());
                 }
-                if !goes_on() {
+                if !keep_waiting() {
                     return Ok(None);
                 }
-                match watch.next(LOOK) {
+                match watch.next(POLL_INTERVAL) {
                     Ok(Some(Event::Removed { .. })) => break,
                     // The node no longer has the changes: scan again, after a pause that prevents a busy loop.
                     Ok(Some(Event::Reset)) => {
-                        self.session.wait_lost(LOOK);
+                        self.lease.wait_lost(POLL_INTERVAL);
                         break;
                     }
                     Ok(_) => {}
                     Err(error) if error.denial().is_some() => return Err(error),
                     Err(_) => {
-                        self.session.wait_lost(LOOK);
+                        self.lease.wait_lost(POLL_INTERVAL);
                     }
                 }
             }
@@ -149,17 +149,17 @@ impl<'s> Lock<'s> {
 
 impl Drop for Lock<'_> {
     fn drop(&mut self) {
-        self.session.give_up(&mut self.client, std::mem::take(&mut self.key), self.token);
+        self.lease.give_up(&mut self.client, std::mem::take(&mut self.key), self.token);
     }
 }
 
 /// Watches the key of a held lock until the key is removed or recreated, or the lock is dropped. A failed watch does not count as losing the lock.
 fn guard(mut watch: Watch, token: Index, is_removed: &Weak<AtomicBool>) {
     // This delay saves a connection for locks that are held only briefly. The watch still starts at its original revision.
-    std::thread::sleep(LOOK);
+    std::thread::sleep(POLL_INTERVAL);
     let mut is_known = true;
     while is_removed.strong_count() > 0 {
-        let is_lost = match watch.next(10 * LOOK) {
+        let is_lost = match watch.next(10 * POLL_INTERVAL) {
             Ok(Some(Event::Removed { .. })) => true,
             Ok(Some(Event::Written { entry, .. })) => {
                 is_known = true;
@@ -172,7 +172,7 @@ fn guard(mut watch: Watch, token: Index, is_removed: &Weak<AtomicBool>) {
             Ok(Some(Event::Complete(_))) => !is_known,
             Ok(None) => false,
             Err(_) => {
-                std::thread::sleep(10 * LOOK);
+                std::thread::sleep(10 * POLL_INTERVAL);
                 false
             }
         };
@@ -200,14 +200,14 @@ impl Election {
         Ok(Self { client: Client::with_access(settings, access)?, name: name.to_vec() })
     }
 
-    /// Waits at most `patience` to become the leader. Returns `None` if another candidate still leads. Drop the lock to resign.
+    /// Waits at most `timeout` to become the leader. Returns `None` if another candidate still leads. Drop the lock to resign.
     pub fn campaign<'s>(
         &mut self,
-        session: &'s Session,
+        lease: &'s Lease,
         value: &[u8],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Option<Lock<'s>>, Error> {
-        Lock::acquire(self.client.pipeline().settings(), session, &self.name, value, patience)
+        Lock::acquire(self.client.pipeline().settings(), lease, &self.name, value, timeout)
     }
 
     /// Returns the leader's value and fencing token, or `None` if there is no leader.
@@ -229,17 +229,17 @@ fn holders(client: &mut Client, name: &[u8]) -> Result<(Vec<ScanItem>, Index), E
     let mut items = scan.by_ref().collect::<Result<Vec<_>, _>>()?;
     let revision = scan.revision().unwrap_or_default();
     // Skip keys that do not end in a lease id, such as those of a nested lock NAME/MORE.
-    let is_session =
+    let is_lease_key =
         |key: &[u8]| key.len() == name.len() + 17 && key[name.len() + 1..].iter().all(u8::is_ascii_hexdigit);
-    items.retain(|item| is_session(&item.key));
+    items.retain(|item| is_lease_key(&item.key));
     items.sort_by_key(|item| item.entry.create_revision);
     Ok((items, revision))
 }
 
 /// Creates the lease's key for a lock and returns the key's create revision.
-fn queue_up(client: &mut Client, session: &Session, key: &[u8], value: &[u8]) -> Result<Index, Error> {
+fn queue_up(client: &mut Client, lease: &Lease, key: &[u8], value: &[u8]) -> Result<Index, Error> {
     let mut builder = TransactionBuilder::default();
-    let own = Step::change(Operation::Put { key, value }).lasting(Lasts::With(session.id()));
+    let own = Step::change(Operation::Put { key, value }).with_ttl(Ttl::With(lease.id()));
     let is_built = builder.condition(Condition::missing(key)) && builder.then(own);
     assert!(is_built, "it has one condition and one step");
     let decision = client.transaction(builder.transaction())?;
@@ -257,6 +257,6 @@ fn taken() -> Error {
         status: Status::Exists,
         effect: Effect::None,
         cause: crate::error::Cause::Answered,
-        ..Error::senseless("this lease already holds the lock or is waiting for it")
+        ..Error::unexpected("this lease already holds the lock or is waiting for it")
     }
 }

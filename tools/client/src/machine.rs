@@ -19,11 +19,13 @@ use crate::denial::Denial;
 use crate::error::Cause;
 #[cfg(all(feature = "sabotage", debug_assertions))]
 use crate::sabotage::{forgets, keep_alive_waits};
-pub use contract::{Action, ConnectionId, End, EndpointId, Failure, Input, Kind, Own, Settings, Span, Time, Token};
+pub use contract::{
+    Action, ConnectionId, EndpointId, Failure, Input, Kind, OperationResult, Own, Settings, Span, Time, Token,
+};
 use endpoints::{Endpoints, Link};
 pub use numbering::Number;
 use numbering::Numbering;
-use operation::{doubled, Operation, What};
+use operation::{doubled, Operation, Origin};
 
 /// The state machine that tracks all operations, endpoints and connections of one client.
 ///
@@ -39,7 +41,7 @@ pub struct Machine {
     /// If set, the next session is requested as a single-write session, and its write gets this sequence number.
     single: Option<Sequence>,
     /// Whether a numbered write has failed with "outcome unknown". The session must then stay open so that the outcome can be queried.
-    is_owed: bool,
+    has_unknown_outcome: bool,
     sent: BTreeMap<RequestId, Operation>,
     last_request: RequestId,
     /// A lower bound on the next deadline, retry or attempt timeout. Recomputed when it passes.
@@ -62,7 +64,7 @@ struct Answer<'a> {
 const RETRY_MIN: Span = Span(2_000_000);
 const RETRY_MAX: Span = Span(100_000_000);
 /// The minimum time before the deadline for starting a retry. An attempt that times out is less informative than the previous refusal.
-const ANSWER_ROOM: Span = Span(50_000_000);
+const RETRY_MARGIN: Span = Span(50_000_000);
 /// The number of redirects that are followed without delay. More redirects mean that the nodes disagree about the leader.
 const QUICK_REDIRECTS: u32 = 3;
 
@@ -78,7 +80,7 @@ impl Machine {
             unnumbered: VecDeque::new(),
             numbering: if settings.sessions && settings.follow_redirects { Numbering::Closed } else { Numbering::Off },
             single: None,
-            is_owed: false,
+            has_unknown_outcome: false,
             sent: BTreeMap::new(),
             last_request: RequestId(0),
             alarm: Time(u64::MAX),
@@ -115,7 +117,7 @@ impl Machine {
     }
 
     fn advance(&mut self, now: Time) {
-        self.end_denied();
+        self.fail_denied();
         self.keep_session(now);
         self.number_writes(now);
         self.dispatch(now);
@@ -126,13 +128,13 @@ impl Machine {
         self.actions.pop_front()
     }
 
-    /// Removes and returns the [`End::Answered`] completion of the last input, if any, ahead of the other actions. A driver needs this
+    /// Removes and returns the [`OperationResult::Answered`] completion of the last input, if any, ahead of the other actions. A driver needs this
     /// completion while it still holds the reply. Returns the token, the endpoint and the number of attempts.
     pub fn take_answered(&mut self) -> Option<(Token, EndpointId, u32)> {
-        let is_end = |action: &Action| matches!(action, Action::Done { end: End::Answered { .. }, .. });
+        let is_end = |action: &Action| matches!(action, Action::Done { end: OperationResult::Answered { .. }, .. });
         let position = self.actions.iter().position(is_end)?;
         match self.actions.remove(position) {
-            Some(Action::Done { token, end: End::Answered { endpoint, attempts } }) => {
+            Some(Action::Done { token, end: OperationResult::Answered { endpoint, attempts } }) => {
                 Some((token, endpoint, attempts))
             }
             _ => None,
@@ -189,7 +191,7 @@ impl Machine {
     /// Gives up the session if it is no longer needed. Returns the connection, request id and session id for a `CloseSession` command.
     /// The command needs no retry, because an unused session expires anyway.
     pub fn close_session(&mut self) -> Option<(ConnectionId, RequestId, SessionId)> {
-        let id = self.numbering.id().filter(|_| self.numbering.is_at_rest() && !self.is_owed)?;
+        let id = self.numbering.id().filter(|_| self.numbering.is_at_rest() && !self.has_unknown_outcome)?;
         let endpoint = self.endpoints.preferred();
         if self.endpoints.link(endpoint) != Link::Open {
             return None;
@@ -205,7 +207,7 @@ impl Machine {
             self.unreachable_since = None;
         }
         self.alarm = self.alarm.min(deadline);
-        let operation = Operation::new(now, What::Caller(token), kind, deadline, only);
+        let operation = Operation::new(now, Origin::Caller(token), kind, deadline, only);
         if kind == Kind::Write && !matches!(self.numbering, Numbering::Off) {
             self.unnumbered.push_back(operation);
         } else {
@@ -219,7 +221,13 @@ impl Machine {
         if matches!(self.numbering, Numbering::Closed) {
             let deadline = last.deadline;
             self.numbering = Numbering::Opening;
-            self.waiting.push_back(Operation::new(now, What::Own(Own::OpenSession), Kind::Repeatable, deadline, None));
+            self.waiting.push_back(Operation::new(
+                now,
+                Origin::Own(Own::OpenSession),
+                Kind::Repeatable,
+                deadline,
+                None,
+            ));
         }
         while !self.unnumbered.is_empty() {
             let Some(number) = self.numbering.assign(now) else { return };
@@ -232,8 +240,8 @@ impl Machine {
         if let Some(session) = self.numbering.keep(now) {
             let deadline = self.numbering.next_use().unwrap_or(now);
             self.alarm = self.alarm.min(deadline);
-            let what = What::Own(Own::KeepAlive(session));
-            self.waiting.push_back(Operation::new(now, what, Kind::Repeatable, deadline, None));
+            let origin = Origin::Own(Own::KeepAlive(session));
+            self.waiting.push_back(Operation::new(now, origin, Kind::Repeatable, deadline, None));
         }
     }
 
@@ -260,19 +268,19 @@ impl Machine {
                 // The frame was never sent completely, so this attempt was definitely not executed.
                 operation.attempts -= 1;
                 operation.cause = cause;
-                self.again(operation, now);
+                self.requeue(operation, now);
             } else {
                 operation.cause = Cause::ConnectionLost;
                 self.unsettled(operation, now);
             }
         }
         let (waiting, unnumbered) = (std::mem::take(&mut self.waiting), std::mem::take(&mut self.unnumbered));
-        self.waiting = self.without_lonely(waiting, connection.endpoint, cause);
-        self.unnumbered = self.without_lonely(unnumbered, connection.endpoint, cause);
+        self.waiting = self.fail_pinned_to(waiting, connection.endpoint, cause);
+        self.unnumbered = self.fail_pinned_to(unnumbered, connection.endpoint, cause);
     }
 
     /// Fails the operations that are restricted to the closed `endpoint`, and returns the rest. Operations without an attempt yet record `cause`.
-    fn without_lonely(
+    fn fail_pinned_to(
         &mut self,
         operations: VecDeque<Operation>,
         endpoint: EndpointId,
@@ -312,10 +320,10 @@ impl Machine {
         operation.attempt = None;
         let Answer { status, reason, leader, .. } = *answer;
         (operation.reason, operation.cause) = (reason, Cause::Answered);
-        if operation.what == What::Own(Own::OpenSession) {
-            self.note_trouble(reason, connection.endpoint);
+        if operation.origin == Origin::Own(Own::OpenSession) {
+            self.record_session_reply(reason, connection.endpoint);
         }
-        let may_go_on = operation.only.is_none() && self.settings.follow_redirects;
+        let may_redirect = operation.only.is_none() && self.settings.follow_redirects;
         match status {
             // This outcome is definite, regardless of earlier attempts.
             Status::NotExecuted if reason == Reason::Never => {
@@ -324,20 +332,20 @@ impl Machine {
             // The session stores a denial as the result for this number, so the denial also covers earlier attempts.
             Status::BadRequest
                 if reason == Reason::Denied
-                    && (operation.number.is_some() || matches!(operation.what, What::Own(_))) =>
+                    && (operation.number.is_some() || matches!(operation.origin, Origin::Own(_))) =>
             {
                 self.answered(now, operation, connection.endpoint, answer)
             }
             Status::NotExecuted if operation.number.is_some() && is_session_lost(reason) => {
                 self.session_lost(operation);
             }
-            Status::Redirect if may_go_on => self.redirected(operation, now, connection.endpoint, leader),
-            Status::NotExecuted if may_go_on && is_passing(reason) => {
+            Status::Redirect if may_redirect => self.redirected(operation, now, connection.endpoint, leader),
+            Status::NotExecuted if may_redirect && is_transient(reason) => {
                 self.redirected(operation, now, connection.endpoint, leader);
             }
             Status::Unknown if operation.may_repeat() => {
                 operation.uncertain |= operation.kind != Kind::Read;
-                self.refused(operation, now);
+                self.retry_with_backoff(operation, now);
             }
             // This attempt was not executed, but an earlier one may have been, so the outcome stays unknown.
             // The same applies if this node rejects the request because of its limits or version, or has an internal error.
@@ -364,7 +372,7 @@ impl Machine {
     }
 
     /// Records a node's reply to the session request on the writes that wait for the session, so that their errors report its reason.
-    fn note_trouble(&mut self, reason: Reason, endpoint: EndpointId) {
+    fn record_session_reply(&mut self, reason: Reason, endpoint: EndpointId) {
         for operation in
             self.unnumbered.iter_mut().filter(|operation| operation.attempts == 0 || reason == Reason::Denied)
         {
@@ -376,7 +384,7 @@ impl Machine {
     /// its address is unreachable, the retry goes to the next endpoint, which may be the leader under another address.
     fn redirected(&mut self, mut operation: Operation, now: Time, from: EndpointId, leader: Option<&str>) {
         operation.leader = leader.and_then(|address| self.endpoints.find_or_add(address, false));
-        if operation.what == What::Own(Own::OpenSession) {
+        if operation.origin == Origin::Own(Own::OpenSession) {
             self.unnumbered.iter_mut().for_each(|waiting| waiting.leader = operation.leader);
         }
         let is_followed = operation.leader.is_some_and(|named| self.endpoints.follow(now, from, named));
@@ -392,26 +400,26 @@ impl Machine {
         self.alarm = self.endpoints.next_deadline(now).map_or(self.alarm, |due| self.alarm.min(due));
         let is_elsewhere = operation.leader.is_some() && self.endpoints.preferred() != from;
         if is_elsewhere && operation.refusals < QUICK_REDIRECTS {
-            self.again(Operation { refusals: operation.refusals + 1, ..operation }, now);
+            self.requeue(Operation { refusals: operation.refusals + 1, ..operation }, now);
         } else {
-            self.refused(operation, now);
+            self.retry_with_backoff(operation, now);
         }
     }
 
     /// Schedules a retry with exponential backoff and up to one third of jitter. If no reply could arrive before the deadline, no retry
     /// is sent, and the operation fails at its deadline with the last reply's reason.
-    fn refused(&mut self, operation: Operation, now: Time) {
+    fn retry_with_backoff(&mut self, operation: Operation, now: Time) {
         let pause = doubled(RETRY_MIN, operation.refusals, RETRY_MAX);
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
         self.random ^= self.random << 17;
         let spread = self.random % (pause / 3 + 1);
         let at = now.plus(Span(pause - spread));
-        let at = if at.plus(ANSWER_ROOM) > operation.deadline { operation.deadline } else { at };
-        self.again(Operation { refusals: operation.refusals.saturating_add(1), ..operation }, at);
+        let at = if at.plus(RETRY_MARGIN) > operation.deadline { operation.deadline } else { at };
+        self.requeue(Operation { refusals: operation.refusals.saturating_add(1), ..operation }, at);
     }
 
-    fn again(&mut self, mut operation: Operation, at: Time) {
+    fn requeue(&mut self, mut operation: Operation, at: Time) {
         operation.uncertain &= !forgets();
         operation.not_before = at;
         self.alarm = self.alarm.min(at).min(operation.deadline);
@@ -422,7 +430,7 @@ impl Machine {
     fn unsettled(&mut self, mut operation: Operation, now: Time) {
         operation.uncertain |= operation.kind != Kind::Read;
         if operation.may_repeat() {
-            self.again(operation, now);
+            self.requeue(operation, now);
         } else {
             self.fail(operation);
         }
@@ -432,14 +440,14 @@ impl Machine {
         if let Some(number) = operation.number {
             self.numbering.ended(number);
         }
-        match operation.what {
-            What::Caller(token) => {
-                let end = End::Answered { endpoint, attempts: operation.attempts };
+        match operation.origin {
+            Origin::Caller(token) => {
+                let end = OperationResult::Answered { endpoint, attempts: operation.attempts };
                 self.actions.push_back(Action::Done { token, end });
             }
-            What::Own(Own::OpenSession) => self.session_answered(now, answer),
-            What::Own(Own::KeepAlive(session)) if is_session_lost(answer.reason) => self.numbering.lose(session),
-            What::Own(Own::KeepAlive(_)) => {}
+            Origin::Own(Own::OpenSession) => self.session_answered(now, answer),
+            Origin::Own(Own::KeepAlive(session)) if is_session_lost(answer.reason) => self.numbering.lose(session),
+            Origin::Own(Own::KeepAlive(_)) => {}
         }
     }
 
@@ -477,15 +485,15 @@ impl Machine {
         }
         if let Some(number) = operation.number {
             self.numbering.ended(number);
-            self.is_owed |= operation.uncertain;
+            self.has_unknown_outcome |= operation.uncertain;
         }
-        let token = match operation.what {
-            What::Caller(token) => token,
-            What::Own(Own::OpenSession) => {
+        let token = match operation.origin {
+            Origin::Caller(token) => token,
+            Origin::Own(Own::OpenSession) => {
                 self.numbering = Numbering::Closed;
                 return;
             }
-            What::Own(Own::KeepAlive(_)) => return,
+            Origin::Own(Own::KeepAlive(_)) => return,
         };
         let (status, effect) = match operation.uncertain {
             true => (Status::Unknown, Effect::Unknown),
@@ -503,7 +511,7 @@ impl Machine {
             attempts: operation.attempts,
             number: operation.number,
         };
-        self.actions.push_back(Action::Done { token, end: End::Failed(failure) });
+        self.actions.push_back(Action::Done { token, end: OperationResult::Failed(failure) });
     }
 
     /// Handles all timeouts: fails operations past their deadline, retries unanswered attempts on other nodes, and abandons slow
@@ -526,10 +534,10 @@ impl Machine {
     }
 
     fn expire_sent(&mut self, now: Time) {
-        let patience = self.settings.read_attempt_timeout;
+        let timeout = self.settings.read_attempt_timeout;
         let due = |operation: &Operation| {
             let since = operation.attempt.map_or(now, |(_, since)| since);
-            operation.deadline.min(operation.attempt_end(since, patience))
+            operation.deadline.min(operation.attempt_deadline(since, timeout))
         };
         let late: Vec<RequestId> =
             self.sent.iter().filter(|(_, operation)| due(operation) <= now).map(|(request, _)| *request).collect();
@@ -542,9 +550,9 @@ impl Machine {
                 self.fail(operation);
             } else {
                 if let Some(connection) = connection {
-                    self.leave_silent(now, connection, operation.is_urgent);
+                    self.abandon_silent_endpoint(now, connection, operation.is_urgent);
                 }
-                self.again(Operation { timeouts: operation.timeouts + 1, ..operation }, now);
+                self.requeue(Operation { timeouts: operation.timeouts + 1, ..operation }, now);
             }
         }
         self.alarm = self.sent.values().map(due).min().map_or(self.alarm, |next| self.alarm.min(next));
@@ -552,7 +560,7 @@ impl Machine {
 
     /// Switches away from an endpoint after an attempt timed out. For an urgent attempt, this also closes the connection if it is otherwise
     /// unused: followers keep reporting a frozen leader for a while, and a new connection detects its return sooner than a request would.
-    fn leave_silent(&mut self, now: Time, connection: ConnectionId, is_urgent: bool) {
+    fn abandon_silent_endpoint(&mut self, now: Time, connection: ConnectionId, is_urgent: bool) {
         let is_used = self.sent.values().any(|other| other.attempt.is_some_and(|(on, _)| on == connection));
         if is_urgent && !is_used {
             self.actions.push_back(Action::Disconnect(connection));
@@ -563,10 +571,10 @@ impl Machine {
     }
 
     fn expire_waiting(&mut self, now: Time) {
-        let patience = self.settings.unreachable_patience;
-        let hopeless = match (self.unreachable_since, patience) {
-            (Some(since), Some(patience)) => {
-                let until = since.plus(patience);
+        let timeout = self.settings.unreachable_patience;
+        let hopeless = match (self.unreachable_since, timeout) {
+            (Some(since), Some(timeout)) => {
+                let until = since.plus(timeout);
                 if now < until && !(self.waiting.is_empty() && self.unnumbered.is_empty()) {
                     self.alarm = self.alarm.min(until);
                 }
@@ -630,12 +638,12 @@ impl Machine {
         operation.attempts += 1;
         operation.endpoint = Some(target);
         operation.attempt = Some((connection, now));
-        self.alarm = self.alarm.min(operation.attempt_end(now, self.settings.read_attempt_timeout));
+        self.alarm = self.alarm.min(operation.attempt_deadline(now, self.settings.read_attempt_timeout));
         let left_ms = operation.deadline.0.saturating_sub(now.0) / 1_000_000;
         let deadline_ms = u32::try_from(left_ms).unwrap_or(u32::MAX).max(1);
-        self.actions.push_back(match operation.what {
-            What::Caller(token) => Action::Send { connection, request, token, number: operation.number, deadline_ms },
-            What::Own(own) => Action::SendOwn { connection, request, own, deadline_ms },
+        self.actions.push_back(match operation.origin {
+            Origin::Caller(token) => Action::Send { connection, request, token, number: operation.number, deadline_ms },
+            Origin::Own(own) => Action::SendOwn { connection, request, own, deadline_ms },
         });
         self.sent.insert(request, operation);
     }
@@ -654,8 +662,8 @@ const fn keep_alive_waits() -> bool {
 }
 
 /// Returns whether a refusal is transient, so that a retry may succeed.
-fn is_passing(reason: Reason) -> bool {
-    let lasting = matches!(
+fn is_transient(reason: Reason) -> bool {
+    let is_permanent = matches!(
         reason,
         Reason::NoSpace
             | Reason::CannotLead
@@ -666,7 +674,7 @@ fn is_passing(reason: Reason) -> bool {
             | Reason::Version
             | Reason::Deadline
     );
-    !lasting && reason != Reason::Never && !is_session_lost(reason)
+    !is_permanent && reason != Reason::Never && !is_session_lost(reason)
 }
 
 /// Returns whether a refusal means that the write's session or sequence number can no longer be used.

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use protocol::command::Operation;
-use protocol::transaction::{Comparison, Condition, Fact, Lasts, Step, TransactionBuilder};
+use protocol::transaction::{CompareTarget, Comparison, Condition, Step, TransactionBuilder, Ttl};
 use protocol::watch::Start;
 use protocol::Index;
 
@@ -18,7 +18,7 @@ use crate::access::Access;
 use crate::client::{Client, ScanOptions};
 use crate::driver::{random, Settings};
 use crate::error::{Cause, Error};
-use crate::session::{lost, Session, LOOK};
+use crate::lease::{lost, Lease, POLL_INTERVAL};
 use crate::watch::{Event, Watch, WatchOptions};
 
 const JOBS: &[u8] = b"/jobs";
@@ -37,7 +37,7 @@ pub struct Queue {
 #[derive(Debug)]
 pub struct Job<'a> {
     client: &'a mut Client,
-    session: &'a Session,
+    lease: &'a Lease,
     key: Vec<u8>,
     /// The key of the claim, or empty once the claim is gone.
     claim: Vec<u8>,
@@ -66,8 +66,8 @@ impl Queue {
         Ok(key)
     }
 
-    /// Claims the oldest free job, waiting at most `patience` for one. Returns `None` if there was no job or other workers claimed them first.
-    pub fn claim<'a>(&'a mut self, session: &'a Session, patience: Duration) -> Result<Option<Job<'a>>, Error> {
+    /// Claims the oldest free job, waiting at most `timeout` for one. Returns `None` if there was no job or other workers claimed them first.
+    pub fn claim<'a>(&'a mut self, lease: &'a Lease, timeout: Duration) -> Result<Option<Job<'a>>, Error> {
         let began = Instant::now();
         loop {
             let (claimed, revision) = self.ids(CLAIMS, 0)?;
@@ -76,56 +76,55 @@ impl Queue {
             let is_idle = free.peek().is_none();
             for id in free {
                 let (key, claim) = (self.key(JOBS, id), self.key(CLAIMS, id));
-                if let Some((token, value)) = self.try_claim(session, &key, &claim)? {
-                    return Ok(Some(Job { client: &mut self.client, session, key, claim, token, value }));
+                if let Some((token, value)) = self.try_claim(lease, &key, &claim)? {
+                    return Ok(Some(Job { client: &mut self.client, lease, key, claim, token, value }));
                 }
             }
-            if !session.is_alive() {
+            if !lease.is_alive() {
                 return Err(lost());
             }
-            let goes_on = || began.elapsed() < patience;
-            if !goes_on() || is_idle && !self.wait_for_change(session, revision, goes_on)? {
+            let keep_waiting = || began.elapsed() < timeout;
+            if !keep_waiting() || is_idle && !self.wait_for_change(lease, revision, keep_waiting)? {
                 return Ok(None);
             }
         }
     }
 
     /// Tries to claim one job. Returns the claim's token and the job's value, or `None` if another worker was faster.
-    fn try_claim(&mut self, session: &Session, key: &[u8], claim: &[u8]) -> Result<Option<(Index, Vec<u8>)>, Error> {
-        if session.is_leaving(claim) {
-            session.wait_lost(LOOK);
+    fn try_claim(&mut self, lease: &Lease, key: &[u8], claim: &[u8]) -> Result<Option<(Index, Vec<u8>)>, Error> {
+        if lease.is_being_removed(claim) {
+            lease.wait_lost(POLL_INTERVAL);
             return Ok(None);
         }
         let Some(job) = self.client.get(key)? else { return Ok(None) };
         let mut builder = TransactionBuilder::default();
         let is_built = builder.condition(Condition::unchanged(key, job.revision))
             && builder.condition(Condition::missing(claim))
-            && builder.then(Step::change(Operation::Put { key: claim, value: b"" }).lasting(Lasts::With(session.id())));
+            && builder.then(Step::change(Operation::Put { key: claim, value: b"" }).with_ttl(Ttl::With(lease.id())));
         assert!(is_built, "it has two conditions and one step");
-        let decision =
-            self.client.transaction(builder.transaction()).inspect_err(|error| session.undo(claim, error))?;
+        let decision = self.client.transaction(builder.transaction()).inspect_err(|error| lease.undo(claim, error))?;
         Ok(decision.held.then_some((decision.revision, job.value)))
     }
 
-    /// Waits until the queue may have changed since `revision`, or the lease is lost. Returns `false` if `goes_on` stopped the wait.
+    /// Waits until the queue may have changed since `revision`, or the lease is lost. Returns `false` if `keep_waiting` stopped the wait.
     fn wait_for_change(
         &mut self,
-        session: &Session,
+        lease: &Lease,
         revision: Index,
-        goes_on: impl Fn() -> bool,
+        keep_waiting: impl Fn() -> bool,
     ) -> Result<bool, Error> {
         let (from, to) = self.range(b"");
         let options = WatchOptions { from, to, start: Start::After(revision), keys_only: true };
         let pipeline = self.client.pipeline();
         let mut watch = Watch::with_access(pipeline.settings().endpoints.clone(), options, pipeline.access().clone());
-        while goes_on() {
-            let pause = match watch.next(LOOK) {
+        while keep_waiting() {
+            let pause = match watch.next(POLL_INTERVAL) {
                 Ok(Some(Event::Written { .. } | Event::Removed { .. } | Event::Reset)) => return Ok(true),
                 Ok(_) => Duration::ZERO,
                 Err(error) if error.denial().is_some() => return Err(error),
-                Err(_) => LOOK,
+                Err(_) => POLL_INTERVAL,
             };
-            if session.wait_lost(pause) {
+            if lease.wait_lost(pause) {
                 return Ok(true);
             }
         }
@@ -177,7 +176,8 @@ impl Job<'_> {
     /// Removes the job from the queue. Returns `false` if the claim was lost with its lease, in which case another worker repeats the job.
     pub fn finish(mut self) -> Result<bool, Error> {
         let mut builder = TransactionBuilder::default();
-        let is_held = Condition { key: &self.claim, fact: Fact::CreateRevision(self.token), is: Comparison::Equal };
+        let is_held =
+            Condition { key: &self.claim, fact: CompareTarget::CreateRevision(self.token), is: Comparison::Equal };
         let is_built = builder.condition(is_held)
             && builder.then(Step::change(Operation::Remove { key: &self.key }).or_not())
             && builder.then(Step::change(Operation::Remove { key: &self.claim }));
@@ -191,7 +191,7 @@ impl Job<'_> {
 impl Drop for Job<'_> {
     fn drop(&mut self) {
         if !self.claim.is_empty() {
-            self.session.give_up(self.client, std::mem::take(&mut self.claim), self.token);
+            self.lease.give_up(self.client, std::mem::take(&mut self.claim), self.token);
         }
     }
 }

@@ -34,9 +34,11 @@ pub enum TlsError {
 
 impl Tls {
     /// Creates settings that trust only the CA certificates in the given PEM text.
-    pub fn new(authorities: &[u8]) -> Result<Self, TlsError> {
+    pub fn new(ca_certificates: &[u8]) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
-        for (position, certificate) in certificates(authorities).map_err(TlsError::Authority)?.into_iter().enumerate() {
+        for (position, certificate) in
+            certificates(ca_certificates).map_err(TlsError::Authority)?.into_iter().enumerate()
+        {
             let damaged = |_| TlsError::Authority(format!("certificate {} in it is damaged", position + 1));
             roots.add(certificate).map_err(damaged)?;
         }

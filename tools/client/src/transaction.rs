@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::command::{Command, Leases};
-use protocol::reply::{KeyEnd, OpenLease, Reply, ReplyBody, SessionTerms, Status};
+use protocol::reply::{KeyExpiry, OpenLease, Reply, ReplyBody, SessionTerms, Status};
 use protocol::request::Request;
 use protocol::transaction::{Results, Transaction};
 use protocol::{Index, SessionId};
@@ -46,11 +46,11 @@ impl Client {
             }
             _ => None,
         })?;
-        answer.ok_or_else(|| Error::senseless("the transaction got an unexpected reply"))
+        answer.ok_or_else(|| Error::unexpected("the transaction got an unexpected reply"))
     }
 
     /// Returns the expiry of a key, or `None` if the key does not exist.
-    pub fn end_of(&mut self, key: &[u8]) -> Result<Option<KeyEnd>, Error> {
+    pub fn expiry_of(&mut self, key: &[u8]) -> Result<Option<KeyExpiry>, Error> {
         let got = self.call(Request::GetEnd { key }, Call::default(), |reply| match reply.body {
             ReplyBody::KeyEnd(end) => Some(end),
             _ => None,
@@ -69,7 +69,7 @@ impl Client {
             ReplyBody::Session(terms) => Some(terms),
             _ => None,
         })?;
-        terms.ok_or_else(|| Error::senseless("the reply does not contain the new lease"))
+        terms.ok_or_else(|| Error::unexpected("the reply does not contain the new lease"))
     }
 
     /// Returns all leases, sorted by id. Leases that open, close or expire during the call may or may not be included.
@@ -81,7 +81,7 @@ impl Client {
                 ReplyBody::Leases(page) if page.iter().all(|lease| lease.id > after) => Some(page.clone()),
                 _ => None,
             })?;
-            match page.ok_or_else(|| Error::senseless("the reply is not a valid page of leases"))? {
+            match page.ok_or_else(|| Error::unexpected("the reply is not a valid page of leases"))? {
                 page if page.is_empty() => return Ok(all),
                 page => all.extend(page),
             }

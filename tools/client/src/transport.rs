@@ -34,7 +34,7 @@ struct Encrypted {
 enum Progress {
     Dialled,
     HelloSent,
-    Heard,
+    Received,
     /// The node has sent application data. In TLS 1.3, this is the only sign that it accepted the client's certificate.
     Accepted,
 }
@@ -149,7 +149,7 @@ impl Encrypted {
             return Err(Denied::unanswered().into());
         }
         self.unread = 0..read?;
-        self.progress = self.progress.max(Progress::Heard);
+        self.progress = self.progress.max(Progress::Received);
         Ok(self.unread.end)
     }
 

@@ -18,7 +18,7 @@ impl Client {
             ReplyBody::Users(list) => Some(list.clone()),
             _ => None,
         })?;
-        list.ok_or_else(|| Error::senseless("the answer does not name the users"))
+        list.ok_or_else(|| Error::unexpected("the answer does not name the users"))
     }
 
     /// Creates a user without permissions. Fails with [`Status::Exists`] if the name is taken. A user without a password can
@@ -51,11 +51,13 @@ impl Client {
 
     fn change_user(&mut self, name: &str, action: UserAction<'_>) -> Result<Written, Error> {
         if !is_name(name) {
-            return Err(unfit(&format!("a user's name has 1 to {NAME_BYTES_MAX} of A-Z a-z 0-9 . _ - @ : / +")));
+            return Err(invalid_change(&format!(
+                "a user's name has 1 to {NAME_BYTES_MAX} of A-Z a-z 0-9 . _ - @ : / +"
+            )));
         }
         if let UserAction::Grant(rights, prefix) | UserAction::Revoke(rights, prefix) = action {
             if rights == Rights::NONE || prefix.len() > PREFIX_BYTES_MAX {
-                return Err(unfit(&format!(
+                return Err(invalid_change(&format!(
                     "a permission needs at least one right and a prefix of at most {PREFIX_BYTES_MAX} bytes"
                 )));
             }
@@ -66,15 +68,15 @@ impl Client {
 
 fn hash(password: &[u8]) -> Result<PasswordHash, Error> {
     if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
-        return Err(unfit(&format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes")));
+        return Err(invalid_change(&format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes")));
     }
     let mut salt = [0; 16];
     let filled = crate::tls::provider().secure_random.fill(&mut salt);
-    filled.map_err(|_| Error { status: Status::Internal, ..unfit("the system's random source failed") })?;
+    filled.map_err(|_| Error { status: Status::Internal, ..invalid_change("the system's random source failed") })?;
     Ok(PasswordHash::new(password, salt))
 }
 
 /// Returns the error for an invalid change, which is not sent.
-fn unfit(why: &str) -> Error {
-    Error { status: Status::BadRequest, effect: Effect::None, ..Error::senseless(why) }
+fn invalid_change(why: &str) -> Error {
+    Error { status: Status::BadRequest, effect: Effect::None, ..Error::unexpected(why) }
 }

@@ -142,10 +142,10 @@ impl Watch {
         }
     }
 
-    /// Returns the next event, or `None` if no event arrives within `patience`. An error means that no node could serve the watch. The
+    /// Returns the next event, or `None` if no event arrives within `timeout`. An error means that no node could serve the watch. The
     /// next call tries again and resumes at the same position.
-    pub fn next(&mut self, patience: Duration) -> Result<Option<Event>, Error> {
-        let until = crate::driver::deadline(patience);
+    pub fn next(&mut self, timeout: Duration) -> Result<Option<Event>, Error> {
+        let until = crate::driver::deadline(timeout);
         loop {
             if let Some(event) = self.events.pop_front() {
                 return Ok(Some(event));
@@ -162,7 +162,7 @@ impl Watch {
             if left.is_zero() {
                 return Ok(None);
             }
-            if let Err(Ended::Refused(error)) = self.receive(left) {
+            if let Err(CloseReason::Refused(error)) = self.receive(left) {
                 return Err(*error);
             }
         }
@@ -195,10 +195,10 @@ impl Watch {
         let (mut last, mut denial, mut may_return) = (None, None, false);
         for _ in 0..self.endpoints.len() {
             let address = self.endpoints[self.next % self.endpoints.len()].clone();
-            let patience = CONNECT.min(until.saturating_duration_since(Instant::now())).max(Duration::from_millis(10));
+            let timeout = CONNECT.min(until.saturating_duration_since(Instant::now())).max(Duration::from_millis(10));
             // Use the full connect timeout: a handshake that every call cuts short would never complete.
-            let patience = if self.access.tls().is_some() || self.access.user().is_some() { CONNECT } else { patience };
-            match self.open(&address, patience, may_change) {
+            let timeout = if self.access.tls().is_some() || self.access.user().is_some() { CONNECT } else { timeout };
+            match self.open(&address, timeout, may_change) {
                 Ok(link) => {
                     (self.link, self.served_by) = (Some(link), Some(address));
                     return Ok(());
@@ -219,8 +219,8 @@ impl Watch {
         Err(denial.filter(|_| !may_return).or(last).expect("there is an endpoint"))
     }
 
-    fn open(&mut self, address: &str, patience: Duration, may_change: bool) -> io::Result<Link> {
-        let (mut connection, reply) = Connection::open(address, &self.access, &Hello::client(), patience)?;
+    fn open(&mut self, address: &str, timeout: Duration, may_change: bool) -> io::Result<Link> {
+        let (mut connection, reply) = Connection::open(address, &self.access, &Hello::client(), timeout)?;
         let HelloReply::Accepted(theirs) = reply else { return Err(io::Error::other("it refuses the connection")) };
         if theirs.cluster == ClusterId(0) {
             return Err(io::Error::other("it belongs to no cluster yet"));
@@ -247,39 +247,39 @@ impl Watch {
     }
 
     /// Processes the next frame, if one arrives in time.
-    fn receive(&mut self, patience: Duration) -> Result<(), Ended> {
+    fn receive(&mut self, timeout: Duration) -> Result<(), CloseReason> {
         let mut link = self.link.take().expect("it is connected");
-        let received = link.connection.receive(patience.min(SILENCE));
+        let received = link.connection.receive(timeout.min(SILENCE));
         let taken = match received.map(|frame| self.take(&frame, &link.address)) {
             Ok(taken) => taken,
             Err(error) if error.kind() == io::ErrorKind::TimedOut && link.connection.silence() < SILENCE => Ok(()),
-            Err(_) => Err(Ended::Lost),
+            Err(_) => Err(CloseReason::Lost),
         };
         match taken {
             Ok(()) => {
                 self.link = Some(link);
                 Ok(())
             }
-            Err(Ended::Lost) => Err(self.lost()),
+            Err(CloseReason::Lost) => Err(self.lost()),
             refused => refused,
         }
     }
 
     /// Moves on to the next endpoint, with backoff, after a connection was lost.
-    fn lost(&mut self) -> Ended {
+    fn lost(&mut self) -> CloseReason {
         self.next += 1;
         self.not_before = Instant::now() + PAUSE * self.failures.min(20);
         self.failures = self.failures.saturating_add(1);
-        Ended::Lost
+        CloseReason::Lost
     }
 
-    fn take(&mut self, frame: &Frame<'_>, address: &str) -> Result<(), Ended> {
+    fn take(&mut self, frame: &Frame<'_>, address: &str) -> Result<(), CloseReason> {
         if matches!(frame.kind(), Ok(Kind::Events)) {
-            let events = Events::decode(frame).map_err(|_| Ended::Lost)?;
+            let events = Events::decode(frame).map_err(|_| CloseReason::Lost)?;
             self.take_events(&events);
             return Ok(());
         }
-        let reply = Reply::decode(frame).map_err(|_| Ended::Lost)?;
+        let reply = Reply::decode(frame).map_err(|_| CloseReason::Lost)?;
         match (reply.header.request, &reply.body) {
             (STATUS, ReplyBody::Status(status)) => {
                 for member in &status.members {
@@ -292,14 +292,16 @@ impl Watch {
                 Ok(())
             }
             (STATUS, _) => Ok(()),
-            _ if Denial::of(reply.header.reason).is_some() => Err(Ended::Refused(Box::new(refused(&reply, address)))),
+            _ if Denial::of(reply.header.reason).is_some() => {
+                Err(CloseReason::Refused(Box::new(refused(&reply, address))))
+            }
             // The revision belongs to another cluster or to an abandoned log: restart from the current state.
             _ if reply.header.status == Status::ViewExpired => {
                 (self.position, self.options.start) = (None, Start::State);
-                Err(Ended::Lost)
+                Err(CloseReason::Lost)
             }
-            _ if matches!(reply.header.status, Status::NotExecuted | Status::Redirect) => Err(Ended::Lost),
-            _ => Err(Ended::Refused(Box::new(refused(&reply, address)))),
+            _ if matches!(reply.header.status, Status::NotExecuted | Status::Redirect) => Err(CloseReason::Lost),
+            _ => Err(CloseReason::Refused(Box::new(refused(&reply, address)))),
         }
     }
 
@@ -319,7 +321,7 @@ impl Watch {
 }
 
 /// The reason why a watch's connection closed.
-enum Ended {
+enum CloseReason {
     /// Another node may be able to serve the watch.
     Lost,
     /// No node will serve the watch.

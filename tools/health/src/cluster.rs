@@ -131,8 +131,9 @@ fn differing_peers(statuses: &[&NodeStatus]) -> Option<Finding> {
     let first = founders.next()?;
     let difference =
         founders.find_map(|other| peers_difference((first.id, &peers(first)), (other.id, &peers(other))))?;
-    let text =
-        format!("no cluster forms, because `peers` differs: {difference}; give all nodes the same value, and restart them");
+    let text = format!(
+        "no cluster forms, because `peers` differs: {difference}; give all nodes the same value, and restart them"
+    );
     Some(Finding::new(Kind::PeersDiffer, text))
 }
 

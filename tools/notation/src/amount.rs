@@ -1,6 +1,6 @@
 //! Numbers with units. All arithmetic is exact: a value that is not a whole number of the smallest unit is refused.
 
-use super::{plain, Misread, Notation};
+use super::{plain, Notation, ParseError};
 
 /// A unit's lower-case names and its size in the smallest unit. The empty name matches a number without a unit.
 pub(super) type Unit = (&'static [&'static str], u64);
@@ -14,15 +14,15 @@ pub(super) struct Units {
     pub(super) adds_up: bool,
 }
 
-fn whole(text: &str) -> Result<u64, Misread> {
+fn whole(text: &str) -> Result<u64, ParseError> {
     amount(text, &Units { what: "a whole number", units: &[(&[""], 1)], adds_up: false })
 }
 
 macro_rules! whole_numbers {
     ($($type:ty,)*) => {
         $(impl Notation for $type {
-            fn read(text: &str) -> Result<Self, Misread> {
-                whole(text)?.try_into().map_err(|_| Misread::Range)
+            fn read(text: &str) -> Result<Self, ParseError> {
+                whole(text)?.try_into().map_err(|_| ParseError::Range)
             }
 
             fn show(&self) -> String {
@@ -39,9 +39,9 @@ whole_numbers! {
 }
 
 /// Parses an amount and returns it in the smallest unit.
-pub(super) fn amount(text: &str, kind: &Units) -> Result<u64, Misread> {
+pub(super) fn amount(text: &str, kind: &Units) -> Result<u64, ParseError> {
     let typed = plain(text);
-    let wrong = |hint: &str| Misread::Shape(format!("`{}` is not {}{hint}", text.trim(), kind.what));
+    let wrong = |hint: &str| ParseError::Shape(format!("`{}` is not {}{hint}", text.trim(), kind.what));
     let (is_negative, mut rest) = match typed.strip_prefix('-') {
         Some(rest) => (true, rest),
         None => (false, &*typed),
@@ -69,7 +69,7 @@ pub(super) fn amount(text: &str, kind: &Units) -> Result<u64, Misread> {
             break;
         }
     }
-    sum.filter(|sum| !is_negative || *sum == 0).ok_or(Misread::Range)
+    sum.filter(|sum| !is_negative || *sum == 0).ok_or(ParseError::Range)
 }
 
 fn scale_of(name: &str, units: &[Unit]) -> Option<u64> {

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 /// A decoding error: the line number, starting at 1, and the cause.
-pub type Undecoded = (usize, String);
+pub type DecodeError = (usize, String);
 
 /// Decodes a UTF-8 or UTF-16 file, with or without a byte-order mark, and with any style of line endings.
-pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Undecoded> {
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
     let text = match bytes {
         [0x1f, 0x8b, ..] => return Err((1, "this file is gzip; decompress it first".to_owned())),
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
@@ -24,7 +24,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Undecoded> {
     Ok(if has_other_line_ends { Cow::Owned(text.replace("\r\r\n", "\n").replace('\r', "\n")) } else { text })
 }
 
-fn utf8(bytes: &[u8]) -> Result<&str, Undecoded> {
+fn utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
     std::str::from_utf8(bytes).map_err(|error| {
         let before = &bytes[..error.valid_up_to()];
         let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
@@ -33,7 +33,7 @@ fn utf8(bytes: &[u8]) -> Result<&str, Undecoded> {
     })
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Undecoded> {
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError> {
     let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
     let text: Result<String, _> = char::decode_utf16(units).collect();
     let whole = text.ok().filter(|text| bytes.len().is_multiple_of(2) && !text.contains('\0'));

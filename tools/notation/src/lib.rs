@@ -35,14 +35,14 @@ pub trait Notation: Sized {
     const IS_LIST: bool = false;
 
     /// Parses a value.
-    fn read(text: &str) -> Result<Self, Misread>;
+    fn read(text: &str) -> Result<Self, ParseError>;
     /// Formats the value so that [`Notation::read`] accepts it.
     fn show(&self) -> String;
 }
 
 /// Accepts any text unchanged.
 impl Notation for String {
-    fn read(text: &str) -> Result<Self, Misread> {
+    fn read(text: &str) -> Result<Self, ParseError> {
         Ok(text.to_owned())
     }
 
@@ -53,7 +53,7 @@ impl Notation for String {
 
 /// Accepts any path unchanged; [`intended_path`] interprets it.
 impl Notation for PathBuf {
-    fn read(text: &str) -> Result<Self, Misread> {
+    fn read(text: &str) -> Result<Self, ParseError> {
         Ok(text.into())
     }
 
@@ -64,7 +64,7 @@ impl Notation for PathBuf {
 
 /// A parse error.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Misread {
+pub enum ParseError {
     /// The syntax is invalid. Contains a message for the user, with an example.
     Shape(String),
     /// The number and unit are valid, but the value is out of range for every setting.

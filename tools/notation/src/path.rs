@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_only_a_shell_could_tell_is_refused() {
+    fn a_path_that_needs_shell_expansion_is_refused() {
         for (text, words) in [
             ("", "names no file"),
             ("\"\"", "names no file"),

@@ -8,7 +8,7 @@ use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
 
 use super::list::{items, tight};
-use super::{plain, Misread, Notation};
+use super::{plain, Notation, ParseError};
 
 /// The initial members of a cluster, in the order given: `ID=CLIENT/PEER,...`. See [`items`] for the accepted separators.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,8 +17,8 @@ pub struct Peers(pub Vec<Member>);
 impl Notation for Peers {
     const IS_LIST: bool = true;
 
-    fn read(text: &str) -> Result<Self, Misread> {
-        text.parse().map_err(Misread::Shape)
+    fn read(text: &str) -> Result<Self, ParseError> {
+        text.parse().map_err(ParseError::Shape)
     }
 
     fn show(&self) -> String {
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_peer_is_refused_by_its_name() {
+    fn an_invalid_peer_is_named_in_the_error() {
         for (text, words) in [
             ("", "no peers"),
             (" , ", "no peers"),

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_surrounds_a_value_is_left_away() {
+    fn surrounding_whitespace_and_quotes_are_stripped() {
         for text in [
             "250ms",
             " 250ms ",

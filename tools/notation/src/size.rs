@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::amount::{amount, Unit, Units};
-use super::{Misread, Notation};
+use super::{Notation, ParseError};
 
 /// A number of bytes: `4096`, `4KiB`, `64MB`, `1.5G`. All units are powers of 1024, as for systemd, Docker and PostgreSQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
@@ -18,7 +18,7 @@ const UNITS: [Unit; 5] = [
 ];
 
 impl Notation for Size {
-    fn read(text: &str) -> Result<Self, Misread> {
+    fn read(text: &str) -> Result<Self, ParseError> {
         amount(text, &Units { what: "a size; write 4096, 4KiB, 64MiB or 1GiB", units: &UNITS, adds_up: false })
             .map(Size)
     }
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_or_may_be_two_is_refused_with_the_cause() {
+    fn invalid_or_ambiguous_sizes_are_refused_with_the_cause() {
         for (text, words) in [
             ("", "`` is not a size; write 4096, 4KiB, 64MiB or 1GiB"),
             ("many", "`many` is not a size"),
@@ -90,11 +90,11 @@ mod tests {
             ("1__0", "is not a size"),
             ("\"64M", "is not a size"),
         ] {
-            let Err(Misread::Shape(why)) = Size::read(text) else { panic!("{text} is read") };
+            let Err(ParseError::Shape(why)) = Size::read(text) else { panic!("{text} is read") };
             assert!(why.contains(words), "{text}: {why}");
         }
         for text in ["-1", "-4K", "99999999999GiB", "99999999999999999999999999"] {
-            assert_eq!(Size::read(text), Err(Misread::Range), "{text}");
+            assert_eq!(Size::read(text), Err(ParseError::Range), "{text}");
         }
     }
 }

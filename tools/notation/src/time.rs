@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::amount::{amount, Unit, Units};
-use super::{plain, Misread, Notation};
+use super::{plain, Notation, ParseError};
 
 /// A duration in milliseconds: `250`, `250ms`, `1.5 s`, `2 min`, `1m30s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
@@ -20,7 +20,7 @@ const UNITS: [Unit; 6] = [
 ];
 
 impl Notation for Millis {
-    fn read(text: &str) -> Result<Self, Misread> {
+    fn read(text: &str) -> Result<Self, ParseError> {
         amount(text, &Units { what: "a time; write 250ms, 2s or 5m", units: &UNITS, adds_up: true }).map(Millis)
     }
 
@@ -58,8 +58,8 @@ pub fn duration(text: &str, is_variable: bool) -> Result<Duration, String> {
             let time = Duration::from_millis(ms);
             Some(time).filter(|time| !time.is_zero() && *time <= LONGEST).ok_or_else(out_of_bounds)
         }
-        Err(Misread::Range) => Err(out_of_bounds()),
-        Err(Misread::Shape(words)) => Err(words),
+        Err(ParseError::Range) => Err(out_of_bounds()),
+        Err(ParseError::Shape(words)) => Err(words),
     }
 }
 
@@ -91,11 +91,11 @@ mod tests {
         for text in ["0ms", "999ms", "1s", "1500ms"] {
             assert_eq!(Millis::read(text).expect("a time").show(), text);
         }
-        assert_eq!(Millis::read("-1"), Err(Misread::Range));
+        assert_eq!(Millis::read("-1"), Err(ParseError::Range));
     }
 
     #[test]
-    fn a_time_that_may_be_two_is_refused() {
+    fn an_ambiguous_time_is_refused() {
         for (text, words) in [
             ("soon", "`soon` is not a time; write 250ms, 2s or 5m"),
             ("1.5", "a fraction needs a unit"),
@@ -106,7 +106,7 @@ mod tests {
             ("0.5ms", "not a whole number of the smallest unit"),
             ("250ms # fast", "a comment cannot follow"),
         ] {
-            let Err(Misread::Shape(why)) = Millis::read(text) else { panic!("{text} is read") };
+            let Err(ParseError::Shape(why)) = Millis::read(text) else { panic!("{text} is read") };
             assert!(why.contains(words), "{text}: {why}");
         }
     }

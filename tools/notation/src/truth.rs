@@ -1,18 +1,18 @@
 //! Boolean values.
 
-use super::{plain, Misread, Notation};
+use super::{plain, Notation, ParseError};
 
 /// Parses `true`, `yes`, `on`, `1` and their opposites, ignoring case.
-pub fn truth(text: &str) -> Result<bool, Misread> {
+pub fn truth(text: &str) -> Result<bool, ParseError> {
     match plain(text).to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
         "false" | "no" | "off" | "0" => Ok(false),
-        _ => Err(Misread::Shape(format!("`{}` is not true or false", text.trim()))),
+        _ => Err(ParseError::Shape(format!("`{}` is not true or false", text.trim()))),
     }
 }
 
 impl Notation for bool {
-    fn read(text: &str) -> Result<Self, Misread> {
+    fn read(text: &str) -> Result<Self, ParseError> {
         truth(text)
     }
 
@@ -33,6 +33,6 @@ mod tests {
         for text in ["false", "no", "Off", "0"] {
             assert_eq!(truth(text), Ok(false), "{text}");
         }
-        assert_eq!(truth("perhaps"), Err(Misread::Shape("`perhaps` is not true or false".to_owned())));
+        assert_eq!(truth("perhaps"), Err(ParseError::Shape("`perhaps` is not true or false".to_owned())));
     }
 }

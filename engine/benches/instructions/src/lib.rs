@@ -17,7 +17,7 @@ use engine::random::SplitMix64;
 use engine::wal::{Options, Wal};
 use front::resp::{Bounds, Parsed, Parser};
 use protocol::command::Command;
-use protocol::format::{Format, Member};
+use protocol::format::{ClusterIdentity, Member};
 use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
 use protocol::request::{Request, RequestHeader};
 use protocol::{
@@ -296,7 +296,7 @@ fn append(disk: &VirtualDisk, entries: u64, group: u64) {
         client_address: "node0:7400".to_owned(),
         peer_address: "node0:7401".to_owned(),
     };
-    wal.push(None, Some(&Format { cluster: CLUSTER, members: vec![member] }), &[]).expect("a Format");
+    wal.push(None, Some(&ClusterIdentity { cluster: CLUSTER, members: vec![member] }), &[]).expect("a Format");
     wal.commit().expect("it is written");
     let mut body = Vec::new();
     update(&key(7)).encode(&mut body);

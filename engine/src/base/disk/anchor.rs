@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn c76_a_directory_that_takes_the_path_is_noticed_and_left_alone() {
+    fn a_directory_that_takes_the_path_is_noticed_and_left_alone_c76() {
         let base = tempfile::tempdir().expect("a directory");
         let (data, hidden) = (base.path().join("data"), base.path().join("hidden"));
         let disk = anchored(&data);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn c76_only_vital_files_that_others_remove_or_replace_are_noticed() {
+    fn only_vital_files_that_others_remove_or_replace_are_noticed_c76() {
         let base = tempfile::tempdir().expect("a directory");
         let (disk, path) = (anchored(base.path()), |name: &str| base.path().join(name));
         let _open = ["log-1", "log-2", "log-3", "other"].map(|name| disk.create(&path(name)).expect("created"));

@@ -36,9 +36,7 @@ pub(super) fn drop_cache(file: &File) -> io::Result<Dropped> {
     let resident = match resident_pages(file) {
         Ok(resident) => resident,
         Err(error) => {
-            log::debug!(
-                "cannot find out which pages are cached ({error}): comparing the whole file with the disk"
-            );
+            log::debug!("cannot find out which pages are cached ({error}): comparing the whole file with the disk");
             vec![true; pages(file)?]
         }
     };
@@ -54,12 +52,12 @@ fn pages(file: &File) -> io::Result<usize> {
 
 /// Returns which pages of the file are in the page cache. Fails if `mincore` is unavailable: none of systemd's system call sets includes it.
 fn resident_pages(file: &File) -> io::Result<Vec<bool>> {
-    static IS_SURVIVED: OnceLock<bool> = OnceLock::new();
+    static SURVIVES: OnceLock<bool> = OnceLock::new();
     let mut pages = vec![0u8; pages(file)?];
     if pages.is_empty() {
         return Ok(Vec::new());
     }
-    if !IS_SURVIVED.get_or_init(|| seccomp::is_survived(ask_for_no_pages)) {
+    if !SURVIVES.get_or_init(|| seccomp::survives(ask_for_no_pages)) {
         return Err(io::Error::from_raw_os_error(libc::EPERM));
     }
     let map = memmap2::MmapOptions::new().map_raw_read_only(file)?;
@@ -78,7 +76,7 @@ fn ask_for_no_pages() {
 
 fn compare_with_disk(file: &File, resident: &[bool]) -> io::Result<Dropped> {
     let read_disk = |bytes: &mut [u8], offset| {
-        let _around = AroundCache::begin(file)?;
+        let _around = DirectReads::begin(file)?;
         read_full(file, bytes, offset)
     };
     let compared = compare(read_disk, file, resident)?;
@@ -122,21 +120,21 @@ fn compare(
 }
 
 /// A guard that makes reads bypass the page cache, for all users of the file descriptor.
-struct AroundCache<'f> {
+struct DirectReads<'f> {
     file: &'f File,
     flags: OFlags,
 }
 
-impl AroundCache<'_> {
+impl DirectReads<'_> {
     /// Enables direct I/O. Fails with EINVAL if the file system does not support it.
-    fn begin(file: &File) -> io::Result<AroundCache<'_>> {
+    fn begin(file: &File) -> io::Result<DirectReads<'_>> {
         let flags = fcntl_getfl(file)?;
         fcntl_setfl(file, flags | OFlags::DIRECT)?;
-        Ok(AroundCache { file, flags })
+        Ok(DirectReads { file, flags })
     }
 }
 
-impl Drop for AroundCache<'_> {
+impl Drop for DirectReads<'_> {
     fn drop(&mut self) {
         // Restoring flags that the descriptor had before cannot fail.
         let _ = fcntl_setfl(self.file, self.flags);
@@ -206,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn an_uncached_file_says_what_it_said() {
+    fn an_uncached_file_keeps_its_contents() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         std::fs::write(&path, vec![7u8; 64 * 4096]).unwrap();

@@ -52,8 +52,8 @@ pub(super) mod tests {
 
     /// Returns whether `stat` reports ext4 or XFS for the directory. If not, prints that direct writes are skipped.
     pub(crate) fn expects_direct(dir: &std::path::Path) -> bool {
-        let told = std::process::Command::new("stat").args(["-f", "-c", "%t"]).arg(dir).output().unwrap();
-        let is_fit = matches!(told.stdout.trim_ascii(), b"ef53" | b"58465342");
+        let output = std::process::Command::new("stat").args(["-f", "-c", "%t"]).arg(dir).output().unwrap();
+        let is_fit = matches!(output.stdout.trim_ascii(), b"ef53" | b"58465342");
         if !is_fit {
             println!("SKIPPED direct writes: {} is on neither ext4 nor XFS", dir.display());
         }
@@ -62,7 +62,7 @@ pub(super) mod tests {
 
     /// An offset inside a sector simulates a disk whose sectors are larger than a page.
     #[test]
-    fn a_file_whose_direct_write_is_refused_goes_on_through_the_cache() {
+    fn a_refused_direct_write_falls_back_to_the_cache() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let mut file = Disk::real().create(&path).unwrap();

@@ -180,7 +180,7 @@ impl Disk {
     }
 
     /// Returns a handle to the same disk that releases space from `reserve` when the disk is full. Files opened through it do the same.
-    pub fn drawing_on(&self, reserve: &Reserve) -> Disk {
+    pub fn with_reserve(&self, reserve: &Reserve) -> Disk {
         Disk { reserve: Some(reserve.clone()), ..self.clone() }
     }
 
@@ -296,11 +296,11 @@ impl Disk {
 
     /// Runs an operation that adds a directory entry. If the disk is full, retries after releasing blocks from the reserve, then its inode.
     fn make_name<T>(&self, make: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        let again = |made: io::Result<T>, give: fn(&Reserve) -> bool| match (made, &self.reserve) {
-            (Err(error), Some(reserve)) if is_full(&error) && give(reserve) => make(),
+        let again = |made: io::Result<T>, release: fn(&Reserve) -> bool| match (made, &self.reserve) {
+            (Err(error), Some(reserve)) if is_full(&error) && release(reserve) => make(),
             (made, _) => made,
         };
-        again(again(make(), |reserve| reserve.give(PAGE_BYTES)), Reserve::give_name)
+        again(again(make(), |reserve| reserve.release(PAGE_BYTES)), Reserve::release_inode)
     }
 
     /// Locks a directory, which must exist, against every other process and handle.
@@ -332,7 +332,7 @@ impl File {
                 FileInner::Virtual(handle) => handle.write_at(offset, bytes),
             };
             match (written, &self.reserve) {
-                (Err(error), Some(reserve)) if is_full(&error) && reserve.give(bytes.len() as u64) => {}
+                (Err(error), Some(reserve)) if is_full(&error) && reserve.release(bytes.len() as u64) => {}
                 (written, _) => return written,
             }
         }

@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "are not known")]
-    fn an_append_behind_a_gap_is_refused() {
+    fn an_append_after_a_gap_is_refused() {
         let mut pages = Pages::default();
         pages.begin(0, 8).extend([1; 8]);
         pages.begin(16, 8);

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_ends_although_its_descriptor_has_a_copy() {
+    fn a_lock_is_released_although_its_descriptor_has_a_copy() {
         let dir = tempfile::tempdir().expect("a directory");
         let lock = lock_dir(dir.path()).expect("it is free");
         let _of_a_child = lock.0.try_clone().expect("a copy");
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn new_data_is_its_owner_s_alone_and_old_data_stays_as_it_is() {
+    fn new_files_are_private_and_existing_modes_are_kept() {
         let base = tempfile::tempdir().expect("a directory");
         let (dir, old) = (base.path().join("data"), base.path().join("old"));
         create_dir(&dir).expect("created");

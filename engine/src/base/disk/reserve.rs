@@ -1,6 +1,6 @@
 //! Disk space that a node reserves in advance: a file that is shrunk step by step when the disk is full.
 //!
-//! [`Disk::drawing_on`](super::Disk::drawing_on) returns a handle that releases reserved space when creating, renaming or writing a file
+//! [`Disk::with_reserve`](super::Disk::drawing_on) returns a handle that releases reserved space when creating, renaming or writing a file
 //! fails for lack of space. The blocks are really allocated (`posix_fallocate`), so no other process can use them. On copy-on-write file
 //! systems they also provide the space for overwrites.
 
@@ -70,7 +70,7 @@ impl Reserve {
     }
 
     /// Releases at least `bytes`, or all that is left, on a full disk. Returns true if space was released and the caller should retry.
-    pub(super) fn give(&self, bytes: u64) -> bool {
+    pub(super) fn release(&self, bytes: u64) -> bool {
         let file = self.lock();
         let (Some(open), before) = (file.as_ref(), self.bytes()) else { return false };
         if before == 0 || open.truncate(before.saturating_sub(bytes.max(PIECE_BYTES))).is_err() {
@@ -83,7 +83,7 @@ impl Reserve {
     }
 
     /// Deletes the reserve's file to free an inode. Returns false if there is no file or it cannot be deleted.
-    pub(super) fn give_name(&self) -> bool {
+    pub(super) fn release_inode(&self) -> bool {
         let mut file = self.lock();
         if file.is_none() || self.shared.disk.unlink(&self.shared.path).is_err() {
             return false; // keep the file: it could not be created again while its name exists
@@ -133,7 +133,7 @@ mod tests {
         let (space, disk, reserve) = reserve(3 * PIECE_BYTES);
         space.set_free_space(Some(0));
         let path = Path::new("/data/file");
-        let file = disk.drawing_on(&reserve).create(path).expect("a name");
+        let file = disk.with_reserve(&reserve).create(path).expect("a name");
         file.write_at(0, &[1; 5000]).expect("out of the reserve");
         assert_eq!(reserve.bytes(), 2 * PIECE_BYTES);
         file.write_at(5000, &[2; 5000]).expect("out of what was given");
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_as_long_as_it_was_if_it_cannot_grow_and_is_found_again() {
+    fn a_reserve_keeps_its_size_after_failed_growth_and_reopening() {
         let (space, disk, reserve) = reserve(PIECE_BYTES);
         space.set_free_space(Some(100));
         assert!(is_full(&reserve.resize(2 * PIECE_BYTES).expect_err("no room")));
@@ -164,7 +164,7 @@ mod tests {
     fn a_reserve_whose_file_cannot_be_removed_keeps_it() {
         let (space, _, reserve) = reserve(PIECE_BYTES);
         space.set_read_only(true);
-        assert!(!reserve.give_name());
+        assert!(!reserve.release_inode());
         space.set_read_only(false);
         assert_eq!(reserve.bytes(), PIECE_BYTES);
         reserve.resize(2 * PIECE_BYTES).expect("it is still there");
@@ -179,8 +179,8 @@ mod tests {
         reserve.resize(PIECE_BYTES).expect("there is room");
         let found = std::fs::metadata(&path).expect("it is there");
         assert!(found.blocks() * 512 >= PIECE_BYTES, "{} blocks", found.blocks());
-        assert!(reserve.give(10) && reserve.bytes() == 0);
-        assert!(!reserve.give(10), "it has nothing more");
-        assert!(reserve.give_name() && !path.exists());
+        assert!(reserve.release(10) && reserve.bytes() == 0);
+        assert!(!reserve.release(10), "it has nothing more");
+        assert!(reserve.release_inode() && !path.exists());
     }
 }

@@ -60,8 +60,8 @@ struct State {
     write_error: i32,
     /// If set, the next sync with dirty pages writes one of them to a wrong offset, chosen with this seed.
     misdirect: Option<u64>,
-    /// The inode that had a misdirected write, until `take_astray` reports it.
-    astray: Option<u64>,
+    /// The inode that had a misdirected write, until `take_misdirected` reports it.
+    misdirected: Option<u64>,
     /// Limit on the total size of all files, or `None` for no limit.
     capacity: Option<u64>,
     read_only: bool,
@@ -178,9 +178,9 @@ impl VirtualDisk {
     }
 
     /// Returns the file that had a misdirected write since the last call, if any.
-    pub fn take_astray(&self) -> Option<PathBuf> {
+    pub fn take_misdirected(&self) -> Option<PathBuf> {
         let mut state = self.lock();
-        let inode = state.astray.take()?;
+        let inode = state.misdirected.take()?;
         state.names.iter().find(|(_, named)| **named == inode).map(|(path, _)| path.clone())
     }
 
@@ -370,7 +370,7 @@ impl Handle {
         state.operation()?;
         let failed = state.count_down_sync();
         let writable = state.writable();
-        let State { inodes, generation, misdirect, astray, .. } = &mut *state;
+        let State { inodes, generation, misdirect, misdirected, .. } = &mut *state;
         let inode = self.find(inodes, *generation)?;
         if !inode.dirty.is_empty() {
             writable?;
@@ -384,8 +384,8 @@ impl Handle {
         let kept = there.map(|(page, _)| inode.durable_page(page).to_vec());
         inode.write_back();
         if let (Some((page, wrong)), Some(kept)) = (there, kept) {
-            inode.put_astray(page, wrong, &kept);
-            (*misdirect, *astray) = (None, Some(self.inode));
+            inode.misdirect_page(page, wrong, &kept);
+            (*misdirect, *misdirected) = (None, Some(self.inode));
         }
         Ok(())
     }
@@ -397,7 +397,7 @@ impl Handle {
                 inode.forget_cache();
                 return Ok(Dropped::Yes);
             }
-            match inode.is_what_the_disk_holds() {
+            match inode.cache_matches_disk() {
                 true => Ok(Dropped::Verified),
                 false => Err(io::Error::new(io::ErrorKind::InvalidData, "the page cache differs from the disk")),
             }

@@ -4,6 +4,8 @@ use super::*;
 
 /// Minimum memory that is not available to the state, in bytes. It covers the budgets below, threads and allocator overhead.
 const RESERVE_BYTES_MIN: u64 = 48 << 20;
+/// The largest value of [`Budgets::front_end`].
+const FRONT_END_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The limits that shrink with the memory limit, in bytes. Each is a share of the reserve, capped by its constant in `limits`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,9 +26,9 @@ pub struct Budgets {
     pub watch_history: usize,
     /// Replies that clients have not read yet, per io thread.
     pub unsent: usize,
-    /// Open Redis transactions, per io thread.
-    pub redis_held: usize,
-    /// Writes of Redis clients that wait for the leader.
+    /// Unfinished commands that a front end holds for its connections, such as open transactions, per io thread.
+    pub front_end: usize,
+    /// Writes that wait for the leader.
     pub relayed: usize,
 }
 
@@ -60,8 +62,8 @@ impl Budgets {
             batch: bounded(reserve / 64 / io_threads, least, IO_BATCH_BYTES_MAX),
             watch_history: bounded(reserve / 16, least, WATCH_HISTORY_BYTES),
             unsent: bounded(reserve / 8 / io_threads, 4 * CLIENT_OUT_BYTES_MAX, IO_UNSENT_BYTES_MAX),
-            redis_held: bounded(reserve / 16 / io_threads, 2 * VALUE_BYTES_MAX, redis::HELD_BYTES_MAX),
-            relayed: bounded(reserve / 32, least, redis::RELAYED_BYTES_MAX),
+            front_end: bounded(reserve / 16 / io_threads, 2 * VALUE_BYTES_MAX, FRONT_END_BYTES_MAX),
+            relayed: bounded(reserve / 32, least, forwarding::RELAYED_BYTES_MAX),
         }
     }
 }
@@ -85,8 +87,19 @@ pub struct Shape {
     pub pool_bytes: u64,
     /// Whether TLS is enabled.
     pub has_tls: bool,
-    /// Whether a Redis port is enabled.
-    pub has_redis: bool,
+    /// An enabled front end that keeps state of its own and forwards writes.
+    pub front_end: Option<FrontEndMemory>,
+}
+
+/// The memory that a front end can use beyond [`Budgets::front_end`].
+#[derive(Clone, Copy, Debug)]
+pub struct FrontEndMemory {
+    /// A description of the data held.
+    pub what: &'static str,
+    /// The largest reply that an io thread builds.
+    pub reply_bytes: usize,
+    /// The state that all io threads share.
+    pub shared_bytes: usize,
 }
 
 /// A consumer of memory and its worst-case use.
@@ -104,9 +117,9 @@ const SESSION_BYTES_MAX: u64 = 16 * 1024;
 const SINGLE_BYTES: u64 = 384;
 /// Ratio of an entry's real memory use to its charged size (header and body). It also uses another half header and a slot in a queue that
 /// grows by doubling.
-const ENTRIES_TAKE: u64 = 3;
+const ENTRY_OVERHEAD_FACTOR: u64 = 3;
 /// Worst-case ratio of capacity to length for a vector that grows by doubling.
-const GROWN: u64 = 2;
+const VEC_GROWTH_FACTOR: u64 = 2;
 
 /// Lists all memory consumers that are not bounded by the size of the state, largest first. Each figure is the worst case that clients can
 /// cause. Typical loads use a small fraction of it.
@@ -131,52 +144,49 @@ pub fn holders(shape: &Shape, budgets: &Budgets) -> Vec<Holder> {
             "old versions retained by snapshot views",
             bytes(SNAPSHOT_VIEWS_MAX * SNAPSHOT_VIEW_BYTES_MAX).min(budgets.overdraft),
         ),
-        line_of("copies of sessions, while a snapshot is taken", SESSIONS_MAX as u64 * SESSION_BYTES_MAX),
+        line_of("copies of sessions during a snapshot", SESSIONS_MAX as u64 * SESSION_BYTES_MAX),
         line_of("single-write sessions", SINGLES_MAX as u64 * SINGLE_BYTES + bytes(SINGLES_RESULTS_BYTES_MAX)),
-        line_of("read buffers of clients (pool-bytes)", shape.pool_bytes),
+        line_of("client read buffers (pool-bytes)", shape.pool_bytes),
         line_of("unsent replies to clients", io_threads * (bytes(budgets.unsent) + largest_write)),
-        line_of("empty reply buffers", io_threads * bytes(CLIENT_CONNECTIONS_MAX * CLIENT_OUT_BYTES_KEPT)),
+        line_of("idle reply buffers", io_threads * bytes(CLIENT_CONNECTIONS_MAX * CLIENT_OUT_BYTES_KEPT)),
         // A key pins the arena block that contains it.
         line_of(
-            "keys of reads in progress (credits)",
+            "keys of reads in flight (credits)",
             io_threads * u64::from(shape.credits) * bytes(ARENA_BYTES.max(2 * KEY_BYTES_MAX)),
         ),
-        line_of("blocks for small commands", (io_threads + 1) * bytes(ARENA_BLOCKS_MAX * ARENA_BYTES)),
-        line_of("change history for watches", bytes(budgets.watch_history) + GROWN * batch),
+        line_of("memory blocks for small commands", (io_threads + 1) * bytes(ARENA_BLOCKS_MAX * ARENA_BYTES)),
+        line_of("change history for watches", bytes(budgets.watch_history) + VEC_GROWTH_FACTOR * batch),
         line_of("watched ranges", io_threads * 2 * bytes(WATCHED_KEY_BYTES_MAX + WATCHES_MAX * 256)),
+        line_of("cache of recent log entries", ENTRY_OVERHEAD_FACTOR * bytes(budgets.tail)),
+        line_of("uncommitted writes", ENTRY_OVERHEAD_FACTOR * uncommitted),
+        line_of("log write buffer", VEC_GROWTH_FACTOR * uncommitted),
+        line_of("messages queued for peers", peers * bytes(PEER_QUEUE_BYTES_MAX)),
+        line_of("log entries read for lagging peers", peers * 2 * bytes(PEER_APPEND_BYTES_MAX)),
         line_of(
-            "transactions, cursors and forwarded writes of Redis clients",
-            if shape.has_redis { redis_bytes(io_threads, peers, budgets) } else { 0 },
-        ),
-        line_of("recent entries", ENTRIES_TAKE * bytes(budgets.tail)),
-        line_of("uncommitted writes", ENTRIES_TAKE * uncommitted),
-        line_of("log write buffer", GROWN * uncommitted),
-        line_of("messages to peers", peers * bytes(PEER_QUEUE_BYTES_MAX)),
-        line_of("old entries for peers", peers * 2 * bytes(PEER_APPEND_BYTES_MAX)),
-        line_of(
-            "read buffers of peers",
-            peers * bytes(PEER_FRAME_BYTES_MAX) + bytes(PEER_STRANGERS_MAX * PEER_READ_BUFFER_BYTES),
+            "peer read buffers",
+            peers * bytes(PEER_FRAME_BYTES_MAX) + bytes(PEER_UNAUTHENTICATED_MAX * PEER_READ_BUFFER_BYTES),
         ),
         line_of(
             "snapshots being written or transferred",
             ((SNAPSHOTS_SERVED_MAX + BACKUPS_SERVED_MAX) as u64 + peers) * snapshot_peer
                 + SNAPSHOT_FETCH_BYTES_MAX
-                + GROWN * snapshot_block,
+                + VEC_GROWTH_FACTOR * snapshot_block,
         ),
-        line_of("cache of rewritten keys", GROWN * bytes(SHORTCUT_BYTES_MAX)),
-        line_of("pre-faulted memory for state growth", bytes(AHEAD_BYTES_MAX)),
+        line_of("cache of rewritten keys", VEC_GROWTH_FACTOR * bytes(SHORTCUT_BYTES_MAX)),
+        line_of("pre-faulted memory for state growth", bytes(PREFAULTED_BYTES_MAX)),
         line_of("TLS records and handshakes", if shape.has_tls { tls_bytes(io_threads, budgets) } else { 0 }),
         line_of("queued lines of the server log", LOG_LINES_QUEUED_MAX as u64 * (bytes(LOG_SHORT_LINE_BYTES) + line)),
     ];
+    holders.extend(shape.front_end.map(|own| line_of(own.what, front_end_bytes(own, io_threads, peers, budgets))));
     holders.retain(|holder| holder.bytes > 0);
     holders.sort_by_key(|holder| std::cmp::Reverse(holder.bytes));
     holders
 }
 
-fn redis_bytes(io_threads: u64, peers: u64, budgets: &Budgets) -> u64 {
-    io_threads * GROWN * (budgets.redis_held + redis::REPLY_BYTES_MAX) as u64
-        + (redis::CURSOR_BYTES_MAX + budgets.relayed) as u64
-        + peers * (redis::FORWARDED_BYTES_MAX + redis::VERDICT_BYTES_MAX) as u64
+fn front_end_bytes(own: FrontEndMemory, io_threads: u64, peers: u64, budgets: &Budgets) -> u64 {
+    io_threads * VEC_GROWTH_FACTOR * (budgets.front_end + own.reply_bytes) as u64
+        + (own.shared_bytes + budgets.relayed) as u64
+        + peers * (forwarding::FORWARDED_BYTES_MAX + forwarding::FORWARD_RESULT_BYTES_MAX) as u64
 }
 
 /// TLS memory: one record of input per client, an encrypted copy of unsent replies, and both directions of each handshake.
@@ -195,7 +205,7 @@ mod tests {
         credits: CREDITS,
         pool_bytes: POOL_BYTES.default,
         has_tls: false,
-        has_redis: false,
+        front_end: None,
     };
 
     fn sum(shape: &Shape) -> u64 {
@@ -203,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn most_of_what_a_usual_node_may_hold_is_for_views_and_reads() {
+    fn views_and_reads_dominate_worst_case_memory() {
         let all = holders(&USUAL, &Budgets::UNLIMITED);
         let most: u64 = all.iter().take(3).map(|holder| holder.bytes).sum();
         assert!(sum(&USUAL) < 4608 << 20, "{all:#?}");
@@ -229,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn each_thread_member_and_setting_adds_what_it_may_hold() {
+    fn threads_members_and_pool_size_raise_the_memory_bound() {
         let more_threads = Shape { io_threads: 2, ..USUAL };
         assert!(sum(&more_threads) - sum(&USUAL) >= IO_UNSENT_BYTES_MAX as u64);
         let more_members = Shape { members: 5, ..USUAL };

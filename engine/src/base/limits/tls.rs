@@ -26,13 +26,13 @@ pub const OPEN_FILES_KEPT: usize = PEER_HANDSHAKES_MAX + ADMIN_HANDSHAKES_MAX + 
 /// it can be evicted.
 pub const ACCEPTS_PER_TURN: usize = 16;
 /// Polling interval while a port's share of handshakes is used up, in milliseconds. Other threads free slots without a wake-up.
-pub const ROOM_LOOK_MS: u64 = 10;
+pub const CAPACITY_POLL_MS: u64 = 10;
 /// Interval between checks of the certificate files, in milliseconds.
-pub const FILES_LOOK_MS: u64 = 1_000;
+pub const FILES_POLL_MS: u64 = 1_000;
 /// Largest certificate file, in bytes: a revocation list of some 70,000 entries.
 pub const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Maximum number of CAs in one file, and of former CAs that stay trusted. Every handshake between nodes names each of them.
-pub const AUTHORITIES_MAX: usize = 32;
+pub const CA_CERTIFICATES_MAX: usize = 32;
 /// Longest certificate chain of a node, in bytes. The chain and the CA names together must fit in [`HANDSHAKE_BYTES_MAX`].
 pub const CHAIN_BYTES_MAX: usize = 10 * 1024;
 /// How long before a certificate expires `status` starts to warn, in seconds.

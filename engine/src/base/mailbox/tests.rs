@@ -59,7 +59,7 @@ mod threads {
     }
 
     #[test]
-    fn two_batches_travel_and_the_third_is_filled() {
+    fn two_batches_are_in_flight_while_the_third_is_filled() {
         let (mut sender, mut receiver) = link::<Vec<u32>>(parking().1, parking().1);
         assert_eq!(sender.flush(), Flush::Empty);
         for n in 0..2 {

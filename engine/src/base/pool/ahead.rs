@@ -18,7 +18,7 @@ use crate::limits;
 pub(super) const ASKING_SPANS_MIN: usize = 4;
 
 /// Maximum number of pre-faulted spans in the supply.
-const READY_MAX: usize = limits::AHEAD_BYTES_MAX / SPAN_BYTES;
+const READY_MAX: usize = limits::PREFAULTED_BYTES_MAX / SPAN_BYTES;
 
 /// The process's supply.
 pub(super) static SUPPLY: Supply = Supply::new();
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_asked_for_once_lies_ready_the_next_times() {
+    fn the_supply_is_filled_after_the_first_request() {
         let supply = Supply::new();
         assert!(supply.take().is_none(), "nobody has filled it");
         (0..READY_MAX).for_each(|_| supply.fill_one(touched));
@@ -166,9 +166,9 @@ mod tests {
     }
 
     /// On drop, requests spans until the filling thread exits, so that a failing test does not hang.
-    struct Ends<'s>(&'s Supply, ScopedJoinHandle<'s, ()>);
+    struct FillerGuard<'s>(&'s Supply, ScopedJoinHandle<'s, ()>);
 
-    impl Drop for Ends<'_> {
+    impl Drop for FillerGuard<'_> {
         fn drop(&mut self) {
             while !self.1.is_finished() {
                 drop(self.0.take().map(Taken));
@@ -179,7 +179,7 @@ mod tests {
 
     /// The filling thread sleeps until a request arrives: at the start, when the supply is full, and after a failed mapping.
     #[test]
-    fn nothing_is_mapped_that_nobody_asks_for() {
+    fn nothing_is_mapped_without_a_request() {
         let supply = Supply::new();
         let is_out_of_memory = AtomicBool::new(true);
         let (fills, filled) = std::sync::mpsc::channel();
@@ -194,7 +194,7 @@ mod tests {
             }
         };
         std::thread::scope(|scope| {
-            let _ends = Ends(&supply, scope.spawn(fill));
+            let _ends = FillerGuard(&supply, scope.spawn(fill));
             let comes = |why: &str| filled.recv_timeout(LONG).expect(why);
             let until = |is_so: fn(&State) -> bool| {
                 let deadline = Instant::now() + LONG;
@@ -222,7 +222,7 @@ mod tests {
 
     /// Each span goes to exactly one thread, and a thread that keeps requesting gets a span.
     #[test]
-    fn threads_that_take_beside_one_that_fills_get_a_span_each() {
+    fn concurrent_takers_get_distinct_spans() {
         const TAKERS: u8 = 3;
         const EACH: usize = 20;
         let supply = Supply::new();

@@ -61,7 +61,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn little_is_lost(bytes in 1..=CLASS_BYTES_MAX) {
+        fn rounding_wastes_little(bytes in 1..=CLASS_BYTES_MAX) {
             let lost = class_bytes(class_for(bytes)) - bytes;
             prop_assert!(lost < SMALL_STEP || (bytes > SMALL_MAX && 16 * lost < bytes), "{lost} of {bytes}");
         }

@@ -15,7 +15,7 @@ const ROUNDS_MAX: usize = 63;
 /// Maximum total size of the blocks in a magazine, unless a single block is larger.
 const MAGAZINE_BYTES: usize = 16 * 1024;
 /// Slots per class: one cache line.
-const PLACES: usize = if cfg!(loom) { 1 } else { 8 };
+const SLOTS: usize = if cfg!(loom) { 1 } else { 8 };
 /// The tag bit that marks the magazine in a slot as full.
 const FULL: usize = 1;
 
@@ -34,11 +34,11 @@ unsafe impl Send for Magazine {}
 
 /// The magazine slots of all classes.
 pub(super) struct Depot {
-    classes: Box<[Places]>,
+    classes: Box<[Slots]>,
 }
 
 #[repr(align(64))]
-struct Places([AtomicPtr<Magazine>; PLACES]);
+struct Slots([AtomicPtr<Magazine>; SLOTS]);
 
 /// Returns the number of blocks in a full magazine of `class`.
 const fn rounds(class: usize) -> usize {
@@ -88,19 +88,19 @@ impl Magazine {
 
 impl Depot {
     pub(super) fn new() -> Self {
-        let places = |_| Places(std::array::from_fn(|_| AtomicPtr::new(ptr::null_mut())));
-        Self { classes: (0..if cfg!(loom) { 1 } else { CLASSES }).map(places).collect() }
+        let slots = |_| Slots(std::array::from_fn(|_| AtomicPtr::new(ptr::null_mut())));
+        Self { classes: (0..if cfg!(loom) { 1 } else { CLASSES }).map(slots).collect() }
     }
 
     /// Exchanges an empty magazine for a full one of `class`. If the depot has none, returns the empty magazine as `Err`.
     pub(super) fn full_for_empty(&self, class: usize, empty: Box<Magazine>) -> Result<Box<Magazine>, Box<Magazine>> {
         let given = Box::into_raw(empty);
-        for place in &self.classes[class].0 {
-            let seen = place.load(Ordering::Relaxed);
+        for slot in &self.classes[class].0 {
+            let seen = slot.load(Ordering::Relaxed);
             if !is_full(seen) {
                 continue;
             }
-            if let Some(taken) = exchange(place, seen, given) {
+            if let Some(taken) = exchange(slot, seen, given) {
                 // SAFETY: we took the pointer out of its slot, where `empty_for_full` had stored a tagged Box, so we own it now.
                 return Ok(unsafe { Box::from_raw(taken.map_addr(|address| address & !FULL)) });
             }
@@ -116,12 +116,12 @@ impl Depot {
         full: Box<Magazine>,
     ) -> Result<Option<Box<Magazine>>, Box<Magazine>> {
         let given = Box::into_raw(full);
-        for place in &self.classes[class].0 {
-            let seen = place.load(Ordering::Relaxed);
+        for slot in &self.classes[class].0 {
+            let seen = slot.load(Ordering::Relaxed);
             if is_full(seen) {
                 continue;
             }
-            if let Some(taken) = exchange(place, seen, given.map_addr(|address| address | FULL)) {
+            if let Some(taken) = exchange(slot, seen, given.map_addr(|address| address | FULL)) {
                 // SAFETY: the pointer is null, or we took it out of its slot, where `full_for_empty` had stored a Box, so we own it now.
                 return Ok(NonNull::new(taken).map(|empty| unsafe { Box::from_raw(empty.as_ptr()) }));
             }
@@ -132,9 +132,9 @@ impl Depot {
 
     /// Removes and yields every magazine of `class`.
     pub(super) fn clear(&self, class: usize) -> impl Iterator<Item = Box<Magazine>> + '_ {
-        let occupied = self.classes[class].0.iter().filter(|place| !place.load(Ordering::Relaxed).is_null());
-        occupied.filter_map(|place| {
-            let taken = place.swap(ptr::null_mut(), Ordering::AcqRel).map_addr(|address| address & !FULL);
+        let occupied = self.classes[class].0.iter().filter(|slot| !slot.load(Ordering::Relaxed).is_null());
+        occupied.filter_map(|slot| {
+            let taken = slot.swap(ptr::null_mut(), Ordering::AcqRel).map_addr(|address| address & !FULL);
             // SAFETY: the pointer is null, or a Box that was stored in the slot and that we own now.
             NonNull::new(taken).map(|taken| unsafe { Box::from_raw(taken.as_ptr()) })
         })
@@ -142,8 +142,8 @@ impl Depot {
 
     /// Returns the bytes of the blocks in the depot. Exact only while no exchange is in progress.
     pub(super) fn bytes(&self) -> usize {
-        let full = |places: &Places| places.0.iter().filter(|place| is_full(place.load(Ordering::Relaxed))).count();
-        let bytes = |(class, places)| full(places) * rounds(class) * class_bytes(class);
+        let full = |slots: &Slots| slots.0.iter().filter(|slot| is_full(slot.load(Ordering::Relaxed))).count();
+        let bytes = |(class, slots)| full(slots) * rounds(class) * class_bytes(class);
         self.classes.iter().enumerate().map(bytes).sum()
     }
 }
@@ -154,13 +154,13 @@ impl Drop for Depot {
     }
 }
 
-fn is_full(place: *mut Magazine) -> bool {
-    place.addr() & FULL != 0
+fn is_full(slot: *mut Magazine) -> bool {
+    slot.addr() & FULL != 0
 }
 
 /// Swaps `given` into a slot that still holds `seen`. Release orders the previous owner's accesses to a magazine before those of its next
 /// owner, and acquire is the counterpart for the magazine taken. The caller must use the returned pointer rather than `seen`, because a
 /// new magazine may have been allocated at the address of a freed one.
-fn exchange(place: &AtomicPtr<Magazine>, seen: *mut Magazine, given: *mut Magazine) -> Option<*mut Magazine> {
-    place.compare_exchange(seen, given, Ordering::AcqRel, Ordering::Relaxed).ok()
+fn exchange(slot: &AtomicPtr<Magazine>, seen: *mut Magazine, given: *mut Magazine) -> Option<*mut Magazine> {
+    slot.compare_exchange(seen, given, Ordering::AcqRel, Ordering::Relaxed).ok()
 }

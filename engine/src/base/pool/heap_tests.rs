@@ -136,7 +136,7 @@ fn blocks_go_back_on_another_thread() {
 }
 
 #[test]
-fn the_limit_is_exact_and_what_comes_back_can_be_had_again() {
+fn the_limit_is_exact_and_freed_blocks_are_reused() {
     let heap = Heap::new(10 * class_bytes(4) + 300_000);
     let mut cache = heap.cache();
     let blocks: Vec<Filled> = std::iter::from_fn(|| Filled::take(&mut cache, class_bytes(4), 1)).take(10).collect();
@@ -216,7 +216,7 @@ fn slabs_that_are_empty_serve_any_class() {
 
 /// Free pages are found in any span, even after many spans with too few free pages.
 #[test]
-fn pages_that_came_free_are_used_wherever_they_lie() {
+fn freed_pages_are_reused_in_any_span() {
     const SMALL: usize = 1024;
     const LARGE: usize = 4352;
     let heap = Heap::new(usize::MAX);

@@ -70,7 +70,7 @@ fn model(given: &'static [usize], sides: [fn(&Depot) -> Vec<usize>; 3]) {
 }
 
 #[test]
-fn no_magazine_is_lost_or_had_twice() {
+fn no_magazine_is_lost_or_duplicated() {
     model(
         &[8, 16],
         [|depot| left(depot.empty_for_full(0, full(8))), |depot| left(depot.empty_for_full(0, full(16))), take],
@@ -84,7 +84,7 @@ fn two_takers_do_not_get_the_same_one() {
 
 /// ABA: the slot holds the same pointer as full, then empty, then full again, while another thread inspects it.
 #[test]
-fn a_magazine_that_comes_again_is_owned_by_one() {
+fn a_reused_magazine_has_one_owner() {
     let round = |depot: &Depot| {
         let mut magazine = match depot.empty_for_full(0, full(8)) {
             Ok(_) => match depot.full_for_empty(0, Magazine::new(CLASS)) {

@@ -32,7 +32,7 @@ const SMALL_SLAB_PAGES: usize = 5;
 const SLAB_PAGES_MAX: usize = 32;
 /// Limits the search for free pages before a new span is mapped. The search covers this many of the most recently opened spans, and as
 /// many again from where the last search stopped.
-const LOOKS_MAX: usize = 8;
+const SEARCHED_SPANS_MAX: usize = 8;
 /// One idle span is kept for this many spans in use.
 const SPANS_PER_IDLE: usize = 8;
 /// Bytes of freed large blocks that are kept for reuse.
@@ -89,7 +89,7 @@ pub(super) struct Pages {
     /// Spans that have both free and used pages.
     open: Vec<NonNull<Span>>,
     /// The index in `open` where the next search resumes, so that all spans are searched eventually.
-    look_at: usize,
+    search_from: usize,
     /// Spans whose pages are all free.
     idle: Vec<NonNull<Span>>,
     /// Total number of spans.
@@ -115,7 +115,7 @@ impl Pages {
         Self {
             partial: [ptr::null_mut(); CLASSES],
             open: Vec::new(),
-            look_at: 0,
+            search_from: 0,
             idle: Vec::new(),
             spans: 0,
             large: Vec::new(),
@@ -186,7 +186,7 @@ impl Pages {
         let block = match kept {
             Some(place) => self.large.swap_remove(place).0,
             None => {
-                self.make_room(bytes);
+                self.trim_before_mapping(bytes);
                 let block = system::map(bytes, SYSTEM_PAGE_BYTES)?;
                 self.large_bytes += bytes;
                 block
@@ -259,7 +259,10 @@ impl Pages {
         unsafe {
             let slab = slab_of(block);
             let this = slab.as_ptr();
-            assert!(usize::from((*this).class) == class && (*this).used > 0, "a freed block was not allocated with this size");
+            assert!(
+                usize::from((*this).class) == class && (*this).used > 0,
+                "a freed block was not allocated with this size"
+            );
             let bytes = class_bytes(class);
             let (start, blocks) = extent(slab);
             let was_full = (*this).free == 0 && usize::from((*this).begun) == blocks;
@@ -328,17 +331,17 @@ impl Pages {
     fn find_pages(&mut self, pages: usize) -> Option<(NonNull<Span>, usize)> {
         // SAFETY: the span is mapped, and cannot change while `self` is borrowed.
         let find = |span: NonNull<Span>| unsafe { span.as_ref() }.find(pages).map(|first| (span, first));
-        let newest = self.open.iter().rev().take(LOOKS_MAX).find_map(|span| find(*span));
+        let newest = self.open.iter().rev().take(SEARCHED_SPANS_MAX).find_map(|span| find(*span));
         if newest.is_some() {
             return newest;
         }
-        for _ in 0..LOOKS_MAX.min(self.open.len()) {
-            self.look_at = if self.look_at < self.open.len() { self.look_at } else { 0 };
-            let found = find(self.open[self.look_at]);
+        for _ in 0..SEARCHED_SPANS_MAX.min(self.open.len()) {
+            self.search_from = if self.search_from < self.open.len() { self.search_from } else { 0 };
+            let found = find(self.open[self.search_from]);
             if found.is_some() {
                 return found; // the next search starts at this span, which may have more free pages
             }
-            self.look_at += 1;
+            self.search_from += 1;
         }
         None
     }
@@ -354,14 +357,14 @@ impl Pages {
     }
 
     /// Unmaps idle memory if mapping `bytes` more would exceed the limit.
-    fn make_room(&mut self, bytes: usize) {
+    fn trim_before_mapping(&mut self, bytes: usize) {
         if self.mapped().saturating_add(bytes) > self.limit {
             self.trim();
         }
     }
 
     fn map_span(&mut self) -> Option<NonNull<Span>> {
-        self.make_room(SPAN_BYTES);
+        self.trim_before_mapping(SPAN_BYTES);
         let asks = self.grows && self.spans >= ASKING_SPANS_MIN;
         let ahead = if asks { SUPPLY.take() } else { None };
         let memory = match ahead {

@@ -17,12 +17,12 @@ pub(super) fn map(bytes: usize, align: usize) -> Option<NonNull<u8>> {
     unsafe { unmap(memory, bytes) };
     let wide = map_anywhere(bytes.checked_add(align)?)?;
     let before = wide.addr().get().next_multiple_of(align) - wide.addr().get();
-    let behind = align - before;
-    // SAFETY: `wide` is `before` + `bytes` + `behind` long. Only its two ends are unmapped, and no other code has seen them.
+    let after = align - before;
+    // SAFETY: `wide` is `before` + `bytes` + `after` long. Only its two ends are unmapped, and no other code has seen them.
     unsafe {
         let memory = wide.add(before);
         unmap(wide, before);
-        unmap(memory.add(bytes), behind);
+        unmap(memory.add(bytes), after);
         Some(memory)
     }
 }
@@ -81,7 +81,11 @@ mod instead {
     /// # Safety
     /// Same requirements as the real `unmap`.
     pub(in super::super) unsafe fn unmap(memory: NonNull<u8>, _bytes: usize) {
-        let layout = LAYOUTS.lock().expect("no code panics while holding this lock").remove(&memory.addr().get()).expect("mapped");
+        let layout = LAYOUTS
+            .lock()
+            .expect("no code panics while holding this lock")
+            .remove(&memory.addr().get())
+            .expect("mapped");
         // SAFETY: the memory was allocated with this layout, and the caller guarantees that it is unused.
         unsafe { dealloc(memory.as_ptr(), layout) };
     }

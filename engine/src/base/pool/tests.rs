@@ -9,7 +9,7 @@ use crate::limits::POOL_CLASS_BYTES;
 use crate::random::SplitMix64;
 
 #[test]
-fn an_exhausted_pool_says_so_and_recovers() {
+fn an_exhausted_pool_refuses_and_recovers() {
     let pool = Pool::new(4 * POOL_CLASS_BYTES[0]);
     let mut buffers = pool.buffers();
     let mut out: Vec<Buffer> = (0..4).map(|_| buffers.take(1).expect("within the budget")).collect();
@@ -21,7 +21,7 @@ fn an_exhausted_pool_says_so_and_recovers() {
 }
 
 #[test]
-fn kept_buffers_of_one_size_make_room_for_another() {
+fn cached_buffers_are_reclaimed_for_another_size() {
     let pool = Pool::new(POOL_CLASS_BYTES[1]);
     let mut buffers = pool.buffers();
     let small: Vec<Buffer> = (0..4).map(|_| buffers.take(1).expect("within the budget")).collect();
@@ -82,7 +82,7 @@ fn a_thread_that_waits_keeps_nothing_from_the_others() {
 
 /// Allocates the whole budget in each size in turn. Idle memory of one size is unmapped for the next, and all of it at the end.
 #[test]
-fn what_is_mapped_follows_what_is_given() {
+fn mapped_memory_follows_allocated_memory() {
     let pool = Pool::new(64 << 20);
     let mut buffers = pool.buffers();
     let most = pool.budget() * 8 / 7 + SPAN_BYTES; // seven of the third size fill a span, with an eighth left over
@@ -116,7 +116,7 @@ fn mixed_sizes_scatter_within_bounds() {
 }
 
 #[test]
-fn buffers_outlive_their_pool_and_those_who_took_them() {
+fn buffers_outlive_their_pool_and_its_handles() {
     let pool = Pool::new(1 << 20);
     let mut buffers = pool.buffers();
     let mut written = buffers.take(10).expect("within the budget");

@@ -41,12 +41,12 @@ impl Sessions {
     }
 
     /// The log time at which the first lease becomes overdue, unless it is renewed.
-    pub(in crate::kv) fn first_lease_ends(&self) -> Option<LogTime> {
+    pub(in crate::kv) fn first_lease_expiry(&self) -> Option<LogTime> {
         self.leases.first().map(|(expiry, _)| LogTime(expiry.0.saturating_add(1)))
     }
 
     /// Removes an overdue lease. The caller removes its keys.
-    pub(in crate::kv) fn end_lease(&mut self, id: SessionId) {
+    pub(in crate::kv) fn expire_lease(&mut self, id: SessionId) {
         self.counts.expired += u64::from(self.remove(id));
     }
 

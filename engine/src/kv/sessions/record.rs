@@ -23,7 +23,7 @@ use std::fmt;
 
 use protocol::{Index, LogTime, Sequence, SessionId, UserId};
 
-use super::{Brought, Kept, Lease, Session, WINDOW};
+use super::{Kept, Lease, Session, StepResults, WINDOW};
 use crate::kv::digest;
 use crate::kv::outcome::{Executed, Outcome, Refusal};
 use crate::kv::UsersRefusal;
@@ -33,7 +33,7 @@ const HEAD_BYTES: usize = 28;
 const RESULT_BYTES: usize = 40;
 /// Behind the results, and before each transaction's.
 const MORE_BYTES: usize = 12;
-const BROUGHT_BYTES: usize = 12;
+const STEP_RESULTS_HEAD_BYTES: usize = 12;
 
 /// A record that is no session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,14 +54,14 @@ impl Session {
     /// Bytes that [`Session::encode`] appends.
     pub fn encoded_len(&self) -> usize {
         let more = match self.has_more() {
-            true => MORE_BYTES + self.brought.results.len() * BROUGHT_BYTES + self.brought.bytes,
+            true => MORE_BYTES + self.step_results.results.len() * STEP_RESULTS_HEAD_BYTES + self.step_results.bytes,
             false => 0,
         };
         HEAD_BYTES + self.kept_results().count() * RESULT_BYTES + more
     }
 
     pub(super) fn has_more(&self) -> bool {
-        self.is_lease() || self.user != UserId::ANONYMOUS || !self.brought.results.is_empty()
+        self.is_lease() || self.user != UserId::ANONYMOUS || !self.step_results.results.is_empty()
     }
 
     /// Appends the session.
@@ -77,8 +77,8 @@ impl Session {
         if self.has_more() {
             out.extend_from_slice(&(self.lease.map_or(0, Lease::ttl_ms) as u32).to_le_bytes());
             out.extend_from_slice(&self.user.0.to_le_bytes());
-            out.extend_from_slice(&(self.brought.results.len() as u32).to_le_bytes());
-            for (sequence, results) in &self.brought.results {
+            out.extend_from_slice(&(self.step_results.results.len() as u32).to_le_bytes());
+            for (sequence, results) in &self.step_results.results {
                 out.extend_from_slice(&sequence.0.to_le_bytes());
                 out.extend_from_slice(&(results.len() as u32).to_le_bytes());
                 out.extend_from_slice(results);
@@ -99,7 +99,7 @@ impl Session {
             results: Vec::new(),
             digest: 0,
             lease: None,
-            brought: Brought::default(),
+            step_results: StepResults::default(),
         };
         let kept = count.checked_mul(RESULT_BYTES).and_then(|bytes| rest.split_at_checked(bytes));
         let (kept, more) = kept.filter(|_| session.id.0 != 0).ok_or(wrong("its id or length"))?;
@@ -135,11 +135,12 @@ impl Session {
         self.lease = (ttl_ms != 0).then(|| Lease::new(ttl_ms));
         self.user = UserId(u32::from_le_bytes(head[4..8].try_into().ok()?));
         for _ in 0..u32::from_le_bytes(head[8..].try_into().ok()?) {
-            let (head, after) = rest.split_at_checked(BROUGHT_BYTES)?;
+            let (head, after) = rest.split_at_checked(STEP_RESULTS_HEAD_BYTES)?;
             let (results, after) = after.split_at_checked(u32::from_le_bytes(head[8..].try_into().ok()?) as usize)?;
-            let (before, sequence) = (self.brought.results.len(), Sequence(u64_at(head, 0)));
-            self.brought.keep(sequence, results.into());
-            if self.brought.results.len() != before + 1 || protocol::transaction::Results::decode(results).is_err() {
+            let (before, sequence) = (self.step_results.results.len(), Sequence(u64_at(head, 0)));
+            self.step_results.keep(sequence, results.into());
+            if self.step_results.results.len() != before + 1 || protocol::transaction::Results::decode(results).is_err()
+            {
                 return None;
             }
             rest = after;
@@ -199,7 +200,7 @@ impl Kept {
             Outcome::Overflow => refused(6, 0, Refusal::Overflow),
             Outcome::BatchRefused { position, why } => refused(7, position, why),
             Outcome::Never => ([8, 0, 0, 0], 0, 0),
-            Outcome::Decided { held } => ([9, u8::from(held), 0, 0], 0, 0),
+            Outcome::TransactionResult { held } => ([9, u8::from(held), 0, 0], 0, 0),
             Outcome::TransactionRefused { position, why } => {
                 let (code, _, found) = refused(10, 0, why);
                 (code, position.into(), found)
@@ -243,7 +244,7 @@ impl Kept {
             6 if why <= 5 => refusal()?.into(),
             7 => Outcome::BatchRefused { position, why: refusal()? },
             8 => Outcome::Never,
-            9 => Outcome::Decided { held: flag != 0 },
+            9 => Outcome::TransactionResult { held: flag != 0 },
             10 => Outcome::TransactionRefused { position: u64_at(bytes, 24).try_into().ok()?, why: refusal()? },
             11 => Outcome::Denied,
             12 => Outcome::UsersRefused(UsersRefusal::ALL.into_iter().find(|refusal| *refusal as u8 == why)?),

@@ -66,7 +66,7 @@ impl Singles {
     }
 
     /// Whether more may be offered. The last quarter is for writes that are under way, so that no result leaves early.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.is_enabled()
             && self.kept.len() < limits::SINGLES_MAX / 4 * 3
             && self.result_bytes < limits::SINGLES_RESULTS_BYTES_MAX / 4 * 3
@@ -74,7 +74,7 @@ impl Singles {
 
     #[inline]
     pub(super) fn expire(&mut self, log_time: LogTime) {
-        for _ in 0..limits::SINGLES_ENDED_PER_ENTRY {
+        for _ in 0..limits::SINGLES_EXPIRED_PER_ENTRY {
             if self.first_expiry.is_none_or(|expiry| expiry >= log_time) {
                 return;
             }
@@ -92,7 +92,7 @@ impl Singles {
     pub(super) fn known(&self, origin: Origin, revision: Index) -> Option<(Executed, Option<Results>)> {
         let Origin { session: id, sequence, .. } = origin;
         if let Some(session) = self.kept.get(&(id, sequence)) {
-            return Some((session.results[0].executed, session.brought.of(sequence)));
+            return Some((session.results[0].executed, session.step_results.of(sequence)));
         }
         // An id from the future would lift the floor above all honest ones.
         let is_new = self.floor.is_some_and(|floor| id > floor) && id.revision() < revision && sequence.0 != 0;
@@ -105,7 +105,7 @@ impl Singles {
         let empty = Session { user: origin.user, ..Session::new(origin.session, origin.log_time) };
         let mut session = Session { highest: kept.sequence, results: vec![kept], digest: kept.hash(), ..empty };
         if let Some(results) = results {
-            session.brought.keep(origin.sequence, results);
+            session.step_results.keep(origin.sequence, results);
         }
         self.insert(session);
         while self.kept.len() > limits::SINGLES_MAX || self.result_bytes > limits::SINGLES_RESULTS_BYTES_MAX {
@@ -128,7 +128,7 @@ impl Singles {
 
     fn insert(&mut self, session: Session) {
         self.digest = self.digest.wrapping_add(session.hash());
-        self.result_bytes += session.brought.bytes;
+        self.result_bytes += session.step_results.bytes;
         self.order.insert((session.expiry(), session.number()));
         self.first_expiry = self.order.first().map(|(expiry, _)| *expiry);
         self.kept.insert(session.number(), Arc::new(session));
@@ -140,7 +140,7 @@ impl Singles {
         let session = self.kept.remove(&number).expect("both trees hold the same");
         self.first_expiry = self.order.first().map(|(expiry, _)| *expiry);
         self.digest = self.digest.wrapping_sub(session.hash());
-        self.result_bytes -= session.brought.bytes;
+        self.result_bytes -= session.step_results.bytes;
         self.floor = sabotage!(FloorStays, self.floor.max(Some(session.id)), self.floor);
     }
 

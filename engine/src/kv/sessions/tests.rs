@@ -76,7 +76,7 @@ fn a_copy_gets_the_first_result_at_the_first_revision_and_executes_nothing() {
 }
 
 #[test]
-fn t92_sequences_are_executed_in_any_order_within_the_window() {
+fn sequences_are_executed_in_any_order_within_the_window_t92() {
     let mut log = Log::new();
     let session = log.open();
     assert_eq!(log.increment(session, WINDOW), Reply::Executed(sum(1, 2)));
@@ -107,7 +107,7 @@ fn gaps_of_any_size_are_allowed_and_the_end_of_the_numbers_harms_nobody() {
 }
 
 #[test]
-fn t93_a_session_expires_at_its_log_time_and_not_before() {
+fn a_session_expires_at_its_log_time_and_not_before_t93() {
     let mut log = Log::new();
     let session = log.open();
     log.now.0 += TTL;
@@ -146,7 +146,7 @@ fn a_closed_session_is_gone_and_its_neighbours_are_not() {
 }
 
 #[test]
-fn c24_who_is_told_never_can_rely_on_it() {
+fn who_is_told_never_can_rely_on_it_c24() {
     let mut log = Log::new();
     let session = log.open();
     log.increment(session, 1);
@@ -182,7 +182,7 @@ fn there_is_a_bound_and_closed_sessions_leave_nothing_behind() {
 }
 
 #[test]
-fn c22_what_was_captured_does_not_change_any_more() {
+fn what_was_captured_does_not_change_any_more_c22() {
     let mut log = Log::new();
     let session = log.open();
     log.increment(session, 1);

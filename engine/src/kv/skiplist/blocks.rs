@@ -70,7 +70,7 @@ impl Blocks {
 #[cfg(loom)]
 #[derive(Default)]
 pub(super) struct Blocks {
-    ended: Vec<(NonNull<u8>, Layout)>,
+    freed: Vec<(NonNull<u8>, Layout)>,
 }
 
 #[cfg(loom)]
@@ -87,7 +87,7 @@ impl Blocks {
     /// # Safety
     /// Same requirements as the heap-backed `give`.
     pub(super) unsafe fn give(&mut self, block: NonNull<u8>, layout: Layout) {
-        self.ended.push((block, layout));
+        self.freed.push((block, layout));
     }
 
     pub(super) fn trim(&mut self, _bytes: usize) {}
@@ -96,7 +96,7 @@ impl Blocks {
 #[cfg(loom)]
 impl Drop for Blocks {
     fn drop(&mut self) {
-        for (block, layout) in self.ended.drain(..) {
+        for (block, layout) in self.freed.drain(..) {
             // SAFETY: each block was passed to `give`, and is freed only once.
             unsafe { dealloc(block.as_ptr(), layout) };
         }

@@ -7,10 +7,10 @@ use std::ptr::NonNull;
 use super::fingers::Fingers;
 use super::list::{Heights, List, WholeList};
 use super::node::{Memory, NewVersion, Node, NodeRef, VersionRef};
-use crate::kv::endings::Endings;
+use crate::kv::expiries::Expiries;
 use crate::kv::sync::LEVELS;
 use crate::kv::{digest, Item};
-use protocol::transaction::Ends;
+use protocol::transaction::Expiry;
 use protocol::Index;
 
 /// The error for a key that is not greater than the previous key.
@@ -19,7 +19,7 @@ pub struct OutOfOrder;
 
 /// Appends keys to a list that has not been published yet.
 pub struct Builder {
-    own: Own,
+    own: Unpublished,
     /// The last node on each level, or the head if the level is empty.
     last: [NonNull<Node>; LEVELS],
     heights: Heights,
@@ -28,17 +28,17 @@ pub struct Builder {
     /// The highest revision of any value.
     newest: Index,
     digest: u64,
-    endings: Endings,
+    expiries: Expiries,
 }
 
 /// A finished list at some revision that is not published yet. Dropping it frees the list, in time proportional to its size.
 pub struct Built {
-    own: Own,
+    own: Unpublished,
     fingers: Fingers,
     applied: Index,
     keys: u64,
     digest: u64,
-    endings: Endings,
+    expiries: Expiries,
 }
 
 // SAFETY: the pointers refer to memory that only this builder reads, and nothing in the builder is bound to a thread.
@@ -57,7 +57,7 @@ impl Builder {
         let list = List::new(&mut memory);
         // SAFETY: the list was just created, and no part of it is freed before `own` is dropped.
         let head = unsafe { list.as_ref().head() }.pointer();
-        let own = Own(Some(WholeList::new(list, memory)));
+        let own = Unpublished(Some(WholeList::new(list, memory)));
         Self {
             own,
             last: [head; LEVELS],
@@ -66,17 +66,17 @@ impl Builder {
             keys: 0,
             newest: Index(0),
             digest: 0,
-            endings: Endings::default(),
+            expiries: Expiries::default(),
         }
     }
 
     /// Appends a key that never expires.
     pub fn push(&mut self, item: &Item<'_>) -> Result<(), OutOfOrder> {
-        self.push_ending(item, Ends::Never)
+        self.push_with_expiry(item, Expiry::Never)
     }
 
     /// Appends a key with its value and expiry, in constant time. A refused item leaves the list unchanged.
-    pub fn push_ending(&mut self, item: &Item<'_>, ends: Ends) -> Result<(), OutOfOrder> {
+    pub fn push_with_expiry(&mut self, item: &Item<'_>, ends: Expiry) -> Result<(), OutOfOrder> {
         // SAFETY: no linked node is freed before `own` is dropped.
         let last = self.last.map(|node| unsafe { NodeRef::new(node) });
         if self.keys > 0 && item.key <= last[0].key() {
@@ -99,8 +99,8 @@ impl Builder {
         // SAFETY: the version was just allocated, and nothing is freed here.
         let hash = unsafe { VersionRef::new(version) }.hash(digest::of_bytes(item.key));
         self.digest = self.digest.wrapping_add(hash);
-        if ends != Ends::Never {
-            self.endings.moved(item.key, Ends::Never, ends);
+        if ends != Expiry::Never {
+            self.expiries.moved(item.key, Expiry::Never, ends);
         }
         Ok(())
     }
@@ -113,10 +113,10 @@ impl Builder {
     /// Finishes the list as the state after the entry at `applied`. Panics if a value is newer, so code that reads a file must check that first.
     pub fn finish(mut self, applied: Index) -> Built {
         assert!(self.newest <= applied, "a value of revision {} in a list of {applied}", self.newest);
-        let own = mem::replace(&mut self.own, Own(None));
+        let own = mem::replace(&mut self.own, Unpublished(None));
         own.as_ref().list().publish(applied.0);
-        let (fingers, endings) = (mem::take(&mut self.fingers), mem::take(&mut self.endings));
-        Built { own, fingers, applied, keys: self.keys, digest: self.digest, endings }
+        let (fingers, expiries) = (mem::take(&mut self.fingers), mem::take(&mut self.expiries));
+        Built { own, fingers, applied, keys: self.keys, digest: self.digest, expiries }
     }
 }
 
@@ -137,8 +137,8 @@ impl Built {
     }
 
     /// Takes the expiry index of the list's keys.
-    pub(in crate::kv) fn take_endings(&mut self) -> Endings {
-        mem::take(&mut self.endings)
+    pub(in crate::kv) fn take_expiries(&mut self) -> Expiries {
+        mem::take(&mut self.expiries)
     }
 
     /// Returns the bytes allocated for nodes and versions.
@@ -154,9 +154,9 @@ impl Built {
 }
 
 /// An unpublished list that is freed on drop.
-struct Own(Option<WholeList>);
+struct Unpublished(Option<WholeList>);
 
-impl Own {
+impl Unpublished {
     fn whole(&mut self) -> &mut WholeList {
         self.0.as_mut().expect("the list is taken only when its owner is consumed")
     }
@@ -166,7 +166,7 @@ impl Own {
     }
 }
 
-impl Drop for Own {
+impl Drop for Unpublished {
     fn drop(&mut self) {
         if let Some(whole) = self.0.take() {
             // SAFETY: the list was never published.

@@ -23,7 +23,7 @@ fn key(number: u64) -> Vec<u8> {
 
 /// Returns a write without an expiry.
 fn written(value: &[u8]) -> Write<'_> {
-    Write { value: Written::Value(value), ends: Ends::Never, is_anew: false }
+    Write { value: Written::Value(value), ends: Expiry::Never, is_anew: false }
 }
 
 struct Rig {
@@ -83,7 +83,7 @@ fn check_fingers(list: &List, fingers: &Fingers) {
 }
 
 #[test]
-fn every_tall_node_has_a_finger_whatever_comes_and_goes() {
+fn every_tall_node_has_a_finger_after_inserts_and_removals() {
     let mut random = SplitMix64::new(7);
     let mut rig = Rig::new();
     let keys = if cfg!(miri) { 300 } else { crate::amount(15_000, 60_000) };
@@ -145,7 +145,7 @@ fn changes_find_their_keys_whatever_was_warmed() {
 /// A duplicate command is not executed, and a batch is not warmed, so a cached path may be offered to a different key. The writer must not
 /// walk the list all the way from that path to the key.
 #[test]
-fn a_way_to_another_key_is_given_up() {
+fn a_path_to_another_key_is_abandoned() {
     let mut rig = Rig::new();
     let key = |number: u64| format!("customers/{number:06}/name").into_bytes();
     let keys = if cfg!(miri) { 200 } else { 20_000 };
@@ -160,15 +160,15 @@ fn a_way_to_another_key_is_given_up() {
     }
     // SAFETY: nothing is freed meanwhile.
     let head = unsafe { rig.writer.list().head() };
-    let way = rig.writer.walked.take(Wanted::new(&near).mark()).expect("it was warmed");
-    let place = rig.writer.place_along(head, &Wanted::new(&near), way).expect("what was inserted since is little");
+    let path = rig.writer.walked.take(Wanted::new(&near).fingerprint()).expect("it was warmed");
+    let place = rig.writer.place_along(head, &Wanted::new(&near), path).expect("what was inserted since is little");
     assert!(place.node.is_none() && place.before[0].next(0).is_some_and(|node| node.key() == key(42)));
     let wanted = Wanted::new(&far);
-    assert!(rig.writer.place_along(head, &wanted, way).is_none(), "it is walked no further than a batch inserts");
-    let place = rig.writer.place(head, &wanted, Some(way));
+    assert!(rig.writer.place_along(head, &wanted, path).is_none(), "it is walked no further than a batch inserts");
+    let place = rig.writer.place(head, &wanted, Some(path));
     assert!(place.node.is_none() && place.before[0].key() == key(2 * keys - 2));
-    assert!(rig.writer.walked.take(Wanted::new(&key(40)).mark()).is_none(), "nobody asked for it");
-    assert!(rig.writer.walked.take(Wanted::new(&far).mark()).is_some());
+    assert!(rig.writer.walked.take(Wanted::new(&key(40)).fingerprint()).is_none(), "nobody asked for it");
+    assert!(rig.writer.walked.take(Wanted::new(&far).fingerprint()).is_some());
 }
 
 /// Keys inserted in order leave full chunks, not half-full ones.
@@ -215,7 +215,7 @@ fn keys_that_are_written_again_get_shortcuts_up_to_a_bound() {
 
 #[test]
 #[cfg_attr(miri, ignore = "takes hours there")]
-fn keys_with_one_tag_are_told_apart() {
+fn keys_with_the_same_tag_are_distinguished() {
     let mut seen = BTreeMap::new();
     let twin = |key: Vec<u8>| Some([seen.insert(Tag::of(digest::of_bytes(&key)), key.clone())?, key]);
     let twins =

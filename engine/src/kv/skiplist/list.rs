@@ -77,18 +77,18 @@ pub(super) fn descend<'a>(
     wanted: &Wanted<'_>,
     mut passed: impl FnMut(usize, NodeRef<'a>),
 ) -> Option<NodeRef<'a>> {
-    let mut behind: Option<NodeRef<'a>> = None;
+    let mut after: Option<NodeRef<'a>> = None;
     for level in (0..levels).rev() {
         let mut next = node.next(level);
         // A node that the level above stopped at need not be compared again.
-        while let Some(nearer) = next.filter(|&next| Some(next) != behind && next.is_before(wanted)) {
+        while let Some(nearer) = next.filter(|&next| Some(next) != after && next.is_before(wanted)) {
             node = nearer;
             next = node.next(level);
         }
-        behind = next;
+        after = next;
         passed(level, node);
     }
-    behind
+    after
 }
 
 /// Advances `node` to the last node before the wanted key on `level`, and returns its successor. Each step decrements `steps`. Returns

@@ -37,12 +37,12 @@ use std::mem;
 use std::ptr::NonNull;
 
 pub use builder::{Builder, Built, OutOfOrder};
-pub use reader::{Pinned, Range, Reader, ViewPinned, WithEnds};
+pub use reader::{Pinned, Range, Reader, ViewPinned, WithExpiry};
 pub use replaced::ReplacedList;
 
 use self::fingers::Fingers;
 use self::list::{along, descend, free_unlinked, Heights, List, Retired, Unlinked, WholeList};
-use self::node::{prefetch_version, Mark, Memory, NewVersion, Node, NodeRef, Version, VersionRef, Wanted};
+use self::node::{prefetch_version, Fingerprint, Memory, NewVersion, Node, NodeRef, Version, VersionRef, Wanted};
 use self::shared::Shared;
 use self::shortcuts::{Shortcuts, Tag};
 use self::warm::{Lanes, LANES};
@@ -55,7 +55,7 @@ use super::users::Shelf;
 use super::view::{Purpose, ViewCounts, Views, ViewsFull};
 use crate::limits;
 use protocol::request::ViewId;
-use protocol::transaction::Ends;
+use protocol::transaction::Expiry;
 use protocol::Index;
 
 /// Retired versions are no longer in the CPU caches when they are freed, so each is prefetched this many steps ahead.
@@ -90,16 +90,16 @@ pub(super) struct Writer {
 /// The search paths that [`Writer::warm`] found, for the changes that follow in the same order. All nodes in them are linked, because
 /// unlinking any node discards all paths.
 struct Walked {
-    ways: [Way; LANES],
-    /// The indices in `ways` of the paths that have not been used yet.
+    paths: [SearchPath; LANES],
+    /// The indices in `paths` of the paths that have not been used yet.
     left: std::ops::Range<usize>,
 }
 
 /// The lowest levels of the search path to a key.
 #[derive(Clone, Copy)]
-struct Way {
+struct SearchPath {
     /// The fingerprint of the key.
-    mark: Mark,
+    fingerprint: Fingerprint,
     /// The last node before the key on each of the lowest levels.
     before: [NonNull<Node>; FINGER_HEIGHT],
 }
@@ -145,7 +145,10 @@ impl Writer {
             heights: Heights::default(),
             fingers,
             shortcuts: Shortcuts::default(),
-            walked: Walked { ways: [Way { mark: Mark::default(), before: [head; FINGER_HEIGHT] }; LANES], left: 0..0 },
+            walked: Walked {
+                paths: [SearchPath { fingerprint: Fingerprint::default(), before: [head; FINGER_HEIGHT] }; LANES],
+                left: 0..0,
+            },
             superseded: Fifo::default(),
             retired: Fifo::default(),
             views: Views::default(),
@@ -259,11 +262,12 @@ impl Writer {
         let head = unsafe { list.head() };
         let levels = list.levels().min(FINGER_HEIGHT);
         let mut lanes = Lanes::new(head, levels, &mut keys, |wanted, nodes| self.fingers.before_each(wanted, nodes));
-        let ways = &mut self.walked.ways;
-        for (lane, way) in ways.iter_mut().enumerate().take(lanes.len()) {
-            *way = Way { mark: lanes.wanted(lane).mark(), before: [head.pointer(); FINGER_HEIGHT] };
+        let paths = &mut self.walked.paths;
+        for (lane, path) in paths.iter_mut().enumerate().take(lanes.len()) {
+            *path =
+                SearchPath { fingerprint: lanes.wanted(lane).fingerprint(), before: [head.pointer(); FINGER_HEIGHT] };
         }
-        lanes.walk(|lane, level, node| ways[lane].before[level] = node.pointer());
+        lanes.walk(|lane, level, node| paths[lane].before[level] = node.pointer());
         self.walked.left = 0..lanes.len();
     }
 
@@ -369,8 +373,8 @@ impl Writer {
         if let Some(node) = self.shortcuts.find(head, tag, wanted) {
             return Place { before: [head; FINGER_HEIGHT], node: Some(node) };
         }
-        let way = self.walked.take(wanted.mark());
-        let place = self.place(head, wanted, way);
+        let path = self.walked.take(wanted.fingerprint());
+        let place = self.place(head, wanted, path);
         if let Some(node) = place.node {
             // SAFETY: the node is linked, and `unlink_node` removes its tag.
             unsafe { self.shortcuts.insert(tag, node) };
@@ -378,24 +382,24 @@ impl Writer {
         place
     }
 
-    /// Finds the position of `wanted`. `way` is a search path to this key or to one with the same fingerprint. No node may have been
+    /// Finds the position of `wanted`. `path` is a search path to this key or to one with the same fingerprint. No node may have been
     /// unlinked since that search.
-    fn place<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>, way: Option<Way>) -> Place<'a> {
-        if let Some(place) = way.and_then(|way| self.place_along(head, wanted, way)) {
+    fn place<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>, path: Option<SearchPath>) -> Place<'a> {
+        if let Some(place) = path.and_then(|path| self.place_along(head, wanted, path)) {
             return place;
         }
         let levels = self.list().levels().min(FINGER_HEIGHT);
         let start = self.fingers.before(head, wanted);
         let mut before = [start; FINGER_HEIGHT];
-        let behind = descend(start, levels, wanted, |level, node| before[level] = node);
-        Place { before, node: behind.filter(|node| node.is(wanted)) }
+        let after = descend(start, levels, wanted, |level, node| before[level] = node);
+        Place { before, node: after.filter(|node| node.is(wanted)) }
     }
 
-    /// Finds the position of `wanted`, starting from `way`. Only nodes inserted since that search lie in between, and a batch inserts few.
+    /// Finds the position of `wanted`, starting from `path`. Only nodes inserted since that search lie in between, and a batch inserts few.
     /// Returns `None` if the position is further away, which means that the path belongs to another key.
-    fn place_along<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>, way: Way) -> Option<Place<'a>> {
+    fn place_along<'a>(&self, head: NodeRef<'a>, wanted: &Wanted<'_>, path: SearchPath) -> Option<Place<'a>> {
         // SAFETY: the nodes are still linked (see `Walked`), and `head` guarantees that linked nodes are not freed during `'a`.
-        let mut before = way.before.map(|node| unsafe { NodeRef::new(node) });
+        let mut before = path.before.map(|node| unsafe { NodeRef::new(node) });
         let mut steps = 2 * LANES;
         let mut node = None;
         for level in (0..self.list().levels().min(FINGER_HEIGHT)).rev() {
@@ -549,11 +553,11 @@ impl Drop for Writer {
 
 impl Walked {
     /// Takes the next path with this fingerprint. Earlier paths are skipped, because their changes were not made.
-    fn take(&mut self, mark: Mark) -> Option<Way> {
-        let at = self.ways[self.left.clone()].iter().position(|way| way.mark == mark)?;
-        let way = self.ways[self.left.start + at];
+    fn take(&mut self, fingerprint: Fingerprint) -> Option<SearchPath> {
+        let at = self.paths[self.left.clone()].iter().position(|path| path.fingerprint == fingerprint)?;
+        let path = self.paths[self.left.start + at];
         self.left.start += at + 1;
-        Some(way)
+        Some(path)
     }
 
     fn forget(&mut self) {
@@ -565,7 +569,7 @@ impl Walked {
 fn describe<'w>(revision: u64, old: Option<VersionRef<'w>>, write: &'w Write<'_>) -> NewVersion<'w> {
     let old = old.map(VersionRef::versioned);
     match write.value.value(old.map(|old| old.value)) {
-        None => NewVersion { revision, create_revision: 0, version: 0, ends: Ends::Never, value: &[] },
+        None => NewVersion { revision, create_revision: 0, version: 0, ends: Expiry::Never, value: &[] },
         Some(value) => {
             let old = old.filter(|_| !write.is_anew);
             let create_revision = old.map_or(revision, |old| old.create_revision.0);

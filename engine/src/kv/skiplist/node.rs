@@ -24,7 +24,7 @@ use super::blocks::Blocks;
 use crate::kv::sync::{Alive, AtomicPtr, Ordering};
 use crate::kv::{digest, Found, Versioned};
 use crate::pool::block_bytes;
-use protocol::transaction::Ends;
+use protocol::transaction::Expiry;
 use protocol::Index;
 
 pub(super) const CACHE_LINE: usize = 64;
@@ -52,7 +52,7 @@ pub(super) struct Version {
     version: u64,
     /// The previous version, if a reader or a view may still need it.
     older: AtomicPtr<Version>,
-    /// Length of the value. The top two bits hold the kind of [`Ends`], whose log time or lease id is stored before the value. Kind 0
+    /// Length of the value. The top two bits hold the kind of [`Expiry`], whose log time or lease id is stored before the value. Kind 0
     /// means no expiry and no stored number.
     value_bytes: u32,
     /// The upper half of the value's [`digest::of_bytes`], stored so that a write need not read the value that it replaces.
@@ -65,17 +65,17 @@ pub(super) struct NewVersion<'a> {
     pub(super) create_revision: u64,
     /// 0 for a tombstone.
     pub(super) version: u64,
-    pub(super) ends: Ends,
+    pub(super) ends: Expiry,
     pub(super) value: &'a [u8],
 }
 
 /// Bit position of the expiry kind in `value_bytes`.
-const END_SHIFT: u32 = 30;
-const _: () = assert!(crate::limits::VALUE_BYTES_MAX < 1 << END_SHIFT);
+const EXPIRY_SHIFT: u32 = 30;
+const _: () = assert!(crate::limits::VALUE_BYTES_MAX < 1 << EXPIRY_SHIFT);
 
 impl<'a> NewVersion<'a> {
     /// Describes an existing value, such as one loaded from a snapshot.
-    pub(super) fn of(versioned: &Versioned<'a>, ends: Ends) -> Self {
+    pub(super) fn of(versioned: &Versioned<'a>, ends: Expiry) -> Self {
         Self {
             ends,
             revision: versioned.revision.0,
@@ -108,9 +108,9 @@ impl<'k> Wanted<'k> {
         self.prefix
     }
 
-    pub(super) fn mark(&self) -> Mark {
+    pub(super) fn fingerprint(&self) -> Fingerprint {
         let end = self.key.last_chunk().copied().unwrap_or_default();
-        Mark { prefix: self.prefix, bytes: self.key.len(), end }
+        Fingerprint { prefix: self.prefix, bytes: self.key.len(), end }
     }
 
     #[inline]
@@ -126,7 +126,7 @@ impl<'k> Wanted<'k> {
 
 /// A fingerprint that distinguishes most keys without reading them: prefix, length and last eight bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(super) struct Fingerprint {
     prefix: u64,
     bytes: usize,
     end: [u8; 8],
@@ -301,15 +301,15 @@ impl<'a> VersionRef<'a> {
 
     /// Returns the key's expiry.
     #[inline]
-    pub(super) fn ends(self) -> Ends {
+    pub(super) fn ends(self) -> Expiry {
         let header = self.header();
-        if header.value_bytes >> END_SHIFT == 0 {
-            return Ends::Never;
+        if header.value_bytes >> EXPIRY_SHIFT == 0 {
+            return Expiry::Never;
         }
         // SAFETY: a version with an expiry stores the number right after its header, whose size is a multiple of 8. The number is never
         // written again.
         let number = unsafe { *self.version.as_ptr().add(1).cast::<u64>() };
-        Ends::from_wire((header.value_bytes >> END_SHIFT) as u8, number).expect("written by `Memory::version`")
+        Expiry::from_wire((header.value_bytes >> EXPIRY_SHIFT) as u8, number).expect("written by `Memory::version`")
     }
 
     /// Returns the next older version that is still linked. A relaxed load suffices: this version was reached through an acquire load of
@@ -332,7 +332,7 @@ impl<'a> VersionRef<'a> {
             return 0;
         }
         let hash = digest::hash([key, revision, create_revision, version.rotate_left(32) ^ u64::from(value_hash)]);
-        if self.header().value_bytes >> END_SHIFT == 0 {
+        if self.header().value_bytes >> EXPIRY_SHIFT == 0 {
             return hash;
         }
         let (kind, number) = self.ends().to_wire();
@@ -348,8 +348,8 @@ impl<'a> VersionRef<'a> {
         let header = self.header();
         // SAFETY: the value follows the header and the optional expiry, has the length stored in the header, and is never written again.
         let value = unsafe {
-            let behind = self.version.as_ptr().add(1).cast::<u8>();
-            std::slice::from_raw_parts(behind.add(header.end_bytes()), header.value_len())
+            let after = self.version.as_ptr().add(1).cast::<u8>();
+            std::slice::from_raw_parts(after.add(header.expiry_bytes()), header.value_len())
         };
         Versioned {
             value,
@@ -399,13 +399,13 @@ fn node_layout(height: usize, key_bytes: usize) -> Layout {
 impl Version {
     #[inline]
     fn value_len(&self) -> usize {
-        (self.value_bytes & ((1 << END_SHIFT) - 1)) as usize
+        (self.value_bytes & ((1 << EXPIRY_SHIFT) - 1)) as usize
     }
 
     /// Returns the size of the expiry field between the header and the value.
     #[inline]
-    fn end_bytes(&self) -> usize {
-        if self.value_bytes >> END_SHIFT == 0 {
+    fn expiry_bytes(&self) -> usize {
+        if self.value_bytes >> EXPIRY_SHIFT == 0 {
             0
         } else {
             size_of::<u64>()
@@ -413,7 +413,7 @@ impl Version {
     }
 
     fn layout(&self) -> Layout {
-        version_layout(self.end_bytes() + self.value_len())
+        version_layout(self.expiry_bytes() + self.value_len())
     }
 }
 
@@ -475,9 +475,9 @@ impl Memory {
     pub(super) fn version(&mut self, new: &NewVersion<'_>, older: Option<NonNull<Version>>) -> NonNull<Version> {
         let (kind, number) = new.ends.to_wire();
         let value_bytes =
-            u32::try_from(new.value.len()).expect("limits.rs bounds a value") | u32::from(kind) << END_SHIFT;
-        let end_bytes = if kind == 0 { 0 } else { size_of::<u64>() };
-        let version = self.take(version_layout(end_bytes + new.value.len())).cast::<Version>();
+            u32::try_from(new.value.len()).expect("limits.rs bounds a value") | u32::from(kind) << EXPIRY_SHIFT;
+        let expiry_bytes = if kind == 0 { 0 } else { size_of::<u64>() };
+        let version = self.take(version_layout(expiry_bytes + new.value.len())).cast::<Version>();
         let header = Version {
             alive: Alive::new(),
             revision: new.revision,
@@ -491,11 +491,11 @@ impl Memory {
         // is a multiple of 8.
         unsafe {
             version.as_ptr().write(header);
-            let behind = version.as_ptr().add(1).cast::<u8>();
+            let after = version.as_ptr().add(1).cast::<u8>();
             if kind != 0 {
-                behind.cast::<u64>().write(number);
+                after.cast::<u64>().write(number);
             }
-            ptr::copy_nonoverlapping(new.value.as_ptr(), behind.add(end_bytes), new.value.len());
+            ptr::copy_nonoverlapping(new.value.as_ptr(), after.add(expiry_bytes), new.value.len());
         }
         version
     }

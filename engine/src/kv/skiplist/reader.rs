@@ -7,7 +7,7 @@ use super::warm::{Lanes, LANES};
 use crate::kv::sync::{fence, Arc, Ordering};
 use crate::kv::{Found, Item, Users, Versioned};
 use protocol::request::ViewId;
-use protocol::transaction::Ends;
+use protocol::transaction::Expiry;
 use protocol::Index;
 
 /// One thread's handle for reading the store. Reading takes no lock and allocates nothing. A reader may outlive the store.
@@ -204,17 +204,17 @@ impl<'a> Range<'a> {
 }
 
 /// A range iterator that also yields each key's expiry.
-pub struct WithEnds<'a>(Range<'a>);
+pub struct WithExpiry<'a>(Range<'a>);
 
 impl<'a> Range<'a> {
     /// Converts this into an iterator that also yields each key's expiry.
-    pub fn with_ends(self) -> WithEnds<'a> {
-        WithEnds(self)
+    pub fn with_expiry(self) -> WithExpiry<'a> {
+        WithExpiry(self)
     }
 
     /// Returns the next item and its expiry.
     #[inline]
-    pub fn next_with_ends(&mut self) -> Option<(Item<'a>, Ends)> {
+    pub fn next_with_expiry(&mut self) -> Option<(Item<'a>, Expiry)> {
         let (key, version) = self.next_version()?;
         Some((Item { key, versioned: version.versioned() }, version.ends()))
     }
@@ -246,10 +246,10 @@ impl<'a> Iterator for Range<'a> {
     }
 }
 
-impl<'a> Iterator for WithEnds<'a> {
-    type Item = (Item<'a>, Ends);
+impl<'a> Iterator for WithExpiry<'a> {
+    type Item = (Item<'a>, Expiry);
 
-    fn next(&mut self) -> Option<(Item<'a>, Ends)> {
-        self.0.next_with_ends()
+    fn next(&mut self) -> Option<(Item<'a>, Expiry)> {
+        self.0.next_with_expiry()
     }
 }

@@ -26,7 +26,7 @@ impl ReplacedList {
     }
 
     /// Frees a bounded part ([`limits::REPLACED_LIST_STEPS`]) of the list once every slot is above its last applied revision. `Err`
-    /// returns the remainder. Call this again on it, after a delay if [`ReplacedList::is_left`] is still false.
+    /// returns the remainder. Call this again on it, after a delay if [`ReplacedList::has_no_readers`] is still false.
     #[expect(clippy::result_large_err, reason = "the list is returned for another attempt")]
     pub fn try_free(mut self) -> Result<(), Self> {
         self.left = self.left || self.every_reader_has_left();
@@ -42,7 +42,7 @@ impl ReplacedList {
     }
 
     /// Returns whether [`ReplacedList::try_free`] has found that all readers have left.
-    pub fn is_left(&self) -> bool {
+    pub fn has_no_readers(&self) -> bool {
         self.left
     }
 

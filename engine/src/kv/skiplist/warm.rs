@@ -45,7 +45,7 @@ impl<'a, 'k> Lanes<'a, 'k> {
         start(&lanes.wanted[..len], &mut lanes.node[..len]);
         lanes.node[..len].iter().for_each(|node| node.prefetch(levels - 1));
         for lane in 0..lanes.len {
-            lanes.look(lane);
+            lanes.load_next(lane);
         }
         lanes
     }
@@ -84,7 +84,7 @@ impl<'a, 'k> Lanes<'a, 'k> {
         let next = self.next[lane];
         if let Some(next) = next.filter(|next| next.is_before(&self.wanted[lane])) {
             self.node[lane] = next;
-            self.look(lane);
+            self.load_next(lane);
             return true;
         }
         loop {
@@ -96,14 +96,14 @@ impl<'a, 'k> Lanes<'a, 'k> {
             }
             self.level[lane] = level - 1;
             if self.node[lane].next(level - 1) != next {
-                self.look(lane);
+                self.load_next(lane);
                 return true;
             }
         }
     }
 
     #[inline]
-    fn look(&mut self, lane: usize) {
+    fn load_next(&mut self, lane: usize) {
         let level = self.level[lane];
         self.next[lane] = self.node[lane].next(level);
         self.next[lane].into_iter().for_each(|next| next.prefetch(level));

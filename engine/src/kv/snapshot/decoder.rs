@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use byteorder::{ByteOrder, LittleEndian};
 use protocol::configuration::Configuration;
-use protocol::format::Format;
-use protocol::transaction::Ends;
+use protocol::format::ClusterIdentity;
+use protocol::transaction::Expiry;
 use protocol::users::UserTable;
 use protocol::{Chain, EntryId, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term};
 
 use super::{block_checksum, fold, header_checksum, Damaged, Footer, Header, Kind, Reason};
 use super::{
-    BLOCK_BODY_BYTES_MAX, END_BYTES, END_MAGIC, END_SHIFT, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES,
-    HEAD_BYTES, ITEM_HEAD_BYTES, MAGIC, VERSION, VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_ENDS,
+    BLOCK_BODY_BYTES_MAX, END_MAGIC, EXPIRY_BYTES, EXPIRY_SHIFT, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES,
+    HEAD_BYTES, ITEM_HEAD_BYTES, MAGIC, VERSION, VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY,
     VERSION_WITHOUT_USERS,
 };
 use crate::kv::{Item, Session, Users, Versioned};
@@ -30,7 +30,7 @@ pub struct Decoder {
     checksum: u32,
     position: Position,
     /// The file's version allows expiring keys.
-    has_ends: bool,
+    has_expiry: bool,
     /// The decoded header, held back until the block of users has been read.
     header: Option<Header>,
     hash: u64,
@@ -47,7 +47,7 @@ enum Next {
     #[default]
     Header,
     /// The rest of the header, after this fixed part.
-    Format(Box<[u8; HEADER_FIXED_BYTES]>),
+    ClusterIdentity(Box<[u8; HEADER_FIXED_BYTES]>),
     Head,
     Body(Head),
     Nothing,
@@ -88,7 +88,7 @@ impl Decoder {
     pub fn wants(&self) -> usize {
         match &self.next {
             Next::Header => HEADER_FIXED_BYTES,
-            Next::Format(fixed) => header_bytes(&**fixed) - HEADER_FIXED_BYTES,
+            Next::ClusterIdentity(fixed) => header_bytes(&**fixed) - HEADER_FIXED_BYTES,
             Next::Head => HEAD_BYTES,
             Next::Body(head) => head.body_bytes(),
             Next::Nothing => 0,
@@ -105,7 +105,7 @@ impl Decoder {
     pub fn rewind(&mut self) {
         self.offset = self.whole();
         self.next = match &self.next {
-            Next::Header | Next::Format(_) => Next::Header,
+            Next::Header | Next::ClusterIdentity(_) => Next::Header,
             Next::Head | Next::Body(_) => Next::Head,
             Next::Nothing => Next::Nothing,
         };
@@ -117,7 +117,7 @@ impl Decoder {
         let next = mem::replace(&mut self.next, Next::Nothing);
         let piece = match &next {
             Next::Header => self.header(bytes),
-            Next::Format(fixed) => self.format(&**fixed, bytes),
+            Next::ClusterIdentity(fixed) => self.identity(&**fixed, bytes),
             Next::Head => self.head(bytes),
             Next::Body(head) => self.body(head, bytes),
             Next::Nothing => Err(Reason::Trailing),
@@ -151,7 +151,7 @@ impl Decoder {
     /// Returns the offset of the end of the last complete header or block.
     fn whole(&self) -> u64 {
         match &self.next {
-            Next::Header | Next::Format(_) => 0,
+            Next::Header | Next::ClusterIdentity(_) => 0,
             Next::Body(_) => self.offset - HEAD_BYTES as u64,
             Next::Head | Next::Nothing => self.offset,
         }
@@ -159,18 +159,18 @@ impl Decoder {
 
     fn header<'a>(&mut self, fixed: &[u8]) -> Result<Piece<'a>, Reason> {
         if fixed[..8] != *MAGIC {
-            return Err(Reason::of_stranger(fixed));
+            return Err(Reason::of_foreign_file(fixed));
         }
         let format_bytes = header_bytes(fixed).saturating_sub(HEADER_FIXED_BYTES);
-        if format_bytes == 0 || format_bytes > limits::SNAPSHOT_FORMAT_BYTES_MAX {
+        if format_bytes == 0 || format_bytes > limits::SNAPSHOT_IDENTITY_BYTES_MAX {
             return Err(Reason::Length("length of the header"));
         }
-        self.next = Next::Format(Box::new(fixed.try_into().expect("as long as was wanted")));
+        self.next = Next::ClusterIdentity(Box::new(fixed.try_into().expect("as long as was wanted")));
         Ok(Piece::Part)
     }
 
-    fn format<'a>(&mut self, fixed: &[u8], format: &[u8]) -> Result<Piece<'a>, Reason> {
-        let whole = [fixed, format].concat();
+    fn identity<'a>(&mut self, fixed: &[u8], identity: &[u8]) -> Result<Piece<'a>, Reason> {
+        let whole = [fixed, identity].concat();
         self.checksum = header_checksum(&whole);
         if self.checksum != LittleEndian::read_u32(&fixed[16..]) {
             return Err(Reason::Checksum);
@@ -181,15 +181,15 @@ impl Decoder {
             return Err(Reason::Version(version));
         }
         let [first, changed] = [80, 84].map(|at| LittleEndian::read_u32(&fixed[at..]) as usize);
-        if first.checked_add(changed) != Some(format.len())
-            || (version < VERSION_WITHOUT_USERS && (changed > 0) != (version == VERSION_WITHOUT_ENDS))
+        if first.checked_add(changed) != Some(identity.len())
+            || (version < VERSION_WITHOUT_USERS && (changed > 0) != (version == VERSION_WITHOUT_EXPIRY))
         {
             return Err(Reason::Length("length of the cluster identity"));
         }
-        let (format, configuration) = format.split_at(first);
+        let (identity, configuration) = identity.split_at(first);
         let header =
-            Header { has_ends: version >= VERSION_WITHOUT_USERS, ..read_header(fixed, format, configuration)? };
-        (self.position, self.hash, self.has_ends) = (header.position, fold(0, &whole), header.has_ends);
+            Header { has_expiry: version >= VERSION_WITHOUT_USERS, ..read_header(fixed, identity, configuration)? };
+        (self.position, self.hash, self.has_expiry) = (header.position, fold(0, &whole), header.has_expiry);
         self.next = Next::Head;
         if version > VERSION_WITHOUT_USERS {
             self.header = Some(header);
@@ -246,7 +246,7 @@ impl Decoder {
         let mut items = Items(body);
         let mut read = 0;
         for (item, ends) in &mut items {
-            if ends != Ends::Never && !self.has_ends {
+            if ends != Expiry::Never && !self.has_expiry {
                 return Err(Reason::Field("expiry of a key"));
             }
             let Versioned { value, revision, create_revision, version } = item.versioned;
@@ -278,7 +278,7 @@ impl Decoder {
         let (mut sessions, mut last) = (Vec::new(), self.last_session);
         while let Some((record, rest)) = split_record(body) {
             let session = Session::decode(record).map_err(|_| Reason::Field("session"))?;
-            let is_known = self.has_ends || !session.id().is_single();
+            let is_known = self.has_expiry || !session.id().is_single();
             if session.number() <= last || session.id().revision() > self.position.id.index || !is_known {
                 return Err(Reason::Field("id of a session"));
             }
@@ -323,19 +323,19 @@ impl Head {
 }
 
 impl<'a> Iterator for Items<'a> {
-    type Item = (Item<'a>, Ends);
+    type Item = (Item<'a>, Expiry);
 
-    fn next(&mut self) -> Option<(Item<'a>, Ends)> {
+    fn next(&mut self) -> Option<(Item<'a>, Expiry)> {
         let (head, rest) = self.0.split_at_checked(ITEM_HEAD_BYTES)?;
         let (key, rest) = rest.split_at_checked(LittleEndian::read_u32(head) as usize)?;
         let value_bytes = LittleEndian::read_u32(&head[4..]);
-        let (value, mut rest) = rest.split_at_checked((value_bytes & ((1 << END_SHIFT) - 1)) as usize)?;
-        let ends = match (value_bytes >> END_SHIFT) as u8 {
-            0 => Ends::Never,
+        let (value, mut rest) = rest.split_at_checked((value_bytes & ((1 << EXPIRY_SHIFT) - 1)) as usize)?;
+        let ends = match (value_bytes >> EXPIRY_SHIFT) as u8 {
+            0 => Expiry::Never,
             kind => {
-                let (number, behind) = rest.split_at_checked(END_BYTES)?;
-                rest = behind;
-                Ends::from_wire(kind, LittleEndian::read_u64(number)).ok()?
+                let (number, after) = rest.split_at_checked(EXPIRY_BYTES)?;
+                rest = after;
+                Expiry::from_wire(kind, LittleEndian::read_u64(number)).ok()?
             }
         };
         self.0 = rest;
@@ -359,9 +359,9 @@ fn header_bytes(fixed: &[u8]) -> usize {
     LittleEndian::read_u32(&fixed[12..]) as usize
 }
 
-fn read_header(fixed: &[u8], format: &[u8], configuration: &[u8]) -> Result<Header, Reason> {
-    let format = Format::decode(format).map_err(|_| Reason::Field("cluster identity"))?;
-    if format.cluster.0 != LittleEndian::read_u64(&fixed[40..]) {
+fn read_header(fixed: &[u8], identity: &[u8], configuration: &[u8]) -> Result<Header, Reason> {
+    let identity = ClusterIdentity::decode(identity).map_err(|_| Reason::Field("cluster identity"))?;
+    if identity.cluster.0 != LittleEndian::read_u64(&fixed[40..]) {
         return Err(Reason::Field("cluster"));
     }
     let configuration = match configuration {
@@ -384,9 +384,9 @@ fn read_header(fixed: &[u8], format: &[u8], configuration: &[u8]) -> Result<Head
             chain: Chain(LittleEndian::read_u64(&fixed[64..])),
             log_time: LogTime(LittleEndian::read_u64(&fixed[72..])),
         },
-        format,
+        identity,
         configuration,
-        has_ends: false,
+        has_expiry: false,
         users: Arc::default(),
     })
 }

@@ -3,13 +3,13 @@
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
 use protocol::configuration::Configuration;
-use protocol::transaction::Ends;
+use protocol::transaction::Expiry;
 use protocol::users::{UserTable, USERS_LEVEL};
 
 use super::{block_checksum, fold, header_checksum, Footer, Header, Kind};
 use super::{
-    END_MAGIC, END_SHIFT, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
-    VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_ENDS, VERSION_WITHOUT_USERS,
+    END_MAGIC, EXPIRY_SHIFT, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
+    VERSION_WITHOUT_CONFIGURATION, VERSION_WITHOUT_EXPIRY, VERSION_WITHOUT_USERS,
 };
 use crate::kv::{Item, Session};
 use crate::limits;
@@ -28,30 +28,30 @@ impl Encoder {
     pub fn begin(header: &Header, out: &mut Vec<u8>) -> Self {
         let start = out.len();
         out.put_slice(MAGIC);
-        let (format, configuration) = (header.format.encoded_len(), header.configuration.as_deref());
+        let (identity, configuration) = (header.identity.encoded_len(), header.configuration.as_deref());
         let changed = configuration.map_or(0, Configuration::encoded_len);
         // From that feature level on, sessions may store results that earlier versions cannot read.
         let has_users =
             !header.users.are_initial() || configuration.is_some_and(|members| members.level >= USERS_LEVEL);
         out.put_u32_le(match configuration {
             _ if has_users => VERSION,
-            _ if header.has_ends => VERSION_WITHOUT_USERS,
-            Some(_) => VERSION_WITHOUT_ENDS,
+            _ if header.has_expiry => VERSION_WITHOUT_USERS,
+            Some(_) => VERSION_WITHOUT_EXPIRY,
             None => VERSION_WITHOUT_CONFIGURATION,
         });
-        out.put_u32_le((HEADER_FIXED_BYTES + format + changed) as u32);
+        out.put_u32_le((HEADER_FIXED_BYTES + identity + changed) as u32);
         out.put_u32_le(0);
         out.put_u32_le(header.node.0);
         out.put_u64_le(header.incarnation.0);
         out.put_u64_le(header.boot);
-        out.put_u64_le(header.format.cluster.0);
+        out.put_u64_le(header.identity.cluster.0);
         out.put_u64_le(header.position.id.term.0);
         out.put_u64_le(header.position.id.index.0);
         out.put_u64_le(header.position.chain.0);
         out.put_u64_le(header.position.log_time.0);
-        out.put_u32_le(format as u32);
+        out.put_u32_le(identity as u32);
         out.put_u32_le(changed as u32);
-        header.format.encode(out);
+        header.identity.encode(out);
         if let Some(configuration) = configuration {
             configuration.encode(out);
         }
@@ -68,11 +68,11 @@ impl Encoder {
 
     /// Appends a block with as many items as fit, up to [`limits::SNAPSHOT_BLOCK_KEYS`] items and about [`limits::SNAPSHOT_BLOCK_BYTES`]
     /// bytes. Returns the number of items. If there are none, appends no block and returns 0.
-    pub fn items<'a>(&mut self, items: &mut impl Iterator<Item = (Item<'a>, Ends)>, out: &mut Vec<u8>) -> usize {
+    pub fn items<'a>(&mut self, items: &mut impl Iterator<Item = (Item<'a>, Expiry)>, out: &mut Vec<u8>) -> usize {
         let written = self.block(Kind::Items, items, out, |(item, ends), out| {
             let (kind, number) = ends.to_wire();
             out.put_u32_le(item.key.len() as u32);
-            out.put_u32_le(item.versioned.value.len() as u32 | u32::from(kind) << END_SHIFT);
+            out.put_u32_le(item.versioned.value.len() as u32 | u32::from(kind) << EXPIRY_SHIFT);
             out.put_u64_le(item.versioned.revision.0);
             out.put_u64_le(item.versioned.create_revision.0);
             out.put_u64_le(item.versioned.version);

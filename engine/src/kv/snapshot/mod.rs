@@ -20,7 +20,7 @@
 //! | 88 + n | m | configuration, as in log entries: the members at the position, if they have changed |
 //!
 //! In every version, the first 20 bytes and the checksum keep their layout, and the header has at least 89 and at most 88 +
-//! [`limits::SNAPSHOT_FORMAT_BYTES_MAX`] bytes. A later version can therefore be distinguished from damage.
+//! [`limits::SNAPSHOT_IDENTITY_BYTES_MAX`] bytes. A later version can therefore be distinguished from damage.
 //!
 //! Every block begins with a head. The block's checksum is seeded with the header's checksum and the block's number, so that reordered
 //! blocks and blocks from another file are rejected.
@@ -66,7 +66,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use protocol::configuration::Configuration;
-use protocol::format::{Format, Member};
+use protocol::format::{ClusterIdentity, Member};
 use protocol::{ClusterId, Incarnation, NodeId, Position};
 
 use crate::kv::Users;
@@ -87,7 +87,7 @@ pub const VERSION: u32 = 4;
 /// The version of a snapshot without a block of users.
 const VERSION_WITHOUT_USERS: u32 = 3;
 /// The version of a snapshot without expiring keys.
-const VERSION_WITHOUT_ENDS: u32 = 2;
+const VERSION_WITHOUT_EXPIRY: u32 = 2;
 /// The version of a snapshot whose members are still the initial ones. Earlier releases of raftkv can read it.
 const VERSION_WITHOUT_CONFIGURATION: u32 = 1;
 /// The magic bytes of compressed files, with the name of the compression program.
@@ -101,13 +101,13 @@ const COMPRESSED: [(&[u8], &str); 5] = [
 const HEAD_BYTES: usize = 16;
 const ITEM_HEAD_BYTES: usize = 32;
 /// Size of the expiry field that follows a value.
-const END_BYTES: usize = 8;
+const EXPIRY_BYTES: usize = 8;
 /// Bit position of the expiry kind in the value's length field.
-const END_SHIFT: u32 = 30;
+const EXPIRY_SHIFT: u32 = 30;
 const FOOTER_BODY_BYTES: usize = 48;
 /// Largest block body: a block that is almost full can still receive one record of the largest size.
 const BLOCK_BODY_BYTES_MAX: usize =
-    limits::SNAPSHOT_BLOCK_BYTES + ITEM_HEAD_BYTES + limits::KEY_BYTES_MAX + limits::VALUE_BYTES_MAX + END_BYTES;
+    limits::SNAPSHOT_BLOCK_BYTES + ITEM_HEAD_BYTES + limits::KEY_BYTES_MAX + limits::VALUE_BYTES_MAX + EXPIRY_BYTES;
 
 /// A snapshot's metadata: its origin, its log position, and the cluster's members and users.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,11 +121,11 @@ pub struct Header {
     /// The last entry included in the state.
     pub position: Position,
     /// The cluster identity, with the initial members.
-    pub format: Format,
+    pub identity: ClusterIdentity,
     /// The members at this position, or `None` if they are still the initial members.
     pub configuration: Option<Arc<Configuration>>,
     /// Some keys expire, or some sessions hold data that earlier format versions cannot represent.
-    pub has_ends: bool,
+    pub has_expiry: bool,
     /// The users. In the file they are stored in the first block.
     pub users: Arc<Users>,
 }
@@ -193,14 +193,14 @@ pub enum Reason {
 impl Header {
     /// Returns the id of the cluster that the snapshot belongs to.
     pub fn cluster(&self) -> ClusterId {
-        self.format.cluster
+        self.identity.cluster
     }
 
     /// Returns the members at the snapshot's position, sorted by id.
     pub fn members(&self) -> Vec<&Member> {
         let mut members: Vec<&Member> = match &self.configuration {
             Some(configuration) => configuration.members().collect(),
-            None => self.format.members.iter().collect(),
+            None => self.identity.members.iter().collect(),
         };
         members.sort_by_key(|member| member.id);
         members
@@ -224,7 +224,7 @@ impl Kind {
 
 impl Reason {
     /// Classifies a file without the snapshot magic by its first bytes.
-    fn of_stranger(beginning: &[u8]) -> Reason {
+    fn of_foreign_file(beginning: &[u8]) -> Reason {
         let compressed = COMPRESSED.iter().find(|(magic, _)| beginning.starts_with(magic));
         compressed.map_or(Reason::NotASnapshot, |(_, program)| Reason::Compressed(program))
     }

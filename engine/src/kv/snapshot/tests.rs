@@ -6,8 +6,8 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use protocol::command::Command;
 use protocol::configuration::Configuration;
-use protocol::format::{Format, Member};
-use protocol::transaction::Ends;
+use protocol::format::{ClusterIdentity, Member};
+use protocol::transaction::Expiry;
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term};
 
 use super::*;
@@ -42,9 +42,9 @@ fn header() -> Header {
             chain: Chain(u64::MAX - 1),
             log_time: LogTime(1_700_000_000_000),
         },
-        format: Format { cluster: ClusterId(0xABCD), members: vec![member(0), member(3)] },
+        identity: ClusterIdentity { cluster: ClusterId(0xABCD), members: vec![member(0), member(3)] },
         configuration: None,
-        has_ends: false,
+        has_expiry: false,
         users: Default::default(),
     }
 }
@@ -54,11 +54,11 @@ fn item<'a>(key: &'a [u8], (value, revision, create_revision, version): &'a Valu
     Item { key, versioned: Versioned { value, revision, create_revision, version: *version } }
 }
 
-/// Encodes a file as `snapshot::Taking` does, with the items in the given order.
+/// Encodes a file as `snapshot::IncrementalWriter` does, with the items in the given order.
 fn encode<'a>(items: impl Iterator<Item = Item<'a>>, sessions: &[Session]) -> Vec<u8> {
     let mut out = Vec::new();
     let mut encoder = Encoder::begin(&header(), &mut out);
-    let (mut items, mut sessions) = (items.map(|item| (item, Ends::Never)), sessions.iter());
+    let (mut items, mut sessions) = (items.map(|item| (item, Expiry::Never)), sessions.iter());
     while encoder.items(&mut items, &mut out) > 0 {}
     while encoder.sessions(&mut sessions, &mut out) > 0 {}
     let footer = encoder.finish(&mut out);
@@ -187,7 +187,7 @@ fn every_flipped_bit_is_refused() {
 }
 
 #[test]
-fn a_later_version_is_told_by_its_number() {
+fn a_later_version_is_reported_with_its_number() {
     let mut bytes = small();
     bytes[8] = 5;
     let length = u32::from_le_bytes(bytes[12..16].try_into().expect("four")) as usize;
@@ -198,9 +198,9 @@ fn a_later_version_is_told_by_its_number() {
 
 /// Earlier releases read the files that they understand, and refuse a file whose membership they would get wrong (C-36).
 #[test]
-fn c36_members_that_have_changed_make_it_another_version() {
+fn members_that_have_changed_make_it_another_version_c36() {
     let first = header();
-    let configuration = Configuration { level: 2, ..Configuration::of(&first.format) };
+    let configuration = Configuration { level: 2, ..Configuration::of(&first.identity) };
     let changed = Header { configuration: Some(Arc::new(configuration)), ..first.clone() };
     for (header, version) in [(first, 1), (changed, 2)] {
         let mut bytes = Vec::new();
@@ -234,7 +234,7 @@ fn forgeries_with_good_checksums_are_refused() {
 }
 
 #[test]
-fn sessions_that_nobody_can_have_are_refused() {
+fn impossible_sessions_are_refused() {
     let refused = |sessions: &[Session], reason| {
         let bytes = encode(std::iter::empty(), sessions);
         assert_eq!(decode(&bytes).expect_err("a forgery").reason, reason);
@@ -252,15 +252,15 @@ fn blocks_in_another_order_or_of_another_file_are_refused() {
     let mut out = Vec::new();
     let mut encoder = Encoder::begin(&header(), &mut out);
     assert_eq!(encoder.sessions(&mut some_sessions(1).iter(), &mut out), 1);
-    assert_eq!(encoder.items(&mut [(item(b"a", &good), Ends::Never)].into_iter(), &mut out), 1);
+    assert_eq!(encoder.items(&mut [(item(b"a", &good), Expiry::Never)].into_iter(), &mut out), 1);
     encoder.finish(&mut out);
     assert_eq!(decode(&out).expect_err("items come first").reason, Reason::Kind);
 
     let encoded = |header: &Header| {
         let mut blocks = [Vec::new(), Vec::new(), Vec::new(), Vec::new()];
         let mut encoder = Encoder::begin(header, &mut blocks[0]);
-        encoder.items(&mut [(item(b"a", &good), Ends::Never)].into_iter(), &mut blocks[1]);
-        encoder.items(&mut [(item(b"b", &good), Ends::Never)].into_iter(), &mut blocks[2]);
+        encoder.items(&mut [(item(b"a", &good), Expiry::Never)].into_iter(), &mut blocks[1]);
+        encoder.items(&mut [(item(b"b", &good), Expiry::Never)].into_iter(), &mut blocks[2]);
         encoder.finish(&mut blocks[3]);
         blocks
     };
@@ -282,18 +282,18 @@ fn blocks_in_another_order_or_of_another_file_are_refused() {
 
 /// The file has fewer or different blocks than its footer records.
 #[test]
-fn a_footer_that_lies_is_refused() {
+fn a_mismatched_footer_is_refused() {
     let mut out = Vec::new();
     let mut encoder = Encoder::begin(&header(), &mut out);
     let good: Value = (b"value".to_vec(), 10, 10, 1);
     let start = out.len();
-    encoder.items(&mut [(item(b"a", &good), Ends::Never)].into_iter(), &mut out);
+    encoder.items(&mut [(item(b"a", &good), Expiry::Never)].into_iter(), &mut out);
     let block = out[start..].to_vec();
     let mut other = Vec::new();
     let mut without = Encoder::begin(&header(), &mut other);
     assert_eq!(other, out[..start]);
     // The same number of blocks, but one of them differs.
-    without.items(&mut [(item(b"b", &good), Ends::Never)].into_iter(), &mut other);
+    without.items(&mut [(item(b"b", &good), Expiry::Never)].into_iter(), &mut other);
     let mut footer = Vec::new();
     without.finish(&mut footer);
     let bytes = [&out[..start], &block, &footer].concat();
@@ -302,7 +302,7 @@ fn a_footer_that_lies_is_refused() {
 
 /// After damage, the same offset can be read again, so a transfer can resume there.
 #[test]
-fn a_decoder_goes_back_to_what_was_whole() {
+fn a_decoder_rewinds_to_the_last_complete_block() {
     let bytes = small();
     let mut decoder = Decoder::new();
     let mut whole = vec![0];
@@ -337,7 +337,7 @@ fn users_are_the_first_block_of_version_4_and_no_damage_of_them_passes() {
     let (mut store, hash) = (Store::new(), protocol::password::PasswordHash::decoy());
     let change = UserChange { name: "app", action: UserAction::Add(Some(hash.as_bytes())) };
     store.execute(Index(1), Origin::default(), &Command::ChangeUsers(change));
-    let (header, mut bytes) = (Header { users: store.users().clone(), has_ends: true, ..header() }, Vec::new());
+    let (header, mut bytes) = (Header { users: store.users().clone(), has_expiry: true, ..header() }, Vec::new());
     Encoder::begin(&header, &mut bytes).finish(&mut bytes);
     assert_eq!((bytes[8], decode(&bytes).expect("it is whole").header), (4, header));
     for at in 0..bytes.len() {

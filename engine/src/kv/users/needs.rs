@@ -2,7 +2,7 @@
 
 use protocol::accesses::Access;
 use protocol::command::Command;
-use protocol::transaction::Lasts;
+use protocol::transaction::Ttl;
 use protocol::users::Rights;
 use protocol::{Sequence, UserId};
 
@@ -42,6 +42,6 @@ impl Users {
     fn permit_access(&self, user: UserId, Access { key, kind, ttl, .. }: &Access<'_>, sessions: &Sessions) -> bool {
         (!kind.reads() || self.may(user, Rights::READ, key))
             && (!kind.writes() || self.may(user, Rights::WRITE, key))
-            && !matches!(*ttl, Lasts::With(lease) if !sessions.is_open_to(user, lease, Sequence(0)))
+            && !matches!(*ttl, Ttl::With(lease) if !sessions.is_open_to(user, lease, Sequence(0)))
     }
 }

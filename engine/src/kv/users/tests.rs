@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use protocol::command::{BatchBuilder, Command, Operation};
 use protocol::password::PasswordHash;
-use protocol::transaction::{Condition, Lasts, Step, TransactionBuilder};
+use protocol::transaction::{Condition, Step, TransactionBuilder, Ttl};
 use protocol::users::UserAction::{self, Add, Grant, Remove, Revoke, SetPassword};
 use protocol::users::{Rights, UserChange};
 use protocol::{Index, Sequence, SessionId, UserId};
@@ -71,7 +71,7 @@ fn update(key: &[u8]) -> Operation<'_> {
 }
 
 #[test]
-fn c59_a_copy_gets_its_first_result_whatever_the_permissions_are_by_then() {
+fn a_copy_gets_its_first_result_whatever_the_permissions_are_by_then_c59() {
     for is_single in [false, true] {
         let mut log = Log::restricted();
         log.0.reach_level(Index(1), 4);
@@ -91,11 +91,11 @@ fn c59_a_copy_gets_its_first_result_whatever_the_permissions_are_by_then() {
 }
 
 #[test]
-fn c59_a_session_belongs_to_its_user() {
+fn a_session_belongs_to_its_user_c59() {
     let mut log = Log::restricted();
     let (session, lease) = (log.open(ANN, &Command::OpenSession), log.open(ANN, &Command::OpenLease { ttl_ms: 9_000 }));
     let owning = |key| {
-        move |builder: &mut TransactionBuilder| builder.then(Step::change(update(key)).lasting(Lasts::With(lease)))
+        move |builder: &mut TransactionBuilder| builder.then(Step::change(update(key)).with_ttl(Ttl::With(lease)))
     };
     for other in [BOB, ROOT] {
         for (sequence, command) in [(1, update(b"b/1").into()), (0, Command::KeepAlive), (0, Command::CloseSession)] {
@@ -107,12 +107,12 @@ fn c59_a_session_belongs_to_its_user() {
     }
     assert_eq!([ANN, BOB, ROOT].map(|user| log.0.leases(user, SessionId(0), Default::default()).len()), [1, 0, 1]);
     assert_eq!(log.numbered(ANN, session, 1, &update(b"a/1").into()), Outcome::Created);
-    assert_eq!(log.transact(ANN, owning(b"a/2")), Outcome::Decided { held: true });
+    assert_eq!(log.transact(ANN, owning(b"a/2")), Outcome::TransactionResult { held: true });
     assert_eq!(log.0.keys(), 2);
 }
 
 #[test]
-fn c59_sessions_are_of_no_use_without_a_permission() {
+fn sessions_are_of_no_use_without_a_permission_c59() {
     let mut log = Log::restricted();
     log.change(ROOT, "default", Grant(BOTH, b"old/"));
     let leases = [UserId::ANONYMOUS, ANN].map(|user| (user, log.open(user, &Command::OpenLease { ttl_ms: 9_000 })));
@@ -132,7 +132,7 @@ fn c59_sessions_are_of_no_use_without_a_permission() {
 }
 
 #[test]
-fn c59_an_id_is_never_reused() {
+fn an_id_is_never_reused_c59() {
     let mut log = Log::restricted();
     assert_eq!(
         [log.change(ROOT, "bob", Remove), log.change(ROOT, "bob", Add(None))],
@@ -143,7 +143,7 @@ fn c59_an_id_is_never_reused() {
 }
 
 #[test]
-fn c59_a_reader_has_the_users_of_the_revision_that_it_pins() {
+fn a_reader_has_the_users_of_the_revision_that_it_pins_c59() {
     let mut log = Log::restricted();
     let (mut reader, first) = (log.0.reader(), log.0.applied());
     let last = Index(first.0 + 5_000);
@@ -162,7 +162,7 @@ fn c59_a_reader_has_the_users_of_the_revision_that_it_pins() {
 }
 
 #[test]
-fn c60_adding_users_changes_nothing_and_an_administrator_always_remains() {
+fn adding_users_changes_nothing_and_an_administrator_always_remains_c60() {
     let (mut log, anybody, hash) = (Log::default(), UserId::ANONYMOUS, PasswordHash::decoy());
     let (password, lease) =
         (SetPassword(Some(hash.as_bytes())), log.open(anybody, &Command::OpenLease { ttl_ms: 9_000 }));
@@ -184,7 +184,7 @@ fn c60_adding_users_changes_nothing_and_an_administrator_always_remains() {
 }
 
 #[test]
-fn c61_a_request_needs_its_permission_for_everything_that_it_names() {
+fn a_request_needs_its_permission_for_everything_that_it_names_c61() {
     let mut log = Log::restricted();
     log.change(ROOT, "ann", Grant(Rights::WRITE, b"inbox/"));
     log.change(ROOT, "ann", Grant(Rights::ADMIN, b"a/"));
@@ -236,7 +236,7 @@ fn edge_key() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn c61_a_prefix_covers_a_range_exactly_if_it_has_all_its_keys(prefix in edge_key(), rest in edge_key(), to in edge_key()) {
+    fn a_prefix_covers_a_range_exactly_if_it_has_all_its_keys_c61(prefix in edge_key(), rest in edge_key(), to in edge_key()) {
         let from = [&prefix[..], &rest].concat();
         let bytes = [0, 1, 254, 255];
         let keys = bytes.iter().flat_map(|first| bytes.map(|second| vec![*first, second])).chain(bytes.map(|byte| vec![byte]));
@@ -249,8 +249,8 @@ proptest! {
 #[test]
 fn sabotage_of_users_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(c59_an_id_is_never_reused, Bug::WriteNotAuthorised);
-    must_fail(c59_a_session_belongs_to_its_user, Bug::ForeignSessionUsed);
-    must_fail(c60_adding_users_changes_nothing_and_an_administrator_always_remains, Bug::LastAdministratorGoes);
-    must_fail(c61_a_request_needs_its_permission_for_everything_that_it_names, Bug::RangeCheckedAtItsStart);
+    must_fail(an_id_is_never_reused_c59, Bug::WriteNotAuthorised);
+    must_fail(a_session_belongs_to_its_user_c59, Bug::ForeignSessionUsed);
+    must_fail(adding_users_changes_nothing_and_an_administrator_always_remains_c60, Bug::LastAdministratorGoes);
+    must_fail(a_request_needs_its_permission_for_everything_that_it_names_c61, Bug::RangeCheckedAtItsStart);
 }

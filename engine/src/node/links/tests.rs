@@ -1,6 +1,6 @@
 //! Tests of peer connections without sockets, from the view of node 1 in a cluster of three.
 
-use protocol::format::{Format, Life, Start};
+use protocol::format::{ClusterIdentity, Life, Start};
 use protocol::message::{Envelope, Message};
 use protocol::{ClusterId, EntryId, Incarnation, Term};
 
@@ -30,16 +30,16 @@ struct Rig {
 
 impl Rig {
     fn new() -> Rig {
-        let format = Format { cluster: ClusterId(7), members: (0..3).map(member).collect() };
+        let identity = ClusterIdentity { cluster: ClusterId(7), members: (0..3).map(member).collect() };
         // A leader has accepted the first start of each disk.
         let start = Start { count: 1, number: 1 };
         let seen = [0, 2].map(|id| Seen { node: NodeId(id), incarnation: member(id).incarnation, start }).to_vec();
         let settings = Settings { id: NodeId(1), incarnation: Incarnation(101), seen, ..Settings::for_tests() };
-        let log = raft::Recovered::empty(&format);
+        let log = raft::Recovered::empty(&identity);
         let replica = Replica::new(
             Time(0),
             settings,
-            Recovered { format: Some(format), log, snapshot: None, user_changes: Vec::new() },
+            Recovered { identity: Some(identity), log, snapshot: None, user_changes: Vec::new() },
             Store::new(),
         );
         let mut links = Links::new(NodeId(1), Vec::new(), &["seed:2".to_owned()], 1);
@@ -86,7 +86,7 @@ impl Rig {
 
 fn refusal<K>(answered: &Answered<K>) -> &str {
     match answered {
-        (Some(HelloReply::Refused(refusal)), Verdict::Close) => &refusal.text,
+        (Some(HelloReply::Refused(refusal)), LinkAction::Close) => &refusal.text,
         _ => panic!("it was taken"),
     }
 }
@@ -100,24 +100,24 @@ fn the_higher_id_dials_first_and_the_other_one_later() {
 }
 
 #[test]
-fn of_two_attempts_that_cross_that_of_the_higher_id_counts() {
+fn the_higher_id_wins_simultaneous_connects() {
     let mut rig = Rig::new();
     let (theirs, answer) = rig.accept(rig.hello(0, 1));
-    assert_eq!(answer.1, Verdict::Up { node: NodeId(0), instead_of: None });
+    assert_eq!(answer.1, LinkAction::Up { node: NodeId(0), instead_of: None });
     let (own, answer) = rig.dial(Target::Node(NodeId(0)), rig.hello(0, 1));
-    assert_eq!(answer.1, Verdict::Up { node: NodeId(0), instead_of: Some(theirs) });
+    assert_eq!(answer.1, LinkAction::Up { node: NodeId(0), instead_of: Some(theirs) });
     let (_, answer) = rig.accept(rig.hello(0, 1));
     assert!(refusal(&answer).contains("crossed"));
     assert_eq!(rig.links.of(NodeId(0)), Some(own));
 
     let (theirs, _) = rig.accept(rig.hello(2, 1));
     let (_, answer) = rig.dial(Target::Node(NodeId(2)), rig.hello(2, 1));
-    assert_eq!(answer.1, Verdict::Drop("another connection to this node is active"));
+    assert_eq!(answer.1, LinkAction::Drop("another connection to this node is active"));
     assert_eq!(rig.links.of(NodeId(2)), Some(theirs));
     // A later attempt is not simultaneous, and means that the peer has lost the old connection.
     rig.now += Span::secs(10);
     let (newest, answer) = rig.accept(rig.hello(2, 1));
-    assert_eq!(answer.1, Verdict::Up { node: NodeId(2), instead_of: Some(theirs) });
+    assert_eq!(answer.1, LinkAction::Up { node: NodeId(2), instead_of: Some(theirs) });
     assert_eq!(rig.links.of(NodeId(2)), Some(newest));
 }
 
@@ -134,13 +134,13 @@ fn a_stray_disk_does_not_take_the_place_of_a_members() {
 
 /// Node 2 requests a vote and disconnects. Its former disk, whose log is shorter, connects before the reply is sent.
 #[test]
-fn c31_a_vote_never_reaches_another_disk_of_the_candidate() {
+fn a_vote_never_reaches_another_disk_of_the_candidate_c31() {
     let last = EntryId::default();
     for message in [Message::PreVote { last }, Message::RequestVote { last, transfer: false }] {
         let mut rig = Rig::new();
         let former_connects = |rig: &mut Rig| {
-            let (_, (_, verdict)) = rig.accept(Hello { incarnation: Incarnation(9), ..rig.hello(2, 1) });
-            matches!(verdict, Verdict::Up { .. })
+            let (_, (_, action)) = rig.accept(Hello { incarnation: Incarnation(9), ..rig.hello(2, 1) });
+            matches!(action, LinkAction::Up { .. })
         };
         let is_stored = matches!(message, Message::RequestVote { .. });
         let (key, _) = rig.accept(rig.hello(2, 1));
@@ -149,7 +149,7 @@ fn c31_a_vote_never_reaches_another_disk_of_the_candidate() {
         rig.replica.step(rig.now, Input::Peer(request));
         rig.links.closed(rig.now, key, &mut rig.replica);
         assert!(!former_connects(&mut rig), "Raft holds the answer");
-        assert!(!rig.replica.owes_other_disk(&rig.hello(2, 1)), "the candidate itself may come back");
+        assert!(!rig.replica.has_vote_for_other_disk(&rig.hello(2, 1)), "the candidate itself may come back");
 
         let mut effects = Effects::default();
         rig.replica.effects(rig.now, &mut effects);
@@ -173,7 +173,7 @@ const ORIGINAL: Target = Target::Original(NodeId(2));
 
 /// A drill copy reaches a node that has just restarted before the original does.
 #[test]
-fn c77_the_original_is_the_process_at_the_recorded_address() {
+fn the_original_is_the_process_at_the_recorded_address_c77() {
     let mut rig = Rig::new();
     let (_, answer) = rig.accept(elsewhere(&rig, 4));
     assert!(refusal(&answer).contains("it is at a new address"));
@@ -183,12 +183,12 @@ fn c77_the_original_is_the_process_at_the_recorded_address() {
     rig.now += Span::secs(100);
     let (_, answer) = rig.accept(elsewhere(&rig, 4));
     assert!(refusal(&answer).contains("is a copy, and the original runs"), "it stays out while the original is away");
-    assert!(matches!(rig.dial(Target::Node(NodeId(2)), rig.hello(2, 3)).1 .1, Verdict::Up { .. }));
+    assert!(matches!(rig.dial(Target::Node(NodeId(2)), rig.hello(2, 3)).1 .1, LinkAction::Up { .. }));
 }
 
 /// The caller names the recorded address: it is the member after a restart, or a clone of its machine.
 #[test]
-fn c77_a_process_that_no_leader_has_accepted_is_answered_after_the_probe() {
+fn a_process_that_no_leader_has_accepted_is_answered_after_the_probe_c77() {
     for (at_the_address, is_admitted) in [(4, true), (3, false)] {
         let mut rig = Rig::new();
         let (key, answer) = rig.call_in(rig.hello(2, 4));
@@ -198,7 +198,7 @@ fn c77_a_process_that_no_leader_has_accepted_is_answered_after_the_probe() {
         assert_eq!(rig.links.late(rig.now), [key]);
         let answer = rig.links.time_out(rig.now, key, &mut rig.replica);
         assert!(if is_admitted {
-            matches!(answer.1, Verdict::Up { .. })
+            matches!(answer.1, LinkAction::Up { .. })
         } else {
             refusal(&answer).contains("is a copy")
         });
@@ -206,7 +206,7 @@ fn c77_a_process_that_no_leader_has_accepted_is_answered_after_the_probe() {
 }
 
 #[test]
-fn c77_a_hello_before_the_first_turn_waits_for_the_probe_too() {
+fn a_hello_before_the_first_turn_waits_for_the_probe_too_c77() {
     let mut rig = Rig { links: Links::new(NodeId(1), Vec::new(), &[], 1), ..Rig::new() };
     let (key, _) = rig.call_in(rig.hello(2, 4));
     assert_eq!(rig.links.stage(key), Some(Stage::Held));
@@ -215,12 +215,12 @@ fn c77_a_hello_before_the_first_turn_waits_for_the_probe_too() {
 
 /// Both name the recorded address: a copy on a machine with the same settings, or a process that has died without closing its connection.
 #[test]
-fn c77_of_two_processes_the_one_that_answers_stays_whoever_called_first() {
+fn of_two_processes_the_one_that_answers_stays_whoever_called_first_c77() {
     for (first, second) in [(3, 4), (4, 3)] {
         let mut rig = Rig::new();
         rig.accept(rig.hello(2, first));
         rig.calls();
-        rig.links.nobody_listens(rig.now, ORIGINAL);
+        rig.links.connection_refused(rig.now, ORIGINAL);
         let (key, _) = rig.accept(rig.hello(2, first));
         let (_, answer) = rig.accept(rig.hello(2, second));
         assert!(refusal(&answer).contains("another process with this disk"));
@@ -230,13 +230,13 @@ fn c77_of_two_processes_the_one_that_answers_stays_whoever_called_first() {
         assert_eq!(rig.links.late(rig.now).contains(&key), first != 3, "the caller closes the copy's connection");
         assert!(refusal(&rig.accept(rig.hello(2, 4)).1).contains("is a copy"));
         rig.now += Span::secs(10);
-        assert!(matches!(rig.dial(Target::Node(NodeId(2)), rig.hello(2, 3)).1 .1, Verdict::Up { .. }));
+        assert!(matches!(rig.dial(Target::Node(NodeId(2)), rig.hello(2, 3)).1 .1, LinkAction::Up { .. }));
     }
 }
 
 /// The process that answers may have exited since, and the later caller may be its successor.
 #[test]
-fn c77_a_probe_decides_nothing_about_a_process_that_called_after_it_began() {
+fn a_probe_decides_nothing_about_a_process_that_called_after_it_began_c77() {
     let mut rig = Rig::new();
     rig.accept(elsewhere(&rig, 4));
     assert!(rig.calls().contains(&ORIGINAL));
@@ -247,31 +247,31 @@ fn c77_a_probe_decides_nothing_about_a_process_that_called_after_it_began() {
 }
 
 #[test]
-fn c77_a_process_has_moved_once_the_recorded_address_refuses_or_stays_silent() {
+fn a_process_has_moved_once_the_recorded_address_refuses_or_stays_silent_c77() {
     for (is_refused, probes) in [(true, 1), (false, 3)] {
         let mut rig = Rig::new();
         for _ in 0..probes {
             assert!(refusal(&rig.accept(elsewhere(&rig, 4)).1).contains("it is at a new address"));
             assert!(rig.calls().contains(&ORIGINAL));
             if is_refused {
-                rig.links.nobody_listens(rig.now, ORIGINAL);
+                rig.links.connection_refused(rig.now, ORIGINAL);
             }
             // Any other failure counts as no answer, however quickly it occurs.
             rig.links.dial_failed(rig.now, ORIGINAL);
             rig.now += Span::millis(2_600);
         }
-        assert!(matches!(rig.accept(elsewhere(&rig, 4)).1 .1, Verdict::Up { .. }));
+        assert!(matches!(rig.accept(elsewhere(&rig, 4)).1 .1, LinkAction::Up { .. }));
     }
     let mut rig = Rig::new();
     rig.accept(elsewhere(&rig, 4));
     rig.calls();
     rig.dial(ORIGINAL, Hello { incarnation: Incarnation(9), ..rig.hello(2, 1) });
-    assert!(matches!(rig.accept(elsewhere(&rig, 4)).1 .1, Verdict::Up { .. }), "another disk is there");
+    assert!(matches!(rig.accept(elsewhere(&rig, 4)).1 .1, LinkAction::Up { .. }), "another disk is there");
 }
 
 /// This node has missed the member's move, and the former machine runs again with an outdated directory.
 #[test]
-fn c77_a_process_that_is_ahead_of_the_one_at_the_recorded_address_is_not_ended() {
+fn a_process_ahead_of_the_one_at_the_recorded_address_is_not_stopped_c77() {
     let mut rig = Rig::new();
     let mut moved = elsewhere(&rig, 4);
     moved.life.term = Term(9);
@@ -283,28 +283,28 @@ fn c77_a_process_that_is_ahead_of_the_one_at_the_recorded_address_is_not_ended()
 
 /// After a peer has refused this node's reply, its next connection is not admitted at once.
 #[test]
-fn who_has_refused_this_node_is_doubted() {
+fn a_peer_that_refused_this_node_is_not_admitted_at_once() {
     let mut rig = Rig::new();
     let (key, _) = rig.accept(rig.hello(2, 1));
     let why = Refusal::new(Reason::None, "refused node 1: for a test");
-    assert_eq!(rig.links.turned_away(rig.now, key, &why, &mut rig.replica), Verdict::Drop("it refuses this node"));
+    assert_eq!(rig.links.turned_away(rig.now, key, &why, &mut rig.replica), LinkAction::Drop("it refuses this node"));
     let (key, answer) = rig.accept(rig.hello(2, 1));
-    assert_eq!((answer.1, rig.links.stage(key)), (Verdict::Wait, Some(Stage::Doubted)));
-    assert_eq!(rig.links.trusted(rig.now, key, &mut rig.replica), Verdict::Up { node: NodeId(2), instead_of: None });
+    assert_eq!((answer.1, rig.links.stage(key)), (LinkAction::Wait, Some(Stage::Doubted)));
+    assert_eq!(rig.links.trusted(rig.now, key, &mut rig.replica), LinkAction::Up { node: NodeId(2), instead_of: None });
 }
 
 /// A node that advertises a new address is probed there, without replacing the active connection (C-37).
 #[test]
-fn c37_a_node_is_looked_for_where_it_says_that_it_is() {
+fn a_node_is_probed_at_its_advertised_address_c37() {
     let mut rig = Rig::new();
     let hello = elsewhere(&rig, 1);
     rig.accept(hello.clone());
     rig.calls();
-    rig.links.nobody_listens(rig.now, ORIGINAL);
+    rig.links.connection_refused(rig.now, ORIGINAL);
     let (key, _) = rig.accept(hello.clone());
     assert!(rig.calls().contains(&Target::Check(NodeId(2))));
     let (_, answer) = rig.dial(Target::Check(NodeId(2)), hello);
-    assert_eq!(answer, (None, Verdict::Drop("the probe is complete")));
+    assert_eq!(answer, (None, LinkAction::Drop("the probe is complete")));
     assert!(!rig.calls().contains(&Target::Check(NodeId(2))), "it was found");
     assert_eq!(rig.links.of(NodeId(2)), Some(key));
 }
@@ -314,7 +314,7 @@ fn c37_a_node_is_looked_for_where_it_says_that_it_is() {
 fn sabotage_of_the_connections_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
     must_fail(a_stray_disk_does_not_take_the_place_of_a_members, Bug::StrayTakesPlace);
-    must_fail(c31_a_vote_never_reaches_another_disk_of_the_candidate, Bug::VoteReachesOtherDisk);
-    must_fail(c77_the_original_is_the_process_at_the_recorded_address, Bug::FirstCallerIsOriginal);
-    must_fail(c77_a_process_that_no_leader_has_accepted_is_answered_after_the_probe, Bug::FirstCallerIsOriginal);
+    must_fail(a_vote_never_reaches_another_disk_of_the_candidate_c31, Bug::VoteReachesOtherDisk);
+    must_fail(the_original_is_the_process_at_the_recorded_address_c77, Bug::FirstCallerIsOriginal);
+    must_fail(a_process_that_no_leader_has_accepted_is_answered_after_the_probe_c77, Bug::FirstCallerIsOriginal);
 }

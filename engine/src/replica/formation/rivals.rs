@@ -34,7 +34,7 @@ impl Formation {
     /// Completes the HELLO for a member that this node dials. The list holds this node, that member, all others, and then the leader again.
     pub(in crate::replica) fn address(&self, hello: &mut Hello, to: NodeId, leader: Option<NodeId>) {
         let member = |id| self.members.iter().find(move |member| member.id == id);
-        let Some(called) = member(to).filter(|_| self.format().is_some()) else { return };
+        let Some(called) = member(to).filter(|_| self.identity().is_some()) else { return };
         let others = self.members.iter().filter(|member| ![self.id, to].contains(&member.id));
         hello.initial_members.extend([called].into_iter().chain(others).chain(leader.and_then(member)).cloned());
     }
@@ -57,7 +57,7 @@ impl Formation {
             hello.cluster.0,
             address.map_or("an unknown address", |member| &member.peer_address).escape_debug()
         );
-        if self.format().is_none() {
+        if self.identity().is_none() {
             let why = format!(
                 "no new cluster is formed: {caller}. Mount the volumes of these nodes, or wait until that cluster replaces them; \
                  for a new cluster, stop that node"
@@ -65,7 +65,7 @@ impl Formation {
             self.rivals.claim = Some((now + Span::millis(limits::WAITING_KEPT_MS), why));
             return true;
         }
-        let is_new = self.rivals.founded.is_some_and(|at| now.since(at) < Span::millis(limits::FOUNDED_LATELY_MS));
+        let is_new = self.rivals.founded.is_some_and(|at| now.since(at) < Span::millis(limits::NEW_CLUSTER_GRACE_MS));
         if is_new && names_leader(&hello.initial_members) {
             self.shadowed_by = Some(format!(
                 "this node has formed a second cluster, and serves no clients: {caller}. Stop the nodes of this cluster, and mount \

@@ -5,23 +5,23 @@ use protocol::starts::{StartReport, START_REPORT_LEVEL};
 use protocol::NodeId;
 
 use super::Formation;
-use crate::replica::lives::lacks;
+use crate::replica::start_records::lacks;
 use crate::replica::Seen;
 
 impl Formation {
     /// Whether the peer's disk is recorded with a different start than the peer's current one.
     pub(in crate::replica) fn is_another_start(&self, hello: &Hello) -> bool {
-        self.lives.is_another_start(hello)
+        self.start_records.is_another_start(hello)
     }
 
     /// Whether the peer's current start is the one recorded for its disk.
     pub(in crate::replica) fn is_recorded(&self, hello: &Hello) -> bool {
-        self.lives.is_recorded(hello)
+        self.start_records.is_recorded(hello)
     }
 
     /// The records to store, if they have changed.
     pub(in crate::replica) fn take_seen(&mut self) -> Option<Vec<Seen>> {
-        self.lives.take_news()
+        self.start_records.take_if_changed()
     }
 
     /// Reports this process's start once per connection, after a leader has accepted it. A leader also records the starts of its peers.
@@ -30,13 +30,13 @@ impl Formation {
         for (node, link) in self.links.iter_mut().filter(|(_, link)| link.cluster.0 != 0) {
             if sabotage!(UnacceptedStartRecorded, leads, true) && !std::mem::replace(&mut link.is_start_accepted, true)
             {
-                self.lives.accept(&link.hello, &self.configuration);
+                self.start_records.accept(&link.hello, &self.configuration);
             }
             if !std::mem::replace(&mut link.is_start_reported, true) {
                 uninformed.push(*node);
             }
         }
-        if let Some(start) = self.lives.own.now() {
+        if let Some(start) = self.start_records.own.now() {
             let own = Seen { node: self.id, incarnation: self.incarnation, start };
             reports.extend(uninformed.into_iter().filter_map(|to| self.report(to, own)));
         }
@@ -48,13 +48,13 @@ impl Formation {
         hello: &Hello,
         leader: NodeId,
     ) -> Option<(NodeId, StartReport)> {
-        self.report(leader, self.lives.missing_start(hello)?)
+        self.report(leader, self.start_records.missing_start(hello)?)
     }
 
     /// Handles a peer's report that a leader has accepted the peer's own start.
     pub(in crate::replica) fn take_own_report(&mut self, seen: Seen) {
         if let Some(link) = self.links.get(&seen.node).filter(|link| link.hello.life.now() == Some(seen.start)) {
-            self.lives.accept(&link.hello, &self.configuration);
+            self.start_records.accept(&link.hello, &self.configuration);
         }
     }
 
@@ -64,13 +64,13 @@ impl Formation {
         let is_stale =
             hello.is_some_and(|hello| hello.incarnation == seen.incarnation && lacks(&hello.life, seen.start));
         if is_stale {
-            self.lives.record(seen.node, Some(seen), &self.configuration);
+            self.start_records.record(seen.node, Some(seen), &self.configuration);
         }
         is_stale
     }
 
     fn report(&self, to: NodeId, Seen { node, incarnation, start }: Seen) -> Option<(NodeId, StartReport)> {
-        self.knows_level(to, START_REPORT_LEVEL)
+        self.supports_level(to, START_REPORT_LEVEL)
             .then_some((to, StartReport { cluster: self.cluster(), node, incarnation, start }))
     }
 }

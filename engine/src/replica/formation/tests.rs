@@ -17,7 +17,7 @@ fn members(n: u32) -> Vec<Member> {
 }
 
 /// Node `id` with disk `disk`, of `n`.
-fn node(id: u32, disk: u64, n: u32, format: Option<&Format>) -> Formation {
+fn node(id: u32, disk: u64, n: u32, identity: Option<&ClusterIdentity>) -> Formation {
     let settings = Settings {
         id: NodeId(id),
         incarnation: Incarnation(disk),
@@ -25,7 +25,7 @@ fn node(id: u32, disk: u64, n: u32, format: Option<&Format>) -> Formation {
         cluster_if_formed: ClusterId(1000 + disk),
         ..Settings::for_tests()
     };
-    Formation::new(&settings, format.cloned())
+    Formation::new(&settings, identity.cloned())
 }
 
 fn connect(a: &mut Formation, b: &mut Formation) {
@@ -34,19 +34,19 @@ fn connect(a: &mut Formation, b: &mut Formation) {
     b.connected(NOW, &to_b);
 }
 
-fn envelope(format: &Format, from: u32, disk: u64, to: u32) -> Envelope {
+fn envelope(identity: &ClusterIdentity, from: u32, disk: u64, to: u32) -> Envelope {
     Envelope {
-        cluster: format.cluster,
+        cluster: identity.cluster,
         incarnation: Incarnation(disk),
         from: NodeId(from),
         to: NodeId(to),
         term: Term(0),
-        message: Message::Format(format.clone()),
+        message: Message::Format(identity.clone()),
     }
 }
 
 /// The cluster identity of three nodes with disks 10, 11, 12.
-fn format_of_three() -> Format {
+fn format_of_three() -> ClusterIdentity {
     let mut lowest = node(0, 10, 3, None);
     connect(&mut lowest, &mut node(1, 11, 3, None));
     connect(&mut lowest, &mut node(2, 12, 3, None));
@@ -54,7 +54,7 @@ fn format_of_three() -> Format {
 }
 
 #[test]
-fn c17_the_lowest_forms_only_when_all_have_met() {
+fn the_lowest_id_forms_the_cluster_only_when_all_are_connected_c17() {
     let mut nodes: Vec<Formation> = (0..3).map(|id| node(id, 10 + u64::from(id), 3, None)).collect();
     assert_eq!(nodes[0].create(None), None);
     assert_eq!(notes(&nodes[0]), ["waiting for 2 of 3: nodes 1, 2"]);
@@ -69,24 +69,24 @@ fn c17_the_lowest_forms_only_when_all_have_met() {
     zero.disconnected(NodeId(1));
     assert_eq!(zero.create(None), None, "a connection that was there does not count");
     connect(zero, one);
-    let format = zero.create(None).expect("all are here");
-    assert_eq!(format.cluster, ClusterId(1010));
-    let disks: Vec<u64> = format.members.iter().map(|member| member.incarnation.0).collect();
+    let identity = zero.create(None).expect("all are here");
+    assert_eq!(identity.cluster, ClusterId(1010));
+    let disks: Vec<u64> = identity.members.iter().map(|member| member.incarnation.0).collect();
     assert_eq!(disks, [10, 11, 12]);
     assert_eq!(zero.create(None), None, "only one is ever created");
-    assert_eq!(zero.hello().cluster, format.cluster, "it counts as soon as it is decided");
+    assert_eq!(zero.hello().cluster, identity.cluster, "it counts as soon as it is decided");
 }
 
 #[test]
 fn a_single_node_forms_by_itself() {
     let mut single = node(0, 10, 1, None);
-    let format = single.create(None).expect("nobody else is to be met");
-    assert_eq!(format.members.len(), 1);
+    let identity = single.create(None).expect("nobody else is to be met");
+    assert_eq!(identity.members.len(), 1);
     assert_eq!(single.announcement(NOW), []);
 }
 
 #[test]
-fn c17_a_formatted_peer_keeps_the_lowest_from_forming() {
+fn an_initialised_peer_blocks_formation_c17() {
     // The counterexample: nodes 0 and 1 are initialised, the identity sent to node 2 was lost, and disk 10 of node 0 is replaced by disk 20.
     let old = format_of_three();
     let mut zero = node(0, 20, 3, None);
@@ -103,34 +103,34 @@ fn c17_a_formatted_peer_keeps_the_lowest_from_forming() {
     connect(&mut one, &mut two);
     let mut gifts = Vec::new();
     one.give(NOW, &mut gifts);
-    let Message::Format(format) = &gifts[0].message else { panic!("{gifts:?}") };
-    two.offered(&gifts[0], format).expect("it names disk 12");
+    let Message::Format(identity) = &gifts[0].message else { panic!("{gifts:?}") };
+    two.offered(&gifts[0], identity).expect("it names disk 12");
     assert_eq!(two.hello().cluster, old.cluster);
-    assert_eq!(two.strangers(), [(zero.hello(), refusal)], "and the replaced node 0 is disconnected");
+    assert_eq!(two.non_members(), [(zero.hello(), refusal)], "and the replaced node 0 is disconnected");
 }
 
 #[test]
-fn c17_a_format_is_taken_only_from_a_current_connection_and_only_if_it_names_this_disk() {
-    let format = format_of_three();
-    let other_disk = Format {
-        members: format.members.iter().cloned().map(|m| Member { incarnation: Incarnation(99), ..m }).collect(),
-        ..format.clone()
+fn an_identity_needs_a_current_connection_and_must_name_this_disk_c17() {
+    let identity = format_of_three();
+    let other_disk = ClusterIdentity {
+        members: identity.members.iter().cloned().map(|m| Member { incarnation: Incarnation(99), ..m }).collect(),
+        ..identity.clone()
     };
-    let mut unsorted = format.clone();
+    let mut unsorted = identity.clone();
     unsorted.members.reverse();
-    let mut twice = format.clone();
-    twice.members.push(format.members[2].clone());
-    let mut no_disk = format.clone();
+    let mut twice = identity.clone();
+    twice.members.push(identity.members[2].clone());
+    let mut no_disk = identity.clone();
     no_disk.members[2].incarnation = Incarnation(0);
     let table: [(&str, bool, Envelope, bool); 8] = [
         ("unsorted", true, envelope(&unsorted, 0, 10, 1), false),
         ("a member twice", true, envelope(&twice, 0, 10, 1), false),
         ("a member without a disk", true, envelope(&no_disk, 0, 10, 1), false),
-        ("connected, named", true, envelope(&format, 0, 10, 1), true),
-        ("no connection", false, envelope(&format, 0, 10, 1), false),
-        ("from a former life of the sender", true, envelope(&format, 0, 9, 1), false),
+        ("connected, named", true, envelope(&identity, 0, 10, 1), true),
+        ("no connection", false, envelope(&identity, 0, 10, 1), false),
+        ("from a former life of the sender", true, envelope(&identity, 0, 9, 1), false),
         ("names another disk", true, envelope(&other_disk, 0, 10, 1), false),
-        ("not the sender's own", true, Envelope { cluster: ClusterId(5), ..envelope(&format, 0, 10, 1) }, false),
+        ("not the sender's own", true, Envelope { cluster: ClusterId(5), ..envelope(&identity, 0, 10, 1) }, false),
     ];
     for (name, connected, envelope, taken) in table {
         let mut one = node(1, 11, 3, None);
@@ -144,34 +144,34 @@ fn c17_a_format_is_taken_only_from_a_current_connection_and_only_if_it_names_thi
 }
 
 #[test]
-fn a_formatted_node_refuses_another_format() {
-    let format = format_of_three();
-    let mut one = node(1, 11, 3, Some(&format));
-    one.connected(NOW, &node(0, 10, 3, Some(&format)).hello());
-    let other = Format { cluster: ClusterId(77), ..format.clone() };
+fn an_initialised_node_refuses_another_identity() {
+    let identity = format_of_three();
+    let mut one = node(1, 11, 3, Some(&identity));
+    one.connected(NOW, &node(0, 10, 3, Some(&identity)).hello());
+    let other = ClusterIdentity { cluster: ClusterId(77), ..identity.clone() };
     assert!(one.offered(&envelope(&other, 0, 10, 1), &other).is_err());
-    assert_eq!(one.sender(&envelope(&other, 0, 10, 1)), Sender::Stranger);
-    assert_eq!(one.cluster(), format.cluster);
+    assert_eq!(one.sender(&envelope(&other, 0, 10, 1)), Sender::Foreign);
+    assert_eq!(one.cluster(), identity.cluster);
 }
 
 #[test]
-fn who_is_admitted() {
-    let format = format_of_three();
-    let hello = |id, disk, n, format| node(id, disk, n, format).hello();
-    let elsewhere = Format { cluster: ClusterId(7), ..format.clone() };
+fn peers_are_admitted_or_refused_by_their_hello() {
+    let identity = format_of_three();
+    let hello = |id, disk, n, identity| node(id, disk, n, identity).hello();
+    let elsewhere = ClusterIdentity { cluster: ClusterId(7), ..identity.clone() };
     let at = |n: u32| NodeId(n);
-    let unformatted = node(1, 11, 3, None);
-    let formatted = node(1, 11, 3, Some(&format));
+    let uninitialised = node(1, 11, 3, None);
+    let initialised = node(1, 11, 3, Some(&identity));
     let table = [
-        ("new meets new", &unformatted, hello(0, 10, 3, None), Ok(())),
-        ("new meets a member", &unformatted, hello(0, 10, 3, Some(&format)), Ok(())),
-        ("member meets member", &formatted, hello(0, 10, 3, Some(&format)), Ok(())),
-        ("member meets a named new one", &formatted, hello(2, 12, 3, None), Ok(())),
-        ("its own number", &formatted, hello(1, 11, 3, None), Err(Refusal::OwnNumber(at(1)))),
-        ("an unknown number", &formatted, hello(3, 13, 4, None), Err(Refusal::Waits(at(3)))),
+        ("new meets new", &uninitialised, hello(0, 10, 3, None), Ok(())),
+        ("new meets a member", &uninitialised, hello(0, 10, 3, Some(&identity)), Ok(())),
+        ("member meets member", &initialised, hello(0, 10, 3, Some(&identity)), Ok(())),
+        ("member meets a named new one", &initialised, hello(2, 12, 3, None), Ok(())),
+        ("its own number", &initialised, hello(1, 11, 3, None), Err(Refusal::OwnNumber(at(1)))),
+        ("an unknown number", &initialised, hello(3, 13, 4, None), Err(Refusal::Waits(at(3)))),
         (
             "another list",
-            &unformatted,
+            &uninitialised,
             hello(0, 10, 5, None),
             Err(Refusal::OtherMembers {
                 node: at(0),
@@ -180,13 +180,13 @@ fn who_is_admitted() {
         ),
         (
             "another cluster",
-            &formatted,
+            &initialised,
             hello(0, 10, 3, Some(&elsewhere)),
-            Err(Refusal::OtherCluster { node: at(0), theirs: ClusterId(7), own: at(1), ours: format.cluster }),
+            Err(Refusal::OtherCluster { node: at(0), theirs: ClusterId(7), own: at(1), ours: identity.cluster }),
         ),
         (
             "another disk",
-            &formatted,
+            &initialised,
             hello(2, 99, 3, None),
             Err(Refusal::OtherIncarnation { node: at(2), theirs: Incarnation(99), expected: Incarnation(12) }),
         ),
@@ -204,9 +204,9 @@ fn who_is_admitted() {
 }
 
 #[test]
-fn the_format_is_given_until_the_member_is_seen_to_have_it() {
-    let format = format_of_three();
-    let mut zero = node(0, 10, 3, Some(&format));
+fn the_identity_is_resent_until_the_member_has_it() {
+    let identity = format_of_three();
+    let mut zero = node(0, 10, 3, Some(&identity));
     zero.connected(NOW, &node(1, 11, 3, None).hello());
     let given = |zero: &mut Formation, now| {
         let mut messages = Vec::new();
@@ -215,24 +215,24 @@ fn the_format_is_given_until_the_member_is_seen_to_have_it() {
     };
     assert_eq!(given(&mut zero, NOW), 1);
     assert_eq!(given(&mut zero, NOW), 0);
-    let again = NOW + Span::millis(FORMAT_RESEND_MS);
+    let again = NOW + Span::millis(IDENTITY_RESEND_MS);
     assert_eq!(zero.next_deadline(), again);
     assert_eq!(given(&mut zero, again), 1);
     assert!(!zero.has_member(NodeId(1)));
-    assert_eq!(zero.sender(&envelope(&format, 1, 11, 0)), Sender::NewMember);
-    assert_eq!(zero.sender(&envelope(&format, 1, 11, 0)), Sender::Member);
+    assert_eq!(zero.sender(&envelope(&identity, 1, 11, 0)), Sender::NewMember);
+    assert_eq!(zero.sender(&envelope(&identity, 1, 11, 0)), Sender::Member);
     assert!(zero.has_member(NodeId(1)));
     assert_eq!(zero.next_deadline(), Time::NEVER);
 }
 
 #[test]
-fn differing_flags_are_named_and_the_format_counts() {
-    let format = format_of_three();
+fn differing_flags_are_reported_and_the_stored_members_win() {
+    let identity = format_of_three();
     let mut settings = Settings { id: NodeId(0), incarnation: Incarnation(10), ..Settings::for_tests() };
     settings.initial_members = members(4);
     settings.initial_members.remove(2);
     settings.initial_members[1].peer_address = "elsewhere:1".into();
-    let zero = Formation::new(&settings, Some(format.clone()));
+    let zero = Formation::new(&settings, Some(identity.clone()));
     assert_eq!(
         zero.flag_warnings(),
         [
@@ -241,16 +241,16 @@ fn differing_flags_are_named_and_the_format_counts() {
             "--peers leaves out node 2, which belongs to the cluster",
         ]
     );
-    assert_eq!(zero.members(), format.members);
+    assert_eq!(zero.members(), identity.members);
 }
 
 #[test]
 fn refusals_are_shown_until_the_peer_connects() {
     let mut zero = node(0, 10, 3, None);
-    let stranger = node(1, 11, 5, None).hello();
-    let refusal = zero.admit(&stranger).expect_err("another list");
-    assert!(zero.refused(NOW, &stranger, refusal.to_string()));
-    let nobody = Hello { node: NodeId(9), ..stranger };
+    let unauthenticated = node(1, 11, 5, None).hello();
+    let refusal = zero.admit(&unauthenticated).expect_err("another list");
+    assert!(zero.refused(NOW, &unauthenticated, refusal.to_string()));
+    let nobody = Hello { node: NodeId(9), ..unauthenticated };
     assert!(!zero.refused(NOW, &nobody, "a stranger".into()), "not remembered");
     let expected = "refused node 1: its --peers differ: node 0 has no node 3, and node 1 has 3=host:7430/host:7431; all nodes of a new cluster need the same";
     assert_eq!(notes(&zero), ["waiting for 2 of 3: nodes 1, 2"]);
@@ -275,21 +275,21 @@ fn restored(id: u32, mark: u64, cluster: u64) -> Formation {
 const DRAWN: ClusterId = ClusterId(500 << 48 | 99);
 
 #[test]
-fn c42_nodes_of_one_backup_form_its_cluster() {
+fn nodes_of_one_backup_form_its_cluster_c42() {
     let mut nodes: Vec<Formation> = (0..3).map(|id| restored(id, 77, 500)).collect();
     let [zero, one, two] = &mut nodes[..] else { unreachable!() };
     connect(zero, one);
     connect(one, two);
     connect(zero, two);
-    let format = zero.create(Some(DRAWN)).expect("all are here");
-    assert_eq!(format.cluster, DRAWN);
-    let disks: Vec<u64> = format.members.iter().map(|member| member.incarnation.0).collect();
+    let identity = zero.create(Some(DRAWN)).expect("all are here");
+    assert_eq!(identity.cluster, DRAWN);
+    let disks: Vec<u64> = identity.members.iter().map(|member| member.incarnation.0).collect();
     assert_eq!(disks, [10, 11, 12], "the mark is no incarnation");
-    one.offered(&envelope(&format, 0, 10, 1), &format).expect("it is the cluster that it was restored for");
+    one.offered(&envelope(&identity, 0, 10, 1), &identity).expect("it is the cluster that it was restored for");
 }
 
 #[test]
-fn c42_a_founder_of_an_earlier_version_gets_the_id_that_it_was_restored_for() {
+fn a_founder_of_an_earlier_version_gets_the_id_that_it_was_restored_for_c42() {
     let mut zero = restored(0, 77, 500);
     zero.connected(NOW, &restored(1, 77, 500).hello());
     zero.connected(NOW, &Hello { feature_level: 4, ..restored(2, 77, 500).hello() });
@@ -297,7 +297,7 @@ fn c42_a_founder_of_an_earlier_version_gets_the_id_that_it_was_restored_for() {
 }
 
 #[test]
-fn c42_another_backup_a_new_node_and_another_cluster_are_refused_by_name() {
+fn another_backup_a_new_node_and_another_cluster_are_refused_by_name_c42() {
     let ours = restored(0, 77, 500);
     let why = |node: &Formation, hello: &Hello| node.admit(hello).expect_err("refused").to_string();
     let other = restored(2, 78, 501);
@@ -318,17 +318,17 @@ fn c42_another_backup_a_new_node_and_another_cluster_are_refused_by_name() {
 }
 
 #[test]
-fn c42_a_restored_node_takes_no_other_cluster_s_format() {
-    let format = format_of_three();
+fn a_restored_node_refuses_another_clusters_identity_c42() {
+    let identity = format_of_three();
     let mut one = restored(1, 77, 500);
     one.connected(NOW, &restored(0, 77, 500).hello());
-    let why = one.offered(&envelope(&format, 0, 10, 1), &format).expect_err("another cluster");
+    let why = one.offered(&envelope(&identity, 0, 10, 1), &identity).expect_err("another cluster");
     assert_eq!(why, "this node was restored for another cluster");
 }
 
 /// The counterexample of C-34: all nodes lose a sector in the same power failure.
 #[test]
-fn c34_nodes_that_have_lost_their_data_form_no_cluster() {
+fn nodes_that_have_lost_their_data_form_no_cluster_c34() {
     let damaged = |id: u32| {
         let life = Life { former: Incarnation(10 + u64::from(id)), ..Life::default() };
         let settings = Settings {
@@ -357,17 +357,17 @@ fn c34_nodes_that_have_lost_their_data_form_no_cluster() {
 #[test]
 fn sabotage_of_the_formation_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(c34_nodes_that_have_lost_their_data_form_no_cluster, Bug::DamagedFormsCluster);
+    must_fail(nodes_that_have_lost_their_data_form_no_cluster_c34, Bug::DamagedFormsCluster);
 }
 
 /// The disk connected before the change, so it sends no new HELLO.
 #[test]
-fn c33_a_connected_disk_that_is_no_member_any_more_waits_to_be_one() {
-    let format = format_of_three();
-    let (mut one, mut two) = (node(1, 11, 3, Some(&format)), node(2, 12, 3, Some(&format)));
+fn a_connected_disk_that_is_no_member_any_more_waits_to_be_one_c33() {
+    let identity = format_of_three();
+    let (mut one, mut two) = (node(1, 11, 3, Some(&identity)), node(2, 12, 3, Some(&identity)));
     connect(&mut one, &mut two);
     assert_eq!(one.waits_now(NOW).count(), 0);
-    let mut changed = Configuration::of(&format);
+    let mut changed = Configuration::of(&identity);
     changed.voters[2].incarnation = Incarnation(99);
     let changed = Arc::new(changed);
     assert_eq!(one.set_configuration(&changed, &changed), []);

@@ -6,11 +6,11 @@
 use std::collections::VecDeque;
 
 use protocol::command::Command;
-use protocol::forward::{Verdict, Write};
+use protocol::forward::{ForwardResult, Write};
 use protocol::reply::Reason;
 use protocol::{NodeId, Term};
 
-use crate::limits::redis as limits;
+use crate::limits::forwarding as limits;
 use crate::replica::ReplyTo;
 use crate::time::{Span, Time};
 
@@ -30,7 +30,7 @@ pub(super) struct Queue {
     next: usize,
     /// The leader to which the writes in flight were sent.
     route: Option<Route>,
-    /// Whether the last [`Queue::tend`] knew a leader.
+    /// Whether the last [`Queue::update_route`] knew a leader.
     has_leader: bool,
     /// The leader has refused a write, so nothing is sent to it before this time.
     paused_until: Option<Time>,
@@ -56,7 +56,7 @@ pub(super) struct Slot {
 enum State {
     Waiting,
     Sent,
-    Ended(Verdict),
+    Completed(ForwardResult),
 }
 
 impl Queue {
@@ -92,11 +92,11 @@ impl Queue {
     }
 
     /// Updates the current leader. Returns true if [`Queue::send`] may have a write for that leader.
-    pub(super) fn tend(&mut self, now: Time, route: Option<Route>) -> bool {
+    pub(super) fn update_route(&mut self, now: Time, route: Option<Route>) -> bool {
         self.has_leader = route.is_some();
         if route.is_none() || route == self.route {
             self.given_up_at = None;
-        } else if now >= *self.given_up_at.get_or_insert(now + Span::millis(limits::VERDICT_GRACE_MS))
+        } else if now >= *self.given_up_at.get_or_insert(now + Span::millis(limits::FORWARD_RESULT_GRACE_MS))
             || self.sent_bytes == 0
         {
             self.give_up();
@@ -122,20 +122,20 @@ impl Queue {
     }
 
     /// Records a leader's result for a write. The result is ignored if the write was already given up.
-    pub(super) fn judge(&mut self, now: Time, from: NodeId, number: u64, verdict: Verdict) {
+    pub(super) fn record_result(&mut self, now: Time, from: NodeId, number: u64, result: ForwardResult) {
         let Ok(position) = usize::try_from(number.wrapping_sub(self.first)) else { return };
         let is_awaited = self.leads(from);
         let Some(slot) = self.slots.get_mut(position).filter(|slot| is_awaited && slot.state == State::Sent) else {
             return;
         };
         self.sent_bytes -= slot.weight;
-        slot.state = match verdict {
-            Verdict::NotExecuted(Reason::NotLeader | Reason::NoLeader | Reason::Replaced) => {
+        slot.state = match result {
+            ForwardResult::NotExecuted(Reason::NotLeader | Reason::NoLeader | Reason::Replaced) => {
                 self.next = self.next.min(position);
                 self.paused_until = Some(now + Span::millis(limits::FORWARD_RETRY_MS));
                 State::Waiting
             }
-            verdict => State::Ended(verdict),
+            result => State::Completed(result),
         };
     }
 
@@ -147,34 +147,34 @@ impl Queue {
     }
 
     /// Removes and returns the oldest write if it has completed or timed out.
-    pub(super) fn pop(&mut self, now: Time) -> Option<(ReplyTo, Verdict)> {
-        if now < self.end_of(self.slots.front()?) {
+    pub(super) fn pop(&mut self, now: Time) -> Option<(ReplyTo, ForwardResult)> {
+        if now < self.completion_time(self.slots.front()?) {
             return None;
         }
         let slot = self.slots.pop_front()?;
         let bytes = slot.bytes();
         (self.first, self.next, self.bytes) = (self.first + 1, self.next.saturating_sub(1), self.bytes - bytes);
-        let verdict = match slot.state {
-            State::Ended(verdict) => verdict,
-            State::Waiting if self.is_leaderless() => Verdict::NotExecuted(Reason::NoLeader),
-            State::Waiting => Verdict::NotExecuted(Reason::Overload),
+        let result = match slot.state {
+            State::Completed(result) => result,
+            State::Waiting if self.is_leaderless() => ForwardResult::NotExecuted(Reason::NoLeader),
+            State::Waiting => ForwardResult::NotExecuted(Reason::Overload),
             State::Sent => {
                 self.sent_bytes -= slot.weight;
-                Verdict::Unknown(Reason::Deadline)
+                ForwardResult::Unknown(Reason::Deadline)
             }
         };
-        Some((slot.reply_to, verdict))
+        Some((slot.reply_to, result))
     }
 
     pub(super) fn next_deadline(&self) -> Time {
         let Some(oldest) = self.slots.front() else { return Time::NEVER };
         let timer = if self.sent_bytes == 0 { self.paused_until } else { self.given_up_at };
-        self.end_of(oldest).min(timer.unwrap_or(Time::NEVER))
+        self.completion_time(oldest).min(timer.unwrap_or(Time::NEVER))
     }
 
-    fn end_of(&self, slot: &Slot) -> Time {
+    fn completion_time(&self, slot: &Slot) -> Time {
         match slot.state {
-            State::Ended(_) => Time(0),
+            State::Completed(_) => Time(0),
             _ if self.is_leaderless() => sabotage!(LeaderNotAwaited, slot.deadline, Time(0)),
             _ => slot.deadline + Span::millis(limits::WRITE_MS),
         }
@@ -194,7 +194,7 @@ impl Queue {
 
     fn give_up(&mut self) {
         for slot in self.slots.iter_mut().filter(|slot| slot.state == State::Sent) {
-            let unknown = State::Ended(Verdict::Unknown(Reason::LeaderChanged));
+            let unknown = State::Completed(ForwardResult::Unknown(Reason::LeaderChanged));
             slot.state = sabotage!(ForwardedTwice, unknown, State::Waiting);
         }
         (self.next, self.sent_bytes) = (0, 0);
@@ -214,23 +214,23 @@ mod tests {
     const OLD: Route = Route { leader: NodeId(1), term: Term(1) };
     const NEW: Route = Route { leader: NodeId(2), term: Term(2) };
     const DEADLINE: Time = Time(1_500_000_000);
-    const UNKNOWN: Verdict = Verdict::Unknown(Reason::LeaderChanged);
+    const UNKNOWN: ForwardResult = ForwardResult::Unknown(Reason::LeaderChanged);
 
     fn push(queue: &mut Queue) {
         queue.push(ReplyTo::default(), Write::default(), 0, DEADLINE);
     }
 
     fn sent(queue: &mut Queue, now: Time, route: Route) -> Vec<u64> {
-        let may_send = queue.tend(now, Some(route));
+        let may_send = queue.update_route(now, Some(route));
         std::iter::from_fn(|| may_send.then(|| queue.send().map(|(number, _)| number))?).collect()
     }
 
-    fn ended(queue: &mut Queue, now: Time) -> Vec<Verdict> {
-        std::iter::from_fn(|| queue.pop(now)).map(|(_, verdict)| verdict).collect()
+    fn ended(queue: &mut Queue, now: Time) -> Vec<ForwardResult> {
+        std::iter::from_fn(|| queue.pop(now)).map(|(_, result)| result).collect()
     }
 
     /// Writes 0 and 1 are in flight to the old leader, and write 2 is queued.
-    fn under_way() -> Queue {
+    fn in_flight() -> Queue {
         let mut queue = Queue::new(0);
         (0..2).for_each(|_| push(&mut queue));
         assert_eq!(sent(&mut queue, Time(0), OLD), [0, 1]);
@@ -239,43 +239,46 @@ mod tests {
     }
 
     #[test]
-    fn c65_refused_writes_reach_the_next_leader_before_later_ones() {
-        let mut queue = under_way();
+    fn refused_writes_reach_the_next_leader_before_later_ones_c65() {
+        let mut queue = in_flight();
         for number in [1, 0] {
             assert!(sent(&mut queue, Time(0), NEW).is_empty());
-            queue.judge(Time(0), OLD.leader, number, Verdict::NotExecuted(Reason::NotLeader));
+            queue.record_result(Time(0), OLD.leader, number, ForwardResult::NotExecuted(Reason::NotLeader));
         }
         assert_eq!(sent(&mut queue, Time(0), NEW), [0, 1, 2]);
-        queue.judge(Time(0), NEW.leader, 1, Verdict::Stopped);
-        queue.judge(Time(0), OLD.leader, 0, Verdict::Stopped);
+        queue.record_result(Time(0), NEW.leader, 1, ForwardResult::Stopped);
+        queue.record_result(Time(0), OLD.leader, 0, ForwardResult::Stopped);
         assert_eq!(ended(&mut queue, Time(0)), [], "verdicts leave in order, and the old leader's no longer count");
-        queue.judge(Time(0), NEW.leader, 0, Verdict::ResultsGone);
-        assert_eq!(ended(&mut queue, Time(0)), [Verdict::ResultsGone, Verdict::Stopped]);
+        queue.record_result(Time(0), NEW.leader, 0, ForwardResult::ResultsGone);
+        assert_eq!(ended(&mut queue, Time(0)), [ForwardResult::ResultsGone, ForwardResult::Stopped]);
     }
 
     #[test]
-    fn c69_writes_without_a_verdict_are_never_sent_again() {
-        let mut queue = under_way();
+    fn writes_without_a_result_are_never_resent_c69() {
+        let mut queue = in_flight();
         queue.disconnected(OLD.leader);
         assert_eq!(sent(&mut queue, Time(0), OLD), [2]);
         assert_eq!(ended(&mut queue, Time(0)), [UNKNOWN; 2]);
 
-        let mut queue = under_way();
+        let mut queue = in_flight();
         assert!(sent(&mut queue, Time(0), NEW).is_empty());
         let later = queue.next_deadline();
-        assert_eq!(later, Time(0) + Span::millis(limits::VERDICT_GRACE_MS));
+        assert_eq!(later, Time(0) + Span::millis(limits::FORWARD_RESULT_GRACE_MS));
         assert_eq!(sent(&mut queue, later, NEW), [2]);
         assert_eq!(ended(&mut queue, later), [UNKNOWN; 2]);
     }
 
     #[test]
-    fn c68_only_a_write_that_was_not_sent_is_certainly_not_executed() {
-        let mut queue = under_way();
+    fn only_a_write_that_was_not_sent_is_certainly_not_executed_c68() {
+        let mut queue = in_flight();
         assert_eq!(ended(&mut queue, DEADLINE), [], "a leader has more time");
-        assert!(!queue.tend(Time(0), None));
+        assert!(!queue.update_route(Time(0), None));
         assert_eq!((ended(&mut queue, Time(0)), queue.next_deadline()), (vec![], DEADLINE));
-        let unknown = Verdict::Unknown(Reason::Deadline);
-        assert_eq!(ended(&mut queue, DEADLINE), [unknown.clone(), unknown, Verdict::NotExecuted(Reason::NoLeader)]);
+        let unknown = ForwardResult::Unknown(Reason::Deadline);
+        assert_eq!(
+            ended(&mut queue, DEADLINE),
+            [unknown.clone(), unknown, ForwardResult::NotExecuted(Reason::NoLeader)]
+        );
         assert_eq!((queue.bytes, queue.sent_bytes, queue.next_deadline()), (0, 0, Time::NEVER));
     }
 
@@ -283,8 +286,8 @@ mod tests {
     #[cfg(debug_assertions)]
     fn sabotage_of_forwarding_is_noticed() {
         use crate::sabotage::{must_fail, Bug};
-        must_fail(c69_writes_without_a_verdict_are_never_sent_again, Bug::ForwardedTwice);
-        must_fail(c68_only_a_write_that_was_not_sent_is_certainly_not_executed, Bug::LeaderNotAwaited);
+        must_fail(writes_without_a_result_are_never_resent_c69, Bug::ForwardedTwice);
+        must_fail(only_a_write_that_was_not_sent_is_certainly_not_executed_c68, Bug::LeaderNotAwaited);
     }
 
     #[test]
@@ -294,7 +297,7 @@ mod tests {
             push(&mut queue);
         }
         assert_eq!(sent(&mut queue, Time(0), OLD).len(), window);
-        queue.judge(Time(0), OLD.leader, 0, Verdict::Stopped);
+        queue.record_result(Time(0), OLD.leader, 0, ForwardResult::Stopped);
         assert_eq!(sent(&mut queue, Time(0), OLD), [window as u64]);
     }
 }

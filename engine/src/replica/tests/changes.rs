@@ -115,7 +115,7 @@ fn port(member: &Member) -> u64 {
 
 /// Voters and learners are disjoint, there is always a voter, and each change adds or removes at most one voter.
 #[test]
-fn c29_random_changes_are_those_of_a_small_model() {
+fn random_changes_are_those_of_a_small_model_c29() {
     let (mut random, mut made, mut refused) = (SplitMix64::new(29), 0, 0);
     for _ in 0..SEQUENCES {
         let founders = (0..1 + random.below(5) as u32).map(|id| member(id, 1, 7400));

@@ -38,11 +38,11 @@ impl Rig {
             seed: disk,
             ..Settings::for_tests()
         };
-        let empty = raft::Recovered::empty(&Format { cluster: ClusterId(0), members: Vec::new() });
+        let empty = raft::Recovered::empty(&ClusterIdentity { cluster: ClusterId(0), members: Vec::new() });
         let replica = Replica::new(
             self.now,
             settings,
-            Recovered { format: None, log: empty, snapshot: None, user_changes: Vec::new() },
+            Recovered { identity: None, log: empty, snapshot: None, user_changes: Vec::new() },
             Store::new(),
         );
         match self.replicas.get_mut(id as usize) {
@@ -85,7 +85,7 @@ fn done(result: Result<(), NotChanged>) -> [Completion; 1] {
 }
 
 #[test]
-fn c14_a_new_member_learns_without_a_read_whether_its_cluster_uses_leases() {
+fn a_new_member_learns_without_a_read_whether_its_cluster_uses_leases_c14() {
     for (leader, uses_leases) in [(ReadsBy::Auto, false), (ReadsBy::Lease, true)] {
         let mut rig = Rig::led(3);
         rig.waiting(3, 103);
@@ -98,9 +98,9 @@ fn c14_a_new_member_learns_without_a_read_whether_its_cluster_uses_leases() {
 }
 
 #[test]
-fn c32_a_node_waits_is_admitted_catches_up_and_votes() {
+fn a_node_waits_is_admitted_catches_up_and_votes_c32() {
     let mut rig = Rig::led(3);
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.waiting(3, 103);
     assert_eq!(
         rig.connect(0, 3).expect_err("not yet"),
@@ -130,7 +130,7 @@ fn c32_a_node_waits_is_admitted_catches_up_and_votes() {
 
 /// The admission entry reaches no other node, and is replaced.
 #[test]
-fn c32_nobody_joins_by_an_admission_that_may_be_taken_back() {
+fn an_uncommitted_admission_lets_no_node_join_c32() {
     let mut rig = Rig::led(3);
     rig.waiting(3, 103);
     rig.cut.extend([1, 2]);
@@ -143,7 +143,7 @@ fn c32_nobody_joins_by_an_admission_that_may_be_taken_back() {
 }
 
 #[test]
-fn c33_a_lost_disk_is_replaced_when_it_was_missed_for_long_enough() {
+fn a_lost_disk_is_replaced_when_it_was_missed_for_long_enough_c33() {
     let mut rig = Rig::unformed_with(3, |settings| settings.replace_lost_after = Some(Span::secs(5)));
     rig.lead();
     rig.waiting(2, 999);
@@ -172,7 +172,7 @@ fn c33_a_lost_disk_is_replaced_when_it_was_missed_for_long_enough() {
 
 /// The node was down for long, and boots without its volume.
 #[test]
-fn c33_the_time_to_mount_a_volume_begins_when_the_empty_disk_appears() {
+fn the_time_to_mount_a_volume_begins_when_the_empty_disk_appears_c33() {
     let mut rig = Rig::unformed_with(3, |settings| settings.replace_lost_after = Some(Span::secs(5)));
     rig.lead();
     let old = rig.replicas[2].hello();
@@ -204,7 +204,7 @@ fn c33_the_time_to_mount_a_volume_begins_when_the_empty_disk_appears() {
 }
 
 #[test]
-fn c32_a_node_that_is_due_to_vote_is_ready_only_with_its_vote() {
+fn a_node_that_is_due_to_vote_is_ready_only_with_its_vote_c32() {
     for is_to_vote in [true, false] {
         let mut rig = Rig::led(3);
         rig.waiting(3, 103);
@@ -213,7 +213,7 @@ fn c32_a_node_that_is_due_to_vote_is_ready_only_with_its_vote() {
         for _ in 0..40 {
             rig.pass(Span::millis(50));
             let is_ready = rig.replicas[3].published().ready().is_ok();
-            assert!(!is_ready || !is_to_vote || rig.replicas[3].votes_for_good());
+            assert!(!is_ready || !is_to_vote || rig.replicas[3].is_committed_voter());
         }
         assert_eq!(rig.replicas[3].published().ready(), Ok(()));
     }
@@ -228,7 +228,7 @@ fn rival(claimed: &[u32], has_leader: bool) -> Hello {
 }
 
 #[test]
-fn c40_founders_wait_while_another_cluster_claims_most_of_them() {
+fn founders_wait_while_another_cluster_claims_most_of_them_c40() {
     for (claimed, waits) in [(&[0, 2][..], true), (&[0], false)] {
         let mut rig = Rig::unformed(3);
         rig.replicas[0].called(rig.now, &rival(claimed, false));
@@ -241,12 +241,12 @@ fn c40_founders_wait_while_another_cluster_claims_most_of_them() {
 }
 
 #[test]
-fn c40_a_new_cluster_gives_way_to_a_led_one_in_its_first_minute() {
+fn a_new_cluster_gives_way_to_a_led_one_in_its_first_minute_c40() {
     for (age_s, has_leader, serves) in [(59, true, false), (59, false, true), (61, true, true)] {
         let mut rig = Rig::led(3);
         (0..20 * age_s).for_each(|_| rig.pass(Span::millis(50)));
         rig.replicas[0].called(rig.now, &rival(&[0, 1, 2], has_leader));
-        rig.write(0, 1, PATIENCE);
+        rig.write(0, 1, TIMEOUT);
         rig.settle();
         let refused = WriteResult::NotExecuted { reason: Reason::Forming, leader: None };
         assert_eq!(rig.take_done() != [write(1, refused, true)], serves, "{age_s} s, {has_leader}");
@@ -254,14 +254,14 @@ fn c40_a_new_cluster_gives_way_to_a_led_one_in_its_first_minute() {
 }
 
 #[test]
-fn c40_a_member_that_dials_lists_all_members_and_its_leader() {
+fn a_member_that_dials_lists_all_members_and_its_leader_c40() {
     let rig = Rig::led(4);
     let listed = rig.replicas[1].hello_to(NodeId(2)).initial_members;
     assert_eq!(listed.iter().map(|member| member.id.0).collect::<Vec<_>>(), [1, 2, 0, 3, 0]);
 }
 
 #[test]
-fn c35_a_removed_node_is_told_and_ends() {
+fn a_removed_node_is_notified_and_exits_c35() {
     let mut rig = Rig::led(3);
     let remove = |incarnation| MemberChange::Remove { node: NodeId(2), incarnation: Incarnation(incarnation) };
     assert_eq!(rig.change(0, remove(5)), done(Err(NotChanged::OtherDisk)), "the schedule of C-29");
@@ -279,7 +279,7 @@ fn c35_a_removed_node_is_told_and_ends() {
 
 /// A learner cannot become the leader (C-39).
 #[test]
-fn c39_a_learner_is_not_asked_to_lead() {
+fn a_learner_is_not_asked_to_lead_c39() {
     let mut rig = Rig::led(3);
     rig.waiting(3, 103);
     rig.connect(0, 3).expect_err("not yet");
@@ -298,7 +298,7 @@ fn c39_a_learner_is_not_asked_to_lead() {
 
 /// The removal entry reaches no other node, and is replaced.
 #[test]
-fn c35_nobody_is_told_of_a_removal_that_may_be_taken_back() {
+fn an_uncommitted_removal_is_not_reported_to_the_node_c35() {
     let mut rig = Rig::led(3);
     rig.cut.extend([1, 2]);
     rig.change(0, MemberChange::Remove { node: NodeId(2), incarnation: Incarnation(102) });
@@ -308,7 +308,7 @@ fn c35_nobody_is_told_of_a_removal_that_may_be_taken_back() {
 
 /// The node is removed before it learns that it was admitted.
 #[test]
-fn c35_who_is_removed_before_it_has_any_data_ends_too() {
+fn a_node_removed_before_it_has_data_also_exits_c35() {
     let mut rig = Rig::led(3);
     rig.waiting(3, 103);
     rig.connect(0, 3).expect_err("not yet");
@@ -324,7 +324,7 @@ fn c35_who_is_removed_before_it_has_any_data_ends_too() {
 }
 
 #[test]
-fn a_leader_that_is_to_go_lets_another_one_lead_first() {
+fn a_leader_transfers_leadership_before_its_removal() {
     let mut rig = Rig::led(3);
     let remove = MemberChange::Remove { node: NodeId(0), incarnation: Incarnation(100) };
     assert_eq!(rig.change(0, remove.clone()), []);
@@ -337,7 +337,7 @@ fn a_leader_that_is_to_go_lets_another_one_lead_first() {
 }
 
 #[test]
-fn what_would_leave_no_majority_is_refused() {
+fn a_change_that_leaves_no_majority_is_refused() {
     let mut rig = Rig::led(3);
     rig.cut.insert(2);
     rig.pass(Span::millis(200));
@@ -350,7 +350,7 @@ fn what_would_leave_no_majority_is_refused() {
 
 /// The request to remove a leader is retried at once at its successor, which has received replies from only a bare majority.
 #[test]
-fn a_new_leader_asks_for_patience_until_it_has_heard_its_voters() {
+fn a_new_leader_answers_busy_until_its_voters_have_replied() {
     let mut rig = Rig::led(3);
     rig.cut.insert(2);
     rig.ask(0, Request::Lead { reply_to: reply_to(1), member: Some(NodeId(1)) });
@@ -366,7 +366,7 @@ fn a_new_leader_asks_for_patience_until_it_has_heard_its_voters() {
 }
 
 #[test]
-fn c38_a_short_log_counts_as_damage_only_at_the_members_own_addresses() {
+fn a_short_log_counts_as_damage_only_at_the_members_own_addresses_c38() {
     for (address, mark) in [("node-2:7400", Some(Mark::ShortLog)), ("original:7400", Some(Mark::Stale))] {
         let mut rig = Rig::led(3);
         rig.change(0, MemberChange::Move { member: Member { client_address: address.to_owned(), ..member(2, 102) } });
@@ -380,7 +380,7 @@ fn c38_a_short_log_counts_as_damage_only_at_the_members_own_addresses() {
 
 /// A member whose version lacks membership changes would compute majorities from the initial members (C-36).
 #[test]
-fn c36_the_first_change_waits_for_all_versions() {
+fn the_first_change_waits_for_all_versions_c36() {
     let mut rig = Rig::led(3);
     let old = protocol::format::Hello { feature_level: 1, ..rig.replicas[1].hello() };
     rig.replicas[0].step(rig.now, Input::Connected(old.clone()));
@@ -399,7 +399,7 @@ fn c36_the_first_change_waits_for_all_versions() {
 
 /// A node that lost its disk returns with wrong settings, and is unreachable at the addresses that it advertises.
 #[test]
-fn c37_a_new_disk_is_known_at_the_address_of_the_lost_one() {
+fn a_new_disk_is_known_at_the_address_of_the_lost_one_c37() {
     let mut rig = Rig::unformed_with(3, |settings| settings.replace_lost_after = Some(Span::secs(5)));
     rig.lead();
     let known = member(2, 999);
@@ -423,10 +423,10 @@ fn c37_a_new_disk_is_known_at_the_address_of_the_lost_one() {
 
 /// The counterexample of C-33: the node starts without its volume, and the volume returns after its disk was replaced.
 #[test]
-fn c33_a_disk_that_comes_back_is_a_member_again() {
+fn a_disk_that_comes_back_is_a_member_again_c33() {
     let mut rig = Rig::unformed_with(3, |settings| settings.replace_lost_after = Some(Span::secs(5)));
     rig.lead();
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.settle();
     let old = rig.replicas.swap_remove(2);
     rig.waiting(2, 999);
@@ -450,7 +450,7 @@ fn c33_a_disk_that_comes_back_is_a_member_again() {
 
 /// A lost founder whose settings name only itself has formed another cluster.
 #[test]
-fn c40_who_is_missed_elsewhere_serves_nobody() {
+fn a_node_that_another_cluster_expects_serves_no_clients_c40() {
     let cluster = Rig::led(3);
     let mut alone = Rig::led(1);
     alone.replicas[0].settings.incarnation = Incarnation(100);
@@ -459,7 +459,7 @@ fn c40_who_is_missed_elsewhere_serves_nobody() {
     hello.initial_members.push(member(0, 555));
     let refusal = alone.replicas[0].admit(&hello).expect_err("another cluster");
     alone.replicas[0].step(alone.now, Input::Refused { hello, text: refusal.to_string() });
-    alone.write(0, 1, PATIENCE);
+    alone.write(0, 1, TIMEOUT);
     alone.settle();
     let refused = WriteResult::NotExecuted { reason: Reason::Forming, leader: None };
     assert_eq!(alone.take_done(), [write(1, refused, true)]);
@@ -468,7 +468,7 @@ fn c40_who_is_missed_elsewhere_serves_nobody() {
 }
 
 #[test]
-fn a_healthy_member_is_not_replaced_by_a_stranger_of_its_number() {
+fn a_healthy_member_is_not_replaced_by_another_disk_with_its_id() {
     let mut rig = Rig::led(3);
     let admit = MemberChange::Admit { member: member(1, 77), is_to_vote: true };
     assert_eq!(rig.change(0, admit), done(Err(NotChanged::IsHere)));
@@ -477,7 +477,7 @@ fn a_healthy_member_is_not_replaced_by_a_stranger_of_its_number() {
 }
 
 #[test]
-fn a_rehearsal_changes_nothing() {
+fn a_dry_run_changes_nothing() {
     let mut rig = Rig::led(3);
     let remove =
         |node: u32| MemberChange::Remove { node: NodeId(node), incarnation: Incarnation(100 + u64::from(node)) };
@@ -494,12 +494,12 @@ fn a_rehearsal_changes_nothing() {
 #[test]
 fn sabotage_of_the_members_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(c32_nobody_joins_by_an_admission_that_may_be_taken_back, Bug::AdmittedEarly);
-    must_fail(c35_nobody_is_told_of_a_removal_that_may_be_taken_back, Bug::RemovedEarly);
-    must_fail(c35_a_removed_node_is_told_and_ends, Bug::RemovedIsHeard);
-    must_fail(c36_the_first_change_waits_for_all_versions, Bug::OldVersionIgnored);
-    must_fail(c40_who_is_missed_elsewhere_serves_nobody, Bug::SecondClusterServes);
-    must_fail(c40_founders_wait_while_another_cluster_claims_most_of_them, Bug::FoundersIgnoreRival);
-    must_fail(c33_the_time_to_mount_a_volume_begins_when_the_empty_disk_appears, Bug::ReplacedWithoutDelay);
-    must_fail(c32_a_node_that_is_due_to_vote_is_ready_only_with_its_vote, Bug::ReadyBeforeVote);
+    must_fail(an_uncommitted_admission_lets_no_node_join_c32, Bug::AdmittedEarly);
+    must_fail(an_uncommitted_removal_is_not_reported_to_the_node_c35, Bug::RemovedEarly);
+    must_fail(a_removed_node_is_notified_and_exits_c35, Bug::RemovedIsHeard);
+    must_fail(the_first_change_waits_for_all_versions_c36, Bug::OldVersionIgnored);
+    must_fail(a_node_that_another_cluster_expects_serves_no_clients_c40, Bug::SecondClusterServes);
+    must_fail(founders_wait_while_another_cluster_claims_most_of_them_c40, Bug::FoundersIgnoreRival);
+    must_fail(the_time_to_mount_a_volume_begins_when_the_empty_disk_appears_c33, Bug::ReplacedWithoutDelay);
+    must_fail(a_node_that_is_due_to_vote_is_ready_only_with_its_vote_c32, Bug::ReadyBeforeVote);
 }

@@ -34,7 +34,7 @@ impl Rig {
 }
 
 #[test]
-fn c14_a_new_cluster_uses_leases() {
+fn a_new_cluster_uses_leases_c14() {
     let mut rig = Rig::unformed(3);
     rig.set_reads_by(ReadsBy::Auto);
     rig.lead();
@@ -43,7 +43,7 @@ fn c14_a_new_cluster_uses_leases() {
 }
 
 #[test]
-fn c14_an_older_founder_keeps_a_new_cluster_at_rounds() {
+fn an_older_founder_keeps_a_new_cluster_at_rounds_c14() {
     let mut rig = Rig::unformed(3);
     for node in [0, 1] {
         rig.replicas[node].set_reads_by(ReadsBy::Auto);
@@ -54,7 +54,7 @@ fn c14_an_older_founder_keeps_a_new_cluster_at_rounds() {
 }
 
 #[test]
-fn c36_a_founder_marks_its_disk_only_when_it_has_met_all_others() {
+fn a_founder_marks_its_disk_only_when_it_has_met_all_others_c36() {
     for is_older in [false, true] {
         let mut rig = Rig::unformed(3);
         rig.replicas[1].set_reads_by(ReadsBy::Auto);
@@ -69,7 +69,7 @@ fn c36_a_founder_marks_its_disk_only_when_it_has_met_all_others() {
 }
 
 #[test]
-fn c36_no_first_promise_is_asked_for_beside_an_older_member() {
+fn no_first_promise_is_asked_for_beside_an_older_member_c36() {
     let mut rig = Rig::led(3);
     rig.set_reads_by(ReadsBy::Lease);
     rig.meet_older(0, 2);
@@ -77,7 +77,7 @@ fn c36_no_first_promise_is_asked_for_beside_an_older_member() {
 }
 
 #[test]
-fn c14_an_upgraded_cluster_keeps_rounds_until_it_is_told_otherwise() {
+fn an_upgraded_cluster_keeps_rounds_until_leases_are_enabled_c14() {
     let mut rig = Rig::led(3);
     rig.set_reads_by(ReadsBy::Auto);
     assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
@@ -89,7 +89,7 @@ fn c14_an_upgraded_cluster_keeps_rounds_until_it_is_told_otherwise() {
 }
 
 #[test]
-fn c14_a_leader_that_has_used_leases_keeps_them_without_the_setting() {
+fn a_leader_that_has_used_leases_keeps_them_without_the_setting_c14() {
     let mut rig = Rig::led(3);
     rig.set_reads_by(ReadsBy::Lease);
     assert!(rig.gets_lease());
@@ -98,7 +98,7 @@ fn c14_a_leader_that_has_used_leases_keeps_them_without_the_setting() {
 }
 
 #[test]
-fn c14_a_held_level_or_the_setting_keeps_a_follower_from_promising() {
+fn a_held_level_or_the_setting_keeps_a_follower_from_promising_c14() {
     let mut rig = Rig::led(3);
     rig.set_reads_by(ReadsBy::Lease);
     rig.replicas[1].set_level_held(true);
@@ -109,7 +109,7 @@ fn c14_a_held_level_or_the_setting_keeps_a_follower_from_promising() {
 }
 
 #[test]
-fn c14_the_echo_of_an_older_version_is_no_promise() {
+fn the_echo_of_an_older_version_is_no_promise_c14() {
     let mut rig = Rig::unformed(3);
     rig.set_reads_by(ReadsBy::Lease);
     rig.lead();
@@ -121,7 +121,7 @@ fn c14_the_echo_of_an_older_version_is_no_promise() {
 
 /// More entries are committed at once than one batch applies, and the followers receive the full commit index.
 #[test]
-fn c18_the_lease_rests_while_committed_entries_are_not_applied() {
+fn the_lease_rests_while_committed_entries_are_not_applied_c18() {
     let mut rig = Rig::unformed_with(3, |settings| {
         (settings.tuning.uncommitted_bytes_max, settings.tuning.tail_bytes_max) = (8 << 20, 8 << 20);
     });
@@ -129,7 +129,7 @@ fn c18_the_lease_rests_while_committed_entries_are_not_applied() {
     rig.lead();
     assert!(rig.gets_lease());
     rig.cut.insert(0);
-    (0..1_500).for_each(|request| rig.write(0, request, PATIENCE));
+    (0..1_500).for_each(|request| rig.write(0, request, TIMEOUT));
     rig.settle();
     let EntryId { term, index: matched } = rig.replicas[0].raft().expect("formed").last();
     let reply = Message::AppendReply(AppendReply { matched, ..AppendReply::default() });
@@ -142,7 +142,7 @@ fn c18_the_lease_rests_while_committed_entries_are_not_applied() {
 }
 
 #[test]
-fn c39_the_lease_is_withdrawn_before_timeout_now_leaves() {
+fn the_lease_is_withdrawn_before_timeout_now_leaves_c39() {
     let (mut rig, mut effects) = (Rig::led(3), Effects::default());
     rig.set_reads_by(ReadsBy::Lease);
     assert!(rig.gets_lease());
@@ -159,6 +159,6 @@ fn c39_the_lease_is_withdrawn_before_timeout_now_leaves() {
 #[test]
 fn sabotage_of_the_read_lease_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(c14_the_echo_of_an_older_version_is_no_promise, Bug::OldVersionPromises);
-    must_fail(c18_the_lease_rests_while_committed_entries_are_not_applied, Bug::LeaseBeforeApplied);
+    must_fail(the_echo_of_an_older_version_is_no_promise_c14, Bug::OldVersionPromises);
+    must_fail(the_lease_rests_while_committed_entries_are_not_applied_c18, Bug::LeaseBeforeApplied);
 }

@@ -1,6 +1,6 @@
 //! Forwarded writes and programs between replicas (C-66, C-69).
 
-use protocol::forward::{Verdict, Write};
+use protocol::forward::{ForwardResult, Write};
 use protocol::program::{Instruction, Op, ProgramBuilder, When};
 use protocol::transaction::StepResult;
 
@@ -15,7 +15,7 @@ fn program(op: Op<'_>) -> Write {
 
 impl Rig {
     fn relay(&mut self, node: usize, op: Op<'_>) {
-        let (write, deadline) = (program(op), self.now + PATIENCE);
+        let (write, deadline) = (program(op), self.now + TIMEOUT);
         let request =
             Request::Relay { reply_to: reply_to(0), body_checksum: Entry::checksum(&write.body), write, deadline };
         self.replicas[node].step(self.now, Input::Request(request));
@@ -28,11 +28,11 @@ impl Rig {
 }
 
 fn relayed(result: StepResult<'static>) -> Completion {
-    Completion::Relayed { reply_to: reply_to(0), verdict: Verdict::One(result) }
+    Completion::Relayed { reply_to: reply_to(0), result: ForwardResult::One(result) }
 }
 
 #[test]
-fn c66_small_entries_that_copy_large_values_are_applied_in_bounded_batches() {
+fn small_entries_that_copy_large_values_are_applied_in_bounded_batches_c66() {
     // Also when the entries that have to wait are no longer in the tail of the log.
     for tail_bytes_max in [1 << 20, 0] {
         let mut rig = Rig::unformed_with(1, |settings| {
@@ -60,7 +60,7 @@ fn c66_small_entries_that_copy_large_values_are_applied_in_bounded_batches() {
 }
 
 #[test]
-fn c69_a_leader_takes_only_programs_and_only_for_its_term() {
+fn a_leader_accepts_only_programs_and_only_for_its_term_c69() {
     let mut rig = Rig::led(3);
     let (term, mut effects) = (rig.replicas[0].published().term(), Effects::default());
     for (term, write, reason) in [
@@ -72,14 +72,14 @@ fn c69_a_leader_takes_only_programs_and_only_for_its_term() {
         rig.replicas[0].effects(rig.now, &mut effects);
         assert_eq!(
             effects.messages[0].message,
-            Message::ForwardReply { number: 7, verdict: Verdict::NotExecuted(reason) }
+            Message::ForwardReply { number: 7, verdict: ForwardResult::NotExecuted(reason) }
         );
         assert!(effects.append.is_none());
     }
 }
 
 #[test]
-fn c69_a_patient_snapshot_holds_forwarded_writes_back() {
+fn a_blocking_snapshot_holds_forwarded_writes_back_c69() {
     let mut rig = Rig::unformed_with(3, |settings| {
         (settings.snapshot_log_bytes_min, settings.snapshot_held_bytes_max) = (1, 100);
     });
@@ -102,7 +102,7 @@ fn c69_a_patient_snapshot_holds_forwarded_writes_back() {
 
 /// The raft thread evaluates a group before it computes effects, so forwarded writes must be counted by then (D-42).
 #[test]
-fn relayed_writes_are_among_those_that_wait_for_company() {
+fn forwarded_writes_take_part_in_group_commit() {
     let mut rig = Rig::unformed_with(1, |_| {});
     rig.lead();
     rig.relay(0, Op::Add(1));

@@ -18,7 +18,7 @@ fn led_with(n: u32, snapshot_log_bytes_min: u64) -> Rig {
 impl Rig {
     /// Overwrites one key.
     fn overwrite(&mut self, node: usize, request: u64) {
-        self.propose(node, request, &Command::Update { key: b"key", value: &[b'v'; 1000] }, PATIENCE);
+        self.propose(node, request, &Command::Update { key: b"key", value: &[b'v'; 1000] }, TIMEOUT);
         self.settle();
     }
 
@@ -34,7 +34,7 @@ impl Rig {
     }
 
     fn ask_snapshot(&mut self, node: usize, request: u64) {
-        let deadline = self.now + PATIENCE;
+        let deadline = self.now + TIMEOUT;
         self.ask(node, Request::TakeSnapshot { reply_to: reply_to(request), deadline });
     }
 }
@@ -55,9 +55,9 @@ fn restored(rig: &Rig, position: Position, last: u64) -> Box<Restored> {
         let versioned = Versioned { value: &[b'v'; 1000], revision, create_revision: revision, version: 1 };
         builder.push(&Item { key: &key, versioned }).expect("ascending");
     }
-    let format = rig.replicas[0].formation.format().expect("formed").clone();
+    let identity = rig.replicas[0].formation.identity().expect("formed").clone();
     let (configuration, built) = (None, builder.finish(position.id.index));
-    Box::new(Restored { position, format, configuration, sessions: Vec::new(), users: Default::default(), built })
+    Box::new(Restored { position, identity, configuration, sessions: Vec::new(), users: Default::default(), built })
 }
 
 fn position_of(entry: &Entry) -> Position {
@@ -65,22 +65,22 @@ fn position_of(entry: &Entry) -> Position {
 }
 
 #[test]
-fn c22_a_snapshot_is_due_by_bytes_and_captures_what_belongs_to_its_revision() {
+fn a_snapshot_is_due_by_bytes_and_captures_what_belongs_to_its_revision_c22() {
     let mut rig = led_with(1, 3_000);
     for request in 1..=2 {
-        rig.write(0, request, PATIENCE);
+        rig.write(0, request, TIMEOUT);
         rig.settle();
         assert!(rig.takes.is_empty(), "{request}");
     }
-    rig.write(0, 3, PATIENCE);
+    rig.write(0, 3, TIMEOUT);
     rig.settle();
     let TakeSnapshot { contents, view } = rig.only_take();
     let entry = rig.handed.last().expect("written").clone();
     assert_eq!(contents.position, position_of(&entry));
     assert_eq!(view.revision, entry.header.id.index, "the view shows what was captured, and nothing later");
-    assert_eq!(Some(&contents.format), rig.replicas[0].formation.format());
+    assert_eq!(Some(&contents.identity), rig.replicas[0].formation.identity());
     for request in 4..=9 {
-        rig.write(0, request, PATIENCE);
+        rig.write(0, request, TIMEOUT);
         rig.settle();
     }
     assert!(rig.takes.is_empty(), "one at a time");
@@ -92,7 +92,7 @@ fn c22_a_snapshot_is_due_by_bytes_and_captures_what_belongs_to_its_revision() {
 
 /// The bytes between two snapshots follow from the setting alone, however many there were.
 #[test]
-fn c22_snapshots_do_not_come_later_and_later() {
+fn snapshots_do_not_come_later_and_later_c22() {
     const DUE: u64 = 3_000;
     let mut rig = led_with(1, DUE);
     let (mut since, mut taken, mut handed) = (0, 0, 0);
@@ -115,13 +115,13 @@ fn c22_snapshots_do_not_come_later_and_later() {
 
 /// After a power loss, the snapshot would be the only local copy of entries that were applied but not synced (C-5).
 #[test]
-fn c05_a_snapshot_waits_for_the_own_log() {
+fn a_snapshot_waits_for_the_own_log_c05() {
     let takes = |rig: &Rig| rig.takes.iter().filter(|(node, _)| *node == 0).count();
     let held_after = |writes: u64| {
         let mut rig = led_with(3, 1_500);
         rig.disk_held.insert(0);
         for request in 1..=writes {
-            rig.write(0, request, PATIENCE);
+            rig.write(0, request, TIMEOUT);
             rig.settle();
         }
         assert_eq!(rig.replicas[0].store().applied(), Index(writes + 1), "the others commit");
@@ -139,14 +139,14 @@ fn c05_a_snapshot_waits_for_the_own_log() {
 }
 
 #[test]
-fn who_asks_for_a_snapshot_waits_for_one_of_everything_before() {
+fn a_snapshot_request_waits_for_a_snapshot_of_all_earlier_writes() {
     let mut rig = led_with(1, u64::MAX);
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.settle();
     rig.take_done();
     rig.ask_snapshot(0, 50);
     let first = rig.only_take();
-    rig.write(0, 2, PATIENCE);
+    rig.write(0, 2, TIMEOUT);
     rig.settle();
     rig.take_done();
     rig.ask_snapshot(0, 51);
@@ -163,9 +163,9 @@ fn who_asks_for_a_snapshot_waits_for_one_of_everything_before() {
 
 /// Each request holds a credit until the snapshot is finished, so snapshot requests must not use up all credits.
 #[test]
-fn more_than_so_many_do_not_wait_for_a_snapshot() {
+fn the_number_of_waiting_snapshot_requests_is_bounded() {
     let mut rig = led_with(1, u64::MAX);
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.settle();
     rig.take_done();
     let most = limits::SNAPSHOT_ASKERS_MAX as u64;
@@ -183,14 +183,14 @@ fn more_than_so_many_do_not_wait_for_a_snapshot() {
 }
 
 #[test]
-fn a_snapshot_that_fails_is_said_and_one_that_takes_too_long_is_not_waited_for() {
+fn snapshot_requests_report_failures_and_timeouts() {
     let mut rig = led_with(1, u64::MAX);
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.settle();
     rig.take_done();
     rig.ask_snapshot(0, 50);
     rig.takes.clear();
-    rig.pass(PATIENCE);
+    rig.pass(TIMEOUT);
     assert_eq!(rig.take_done(), [answer(50, Err(Reason::Deadline))]);
     rig.snapshot_taken(0, Err(NotTaken::Failed("the disk is full".to_owned())));
     assert_eq!(rig.warnings, ["no snapshot could be taken: the disk is full"]);
@@ -210,9 +210,9 @@ fn a_snapshot_that_fails_is_said_and_one_that_takes_too_long_is_not_waited_for()
 
 /// The retry of a failed snapshot becomes due while another snapshot, requested earlier, is being written.
 #[test]
-fn a_repetition_that_another_snapshot_has_replaced_is_not_waited_for() {
+fn a_retry_is_dropped_when_another_snapshot_replaces_it() {
     let mut rig = led_with(1, u64::MAX);
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.settle();
     rig.ask_snapshot(0, 50);
     let pause = Span::millis(limits::SNAPSHOT_RETAKE_MS);
@@ -233,7 +233,7 @@ fn a_repetition_that_another_snapshot_has_replaced_is_not_waited_for() {
 
 /// After two abandoned snapshots, the third view stays open however much it pins, and writes are held back instead.
 #[test]
-fn c21_the_third_attempt_holds_writes_back() {
+fn the_third_attempt_holds_writes_back_c21() {
     let mut rig = Rig::unformed_with(1, |settings| {
         (settings.snapshot_log_bytes_min, settings.snapshot_held_bytes_max) = (1, 10_000);
     });
@@ -258,14 +258,14 @@ fn c21_the_third_attempt_holds_writes_back() {
 
 /// A follower cannot hold writes back, because they come from the leader, and its clients must not wait.
 #[test]
-fn c21_a_patient_snapshot_of_a_follower_holds_no_client_back() {
+fn a_blocking_snapshot_on_a_follower_holds_no_client_back_c21() {
     let mut rig = Rig::unformed_with(3, |settings| {
         (settings.snapshot_log_bytes_min, settings.snapshot_held_bytes_max) = (1, 10_000);
     });
     rig.lead();
     let write_all = |rig: &mut Rig| {
         for request in 1..=20 {
-            rig.write(0, request, PATIENCE);
+            rig.write(0, request, TIMEOUT);
             rig.pass(Span::millis(60));
         }
     };
@@ -284,19 +284,19 @@ fn c21_a_patient_snapshot_of_a_follower_holds_no_client_back() {
 
 /// The versions that a view pinned are freed in steps after it is closed, even if there are no more writes (C-20).
 #[test]
-fn c20_an_idle_store_frees_what_a_closed_view_held() {
+fn an_idle_store_frees_what_a_closed_view_held_c20() {
     let mut rig = led_with(1, u64::MAX);
     rig.ask(0, Request::OpenView { io_loop: 0, token: 1 });
     let Some(Completion::View { result: Ok(view), .. }) = rig.take_done().pop() else { panic!("a view") };
     for request in 0..3_000 {
         rig.overwrite(0, request % 10);
-        rig.write(0, 1_000_000 + request, PATIENCE);
+        rig.write(0, 1_000_000 + request, TIMEOUT);
         rig.settle();
     }
     rig.ask(0, Request::OpenView { io_loop: 0, token: 2 });
     let Some(Completion::View { result: Ok(second), .. }) = rig.take_done().pop() else { panic!("a view") };
     for request in 0..3_000 {
-        rig.write(0, 1_000_000 + request, PATIENCE);
+        rig.write(0, 1_000_000 + request, TIMEOUT);
         rig.settle();
     }
     for view in [view, second] {
@@ -319,9 +319,9 @@ fn c20_an_idle_store_frees_what_a_closed_view_held() {
 
 /// An unreadable snapshot file is not offered to peers or returned to clients, and a new snapshot is taken at once.
 #[test]
-fn c22_a_snapshot_that_is_damaged_is_not_offered_and_taken_anew() {
+fn a_snapshot_that_is_damaged_is_not_offered_and_taken_anew_c22() {
     let mut rig = led_with(1, u64::MAX);
-    rig.write(0, 1, PATIENCE);
+    rig.write(0, 1, TIMEOUT);
     rig.settle();
     rig.ask_snapshot(0, 50);
     let first = rig.only_take();
@@ -345,13 +345,13 @@ fn c22_a_snapshot_that_is_damaged_is_not_offered_and_taken_anew() {
 /// A former leader installs a snapshot, so the outcome of the writes that the snapshot covers is unknown. Their credits are returned,
 /// whether or not they were already answered, and the views of the old state are closed.
 #[test]
-fn c23_an_installation_answers_unknown_and_returns_credits() {
+fn an_installation_answers_unknown_and_returns_credits_c23() {
     let mut rig = led_with(3, u64::MAX);
     rig.ask(0, Request::OpenView { io_loop: 0, token: 1 });
     let Some(Completion::View { result: Ok(view), .. }) = rig.take_done().pop() else { panic!("a view") };
     rig.cut.insert(0);
     rig.write(0, 1, Span::millis(1));
-    rig.write(0, 2, PATIENCE);
+    rig.write(0, 2, TIMEOUT);
     rig.settle();
     rig.pass(Span::millis(1));
     let deadline = WriteResult::Unknown { reason: Reason::Deadline };
@@ -382,13 +382,13 @@ fn a_snapshot_of_another_cluster_is_not_installed() {
     let mut rig = led_with(3, u64::MAX);
     let position = Position { id: EntryId { term: protocol::Term(9), index: Index(10) }, ..Position::default() };
     let mut state = restored(&rig, position, 5);
-    state.format.cluster.0 += 1;
+    state.identity.cluster.0 += 1;
     rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, 4711))));
     rig.settle();
     assert_eq!((rig.replicas[2].store().applied(), rig.discarded, rig.warnings.len()), (Index(1), 1, 1));
     // The file from which a cluster was restored has backup marks in place of disk ids (C-42).
     let mut state = restored(&rig, position, 5);
-    state.format.members.iter_mut().for_each(|member| member.incarnation = Incarnation(77));
+    state.identity.members.iter_mut().for_each(|member| member.incarnation = Incarnation(77));
     rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, 4711))));
     rig.settle();
     assert_eq!(rig.replicas[2].store().applied(), Index(10));
@@ -405,13 +405,13 @@ fn a_follower_that_was_away_too_long_fetches_a_snapshot() {
     let mut rig = led_with(3, 3_000);
     rig.cut.insert(2);
     for request in 1..=6 {
-        rig.write(0, request, PATIENCE);
+        rig.write(0, request, TIMEOUT);
         rig.settle();
         for (node, take) in std::mem::take(&mut rig.takes) {
             rig.snapshot_taken(node, Ok(file(take.contents.position)));
         }
     }
-    for _ in 0..limits::SNAPSHOT_TRANSFER_PATIENCE_MS / 20 {
+    for _ in 0..limits::SNAPSHOT_TRANSFER_TIMEOUT_MS / 20 {
         rig.pass(Span::millis(20));
     }
     rig.cut.clear();
@@ -426,7 +426,7 @@ fn a_follower_that_was_away_too_long_fetches_a_snapshot() {
     let state = restored(&rig, position_of(&entry), fetch.last.index.0 - 1);
     rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, 4711))));
     rig.settle();
-    rig.write(0, 7, PATIENCE);
+    rig.write(0, 7, TIMEOUT);
     rig.pass(Span::millis(60));
     rig.pass(Span::millis(60));
     let stores: Vec<_> =

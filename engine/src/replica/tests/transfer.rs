@@ -12,10 +12,10 @@ fn led(request: u64, result: Result<u32, NotLed>) -> Completion {
 }
 
 #[test]
-fn c39_the_asker_hears_who_leads_and_writes_that_waited_are_sent_there() {
+fn a_transfer_reports_the_new_leader_and_redirects_queued_writes_c39() {
     let mut rig = Rig::led(3);
     rig.replicas[0].step(rig.now, Input::Request(lead(1, Some(2))));
-    rig.write(0, 2, PATIENCE);
+    rig.write(0, 2, TIMEOUT);
     rig.settle();
     rig.pass(Span::ZERO);
     assert!(rig.leads(2) && !rig.leads(0));
@@ -32,7 +32,7 @@ fn c39_the_asker_hears_who_leads_and_writes_that_waited_are_sent_there() {
 }
 
 #[test]
-fn c39_who_cannot_lead_is_not_asked_to() {
+fn an_unfit_member_is_not_chosen_for_a_transfer_c39() {
     let mut rig = Rig::led(3);
     rig.ask(0, lead(1, Some(9)));
     assert_eq!(rig.take_done(), [led(1, Err(NotLed::NoMember))]);
@@ -57,7 +57,7 @@ fn c39_who_cannot_lead_is_not_asked_to() {
 
 /// A stopping node does not become the leader again, and a node without peers stops at once.
 #[test]
-fn c39_who_stops_is_not_elected_by_a_transfer() {
+fn a_stopping_node_is_not_elected_by_a_transfer_c39() {
     let mut rig = Rig::led(3);
     rig.replicas[1].about_to_stop(rig.now);
     assert!(!rig.replicas[1].is_handing_over(), "it does not lead");

@@ -26,7 +26,7 @@ fn restrict(store: &mut Store) {
 }
 
 #[test]
-fn c59_a_read_is_authorised_by_the_state_that_it_returns() {
+fn a_read_is_authorised_by_the_state_that_it_returns_c59() {
     for query in [Query::Get(b"a"), Query::Expiry(b"a"), scan(None, b"b")] {
         let mut rig = Rig::new();
         rig.read(1, query);
@@ -38,7 +38,7 @@ fn c59_a_read_is_authorised_by_the_state_that_it_returns() {
 }
 
 #[test]
-fn c59_a_view_that_is_opened_after_the_revocation_shows_nothing() {
+fn a_view_that_is_opened_after_the_revocation_shows_nothing_c59() {
     let mut rig = Rig::new();
     rig.permitted(1, scan(None, b"a"));
     restrict(&mut rig.store);
@@ -50,7 +50,7 @@ fn c59_a_view_that_is_opened_after_the_revocation_shows_nothing() {
 }
 
 #[test]
-fn c59_a_watch_gets_no_change_from_after_its_revocation() {
+fn a_watch_gets_no_change_from_after_its_revocation_c59() {
     let mut rig = Rig::new();
     rig.store.record();
     rig.permitted(1, Query::Watch(Watch { from: b"a", start: Start::Now, ..Watch::default() }));
@@ -65,7 +65,7 @@ fn c59_a_watch_gets_no_change_from_after_its_revocation() {
 }
 
 #[test]
-fn c59_after_a_start_no_view_shows_what_the_log_forbids() {
+fn after_a_start_no_view_shows_what_the_log_forbids_c59() {
     let (mut rig, mut later) = (Rig::new(), Store::new());
     restrict(&mut later);
     rig.service.published.users.set(later.users().clone(), true);
@@ -75,7 +75,7 @@ fn c59_after_a_start_no_view_shows_what_the_log_forbids() {
 }
 
 #[test]
-fn c64_an_action_is_audited_even_if_its_client_has_gone() {
+fn an_action_is_audited_even_if_its_client_has_gone_c64() {
     let mut rig = Rig::new();
     let reply_to = rig.submit(Command::ChangeUsers(UserChange { name: "app", action: UserAction::Add(None) }));
     rig.service.close(&mut rig.connection);
@@ -91,7 +91,7 @@ fn c64_an_action_is_audited_even_if_its_client_has_gone() {
 #[test]
 fn sabotage_of_access_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(c59_a_read_is_authorised_by_the_state_that_it_returns, Bug::ReadAuthorisedEarly);
-    must_fail(c59_a_watch_gets_no_change_from_after_its_revocation, Bug::WatchOutlivesPermission);
-    must_fail(c64_an_action_is_audited_even_if_its_client_has_gone, Bug::AuditNeedsItsClient);
+    must_fail(a_read_is_authorised_by_the_state_that_it_returns_c59, Bug::ReadAuthorisedEarly);
+    must_fail(a_watch_gets_no_change_from_after_its_revocation_c59, Bug::WatchOutlivesPermission);
+    must_fail(an_action_is_audited_even_if_its_client_has_gone_c64, Bug::AuditNeedsItsClient);
 }

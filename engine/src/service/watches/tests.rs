@@ -69,8 +69,8 @@ impl Rig {
     }
 
     /// All that a watch is told now.
-    fn told(&mut self, request: u64) -> Vec<Seen> {
-        let mut told = Vec::new();
+    fn delivered(&mut self, request: u64) -> Vec<Seen> {
+        let mut delivered = Vec::new();
         loop {
             let (next, batches) = self.send(request);
             for frame in &batches {
@@ -79,10 +79,10 @@ impl Rig {
                     let gone = if matches!(change.what, Happened::Written(_)) { "" } else { "-" };
                     format!("{gone}{}", String::from_utf8_lossy(change.key))
                 };
-                told.push((events.part, events.revision.0, events.changes.iter().map(key).collect()));
+                delivered.push((events.part, events.revision.0, events.changes.iter().map(key).collect()));
             }
             if next == Next::Wait {
-                return told;
+                return delivered;
             }
         }
     }
@@ -98,7 +98,7 @@ fn changes(revision: u64, keys: &[&str]) -> Vec<Seen> {
 }
 
 #[test]
-fn c45_a_watch_is_told_the_changes_of_its_range_and_no_others() {
+fn a_watch_is_told_the_changes_of_its_range_and_no_others_c45() {
     let mut rig = Rig::new();
     rig.write(&["a/1", "b"]);
     rig.watch(1, b"a/", b"a0", Start::Now); // a prefix
@@ -106,60 +106,60 @@ fn c45_a_watch_is_told_the_changes_of_its_range_and_no_others() {
     rig.watch(3, b"a/2", b"b", Start::Now); // neither
     rig.watch(4, b"", b"", Start::Now);
     for request in 1..=4 {
-        assert_eq!(rig.told(request), changes(2, &[]), "it is live from here on");
+        assert_eq!(rig.delivered(request), changes(2, &[]), "it is live from here on");
     }
     assert_eq!(rig.write(&["c"]), [id(4)], "the others are not even looked at");
     assert_eq!(rig.write(&["a/1", "-b", "a/3"]), [id(1), id(2), id(3)]);
-    assert_eq!(rig.told(1), changes(6, &["a/1", "a/3"]));
-    assert_eq!(rig.told(2), changes(6, &["-b"]));
-    assert_eq!(rig.told(3), changes(6, &["a/3"]));
-    assert_eq!(rig.told(4), changes(6, &["c", "a/1", "-b", "a/3"]), "what has come in two pieces, too");
-    assert_eq!(rig.told(4), []);
+    assert_eq!(rig.delivered(1), changes(6, &["a/1", "a/3"]));
+    assert_eq!(rig.delivered(2), changes(6, &["-b"]));
+    assert_eq!(rig.delivered(3), changes(6, &["a/3"]));
+    assert_eq!(rig.delivered(4), changes(6, &["c", "a/1", "-b", "a/3"]), "what has come in two pieces, too");
+    assert_eq!(rig.delivered(4), []);
 }
 
 #[test]
-fn c45_a_watch_goes_on_behind_the_revision_that_it_names() {
+fn a_watch_goes_on_behind_the_revision_that_it_names_c45() {
     let mut rig = Rig::new();
     rig.write(&["a", "b", "-a", "c"]);
     rig.watch(1, b"", b"", Start::After(Index(2)));
-    assert_eq!(rig.told(1), changes(4, &["-a", "c"]));
+    assert_eq!(rig.delivered(1), changes(4, &["-a", "c"]));
     // The state is ahead of what the client knows of another node.
     rig.watch(2, b"", b"", Start::After(Index(4)));
-    assert_eq!(rig.told(2), changes(4, &[]));
+    assert_eq!(rig.delivered(2), changes(4, &[]));
 }
 
 /// C-46: what the history does not have is made up for by the whole range.
 #[test]
-fn c46_a_revision_that_is_too_old_means_the_whole_range() {
+fn a_revision_that_is_too_old_means_the_whole_range_c46() {
     let mut rig = Rig::new();
     rig.write(&["a", "b", "-a"]);
     rig.history = History::after(Index(3));
     rig.watch(1, b"", b"", Start::After(Index(1)));
-    let told = rig.told(1);
-    assert_eq!(told.first(), Some(&(Part::First, 3, vec!["b".to_owned()])));
-    assert_eq!(told.last(), changes(3, &[]).last());
+    let delivered = rig.delivered(1);
+    assert_eq!(delivered.first(), Some(&(Part::First, 3, vec!["b".to_owned()])));
+    assert_eq!(delivered.last(), changes(3, &[]).last());
     // So does one that the cluster does not have yet: it is another one's.
     rig.watch(2, b"", b"", Start::After(Index(99)));
-    assert_eq!(rig.told(2)[0].0, Part::First);
+    assert_eq!(rig.delivered(2)[0].0, Part::First);
 }
 
 /// C-47: nothing is kept for a client that does not read but its place.
 #[test]
-fn c47_who_does_not_read_goes_on_where_it_was() {
+fn who_does_not_read_goes_on_where_it_was_c47() {
     let mut rig = Rig::new();
     rig.watch(1, b"", b"", Start::Now);
-    rig.told(1);
+    rig.delivered(1);
     assert_eq!(rig.write(&["a"]), [id(1)]);
     rig.watches.postpone(id(1));
     assert_eq!(rig.write(&["b", "c"]), [], "it is not told again before it reads");
-    assert_eq!(rig.told(1), changes(3, &["a", "b", "c"]));
+    assert_eq!(rig.delivered(1), changes(3, &["a", "b", "c"]));
     assert_eq!(rig.write(&["d"]), [id(1)]);
-    assert_eq!(rig.told(1), changes(4, &["d"]));
+    assert_eq!(rig.delivered(1), changes(4, &["d"]));
 }
 
 /// A range of many pages, of which keys change while it is sent.
 #[test]
-fn c46_what_changes_while_a_range_is_sent_is_told_in_between() {
+fn what_changes_while_a_range_is_sent_is_told_in_between_c46() {
     let mut rig = Rig::new();
     let keys: Vec<String> = (0..40_000).map(|number| format!("{number:08}")).collect();
     rig.write(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
@@ -192,7 +192,7 @@ fn c46_what_changes_while_a_range_is_sent_is_told_in_between() {
 
 /// So is one whose range was being sent when the changes of what was sent were forgotten.
 #[test]
-fn c46_a_range_is_sent_anew_if_its_changes_are_forgotten_meanwhile() {
+fn a_range_is_sent_anew_if_its_changes_are_forgotten_meanwhile_c46() {
     let mut rig = Rig::new();
     let keys: Vec<String> = (0..40_000).map(|number| format!("{number:08}")).collect();
     rig.write(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
@@ -201,9 +201,9 @@ fn c46_a_range_is_sent_anew_if_its_changes_are_forgotten_meanwhile() {
     rig.write(&["-00000000"]);
     rig.history = History::after(Index(rig.revision));
     rig.watches.take_history(rig.history.clone(), &mut Vec::new());
-    let told = rig.told(1);
-    assert_eq!((told[0].0, &told[0].2[0][..]), (Part::First, "00000001"));
-    assert_eq!(told.iter().map(|(_, _, keys)| keys.len()).sum::<usize>(), 39_999);
+    let delivered = rig.delivered(1);
+    assert_eq!((delivered[0].0, &delivered[0].2[0][..]), (Part::First, "00000001"));
+    assert_eq!(delivered.iter().map(|(_, _, keys)| keys.len()).sum::<usize>(), 39_999);
 }
 
 /// A client may number two watches alike: the newer one counts, and nothing is left of the other.
@@ -212,13 +212,13 @@ fn a_number_that_comes_twice_is_one_watch() {
     let mut rig = Rig::new();
     rig.watch(1, b"a", b"b", Start::Now);
     rig.watch(1, b"c", b"d", Start::Now);
-    rig.told(1);
+    rig.delivered(1);
     assert_eq!(rig.write(&["a"]), []);
     assert_eq!(rig.write(&["c"]), [id(1)]);
     assert!(rig.watches.end(id(1)));
     rig.watch(2, b"", b"", Start::Now);
     assert_eq!(rig.write(&["a", "c"]), []);
-    assert_eq!(rig.told(2), changes(4, &["a", "c"]));
+    assert_eq!(rig.delivered(2), changes(4, &["a", "c"]));
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn a_watch_that_has_ended_is_told_nothing() {
     let mut rig = Rig::new();
     rig.watch(1, b"a", b"b", Start::Now);
     rig.watch(2, b"a", b"b", Start::Now);
-    rig.told(2);
+    rig.delivered(2);
     assert!(rig.watches.end(id(1)) && !rig.watches.end(id(1)));
     assert_eq!(rig.write(&["a"]), [id(2)]);
     assert!(rig.watches.end(id(2)) && rig.watches.is_empty());
@@ -234,34 +234,34 @@ fn a_watch_that_has_ended_is_told_nothing() {
 }
 
 #[test]
-fn c47_a_frame_is_shared_only_by_watches_of_one_range_at_one_revision() {
+fn a_frame_is_shared_only_by_watches_of_one_range_at_one_revision_c47() {
     let mut rig = Rig::new();
     (1..=3).for_each(|request| rig.watch(request, b"", b"", Start::Now));
     rig.watch(4, b"b", b"c", Start::Now);
-    (1..=4).for_each(|request| assert_eq!(rig.told(request), changes(0, &[])));
+    (1..=4).for_each(|request| assert_eq!(rig.delivered(request), changes(0, &[])));
     rig.write(&["a", "b"]);
-    assert_eq!(rig.told(4), changes(2, &["b"]));
-    assert_eq!(rig.told(1), changes(2, &["a", "b"]), "another range");
+    assert_eq!(rig.delivered(4), changes(2, &["b"]));
+    assert_eq!(rig.delivered(1), changes(2, &["a", "b"]), "another range");
     rig.write(&["c"]);
-    assert_eq!(rig.told(2), changes(3, &["a", "b", "c"]), "more has happened");
-    assert_eq!(rig.told(3), changes(3, &["a", "b", "c"]));
-    assert_eq!(rig.told(1), changes(3, &["c"]), "another revision");
+    assert_eq!(rig.delivered(2), changes(3, &["a", "b", "c"]), "more has happened");
+    assert_eq!(rig.delivered(3), changes(3, &["a", "b", "c"]));
+    assert_eq!(rig.delivered(1), changes(3, &["c"]), "another revision");
     assert_eq!(rig.write(&["d"]), [id(1), id(2), id(3)], "all are live again");
 }
 
 #[test]
-fn c45_a_large_block_comes_in_several_frames_without_gap_or_repeat() {
+fn a_large_block_comes_in_several_frames_without_gap_or_repeat_c45() {
     let mut rig = Rig::new();
     rig.watch(1, b"", b"", Start::Now);
-    rig.told(1);
+    rig.delivered(1);
     let keys: Vec<String> = (0..5_000).map(|number| format!("{number:08}")).collect();
     rig.write(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
-    let (frames, mut told) = (rig.told(1), Vec::new());
+    let (frames, mut delivered) = (rig.delivered(1), Vec::new());
     assert!(frames.len() > 3, "{} frames", frames.len());
     for (part, revision, keys) in frames {
-        told.extend(keys);
-        assert_eq!((part, revision), (Part::Changes, told.len() as u64));
+        delivered.extend(keys);
+        assert_eq!((part, revision), (Part::Changes, delivered.len() as u64));
     }
-    assert!(told == keys);
+    assert!(delivered == keys);
     assert_eq!(rig.write(&["a"]), [id(1)]);
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 /// A node with one durable snapshot that is about to get a second.
-struct Life {
+struct Scenario {
     rig: Rig,
     old: (Summary, State),
     /// The state that the second snapshot must hold.
@@ -13,7 +13,7 @@ struct Life {
     pruned: bool,
 }
 
-impl Life {
+impl Scenario {
     /// Sets up a node that is ready to take the second snapshot.
     fn new() -> Self {
         let mut rig = Rig::new();
@@ -64,24 +64,24 @@ impl Life {
 
 #[test]
 fn a_crash_at_each_operation_of_taking_leaves_the_old_or_the_new() {
-    let take = |life: &mut Life| {
-        let mut snapshots = life.rig.open()?;
-        life.acknowledged = Some(life.rig.take(&mut snapshots)?);
-        life.pruned = true;
+    let take = |scenario: &mut Scenario| {
+        let mut snapshots = scenario.rig.open()?;
+        scenario.acknowledged = Some(scenario.rig.take(&mut snapshots)?);
+        scenario.pruned = true;
         snapshots.prune(1).map(|_| ())
     };
-    let mut life = Life::new();
-    let before = life.rig.disk.operations();
-    assert!(life.run(None, take));
-    let operations = life.rig.disk.operations() - before;
+    let mut scenario = Scenario::new();
+    let before = scenario.rig.disk.operations();
+    assert!(scenario.run(None, take));
+    let operations = scenario.rig.disk.operations() - before;
     assert!(operations > 12, "{operations} operations");
     let mut found = [0; 2];
     for operation in 1..=operations {
-        let mut life = Life::new();
-        assert!(!life.run(Some(operation), take));
-        for disk in life.disks(operation) {
-            let mut snapshots = life.check_start(&disk);
-            found[usize::from(snapshots.newest() != Some(life.old.0))] += 1;
+        let mut scenario = Scenario::new();
+        assert!(!scenario.run(Some(operation), take));
+        for disk in scenario.disks(operation) {
+            let mut snapshots = scenario.check_start(&disk);
+            found[usize::from(snapshots.newest() != Some(scenario.old.0))] += 1;
             // The node can take further snapshots.
             let mut rig = Rig::on(disk);
             rig.fill(1_000, 10);
@@ -96,28 +96,28 @@ fn a_crash_at_each_operation_of_taking_leaves_the_old_or_the_new() {
 #[test]
 fn a_crash_at_each_operation_of_receiving_leaves_the_old_or_the_new() {
     let source = {
-        let mut life = Life::new();
-        let mut snapshots = life.rig.open().expect("good");
-        life.rig.take(&mut snapshots).expect("the disk works");
-        Serving::open(&snapshots, snapshots.newest().expect("taken").position.id.index).expect("it is there")
+        let mut scenario = Scenario::new();
+        let mut snapshots = scenario.rig.open().expect("good");
+        scenario.rig.take(&mut snapshots).expect("the disk works");
+        SnapshotSender::open(&snapshots, snapshots.newest().expect("taken").position.id.index).expect("it is there")
     };
-    let receive = |life: &mut Life| {
-        let mut snapshots = life.rig.open()?;
-        life.acknowledged = Some(transfer::receive(&source, &mut snapshots, 100_000)?.0);
+    let receive = |scenario: &mut Scenario| {
+        let mut snapshots = scenario.rig.open()?;
+        scenario.acknowledged = Some(transfer::receive(&source, &mut snapshots, 100_000)?.0);
         Ok(())
     };
-    let mut life = Life::new();
-    let before = life.rig.disk.operations();
-    assert!(life.run(None, receive));
-    let operations = life.rig.disk.operations() - before;
+    let mut scenario = Scenario::new();
+    let before = scenario.rig.disk.operations();
+    assert!(scenario.run(None, receive));
+    let operations = scenario.rig.disk.operations() - before;
     assert!(operations > 20, "{operations} operations");
     let (mut found, mut resumed) = ([0; 2], 0);
     for operation in 1..=operations {
-        let mut life = Life::new();
-        assert!(!life.run(Some(operation), receive));
-        for disk in life.disks(operation) {
-            let mut snapshots = life.check_start(&disk);
-            let is_new = snapshots.newest() != Some(life.old.0);
+        let mut scenario = Scenario::new();
+        assert!(!scenario.run(Some(operation), receive));
+        for disk in scenario.disks(operation) {
+            let mut snapshots = scenario.check_start(&disk);
+            let is_new = snapshots.newest() != Some(scenario.old.0);
             found[usize::from(is_new)] += 1;
             if !is_new {
                 let (summary, from) = transfer::receive(&source, &mut snapshots, 77_777).expect("the disk works");
@@ -128,7 +128,7 @@ fn a_crash_at_each_operation_of_receiving_leaves_the_old_or_the_new() {
             let mut snapshots = Rig::on(disk).open().expect("good");
             let (loaded, restored) = snapshots.load_newest(Some(CLUSTER)).expect("good").expect("one");
             assert_eq!(loaded, source.summary());
-            assert_eq!(state_of(restored), life.next);
+            assert_eq!(state_of(restored), scenario.next);
         }
     }
     assert!(found.iter().all(|&found| found > crate::amount(0, 3)), "old and new are both seen: {found:?}");

@@ -71,8 +71,8 @@ fn a_file_of_another_length_is_refused() {
         disk.create(&file).and_then(|cut| cut.write_at(0, &whole[..length])).expect("the disk works");
         let error = inspect::verify_on(&disk, &file).expect_err("it is cut");
         assert!(matches!(error, SnapshotError::Damaged { damaged: Damaged { reason: Reason::Truncated, .. }, .. }));
-        let error = Reading::open(&disk, file).and_then(|mut file| file.summary()).expect_err("it is cut");
-        assert!(error.is_rot(), "{error}");
+        let error = SnapshotReader::open(&disk, file).and_then(|mut file| file.summary()).expect_err("it is cut");
+        assert!(error.is_corruption(), "{error}");
     }
     let longer = [&whole[..], b"\0"].concat();
     let file = dir().join("longer");
@@ -84,11 +84,11 @@ fn a_file_of_another_length_is_refused() {
 
 /// C-5: the log reaches back to the older of two good snapshots, and a snapshot that was found damaged does not count as one of them.
 #[test]
-fn c05_a_doubted_newest_does_not_push_the_good_one_before_it_out() {
+fn a_suspect_snapshot_does_not_displace_the_previous_good_one_c05() {
     let (mut rig, [first, second], _) = two();
     let mut snapshots = rig.open().expect("good");
     rig.disk.flip_bits(&path(&second), second.bytes / 2, 1);
-    snapshots.doubt(second.position.id.index);
+    snapshots.mark_suspect(second.position.id.index);
     rig.fill(1, 20);
     let third = rig.take(&mut snapshots).expect("the disk works");
     assert_eq!(snapshots.prune(2).expect("the disk works"), 1);
@@ -99,12 +99,12 @@ fn c05_a_doubted_newest_does_not_push_the_good_one_before_it_out() {
 
 /// A suspect snapshot may be intact, and may be the only one.
 #[test]
-fn a_doubted_one_stays_until_there_are_enough_others() {
+fn a_suspect_snapshot_stays_until_there_are_enough_others() {
     let (mut rig, [first, second], _) = two();
     let mut snapshots = rig.open().expect("good");
-    snapshots.doubt(first.position.id.index);
-    snapshots.doubt(second.position.id.index);
-    snapshots.doubt(Index(1_000)); // no such snapshot
+    snapshots.mark_suspect(first.position.id.index);
+    snapshots.mark_suspect(second.position.id.index);
+    snapshots.mark_suspect(Index(1_000)); // no such snapshot
     rig.fill(1, 20);
     let third = rig.take(&mut snapshots).expect("the disk works");
     assert_eq!(snapshots.prune(2).expect("the disk works"), 0);
@@ -116,7 +116,7 @@ fn a_doubted_one_stays_until_there_are_enough_others() {
     // Suspect snapshots do not accumulate on the disk.
     for _ in 0..5 {
         let newest = snapshots.newest().expect("there is one").position.id.index;
-        snapshots.doubt(newest);
+        snapshots.mark_suspect(newest);
         rig.fill(1, 20);
         rig.take(&mut snapshots).expect("the disk works");
         snapshots.prune(2).expect("the disk works");
@@ -125,7 +125,7 @@ fn a_doubted_one_stays_until_there_are_enough_others() {
 }
 
 #[test]
-fn of_those_that_were_set_aside_the_newest_stay() {
+fn only_the_newest_damaged_files_are_kept() {
     let (mut rig, taken, _) = two();
     let mut snapshots = rig.open().expect("good");
     let mut all = taken.to_vec();
@@ -149,7 +149,7 @@ fn of_those_that_were_set_aside_the_newest_stay() {
 }
 
 #[test]
-fn when_both_are_damaged_there_is_none() {
+fn no_snapshot_is_loaded_when_all_are_damaged() {
     let (rig, [first, second], _) = two();
     rig.disk.flip_bits(&path(&first), first.bytes / 2, 1);
     rig.disk.flip_bits(&path(&second), second.bytes / 2, 1);
@@ -205,13 +205,13 @@ fn reports_say_what_a_file_is() {
 
 /// A member that keeps restarting a fetch may have found damage, or may have a full disk. Only verifying the file can distinguish the two.
 #[test]
-fn a_doubted_file_is_read_through_before_anybody_believes_that_it_is_damaged() {
+fn a_suspect_file_is_verified_before_it_counts_as_damaged() {
     let (rig, [_, second], _) = two();
     let snapshots = rig.open().expect("good");
     let (member, last) = (NodeId(2), second.position.id.index);
     let mut rechecks = Rechecks::default();
-    let mut verdict = |snapshots: &Snapshots| {
-        for _ in 1..crate::limits::SNAPSHOT_BEGUN_MAX {
+    let mut recheck = |snapshots: &Snapshots| {
+        for _ in 1..crate::limits::SNAPSHOT_FETCH_STARTS_MAX {
             rechecks.begun(snapshots, member, last);
             assert!(!rechecks.is_checking());
         }
@@ -227,11 +227,11 @@ fn a_doubted_file_is_read_through_before_anybody_believes_that_it_is_damaged() {
         }
         panic!("nothing was checked")
     };
-    let (read, result) = verdict(&snapshots);
+    let (read, result) = recheck(&snapshots);
     result.expect("it is good");
     assert!(read > second.bytes / 2, "{read} of {} bytes", second.bytes);
     rig.disk.flip_bits(&path(&second), second.bytes / 2, 1);
-    let (_, result) = verdict(&snapshots);
+    let (_, result) = recheck(&snapshots);
     assert!(matches!(result, Err(SnapshotError::Damaged { .. })), "{result:?}");
     rechecks.begun(&snapshots, member, Index(1_000));
     assert!(!rechecks.is_checking(), "there is none");

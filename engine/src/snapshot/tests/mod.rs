@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use protocol::command::Command;
-use protocol::format::{Format, Member};
+use protocol::format::{ClusterIdentity, Member};
 use protocol::request::ViewId;
 use protocol::{Chain, ClusterId, EntryId, Incarnation, LogTime, NodeId, Position, Sequence, SessionId, Term};
 
@@ -35,14 +35,14 @@ fn dir() -> &'static Path {
     Path::new("/data")
 }
 
-fn format() -> Format {
+fn identity() -> ClusterIdentity {
     let member = |id: u32| Member {
         id: NodeId(id),
         incarnation: Incarnation(0x10 + u64::from(id)),
         client_address: format!("node-{id}:7400"),
         peer_address: format!("node-{id}:7401"),
     };
-    Format { cluster: CLUSTER, members: (0..3).map(member).collect() }
+    ClusterIdentity { cluster: CLUSTER, members: (0..3).map(member).collect() }
 }
 
 fn position(index: Index) -> Position {
@@ -99,17 +99,17 @@ impl Rig {
         let (position, sessions) = (position(self.store.applied()), self.store.capture_sessions());
         Contents {
             position,
-            format: format(),
+            identity: identity(),
             configuration: None,
             sessions,
-            has_ends: false,
+            has_expiry: false,
             users: Default::default(),
         }
     }
 
-    fn begin(&mut self, snapshots: &Snapshots) -> Result<Taking, SnapshotError> {
+    fn begin(&mut self, snapshots: &Snapshots) -> Result<IncrementalWriter, SnapshotError> {
         let view = self.store.open_snapshot_view(7, false).expect("there is a place");
-        Taking::begin(snapshots, TAKER, self.contents(), view)
+        IncrementalWriter::begin(snapshots, TAKER, self.contents(), view)
     }
 
     /// Takes a whole snapshot, without writes between the steps.
@@ -146,7 +146,7 @@ fn close(rig: &mut Rig, view: ViewId) {
 }
 
 #[test]
-fn what_was_taken_is_loaded() {
+fn a_snapshot_loads_as_it_was_taken() {
     let mut rig = Rig::new();
     let mut snapshots = rig.open().expect("an empty directory");
     assert_eq!(snapshots.newest(), None);
@@ -165,7 +165,7 @@ fn what_was_taken_is_loaded() {
     assert_eq!(snapshots.newest(), Some(summary));
     let (loaded, restored) = snapshots.load_newest(Some(CLUSTER)).expect("good").expect("one");
     assert_eq!(loaded, summary);
-    assert_eq!((restored.position, &restored.format), (contents.position, &format()));
+    assert_eq!((restored.position, &restored.identity), (contents.position, &identity()));
     let captured: Vec<_> = contents.sessions.iter().map(|session| (**session).clone()).collect();
     assert_eq!(restored.sessions, captured);
     assert_eq!(restored.built.applied(), contents.position.id.index);
@@ -186,7 +186,7 @@ fn an_empty_state_is_taken_and_loaded() {
 /// Between any two steps, keys are overwritten, removed and created, and every session gets new results. The file must still hold the keys and
 /// sessions as of the view's revision.
 #[test]
-fn c22_a_snapshot_beside_a_writer_is_the_state_at_its_revision() {
+fn a_snapshot_taken_during_writes_holds_the_state_at_its_revision_c22() {
     let mut rig = Rig::new();
     let mut snapshots = rig.open().expect("an empty directory");
     rig.fill(3_000, 30);
@@ -238,7 +238,7 @@ fn a_view_that_is_gone_abandons_the_snapshot() {
     assert_eq!(taking.step(&mut snapshots, &mut rig.reader).expect("no error"), Progress::Abandoned);
     assert_eq!(names(&rig.disk), Vec::<String>::new(), "nothing is left");
     assert_eq!(taking.step(&mut snapshots, &mut rig.reader).expect("no error"), Progress::Abandoned);
-    // A dropped `Taking` leaves its file, which does not block the next snapshot.
+    // A dropped `IncrementalWriter` leaves its file, which does not block the next snapshot.
     let taking = rig.begin(&snapshots).expect("the first place may still be in use");
     let view = taking.view();
     drop(taking);
@@ -277,7 +277,7 @@ fn no_space_abandons_the_snapshot_cleanly() {
 /// T-104: the file system turns read-only before or during a snapshot. The snapshot fails, the previous one stays the newest, and the next start
 /// removes the partial file.
 #[test]
-fn t104_a_read_only_file_system_takes_no_snapshot() {
+fn a_read_only_file_system_takes_no_snapshot_t104() {
     let mut rig = Rig::new();
     rig.fill(700, 100);
     let mut snapshots = rig.open().expect("an empty directory");
@@ -285,7 +285,7 @@ fn t104_a_read_only_file_system_takes_no_snapshot() {
     rig.fill(700, 100);
     rig.disk.set_read_only(true);
     let view = rig.store.open_snapshot_view(7, false).expect("there is a place");
-    let error = Taking::begin(&snapshots, TAKER, rig.contents(), view).expect_err("no file can be made");
+    let error = IncrementalWriter::begin(&snapshots, TAKER, rig.contents(), view).expect_err("no file can be made");
     assert!(matches!(error, SnapshotError::Disk(Failed { operation: "create", .. })), "{error}");
     close(&mut rig, view);
     rig.disk.set_read_only(false);

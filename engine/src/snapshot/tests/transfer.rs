@@ -10,11 +10,11 @@ pub(super) fn offer(summary: &Summary) -> Offer {
 
 /// Receives the rest of a snapshot in chunks of `piece` bytes. Also returns the offset at which the transfer resumed.
 pub(super) fn receive(
-    source: &Serving,
+    source: &SnapshotSender,
     snapshots: &mut Snapshots,
     piece: usize,
 ) -> Result<(Summary, u64), SnapshotError> {
-    let mut receiving = Receiving::begin_or_resume(snapshots, CLUSTER, offer(&source.summary()))?;
+    let mut receiving = SnapshotReceiver::begin_or_resume(snapshots, CLUSTER, offer(&source.summary()))?;
     let from = resume(&mut receiving)?;
     while !receiving.is_whole() {
         let bytes = source.read_at(receiving.wants(), piece)?;
@@ -23,7 +23,7 @@ pub(super) fn receive(
     Ok((receiving.finish(snapshots)?, from))
 }
 
-fn resume(receiving: &mut Receiving) -> Result<u64, SnapshotError> {
+fn resume(receiving: &mut SnapshotReceiver) -> Result<u64, SnapshotError> {
     loop {
         if let Progress::Done(offset) = receiving.step()? {
             assert_eq!(offset, receiving.wants());
@@ -33,19 +33,19 @@ fn resume(receiving: &mut Receiving) -> Result<u64, SnapshotError> {
 }
 
 /// A node that serves a snapshot, and an empty node.
-fn pair() -> (Rig, Serving, Rig, Snapshots) {
+fn pair() -> (Rig, SnapshotSender, Rig, Snapshots) {
     let mut from = Rig::new();
     let mut snapshots = from.open().expect("an empty directory");
     from.fill(2_000, 300);
     let index = from.take(&mut snapshots).expect("the disk works").position.id.index;
-    let serving = Serving::open(&snapshots, index).expect("it was taken");
+    let serving = SnapshotSender::open(&snapshots, index).expect("it was taken");
     let to = Rig::new();
     let received = to.open().expect("an empty directory");
     (from, serving, to, received)
 }
 
 #[test]
-fn what_is_served_is_received_in_pieces_of_any_size() {
+fn a_snapshot_is_received_in_chunks_of_any_size() {
     let (mut from, serving, _, _) = pair();
     let state = from.state();
     for piece in [1, 7, 4_096, 300_000, 10_000_000] {
@@ -54,7 +54,7 @@ fn what_is_served_is_received_in_pieces_of_any_size() {
         // Tiny chunks are too slow for the whole file, so use them only for its beginning.
         if piece < 100 {
             let mut receiving =
-                Receiving::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
+                SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
             while receiving.wants() < 2_000 {
                 let bytes = serving.read_at(receiving.wants(), piece).expect("the disk works");
                 receiving.push(receiving.wants(), &bytes).expect("it is good");
@@ -72,10 +72,10 @@ fn what_is_served_is_received_in_pieces_of_any_size() {
 }
 
 #[test]
-fn a_transfer_goes_on_where_it_was() {
+fn an_interrupted_transfer_resumes() {
     let (_, serving, to, mut snapshots) = pair();
     let half = serving.total_bytes() / 2;
-    let mut receiving = Receiving::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
+    let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
     while receiving.wants() < half {
         receiving.push(receiving.wants(), &serving.read_at(receiving.wants(), 50_000).unwrap()).expect("it is good");
     }
@@ -91,7 +91,7 @@ fn a_transfer_goes_on_where_it_was() {
 #[test]
 fn a_garbled_part_is_received_again_from_there() {
     let (_, serving, to, mut snapshots) = pair();
-    let mut receiving = Receiving::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
+    let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
     let some = serving.total_bytes() as usize - 1_000;
     receiving.push(0, &serving.read_at(0, some).unwrap()).expect("it is good");
     drop(receiving);
@@ -99,7 +99,8 @@ fn a_garbled_part_is_received_again_from_there() {
     let mut last = u64::MAX;
     for offset in [some as u64 - 1, some as u64 / 2, 1_000, 90, 3] {
         to.disk.flip_bits(&part, offset, 4);
-        let mut receiving = Receiving::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("good");
+        let mut receiving =
+            SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("good");
         let from = resume(&mut receiving).expect("damage in a part is no error");
         assert!(from <= offset && from <= last, "from {from}, damaged at {offset}");
         last = from;
@@ -109,13 +110,14 @@ fn a_garbled_part_is_received_again_from_there() {
 }
 
 #[test]
-fn damage_on_the_way_is_noticed_and_nothing_is_left() {
+fn damage_in_transit_is_detected_and_the_file_removed() {
     let (_, serving, to, mut snapshots) = pair();
     let whole = serving.read_at(0, usize::MAX).expect("the disk works");
     for offset in (0..whole.len()).step_by(997).chain(whole.len() - 64..whole.len()) {
         let mut garbled = whole.clone();
         garbled[offset] ^= 1 << (offset % 8);
-        let mut receiving = Receiving::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
+        let mut receiving =
+            SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
         let error = receiving.push(0, &garbled).expect_err("it is noticed");
         assert!(matches!(error, SnapshotError::Damaged { .. }), "{error}");
         assert_eq!(names(&to.disk), Vec::<String>::new());
@@ -126,7 +128,7 @@ fn damage_on_the_way_is_noticed_and_nothing_is_left() {
 }
 
 #[test]
-fn only_what_was_offered_is_taken() {
+fn a_snapshot_that_differs_from_the_offer_is_refused() {
     let (_, serving, to, mut snapshots) = pair();
     let whole = serving.read_at(0, usize::MAX).expect("the disk works");
     let good = offer(&serving.summary());
@@ -139,26 +141,26 @@ fn only_what_was_offered_is_taken() {
         (Offer { hash: Some(1), ..good }, "hash"),
     ];
     for (offer, what) in cases {
-        let mut receiving = Receiving::begin_or_resume(&snapshots, CLUSTER, offer).expect("new");
+        let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer).expect("new");
         let error = receiving.push(0, &whole).expect_err("it is something else");
         assert!(error.to_string().contains(what), "{error}");
         assert_eq!(names(&to.disk), Vec::<String>::new());
     }
-    let mut receiving = Receiving::begin_or_resume(&snapshots, ClusterId(2), good).expect("new");
+    let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, ClusterId(2), good).expect("new");
     let error = receiving.push(0, &whole).expect_err("another cluster's");
     assert!(matches!(error, SnapshotError::Foreign { cluster: CLUSTER, expected: ClusterId(2), .. }), "{error}");
     for offset in [1, good.bytes, u64::MAX] {
-        let mut receiving = Receiving::begin_or_resume(&snapshots, CLUSTER, good).expect("new");
+        let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, good).expect("new");
         assert!(receiving.push(offset, &whole[..100]).is_err(), "not the bytes that are wanted");
     }
-    let mut receiving = Receiving::begin_or_resume(&snapshots, CLUSTER, good).expect("new");
+    let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, good).expect("new");
     receiving.push(0, &whole[..1_000]).expect("good so far");
     assert!(receiving.finish(&mut snapshots).is_err(), "not all is there");
     // The partial file of one offer is never used to resume another offer.
-    let mut receiving = Receiving::begin_or_resume(&snapshots, CLUSTER, good).expect("new");
+    let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, good).expect("new");
     receiving.push(0, &whole[..1_000]).expect("good so far");
     let unknown = Offer { hash: None, ..good };
-    let mut other = Receiving::begin_or_resume(&snapshots, CLUSTER, unknown).expect("new");
+    let mut other = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, unknown).expect("new");
     assert_eq!(resume(&mut other).expect("nothing to check"), 0);
     assert_eq!(names(&to.disk).len(), 1);
     other.push(0, &whole).expect("a hash that is not known is not compared");
@@ -167,9 +169,9 @@ fn only_what_was_offered_is_taken() {
 
 /// A newer snapshot replaces the partial file of an older one.
 #[test]
-fn parts_and_files_that_are_superseded_go() {
+fn superseded_partial_files_are_removed() {
     let (mut from, serving, to, snapshots) = pair();
-    let mut receiving = Receiving::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
+    let mut receiving = SnapshotReceiver::begin_or_resume(&snapshots, CLUSTER, offer(&serving.summary())).expect("new");
     receiving.push(0, &serving.read_at(0, 1_000).unwrap()).expect("good so far");
     drop(receiving);
     let mut opened = to.open().expect("a start");
@@ -177,10 +179,10 @@ fn parts_and_files_that_are_superseded_go() {
     from.fill(1, 1);
     let mut source = from.open().expect("good");
     let newer = from.take(&mut source).expect("the disk works");
-    let serving_newer = Serving::open(&source, newer.position.id.index).expect("it is there");
+    let serving_newer = SnapshotSender::open(&source, newer.position.id.index).expect("it is there");
     assert_eq!(receive(&serving_newer, &mut opened, 50_000).expect("good").1, 0);
     assert_eq!(names(&to.disk).len(), 1, "the part of the older one is gone");
-    assert!(matches!(Serving::open(&opened, serving.summary().position.id.index), Err(SnapshotError::Missing)));
+    assert!(matches!(SnapshotSender::open(&opened, serving.summary().position.id.index), Err(SnapshotError::Missing)));
     let stale = Damaged { offset: 0, reason: Reason::Checksum };
     let why = SnapshotError::Damaged { path: dir().to_owned(), damaged: stale };
     assert!(matches!(opened.set_aside(Index(1), &why), Err(SnapshotError::Missing)));

@@ -4,7 +4,7 @@ use super::*;
 use crate::disk::Failed;
 
 /// A record of one process's writes until its disk failed.
-struct Life {
+struct Scenario {
     rig: Rig,
     /// The entries acknowledged by the last successful commit.
     entries: Vec<Entry>,
@@ -15,10 +15,10 @@ struct Life {
     in_flight_state: HardState,
 }
 
-impl Life {
+impl Scenario {
     /// Runs the workload on a disk that fails at operation `crash_at`. The flag is true if the workload finished before that.
-    fn run(crash_at: Option<u64>) -> (Life, bool) {
-        let mut life = Life {
+    fn run(crash_at: Option<u64>) -> (Scenario, bool) {
+        let mut scenario = Scenario {
             rig: Rig::on(VirtualDisk::new()),
             entries: Vec::new(),
             hard_state: HardState::default(),
@@ -27,16 +27,16 @@ impl Life {
             in_flight_state: HardState::default(),
         };
         if let Some(operation) = crash_at {
-            life.rig.disk.crash_at(operation);
+            scenario.rig.disk.crash_at(operation);
         }
-        let whole = life.workload().is_ok();
-        life.rig.wal = None;
-        (life, whole)
+        let whole = scenario.workload().is_ok();
+        scenario.rig.wal = None;
+        (scenario, whole)
     }
 
     fn workload(&mut self) -> Result<(), WalError> {
         self.rig.open()?;
-        self.rig.wal().push(None, Some(&format()), &[])?;
+        self.rig.wal().push(None, Some(&identity()), &[])?;
         self.rig.wal().commit()?;
         self.formed = true;
         self.group(Some(voted(1, Some(0))), 0, 1, &[0, 300])?;
@@ -78,7 +78,7 @@ impl Life {
             "{:?}: neither acknowledged nor in flight",
             recovered.meta.hard_state
         );
-        assert!(recovered.meta.format.is_some() || !self.formed);
+        assert!(recovered.meta.identity.is_some() || !self.formed);
         let mut possible = self.entries.clone();
         if possible == entries {
             return;
@@ -98,21 +98,21 @@ impl Life {
 
 /// Recovers and checks the log. Then shows that the recovered state is durable: a second power cut changes nothing, and a new entry can be
 /// appended and recovered.
-fn check_start(life: &Life, disk: &VirtualDisk, seed: u64) {
+fn check_start(scenario: &Scenario, disk: &VirtualDisk, seed: u64) {
     let mut rig = Rig::on(disk.clone());
-    rig.options = life.rig.options.clone();
+    rig.options = scenario.rig.options.clone();
     rig.starts = seed + 100;
     let recovered = rig.open().unwrap_or_else(|error| panic!("{error}"));
     rig.entries = read_all(&rig.wal().reader(), usize::MAX);
     check_recovered(&recovered, &rig.entries.clone());
-    life.check(&recovered, &rig.entries);
+    scenario.check(&recovered, &rig.entries);
     disk.power_cut(seed + 1);
     let again = rig.reopen();
     assert_eq!(
         (again.meta.hard_state, again.meta.incarnation),
         (recovered.meta.hard_state, recovered.meta.incarnation)
     );
-    if recovered.meta.format.is_some() {
+    if recovered.meta.identity.is_some() {
         rig.append(9, b"after the crash");
         disk.power_cut(seed + 2);
         rig.reopen();
@@ -121,43 +121,43 @@ fn check_start(life: &Life, disk: &VirtualDisk, seed: u64) {
 
 #[test]
 fn a_crash_at_each_operation_loses_nothing_acknowledged() {
-    let (life, whole) = Life::run(None);
+    let (scenario, whole) = Scenario::run(None);
     assert!(whole);
-    let operations = life.rig.disk.operations();
+    let operations = scenario.rig.disk.operations();
     assert!(operations > 100, "{operations} operations");
     for operation in 1..=operations {
-        let (life, whole) = Life::run(Some(operation));
+        let (scenario, whole) = Scenario::run(Some(operation));
         assert!(!whole);
         for seed in 0..6 {
-            let disk = life.rig.disk.duplicate();
+            let disk = scenario.rig.disk.duplicate();
             disk.power_cut(operation * 1000 + seed);
-            check_start(&life, &disk, seed);
+            check_start(&scenario, &disk, seed);
         }
-        let killed = life.rig.disk.duplicate(); // kill -9: the page cache stays
-        check_start(&life, &killed, operation);
+        let killed = scenario.rig.disk.duplicate(); // kill -9: the page cache stays
+        check_start(&scenario, &killed, operation);
     }
 }
 
 #[test]
 fn a_crash_during_recovery_loses_nothing_either() {
-    let (life, _) = Life::run(None);
-    let operations = life.rig.disk.operations();
+    let (scenario, _) = Scenario::run(None);
+    let operations = scenario.rig.disk.operations();
     let mut random = Random(1);
     let mut recoveries_crashed = 0;
     for operation in (1..=operations).step_by(3) {
-        let (life, _) = Life::run(Some(operation));
+        let (scenario, _) = Scenario::run(Some(operation));
         for seed in 0..3 {
-            let disk = life.rig.disk.duplicate();
+            let disk = scenario.rig.disk.duplicate();
             disk.power_cut(operation * 1000 + seed);
             for attempt in 0..4 {
                 disk.crash_at(disk.operations() + 1 + random.below(30));
                 let mut rig = Rig::on(disk.clone());
-                (rig.options, rig.starts) = (life.rig.options.clone(), attempt + 50);
+                (rig.options, rig.starts) = (scenario.rig.options.clone(), attempt + 50);
                 recoveries_crashed += u64::from(rig.open().is_err());
                 drop(rig);
                 disk.power_cut(random.below(1 << 40));
             }
-            check_start(&life, &disk, seed);
+            check_start(&scenario, &disk, seed);
         }
     }
     assert!(recoveries_crashed > 100, "{recoveries_crashed} recoveries crashed");
@@ -165,7 +165,7 @@ fn a_crash_during_recovery_loses_nothing_either() {
 
 /// C-6: a failed sync marks its pages clean, so recovery must not trust the page cache.
 #[test]
-fn a_failed_sync_ends_the_log_and_the_restart_reads_the_disk() {
+fn a_failed_sync_poisons_the_log_and_recovery_reads_the_disk() {
     for failing in 1..=3 {
         let mut rig = Rig::new();
         rig.append(1, b"before");
@@ -200,17 +200,17 @@ fn a_cache_that_cannot_be_dropped_and_differs_is_an_error() {
     rig.push(1, 1, b"lost");
     rig.disk.fail_sync(1);
     rig.wal().commit().unwrap_err();
-    let someone_maps_it = rig.wal().reader();
+    let open_reader = rig.wal().reader();
     let error = rig.open().unwrap_err();
     assert_eq!(error.exit_code(), 74, "{error}");
-    drop(someone_maps_it);
+    drop(open_reader);
     rig.entries.truncate(1);
     rig.reopen();
 }
 
 /// T-99: a full disk is reported as a distinct error, and no acknowledged entry is lost.
 #[test]
-fn t99_no_space() {
+fn a_full_disk_loses_no_acknowledged_entry_t99() {
     let mut rig = Rig::new();
     rig.append(1, b"before");
     rig.disk.set_free_space(Some(SEGMENT - 1));
@@ -235,13 +235,13 @@ fn t99_no_space() {
 
 /// At any amount of free space, a call that failed on a full disk succeeds when retried with more space, and no entry is lost or duplicated.
 #[test]
-fn c41_each_call_that_found_no_space_is_made_again() {
+fn each_call_that_found_no_space_is_made_again_c41() {
     let mut refused = [0; 3];
     for free in (0..4 * SEGMENT).step_by(1_500) {
         let mut rig = Rig::on(VirtualDisk::new());
         rig.open().unwrap();
         rig.disk.set_free_space(Some(free));
-        rig.wal().push(Some(voted(1, Some(2))), Some(&format()), &[]).unwrap();
+        rig.wal().push(Some(voted(1, Some(2))), Some(&identity()), &[]).unwrap();
         refused[0] += rig.commit_when_there_is_space();
         let mut term = 1;
         for size in [10, 3_000, 9_000, 30_000, 0, 9_000] {
@@ -264,12 +264,12 @@ fn c41_each_call_that_found_no_space_is_made_again() {
 /// Counterexample: a copy-on-write file system has no space for the first record of the first segment. The retry creates a file of the same
 /// name. If the log counted that as two segments, it would delete the "oldest" one, and with it all entries after a snapshot.
 #[test]
-fn c41_a_first_segment_that_is_made_again_is_the_only_one() {
+fn a_first_segment_that_is_made_again_is_the_only_one_c41() {
     for nth in 1.. {
         let mut rig = Rig::on(VirtualDisk::new());
         rig.open().unwrap();
         rig.disk.fail_write_full(nth);
-        rig.wal().push(Some(voted(1, Some(2))), Some(&format()), &[]).unwrap();
+        rig.wal().push(Some(voted(1, Some(2))), Some(&identity()), &[]).unwrap();
         if rig.commit_when_there_is_space() == 0 {
             assert!(nth > 3, "segment, first record and meta file are written");
             break;
@@ -288,7 +288,7 @@ fn c41_a_first_segment_that_is_made_again_is_the_only_one() {
 /// A file system that reports a full disk only on sync has lost the written data. That is fatal for the log (C-6), but harmless for a segment
 /// being prepared.
 #[test]
-fn c41_a_sync_that_finds_no_space_is_a_failed_sync() {
+fn a_sync_that_finds_no_space_is_a_failed_sync_c41() {
     let mut rig = Rig::new();
     rig.append(1, b"before");
     rig.disk.fail_sync_full(1);
@@ -307,7 +307,7 @@ fn c41_a_sync_that_finds_no_space_is_a_failed_sync() {
 /// T-104: the file system turns read-only, as it does after a journal error. The log fails with exit code 74 (D-3), and a restart reports a disk
 /// error instead of damage. Once the file system is writable again, all acknowledged entries are recovered.
 #[test]
-fn t104_a_file_system_that_turns_read_only() {
+fn a_file_system_that_turns_read_only_t104() {
     let mut rig = Rig::new();
     rig.append(1, b"before");
     rig.push(1, 1, b"never acknowledged");
@@ -329,7 +329,7 @@ fn t104_a_file_system_that_turns_read_only() {
 }
 
 #[test]
-fn a_failed_write_ends_the_log() {
+fn a_failed_write_poisons_the_log() {
     let mut rig = Rig::new();
     rig.append(1, b"before");
     rig.push(1, 1, b"lost");

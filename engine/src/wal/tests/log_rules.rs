@@ -6,7 +6,7 @@ use super::*;
 /// C-4: of an unsynced batch with entries 10, 11 and 12, only the last two reach the disk. The node then appends a different entry 10 of the
 /// same size. The stale entries 11 and 12 must not reappear after it.
 #[test]
-fn c4_leftovers_in_the_same_place_do_not_replay() {
+fn leftovers_in_the_same_place_do_not_replay_c4() {
     let mut rig = Rig::new();
     rig.options.segment_bytes = 16 * 4096;
     rig.reopen();
@@ -41,7 +41,7 @@ fn c4_leftovers_in_the_same_place_do_not_replay() {
 
 /// C-4: recovery continues the log in a new segment, whose first Batch records the cut and is durable before `open` returns.
 #[test]
-fn c4_a_start_ends_in_a_new_segment() {
+fn recovery_continues_in_a_new_segment_c4() {
     let mut rig = Rig::new();
     rig.append(1, b"x");
     let cut = rig.end();
@@ -56,7 +56,7 @@ fn c4_a_start_ends_in_a_new_segment() {
 
 /// T-100: an unused segment that was prepared in an old file full of valid records contributes no entries.
 #[test]
-fn t100_a_stale_recycled_segment_gives_nothing() {
+fn a_stale_recycled_segment_gives_nothing_t100() {
     let mut rig = Rig::new();
     for _ in 0..5 {
         rig.append(1, b"old");
@@ -74,7 +74,7 @@ fn t100_a_stale_recycled_segment_gives_nothing() {
 
 /// C-2: forged records inside a client's value are never accepted, not even by the scan for Batches.
 #[test]
-fn c2_a_forged_record_in_a_value() {
+fn a_forged_record_in_a_value_c2() {
     let mut rig = Rig::new();
     rig.options.segment_bytes = 16 * 4096;
     rig.reopen();
@@ -110,7 +110,7 @@ fn c2_a_forged_record_in_a_value() {
 
 /// C-3: when the log is idle, a single empty Batch records that the last write was synced. From then on, damage to that write is detected.
 #[test]
-fn c3_one_empty_batch_after_quiet() {
+fn an_idle_log_writes_one_empty_batch_c3() {
     let mut rig = Rig::new();
     assert!(!rig.wal().wants_idle());
     rig.append(1, &[1; 64]);
@@ -146,7 +146,7 @@ fn rig_of_c5() -> (Rig, Position) {
 
 /// C-5: stale entries after the snapshot must not reappear, even though the snapshot covers the entries that overwrote them.
 #[test]
-fn c5_a_snapshot_is_laid_over_the_whole_log() {
+fn overwritten_entries_stay_gone_when_a_snapshot_covers_the_overwrite_c5() {
     let (mut rig, snapshot) = rig_of_c5();
     rig.reopen();
     rig.options.snapshot = Some(snapshot);
@@ -180,7 +180,7 @@ fn c5_a_snapshot_is_laid_over_the_whole_log() {
 }
 
 #[test]
-fn c5_segments_leave_when_a_snapshot_covers_them() {
+fn segments_are_deleted_when_a_snapshot_covers_them_c5() {
     let (mut rig, snapshot) = rig_of_c5();
     assert!(!rig.wal().remove_oldest().unwrap(), "without a snapshot");
     rig.wal().compact(snapshot).unwrap();
@@ -208,7 +208,7 @@ fn c5_segments_leave_when_a_snapshot_covers_them() {
 }
 
 #[test]
-fn c5_a_log_that_conflicts_or_ends_earlier_is_dropped_and_one_that_begins_later_is_refused() {
+fn a_log_that_conflicts_or_ends_earlier_is_dropped_and_one_that_begins_later_is_refused_c5() {
     let (rig, snapshot) = rig_of_c5();
     let other = |change: fn(&mut Position)| {
         let mut twin = Rig::on(rig.disk.duplicate());
@@ -252,7 +252,7 @@ fn c5_a_log_that_conflicts_or_ends_earlier_is_dropped_and_one_that_begins_later_
 
 /// Restarts without writes in between leave empty segments. These must not prevent later segments from being deleted.
 #[test]
-fn c5_segments_without_entries_leave_with_those_before() {
+fn empty_segments_are_deleted_with_earlier_ones_c5() {
     let mut rig = Rig::new();
     for index in 0..120 {
         rig.push(index, 1, &[1; 100]);
@@ -307,7 +307,7 @@ fn base_at(rig: &Rig, index: usize) -> Position {
 
 /// A long-running node sees many terms. Terms that were compacted away must not stay in memory.
 #[test]
-fn what_is_compacted_takes_no_memory() {
+fn compacted_terms_take_no_memory() {
     let mut rig = Rig::new();
     for term in 1..=300 {
         rig.append(term, &[1; 50]);
@@ -332,7 +332,7 @@ fn what_is_compacted_takes_no_memory() {
 
 /// redisraft#43: a log that begins after the newest snapshot is refused, whatever the gap held. So is a compacted log without a snapshot.
 #[test]
-fn t88_a_log_gap_at_restart_is_refused() {
+fn a_log_gap_at_restart_is_refused_t88() {
     let mut rig = Rig::new();
     for index in 0..200 {
         rig.push(index, 1, &[1; 100]);
@@ -354,7 +354,7 @@ fn t88_a_log_gap_at_restart_is_refused() {
 
 /// Recovery works with either of two snapshots, provided that the log was compacted only up to the older one (C-5).
 #[test]
-fn c5_the_log_reaches_back_to_the_older_of_two_snapshots() {
+fn the_log_reaches_back_to_the_older_of_two_snapshots_c5() {
     let (mut rig, newer) = rig_of_c5();
     let older = base_at(&rig, 430);
     rig.wal().compact(older).unwrap();
@@ -372,7 +372,7 @@ fn c5_the_log_reaches_back_to_the_older_of_two_snapshots() {
 /// If recovery cannot verify the entries before the newest snapshot, it must still keep them (C-5): the older snapshot needs them if the newest
 /// is damaged. The next compaction deletes them, even if it does not move the base.
 #[test]
-fn c5_a_start_leaves_what_the_older_snapshot_needs() {
+fn recovery_keeps_the_entries_that_the_older_snapshot_needs_c5() {
     let mut rig = Rig::new();
     for index in 0..250 {
         rig.push(index, 2, &[2; 100]);
@@ -402,7 +402,7 @@ fn c5_a_start_leaves_what_the_older_snapshot_needs() {
 }
 
 #[test]
-fn c5_a_base_in_a_group_restarts_the_log() {
+fn a_base_in_a_group_restarts_the_log_c5() {
     let (mut rig, snapshot) = rig_of_c5();
     let mut base = snapshot;
     base.id.index = Index(5000);
@@ -423,7 +423,7 @@ fn c5_a_base_in_a_group_restarts_the_log() {
 
 /// C-2: segment sequence numbers must have no gaps, and are taken from the headers rather than the file names.
 #[test]
-fn c2_a_hole_in_the_sequence_is_refused_and_names_do_not_matter() {
+fn a_hole_in_the_sequence_is_refused_and_names_do_not_matter_c2() {
     let (mut rig, _) = rig_of_c5();
     rig.wal = None;
     let disk = Disk::virtual_(rig.disk.clone());
@@ -474,7 +474,7 @@ fn a_shortened_segment_is_refused() {
 
 /// T-103: a segment of another cluster, node or incarnation is refused, even with the right sequence number and name.
 #[test]
-fn t103_another_nodes_segment_is_refused_by_name() {
+fn another_nodes_segment_is_refused_by_name_t103() {
     let mut rig = Rig::new();
     rig.append(1, b"x");
     let path = Rig::segment_path(1);
@@ -499,19 +499,19 @@ fn t103_another_nodes_segment_is_refused_by_name() {
 
 /// C-8: an entry with valid checksums is refused if it does not continue the chain.
 #[test]
-fn c8_a_broken_chain_is_refused() {
+fn a_broken_chain_is_refused_c8() {
     let mut rig = Rig::new();
     rig.append(1, b"x");
     let at = rig.end();
     let header = rig.wal().view.newest().unwrap().header;
     let last = rig.entries[0].clone();
-    let mut stranger = entry(Some(&last), 1, b"stranger");
-    stranger.header.chain.0 ^= 1;
+    let mut unchained = entry(Some(&last), 1, b"stranger");
+    unchained.header.chain.0 ^= 1;
     let mut bytes = Vec::new();
     let before = last.header.position();
     let batch = Batch { segment: at.segment, number: 3, synced_to: at, before };
     write_batch(&mut bytes, header.salt, at.offset, &batch);
-    write_entry(&mut bytes, header.salt, at.offset + BATCH_BYTES, &stranger);
+    write_entry(&mut bytes, header.salt, at.offset + BATCH_BYTES, &unchained);
     rig.wal = None;
     rig.disk.overwrite(&Rig::segment_path(1), at.offset, &bytes);
     let error = rig.open().unwrap_err();
@@ -520,7 +520,7 @@ fn c8_a_broken_chain_is_refused() {
 
 /// C-9: while entries are being overwritten, each read on another thread sees a consistent state of the log.
 #[test]
-fn c9_readers_beside_the_writer() {
+fn concurrent_readers_see_a_consistent_log_c9() {
     let mut rig = Rig::new();
     for index in 0..20 {
         rig.push(index, 1, &[1; 50]);
@@ -567,10 +567,10 @@ fn c9_readers_beside_the_writer() {
 
 /// C-9: the entry right after the base stays readable while the base advances to it and segments are deleted.
 #[test]
-fn c9_a_reader_right_behind_the_base_beside_compaction() {
+fn the_entry_after_the_base_is_readable_during_compaction_c9() {
     let mut rig = Rig::new();
     let reader = rig.wal().reader();
-    beside(
+    with_concurrent_reader(
         move |at: &Position| reader.read(at.id.index.next(), 100, at.id, Some(at.chain)).unwrap(),
         |read| matches!(read, ReadResult::Entries(_)),
         |aim| {
@@ -592,11 +592,11 @@ fn c9_a_reader_right_behind_the_base_beside_compaction() {
 
 /// C-9: while the log restarts, a read of a covered entry returns that entry or `Compacted`, and never `Mismatch`.
 #[test]
-fn c9_a_reader_beside_a_restart_of_the_log() {
+fn a_read_during_a_log_restart_never_mismatches_c9() {
     let mut rig = Rig::new();
     rig.append(1, b"first");
     let reader = rig.wal().reader();
-    beside(
+    with_concurrent_reader(
         move |at: &Position| {
             reader.read(at.id.index, 100, EntryId { index: at.id.index.previous(), ..at.id }, None).unwrap()
         },
@@ -621,7 +621,7 @@ fn c9_a_reader_beside_a_restart_of_the_log() {
 
 /// Runs `write`, which sets target positions, while another thread reads at the current target. Each result must satisfy `is_good`, unless the
 /// target changed during the read.
-fn beside<R, G, W>(read: R, is_good: G, write: W)
+fn with_concurrent_reader<R, G, W>(read: R, is_good: G, write: W)
 where
     R: Fn(&Position) -> ReadResult + Send + 'static,
     G: Fn(&ReadResult) -> bool + Send + 'static,
@@ -647,7 +647,7 @@ where
 
 /// A record decodes only at the offset and with the salt that it was written with.
 #[test]
-fn a_record_is_one_only_where_it_was_written() {
+fn a_record_is_valid_only_at_its_own_offset_and_salt() {
     let one = entry(None, 1, b"some value");
     let (salt, offset) = (99, 4096 + 80);
     let mut bytes = vec![0; offset as usize];

@@ -33,7 +33,7 @@ fn either_file_may_rot_at_any_byte() {
             let mut twin = Rig::on(disk);
             let recovered = twin.open().unwrap();
             assert_eq!(recovered.meta.hard_state, voted(5, Some(1)));
-            assert_eq!(recovered.meta.format, Some(format()));
+            assert_eq!(recovered.meta.identity, Some(identity()));
             assert_eq!(
                 twin.disk.contents(&Rig::file(rotten)),
                 twin.disk.contents(&Rig::file(other)),
@@ -122,7 +122,7 @@ fn the_incarnation_is_drawn_once() {
 }
 
 #[test]
-fn terms_do_not_fall_votes_do_not_change_and_the_format_stays() {
+fn a_lower_term_a_changed_vote_and_another_cluster_identity_are_refused() {
     for bad in [voted(4, Some(1)), voted(5, Some(0)), voted(5, None)] {
         let mut rig = rig_that_voted();
         rig.open().unwrap();
@@ -130,9 +130,9 @@ fn terms_do_not_fall_votes_do_not_change_and_the_format_stays() {
     }
     let mut rig = rig_that_voted();
     rig.open().unwrap();
-    rig.wal().push(Some(voted(5, Some(1))), Some(&format()), &[]).unwrap();
+    rig.wal().push(Some(voted(5, Some(1))), Some(&identity()), &[]).unwrap();
     assert_eq!(rig.wal().commit().unwrap(), Synced::default(), "nothing changed");
-    let other = Format { cluster: ClusterId(78), ..format() };
+    let other = ClusterIdentity { cluster: ClusterId(78), ..identity() };
     assert_eq!(rig.wal().push(None, Some(&other), &[]).unwrap_err().exit_code(), 70);
 }
 
@@ -149,7 +149,7 @@ fn a_group_with_a_vote_and_entries_is_three_syncs() {
 }
 
 #[test]
-fn nothing_enters_the_log_before_the_format() {
+fn entries_before_the_cluster_identity_are_refused() {
     let mut rig = Rig::on(VirtualDisk::new());
     rig.open().unwrap();
     assert!(!rig.wal().wants_idle() && !rig.wal().idle().unwrap());
@@ -162,16 +162,16 @@ fn nothing_enters_the_log_before_the_format() {
 fn an_interrupted_formation_is_started_over() {
     let mut rig = Rig::on(VirtualDisk::new());
     rig.open().unwrap();
-    let unformatted = rig.disk.duplicate();
-    rig.wal().push(None, Some(&format()), &[]).unwrap();
+    let uninitialised = rig.disk.duplicate();
+    rig.wal().push(None, Some(&identity()), &[]).unwrap();
     rig.wal().commit().unwrap();
-    let meta = unformatted.contents(&Rig::file(A)).unwrap();
+    let meta = uninitialised.contents(&Rig::file(A)).unwrap();
     for name in [A, B] {
         rig.disk.overwrite(&Rig::file(name), 0, &meta);
     }
-    assert_eq!(rig.open().unwrap().meta.format, None);
+    assert_eq!(rig.open().unwrap().meta.identity, None);
     assert_eq!(rig.disk.contents(&Rig::segment_path(1)), None);
-    rig.wal().push(None, Some(&format()), &[]).unwrap();
+    rig.wal().push(None, Some(&identity()), &[]).unwrap();
     rig.wal().commit().unwrap();
     rig.append(1, b"x");
     rig.reopen();
@@ -184,7 +184,7 @@ fn an_interrupted_formation_is_started_over() {
 
 /// Pushes a configuration entry after index `after`, and returns the configuration.
 fn change(rig: &mut Rig, after: u64, term: u64, level: u32) -> Configuration {
-    let configuration = Configuration { level, ..Configuration::of(&format()) };
+    let configuration = Configuration { level, ..Configuration::of(&identity()) };
     let mut body = Vec::new();
     configuration.encode(&mut body);
     let next = rig.next(after, term, b"");
@@ -196,7 +196,7 @@ fn change(rig: &mut Rig, after: u64, term: u64, level: u32) -> Configuration {
 }
 
 #[test]
-fn c28_a_start_finds_the_members_that_count() {
+fn recovery_finds_the_configurations_that_were_not_overwritten_c28() {
     let mut rig = Rig::new();
     rig.append(1, b"one");
     let first = change(&mut rig, 1, 1, 2);
@@ -212,10 +212,10 @@ fn c28_a_start_finds_the_members_that_count() {
 
 /// A version that only knows the initial members could elect a second leader, so it must refuse the directory once a membership change is in it.
 #[test]
-fn c36_versions_that_know_no_changes_refuse_the_directory_before_there_is_one() {
+fn the_meta_version_is_raised_before_a_membership_change_is_durable_c36() {
     let mut rig = Rig::on(VirtualDisk::new());
     let own = rig.open().unwrap().meta.incarnation;
-    let mut first = format();
+    let mut first = identity();
     first.members[NODE.0 as usize].incarnation = own;
     rig.wal().push(None, Some(&first), &[]).unwrap();
     rig.wal().commit().unwrap();
@@ -238,7 +238,7 @@ fn c36_versions_that_know_no_changes_refuse_the_directory_before_there_is_one() 
 }
 
 #[test]
-fn c34_what_a_later_version_wrote_is_no_damage() {
+fn what_a_later_version_wrote_is_no_damage_c34() {
     let mut rig = Rig::new();
     change(&mut rig, 0, 1, protocol::FEATURE_LEVEL + 1);
     rig.wal().commit().unwrap();
@@ -248,7 +248,7 @@ fn c34_what_a_later_version_wrote_is_no_damage() {
 }
 
 #[test]
-fn c14_versions_that_keep_no_promises_refuse_a_directory_with_a_lease_span() {
+fn versions_that_keep_no_promises_refuse_a_directory_with_a_lease_span_c14() {
     let mut rig = Rig::new();
     let hard_state = protocol::format::HardState { lease_span_us: 1, ..rig.wal().meta().hard_state };
     rig.wal().push(Some(hard_state), None, &[]).unwrap();
@@ -262,5 +262,5 @@ fn c14_versions_that_keep_no_promises_refuse_a_directory_with_a_lease_span() {
 #[test]
 fn sabotage_of_the_lease_spans_level_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(c14_versions_that_keep_no_promises_refuse_a_directory_with_a_lease_span, Bug::PromiseAllowsDowngrade);
+    must_fail(versions_that_keep_no_promises_refuse_a_directory_with_a_lease_span_c14, Bug::PromiseAllowsDowngrade);
 }

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use protocol::format::{Format, HardState, Member};
+use protocol::format::{ClusterIdentity, HardState, Member};
 use protocol::{Chain, ClusterId, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeId, Term};
 
 use super::*;
@@ -39,8 +39,8 @@ impl Rig {
     fn new() -> Rig {
         let mut rig = Rig::on(VirtualDisk::new());
         let recovered = rig.open().unwrap();
-        assert_eq!((recovered.last, recovered.meta.format), (Position::default(), None));
-        rig.wal().push(None, Some(&format()), &[]).unwrap();
+        assert_eq!((recovered.last, recovered.meta.identity), (Position::default(), None));
+        rig.wal().push(None, Some(&identity()), &[]).unwrap();
         rig.wal().commit().unwrap();
         rig
     }
@@ -152,14 +152,14 @@ fn read_all(reader: &LogReader, bytes_max: usize) -> Vec<Entry> {
     }
 }
 
-fn format() -> Format {
+fn identity() -> ClusterIdentity {
     let member = |id| Member {
         id: NodeId(id),
         incarnation: Incarnation(id.into()),
         client_address: format!("node{id}:7400"),
         peer_address: format!("node{id}:7401"),
     };
-    Format { cluster: CLUSTER, members: (0..3).map(member).collect() }
+    ClusterIdentity { cluster: CLUSTER, members: (0..3).map(member).collect() }
 }
 
 fn entry(previous: Option<&Entry>, term: u64, body: &[u8]) -> Entry {

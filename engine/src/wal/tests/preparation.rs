@@ -18,7 +18,7 @@ fn segment(rig: &Rig, sequence: u64) -> disk::File {
 
 /// Counterexample: the disk fills up in the middle of a step, and the writer then uses the partly filled segment.
 #[test]
-fn c41_a_segment_that_a_full_disk_has_cut_short_opens_again() {
+fn a_segment_that_a_full_disk_has_cut_short_opens_again_c41() {
     for group_bytes in [100, 100_000] {
         let mut rig = large();
         (0..9).for_each(|_| rig.append(1, &vec![7; group_bytes]));
@@ -38,7 +38,7 @@ fn c41_a_segment_that_a_full_disk_has_cut_short_opens_again() {
 }
 
 #[test]
-fn c2_only_zeroes_may_lie_behind_a_segment_s_end() {
+fn only_zeroes_may_follow_the_end_of_a_segment_c2() {
     let mut rig = Rig::new();
     rig.append(1, b"kept");
     rig.wal = None;

@@ -11,7 +11,7 @@ fn options(starts: u64) -> Options {
 fn formed(dir: &Path, options: Options) -> Wal {
     let is_direct = options.writes == Writes::Direct && disk::expects_direct(dir);
     let (mut wal, _) = Wal::open(&Disk::real(), dir, options).unwrap();
-    wal.push(None, Some(&format()), &[]).unwrap();
+    wal.push(None, Some(&identity()), &[]).unwrap();
     wal.commit().unwrap();
     assert_eq!(wal.writes(), Some(if is_direct { Writes::Direct } else { Writes::Cached }));
     wal
@@ -26,7 +26,7 @@ fn a_log_on_real_files() {
         let writes = [Writes::Direct, Writes::Cached][start as usize % 2];
         let (mut wal, recovered) = Wal::open(&Disk::real(), &dir, Options { writes, ..options(start) }).unwrap();
         check_recovered(&recovered, &entries);
-        wal.push(None, Some(&format()), &[]).unwrap();
+        wal.push(None, Some(&identity()), &[]).unwrap();
         wal.commit().unwrap();
         assert_eq!(read_all(&wal.reader(), 10_000), entries);
         for i in 0..100u64 {
@@ -61,7 +61,7 @@ fn a_second_server_is_refused_at_once() {
 fn a_torn_tail_and_damage_on_real_files() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = Wal::open(&Disk::real(), dir.path(), options(1)).unwrap();
-    wal.push(None, Some(&format()), &[]).unwrap();
+    wal.push(None, Some(&identity()), &[]).unwrap();
     wal.commit().unwrap();
     let mut entries: Vec<Entry> = Vec::new();
     for _ in 0..3 {
@@ -83,7 +83,7 @@ fn a_torn_tail_and_damage_on_real_files() {
 }
 
 #[test]
-fn no_space_is_told_from_other_errors() {
+fn a_full_disk_is_distinguished_from_other_errors() {
     let error = |number| WalError::io("write", Path::new("x"))(std::io::Error::from_raw_os_error(number));
     assert!(error(libc::ENOSPC).is_no_space());
     assert!(error(libc::EDQUOT).is_no_space());
@@ -131,7 +131,7 @@ fn append_and_prepare(wal: &mut Wal, entry: &Entry) {
 }
 
 #[test]
-fn c1_direct_and_cached_writes_make_the_same_files() {
+fn direct_and_cached_writes_make_the_same_files_c1() {
     let entries = entries_of_all_sizes(400);
     let [direct, cached] = [Writes::Direct, Writes::Cached].map(|writes| {
         let dir = tempfile::tempdir().unwrap();
@@ -145,7 +145,7 @@ fn c1_direct_and_cached_writes_make_the_same_files() {
 
 /// The reader's page faults load the segment's last page, and the zeroes after it, into the page cache, which the writer bypasses.
 #[test]
-fn c9_a_reader_at_the_end_of_the_log_sees_every_direct_write() {
+fn a_reader_at_the_end_of_the_log_sees_every_direct_write_c9() {
     let (dir, entries) = (tempfile::tempdir().unwrap(), entries_of_all_sizes(1_500));
     let mut wal = formed(dir.path(), Options { segment_bytes: 256 << 10, ..options(1) });
     let reader = wal.reader();

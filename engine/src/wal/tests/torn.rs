@@ -56,7 +56,7 @@ impl Torn {
 }
 
 #[test]
-fn t95_torn_tail_at_each_byte() {
+fn torn_tail_at_each_byte_t95() {
     let torn = Torn::new([40, 16, 24]);
     let mut seen = [0; 4];
     for at in (torn.start as usize..torn.end as usize).step_by(crate::amount(5, 1)) {
@@ -82,7 +82,7 @@ fn t95_torn_tail_at_each_byte() {
 }
 
 #[test]
-fn t95_torn_tail_each_subset_of_sectors() {
+fn torn_tail_each_subset_of_sectors_t95() {
     let torn = Torn::new([1700, 900, 2000]);
     let first = torn.start / SECTOR;
     let sectors = torn.end.div_ceil(SECTOR) - first;
@@ -103,7 +103,7 @@ fn t95_torn_tail_each_subset_of_sectors() {
 
 /// Below the largest `synced_to`, any damaged byte makes recovery fail, both in the last segment and in earlier ones.
 #[test]
-fn t95_damage_below_the_watermark_is_refused() {
+fn damage_below_the_watermark_is_refused_t95() {
     let mut rig = Rig::new();
     for i in 0..220 {
         rig.append(1, &vec![i; 8 * (i as usize % 5)]); // no padding: each byte counts
@@ -136,7 +136,7 @@ fn t95_damage_below_the_watermark_is_refused() {
 }
 
 #[test]
-fn damage_says_what_to_do() {
+fn a_damage_error_names_the_file_and_offset() {
     let mut rig = Rig::new();
     rig.append(1, b"value");
     rig.wal().idle().unwrap();
@@ -160,7 +160,7 @@ fn zeroes_below_the_watermark_are_damage_too() {
 
 /// A damaged segment is harmless if a snapshot covers it and all earlier segments. Any other damage is refused.
 #[test]
-fn c34_a_damaged_segment_is_dropped_once_a_snapshot_covers_it() {
+fn a_damaged_segment_is_dropped_once_a_snapshot_covers_it_c34() {
     let mut rig = Rig::new();
     let mut begins = Vec::new(); // each segment's first entry
     for i in 0..220_u8 {
@@ -205,5 +205,5 @@ fn c34_a_damaged_segment_is_dropped_once_a_snapshot_covers_it() {
 #[test]
 fn sabotage_of_a_damaged_log_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(c34_a_damaged_segment_is_dropped_once_a_snapshot_covers_it, Bug::UncoveredLossDropped);
+    must_fail(a_damaged_segment_is_dropped_once_a_snapshot_covers_it_c34, Bug::UncoveredLossDropped);
 }

@@ -62,12 +62,12 @@ prop_compose! {
     }
 }
 
-pub(super) fn lasts() -> impl Strategy<Value = Lasts> {
+pub(super) fn lasts() -> impl Strategy<Value = Ttl> {
     prop_oneof![
-        Just(Lasts::AsBefore),
-        Just(Lasts::Forever),
-        (1..u64::MAX).prop_map(Lasts::For),
-        (1..u64::MAX).prop_map(|session| Lasts::With(SessionId(session))),
+        Just(Ttl::AsBefore),
+        Just(Ttl::Forever),
+        (1..u64::MAX).prop_map(Ttl::For),
+        (1..u64::MAX).prop_map(|session| Ttl::With(SessionId(session))),
     ]
 }
 
@@ -79,11 +79,11 @@ pub(super) fn transaction() -> impl Strategy<Value = Vec<u8>> {
         let mut builder = TransactionBuilder::default();
         for (key, fact, is, number, value) in &conditions {
             let fact = match fact {
-                0 => Fact::Revision(Index(*number)),
-                1 => Fact::CreateRevision(Index(*number)),
-                2 => Fact::Version(*number),
-                3 => Fact::Value(value),
-                _ => Fact::Owner(SessionId(*number)),
+                0 => CompareTarget::Revision(Index(*number)),
+                1 => CompareTarget::CreateRevision(Index(*number)),
+                2 => CompareTarget::Version(*number),
+                3 => CompareTarget::Value(value),
+                _ => CompareTarget::Owner(SessionId(*number)),
             };
             let is = [Comparison::Equal, Comparison::Unequal, Comparison::Less, Comparison::Greater][*is];
             assert!(builder.condition(Condition { key, fact, is }));
@@ -98,7 +98,7 @@ pub(super) fn transaction() -> impl Strategy<Value = Vec<u8>> {
                 5 => Action::Get { key },
                 _ => Action::Keep { key },
             };
-            let lasts = if [2, 5].contains(kind) { Lasts::AsBefore } else { *lasts };
+            let lasts = if [2, 5].contains(kind) { Ttl::AsBefore } else { *lasts };
             let step = Step { action, lasts, may_be_refused: *may_be_refused };
             assert!(if *is_first { builder.then(step) } else { builder.otherwise(step) });
         }
@@ -116,7 +116,7 @@ pub(super) fn encoded_results(results: &[(u8, u64, OwnedVersioned)]) -> Vec<u8> 
             1 => StepResult::Updated,
             2 => StepResult::Removed,
             3 => StepResult::Number { sum: number.cast_signed(), created: number % 2 == 0 },
-            4 => StepResult::Found { versioned: versioned.borrow(), ends: Ends::At(LogTime(*number)) },
+            4 => StepResult::Found { versioned: versioned.borrow(), ends: Expiry::At(LogTime(*number)) },
             5 => StepResult::Missing,
             6 => StepResult::Exists,
             7 => StepResult::Mismatch(Index(*number)),

@@ -7,20 +7,21 @@ use proptest::option;
 use proptest::prelude::*;
 use raftkv_protocol::command::{BatchBuilder, Command, Operation};
 use raftkv_protocol::error::{ChainError, DecodeError, FrameError};
-use raftkv_protocol::format::{Format, Hello, HelloReply, Life, Member, Purpose, Refusal};
+use raftkv_protocol::format::{ClusterIdentity, Hello, HelloReply, Life, Member, Purpose, Refusal};
 use raftkv_protocol::frame::{split, Frame};
 use raftkv_protocol::kind::{Group, Kind};
 use raftkv_protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
 use raftkv_protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
 use raftkv_protocol::password::Password;
 use raftkv_protocol::reply::{
-    Answer, Build, Detail, Effect, Fate, Item, KeyEnd, LeaderHint, MemberStatus, NodeStatus, OpenLease, Page, Reason,
-    RefusedOperation, Reply, ReplyBody, ReplyHeader, Role, SessionTerms, Status, TakenSnapshot, Versioned,
+    Answer, Build, Detail, Effect, Fate, Item, KeyExpiry, LeaderHint, MemberStatus, NodeStatus, OpenLease, Page,
+    Reason, RefusedOperation, Reply, ReplyBody, ReplyHeader, Role, SessionTerms, Status, TakenSnapshot, Versioned,
 };
 use raftkv_protocol::request::{LogLevel, ReadMode, Request, RequestHeader, Scan, ViewId};
 use raftkv_protocol::snapshot::{Chunk, Fetch, Gone, GoneReason, Transfer};
 use raftkv_protocol::transaction::{
-    Action, Comparison, Condition, Decided, Ends, Fact, Lasts, Results, Step, StepResult, TransactionBuilder,
+    Action, CompareTarget, Comparison, Condition, Expiry, Results, Step, StepResult, TransactionBuilder,
+    TransactionResult, Ttl,
 };
 use raftkv_protocol::users::{Grant, Rights, User, UserList};
 use raftkv_protocol::watch::{Change, Events, Happened, Part, Start, Watch};
@@ -126,8 +127,8 @@ pub enum OwnedBody {
     Snapshot(TakenSnapshot),
     Members(Box<Members>),
     /// Whether the conditions were met, and the encoded results.
-    Decided(bool, Option<Vec<u8>>),
-    KeyEnd(KeyEnd),
+    TransactionResult(bool, Option<Vec<u8>>),
+    KeyExpiry(KeyExpiry),
     Leases(Vec<OpenLease>),
     Users(UserList),
 }
@@ -420,11 +421,11 @@ impl OwnedReply {
             OwnedBody::Fate(fate) => ReplyBody::Fate(*fate),
             OwnedBody::Snapshot(taken) => ReplyBody::Snapshot(*taken),
             OwnedBody::Members(members) => ReplyBody::Members(members.clone()),
-            OwnedBody::Decided(held, results) => {
+            OwnedBody::TransactionResult(held, results) => {
                 let results = results.as_ref().map(|results| Results::decode(results).expect("they are results"));
-                ReplyBody::Decided(Decided { held: *held, results })
+                ReplyBody::Decided(TransactionResult { held: *held, results })
             }
-            OwnedBody::KeyEnd(end) => ReplyBody::KeyEnd(*end),
+            OwnedBody::KeyExpiry(end) => ReplyBody::KeyEnd(*end),
             OwnedBody::Users(users) => ReplyBody::Users(users.clone()),
             OwnedBody::Leases(leases) => ReplyBody::Leases(leases.clone()),
         };
@@ -456,9 +457,9 @@ impl OwnedReply {
                     results.for_each(|result| result.encode(&mut encoded));
                     encoded
                 };
-                OwnedBody::Decided(decided.held, decided.results.map(encoded))
+                OwnedBody::TransactionResult(decided.held, decided.results.map(encoded))
             }
-            ReplyBody::KeyEnd(end) => OwnedBody::KeyEnd(*end),
+            ReplyBody::KeyEnd(end) => OwnedBody::KeyExpiry(*end),
             ReplyBody::Users(users) => OwnedBody::Users(users.clone()),
             ReplyBody::Leases(leases) => OwnedBody::Leases(leases.clone()),
             other => panic!("{other:?} has no sample"),
@@ -763,10 +764,11 @@ fn body() -> impl Strategy<Value = OwnedBody> {
         refused().prop_map(OwnedBody::Refused),
         fate().prop_map(OwnedBody::Fate),
         known_members().prop_map(|members| OwnedBody::Members(Box::new(members))),
-        (any::<bool>(), option::of(vec((0..10_u8, any::<u64>(), versioned()), 0..5)))
-            .prop_map(|(held, results)| OwnedBody::Decided(held, results.map(|results| encoded_results(&results)))),
+        (any::<bool>(), option::of(vec((0..10_u8, any::<u64>(), versioned()), 0..5))).prop_map(|(held, results)| {
+            OwnedBody::TransactionResult(held, results.map(|results| encoded_results(&results)))
+        }),
         any::<(u64, u64)>()
-            .prop_map(|(time, left_ms)| OwnedBody::KeyEnd(KeyEnd { ends: Ends::At(LogTime(time)), left_ms })),
+            .prop_map(|(time, left_ms)| OwnedBody::KeyExpiry(KeyExpiry { ends: Expiry::At(LogTime(time)), left_ms })),
         (any::<(u32, u32, bool)>(), "[a-z]{1,9}", any::<Vec<u8>>()).prop_map(
             |((caller, id, has_password), name, prefix)| {
                 let user =

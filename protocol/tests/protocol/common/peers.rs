@@ -1,7 +1,7 @@
 //! Sample generators for peer messages.
 
 use super::*;
-use raftkv_protocol::forward::{Verdict, Write};
+use raftkv_protocol::forward::{ForwardResult, Write};
 use raftkv_protocol::reply::Reason;
 use raftkv_protocol::transaction::StepResult;
 use raftkv_protocol::{Sequence, SessionId, UserId};
@@ -77,26 +77,26 @@ fn message(kind: Kind) -> BoxedStrategy<Message> {
                 Message::Forward { number, write: Write { user, session, sequence, body: body.into() } }
             })
             .boxed(),
-        Kind::ForwardReply => {
-            (any::<u64>(), verdict()).prop_map(|(number, verdict)| Message::ForwardReply { number, verdict }).boxed()
-        }
+        Kind::ForwardReply => (any::<u64>(), result())
+            .prop_map(|(number, result)| Message::ForwardReply { number, verdict: result })
+            .boxed(),
         Kind::Format => (any::<u64>(), vec(member(), 0..5))
-            .prop_map(|(cluster, members)| Message::Format(Format { cluster: ClusterId(cluster), members }))
+            .prop_map(|(cluster, members)| Message::Format(ClusterIdentity { cluster: ClusterId(cluster), members }))
             .boxed(),
         other => panic!("{other} is not a peer message"),
     }
 }
 
-fn verdict() -> impl Strategy<Value = Verdict> {
+fn result() -> impl Strategy<Value = ForwardResult> {
     prop::sample::select(vec![
-        Verdict::One(StepResult::Created),
-        Verdict::One(StepResult::Number { sum: -1, created: true }),
-        Verdict::One(StepResult::Mismatch(Index(0))),
-        Verdict::Many(vec![3, 0, 0, 0, 6, 0, 0, 0].into()),
-        Verdict::Stopped,
-        Verdict::ResultsGone,
-        Verdict::NotExecuted(Reason::NotLeader),
-        Verdict::Unknown(Reason::Deadline),
+        ForwardResult::One(StepResult::Created),
+        ForwardResult::One(StepResult::Number { sum: -1, created: true }),
+        ForwardResult::One(StepResult::Mismatch(Index(0))),
+        ForwardResult::Many(vec![3, 0, 0, 0, 6, 0, 0, 0].into()),
+        ForwardResult::Stopped,
+        ForwardResult::ResultsGone,
+        ForwardResult::NotExecuted(Reason::NotLeader),
+        ForwardResult::Unknown(Reason::Deadline),
     ])
 }
 
@@ -108,9 +108,9 @@ pub(super) fn transfer(kind: Kind) -> BoxedStrategy<OwnedTransfer> {
             })
             .boxed(),
         Kind::SnapshotChunk => (any::<(u64, u32, u32, u64)>(), value())
-            .prop_map(|((index, offset, behind, hash), bytes)| {
+            .prop_map(|((index, offset, remaining, hash), bytes)| {
                 let offset = u64::from(offset);
-                let total = offset + bytes.len() as u64 + u64::from(behind);
+                let total = offset + bytes.len() as u64 + u64::from(remaining);
                 OwnedTransfer::Chunk { index, offset, total, hash, bytes }
             })
             .boxed(),

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use super::history::{
-    Action, Answer, Condition, End, Found, History, Key, Lasts, Moment, Operation, Session, Step, Value,
+    Action, Answer, Condition, Found, History, Key, Lease, Moment, Operation, Outcome, Step, Ttl, Value,
 };
 
 /// The executed actions and their log times.
@@ -30,13 +30,13 @@ pub fn check(history: &History, log: &Log) -> Result<(), String> {
     unanswered_entries(history, log, &mut owners)?;
     let (model, answers) = replay(log);
     for operation in &history.operations {
-        let End::Answered { index, answer, .. } = &operation.end else { continue };
+        let Outcome::Answered { index, answer, .. } = &operation.end else { continue };
         let index = index.ok_or("an answer without an index")?;
         let expected = match answers.get(&index) {
             Some(expected) if operation.action.writes() => expected.clone(),
             _ => model.read(&operation.action, index),
         };
-        if !says(answer, &expected) {
+        if !matches_answer(answer, &expected) {
             return Err(format!("{} at {index}, where it is {expected:?}", brief(operation)));
         }
     }
@@ -53,16 +53,16 @@ pub fn settled(history: &History, log: &Log) -> Result<History, String> {
     let mut settled = history.clone();
     for (index, number) in owners {
         match (&mut settled.operations[number].end, &answers[&index]) {
-            (End::Unknown, answer) => settled.answered(number, Some(index), answer.clone()),
+            (Outcome::Unknown, answer) => settled.answered(number, Some(index), answer.clone()),
             (
-                End::Answered { answer: Answer::Decided { results: lost @ None, .. }, .. },
-                Answer::Decided { results, .. },
+                Outcome::Answered { answer: Answer::TransactionResult { results: lost @ None, .. }, .. },
+                Answer::TransactionResult { results, .. },
             ) => lost.clone_from(results),
             _ => {}
         }
     }
-    for operation in settled.operations.iter_mut().filter(|operation| operation.end == End::Unknown) {
-        operation.end = End::NotExecuted;
+    for operation in settled.operations.iter_mut().filter(|operation| operation.end == Outcome::Unknown) {
+        operation.end = Outcome::NotExecuted;
     }
     Ok(settled)
 }
@@ -75,7 +75,7 @@ fn brief(operation: &Operation) -> String {
 fn answered_entries(history: &History, log: &Log) -> Result<BTreeMap<u64, usize>, String> {
     let mut owners = BTreeMap::new();
     for (number, operation) in history.operations.iter().enumerate().filter(|(_, op)| op.action.writes()) {
-        let End::Answered { index: Some(index), .. } = operation.end else { continue };
+        let Outcome::Answered { index: Some(index), .. } = operation.end else { continue };
         if log.entries.get(&index) != Some(&operation.action) {
             return Err(format!("{} at {index}, where the log holds {:?}", brief(operation), log.entries.get(&index)));
         }
@@ -92,7 +92,7 @@ fn answered_entries(history: &History, log: &Log) -> Result<BTreeMap<u64, usize>
 fn unanswered_entries(history: &History, log: &Log, owners: &mut BTreeMap<u64, usize>) -> Result<(), String> {
     let mut unknown: BTreeMap<&Action, Vec<usize>> = BTreeMap::new();
     for (number, operation) in history.by_begin().into_iter().rev() {
-        if operation.end == End::Unknown {
+        if operation.end == Outcome::Unknown {
             unknown.entry(&operation.action).or_default().push(number);
         }
     }
@@ -146,20 +146,24 @@ fn real_time(history: &History, owners: &BTreeMap<u64, usize>) -> Result<(), Str
 
 fn read_position(operation: &Operation) -> Option<Position> {
     match operation.end {
-        End::Answered { index: Some(index), .. } if !operation.action.writes() => Some((index, true)),
+        Outcome::Answered { index: Some(index), .. } if !operation.action.writes() => Some((index, true)),
         _ => None,
     }
 }
 
 /// Whether an answer matches the expected answer in all the details that it contains.
-fn says(answer: &Answer, expected: &Answer) -> bool {
+fn matches_answer(answer: &Answer, expected: &Answer) -> bool {
     match (answer, expected) {
         (Answer::Done, expected) => {
             matches!(expected, Answer::Created | Answer::Updated | Answer::Removed | Answer::Number(_) | Answer::Done)
         }
-        (Answer::Decided { held, results }, Answer::Decided { held: branch, results: Some(expected) }) => {
+        (
+            Answer::TransactionResult { held, results },
+            Answer::TransactionResult { held: branch, results: Some(expected) },
+        ) => {
             let same = |results: &Vec<Answer>| {
-                results.len() == expected.len() && results.iter().zip(expected).all(|(told, is)| says(told, is))
+                results.len() == expected.len()
+                    && results.iter().zip(expected).all(|(reported, is)| matches_answer(reported, is))
             };
             held == branch && results.as_ref().is_none_or(same)
         }
@@ -175,7 +179,7 @@ fn says(answer: &Answer, expected: &Answer) -> bool {
 }
 
 fn is_same(found: &Found, expected: &Found) -> bool {
-    let fits = |told: Option<u64>, is: Option<u64>| told.is_none() || told == is;
+    let fits = |reported: Option<u64>, is: Option<u64>| reported.is_none() || reported == is;
     found.value == expected.value
         && fits(found.revision, expected.revision)
         && fits(found.create_revision, expected.create_revision)
@@ -187,18 +191,18 @@ fn is_same(found: &Found, expected: &Found) -> bool {
 pub struct Model {
     keys: BTreeMap<Key, Vec<(u64, Option<Found>)>>,
     /// The expiry of each existing key that has a TTL or a lease.
-    ends: BTreeMap<Key, Ends>,
-    sessions: BTreeMap<Session, Open>,
+    ends: BTreeMap<Key, Expiry>,
+    leases: BTreeMap<Lease, Open>,
     /// The answers to lease renewals, by index and lease.
-    renewals: BTreeMap<(u64, Session), Answer>,
+    renewals: BTreeMap<(u64, Lease), Answer>,
     /// The log time of the entry being executed.
     now: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Ends {
+enum Expiry {
     At(u64),
-    With(Session),
+    With(Lease),
 }
 
 /// A lease that no entry has closed or expired yet.
@@ -229,8 +233,8 @@ impl Model {
                 let items = all.by_ref().take(*limit).collect();
                 Answer::Page { items, resume: all.next().map(|(key, _)| key) }
             }
-            Action::KeepAlive(session) if self.renewals.contains_key(&(index, *session)) => {
-                self.renewals[&(index, *session)].clone()
+            Action::KeepAlive(lease) if self.renewals.contains_key(&(index, *lease)) => {
+                self.renewals[&(index, *lease)].clone()
             }
             // A write or a renewal without an entry has no correct answer, so return a value that matches none.
             _ => Answer::Page { items: Vec::new(), resume: None },
@@ -248,7 +252,7 @@ impl Model {
         self.now = now;
         let named = action.keys();
         let removes = |key: &Key| *action == Action::Expire || named.contains(&key);
-        self.end_keys(index, |key, ends| matches!(ends, Ends::At(time) if time <= now) && removes(key));
+        self.expire_keys(index, |key, ends| matches!(ends, Expiry::At(time) if time <= now) && removes(key));
         let done = match action {
             Action::Batch(actions) => {
                 let steps: Vec<Step> = actions.iter().map(Step::plain).collect();
@@ -257,23 +261,24 @@ impl Model {
             Action::Transaction { conditions, then, otherwise } => {
                 let held = conditions.iter().all(|condition| self.holds(condition));
                 let (first, steps) = if held { (0, then) } else { (then.len(), otherwise) };
-                self.all_or_none(index, first, steps).map(|results| Answer::Decided { held, results: Some(results) })
+                self.all_or_none(index, first, steps)
+                    .map(|results| Answer::TransactionResult { held, results: Some(results) })
             }
             Action::Open { ttl_ms } => {
-                self.sessions.insert(index, Open { ttl_ms: *ttl_ms, until: now + ttl_ms });
+                self.leases.insert(index, Open { ttl_ms: *ttl_ms, until: now + ttl_ms });
                 Ok(Answer::Opened(index))
             }
-            Action::Close(session) if !self.sessions.contains_key(session) => Err(Answer::Ended),
-            Action::Close(session) => {
-                self.close(index, *session);
+            Action::Close(lease) if !self.leases.contains_key(lease) => Err(Answer::Ended),
+            Action::Close(lease) => {
+                self.close(index, *lease);
                 Ok(Answer::Done)
             }
-            Action::Renew(sessions) => {
-                sessions.iter().for_each(|session| self.renew(index, *session));
+            Action::Renew(leases) => {
+                leases.iter().for_each(|lease| self.renew(index, *lease));
                 Ok(Answer::Done)
             }
             Action::Expire => {
-                while let Some((overdue, _)) = self.sessions.iter().find(|(_, open)| open.until < now) {
+                while let Some((overdue, _)) = self.leases.iter().find(|(_, open)| open.until < now) {
                     self.close(index, *overdue);
                 }
                 Ok(Answer::Done)
@@ -319,37 +324,37 @@ impl Model {
         let (answer, value) = outcome(&step.action, old.as_ref())?;
         let ends = match step.lasts {
             _ if value.is_none() => None,
-            Lasts::AsBefore => before,
-            Lasts::Forever => None,
-            Lasts::For(ms) => Some(Ends::At(self.now + ms)),
-            Lasts::With(session) if self.sessions.contains_key(&session) => Some(Ends::With(session)),
-            Lasts::With(_) => return Err(Answer::Ended),
+            Ttl::AsBefore => before,
+            Ttl::Forever => None,
+            Ttl::For(ms) => Some(Expiry::At(self.now + ms)),
+            Ttl::With(lease) if self.leases.contains_key(&lease) => Some(Expiry::With(lease)),
+            Ttl::With(_) => return Err(Answer::Ended),
         };
         // C-52: attaching a key to a different lease creates the key anew.
-        let is_taken_over = matches!(ends, Some(Ends::With(_))) && ends != before;
+        let is_taken_over = matches!(ends, Some(Expiry::With(_))) && ends != before;
         self.write(index, key, old.filter(|_| !is_taken_over), value);
         self.ends.remove(key);
         self.ends.extend(ends.map(|ends| (key.clone(), ends)));
         Ok(answer)
     }
 
-    fn renew(&mut self, index: u64, session: Session) {
-        let answer = match self.sessions.get_mut(&session) {
+    fn renew(&mut self, index: u64, lease: Lease) {
+        let answer = match self.leases.get_mut(&lease) {
             Some(open) if self.now <= open.until => {
                 open.until = self.now + open.ttl_ms;
                 Answer::Done
             }
             _ => Answer::Ended,
         };
-        self.renewals.insert((index, session), answer);
+        self.renewals.insert((index, lease), answer);
     }
 
-    fn close(&mut self, index: u64, session: Session) {
-        self.sessions.remove(&session);
-        self.end_keys(index, |_, ends| ends == Ends::With(session));
+    fn close(&mut self, index: u64, lease: Lease) {
+        self.leases.remove(&lease);
+        self.expire_keys(index, |_, ends| ends == Expiry::With(lease));
     }
 
-    fn end_keys(&mut self, index: u64, is_due: impl Fn(&Key, Ends) -> bool) {
+    fn expire_keys(&mut self, index: u64, is_due: impl Fn(&Key, Expiry) -> bool) {
         let due = self.ends.iter().filter(|(key, ends)| is_due(key, **ends));
         for key in due.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.ends.remove(&key);

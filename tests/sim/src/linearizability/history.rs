@@ -16,7 +16,7 @@ pub struct Text(Arc<[u8]>);
 pub type Moment = u64;
 
 /// A lease id, which is the index of the entry that opened the lease.
-pub type Session = u64;
+pub type Lease = u64;
 
 /// The operations of all clients.
 #[derive(Clone, Debug, Default)]
@@ -32,12 +32,12 @@ pub struct Operation {
     pub client: u32,
     pub action: Action,
     pub begin: Moment,
-    pub end: End,
+    pub end: Outcome,
 }
 
 /// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum Outcome {
     /// The operation was executed once, between its invocation and `at`.
     Answered {
         at: Moment,
@@ -91,11 +91,11 @@ pub enum Action {
         ttl_ms: u64,
     },
     /// Renews a lease. A renewal has no entry of its own and is answered with the index of an [`Action::Renew`].
-    KeepAlive(Session),
+    KeepAlive(Lease),
     /// Closes a lease and removes its keys (C-52).
-    Close(Session),
+    Close(Lease),
     /// The leader's entry for a batch of lease renewals (C-44). Appears only in logs.
-    Renew(Vec<Session>),
+    Renew(Vec<Lease>),
     /// The leader's entry that removes expired keys and leases (C-50). Appears only in logs.
     Expire,
     Get {
@@ -135,20 +135,20 @@ pub struct Condition {
 pub struct Step {
     /// A read or a write of one key.
     pub action: Action,
-    pub lasts: Lasts,
+    pub lasts: Ttl,
     /// If true, a refusal becomes the step's result and the transaction continues. An expired lease always aborts the transaction.
     pub may_be_refused: bool,
 }
 
 /// The lifetime that a write gives its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lasts {
+pub enum Ttl {
     /// The key keeps its TTL or lease. A new key has neither.
     AsBefore,
     Forever,
     /// A TTL in milliseconds of log time.
     For(u64),
-    With(Session),
+    With(Lease),
 }
 
 /// The reply to an operation.
@@ -166,11 +166,11 @@ pub enum Answer {
     /// The value after an increment.
     Number(i64),
     Found(Found),
-    Opened(Session),
+    Opened(Lease),
     /// The lease is not open. A renewal also gets this answer if the lease is overdue but its keys have not been removed yet.
     Ended,
     /// A transaction was executed.
-    Decided {
+    TransactionResult {
         /// Whether its conditions held.
         held: bool,
         /// One result per step of the executed branch. `None` if the reply was to a duplicate and the results were no longer available.
@@ -203,14 +203,14 @@ impl History {
     /// Records an invocation and returns the operation's number, for [`History::answered`].
     pub fn begin(&mut self, client: u32, action: Action) -> usize {
         self.events += 1;
-        self.operations.push(Operation { client, action, begin: self.events, end: End::Unknown });
+        self.operations.push(Operation { client, action, begin: self.events, end: Outcome::Unknown });
         self.operations.len() - 1
     }
 
     /// Records the retry of an indeterminate operation whose attempts can each be executed. The order in which the attempts execute is
     /// unknown, so the retry gets the start time of the original.
     pub fn asked_again(&mut self, operation: usize) {
-        let again = Operation { end: End::Unknown, ..self.operations[operation].clone() };
+        let again = Operation { end: Outcome::Unknown, ..self.operations[operation].clone() };
         self.operations.push(again);
     }
 
@@ -224,12 +224,12 @@ impl History {
     /// Records the answer to an operation. An operation that is never answered keeps an unknown outcome.
     pub fn answered(&mut self, operation: usize, index: Option<u64>, answer: Answer) {
         self.events += 1;
-        self.operations[operation].end = End::Answered { at: self.events, index, answer };
+        self.operations[operation].end = Outcome::Answered { at: self.events, index, answer };
     }
 
     /// Records that the operation was reported as not executed.
     pub fn not_executed(&mut self, operation: usize) {
-        self.operations[operation].end = End::NotExecuted;
+        self.operations[operation].end = Outcome::NotExecuted;
     }
 
     /// Returns the longest prefix in which no key has more than `per_key` operations. Operations that complete later get an unknown outcome.
@@ -249,7 +249,7 @@ impl History {
         }
         for operation in &mut operations {
             if operation.ended().is_some_and(|at| at > end) {
-                operation.end = End::Unknown;
+                operation.end = Outcome::Unknown;
             }
         }
         History { operations, events: self.events }
@@ -260,8 +260,8 @@ impl Operation {
     /// Returns the time of the answer, if there was one.
     pub fn ended(&self) -> Option<Moment> {
         match self.end {
-            End::Answered { at, .. } => Some(at),
-            End::Unknown | End::NotExecuted => None,
+            Outcome::Answered { at, .. } => Some(at),
+            Outcome::Unknown | Outcome::NotExecuted => None,
         }
     }
 }
@@ -306,7 +306,7 @@ impl Action {
 impl Step {
     /// Returns the step that is equivalent to `action` outside a transaction.
     pub fn plain(action: &Action) -> Self {
-        Self { action: action.clone(), lasts: Lasts::AsBefore, may_be_refused: false }
+        Self { action: action.clone(), lasts: Ttl::AsBefore, may_be_refused: false }
     }
 }
 

@@ -9,16 +9,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::history::{Action, Answer, Condition, End, Key, Lasts, Moment, Operation, Session, Step};
-use super::wgl::{self, State, Verdict};
+use super::history::{Action, Answer, Condition, Key, Lease, Moment, Operation, Outcome, Step, Ttl};
+use super::wgl::{self, SearchResult, State};
 
 /// The refusals of a write that depend only on its key.
 const REFUSALS: [Answer; 3] = [Answer::Exists, Answer::NotFound, Answer::Mismatch];
 
 /// Searches one part, depth first. A step is one operation tried on one store.
-pub fn search(part: &[&Operation], steps_max: usize) -> Verdict {
+pub fn search(part: &[&Operation], steps_max: usize) -> SearchResult {
     let mut part = part.to_vec();
-    part.sort_by_key(|operation| (told(operation).0.unwrap_or(u64::MAX), !operation.action.writes(), operation.begin));
+    part.sort_by_key(|operation| {
+        (reply_of(operation).0.unwrap_or(u64::MAX), !operation.action.writes(), operation.begin)
+    });
     // The search stack. Each element is a search state and the first operation not yet tried from that state.
     let mut path = vec![(Place { taken: vec![false; part.len()], stores: vec![Store::default()] }, 0)];
     let mut dead_ends = BTreeSet::new();
@@ -28,10 +30,10 @@ pub fn search(part: &[&Operation], steps_max: usize) -> Verdict {
     while let Some((place, untried)) = path.pop() {
         let left = (0..part.len()).filter(|number| !place.taken[*number]);
         let Some(first_end) = left.clone().filter_map(|number| Some((part[number].ended()?, number))).min() else {
-            return Verdict::Linearizable;
+            return SearchResult::Linearizable;
         };
         if steps > steps_max {
-            return Verdict::Undecided;
+            return SearchResult::Undecided;
         }
         if first_end > farthest.0 {
             farthest = (first_end, place.stores[0].clone());
@@ -40,9 +42,10 @@ pub fn search(part: &[&Operation], steps_max: usize) -> Verdict {
             dead_ends.insert(place);
             continue;
         };
-        let before: Vec<Store> = place.stores.iter().flat_map(|store| store.with_ends(&part[number].action)).collect();
+        let before: Vec<Store> =
+            place.stores.iter().flat_map(|store| store.with_observable_expiries(&part[number].action)).collect();
         steps += before.len();
-        let stores = least_ended(&before.iter().flat_map(|store| store.after(part[number])).collect());
+        let stores = least_expired(&before.iter().flat_map(|store| store.after(part[number])).collect());
         let mut next = Place { taken: place.taken.clone(), stores };
         next.taken[number] = true;
         path.push((place, number + 1));
@@ -52,7 +55,7 @@ pub fn search(part: &[&Operation], steps_max: usize) -> Verdict {
     }
     let ((_, number), store) = farthest;
     let Operation { client, action, end, .. } = part[number];
-    Verdict::Not(format!("nothing explains client {client}'s {action:?}, {end:?}; one state there: {store:?}"))
+    SearchResult::Not(format!("nothing explains client {client}'s {action:?}, {end:?}; one state there: {store:?}"))
 }
 
 /// A search state: the operations linearized so far, and the stores that they may have produced.
@@ -68,47 +71,47 @@ pub struct Store {
     keys: State,
     /// For each key with a TTL or a lease, the expiry that removes it.
     ends: BTreeMap<Key, Expiry>,
-    sessions: BTreeSet<Session>,
+    leases: BTreeSet<Lease>,
 }
 
 /// The expiry of a key or a lease. It happens without a client request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Expiry {
     Key(Key),
-    Session(Session),
+    Lease(Lease),
 }
 
 impl Store {
     /// Returns the expiries that can happen next.
     pub fn expiries(&self) -> BTreeSet<Expiry> {
-        self.ends.values().cloned().chain(self.sessions.iter().copied().map(Expiry::Session)).collect()
+        self.ends.values().cloned().chain(self.leases.iter().copied().map(Expiry::Lease)).collect()
     }
 
     /// Returns the store after an expiry.
     pub fn ended(mut self, expiry: &Expiry) -> Store {
         self.keys.retain(|key, _| self.ends.get(key) != Some(expiry));
         self.ends.retain(|_, ends| ends != expiry);
-        if let Expiry::Session(session) = expiry {
-            self.sessions.remove(session);
+        if let Expiry::Lease(lease) = expiry {
+            self.leases.remove(lease);
         }
         self
     }
 
     /// Returns the stores that an operation may produce if nothing expires meanwhile. Empty if its answer is inconsistent with this store.
     pub fn after(&self, operation: &Operation) -> Vec<Store> {
-        let (index, answer) = told(operation);
-        let is_open = |session| self.sessions.contains(session);
+        let (index, answer) = reply_of(operation);
+        let is_open = |lease| self.leases.contains(lease);
         match (&operation.action, answer) {
-            (Action::Open { .. }, Some(Answer::Opened(session))) if index == Some(*session) && !is_open(session) => {
+            (Action::Open { .. }, Some(Answer::Opened(lease))) if index == Some(*lease) && !is_open(lease) => {
                 let mut store = self.clone();
-                store.sessions.insert(*session);
+                store.leases.insert(*lease);
                 vec![store]
             }
-            (Action::KeepAlive(session), Some(Answer::Done)) if is_open(session) => vec![self.clone()],
+            (Action::KeepAlive(lease), Some(Answer::Done)) if is_open(lease) => vec![self.clone()],
             (Action::KeepAlive(_), Some(Answer::Ended)) => vec![self.clone()],
-            (Action::Close(session), Some(Answer::Ended)) if !is_open(session) => vec![self.clone()],
-            (Action::Close(session), Some(Answer::Done) | None) if is_open(session) => {
-                vec![self.clone().ended(&Expiry::Session(*session))]
+            (Action::Close(lease), Some(Answer::Ended)) if !is_open(lease) => vec![self.clone()],
+            (Action::Close(lease), Some(Answer::Done) | None) if is_open(lease) => {
+                vec![self.clone().ended(&Expiry::Lease(*lease))]
             }
             // This includes an unanswered `Open`, which can be ignored because no client knows the id of its lease.
             (Action::Open { .. } | Action::KeepAlive(_) | Action::Close(_), _) => Vec::new(),
@@ -135,17 +138,17 @@ impl Store {
     }
 
     /// Returns one store for each subset of the expiries that `action` can observe. All other expiries can be deferred until after it.
-    fn with_ends(&self, action: &Action) -> Vec<Store> {
-        let owner = |step: &Step| if let Lasts::With(session) = step.lasts { Some(session) } else { None };
+    fn with_observable_expiries(&self, action: &Action) -> Vec<Store> {
+        let owner = |step: &Step| if let Ttl::With(lease) = step.lasts { Some(lease) } else { None };
         let named = match action {
             Action::Transaction { then, otherwise, .. } => then.iter().chain(otherwise).filter_map(owner).collect(),
-            Action::Close(session) => vec![*session],
+            Action::Close(lease) => vec![*lease],
             _ => Vec::new(),
         };
-        let of_sessions = named.into_iter().filter(|session| self.sessions.contains(session)).map(Expiry::Session);
+        let of_leases = named.into_iter().filter(|lease| self.leases.contains(lease)).map(Expiry::Lease);
         let of_keys = action.keys().into_iter().filter_map(|key| self.ends.get(key).cloned());
         let mut stores = vec![self.clone()];
-        for expiry in of_keys.chain(of_sessions).collect::<BTreeSet<_>>() {
+        for expiry in of_keys.chain(of_leases).collect::<BTreeSet<_>>() {
             stores.extend(stores.clone().into_iter().map(|store| store.ended(&expiry)));
         }
         stores
@@ -165,10 +168,10 @@ impl Store {
 
     /// Returns the possible stores after one branch of a transaction, whose step positions start at `first`.
     fn branch(&self, held: bool, first: usize, steps: &[Step], operation: &Operation) -> Vec<Store> {
-        let (index, answer) = told(operation);
+        let (index, answer) = reply_of(operation);
         match answer {
             None => self.steps(steps, index, None),
-            Some(Answer::Decided { held: said, results }) if *said == held => {
+            Some(Answer::TransactionResult { held: said, results }) if *said == held => {
                 self.steps(steps, index, results.as_deref())
             }
             Some(Answer::Refused { position, answer }) if *position >= first => {
@@ -193,7 +196,7 @@ impl Store {
     fn refused(&self, steps: &[Step], index: Option<u64>, position: usize, why: &Answer) -> Vec<Store> {
         let Some(step) = steps.get(position).filter(|step| step.action.writes()) else { return Vec::new() };
         let refuses = |store: &Store| match why {
-            Answer::Ended => store.lacks_owner(step) && wgl::step(&store.keys, &step.action, index, None).is_some(),
+            Answer::Ended => store.lacks_lease(step) && wgl::step(&store.keys, &step.action, index, None).is_some(),
             why => !step.may_be_refused && store.refuses(step, why),
         };
         Vec::from_iter(self.steps(&steps[..position], index, None).iter().any(refuses).then(|| self.clone()))
@@ -210,7 +213,7 @@ impl Store {
         if step.may_be_refused && REFUSALS.iter().any(fits) {
             stores.push(self.clone());
         }
-        if result.is_none_or(|result| !REFUSALS.contains(result)) && !self.lacks_owner(step) {
+        if result.is_none_or(|result| !REFUSALS.contains(result)) && !self.lacks_lease(step) {
             stores.extend(wgl::step(&self.keys, &step.action, index, result).map(|keys| self.written(keys, step)));
         }
         stores
@@ -220,33 +223,33 @@ impl Store {
         REFUSALS.contains(why) && wgl::step(&self.keys, &step.action, None, Some(why)).is_some()
     }
 
-    fn lacks_owner(&self, step: &Step) -> bool {
-        matches!(step.lasts, Lasts::With(session) if !self.sessions.contains(&session))
+    fn lacks_lease(&self, step: &Step) -> bool {
+        matches!(step.lasts, Ttl::With(lease) if !self.leases.contains(&lease))
     }
 
     /// Returns a store with `keys` as its contents, and with the step's TTL or lease applied to the written key.
     fn written(&self, keys: State, step: &Step) -> Store {
         let (key, mut ends) = (step.action.keys()[0], self.ends.clone());
         match step.lasts {
-            Lasts::AsBefore if keys.contains_key(key) => None,
-            Lasts::AsBefore | Lasts::Forever => ends.remove(key),
-            Lasts::For(_) => ends.insert(key.clone(), Expiry::Key(key.clone())),
-            Lasts::With(session) => ends.insert(key.clone(), Expiry::Session(session)),
+            Ttl::AsBefore if keys.contains_key(key) => None,
+            Ttl::AsBefore | Ttl::Forever => ends.remove(key),
+            Ttl::For(_) => ends.insert(key.clone(), Expiry::Key(key.clone())),
+            Ttl::With(lease) => ends.insert(key.clone(), Expiry::Lease(lease)),
         };
-        Store { keys, ends, sessions: self.sessions.clone() }
+        Store { keys, ends, leases: self.leases.clone() }
     }
 }
 
 /// Returns the stores that cannot be derived from another store in the set by expiries alone.
-fn least_ended(stores: &BTreeSet<Store>) -> Vec<Store> {
+fn least_expired(stores: &BTreeSet<Store>) -> Vec<Store> {
     let is_least = |store: &&Store| !stores.iter().any(|other| other != *store && other.can_become(store));
     stores.iter().filter(is_least).cloned().collect()
 }
 
 /// Returns the index and the answer that the operation's client received, if any.
-fn told(operation: &Operation) -> (Option<u64>, Option<&Answer>) {
+fn reply_of(operation: &Operation) -> (Option<u64>, Option<&Answer>) {
     match &operation.end {
-        End::Answered { index, answer, .. } => (*index, Some(answer)),
-        End::Unknown | End::NotExecuted => (None, None),
+        Outcome::Answered { index, answer, .. } => (*index, Some(answer)),
+        Outcome::Unknown | Outcome::NotExecuted => (None, None),
     }
 }

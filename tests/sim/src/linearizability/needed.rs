@@ -3,17 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use super::history::{Action, Answer, End, Key, Operation, Value};
+use super::history::{Action, Answer, Key, Operation, Outcome, Value};
 
 /// The readers and writers of each value that was read in one part of a history.
 #[derive(Debug, Default)]
 pub struct Needed {
-    told: BTreeMap<(Key, Value), Told>,
+    uses: BTreeMap<(Key, Value), Uses>,
 }
 
 /// The operations that read and write one value.
 #[derive(Debug, Default)]
-struct Told {
+struct Uses {
     /// The positions of the reads among the answered operations, in ascending order.
     readers: Vec<usize>,
     writers: Vec<Writer>,
@@ -40,11 +40,11 @@ impl Needed {
         }
         let mut needed = Self::default();
         for (place, operation) in answered.clone().enumerate() {
-            let End::Answered { answer: Answer::Found(found), .. } = &operation.end else { continue };
+            let Outcome::Answered { answer: Answer::Found(found), .. } = &operation.end else { continue };
             let Action::Get { key } = &operation.action else { continue };
             let unnamed = appends || (sums && is_number(&found.value));
             if !unnamed {
-                needed.told.entry((key.clone(), found.value.clone())).or_default().readers.push(place);
+                needed.uses.entry((key.clone(), found.value.clone())).or_default().readers.push(place);
             }
         }
         for (place, operation) in answered.enumerate() {
@@ -58,8 +58,8 @@ impl Needed {
 
     fn add_writer(&mut self, action: &Action, writer: Writer) {
         for written in singles(action).filter_map(written) {
-            if let Some(told) = self.told.get_mut(&written) {
-                told.writers.push(writer);
+            if let Some(uses) = self.uses.get_mut(&written) {
+                uses.writers.push(writer);
             }
         }
     }
@@ -73,14 +73,14 @@ impl Needed {
         to_come: impl Fn(usize) -> bool,
         left: impl Fn(Writer) -> bool,
     ) -> bool {
-        self.told.get(&(key.clone(), value.clone())).is_some_and(|told| {
-            told.readers.iter().rev().any(|reader| to_come(*reader)) && !told.writers.iter().any(|writer| left(*writer))
+        self.uses.get(&(key.clone(), value.clone())).is_some_and(|uses| {
+            uses.readers.iter().rev().any(|reader| to_come(*reader)) && !uses.writers.iter().any(|writer| left(*writer))
         })
     }
 
     /// Returns the positions of the reads of a value, in ascending order.
     pub fn readers(&self, key: &Key, value: &Value) -> &[usize] {
-        self.told.get(&(key.clone(), value.clone())).map_or(&[], |told| &told.readers)
+        self.uses.get(&(key.clone(), value.clone())).map_or(&[], |uses| &uses.readers)
     }
 }
 

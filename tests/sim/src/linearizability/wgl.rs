@@ -14,13 +14,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::history::{Action, Answer, End, History, Key, Moment, Operation, Value};
+use super::history::{Action, Answer, History, Key, Moment, Operation, Outcome, Value};
 use super::lifetimes;
 use super::needed::{Needed, Writer};
 
 /// The result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum SearchResult {
     Linearizable,
     /// No order explains the answers. The text describes how far the best order got.
     Not(String),
@@ -29,20 +29,20 @@ pub enum Verdict {
 }
 
 /// Searches a whole history, with at most `steps_max` steps for each independent part.
-pub fn check(history: &History, steps_max: usize) -> Verdict {
-    let mut verdict = Verdict::Linearizable;
+pub fn check(history: &History, steps_max: usize) -> SearchResult {
+    let mut result = SearchResult::Linearizable;
     for part in parts(history) {
         let found = match part.iter().any(|operation| operation.action.concerns_lifetimes()) {
             true => lifetimes::search(&part, steps_max),
             false => Search::new(&part).run(steps_max),
         };
         match found {
-            Verdict::Linearizable => {}
-            not @ Verdict::Not(_) => return not,
-            Verdict::Undecided => verdict = Verdict::Undecided,
+            SearchResult::Linearizable => {}
+            not @ SearchResult::Not(_) => return not,
+            SearchResult::Undecided => result = SearchResult::Undecided,
         }
     }
-    verdict
+    result
 }
 
 /// The state of one key on one search path.
@@ -76,11 +76,11 @@ fn read(state: &State, key: &Key, answer: &Answer) -> Option<State> {
     };
     let held = state.get(key).filter(|held| held.value == found.value)?;
     match (held.revision, found.revision) {
-        (Some(held), Some(told)) => (held == told).then(|| state.clone()),
+        (Some(held), Some(reported)) => (held == reported).then(|| state.clone()),
         (Some(_), None) | (None, None) => Some(state.clone()),
-        (None, told) => {
+        (None, reported) => {
             let mut state = state.clone();
-            state.insert(key.clone(), Cell { value: found.value.clone(), revision: told });
+            state.insert(key.clone(), Cell { value: found.value.clone(), revision: reported });
             Some(state)
         }
     }
@@ -174,11 +174,11 @@ fn batch(state: &State, actions: &[Action], index: Option<u64>, answer: Option<&
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject<'a> {
     Key(&'a Key),
-    Sessions,
+    Leases,
 }
 
 fn subjects(action: &Action) -> impl Iterator<Item = Subject<'_>> {
-    action.keys().into_iter().map(Subject::Key).chain(action.concerns_lifetimes().then_some(Subject::Sessions))
+    action.keys().into_iter().map(Subject::Key).chain(action.concerns_lifetimes().then_some(Subject::Leases))
 }
 
 /// Splits the relevant operations into independent parts, one per group of connected keys. Each part keeps the order of the history.
@@ -186,9 +186,9 @@ fn parts(history: &History) -> Vec<Vec<&Operation>> {
     let mut group_of: BTreeMap<Subject<'_>, usize> = BTreeMap::new();
     let mut groups: Vec<BTreeSet<Subject<'_>>> = Vec::new();
     let counts = |operation: &&Operation| match operation.end {
-        End::NotExecuted => false,
-        End::Unknown => operation.action.writes(),
-        End::Answered { .. } => subjects(&operation.action).next().is_some(),
+        Outcome::NotExecuted => false,
+        Outcome::Unknown => operation.action.writes(),
+        Outcome::Answered { .. } => subjects(&operation.action).next().is_some(),
     };
     for operation in history.operations.iter().filter(counts) {
         let mut joint: BTreeSet<Subject<'_>> = subjects(&operation.action).collect();
@@ -216,11 +216,11 @@ fn values_seen<'a>(part: &[&'a Operation]) -> Option<BTreeSet<&'a Value>> {
     if part.iter().any(|operation| by_value(&operation.action)) {
         return None;
     }
-    let told = |operation: &&'a Operation| match &operation.end {
-        End::Answered { answer: Answer::Found(found), .. } => Some(&found.value),
+    let reported = |operation: &&'a Operation| match &operation.end {
+        Outcome::Answered { answer: Answer::Found(found), .. } => Some(&found.value),
         _ => None,
     };
-    Some(part.iter().filter_map(told).collect())
+    Some(part.iter().filter_map(reported).collect())
 }
 
 /// Normalises writes of non-numeric values that no read returned. Such writes are interchangeable, since only the key's existence matters.
@@ -254,7 +254,7 @@ struct Search<'a> {
     /// For each answered operation, the operations that were open when it completed, starting with itself.
     open: Vec<Vec<usize>>,
     /// The visited search states, each with the sets of unknown operations that were used to reach it.
-    been: BTreeMap<Place, Vec<Rc<Used>>>,
+    visited: BTreeMap<Place, Vec<Rc<Used>>>,
     /// The search state that has linearized the longest prefix.
     best: Option<Place>,
     /// Number of operations tried so far.
@@ -289,12 +289,12 @@ impl Unknown {
 }
 
 impl Place {
-    fn is_behind(&self, position: usize) -> bool {
+    fn is_linearized(&self, position: usize) -> bool {
         position < self.next || self.ahead.contains(&position)
     }
 
     /// Returns the search state after linearizing the answered operation at `position`, which leads to `state`.
-    fn behind(&self, position: usize, state: Rc<State>) -> Place {
+    fn after_linearizing(&self, position: usize, state: Rc<State>) -> Place {
         let mut place = Place { state, ..self.clone() };
         let ahead = Rc::make_mut(&mut place.ahead);
         ahead.insert(position);
@@ -307,7 +307,7 @@ impl Place {
 
 impl Call<'_> {
     /// Whether the operation leaves the state unchanged, as a read or a refused write does.
-    fn only_looks(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         let refused =
             matches!(self.answer, Some(Answer::Exists | Answer::NotFound | Answer::Mismatch | Answer::Refused { .. }));
         refused || !self.operation.action.writes()
@@ -353,7 +353,7 @@ impl<'a> Search<'a> {
         let seen = values_seen(part);
         for (number, operation) in part.iter().enumerate() {
             match &operation.end {
-                End::Answered { at, index, answer } => {
+                Outcome::Answered { at, index, answer } => {
                     answered.push(Call { operation, index: *index, answer: Some(answer), end: *at });
                 }
                 _ => {
@@ -371,22 +371,22 @@ impl<'a> Search<'a> {
             (position..answered.len()).filter(|later| answered[*later].operation.begin < end).collect()
         };
         let open = (0..answered.len()).map(open_at).collect();
-        Self { answered, unknown, needed, open, been: BTreeMap::new(), best: None, steps: 0 }
+        Self { answered, unknown, needed, open, visited: BTreeMap::new(), best: None, steps: 0 }
     }
 
     /// Runs the depth-first search.
-    fn run(mut self, steps_max: usize) -> Verdict {
+    fn run(mut self, steps_max: usize) -> SearchResult {
         let mut path: Vec<Stage> = Vec::new();
         self.enter(&mut path, Place { next: 0, ahead: Rc::default(), state: Rc::default() }, Rc::default());
         loop {
             let Some(stage) = path.last_mut() else {
-                return Verdict::Not(self.how_far());
+                return SearchResult::Not(self.describe_failure());
             };
             if stage.place.next == self.answered.len() {
-                return Verdict::Linearizable;
+                return SearchResult::Linearizable;
             }
             if self.steps > steps_max {
-                return Verdict::Undecided;
+                return SearchResult::Undecided;
             }
             if let Some((place, used)) = stage.left.pop() {
                 self.enter(&mut path, place, used);
@@ -400,11 +400,11 @@ impl<'a> Search<'a> {
 
     /// Pushes a search state, unless it was already visited with a subset of `used`.
     fn enter(&mut self, path: &mut Vec<Stage>, place: Place, used: Rc<Used>) {
-        let been = self.been.entry(place.clone()).or_default();
-        if been.iter().any(|earlier| earlier.is_subset(&used)) {
+        let visited = self.visited.entry(place.clone()).or_default();
+        if visited.iter().any(|earlier| earlier.is_subset(&used)) {
             return;
         }
-        been.push(used.clone());
+        visited.push(used.clone());
         if self.best.as_ref().is_none_or(|best| best.next < place.next) {
             self.best = Some(place.clone());
         }
@@ -433,8 +433,8 @@ impl<'a> Search<'a> {
             let same = after == **state;
             let before = state;
             let state = if same { state.clone() } else { Rc::new(after) };
-            let next = place.behind(position, state);
-            if same && call.only_looks() {
+            let next = place.after_linearizing(position, state);
+            if same && call.is_read_only() {
                 left.clear();
                 left.push((next, used.clone()));
                 return true;
@@ -458,10 +458,10 @@ impl<'a> Search<'a> {
     /// Whether a remaining read returns the held value and no remaining operation can write it again.
     fn must_stay(&self, key: &Key, held: &Cell, place: &Place, used: &Used) -> bool {
         let left = |writer| match writer {
-            Writer::Answered(position) => !place.is_behind(position),
+            Writer::Answered(position) => !place.is_linearized(position),
             Writer::Unknown(kind) => self.unknown[kind].any_left(used),
         };
-        self.needed.is_lost(key, &held.value, |position| !place.is_behind(position), left)
+        self.needed.is_lost(key, &held.value, |position| !place.is_linearized(position), left)
     }
 
     /// Linearizes one more unknown operation than before, trying each candidate, followed by an answered operation. Skips paths that reach
@@ -483,7 +483,7 @@ impl<'a> Search<'a> {
         for (state, sets) in reached {
             let place = Place { state: Rc::new(state), ..stage.place.clone() };
             for used in sets {
-                let before = self.been.entry(place.clone()).or_default();
+                let before = self.visited.entry(place.clone()).or_default();
                 if before.iter().any(|earlier| earlier.is_subset(&used)) {
                     continue;
                 }
@@ -518,7 +518,7 @@ impl<'a> Search<'a> {
             let Some(after) = step(&place.state, spent.unwrap_or(&equal.action), None, None) else { continue };
             let mut taken = used.clone();
             taken.insert(number);
-            if self.leads_on(&equal.action, &after, place, &taken) {
+            if self.can_continue(&equal.action, &after, place, &taken) {
                 next.push((after, number));
             }
         }
@@ -529,25 +529,25 @@ impl<'a> Search<'a> {
     /// Whether no remaining read returns the value that `action` writes.
     fn is_spent(&self, action: &Action, place: &Place) -> bool {
         let (Action::Put { key, value } | Action::Update { key, value }) = action else { return false };
-        self.needed.readers(key, value).iter().rev().all(|reader| place.is_behind(*reader))
+        self.needed.readers(key, value).iter().rev().all(|reader| place.is_linearized(*reader))
     }
 
     /// Whether the search can continue after an unknown write. If the written value must stay until it is read, and none of its readers is
     /// open yet, the next operation to complete precedes them all. That operation must then accept the value and leave it unchanged.
-    fn leads_on(&self, action: &Action, state: &State, place: &Place, used: &Used) -> bool {
+    fn can_continue(&self, action: &Action, state: &State, place: &Place, used: &Used) -> bool {
         let (Action::Put { key, value } | Action::Update { key, value }) = action else { return true };
         let first = &self.answered[place.next];
         let Some(held) = state.get(key).filter(|held| held.value == *value) else { return true };
         if first.operation.action.keys() != [key] || !self.must_stay(key, held, place, used) {
             return true;
         }
-        let to_come = |reader: &&usize| !place.is_behind(**reader);
+        let to_come = |reader: &&usize| !place.is_linearized(**reader);
         let is_open = |reader: &usize| self.answered[*reader].operation.begin < first.end;
         let mut readers = self.needed.readers(key, value).iter().filter(to_come);
         readers.any(is_open) || step(state, &first.operation.action, first.index, first.answer).as_ref() == Some(state)
     }
 
-    fn how_far(&self) -> String {
+    fn describe_failure(&self) -> String {
         let Some(best) = &self.best else { return "no operation".to_owned() };
         let Operation { client, action, end, .. } = &self.answered[best.next].operation;
         format!(

@@ -1,7 +1,7 @@
 //! A slow but obviously correct checker. It tries every order of a tiny history, with every key or lease expiry at every position.
 
 use raftkv_sim::linearizability::by_index::Log;
-use raftkv_sim::linearizability::history::{End, History, Operation};
+use raftkv_sim::linearizability::history::{History, Operation, Outcome};
 use raftkv_sim::linearizability::lifetimes::Store;
 
 /// Returns operation numbers in an order that explains all answers. Indeterminate operations without an effect are omitted.
@@ -22,7 +22,7 @@ fn extend(history: &History, store: &Store, order: &mut Vec<usize>) -> bool {
     let next: Vec<usize> = all.filter(left).collect();
     for number in next {
         let operation = &history.operations[number];
-        if operation.end == End::NotExecuted || first_end.is_some_and(|end| end < operation.begin) {
+        if operation.end == Outcome::NotExecuted || first_end.is_some_and(|end| end < operation.begin) {
             continue;
         }
         // An operation without an answer that changes nothing can be left out.
@@ -38,7 +38,7 @@ fn extend(history: &History, store: &Store, order: &mut Vec<usize>) -> bool {
 }
 
 fn answered(operation: &Operation) -> bool {
-    matches!(operation.end, End::Answered { .. })
+    matches!(operation.end, Outcome::Answered { .. })
 }
 
 /// Gives the answered operations the indexes that an order implies, and returns the log of that order.
@@ -51,7 +51,7 @@ pub fn number(history: &mut History, order: &[usize]) -> Log {
             last += 1;
             log.entries.insert(last, operation.action.clone());
         }
-        if let End::Answered { index, .. } = &mut operation.end {
+        if let Outcome::Answered { index, .. } = &mut operation.end {
             *index = Some(last);
         }
     }

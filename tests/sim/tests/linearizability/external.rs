@@ -15,11 +15,11 @@ pub struct Case {
 /// Loads all cases in a folder.
 pub fn cases(folder: &Path) -> Vec<Case> {
     let mut cases = Vec::new();
-    let verdicts = std::fs::read_to_string(folder.join("jepsen/verdicts.tsv")).expect("jepsen/verdicts.tsv");
-    for line in verdicts.lines() {
-        let (name, verdict) = line.split_once('\t').expect("a name, a tab and a verdict");
+    let results = std::fs::read_to_string(folder.join("jepsen/verdicts.tsv")).expect("jepsen/verdicts.tsv");
+    for line in results.lines() {
+        let (name, result) = line.split_once('\t').expect("a name, a tab and a verdict");
         let history = register(&read(&folder.join("jepsen").join(name)));
-        cases.push(Case { name: name.to_owned(), history, linearizable: verdict.trim() == "true" });
+        cases.push(Case { name: name.to_owned(), history, linearizable: result.trim() == "true" });
     }
     for path in files(&folder.join("kv")) {
         let name = path.file_name().expect("a file").to_string_lossy().into_owned();

@@ -2,9 +2,7 @@
 
 use engine::random::SplitMix64;
 use raftkv_sim::linearizability::by_index::{Log, Model};
-use raftkv_sim::linearizability::history::{
-    Action, Answer, Condition, Found, History, Key, Lasts, Session, Step, Value,
-};
+use raftkv_sim::linearizability::history::{Action, Answer, Condition, Found, History, Key, Lease, Step, Ttl, Value};
 
 /// A generated history and the log of the executed actions.
 pub struct Generated {
@@ -41,7 +39,7 @@ enum Verb {
     Page,
     Transaction,
     /// Opens, renews or closes a lease.
-    Session,
+    Lease,
 }
 
 impl Shape {
@@ -59,7 +57,7 @@ impl Shape {
     }
 
     /// A long history on one key, in which about a quarter of the outcomes are unknown.
-    pub fn forgetful() -> Self {
+    pub fn many_unknown_outcomes() -> Self {
         use Verb::{Get, Put, Remove, Update};
         let verbs = &[Put, Update, Update, Remove, Get, Get, Get];
         Self { clients: 8, operations: 3_000, keys: 1, values: 0, verbs, revisions: true, lost: 150, copies: false }
@@ -80,9 +78,9 @@ impl Shape {
     }
 
     /// Transactions and lease commands mixed with plain operations, on expiring keys.
-    pub fn ending(clients: usize, operations: usize, keys: u64) -> Self {
-        use Verb::{Batch, Get, Session, Transaction, Update};
-        let verbs = &[Transaction, Transaction, Transaction, Transaction, Session, Session, Update, Batch, Get, Get];
+    pub fn expiring(clients: usize, operations: usize, keys: u64) -> Self {
+        use Verb::{Batch, Get, Lease, Transaction, Update};
+        let verbs = &[Transaction, Transaction, Transaction, Transaction, Lease, Lease, Update, Batch, Get, Get];
         Self { clients, operations, keys, values: 0, verbs, revisions: true, lost: 80, copies: true }
     }
 }
@@ -97,8 +95,8 @@ struct Store {
 
 impl Store {
     fn execute(&mut self, action: &Action) -> Answer {
-        if let Action::KeepAlive(session) = action {
-            self.execute(&Action::Renew(vec![*session]));
+        if let Action::KeepAlive(lease) = action {
+            self.execute(&Action::Renew(vec![*lease]));
         }
         if !action.writes() {
             return self.model.read(action, self.index);
@@ -123,7 +121,7 @@ pub fn generate(seed: u64, shape: &Shape) -> Generated {
     let mut clients: Vec<Client> = (0..shape.clients).map(|_| Client::Idle).collect();
     let (mut history, mut store) = (History::default(), Store::default());
     // The leases whose ids a client has received.
-    let mut sessions: Vec<Session> = Vec::new();
+    let mut leases: Vec<Lease> = Vec::new();
     // Duplicated writes. Each may be executed, but no client gets the reply.
     let mut copies: Vec<Action> = Vec::new();
     while history.operations.len() < shape.operations {
@@ -138,7 +136,7 @@ pub fn generate(seed: u64, shape: &Shape) -> Generated {
         let client = &mut clients[number];
         *client = match std::mem::replace(client, Client::Idle) {
             Client::Idle => {
-                Client::Asked(history.begin(number as u32, action(&mut random, shape, store.index, &sessions)))
+                Client::Asked(history.begin(number as u32, action(&mut random, shape, store.index, &leases)))
             }
             // The request is lost. The client gets a definite failure, retries, or gives up.
             Client::Asked(operation) if random.below(1000) < shape.lost => match random.below(3) {
@@ -160,12 +158,12 @@ pub fn generate(seed: u64, shape: &Shape) -> Generated {
             },
             Client::Asked(operation) => {
                 let answer = store.execute(&history.operations[operation].action);
-                Client::Executed(operation, store.index, told(answer, &mut random, shape))
+                Client::Executed(operation, store.index, as_received(answer, &mut random, shape))
             }
             Client::Executed(operation, index, answer) => {
                 if random.below(1000) >= shape.lost {
-                    if let Answer::Opened(session) = answer {
-                        sessions.push(session);
+                    if let Answer::Opened(lease) = answer {
+                        leases.push(lease);
                     }
                     history.answered(operation, Some(index), answer);
                 }
@@ -176,26 +174,28 @@ pub fn generate(seed: u64, shape: &Shape) -> Generated {
     Generated { history, log: store.log }
 }
 
-fn told(answer: Answer, random: &mut Random, shape: &Shape) -> Answer {
+fn as_received(answer: Answer, random: &mut Random, shape: &Shape) -> Answer {
     match answer {
         Answer::Found(found) if !shape.revisions => Answer::Found(Found::bare(found.value)),
-        Answer::Decided { held, .. } if random.below(1000) < shape.lost => Answer::Decided { held, results: None },
+        Answer::TransactionResult { held, .. } if random.below(1000) < shape.lost => {
+            Answer::TransactionResult { held, results: None }
+        }
         answer => answer,
     }
 }
 
-fn action(random: &mut Random, shape: &Shape, index: u64, sessions: &[Session]) -> Action {
+fn action(random: &mut Random, shape: &Shape, index: u64, leases: &[Lease]) -> Action {
     let verb = random.pick(shape.verbs);
-    let session = (!sessions.is_empty()).then(|| random.pick(&sessions[sessions.len().saturating_sub(2)..]));
+    let lease = (!leases.is_empty()).then(|| random.pick(&leases[leases.len().saturating_sub(2)..]));
     match verb {
         Verb::Transaction => Action::Transaction {
             conditions: (0..random.below(3)).map(|_| condition(random, shape, index)).collect(),
-            then: (0..1 + random.below(3)).map(|_| step(random, shape, index, session)).collect(),
-            otherwise: (0..random.below(3)).map(|_| step(random, shape, index, session)).collect(),
+            then: (0..1 + random.below(3)).map(|_| step(random, shape, index, lease)).collect(),
+            otherwise: (0..random.below(3)).map(|_| step(random, shape, index, lease)).collect(),
         },
-        Verb::Session => match (random.below(4), session) {
-            (0, Some(session)) => Action::KeepAlive(session),
-            (1, Some(session)) => Action::Close(session),
+        Verb::Lease => match (random.below(4), lease) {
+            (0, Some(lease)) => Action::KeepAlive(lease),
+            (1, Some(lease)) => Action::Close(lease),
             _ => Action::Open { ttl_ms: lifetime(random, shape) * 2 },
         },
         Verb::Batch => {
@@ -215,15 +215,15 @@ fn condition(random: &mut Random, shape: &Shape, index: u64) -> Condition {
     Condition { key: key(random, shape), revision: random.pick(&[0, 0, recent]), equal: random.below(2) == 0 }
 }
 
-fn step(random: &mut Random, shape: &Shape, index: u64, session: Option<Session>) -> Step {
+fn step(random: &mut Random, shape: &Shape, index: u64, lease: Option<Lease>) -> Step {
     use Verb::{CompareAndSet, Get, Increment, Put, Remove, Update};
     let verb = random.pick(&[Put, Update, Update, Update, Remove, CompareAndSet, Increment, Get]);
-    let lasts = match (random.below(6), session) {
-        _ if matches!(verb, Remove | Get) => Lasts::AsBefore,
-        (0, _) => Lasts::AsBefore,
-        (1, _) => Lasts::Forever,
-        (2..5, Some(session)) => Lasts::With(session),
-        _ => Lasts::For(lifetime(random, shape)),
+    let lasts = match (random.below(6), lease) {
+        _ if matches!(verb, Remove | Get) => Ttl::AsBefore,
+        (0, _) => Ttl::AsBefore,
+        (1, _) => Ttl::Forever,
+        (2..5, Some(lease)) => Ttl::With(lease),
+        _ => Ttl::For(lifetime(random, shape)),
     };
     Step { action: single(verb, random, shape, index), lasts, may_be_refused: random.below(3) > 0 }
 }
@@ -242,7 +242,7 @@ fn single(verb: Verb, random: &mut Random, shape: &Shape, index: u64) -> Action 
         Verb::CompareAndSet => Action::CompareAndSet { key, expected: random.below(index.min(8) + 1), value },
         Verb::Increment => Action::Increment { key, by: random.below(5) as i64 - 2 },
         Verb::Get => Action::Get { key },
-        Verb::Batch | Verb::Page | Verb::Transaction | Verb::Session => unreachable!("not of one key"),
+        Verb::Batch | Verb::Page | Verb::Transaction | Verb::Lease => unreachable!("not of one key"),
     }
 }
 

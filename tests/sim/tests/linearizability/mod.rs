@@ -2,7 +2,7 @@
 //! are compared with a brute-force search and with each other.
 //!
 //! `RAFTKV_HISTORIES=DIR` also runs the search on histories of other systems, in the format of porcupine's test data:
-//! `DIR/jepsen/*.log` with `verdicts.tsv`, and `DIR/kv/*-ok.txt`, `*-bad.txt`.
+//! `DIR/jepsen/*.log` with `results.tsv`, and `DIR/kv/*-ok.txt`, `*-bad.txt`.
 
 mod brute_force;
 mod external;
@@ -14,8 +14,8 @@ use std::path::Path;
 
 use proptest::prelude::*;
 use raftkv_sim::linearizability::by_index::{self, Log};
-use raftkv_sim::linearizability::history::{Answer, End, History, Operation};
-use raftkv_sim::linearizability::wgl::{self, Verdict};
+use raftkv_sim::linearizability::history::{Answer, History, Operation, Outcome};
+use raftkv_sim::linearizability::wgl::{self, SearchResult};
 
 use generate::{Generated, Shape};
 
@@ -25,7 +25,7 @@ const STEPS_MAX: usize = 20_000_000;
 /// Builds the log implied by a history's answers. Unanswered operations are not included.
 fn claimed_log(history: &History) -> Log {
     let claim = |operation: &Operation| match operation.end {
-        End::Answered { index: Some(index), .. } if operation.action.writes() => {
+        Outcome::Answered { index: Some(index), .. } if operation.action.writes() => {
             Some((index, operation.action.clone()))
         }
         _ => None,
@@ -34,7 +34,7 @@ fn claimed_log(history: &History) -> Log {
 }
 
 #[test]
-fn histories_with_known_verdicts() {
+fn histories_with_known_results() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/linearizability/histories");
     let mut counts = [0, 0];
     for item in std::fs::read_dir(folder).expect("the histories are committed") {
@@ -45,8 +45,8 @@ fn histories_with_known_verdicts() {
         let (by_index, search) = (by_index::check(&told.history, &log), wgl::check(&told.history, STEPS_MAX));
         println!("{}: {by_index:?}, {search:?}", path.display());
         assert_eq!(by_index.is_ok(), told.fits_log, "{}: {by_index:?}", path.display());
-        assert_eq!(search == Verdict::Linearizable, told.linearizable, "{}: {search:?}", path.display());
-        assert_ne!(search, Verdict::Undecided, "{}", path.display());
+        assert_eq!(search == SearchResult::Linearizable, told.linearizable, "{}: {search:?}", path.display());
+        assert_ne!(search, SearchResult::Undecided, "{}", path.display());
         counts[usize::from(told.linearizable)] += 1;
     }
     assert!(counts[0] >= 5 && counts[1] >= 5, "{counts:?}");
@@ -62,13 +62,13 @@ fn external_histories() {
     assert!(!cases.is_empty(), "no histories in {}", Path::new(&folder).display());
     let mut wrong = Vec::new();
     for case in cases {
-        let verdict = wgl::check(&case.history, STEPS_MAX);
+        let result = wgl::check(&case.history, STEPS_MAX);
         let (count, expected) = (case.history.operations.len(), case.linearizable);
-        println!("{}: {count} operations, linearizable {expected}; {verdict:?}", case.name);
-        let agrees = match verdict {
-            Verdict::Linearizable => expected,
-            Verdict::Not(_) => !expected,
-            Verdict::Undecided => false,
+        println!("{}: {count} operations, linearizable {expected}; {result:?}", case.name);
+        let agrees = match result {
+            SearchResult::Linearizable => expected,
+            SearchResult::Not(_) => !expected,
+            SearchResult::Undecided => false,
         };
         if !agrees {
             wrong.push(case.name);
@@ -85,15 +85,15 @@ fn both_accept_what_was_executed_in_order() {
         if let Err(text) = by_index::check(&history, &log) {
             panic!("seed {seed}: {text}\n{history:#?}\n{log:#?}");
         }
-        assert_eq!(wgl::check(&history, STEPS_MAX), Verdict::Linearizable, "seed {seed}: {history:#?}");
+        assert_eq!(wgl::check(&history, STEPS_MAX), SearchResult::Linearizable, "seed {seed}: {history:#?}");
         let beginning = history.up_to(8);
         assert!(beginning.operations.len() < history.operations.len(), "five keys are named more often");
-        assert_eq!(wgl::check(&beginning, STEPS_MAX), Verdict::Linearizable, "seed {seed}: {beginning:#?}");
+        assert_eq!(wgl::check(&beginning, STEPS_MAX), SearchResult::Linearizable, "seed {seed}: {beginning:#?}");
         for operation in &history.operations {
             seen[match operation.end {
-                End::Answered { .. } => 0,
-                End::Unknown => 1,
-                End::NotExecuted => 2,
+                Outcome::Answered { .. } => 0,
+                Outcome::Unknown => 1,
+                Outcome::NotExecuted => 2,
             }] += 1;
         }
     }
@@ -111,7 +111,7 @@ fn mutated_histories_are_rejected() {
                 mutations::Kind::Dropped => dropped += 1,
             }
             let (by_index, search) = (by_index::check(&mutated, &log), wgl::check(&mutated, STEPS_MAX));
-            if by_index.is_ok() || !matches!(search, Verdict::Not(_)) {
+            if by_index.is_ok() || !matches!(search, SearchResult::Not(_)) {
                 missed.push((seed, kind, by_index, search));
             }
         }
@@ -130,8 +130,8 @@ proptest! {
         let Generated { mut history, .. } = generate::generate(seed, &Shape::tiny());
         mutations::disturb(seed, &mut history);
         let order = brute_force::order(&history);
-        let verdict = wgl::check(&history, STEPS_MAX);
-        prop_assert_eq!(verdict == Verdict::Linearizable, order.is_some(), "{:?}: {:#?}", verdict, history);
+        let result = wgl::check(&history, STEPS_MAX);
+        prop_assert_eq!(result == SearchResult::Linearizable, order.is_some(), "{:?}: {:#?}", result, history);
     }
 
     /// The search accepts every history that the index check accepts. The index check accepts the log of every order that brute
@@ -141,7 +141,7 @@ proptest! {
         let Generated { mut history, log } = generate::generate(seed, &Shape::tiny_without_revisions());
         mutations::disturb(seed, &mut history);
         if by_index::check(&history, &log).is_ok() {
-            prop_assert_eq!(wgl::check(&history, STEPS_MAX), Verdict::Linearizable, "{:#?}", history);
+            prop_assert_eq!(wgl::check(&history, STEPS_MAX), SearchResult::Linearizable, "{:#?}", history);
         }
         match brute_force::order(&history) {
             Some(order) => {
@@ -166,49 +166,52 @@ fn disturbed_histories_are_of_both_kinds() {
 
 /// The search finishes on valid and invalid histories even with hundreds of indeterminate writes.
 #[test]
-fn many_unknown_ends_do_not_make_the_search_long() {
+fn many_unknown_outcomes_do_not_slow_the_search() {
     const STEPS: usize = 1_000_000;
     for seed in 0..4 {
-        let Generated { mut history, .. } = generate::generate(seed, &Shape::forgetful());
-        let unknown = history.operations.iter().filter(|op| op.end == End::Unknown && op.action.writes()).count();
+        let Generated { mut history, .. } = generate::generate(seed, &Shape::many_unknown_outcomes());
+        let unknown = history.operations.iter().filter(|op| op.end == Outcome::Unknown && op.action.writes()).count();
         assert!(unknown > 150, "seed {seed}: {unknown}");
-        assert_eq!(wgl::check(&history, STEPS), Verdict::Linearizable, "seed {seed}");
+        assert_eq!(wgl::check(&history, STEPS), SearchResult::Linearizable, "seed {seed}");
         // Give the last read the answer of the first. Values are unique, so an old value cannot return.
-        let told = |op: &&mut Operation| matches!(op.end, End::Answered { answer: Answer::Found(_), .. });
+        let told = |op: &&mut Operation| matches!(op.end, Outcome::Answered { answer: Answer::Found(_), .. });
         let first = history.operations.iter_mut().find(told).expect("reads find values").end.clone();
         let last = history.operations.iter_mut().rev().find(told).expect("reads find values");
-        if let (End::Answered { answer, .. }, End::Answered { answer: stale, .. }) = (&mut last.end, first) {
+        if let (Outcome::Answered { answer, .. }, Outcome::Answered { answer: stale, .. }) = (&mut last.end, first) {
             *answer = stale;
         }
-        let verdict = wgl::check(&history, STEPS);
-        assert!(matches!(verdict, Verdict::Not(_)), "seed {seed}: {verdict:?}");
+        let result = wgl::check(&history, STEPS);
+        assert!(matches!(result, SearchResult::Not(_)), "seed {seed}: {result:?}");
     }
 }
 
 /// The search gets no help from the log here: unknown outcomes and lost results are not filled in.
 #[test]
-fn both_accept_keys_that_end() {
+fn both_checkers_accept_expiring_keys() {
     for seed in 0..300 {
-        let Generated { history, log } = generate::generate(seed, &Shape::ending(3, 30, 3));
+        let Generated { history, log } = generate::generate(seed, &Shape::expiring(3, 30, 3));
         assert_eq!(by_index::check(&history, &log), Ok(()), "seed {seed}");
-        assert_eq!(wgl::check(&history, STEPS_MAX), Verdict::Linearizable, "seed {seed}: {history:#?}");
+        assert_eq!(wgl::check(&history, STEPS_MAX), SearchResult::Linearizable, "seed {seed}: {history:#?}");
     }
 }
 
 /// Deferring expiries accepts exactly the same histories as allowing them at any time.
 #[test]
-fn the_search_agrees_with_brute_force_on_keys_that_end() {
+fn the_search_agrees_with_brute_force_on_expiring_keys() {
     let mut counts = [0, 0];
     for seed in 0..4_000 {
-        let Generated { mut history, log } = generate::generate(seed, &Shape::ending(2, 10, 2));
-        mutations::disturb_ends(seed, &mut history);
+        let Generated { mut history, log } = generate::generate(seed, &Shape::expiring(2, 10, 2));
+        mutations::disturb_expiry(seed, &mut history);
         let is_linear = brute_force::order(&history).is_some();
-        let verdict = wgl::check(&history, STEPS_MAX);
-        assert_eq!(verdict == Verdict::Linearizable, is_linear, "seed {seed}: {verdict:?}: {history:#?}");
+        let result = wgl::check(&history, STEPS_MAX);
+        assert_eq!(result == SearchResult::Linearizable, is_linear, "seed {seed}: {result:?}: {history:#?}");
         if !is_linear {
             assert!(by_index::check(&history, &log).is_err(), "seed {seed}: {history:#?}");
             let settled = by_index::settled(&history, &log).expect("no index was changed");
-            assert!(matches!(wgl::check(&settled, STEPS_MAX), Verdict::Not(_)), "seed {seed}: settling hides nothing");
+            assert!(
+                matches!(wgl::check(&settled, STEPS_MAX), SearchResult::Not(_)),
+                "seed {seed}: settling hides nothing"
+            );
         }
         counts[usize::from(is_linear)] += 1;
     }
@@ -220,16 +223,16 @@ fn the_search_agrees_with_brute_force_on_keys_that_end() {
 fn a_settled_history_takes_few_steps_for_each_operation() {
     const OPERATIONS: usize = 2_000;
     for seed in 0..10 {
-        let Generated { history, log } = generate::generate(seed, &Shape::ending(32, OPERATIONS, 6));
+        let Generated { history, log } = generate::generate(seed, &Shape::expiring(32, OPERATIONS, 6));
         assert_eq!(by_index::check(&history, &log), Ok(()), "seed {seed}");
         let settled = by_index::settled(&history, &log).expect("it has passed the check");
-        assert_eq!(wgl::check(&settled, 10 * OPERATIONS), Verdict::Linearizable, "seed {seed}");
-        assert_eq!(wgl::check(&settled, 10), Verdict::Undecided, "seed {seed}");
+        assert_eq!(wgl::check(&settled, 10 * OPERATIONS), SearchResult::Linearizable, "seed {seed}");
+        assert_eq!(wgl::check(&settled, 10), SearchResult::Undecided, "seed {seed}");
     }
 }
 
 #[test]
 fn a_search_that_takes_too_long_is_undecided() {
     let Generated { history, .. } = generate::generate(1, &Shape::unique_values());
-    assert_eq!(wgl::check(&history, 10), Verdict::Undecided);
+    assert_eq!(wgl::check(&history, 10), SearchResult::Undecided);
 }

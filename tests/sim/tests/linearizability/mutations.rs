@@ -1,6 +1,6 @@
 //! Mutations that deliberately corrupt a history.
 
-use raftkv_sim::linearizability::history::{Action, Answer, End, Found, History, Key, Operation, Value};
+use raftkv_sim::linearizability::history::{Action, Answer, Found, History, Key, Operation, Outcome, Value};
 
 use super::generate::Random;
 
@@ -63,29 +63,29 @@ pub fn disturb(seed: u64, history: &mut History) {
             .into_iter()
             .filter(|answer| reads == matches!(answer, Answer::Found(_)) || *answer == Answer::NotFound)
             .collect();
-        if let (End::Answered { answer, .. }, false) = (&mut history.operations[number].end, others.is_empty()) {
+        if let (Outcome::Answered { answer, .. }, false) = (&mut history.operations[number].end, others.is_empty()) {
             *answer = others[random.below(others.len() as u64) as usize].clone();
         }
     }
 }
 
 /// Changes one answer so that a key or lease wrongly appears expired or alive. The history may stay linearizable.
-pub fn disturb_ends(seed: u64, history: &mut History) {
+pub fn disturb_expiry(seed: u64, history: &mut History) {
     let mut random = Random::new(!seed);
     let number = random.below(history.operations.len() as u64) as usize;
-    if let End::Answered { answer, .. } = &mut history.operations[number].end {
+    if let Outcome::Answered { answer, .. } = &mut history.operations[number].end {
         invert(answer, &mut random);
     }
 }
 
 fn invert(answer: &mut Answer, random: &mut Random) {
     match answer {
-        Answer::Decided { results: Some(results), .. } if !results.is_empty() => {
+        Answer::TransactionResult { results: Some(results), .. } if !results.is_empty() => {
             let position = random.below(results.len() as u64) as usize;
             invert(&mut results[position], random);
         }
-        Answer::Decided { held, .. } => *answer = Answer::Decided { held: !*held, results: None },
-        Answer::Refused { .. } => *answer = Answer::Decided { held: true, results: None },
+        Answer::TransactionResult { held, .. } => *answer = Answer::TransactionResult { held: !*held, results: None },
+        Answer::Refused { .. } => *answer = Answer::TransactionResult { held: true, results: None },
         Answer::Found(_) | Answer::Removed => *answer = Answer::NotFound,
         Answer::Created => *answer = Answer::Updated,
         Answer::Updated | Answer::Exists => *answer = Answer::Created,
@@ -97,14 +97,14 @@ fn invert(answer: &mut Answer, random: &mut Random) {
 
 fn answer(operation: &Operation) -> Option<Answer> {
     match &operation.end {
-        End::Answered { answer, .. } => Some(answer.clone()),
+        Outcome::Answered { answer, .. } => Some(answer.clone()),
         _ => None,
     }
 }
 
 fn read((number, operation): (usize, &Operation)) -> Option<(usize, &Key, &Value)> {
     match (&operation.action, &operation.end) {
-        (Action::Get { key }, End::Answered { answer: Answer::Found(Found { value, .. }), .. }) => {
+        (Action::Get { key }, Outcome::Answered { answer: Answer::Found(Found { value, .. }), .. }) => {
             Some((number, key, value))
         }
         _ => None,
@@ -128,7 +128,7 @@ fn swapped(history: &History, (first, second): (usize, usize)) -> History {
     let mut history = history.clone();
     let answers = [second, first].map(|number| answer(&history.operations[number]).expect("it was answered"));
     for (number, new) in [first, second].into_iter().zip(answers) {
-        if let End::Answered { answer, .. } = &mut history.operations[number].end {
+        if let Outcome::Answered { answer, .. } = &mut history.operations[number].end {
             *answer = new;
         }
     }

@@ -21,10 +21,10 @@
 //! `verdict not by its log` marks a history that some order explains, but that contradicts the log's times or revisions.
 
 use raftkv_sim::linearizability::by_index::Log;
-use raftkv_sim::linearizability::history::{Action, Answer, Condition, Found, History, Lasts, Step};
+use raftkv_sim::linearizability::history::{Action, Answer, Condition, Found, History, Step, Ttl};
 
 /// A parsed history and its expected results.
-pub struct Told {
+pub struct ParsedHistory {
     pub linearizable: bool,
     /// Whether the check by index must pass.
     pub fits_log: bool,
@@ -34,35 +34,36 @@ pub struct Told {
 }
 
 /// Parses a history. Panics on invalid input, since the texts are part of the tests.
-pub fn parse(text: &str) -> Told {
-    let mut told = Told { linearizable: false, fits_log: false, history: History::default(), log: Log::default() };
+pub fn parse(text: &str) -> ParsedHistory {
+    let mut parsed =
+        ParsedHistory { linearizable: false, fits_log: false, history: History::default(), log: Log::default() };
     let mut open: Vec<(&str, usize)> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words[..] {
-            ["verdict", "linearizable"] => (told.linearizable, told.fits_log) = (true, true),
-            ["verdict", "not", "by", "its", "log"] => told.linearizable = true,
-            ["verdict", "not", "linearizable"] => told.linearizable = false,
+            ["verdict", "linearizable"] => (parsed.linearizable, parsed.fits_log) = (true, true),
+            ["verdict", "not", "by", "its", "log"] => parsed.linearizable = true,
+            ["verdict", "not", "linearizable"] => parsed.linearizable = false,
             ["time", index, time] => {
-                told.log.times.insert(number(index), number(time));
+                parsed.log.times.insert(number(index), number(time));
             }
             ["log", index, ref action @ ..] => {
-                told.log.entries.insert(number(index), self::action(action));
+                parsed.log.entries.insert(number(index), self::action(action));
             }
             [client, "calls", ref action @ ..] => {
                 open.retain(|(other, _)| *other != client);
                 let id = client.bytes().fold(0, |id, byte| id * 256 + u32::from(byte));
-                open.push((client, told.history.begin(id, self::action(action))));
+                open.push((client, parsed.history.begin(id, self::action(action))));
             }
             [client, "gets", ref answer @ ..] => {
                 let position = open.iter().position(|(other, _)| *other == client).expect("it had called");
                 let (_, operation) = open.swap_remove(position);
-                end(&mut told.history, operation, answer);
+                end(&mut parsed.history, operation, answer);
             }
             _ => panic!("not an event: {line}"),
         }
     }
-    told
+    parsed
 }
 
 fn end(history: &mut History, operation: usize, words: &[&str]) {
@@ -95,9 +96,9 @@ fn action(words: &[&str]) -> Action {
             Action::Transaction { conditions, then: list(then, step), otherwise: list(otherwise, step) }
         }
         ["open", ttl_ms] => Action::Open { ttl_ms: number(ttl_ms) },
-        ["keep", session] => Action::KeepAlive(number(session)),
-        ["close", session] => Action::Close(number(session)),
-        ["renew", ref sessions @ ..] => Action::Renew(sessions.iter().copied().map(number).collect()),
+        ["keep", lease] => Action::KeepAlive(number(lease)),
+        ["close", lease] => Action::Close(number(lease)),
+        ["renew", ref leases @ ..] => Action::Renew(leases.iter().copied().map(number).collect()),
         ["expire"] => Action::Expire,
         _ => panic!("not an action: {words:?}"),
     }
@@ -124,9 +125,9 @@ fn condition(words: &[&str]) -> Condition {
 fn step(words: &[&str]) -> Step {
     match *words {
         ["try", ref rest @ ..] => Step { may_be_refused: true, ..step(rest) },
-        [ref rest @ .., "forever"] => Step { lasts: Lasts::Forever, ..step(rest) },
-        [ref rest @ .., "for", ms] => Step { lasts: Lasts::For(number(ms)), ..step(rest) },
-        [ref rest @ .., "with", session] => Step { lasts: Lasts::With(number(session)), ..step(rest) },
+        [ref rest @ .., "forever"] => Step { lasts: Ttl::Forever, ..step(rest) },
+        [ref rest @ .., "for", ms] => Step { lasts: Ttl::For(number(ms)), ..step(rest) },
+        [ref rest @ .., "with", lease] => Step { lasts: Ttl::With(number(lease)), ..step(rest) },
         _ => Step::plain(&action(words)),
     }
 }
@@ -148,11 +149,12 @@ fn answer(words: &[&str]) -> Answer {
         ["found", value, "created", revision] => {
             Answer::Found(Found { create_revision: Some(number(revision)), ..Found::bare(value.into()) })
         }
-        ["opened", session] => Answer::Opened(number(session)),
+        ["opened", lease] => Answer::Opened(number(lease)),
         ["ended"] => Answer::Ended,
-        [branch @ ("then" | "else"), ref results @ ..] => {
-            Answer::Decided { held: branch == "then", results: (results != ["lost"]).then(|| list(results, answer)) }
-        }
+        [branch @ ("then" | "else"), ref results @ ..] => Answer::TransactionResult {
+            held: branch == "then",
+            results: (results != ["lost"]).then(|| list(results, answer)),
+        },
         ["refused", position, ref rest @ ..] => {
             Answer::Refused { position: number(position) as usize, answer: Box::new(answer(rest)) }
         }

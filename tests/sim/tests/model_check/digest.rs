@@ -23,7 +23,7 @@ pub const OWN_NAMES: Names = [0, 1, 2, 3];
 pub const NOTICE: Span = Span(1);
 pub const HEARTBEAT: Span = Span::micros(1);
 /// The shortest election timeout.
-pub const PATIENCE: Span = Span::secs(1);
+pub const ELECTION_TIMEOUT: Span = Span::secs(1);
 /// A time step long enough for every timer to fire.
 pub const LONG: Span = Span::secs(10);
 
@@ -46,7 +46,7 @@ const LEFT_OUT: &[&str] = &[
     "pace",
     "near_since",
     // Read leases are never requested. They depend on durations, which the model does not represent.
-    "lease",
+    "read_lease",
     // Used only by the replica, to detect copied disks.
     "electors",
     "matched_in",
@@ -168,7 +168,7 @@ impl Text<'_> {
         let (now, then) = (self.reading.now, Time(number));
         match then.since(now) {
             _ if then == Time::NEVER => 0,
-            Span(0) => u64::from(now.since(then) < PATIENCE) + 1,
+            Span(0) => u64::from(now.since(then) < ELECTION_TIMEOUT) + 1,
             ahead if ahead <= NOTICE => 3,
             ahead if ahead <= HEARTBEAT => 4,
             _ => 5,
@@ -250,8 +250,8 @@ mod tests {
     }
 
     #[test]
-    fn moments_count_as_what_they_are_compared_with() {
-        let (lately, long_ago) = (LONG.0 - PATIENCE.0 + 1, LONG.0 - PATIENCE.0);
+    fn times_are_reduced_to_their_comparisons() {
+        let (lately, long_ago) = (LONG.0 - ELECTION_TIMEOUT.0 + 1, LONG.0 - ELECTION_TIMEOUT.0);
         let at = |time: u64| of(&(Some(Time(time)), 7), LONG.0, &[]);
         assert_eq!(at(lately), at(LONG.0));
         assert_eq!(at(0), at(long_ago));

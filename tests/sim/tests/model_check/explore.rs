@@ -8,7 +8,7 @@ use std::fmt;
 
 use super::digest::Digest;
 use super::known::Map;
-use super::letters::Letters;
+use super::letters::MessageSet;
 use super::shorten::shorten;
 use super::world::{Event, Model, World};
 
@@ -37,7 +37,7 @@ pub struct Explored {
 #[derive(Debug)]
 pub struct Violation {
     what: String,
-    way: Vec<String>,
+    path: Vec<String>,
 }
 
 /// Explores up to `states_max` states that are reachable from `start`.
@@ -55,7 +55,7 @@ pub fn explore(model: &mut Model, start: &World, states_max: usize) -> Result<Ex
         model.events(&world, &mut events);
         for event in events.iter().copied() {
             match model.take(&world, event, &mut next) {
-                Err(_) => return Err(Violation::new(model, start, search.way_to(number, event))),
+                Err(_) => return Err(Violation::new(model, start, search.path_to(number, event))),
                 Ok(false) => continue,
                 Ok(true) => explored.events += 1,
             }
@@ -75,7 +75,7 @@ pub fn explore(model: &mut Model, start: &World, states_max: usize) -> Result<Ex
 struct State {
     world: World,
     /// The world's messages under the cluster's canonical renaming.
-    letters: Letters,
+    letters: MessageSet,
     origin: Option<(u32, Event)>,
     /// Another state of the same cluster covers this state.
     covered: bool,
@@ -134,14 +134,14 @@ impl Search {
         }
     }
 
-    fn way_to(&self, mut number: u32, last: Event) -> Vec<Event> {
-        let mut way = vec![last];
+    fn path_to(&self, mut number: u32, last: Event) -> Vec<Event> {
+        let mut path = vec![last];
         while let Some((before, event)) = self.state(number).origin {
-            way.push(event);
+            path.push(event);
             number = before;
         }
-        way.reverse();
-        way
+        path.reverse();
+        path
     }
 
     fn counted(&self, explored: Explored) -> Explored {
@@ -152,9 +152,9 @@ impl Search {
 }
 
 impl Violation {
-    fn new(model: &mut Model, start: &World, way: Vec<Event>) -> Self {
-        let (way, what) = shorten(model, start, way);
-        Self { what, way: way.into_iter().map(|event| model.describe(event)).collect() }
+    fn new(model: &mut Model, start: &World, path: Vec<Event>) -> Self {
+        let (path, what) = shorten(model, start, path);
+        Self { what, path: path.into_iter().map(|event| model.describe(event)).collect() }
     }
 }
 
@@ -171,7 +171,7 @@ impl fmt::Display for Explored {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}, after {} events:", self.what, self.way.len())?;
-        self.way.iter().try_for_each(|event| writeln!(f, "  {event}"))
+        writeln!(f, "{}, after {} events:", self.what, self.path.len())?;
+        self.path.iter().try_for_each(|event| writeln!(f, "  {event}"))
     }
 }

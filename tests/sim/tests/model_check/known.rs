@@ -14,8 +14,8 @@ use protocol::message::{Envelope, Message};
 use protocol::{Chain, Entry, EntryId};
 
 use super::digest::{digest, fold, text, Digest, Names, Reading, OWN_NAMES};
-use super::letters::{Letter, Letters, LETTERS_MAX};
-use super::members::{Cast, Change};
+use super::letters::{MessageId, MessageSet, MESSAGES_MAX};
+use super::members::{Change, Topology};
 use super::node::{Node, Step};
 
 /// The number of an interned entry. Entries are distinguished by id and chain.
@@ -23,8 +23,8 @@ pub type Held = u16;
 
 /// An input to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Happening {
-    Hears(Letter),
+pub enum NodeInput {
+    Receives(MessageId),
     Takes(Step),
 }
 
@@ -32,7 +32,7 @@ pub enum Happening {
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub node: u32,
-    pub sent: Letters,
+    pub sent: MessageSet,
 }
 
 /// An interned node state, with the properties that the cluster-level search needs.
@@ -62,21 +62,21 @@ pub struct Known {
 pub struct Sent {
     pub envelope: Envelope,
     /// The message's class number under each renaming. The renamed message may never have been sent.
-    pub classes: Vec<Letter>,
+    pub classes: Vec<MessageId>,
     pub from: usize,
     pub to: usize,
 }
 
-pub struct Everything {
-    pub cast: Cast,
+pub struct Interner {
+    pub topology: Topology,
     pub nodes: Vec<Known>,
     pub letters: Vec<Sent>,
     pub entries: Vec<(EntryId, Chain)>,
     /// The node renamings under which states count as equivalent. The first is the identity.
     names: Vec<Names>,
     nodes_by_digest: Map<Digest, u32>,
-    letters_by_digest: Map<Digest, Letter>,
-    classes: Map<Digest, Letter>,
+    letters_by_digest: Map<Digest, MessageId>,
+    classes: Map<Digest, MessageId>,
     outcomes: Map<u64, Result<Outcome, String>>,
 }
 
@@ -106,14 +106,14 @@ impl Hasher for Plain {
     }
 }
 
-impl Everything {
+impl Interner {
     /// Creates empty tables for the given renamings.
     pub fn new(names: Vec<Names>) -> Self {
         assert_eq!(names[0], OWN_NAMES);
         let (nodes, letters, entries) = (Vec::new(), Vec::new(), Vec::new());
         let (nodes_by_digest, letters_by_digest, outcomes) = (Map::default(), Map::default(), Map::default());
-        let (cast, classes) = (Cast::default(), Map::default());
-        Self { cast, nodes, letters, entries, names, nodes_by_digest, letters_by_digest, classes, outcomes }
+        let (topology, classes) = (Topology::default(), Map::default());
+        Self { topology, nodes, letters, entries, names, nodes_by_digest, letters_by_digest, classes, outcomes }
     }
 
     pub fn names(&self) -> &[Names] {
@@ -126,26 +126,26 @@ impl Everything {
     }
 
     /// The message with this number.
-    pub fn letter(&self, letter: Letter) -> &Sent {
+    pub fn letter(&self, letter: MessageId) -> &Sent {
         &self.letters[usize::from(letter)]
     }
 
     /// Returns the result of giving a node an input. The error describes a violated invariant or a failed assertion in the code under test.
-    pub fn outcome(&mut self, node: u32, happening: Happening) -> Result<&Outcome, String> {
-        let key = u64::from(node) << 32 | u64::from(code(happening));
+    pub fn outcome(&mut self, node: u32, node_input: NodeInput) -> Result<&Outcome, String> {
+        let key = u64::from(node) << 32 | u64::from(code(node_input));
         if !self.outcomes.contains_key(&key) {
-            let outcome = self.find_out(node, happening);
+            let outcome = self.compute_outcome(node, node_input);
             self.outcomes.insert(key, outcome);
         }
         self.outcomes[&key].as_ref().map_err(String::clone)
     }
 
-    fn find_out(&mut self, number: u32, happening: Happening) -> Result<Outcome, String> {
+    fn compute_outcome(&mut self, number: u32, node_input: NodeInput) -> Result<Outcome, String> {
         let (mut node, mut sent) = (self.node(number).node.clone(), Vec::new());
         let taken = catch_unwind(AssertUnwindSafe(|| {
-            match happening {
-                Happening::Hears(letter) => node.hear(self.letter(letter).envelope.clone(), &mut sent),
-                Happening::Takes(step) => node.take(step, &mut sent),
+            match node_input {
+                NodeInput::Receives(letter) => node.receive(self.letter(letter).envelope.clone(), &mut sent),
+                NodeInput::Takes(step) => node.take(step, &mut sent),
             }?;
             node.check_members()
         }));
@@ -156,9 +156,9 @@ impl Everything {
                 return Err(text.unwrap_or("a panic without words").to_owned());
             }
         }
-        let asker = match happening {
-            Happening::Hears(letter) => Some(self.letter(letter).from),
-            Happening::Takes(_) => None,
+        let asker = match node_input {
+            NodeInput::Receives(letter) => Some(self.letter(letter).from),
+            NodeInput::Takes(_) => None,
         };
         let sent = self.number_letters(node.id, asker, sent);
         Ok(Outcome { node: self.number_node(node, self.node(number).age + 1), sent })
@@ -194,9 +194,9 @@ impl Everything {
             log,
             disk,
             writes: writes.iter().map(|write| write.hard_state.is_some() && !write.entries.is_empty()).collect(),
-            voters: self.cast.voters(node.raft.configuration()),
+            voters: self.topology.voters(node.raft.configuration()),
             changes: match node.raft.is_leader() {
-                true => self.cast.changes(node.id, node.raft.configuration()),
+                true => self.topology.changes(node.id, node.raft.configuration()),
                 false => Vec::new(),
             },
             node,
@@ -205,17 +205,17 @@ impl Everything {
     }
 
     /// Interns the messages that a disk sends, once for each disk that they may reach.
-    fn number_letters(&mut self, from: usize, asker: Option<usize>, sent: Vec<Envelope>) -> Letters {
-        let mut letters = Letters::default();
+    fn number_letters(&mut self, from: usize, asker: Option<usize>, sent: Vec<Envelope>) -> MessageSet {
+        let mut letters = MessageSet::default();
         for envelope in sent {
-            for to in self.cast.receivers(&envelope, asker) {
+            for to in self.topology.receivers(&envelope, asker) {
                 letters.insert(self.number_letter(from, to, envelope.clone()));
             }
         }
         letters
     }
 
-    fn number_letter(&mut self, from: usize, to: usize, envelope: Envelope) -> Letter {
+    fn number_letter(&mut self, from: usize, to: usize, envelope: Envelope) -> MessageId {
         let text = text(&envelope);
         let under = |names: &Names| {
             fold(names[to] as Digest, digest(&text, Reading { now: Time(0), writes: &[], names: *names }))
@@ -225,12 +225,12 @@ impl Everything {
             return *letter;
         }
         let classes = self.names.iter().map(under).map(|digest| {
-            let next = Letter::try_from(self.classes.len()).expect("there are few different messages");
-            assert!(usize::from(next) < LETTERS_MAX, "there are fewer different messages");
+            let next = MessageId::try_from(self.classes.len()).expect("there are few different messages");
+            assert!(usize::from(next) < MESSAGES_MAX, "there are fewer different messages");
             *self.classes.entry(digest).or_insert(next)
         });
         let classes = classes.collect();
-        let letter = Letter::try_from(self.letters.len()).expect("there are few different messages");
+        let letter = MessageId::try_from(self.letters.len()).expect("there are few different messages");
         self.letters_by_digest.insert(own, letter);
         self.letters.push(Sent { envelope, classes, from, to });
         letter
@@ -253,7 +253,7 @@ impl Known {
     /// Whether a message from `sender` can still affect this node, given that no term exceeds `last_term`. Durable terms never decrease,
     /// so a node with a later durable term ignores replies for an earlier one, and a node that neither leads nor campaigns in its durable
     /// term never will. A request that can only trigger a reply matters only if that reply would.
-    pub fn may_mind(&self, envelope: &Envelope, sender: &Known, last_term: u64) -> bool {
+    pub fn may_be_affected(&self, envelope: &Envelope, sender: &Known, last_term: u64) -> bool {
         let (durable, term) = (self.disk_term, envelope.term.0);
         let in_durable = term == durable && self.term == durable;
         match envelope.message {
@@ -273,10 +273,10 @@ impl Known {
     }
 }
 
-fn code(happening: Happening) -> u32 {
-    let step = match happening {
-        Happening::Hears(letter) => return letter.into(),
-        Happening::Takes(step) => step,
+fn code(node_input: NodeInput) -> u32 {
+    let step = match node_input {
+        NodeInput::Receives(letter) => return letter.into(),
+        NodeInput::Takes(step) => step,
     };
     let code = match step {
         Step::Persist => 0,

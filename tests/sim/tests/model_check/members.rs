@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use engine::replica::{changed, MemberChange};
 use protocol::configuration::Configuration;
-use protocol::format::{Format, Member};
+use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{Envelope, Message};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId};
 
@@ -13,9 +13,9 @@ use super::node::Node;
 /// Maximum number of disks in one search.
 pub const DISKS_MAX: usize = 4;
 
-/// The disks of a search. Disk `i` belongs to node `i`, except for the last disk of [`Cast::Replaced`].
+/// The disks of a search. Disk `i` belongs to node `i`, except for the last disk of [`Topology::Replaced`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Cast {
+pub enum Topology {
     /// Three voters.
     #[default]
     Three,
@@ -37,7 +37,7 @@ pub enum Change {
     Remove(u8),
 }
 
-impl Cast {
+impl Topology {
     pub fn disks(self) -> usize {
         if self == Self::Three {
             3
@@ -65,9 +65,9 @@ impl Cast {
         (0..self.disks()).filter(move |disk| self.member(*disk).id == node && asker.is_none_or(|asker| asker == *disk))
     }
 
-    pub fn format(self) -> Format {
+    pub fn identity(self) -> ClusterIdentity {
         let founders = if self == Self::Four { 4 } else { 3 };
-        Format { cluster: ClusterId(1), members: (0..founders).map(|disk| self.member(disk)).collect() }
+        ClusterIdentity { cluster: ClusterId(1), members: (0..founders).map(|disk| self.member(disk)).collect() }
     }
 
     /// Returns the disks that are voters.
@@ -89,8 +89,8 @@ impl Cast {
 
 impl Change {
     /// Returns the configuration after the change, or `None` if the change has no effect or is refused.
-    pub fn after(self, cast: Cast, current: &Configuration) -> Option<Configuration> {
-        let of = |disk: u8| cast.member(disk.into());
+    pub fn after(self, topology: Topology, current: &Configuration) -> Option<Configuration> {
+        let of = |disk: u8| topology.member(disk.into());
         let change = match self {
             Self::Admit(disk) => MemberChange::Admit { member: of(disk), is_to_vote: true },
             Self::Promote(disk) => MemberChange::Promote { node: of(disk).id, incarnation: of(disk).incarnation },
@@ -116,7 +116,7 @@ impl Node {
         let newest = |end: Index| {
             let found = configurations(&self.log).rfind(|(index, _)| *index <= end);
             found.map_or_else(
-                || Arc::new(Configuration::of(&self.setting.cast.format())),
+                || Arc::new(Configuration::of(&self.setting.topology.identity())),
                 |(_, configuration)| configuration,
             )
         };
@@ -127,7 +127,7 @@ impl Node {
         if *self.raft.committed_configuration() != newest(self.raft.commit_index()) {
             return Err(format!("node {id} takes other members for committed than its log"));
         }
-        if self.asks_for_votes() && !current.voters.contains(&self.setting.cast.member(id)) {
+        if self.asks_for_votes() && !current.voters.contains(&self.setting.topology.member(id)) {
             return Err(format!("node {id} campaigns without a vote"));
         }
         Ok(())

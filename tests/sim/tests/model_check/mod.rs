@@ -12,7 +12,7 @@
 //! * States are merged if they differ only in irrelevant fields, in times and numbers that compare equally, or in the names of nodes
 //!   that were symmetric at the start ([`digest`]).
 //! * An append that changes nothing on disk completes together with the append before it ([`node`]).
-//! * A message that can no longer affect its receiver is dropped ([`known::Known::may_mind`]).
+//! * A message that can no longer affect its receiver is dropped ([`known::Known::may_be_affected`]).
 //!
 //! The tests below set the bounds. They are narrow by default and wide with `RAFTKV_MODEL=deep`. A search that cannot finish fails.
 
@@ -31,8 +31,8 @@ use engine::time::Span;
 
 use digest::{Names, NOTICE, OWN_NAMES};
 use explore::{explore, Explored, Violation};
-use members::Cast;
-use world::{Bounds, Left, Model, World, ANY};
+use members::Topology;
+use world::{Bounds, Budget, Model, World, ANY};
 
 /// Maximum number of states in one search, which takes about 3 GB.
 const STATES_MAX: usize = 10_000_000;
@@ -51,7 +51,7 @@ fn search(start: Start, bounds: Bounds, commit_notice: Span) -> Result<Explored,
     let digests: Vec<_> = model.digests(&world).collect();
     let alike = ALL_NAMES.iter().zip(&digests).filter(|(_, digest)| **digest == digests[0]);
     // A configuration entry has node ids in its body, and hence in the chain. Nodes cannot be renamed in searches with such entries.
-    let changes = model.known.cast != Cast::Three || bounds.left.changes > 0;
+    let changes = model.known.topology != Topology::Three || bounds.left.changes > 0;
     let names: Vec<Names> = alike.map(|(names, _)| *names).take(if changes { 1 } else { ALL_NAMES.len() }).collect();
     let mut model = Model::new(bounds, commit_notice, &names);
     let world = start(&mut model);
@@ -77,12 +77,12 @@ fn holds(name: &str, start: Start, narrow: Bounds, wide: &[Bounds]) -> Explored 
 
 /// A cluster that has just been formed.
 fn formed(model: &mut Model) -> World {
-    model.formed(Cast::Three)
+    model.formed(Topology::Three)
 }
 
 /// Node 0 leads term 1, and its first entry is in flight.
 fn led(model: &mut Model) -> World {
-    let mut world = model.formed(Cast::Three);
+    let mut world = model.formed(Topology::Three);
     starts::elect(model, &mut world, 0, &[0, 1, 2]);
     world
 }
@@ -103,48 +103,48 @@ fn figure_8(model: &mut Model) -> World {
 }
 
 /// A budget that allows only message deliveries and write completions.
-const QUIET: Left = Left { timeouts: 0, heartbeats: 0, crashes: 0, reconnects: 0, changes: 0 };
+const QUIET: Budget = Budget { timeouts: 0, heartbeats: 0, crashes: 0, reconnects: 0, changes: 0 };
 
 #[test]
 fn a_first_election() {
-    let narrow = Bounds { term: 1, index: 1, writes: 3, left: Left { timeouts: ANY, crashes: ANY, ..QUIET } };
-    let second_term = Bounds { term: 2, index: 2, writes: 2, left: Left { timeouts: 2, ..QUIET } };
-    let crash = Bounds { index: 1, left: Left { timeouts: 2, crashes: 1, ..QUIET }, ..second_term };
+    let narrow = Bounds { term: 1, index: 1, writes: 3, left: Budget { timeouts: ANY, crashes: ANY, ..QUIET } };
+    let second_term = Bounds { term: 2, index: 2, writes: 2, left: Budget { timeouts: 2, ..QUIET } };
+    let crash = Bounds { index: 1, left: Budget { timeouts: 2, crashes: 1, ..QUIET }, ..second_term };
     let explored = holds("formed", formed, narrow, &[second_term, crash]);
     assert!(explored.leaders > 0 && explored.commits > 0, "{explored}");
 }
 
 #[test]
 fn replication_to_nodes_that_crash() {
-    let narrow = Bounds { term: 1, index: 2, writes: 2, left: Left { crashes: ANY, ..QUIET } };
-    let heartbeat = Bounds { left: Left { heartbeats: 1, ..QUIET }, ..narrow };
+    let narrow = Bounds { term: 1, index: 2, writes: 2, left: Budget { crashes: ANY, ..QUIET } };
+    let heartbeat = Bounds { left: Budget { heartbeats: 1, ..QUIET }, ..narrow };
     let longer = Bounds { index: 3, left: QUIET, ..narrow };
-    let lost = Bounds { left: Left { reconnects: 2, ..QUIET }, ..narrow };
-    let longer_crash = Bounds { left: Left { crashes: 1, ..QUIET }, ..longer };
-    let heartbeat_crash = Bounds { left: Left { crashes: 1, heartbeats: 1, ..QUIET }, ..narrow };
+    let lost = Bounds { left: Budget { reconnects: 2, ..QUIET }, ..narrow };
+    let longer_crash = Bounds { left: Budget { crashes: 1, ..QUIET }, ..longer };
+    let heartbeat_crash = Bounds { left: Budget { crashes: 1, heartbeats: 1, ..QUIET }, ..narrow };
     let explored = holds("led", led, narrow, &[heartbeat, longer, lost, heartbeat_crash, longer_crash]);
     assert!(explored.commits > 0, "something is committed");
 }
 
 #[test]
-fn a_change_of_leader_behind_a_committed_entry() {
-    let narrow = Bounds { term: 2, index: 2, writes: 2, left: Left { timeouts: 1, crashes: 1, ..QUIET } };
-    let wide = Bounds { left: Left { timeouts: 2, crashes: 1, ..QUIET }, ..narrow };
+fn a_change_of_leader_after_a_committed_entry() {
+    let narrow = Bounds { term: 2, index: 2, writes: 2, left: Budget { timeouts: 1, crashes: 1, ..QUIET } };
+    let wide = Bounds { left: Budget { timeouts: 2, crashes: 1, ..QUIET }, ..narrow };
     let explored = holds("committed", committed, narrow, &[wide]);
     assert!(explored.leaders > 0, "somebody else is elected: {explored}");
 }
 
 #[test]
 fn old_terms_are_not_committed_by_counting() {
-    let narrow = Bounds { term: 4, index: 2, writes: 2, left: Left { timeouts: 1, ..QUIET } };
-    let wide = Bounds { left: Left { timeouts: 2, ..QUIET }, ..narrow };
+    let narrow = Bounds { term: 4, index: 2, writes: 2, left: Budget { timeouts: 1, ..QUIET } };
+    let wide = Bounds { left: Budget { timeouts: 2, ..QUIET }, ..narrow };
     let explored = holds("figure 8", figure_8, narrow, &[wide]);
     assert!(explored.leaders > 0, "{explored}");
 }
 
 #[test]
-fn the_start_is_what_it_is_meant_to_be() {
-    let bounds = Bounds { term: 4, index: 2, writes: 2, left: Left::default() };
+fn the_initial_state_is_as_intended() {
+    let bounds = Bounds { term: 4, index: 2, writes: 2, left: Budget::default() };
     let mut model = Model::new(bounds, Span::ZERO, &[OWN_NAMES]);
     let [first, again, other] = [figure_8, figure_8, committed].map(|start: Start| start(&mut model));
     assert_eq!(first, again, "the same events make the same state");
@@ -175,7 +175,7 @@ mod sabotage {
 
     #[test]
     fn sabotage_old_terms_counted_are_found() {
-        let bounds = Bounds { term: 4, index: 2, writes: 2, left: Left { timeouts: 2, ..QUIET } };
+        let bounds = Bounds { term: 4, index: 2, writes: 2, left: Budget { timeouts: 2, ..QUIET } };
         counterexample(Bug::OldTermByCounting, figure_8, bounds, "without the committed entry");
     }
 
@@ -187,13 +187,13 @@ mod sabotage {
 
     #[test]
     fn sabotage_votes_that_are_forgotten_are_found() {
-        let bounds = Bounds { term: 1, index: 1, writes: 3, left: Left { timeouts: ANY, crashes: ANY, ..QUIET } };
+        let bounds = Bounds { term: 1, index: 1, writes: 3, left: Budget { timeouts: ANY, crashes: ANY, ..QUIET } };
         counterexample(Bug::VoteNotPersisted, formed, bounds, "both lead term 1");
     }
 
     #[test]
     fn sabotage_acknowledgements_of_what_was_not_verified_are_found() {
-        let bounds = Bounds { term: 4, index: 2, writes: 2, left: Left { timeouts: 2, ..QUIET } };
+        let bounds = Bounds { term: 4, index: 2, writes: 2, left: Budget { timeouts: 2, ..QUIET } };
         counterexample(Bug::MatchAboveMatched, figure_8, bounds, "durable on 1 nodes");
         counterexample(Bug::CommitUnclamped, figure_8, bounds, "committed twice");
     }
@@ -207,7 +207,7 @@ mod sabotage {
 
     #[test]
     fn sabotage_votes_for_shorter_logs_are_found() {
-        let bounds = Bounds { term: 2, index: 2, writes: 2, left: Left { timeouts: 1, crashes: 1, ..QUIET } };
+        let bounds = Bounds { term: 2, index: 2, writes: 2, left: Budget { timeouts: 1, crashes: 1, ..QUIET } };
         counterexample(Bug::VoteForShorterLog, committed, bounds, "without the committed entry");
     }
 }

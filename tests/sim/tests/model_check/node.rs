@@ -11,8 +11,8 @@ use protocol::format::HardState;
 use protocol::message::Envelope;
 use protocol::{Entry, EntryId, EntryKind, NodeId, Sequence, SessionId, UserId};
 
-use super::digest::{HEARTBEAT, LONG, NOTICE, PATIENCE};
-use super::members::{configurations, Cast, Change};
+use super::digest::{ELECTION_TIMEOUT, HEARTBEAT, LONG, NOTICE};
+use super::members::{configurations, Change, Topology};
 
 /// An event at a node other than the arrival of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub enum Step {
 /// The settings shared by all nodes of a search.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    pub cast: Cast,
+    pub topology: Topology,
     /// How long a new commit index waits for a message to piggyback on.
     pub commit_notice: Span,
     /// Disk writes complete instantly, so no append is ever pending.
@@ -85,7 +85,7 @@ pub struct Disk {
 impl Node {
     /// Starts a node from the contents of a disk.
     pub fn boot(setting: Setting, id: usize, clock: Time, disk: Disk) -> Self {
-        let raft = Raft::new(clock, settings(setting, id), disk.recovered(setting.cast));
+        let raft = Raft::new(clock, settings(setting, id), disk.recovered(setting.topology));
         let (log, appends) = (disk.log.clone(), VecDeque::new());
         Self { setting, id, raft, clock, log, appends, disk }
     }
@@ -113,7 +113,7 @@ impl Node {
     }
 
     /// Delivers a message. The error describes a violated invariant.
-    pub fn hear(&mut self, envelope: Envelope, sent: &mut Vec<Envelope>) -> Result<(), String> {
+    pub fn receive(&mut self, envelope: Envelope, sent: &mut Vec<Envelope>) -> Result<(), String> {
         self.step(Span::ZERO, Input::Message(envelope), sent)
     }
 
@@ -153,7 +153,8 @@ impl Node {
                 self.settle(sent)
             }
             Step::Change(change) => {
-                let next = change.after(self.setting.cast, self.raft.configuration()).expect("the event is possible");
+                let next =
+                    change.after(self.setting.topology, self.raft.configuration()).expect("the event is possible");
                 match self.raft.change(self.clock, next) {
                     Ok(_) | Err(ChangeRefused::Busy) => self.settle(sent),
                     Err(error) => Err(format!("{error:?}")),
@@ -245,8 +246,8 @@ impl Disk {
         replace(&mut self.log, &append.entries);
     }
 
-    fn recovered(&self, cast: Cast) -> Recovered {
-        let mut recovered = Recovered::empty(&cast.format());
+    fn recovered(&self, topology: Topology) -> Recovered {
+        let mut recovered = Recovered::empty(&topology.identity());
         recovered.hard_state = self.hard_state;
         for entry in &self.log {
             let id = entry.header.id;
@@ -262,14 +263,14 @@ impl Disk {
 }
 
 fn settings(setting: Setting, id: usize) -> Settings {
-    let Setting { cast, commit_notice, .. } = setting;
-    let own = cast.member(id);
+    let Setting { topology, commit_notice, .. } = setting;
+    let own = topology.member(id);
     Settings {
         id: own.id,
-        cluster: cast.format().cluster,
+        cluster: topology.identity().cluster,
         incarnation: own.incarnation,
         tuning: Tuning {
-            election_timeout_min: PATIENCE,
+            election_timeout_min: ELECTION_TIMEOUT,
             heartbeat: HEARTBEAT,
             commit_notice,
             // One entry per message allows the most interleavings.
@@ -278,7 +279,7 @@ fn settings(setting: Setting, id: usize) -> Settings {
             inflight_messages_max: 2,
             tail_bytes_max: 1 << 20,
             uncommitted_bytes_max: 1 << 20,
-            snapshot_patience: LONG,
+            snapshot_timeout: LONG,
         },
         seed: 1,
     }

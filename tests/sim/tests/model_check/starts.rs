@@ -2,26 +2,26 @@
 
 use protocol::message::{Envelope, Message};
 
-use super::letters::{Letter, Letters};
+use super::letters::{MessageId, MessageSet};
 use super::members::Change;
 use super::node::Step;
-use super::world::{Event, Left, Model, World, ANY};
+use super::world::{Budget, Event, Model, World, ANY};
 
 /// Elects `leader` with the votes of the `reachable` nodes, without contacting the others. Drops all messages in flight except the new
 /// leader's first appends.
 pub fn elect(model: &mut Model, world: &mut World, leader: usize, reachable: &[usize]) {
-    let left = std::mem::replace(&mut world.left, Left { timeouts: ANY, ..Left::default() });
-    world.network = Letters::default();
+    let left = std::mem::replace(&mut world.left, Budget { timeouts: ANY, ..Budget::default() });
+    world.network = MessageSet::default();
     for id in reachable.iter().copied().filter(|id| *id != leader) {
         step(model, world, id, Step::Silence);
     }
     for _ in 0..5 {
         step(model, world, leader, Step::Timeout);
-        run(model, world, reachable, &|envelope| !brings(envelope));
+        run(model, world, reachable, &|envelope| !is_append(envelope));
         if model.known.node(world.nodes[leader]).leads {
             world.network.retain(|letter| {
                 let envelope = &model.known.letter(letter).envelope;
-                envelope.from.0 as usize == leader && brings(envelope)
+                envelope.from.0 as usize == leader && is_append(envelope)
             });
             world.left = left;
             return;
@@ -32,50 +32,50 @@ pub fn elect(model: &mut Model, world: &mut World, leader: usize, reachable: &[u
 
 /// Sends heartbeats and delivers all messages among the `reachable` nodes, twice. Then drops all other messages.
 pub fn replicate(model: &mut Model, world: &mut World, reachable: &[usize]) {
-    let left = std::mem::replace(&mut world.left, Left { heartbeats: ANY, ..Left::default() });
+    let left = std::mem::replace(&mut world.left, Budget { heartbeats: ANY, ..Budget::default() });
     for _ in 0..2 {
-        for id in 0..model.known.cast.disks() {
+        for id in 0..model.known.topology.disks() {
             if model.known.node(world.nodes[id]).leads {
                 step(model, world, id, Step::Heartbeat);
             }
         }
         run(model, world, reachable, &|_| true);
     }
-    world.network = Letters::default();
+    world.network = MessageSet::default();
     world.left = left;
 }
 
 /// Makes the leader append a membership change and persist it, without delivering it to any other node.
 pub fn change(model: &mut Model, world: &mut World, leader: usize, change: Change) {
-    let left = std::mem::replace(&mut world.left, Left { changes: ANY, ..Left::default() });
+    let left = std::mem::replace(&mut world.left, Budget { changes: ANY, ..Budget::default() });
     step(model, world, leader, Step::Change(change));
     run(model, world, &[leader], &|_| false);
     world.left = left;
 }
 
 /// Makes the leader send a heartbeat to all peers, and leaves the messages in flight.
-pub fn speak(model: &mut Model, world: &mut World, leader: usize) {
-    let left = std::mem::replace(&mut world.left, Left { heartbeats: ANY, ..Left::default() });
+pub fn send_heartbeat(model: &mut Model, world: &mut World, leader: usize) {
+    let left = std::mem::replace(&mut world.left, Budget { heartbeats: ANY, ..Budget::default() });
     step(model, world, leader, Step::Heartbeat);
     world.left = left;
 }
 
 /// Lets enough time pass for `followers` to stop trusting their leader.
 pub fn silence(model: &mut Model, world: &mut World, followers: &[usize]) {
-    let left = std::mem::replace(&mut world.left, Left { timeouts: ANY, ..Left::default() });
+    let left = std::mem::replace(&mut world.left, Budget { timeouts: ANY, ..Budget::default() });
     followers.iter().for_each(|id| step(model, world, *id, Step::Silence));
     world.left = left;
 }
 
 /// Makes a leader step down after a long silence from its followers.
 pub fn step_down(model: &mut Model, world: &mut World, leader: usize) {
-    let left = std::mem::replace(&mut world.left, Left { timeouts: ANY, ..Left::default() });
+    let left = std::mem::replace(&mut world.left, Budget { timeouts: ANY, ..Budget::default() });
     step(model, world, leader, Step::Timeout);
     assert!(!model.known.node(world.nodes[leader]).leads);
     world.left = left;
 }
 
-fn brings(envelope: &Envelope) -> bool {
+fn is_append(envelope: &Envelope) -> bool {
     matches!(envelope.message, Message::AppendEntries(_))
 }
 
@@ -86,7 +86,7 @@ fn run(model: &mut Model, world: &mut World, reachable: &[usize], arrives: &dyn 
             step(model, world, *id, Step::Persist);
             continue;
         }
-        let fits = |letter: &Letter| {
+        let fits = |letter: &MessageId| {
             let letter = model.known.letter(*letter);
             reachable.contains(&letter.from) && reachable.contains(&letter.to) && arrives(&letter.envelope)
         };

@@ -7,9 +7,9 @@ use protocol::message::{Envelope, Message};
 use protocol::EntryId;
 
 use super::digest::{fold, Digest, Names, LONG, OWN_NAMES};
-use super::known::{Everything, Happening, Held, Known, Map, Outcome};
-use super::letters::{Letter, Letters};
-use super::members::{Cast, DISKS_MAX};
+use super::known::{Held, Interner, Known, Map, NodeInput, Outcome};
+use super::letters::{MessageId, MessageSet};
+use super::members::{Topology, DISKS_MAX};
 use super::node::{Disk, Node, Setting, Step};
 
 /// An unlimited budget.
@@ -24,12 +24,12 @@ pub struct Bounds {
     pub index: u64,
     /// Maximum number of pending writes per node. An event that would add another is delayed or lost. If 0, writes complete instantly.
     pub writes: usize,
-    pub left: Left,
+    pub left: Budget,
 }
 
 /// The remaining budget for each kind of event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Left {
+pub struct Budget {
     /// Timeouts and silences.
     pub timeouts: u8,
     pub heartbeats: u8,
@@ -43,7 +43,7 @@ pub struct Left {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A message arrives, and a copy of it stays in flight.
-    Deliver(Letter),
+    Deliver(MessageId),
     /// An event other than a message occurs at a node.
     Step { node: u8, step: Step },
 }
@@ -51,12 +51,12 @@ pub enum Event {
 /// The state of a cluster, expressed in numbers that [`Model`] has interned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct World {
-    /// One node state for each disk of the [`Cast`].
+    /// One node state for each disk of the [`Topology`].
     pub nodes: [u32; DISKS_MAX],
     pub history: u32,
-    pub left: Left,
+    pub left: Budget,
     /// Every message that was sent and can still matter. Each may arrive at any time, repeatedly or never.
-    pub network: Letters,
+    pub network: MessageSet,
 }
 
 /// The past facts that later states must not contradict.
@@ -70,7 +70,7 @@ struct History {
 
 /// The transitions and invariants of the model, and its interned states.
 pub struct Model {
-    pub known: Everything,
+    pub known: Interner,
     bounds: Bounds,
     commit_notice: Span,
     histories: Vec<(History, Vec<Digest>)>,
@@ -81,22 +81,22 @@ impl Model {
     /// Creates a model with the given bounds, in which states are equivalent under the renamings in `names`.
     pub fn new(bounds: Bounds, commit_notice: Span, names: &[Names]) -> Self {
         let (histories, histories_by_digest) = (Vec::new(), Map::default());
-        let known = Everything::new(names.to_vec());
+        let known = Interner::new(names.to_vec());
         Self { known, bounds, commit_notice, histories, histories_by_digest }
     }
 
     /// A cluster that has just been formed, with these disks.
-    pub fn formed(&mut self, cast: Cast) -> World {
-        self.known.cast = cast;
-        let setting = Setting { cast, commit_notice: self.commit_notice, is_prompt: self.bounds.writes == 0 };
-        assert!(cast != Cast::Replaced || setting.is_prompt, "an answer must leave when it is asked for");
+    pub fn formed(&mut self, topology: Topology) -> World {
+        self.known.topology = topology;
+        let setting = Setting { topology, commit_notice: self.commit_notice, is_prompt: self.bounds.writes == 0 };
+        assert!(topology != Topology::Replaced || setting.is_prompt, "an answer must leave when it is asked for");
         let mut nodes = [0; DISKS_MAX];
-        for (id, node) in nodes.iter_mut().enumerate().take(cast.disks()) {
+        for (id, node) in nodes.iter_mut().enumerate().take(topology.disks()) {
             *node = self.known.number_node(Node::boot(setting, id, Time(0) + LONG, Disk::default()), 0);
         }
         let led = vec![None; self.bounds.term as usize + 1];
         let history = self.number_history(History { led, committed: Vec::new() });
-        World { nodes, history, left: self.bounds.left, network: Letters::default() }
+        World { nodes, history, left: self.bounds.left, network: MessageSet::default() }
     }
 
     pub fn leaders(&self, world: &World) -> usize {
@@ -109,7 +109,7 @@ impl Model {
 
     /// Iterates over the nodes of a world.
     fn nodes<'a>(&'a self, world: &'a World) -> impl Iterator<Item = &'a Known> {
-        world.nodes.iter().take(self.known.cast.disks()).map(|node| self.known.node(*node))
+        world.nodes.iter().take(self.known.topology.disks()).map(|node| self.known.node(*node))
     }
 
     fn history(&self, world: &World) -> &History {
@@ -135,7 +135,7 @@ impl Model {
     }
 
     /// Returns the canonical form among all renamings of a world: the digest of its nodes and history, and its messages.
-    pub fn canonical(&self, world: &World) -> (Digest, Letters) {
+    pub fn canonical(&self, world: &World) -> (Digest, MessageSet) {
         let digests = self.digests(world).enumerate();
         let (position, digest) = digests.min_by_key(|(_, digest)| *digest).expect("nodes have names");
         (digest, world.network.iter().map(|letter| self.known.letter(letter).classes[position]).collect())
@@ -145,7 +145,7 @@ impl Model {
     pub fn events(&self, world: &World, events: &mut Vec<Event>) {
         events.clear();
         events.extend(world.network.iter().map(Event::Deliver));
-        for id in 0..self.known.cast.disks() {
+        for id in 0..self.known.topology.disks() {
             self.steps(world, id, &mut |step| events.push(Event::Step { node: id as u8, step }));
         }
     }
@@ -179,7 +179,7 @@ impl Model {
             push(Step::Propose);
         }
         if left.reconnects > 0 {
-            let peers = (0..self.known.cast.disks()).filter(|peer| *peer != id);
+            let peers = (0..self.known.topology.disks()).filter(|peer| *peer != id);
             peers.for_each(|peer| push(Step::Reconnect(peer as u8)));
         }
         if left.changes > 0 {
@@ -190,11 +190,11 @@ impl Model {
     /// Applies `event` to `before` and stores the result in `after`. Returns false if the event changes nothing but a budget or would
     /// exceed the bound on writes; such an event can equally be delayed. The error describes a violated invariant.
     pub fn take(&mut self, before: &World, event: Event, after: &mut World) -> Result<bool, String> {
-        let (id, happening) = match event {
-            Event::Deliver(letter) => (self.known.letter(letter).to, Happening::Hears(letter)),
-            Event::Step { node, step } => (usize::from(node), Happening::Takes(step)),
+        let (id, node_input) = match event {
+            Event::Deliver(letter) => (self.known.letter(letter).to, NodeInput::Receives(letter)),
+            Event::Step { node, step } => (usize::from(node), NodeInput::Takes(step)),
         };
-        let outcome = self.known.outcome(before.nodes[id], happening)?;
+        let outcome = self.known.outcome(before.nodes[id], node_input)?;
         let same = outcome.node == before.nodes[id];
         if same && outcome.sent.is_within(&before.network) {
             return Ok(false);
@@ -219,7 +219,7 @@ impl Model {
         network.retain(|letter| {
             let letter = self.known.letter(letter);
             let [from, to] = [letter.from, letter.to].map(|id| self.known.node(nodes[id]));
-            to.may_mind(&letter.envelope, from, self.bounds.term)
+            to.may_be_affected(&letter.envelope, from, self.bounds.term)
         });
     }
 
@@ -358,7 +358,7 @@ impl fmt::Display for Bounds {
     }
 }
 
-impl Left {
+impl Budget {
     /// Whether every budget is at least as large as in `other`.
     pub fn covers(&self, other: &Self) -> bool {
         self.amounts().iter().zip(other.amounts()).all(|(own, other)| *own >= other)

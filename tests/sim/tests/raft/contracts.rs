@@ -1,4 +1,4 @@
-//! Tests for the counterexamples in `docs/contracts.md` that concern the Raft core.
+//! Tests for the counterexamples in `docs/internals/contracts.md` that concern the Raft core.
 
 use engine::raft::{Input, ProposeError};
 use engine::time::Span;
@@ -15,18 +15,18 @@ fn grants(mail: &[Envelope], term: u64) -> usize {
 
 /// Two candidates of one term never both get the vote, whether power is lost before, during or after the vote is written.
 #[test]
-fn c07_one_vote_per_term_across_power_cuts() {
+fn one_vote_per_term_across_power_cuts_c07() {
     for survives in [None, Some(0), Some(9)] {
         for completed in [false, true] {
             let mut net = Net::lone(3, Image::of_terms(&[1, 4]));
             net.node_mut(0).disk_held = true;
-            net.say(1, 0, 5, Message::RequestVote { last: id(4, 2), transfer: false });
+            net.send(1, 0, 5, Message::RequestVote { last: id(4, 2), transfer: false });
             if completed {
                 net.persist(0);
             }
             net.crash_with(0, 0, survives);
             net.start(0);
-            net.say(2, 0, 5, Message::RequestVote { last: id(4, 2), transfer: false });
+            net.send(2, 0, 5, Message::RequestVote { last: id(4, 2), transfer: false });
             net.release_disk(0);
             let given = (grants(&net.mail(1), 5), grants(&net.mail(2), 5));
             let on_disk = completed || survives.is_some();
@@ -37,21 +37,21 @@ fn c07_one_vote_per_term_across_power_cuts() {
 
 /// Entries of a new term are written in the same append as the term, so recovery never finds them without it.
 #[test]
-fn c07_the_term_is_written_with_its_entries() {
+fn the_term_is_written_with_its_entries_c07() {
     let mut net = Net::lone(3, Image::of_terms(&[1]));
     net.node_mut(0).disk_held = true;
-    net.say(1, 0, 3, Image::of_terms(&[1, 3, 3]).append(2, 3, 1, 0));
+    net.send(1, 0, 3, Image::of_terms(&[1, 3, 3]).append(2, 3, 1, 0));
     let (_, append) = &net.node(0).pending[0];
     assert_eq!(append.hard_state.map(|state| (state.term, state.vote)), Some((Term(3), None)));
     assert_eq!((append.entries.len(), net.node(0).pending.len()), (2, 1));
     net.propose(0, "x").expect_err("follows");
-    net.say(1, 0, 3, Image::of_terms(&[1, 3, 3, 3]).append(4, 4, 2, 0));
+    net.send(1, 0, 3, Image::of_terms(&[1, 3, 3, 3]).append(4, 4, 2, 0));
     assert_eq!(net.node(0).pending[1].1.hard_state, None, "all others cost one sync");
 }
 
 /// Entries that do not continue the chain are rejected. The node stops if two logs have different chains at the same entry id.
 #[test]
-fn c08_the_chain_is_verified() {
+fn the_chain_is_verified_c08() {
     let log = Image::of_terms(&[1, 1, 1, 1]);
     let broken = |at: usize, previous: bool| {
         let Message::AppendEntries(mut append) = log.append(2, 4, 1, 0) else { unreachable!() };
@@ -64,13 +64,13 @@ fn c08_the_chain_is_verified() {
     };
     for at in 0..3 {
         let mut net = Net::lone(3, Image::of_terms(&[1]));
-        net.say(1, 0, 1, broken(at, false));
+        net.send(1, 0, 1, broken(at, false));
         assert_eq!((net.terms(0), net.node(0).stop.is_some()), (vec![1], false), "entry {at}");
-        net.say(1, 0, 1, log.append(2, 4, 1, 0));
+        net.send(1, 0, 1, log.append(2, 4, 1, 0));
         assert_eq!(net.terms(0), [1; 4]);
     }
     let mut net = Net::lone(3, Image::of_terms(&[1]));
-    net.say(1, 0, 1, broken(0, true));
+    net.send(1, 0, 1, broken(0, true));
     assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains("chains differ")));
     // A different entry with the same id.
     let mut other = Image::of_terms(&[1]);
@@ -79,19 +79,19 @@ fn c08_the_chain_is_verified() {
     entry.header.chain = entry.header.chain_after(other.chain());
     other.entries.push(entry);
     let mut net = Net::lone(3, log.clone());
-    net.say(1, 0, 1, other.append(2, 2, 1, 0));
+    net.send(1, 0, 1, other.append(2, 2, 1, 0));
     assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains("chains differ")));
 }
 
 /// The counterexample of C-10: (1,5) is being written, is overwritten by (2,5), and is appended again as (1,5) in term 3.
 #[test]
-fn c10_the_first_completion_moves_nothing() {
+fn the_first_completion_moves_nothing_c10() {
     let (one, two, three) = (Image::of_terms(&[1; 5]), Image::of_terms(&[1, 1, 1, 1, 2]), Image::of_terms(&[1; 5]));
     let mut net = Net::lone(5, Image::of_terms(&[1; 4]));
     net.node_mut(0).disk_held = true;
-    net.say(1, 0, 1, one.append(5, 5, 1, 0));
-    net.say(2, 0, 2, two.append(5, 5, 1, 0));
-    net.say(3, 0, 3, three.append(5, 5, 1, 0));
+    net.send(1, 0, 1, one.append(5, 5, 1, 0));
+    net.send(2, 0, 2, two.append(5, 5, 1, 0));
+    net.send(3, 0, 3, three.append(5, 5, 1, 0));
     let durable: Vec<u64> = (0..3)
         .map(|_| {
             net.persist(0);
@@ -112,10 +112,10 @@ fn last_reply(mail: &[Envelope]) -> protocol::message::AppendReply {
 
 /// The counterexample of C-11: the log has a durable divergent tail up to (10,t2), matches the t3 leader up to 5, and gets prev = 5.
 #[test]
-fn c11_a_divergent_tail_is_not_acknowledged() {
+fn a_divergent_tail_is_not_acknowledged_c11() {
     let leader = Image::of_terms(&[1, 1, 1, 1, 1, 3, 3, 3, 3, 3]);
     let mut net = Net::lone(3, Image::of_terms(&[1, 1, 1, 1, 1, 2, 2, 2, 2, 2]));
-    net.say(1, 0, 3, leader.append(6, 5, 1, 10));
+    net.send(1, 0, 3, leader.append(6, 5, 1, 10));
     net.settle();
     assert_eq!(last_reply(&net.mail(1)).matched, Index(5));
     assert_eq!(net.commit(0), 5);
@@ -123,13 +123,13 @@ fn c11_a_divergent_tail_is_not_acknowledged() {
 
 /// Entries verified against one leader do not count for the next: the matched index restarts at 0 in each term.
 #[test]
-fn c11_matched_starts_anew_in_each_term() {
+fn matched_starts_anew_in_each_term_c11() {
     let log = Image::of_terms(&[1, 1, 2, 2]);
     let mut net = Net::lone(3, log.clone());
-    net.say(1, 0, 2, log.append(5, 4, 1, 2));
+    net.send(1, 0, 2, log.append(5, 4, 1, 2));
     net.settle();
     assert_eq!(last_reply(&net.mail(1)).matched, Index(4));
-    net.say(2, 0, 3, heartbeat(1, 4));
+    net.send(2, 0, 3, heartbeat(1, 4));
     net.settle();
     assert_eq!((last_reply(&net.mail(2)).matched, net.commit(0)), (Index(0), 2));
 }
@@ -146,13 +146,13 @@ fn appends(net: &mut Net, puppet: u32) -> Vec<protocol::message::AppendEntries> 
 /// A peer that is being probed gets one AppendEntries with a consistency check per heartbeat interval. Other rounds reach it as flagged
 /// heartbeats, which do not raise its matched index and whose commit index is capped at the index it has acknowledged.
 #[test]
-fn c12_heartbeats_to_probing_peers() {
+fn heartbeats_to_probing_peers_c12() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |_| {});
-    net.say(1, 0, 2, reply(1, 4));
+    net.send(1, 0, 2, reply(1, 4));
     net.run(HB.times(4));
     let to_probed = appends(&mut net, 2);
     assert!(to_probed.iter().filter(|append| !append.heartbeat).count() <= 4, "one each heartbeat: {to_probed:?}");
-    net.say(1, 0, 2, reply(2, 4));
+    net.send(1, 0, 2, reply(2, 4));
     net.mail.clear();
     for _ in 0..3 {
         net.read(0);
@@ -162,14 +162,14 @@ fn c12_heartbeats_to_probing_peers() {
         assert!(heartbeats.iter().all(|append| append.heartbeat && append.entries.is_empty()));
         assert!(heartbeats.iter().all(|append| append.commit == Index(0)), "nothing is known of it");
         for append in appends(&mut net, 1) {
-            net.say(1, 0, 2, reply(append.round.0, latest));
+            net.send(1, 0, 2, reply(append.round.0, latest));
         }
     }
     net.settle();
     assert_eq!(net.commit(0), 7);
     // The receiver echoes the round without raising its matched index.
     let mut net = Net::lone(3, Image::of_terms(&[1, 1, 1]));
-    net.say(1, 0, 2, heartbeat(5, 3));
+    net.send(1, 0, 2, heartbeat(5, 3));
     net.settle();
     let marks = last_reply(&net.mail(1));
     assert_eq!((marks.round.0, marks.matched, net.commit(0)), (5, Index(0), 0));
@@ -177,10 +177,10 @@ fn c12_heartbeats_to_probing_peers() {
 
 /// A full window delays entries but never a heartbeat round, so the peer's echoes keep the leader in office.
 #[test]
-fn c12_a_full_window_never_holds_heartbeats() {
+fn a_full_window_never_holds_heartbeats_c12() {
     let mut net = Net::lone_leader(3, Image::default(), |settings| settings.tuning.inflight_messages_max = 2);
     for puppet in [1, 2] {
-        net.say(puppet, 0, 1, reply(1, 1));
+        net.send(puppet, 0, 1, reply(1, 1));
     }
     for _ in 0..10 {
         net.propose(0, "more than a window").expect("leads");
@@ -192,7 +192,7 @@ fn c12_a_full_window_never_holds_heartbeats() {
             let rounds = appends(&mut net, puppet);
             assert!(!rounds.is_empty(), "a heartbeat is due");
             assert!(rounds.iter().all(|append| append.entries.is_empty()), "the window is full");
-            net.say(puppet, 0, 1, reply(rounds.last().expect("one").round.0, 1));
+            net.send(puppet, 0, 1, reply(rounds.last().expect("one").round.0, 1));
         }
         assert!(net.raft(0).is_leader());
     }
@@ -200,19 +200,19 @@ fn c12_a_full_window_never_holds_heartbeats() {
 
 /// A round is echoed at once; the entries that came with it are acknowledged when they are durable.
 #[test]
-fn c12_a_round_is_echoed_at_once() {
+fn a_round_is_echoed_at_once_c12() {
     let log = Image::of_terms(&[1, 1, 1]);
     let mut net = Net::lone(3, Image::of_terms(&[1]));
-    net.say(1, 0, 1, heartbeat(1, 0));
+    net.send(1, 0, 1, heartbeat(1, 0));
     net.node_mut(0).disk_held = true;
     net.mail.clear();
-    net.say(1, 0, 1, log.append(2, 3, 2, 0));
+    net.send(1, 0, 1, log.append(2, 3, 2, 0));
     let marks = last_reply(&net.mail(1));
     assert_eq!((marks.round.0, marks.matched), (2, Index(1)));
     net.release_disk(0);
     let marks = last_reply(&net.mail(1));
     assert_eq!((marks.round.0, marks.matched), (2, Index(3)));
-    net.say(1, 0, 1, log.append(4, 3, 2, 0));
+    net.send(1, 0, 1, log.append(4, 3, 2, 0));
     assert!(net.mail(1).is_empty(), "no mark rose");
 }
 
@@ -241,7 +241,7 @@ fn attempts(n: u32, span: u64) -> Vec<Vec<u64>> {
 
 /// Nodes that lose the leader's connection campaign in rank order, retry three times after 50 to 100 ms, and then use the normal timeout.
 #[test]
-fn c15_rank_and_retries() {
+fn rank_and_retries_c15() {
     for (rank, times) in (0..).zip(attempts(7, 999)) {
         assert_eq!(times.len(), 4, "rank {rank}: {times:?}");
         assert!((rank * 15..=rank * 15 + 5).contains(&times[0]), "rank {rank}: {times:?}");
@@ -253,22 +253,22 @@ fn c15_rank_and_retries() {
 
 /// A lost connection to the leader allows PreVotes and votes at once. Granting one postpones the node's own campaign.
 #[test]
-fn c15_a_lost_connection_clears_the_leader() {
+fn a_lost_connection_clears_the_leader_c15() {
     let mut net = Net::lone(3, Image::default());
-    net.say(1, 0, 1, heartbeat(1, 0));
+    net.send(1, 0, 1, heartbeat(1, 0));
     net.settle();
-    net.say(2, 0, 2, Message::PreVote { last: id(0, 0) });
+    net.send(2, 0, 2, Message::PreVote { last: id(0, 0) });
     assert_eq!(net.mail(2)[0].message, Message::PreVoteReply { granted: false });
     net.input(0, Input::Disconnected(NodeId(2)));
-    net.say(2, 0, 2, Message::PreVote { last: id(0, 0) });
+    net.send(2, 0, 2, Message::PreVote { last: id(0, 0) });
     assert_eq!(net.mail(2)[0].message, Message::PreVoteReply { granted: false }, "another's connection");
     net.input(0, Input::Disconnected(NodeId(1)));
     assert_eq!(net.raft(0).leader(), None);
-    net.say(2, 0, 2, Message::PreVote { last: id(0, 0) });
+    net.send(2, 0, 2, Message::PreVote { last: id(0, 0) });
     assert_eq!(net.mail(2)[0].message, Message::PreVoteReply { granted: true });
     net.run(Span::millis(49));
     assert_eq!(net.raft(0).campaigns(), 0, "postponed by the grant");
-    net.say(2, 0, 2, Message::PreVote { last: id(0, 0) });
+    net.send(2, 0, 2, Message::PreVote { last: id(0, 0) });
     net.run(Span::millis(49));
     assert_eq!(net.raft(0).campaigns(), 0, "again");
     net.run(Span::millis(2));
@@ -277,20 +277,20 @@ fn c15_a_lost_connection_clears_the_leader() {
 
 /// The early campaign is cancelled if a message from the leader arrives first.
 #[test]
-fn c15_a_leader_that_is_back_ends_the_attempt() {
+fn a_leader_that_is_back_ends_the_attempt_c15() {
     let mut net = Net::lone(3, Image::default());
-    net.say(1, 0, 1, heartbeat(1, 0));
+    net.send(1, 0, 1, heartbeat(1, 0));
     net.settle();
     net.input(0, Input::Disconnected(NodeId(1)));
     net.input(0, Input::Connected(NodeId(1)));
-    net.say(1, 0, 1, heartbeat(2, 0));
+    net.send(1, 0, 1, heartbeat(2, 0));
     net.run(Span::millis(900));
     assert_eq!((net.raft(0).campaigns(), net.raft(0).leader()), (0, Some(NodeId(1))));
 }
 
 /// A flapping link neither deposes a leader that reaches a quorum nor raises any term, at any flap rate.
 #[test]
-fn c15_a_flapping_link_deposes_nobody() {
+fn a_flapping_link_deposes_nobody_c15() {
     for down in [1, 10, 30, 200] {
         let mut net = Net::cluster(3);
         net.elect(0);
@@ -335,22 +335,22 @@ fn c15_boot() {
 
 /// The first entry of each term is a no-op. Until it is committed, the new leader commits nothing else and serves no reads.
 #[test]
-fn c29_nothing_before_an_entry_of_the_own_term_is_committed() {
+fn nothing_before_an_entry_of_the_own_term_is_committed_c29() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1]), |_| {});
     let own = net.node(0).handed.entries.last().expect("its no-op").clone();
     assert_eq!((own.header.id, own.header.kind), (id(2, 3), EntryKind::Noop));
     net.propose(0, "behind it").expect("leads");
     let token = net.read(0);
-    net.say(1, 0, 2, reply(1, 2));
-    net.say(2, 0, 2, reply(1, 2));
+    net.send(1, 0, 2, reply(1, 2));
+    net.send(2, 0, 2, reply(1, 2));
     assert_eq!((net.commit(0), net.answer(0, token)), (0, None));
-    net.say(1, 0, 2, reply(1, 3));
+    net.send(1, 0, 2, reply(1, 3));
     assert_eq!(net.commit(0), 3);
 }
 
 /// Log time follows elapsed time to within a tenth and never decreases, whatever the wall clocks of successive leaders show.
 #[test]
-fn c25_log_time_across_leaders_and_wall_clocks() {
+fn log_time_across_leaders_and_wall_clocks_c25() {
     const HOUR_MS: u64 = 3_600_000;
     let mut net = Net::cluster(3);
     let start = 1_700_000_000_000;
@@ -385,7 +385,7 @@ fn c25_log_time_across_leaders_and_wall_clocks() {
 
 /// A leader's uncommitted bytes are bounded, and commits free up capacity.
 #[test]
-fn c26_uncommitted_bytes_are_bounded() {
+fn uncommitted_bytes_are_bounded_c26() {
     let mut net = Net::lone_leader(3, Image::default(), |settings| settings.tuning.uncommitted_bytes_max = 10 * 164);
     let body = bytes::Bytes::from(vec![1; 100]);
     let mut taken = 0;
@@ -397,13 +397,13 @@ fn c26_uncommitted_bytes_are_bounded() {
     assert!((9..=10).contains(&taken));
     let last = net.last_index(0).0;
     net.settle();
-    net.say(1, 0, 1, reply(1, last));
+    net.send(1, 0, 1, reply(1, last));
     net.propose_bytes(0, body).expect("room again");
 }
 
 /// Entries committed by the followers stay in the leader's memory until its own slow disk has them. These bytes are bounded too.
 #[test]
-fn c26_bytes_that_wait_for_the_own_disk_are_bounded() {
+fn bytes_that_wait_for_the_own_disk_are_bounded_c26() {
     let mut net = Net::lone_leader(3, Image::default(), |settings| settings.tuning.uncommitted_bytes_max = 10 * 164);
     let body = bytes::Bytes::from(vec![1; 100]);
     net.node_mut(0).disk_held = true;
@@ -412,8 +412,8 @@ fn c26_bytes_that_wait_for_the_own_disk_are_bounded() {
         taken += 1;
         let last = net.last_index(0).0;
         net.settle();
-        net.say(1, 0, 1, reply(1, last));
-        net.say(2, 0, 1, reply(1, last));
+        net.send(1, 0, 1, reply(1, last));
+        net.send(2, 0, 1, reply(1, last));
         net.settle();
         assert_eq!(net.commit(0), last, "committed without the leader's disk");
         assert!(taken < 100, "bounded by nothing");
@@ -425,7 +425,7 @@ fn c26_bytes_that_wait_for_the_own_disk_are_bounded() {
 
 /// Each heartbeat's echo arrives after the next heartbeat was sent.
 #[test]
-fn c51_log_time_goes_on_where_a_round_trip_takes_longer_than_a_heartbeat() {
+fn log_time_advances_when_a_round_trip_takes_longer_than_a_heartbeat_c51() {
     let mut net = Net::cluster(3);
     net.latency = Span(HB.0 * 4 / 5);
     net.run_until(ET.times(20), "a leader", |net| net.leader().is_some());

@@ -1,14 +1,14 @@
 //! Tests for detecting replicas whose states differ (C-43). Each test defines a node's state by the digest that it hands to the core.
 
 use engine::raft::Digest;
-use protocol::message::{Message, Room};
+use protocol::message::{Capacity, Message};
 use protocol::{Index, NodeId};
 
 use super::net::Net;
 use super::node::{ET, HB};
 
 /// A number of seconds that exceeds the timeout of a comparison.
-const PATIENCE: u64 = 11;
+const PAST_COMPARISON_TIMEOUT_SECS: u64 = 11;
 
 /// Gives a node a digest for `index`, derived from the number `state`.
 fn keep(net: &mut Net, id: u32, index: u64, state: u64) {
@@ -33,7 +33,7 @@ fn warnings(net: &mut Net, id: u32) -> Vec<String> {
 }
 
 #[test]
-fn c43_equal_nodes_learn_that_they_are() {
+fn equal_nodes_learn_that_they_are_c43() {
     let mut net = Net::cluster(5);
     net.elect(0);
     keep_all(&mut net, 64, &[7; 5]);
@@ -45,7 +45,7 @@ fn c43_equal_nodes_learn_that_they_are() {
 }
 
 #[test]
-fn c43_a_node_that_differs_from_the_majority_stops_and_names_the_index() {
+fn a_node_that_differs_from_the_majority_stops_and_names_the_index_c43() {
     for wrong in 0..3 {
         let mut net = Net::cluster(3);
         net.elect(0);
@@ -69,7 +69,7 @@ fn c43_a_node_that_differs_from_the_majority_stops_and_names_the_index() {
 }
 
 #[test]
-fn c43_without_a_majority_nobody_is_stopped() {
+fn without_a_majority_nobody_is_stopped_c43() {
     // All three report different digests, so the result is known at once.
     let mut net = Net::cluster(3);
     net.elect(0);
@@ -89,7 +89,7 @@ fn c43_without_a_majority_nobody_is_stopped() {
     assert!(warnings(&mut net, 0).is_empty());
     keep(&mut net, 0, 128, 7);
     keep(&mut net, 1, 128, 8);
-    net.run(engine::time::Span::secs(PATIENCE));
+    net.run(engine::time::Span::secs(PAST_COMPARISON_TIMEOUT_SECS));
     assert_eq!((stopped(&net), warnings(&mut net, 0).len()), (vec![], 1));
     // The third decides.
     net.restart(2);
@@ -99,7 +99,7 @@ fn c43_without_a_majority_nobody_is_stopped() {
 }
 
 #[test]
-fn c43_who_is_far_behind_is_compared_when_it_gets_there() {
+fn a_lagging_node_is_compared_once_it_catches_up_c43() {
     let mut net = Net::cluster(3);
     net.elect(0);
     for index in [64, 128, 192] {
@@ -114,7 +114,7 @@ fn c43_who_is_far_behind_is_compared_when_it_gets_there() {
 
 /// A node is not compared at indexes that it skipped by installing another node's snapshot.
 #[test]
-fn c43_only_the_own_state_is_compared() {
+fn only_the_own_state_is_compared_c43() {
     let mut net = Net::cluster(3);
     net.elect(0);
     keep(&mut net, 0, 64, 7);
@@ -127,7 +127,7 @@ fn c43_only_the_own_state_is_compared() {
 
 /// Versions without digests leave the fields 0, and read a follower's free space from a reply that has no digest index.
 #[test]
-fn c43_older_versions_are_left_alone() {
+fn older_versions_are_left_alone_c43() {
     let has_digest = |message: &Message| match message {
         Message::AppendEntries(append) => append.digest_index > Index(0),
         Message::AppendReply(reply) => reply.digest_index > Index(0),
@@ -145,13 +145,13 @@ fn c43_older_versions_are_left_alone() {
     net.elect(0);
     for index in [64, 128] {
         keep(&mut net, 0, index, 7);
-        net.run(engine::time::Span::secs(PATIENCE));
+        net.run(engine::time::Span::secs(PAST_COMPARISON_TIMEOUT_SECS));
     }
     assert_eq!((equal(&net), stopped(&net), warnings(&mut net, 0).len()), (vec![0; 3], vec![], 0));
 }
 
 #[test]
-fn c43_a_follower_says_what_it_has_room_for_beside_its_digest() {
+fn a_follower_reports_its_free_space_as_well_as_its_digest_c43() {
     let mut net = Net::cluster(3);
     net.elect(0);
     keep(&mut net, 0, 64, 7);
@@ -159,9 +159,13 @@ fn c43_a_follower_says_what_it_has_room_for_beside_its_digest() {
     net.crash(2);
     net.run(HB);
     // No majority agrees yet: node 1 has answered, and the leader keeps asking node 2.
-    net.node_mut(1).raft.as_mut().expect("it runs").set_room(Room::Removals);
+    net.node_mut(1).raft.as_mut().expect("it runs").set_capacity(Capacity::Removals);
     net.run(ET.times(2));
-    assert_eq!(net.raft(0).room(), Room::Removals, "node 2 is silent, so node 1 and the leader are the majority");
+    assert_eq!(
+        net.raft(0).capacity(),
+        Capacity::Removals,
+        "node 2 is silent, so node 1 and the leader are the majority"
+    );
     let mut replies = net.sent.iter().filter(|envelope| envelope.from == NodeId(1)).filter_map(|envelope| {
         if let Message::AppendReply(reply) = &envelope.message {
             Some(*reply)
@@ -169,6 +173,6 @@ fn c43_a_follower_says_what_it_has_room_for_beside_its_digest() {
             None
         }
     });
-    assert!(replies.clone().any(|reply| reply.digest_index == Index(64) && reply.room() == Room::Enough));
-    assert!(replies.any(|reply| reply.room() == Room::Removals));
+    assert!(replies.clone().any(|reply| reply.digest_index == Index(64) && reply.capacity() == Capacity::Enough));
+    assert!(replies.any(|reply| reply.capacity() == Capacity::Removals));
 }

@@ -10,7 +10,7 @@ use super::node::{heartbeat, id, Image, ET, HB};
 
 /// A node that lacks entries loses the PreVote without raising any term. A node that has them wins.
 #[test]
-fn t18_a_node_that_is_behind_cannot_win_a_pre_vote() {
+fn a_node_that_is_behind_cannot_win_a_pre_vote_t18() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.silence(2);
@@ -28,7 +28,7 @@ fn t18_a_node_that_is_behind_cannot_win_a_pre_vote() {
 
 /// A node in an older term and the other nodes do not ignore each other, so a new leader is elected soon after the leader dies.
 #[test]
-fn t19_smaller_term_node_unblocks() {
+fn smaller_term_node_unblocks_t19() {
     for announced in [true, false] {
         let mut high = Image::of_terms(&[1]);
         high.hard_state.term = Term(5);
@@ -48,7 +48,7 @@ fn t19_smaller_term_node_unblocks() {
 
 /// Two nodes that time out together split the vote, and soon elect a leader anyway.
 #[test]
-fn t20_split_votes_resolve() {
+fn split_votes_resolve_t20() {
     for seed in 0..50 {
         let mut net = Net::with(&vec![Image::default(); 3], |settings| settings.seed = seed);
         net.elect(0);
@@ -66,7 +66,7 @@ fn t20_split_votes_resolve() {
 
 /// A node that is stuck in a higher term is freed by the leader's next message: the leader steps down once.
 #[test]
-fn t21_free_stuck_candidate() {
+fn free_stuck_candidate_t21() {
     let mut stuck = Image::default();
     stuck.hard_state.term = Term(9);
     let mut net = Net::stopped(&[Image::default(), Image::default(), stuck], |_| {});
@@ -88,7 +88,7 @@ fn t21_free_stuck_candidate() {
 
 /// The leader is linked only to node 1, which is linked to all nodes. Node 1 becomes leader, since only it reaches a quorum.
 #[test]
-fn t26_quorum_loss_leader() {
+fn quorum_loss_leader_t26() {
     for announced in [true, false] {
         for seed in 0..20 {
             let mut net = Net::with(&vec![Image::default(); 5], |settings| settings.seed = seed);
@@ -113,7 +113,7 @@ fn t26_quorum_loss_leader() {
 
 /// With only the links 0-1 and 1-2, node 0 stays leader and node 2 does not disrupt it.
 #[test]
-fn t27_chain_of_three() {
+fn chain_of_three_t27() {
     for announced in [true, false] {
         let mut net = Net::cluster(3);
         net.elect(0);
@@ -134,7 +134,7 @@ fn t27_chain_of_three() {
 /// Cloudflare, November 2020: a switch partly fails, and one node is linked to both sides. The leader is not deposed, whether or not
 /// the nodes notice their lost links. When the leader dies, another node is elected and stays leader.
 #[test]
-fn t25_partial_partition() {
+fn partial_partition_t25() {
     for announced in [true, false] {
         for old in [0, 2, 4] {
             let mut net = Net::cluster(5);
@@ -169,7 +169,7 @@ fn t25_partial_partition() {
 
 /// Only node 0 is linked to all nodes, and its log is stale, so no leader can be elected and no term rises. One more link fixes that.
 #[test]
-fn t28_constrained_election() {
+fn constrained_election_t28() {
     let mut net = Net::with_logs(&[&[1], &[1, 2], &[1, 2], &[1, 2], &[1, 2]]);
     for a in 1..5 {
         for b in a + 1..5 {
@@ -188,34 +188,34 @@ fn t28_constrained_election() {
 /// Within an election timeout of a message from the leader, a vote request for a higher term is refused and does not raise the term.
 /// The exception is a campaign for a leadership transfer.
 #[test]
-fn t29_sticky_voters() {
+fn sticky_voters_t29() {
     let request = Message::RequestVote { last: id(9, 9), transfer: false };
     let mut net = Net::lone(3, Image::default());
-    net.say(1, 0, 1, heartbeat(1, 0));
+    net.send(1, 0, 1, heartbeat(1, 0));
     net.settle();
     for (wait, granted) in [(0, false), (998, false), (2, true)] {
         net.now += Span::millis(wait);
-        net.say(2, 0, 7, request.clone());
+        net.send(2, 0, 7, request.clone());
         net.settle();
         let mail = net.mail(2);
         assert_eq!(mail[0].message, Message::RequestVoteReply { granted }, "after {wait} ms more");
         assert_eq!(net.term(0), if granted { 7 } else { 1 });
-        net.say(2, 0, 8, Message::PreVote { last: id(9, 9) });
+        net.send(2, 0, 8, Message::PreVote { last: id(9, 9) });
         assert_eq!(net.mail(2)[0].message, Message::PreVoteReply { granted }, "after {wait} ms more");
     }
     let mut net = Net::lone(3, Image::default());
-    net.say(1, 0, 1, heartbeat(1, 0));
-    net.say(2, 0, 7, Message::RequestVote { last: id(9, 9), transfer: true });
+    net.send(1, 0, 1, heartbeat(1, 0));
+    net.send(2, 0, 7, Message::RequestVote { last: id(9, 9), transfer: true });
     net.settle();
     assert_eq!(net.term(0), 7);
     let mut net = Net::lone_leader(3, Image::default(), |_| {});
-    net.say(2, 0, 7, request);
+    net.send(2, 0, 7, request);
     assert!(matches!(net.raft(0).role(), Role::Leader(_)), "a healthy leader insists");
 }
 
 /// After a power cycle, no node refuses votes because of its previous leader.
 #[test]
-fn t30_restart_of_all_nodes_with_sticky_voters() {
+fn restart_of_all_nodes_with_sticky_voters_t30() {
     for linked in [true, false] {
         for n in [3, 5, 7] {
             let mut net = Net::cluster(n);
@@ -237,7 +237,7 @@ fn t30_restart_of_all_nodes_with_sticky_voters() {
 
 /// A leader without a quorum steps down within two election timeouts. A follower that returns from a partition deposes no leader.
 #[test]
-fn t29_check_quorum() {
+fn check_quorum_t29() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.silence(1);

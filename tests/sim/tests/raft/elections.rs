@@ -10,7 +10,7 @@ use super::node::{heartbeat, id, members, rejection, reply, settings, Image, ET,
 
 /// A single node leads, and commits its no-op only when its own sync is complete.
 #[test]
-fn t01_single_node_bootstrap() {
+fn single_node_bootstrap_t01() {
     let mut net = Net::stopped(&[Image::default()], |_| {});
     net.node_mut(0).disk_held = true;
     net.start(0);
@@ -27,7 +27,7 @@ fn candidate(n: u32) -> Net {
     let mut net = Net::lone(n, Image::default());
     net.time_out(0);
     for puppet in 1..n {
-        net.say(puppet, 0, 1, Message::PreVoteReply { granted: true });
+        net.send(puppet, 0, 1, Message::PreVoteReply { granted: true });
     }
     net.settle();
     net
@@ -36,7 +36,7 @@ fn candidate(n: u32) -> Net {
 /// Tries every combination of grants and refusals for 1, 3, 5 and 7 nodes. The candidate wins with a majority of grants, gives up with
 /// a majority of refusals, and waits otherwise.
 #[test]
-fn t02_one_round_win_table() {
+fn one_round_win_table_t02() {
     for n in [1, 3, 5, 7_u32] {
         // Base 3: each puppet grants, refuses, or is silent.
         for code in 0..3_u32.pow(n - 1) {
@@ -44,7 +44,7 @@ fn t02_one_round_win_table() {
             let answers: Vec<u32> = (0..n - 1).map(|digit| code / 3_u32.pow(digit) % 3).collect();
             let count = |what| u32::try_from(answers.iter().filter(|answer| **answer == what).count()).expect("few");
             for (puppet, answer) in (1..).zip(&answers).filter(|(_, answer)| **answer < 2) {
-                net.say(puppet, 0, 1, Message::RequestVoteReply { granted: *answer == 0 });
+                net.send(puppet, 0, 1, Message::RequestVoteReply { granted: *answer == 0 });
             }
             let (wins, loses) = ((count(0) + 1) * 2 > n, count(1) * 2 > n);
             let role = net.raft(0).role();
@@ -56,26 +56,26 @@ fn t02_one_round_win_table() {
 
 /// The same node's grant, however often it is repeated, is one vote.
 #[test]
-fn t02_a_repeated_grant_is_one_vote() {
+fn a_repeated_grant_is_one_vote_t02() {
     let mut net = candidate(5);
     for _ in 0..5 {
-        net.say(1, 0, 1, Message::RequestVoteReply { granted: true });
+        net.send(1, 0, 1, Message::RequestVoteReply { granted: true });
     }
     assert!(!net.raft(0).is_leader());
-    net.say(2, 0, 1, Message::RequestVoteReply { granted: true });
+    net.send(2, 0, 1, Message::RequestVoteReply { granted: true });
     assert!(net.raft(0).is_leader());
 }
 
 /// Two candidates of one term repeat their requests in every order. Only one gets the vote, and each always gets the same answer.
 #[test]
-fn t03_one_vote_per_term() {
+fn one_vote_per_term_t03() {
     for order in 0..64_u32 {
         let mut net = Net::lone(5, Image::default());
         let mut winner = None;
         for step in 0..6 {
             let from = 1 + (order >> step & 1);
             winner.get_or_insert(from);
-            net.say(from, 0, 1, Message::RequestVote { last: id(0, 0), transfer: false });
+            net.send(from, 0, 1, Message::RequestVote { last: id(0, 0), transfer: false });
             if step == 3 {
                 net.settle();
                 net.crash(0);
@@ -91,7 +91,7 @@ fn t03_one_vote_per_term() {
 
 /// Votes and PreVotes are granted only to logs that are at least as up to date, compared by term and then by index.
 #[test]
-fn t04_up_to_date_rule() {
+fn up_to_date_rule_t04() {
     let table = [
         (id(1, 2), false),
         (id(1, 3), false),
@@ -105,11 +105,11 @@ fn t04_up_to_date_rule() {
     ];
     for (last, expected) in table {
         let mut net = Net::lone(3, Image::of_terms(&[1, 2, 2]));
-        net.say(1, 0, 4, Message::PreVote { last });
+        net.send(1, 0, 4, Message::PreVote { last });
         net.settle();
         assert_eq!(net.mail(1)[0].message, Message::PreVoteReply { granted: expected }, "{last:?}");
         assert_eq!(net.term(0), 2, "a PreVote changes no term");
-        net.say(1, 0, 4, Message::RequestVote { last, transfer: false });
+        net.send(1, 0, 4, Message::RequestVote { last, transfer: false });
         net.settle();
         assert_eq!(net.mail(1)[0].message, Message::RequestVoteReply { granted: expected }, "{last:?}");
         assert_eq!(net.term(0), 4, "a request raises the term, granted or not");
@@ -118,7 +118,7 @@ fn t04_up_to_date_rule() {
 
 /// A follower, pre-candidate, candidate or leader grants a vote request for a higher term, and sends the grant once the vote is durable.
 #[test]
-fn t05_vote_from_any_state() {
+fn vote_from_any_state_t05() {
     for state in ["follower", "pre-candidate", "candidate", "leader"] {
         let mut net = match state {
             "leader" => Net::lone_leader(3, Image::default(), |_| {}),
@@ -132,7 +132,7 @@ fn t05_vote_from_any_state() {
         net.mail.clear();
         net.node_mut(0).disk_held = true;
         // A healthy leader refuses the vote unless the campaign is for a leadership transfer (T-29).
-        net.say(1, 0, 9, Message::RequestVote { last: id(1, 5), transfer: state == "leader" });
+        net.send(1, 0, 9, Message::RequestVote { last: id(1, 5), transfer: state == "leader" });
         assert!(matches!(net.raft(0).role(), Role::Follower(_)), "{state}");
         assert_eq!(net.raft(0).hard_state().vote, Some(NodeId(1)), "{state}");
         assert!(net.mail(1).is_empty(), "{state}: the vote is not durable");
@@ -145,12 +145,12 @@ fn t05_vote_from_any_state() {
 
 /// The grant also waits for the disk when the term is already durable and only the vote is new.
 #[test]
-fn t05_a_grant_in_a_durable_term_waits_for_the_vote() {
+fn a_grant_in_a_durable_term_waits_for_the_vote_t05() {
     let mut image = Image::of_terms(&[1]);
     image.hard_state.term = Term(9);
     let mut net = Net::lone(3, image);
     net.node_mut(0).disk_held = true;
-    net.say(1, 0, 9, Message::RequestVote { last: id(1, 1), transfer: false });
+    net.send(1, 0, 9, Message::RequestVote { last: id(1, 1), transfer: false });
     assert!(net.mail(1).is_empty());
     net.release_disk(0);
     assert_eq!(net.mail(1)[0].message, Message::RequestVoteReply { granted: true });
@@ -158,7 +158,7 @@ fn t05_a_grant_in_a_durable_term_waits_for_the_vote() {
 
 /// Messages of an older term change nothing; requests are answered with the newer term, so that their sender catches up.
 #[test]
-fn t06_stale_term_messages() {
+fn stale_term_messages_t06() {
     let log = Image::of_terms(&[1, 5]);
     let table = [
         (Message::PreVote { last: id(9, 9) }, true),
@@ -176,7 +176,7 @@ fn t06_stale_term_messages() {
     for (message, answered) in table {
         let mut net = Net::lone(3, log.clone());
         let before = (net.raft(0).hard_state(), net.raft(0).last(), net.raft(0).next_deadline());
-        net.say(1, 0, 4, message.clone());
+        net.send(1, 0, 4, message.clone());
         net.settle();
         let after = (net.raft(0).hard_state(), net.raft(0).last(), net.raft(0).next_deadline());
         assert_eq!((before, net.commit(0), net.raft(0).leader()), (after, 0, None), "{message:?}");
@@ -187,7 +187,7 @@ fn t06_stale_term_messages() {
 
 /// Any reply with a higher term makes a leader step down. No vote is recorded, and pending reads fail.
 #[test]
-fn t07_higher_term_response_demotes() {
+fn higher_term_response_demotes_t07() {
     let replies = [
         reply(1, 0),
         Message::RequestVoteReply { granted: false },
@@ -199,7 +199,7 @@ fn t07_higher_term_response_demotes() {
         let mut net = Net::lone_leader(3, Image::of_terms(&[1, 4]), |_| {});
         assert_eq!(net.term(0), 5);
         let token = net.read(0);
-        net.say(2, 0, 6, message.clone());
+        net.send(2, 0, 6, message.clone());
         assert_eq!((net.term(0), net.leader()), (6, None), "{message:?}");
         assert_eq!(net.raft(0).hard_state().vote, None, "{message:?}");
         assert!(net.answer(0, token).expect("answered").result.is_err(), "{message:?}");
@@ -208,25 +208,25 @@ fn t07_higher_term_response_demotes() {
 
 /// A candidate that receives a message from the leader of its own term follows that leader, and its log is repaired.
 #[test]
-fn t08_candidate_meets_equal_term_leader() {
+fn candidate_meets_equal_term_leader_t08() {
     for flagged in [true, false] {
         let mut net = Net::lone(3, Image::of_terms(&[1, 1]));
         net.time_out(0);
-        net.say(1, 0, 2, Message::PreVoteReply { granted: true });
+        net.send(1, 0, 2, Message::PreVoteReply { granted: true });
         net.settle();
         assert!(matches!(net.raft(0).role(), Role::Candidate(_)));
         let log = Image::of_terms(&[1, 2]);
-        net.say(2, 0, 2, if flagged { heartbeat(1, 0) } else { log.append(2, 2, 1, 0) });
+        net.send(2, 0, 2, if flagged { heartbeat(1, 0) } else { log.append(2, 2, 1, 0) });
         net.settle();
         assert_eq!((net.term(0), net.raft(0).leader()), (2, Some(NodeId(2))));
-        net.say(2, 0, 2, log.append(2, 2, 2, 2));
+        net.send(2, 0, 2, log.append(2, 2, 2, 2));
         assert_eq!((net.terms(0), net.commit(0)), (vec![1, 2], 2));
     }
 }
 
 /// Initial timeouts are uniform in [ET, 2 ET), the two earliest of five are rarely close, and each election draws a new timeout.
 #[test]
-fn t09_randomised_timeouts() {
+fn randomised_timeouts_t09() {
     let (mut buckets, mut close) = ([0_u32; 10], 0);
     let runs = 10_000;
     for seed in 0..runs {
@@ -251,12 +251,12 @@ fn t09_randomised_timeouts() {
 
 /// A follower waits for [ET, 1.5 ET), drawn anew after each message from the leader. After a campaign it waits for [ET, 2 ET).
 #[test]
-fn t09_a_silent_leader_is_waited_for_one_and_a_half_timeouts_at_most() {
+fn a_silent_leader_is_waited_for_one_and_a_half_timeouts_at_most_t09() {
     let image = Image::of_terms(&[1, 2, 2]);
     let mut net = Net::lone(3, image.clone());
     let (mut buckets, runs) = ([0_u32; 5], 1_000);
     for round in 1..=runs {
-        net.say(1, 0, 2, image.append(4, 3, round, 3));
+        net.send(1, 0, 2, image.append(4, 3, round, 3));
         net.settle();
         let wait = net.raft(0).next_deadline().since(net.clock(0));
         assert!(wait >= ET && wait < ET + ET.half(), "{wait:?}");
@@ -268,7 +268,7 @@ fn t09_a_silent_leader_is_waited_for_one_and_a_half_timeouts_at_most() {
 
 /// Two candidates cannot reach each other. When they reconnect, the candidate with the shorter log yields. Terms never decrease.
 #[test]
-fn t10_duelling_candidates_longer_log_wins() {
+fn duelling_candidates_longer_log_wins_t10() {
     let mut net = Net::cluster(3);
     net.cut(0, 2);
     net.elect(0);
@@ -288,7 +288,7 @@ fn t10_duelling_candidates_longer_log_wins() {
 
 /// Each of five nodes can lead in turn, and committed entries are preserved.
 #[test]
-fn t11_leader_cycle() {
+fn leader_cycle_t11() {
     let mut net = Net::cluster(5);
     for round in 0..3 {
         for node in 0..5 {
@@ -304,7 +304,7 @@ fn t11_leader_cycle() {
 
 /// Figures 7 and 8 of the paper: any eligible leader overwrites uncommitted entries and keeps committed ones.
 #[test]
-fn t12_overwrite_newer_uncommitted_logs() {
+fn overwrite_newer_uncommitted_logs_t12() {
     /// The initial logs, the node to elect, and the terms of the resulting log without the new leader's no-op.
     type Row = (&'static [&'static [u64]], u32, &'static [u64]);
     let table: [Row; 3] = [
@@ -329,16 +329,16 @@ fn t12_overwrite_newer_uncommitted_logs() {
 
 /// A candidate's term and own vote are durable before it sends vote requests, and before its own vote counts.
 #[test]
-fn t14_term_bump_persisted_before_campaign() {
+fn term_bump_persisted_before_campaign_t14() {
     let mut net = Net::lone(3, Image::of_terms(&[1, 5]));
     net.time_out(0);
     net.node_mut(0).disk_held = true;
     net.mail.clear();
-    net.say(1, 0, 6, Message::PreVoteReply { granted: true });
+    net.send(1, 0, 6, Message::PreVoteReply { granted: true });
     assert_eq!(net.term(0), 6);
     assert!(net.mail(1).is_empty() && net.mail(2).is_empty(), "no request of term 6 has left");
     for puppet in [1, 2] {
-        net.say(puppet, 0, 6, Message::RequestVoteReply { granted: true });
+        net.send(puppet, 0, 6, Message::RequestVoteReply { granted: true });
         assert!(!net.raft(0).is_leader(), "nobody was asked yet: the own vote is not durable");
     }
     net.crash(0);
@@ -349,7 +349,7 @@ fn t14_term_bump_persisted_before_campaign() {
 /// A vote is sent only after it and its term are durable, so a power cut at any earlier point cannot lead to two votes
 /// (nodedb#161, tikv#1610).
 #[test]
-fn t13_a_vote_is_durable_before_it_leaves() {
+fn a_vote_is_durable_before_it_leaves_t13() {
     let request = Message::RequestVote { last: id(1, 1), transfer: false };
     let granted = |mail: Vec<protocol::message::Envelope>| {
         mail.iter().filter(|sent| matches!(sent.message, Message::RequestVoteReply { granted: true })).count()
@@ -357,18 +357,18 @@ fn t13_a_vote_is_durable_before_it_leaves() {
     for kept in [false, true] {
         let mut net = Net::lone(3, Image::of_terms(&[1]));
         net.node_mut(0).disk_held = true;
-        net.say(1, 0, 6, request.clone());
-        net.say(1, 0, 6, request.clone());
+        net.send(1, 0, 6, request.clone());
+        net.send(1, 0, 6, request.clone());
         net.run(ET.times(5));
         assert_eq!(granted(net.mail(1)), 0, "nothing leaves before the sync");
         net.crash_with(0, 0, kept.then_some(0));
         net.node_mut(0).disk_held = false;
         net.start(0);
         net.turn(0);
-        net.say(2, 0, 6, request.clone());
+        net.send(2, 0, 6, request.clone());
         net.settle();
         assert_eq!(granted(net.mail(2)), usize::from(!kept), "free if the first vote was lost, else taken");
-        net.say(1, 0, 6, request.clone());
+        net.send(1, 0, 6, request.clone());
         net.settle();
         assert_eq!(granted(net.mail(1)), usize::from(kept));
     }
@@ -382,7 +382,7 @@ fn a_candidate_asks_again() {
         net.mail(puppet).iter().filter(|sent| matches!(sent.message, Message::RequestVote { .. })).count()
     };
     assert_eq!((asked(&mut net, 1), asked(&mut net, 2)), (1, 1));
-    net.say(2, 0, 1, Message::RequestVoteReply { granted: false });
+    net.send(2, 0, 1, Message::RequestVoteReply { granted: false });
     net.run(HB);
     assert_eq!((asked(&mut net, 1), asked(&mut net, 2)), (1, 0));
     net.run(HB.times(3));
@@ -391,7 +391,7 @@ fn a_candidate_asks_again() {
     let mut net = Net::lone(3, Image::default());
     net.time_out(0);
     net.node_mut(0).disk_held = true;
-    net.say(1, 0, 1, Message::PreVoteReply { granted: true });
+    net.send(1, 0, 1, Message::PreVoteReply { granted: true });
     net.run(HB.times(4));
     assert_eq!((net.term(0), asked(&mut net, 2)), (1, 0));
     net.release_disk(0);
@@ -400,18 +400,18 @@ fn a_candidate_asks_again() {
 
 /// PreVote grants that arrive during the real campaign do not count as votes, and vice versa.
 #[test]
-fn t15_pre_votes_are_not_votes() {
+fn pre_votes_are_not_votes_t15() {
     let mut net = candidate(5);
     for puppet in 1..5 {
-        net.say(puppet, 0, 1, Message::PreVoteReply { granted: true });
-        net.say(puppet, 0, 2, Message::PreVoteReply { granted: true });
+        net.send(puppet, 0, 1, Message::PreVoteReply { granted: true });
+        net.send(puppet, 0, 2, Message::PreVoteReply { granted: true });
     }
     assert!(matches!(net.raft(0).role(), Role::Candidate(_)));
     let mut net = Net::lone(5, Image::default());
     net.time_out(0);
     for puppet in 1..5 {
-        net.say(puppet, 0, 0, Message::RequestVoteReply { granted: true });
-        net.say(puppet, 0, 2, Message::PreVoteReply { granted: true });
+        net.send(puppet, 0, 0, Message::RequestVoteReply { granted: true });
+        net.send(puppet, 0, 2, Message::PreVoteReply { granted: true });
     }
     assert!(matches!(net.raft(0).role(), Role::PreCandidate(_)), "grants for another term do not count either");
 }

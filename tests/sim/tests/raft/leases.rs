@@ -17,7 +17,7 @@ const RENEWAL: Span = Span(SPAN.0 / 3);
 const ALMOST: Span = Span(SPAN.0 - 1);
 
 /// Signals to node 0 that reads have arrived, so that it requests a read lease.
-fn want(net: &mut Net) {
+fn request_lease(net: &mut Net) {
     net.node_mut(0).raft.as_mut().expect("alive").want_lease();
     net.turn(0);
     net.settle();
@@ -31,9 +31,9 @@ fn has_lease(net: &Net) -> bool {
 fn leased(n: u32) -> Net {
     let mut net = Net::cluster(n);
     net.elect(0);
-    want(&mut net); // The followers store the promise duration.
+    request_lease(&mut net); // The followers store the promise duration.
     net.run(RENEWAL);
-    want(&mut net);
+    request_lease(&mut net);
     assert!(has_lease(&net));
     net
 }
@@ -41,7 +41,7 @@ fn leased(n: u32) -> Net {
 /// Makes puppet 1, the leader of term 1, ask node 0 for a promise. Returns the duration that the reply promises.
 fn ask(net: &mut Net, round: u64, lease_span_us: u64) -> Span {
     let Message::AppendEntries(append) = heartbeat(round, 0) else { unreachable!("it is one") };
-    net.say(1, 0, 1, Message::AppendEntries(AppendEntries { lease_span_us, ..append }));
+    net.send(1, 0, 1, Message::AppendEntries(AppendEntries { lease_span_us, ..append }));
     net.settle();
     match net.mail(1).pop().map(|envelope| envelope.message) {
         Some(Message::AppendReply(reply)) if reply.round == Round(round) => Span::micros(reply.lease_span_us),
@@ -60,8 +60,8 @@ fn promised() -> Net {
 
 /// Whether node 0 grants puppet 2 a PreVote or a vote for `term`.
 fn grants(net: &mut Net, term: u64) -> bool {
-    net.say(2, 0, term, Message::PreVote { last: id(1, 1) });
-    net.say(2, 0, term, Message::RequestVote { last: id(1, 1), transfer: false });
+    net.send(2, 0, term, Message::PreVote { last: id(1, 1) });
+    net.send(2, 0, term, Message::RequestVote { last: id(1, 1), transfer: false });
     net.settle();
     let grants = [Message::PreVoteReply { granted: true }, Message::RequestVoteReply { granted: true }];
     net.mail(2).iter().any(|envelope| grants.contains(&envelope.message))
@@ -81,16 +81,16 @@ fn asking_rounds(net: &Net) -> Vec<Round> {
 fn echo(net: &mut Net, matched: u64, lease_span_us: u64) {
     let (round, matched) = (asking_rounds(net)[0], Index(matched));
     let reply = AppendReply { round, matched, lease_span_us, ..AppendReply::default() };
-    net.say(1, 0, net.term(0), Message::AppendReply(reply));
+    net.send(1, 0, net.term(0), Message::AppendReply(reply));
 }
 
 #[test]
-fn c14_a_lease_counts_from_the_beginning_of_the_echoed_round_and_leaves_a_margin() {
+fn a_lease_counts_from_the_beginning_of_the_echoed_round_and_leaves_a_margin_c14() {
     let mut net = Net::lone_leader(3, Image::default(), |_| {});
     let begun = net.clock(0);
-    want(&mut net);
+    request_lease(&mut net);
     net.run(RENEWAL);
-    want(&mut net);
+    request_lease(&mut net);
     echo(&mut net, 1, 0);
     assert_eq!((net.commit(0), net.raft(0).lease_until()), (1, None), "an echo without a span promises nothing");
     echo(&mut net, 1, SPAN.half().as_micros());
@@ -100,9 +100,9 @@ fn c14_a_lease_counts_from_the_beginning_of_the_echoed_round_and_leaves_a_margin
 }
 
 #[test]
-fn c18_no_lease_before_an_entry_of_the_own_term_is_committed() {
+fn no_lease_before_an_entry_of_the_own_term_is_committed_c18() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1]), |_| {});
-    want(&mut net);
+    request_lease(&mut net);
     echo(&mut net, 1, SPAN.as_micros());
     assert!(!has_lease(&net));
     echo(&mut net, 2, 0);
@@ -110,7 +110,7 @@ fn c18_no_lease_before_an_entry_of_the_own_term_is_committed() {
 }
 
 #[test]
-fn c14_a_span_is_promised_once_it_is_durable_and_never_a_longer_one() {
+fn a_span_is_promised_once_it_is_durable_and_never_a_longer_one_c14() {
     let mut net = Net::lone(3, Image::of_terms(&[1]));
     net.node_mut(0).disk_held = true;
     assert_eq!(ask(&mut net, 1, u64::MAX), Span::ZERO);
@@ -121,10 +121,10 @@ fn c14_a_span_is_promised_once_it_is_durable_and_never_a_longer_one() {
 }
 
 #[test]
-fn c14_a_promise_outlasts_the_leaders_connection_and_its_term() {
+fn a_promise_outlasts_the_leaders_connection_and_its_term_c14() {
     let mut net = promised();
     assert!(!grants(&mut net, 2));
-    net.say(2, 0, 2, reply(0, 0));
+    net.send(2, 0, 2, reply(0, 0));
     net.run(ALMOST);
     assert_eq!(net.term(0), 2);
     assert!(!grants(&mut net, 2) && !grants(&mut net, 3));
@@ -134,7 +134,7 @@ fn c14_a_promise_outlasts_the_leaders_connection_and_its_term() {
 }
 
 #[test]
-fn c14_a_start_waits_the_stored_span_out() {
+fn a_start_waits_the_stored_span_out_c14() {
     let mut net = promised();
     net.crash(0);
     net.restart(0);
@@ -146,7 +146,7 @@ fn c14_a_start_waits_the_stored_span_out() {
 }
 
 #[test]
-fn c15_the_next_leader_is_elected_as_soon_as_the_promises_end() {
+fn the_next_leader_is_elected_as_soon_as_the_promises_end_c15() {
     for n in [3, 5] {
         let mut net = leased(n);
         net.isolate(0);
@@ -157,11 +157,11 @@ fn c15_the_next_leader_is_elected_as_soon_as_the_promises_end() {
 }
 
 #[test]
-fn c14_a_lease_is_renewed_only_while_reads_arrive() {
+fn a_lease_is_renewed_only_while_reads_arrive_c14() {
     let mut net = leased(3);
     net.sent.clear();
     for _ in 0..RENEWAL.times(10).as_millis() {
-        want(&mut net);
+        request_lease(&mut net);
         net.run(Span::millis(1));
         assert!(has_lease(&net));
     }
@@ -173,17 +173,17 @@ fn c14_a_lease_is_renewed_only_while_reads_arrive() {
 }
 
 #[test]
-fn c14_a_leader_that_slept_or_learns_of_a_later_term_has_no_lease() {
+fn a_leader_that_slept_or_learns_of_a_later_term_has_no_lease_c14() {
     let mut net = leased(3);
     net.node_mut(0).ahead = net.node(0).ahead + RELIED;
     assert!(!has_lease(&net), "without a step");
     let mut net = leased(3);
-    net.say(1, 0, net.term(0) + 1, reply(0, 0));
+    net.send(1, 0, net.term(0) + 1, reply(0, 0));
     assert_eq!(net.raft(0).lease_until(), None);
 }
 
 #[test]
-fn c39_a_transfer_does_not_wait_for_promises() {
+fn a_transfer_does_not_wait_for_promises_c39() {
     let mut net = leased(5);
     assert!(transfer(&mut net, 4));
     let took = net.run_until(ET, "the chosen one leads", |net| net.leader() == Some(4));
@@ -192,29 +192,29 @@ fn c39_a_transfer_does_not_wait_for_promises() {
 
 /// TIMEOUT_NOW is still in flight when the leader abandons the transfer.
 #[test]
-fn c39_there_is_no_lease_for_the_rest_of_the_term() {
+fn there_is_no_lease_for_the_rest_of_the_term_c39() {
     let mut net = leased(3);
     net.held.insert((0, 2));
     assert!(transfer(&mut net, 2));
     assert!(!has_lease(&net));
     net.run(ET + HB);
     assert_eq!((net.leader(), net.raft(0).transferring()), (Some(0), None));
-    want(&mut net);
+    request_lease(&mut net);
     assert!(!has_lease(&net));
 }
 
 #[test]
-fn c14_only_promises_of_the_voters_in_force_count() {
+fn only_promises_of_the_voters_in_force_count_c14() {
     let changes: [(&[u32], &[u32], bool); 4] =
         [(&[0, 1], &[], true), (&[0, 2], &[], false), (&[0, 2], &[1], false), (&[0, 1, 2, 3], &[], false)];
     for (voters, learners, lasts) in changes {
         let mut net = Net::cluster_and_others(3, 4);
         net.elect(0);
-        want(&mut net);
+        request_lease(&mut net);
         net.silence(2);
         net.silence(3);
         net.run(RENEWAL);
-        want(&mut net);
+        request_lease(&mut net);
         assert!(has_lease(&net), "by the promise of node 1");
         change(&mut net, 0, voters, learners).expect("it leads");
         assert_eq!(has_lease(&net), lasts, "{voters:?} {learners:?}");
@@ -222,7 +222,7 @@ fn c14_only_promises_of_the_voters_in_force_count() {
 }
 
 #[test]
-fn c14_the_only_voter_needs_no_clock_until_there_is_another() {
+fn the_only_voter_needs_no_clock_until_there_is_another_c14() {
     let mut net = Net::cluster_and_others(1, 2);
     net.elect(0);
     assert_eq!(net.raft(0).lease_until(), Some(Time::NEVER));
@@ -235,14 +235,14 @@ fn c14_the_only_voter_needs_no_clock_until_there_is_another() {
 fn sabotage_of_the_lease_is_noticed() {
     use engine::sabotage::{must_fail, Bug};
     for bug in [Bug::LeaseByUnechoedRound, Bug::LeaseWithoutMargin] {
-        must_fail(c14_a_lease_counts_from_the_beginning_of_the_echoed_round_and_leaves_a_margin, bug);
+        must_fail(a_lease_counts_from_the_beginning_of_the_echoed_round_and_leaves_a_margin_c14, bug);
     }
     for bug in [Bug::VoteDespitePromise, Bug::CampaignDespitePromise] {
-        must_fail(c14_a_promise_outlasts_the_leaders_connection_and_its_term, bug);
+        must_fail(a_promise_outlasts_the_leaders_connection_and_its_term_c14, bug);
     }
-    must_fail(c18_no_lease_before_an_entry_of_the_own_term_is_committed, Bug::LeaseBeforeOwnCommit);
-    must_fail(c14_a_span_is_promised_once_it_is_durable_and_never_a_longer_one, Bug::PromiseBeforeDurable);
-    must_fail(c14_a_start_waits_the_stored_span_out, Bug::PromiseEndsAtStart);
-    must_fail(c39_there_is_no_lease_for_the_rest_of_the_term, Bug::LeaseSurvivesTransfer);
-    must_fail(c14_only_promises_of_the_voters_in_force_count, Bug::LeaseByLearners);
+    must_fail(no_lease_before_an_entry_of_the_own_term_is_committed_c18, Bug::LeaseBeforeOwnCommit);
+    must_fail(a_span_is_promised_once_it_is_durable_and_never_a_longer_one_c14, Bug::PromiseBeforeDurable);
+    must_fail(a_start_waits_the_stored_span_out_c14, Bug::PromiseEndsAtStart);
+    must_fail(there_is_no_lease_for_the_rest_of_the_term_c39, Bug::LeaseSurvivesTransfer);
+    must_fail(only_promises_of_the_voters_in_force_count_c14, Bug::LeaseByLearners);
 }

@@ -5,7 +5,7 @@ use protocol::configuration::{Configuration, Learner};
 use protocol::message::{Envelope, Message};
 use protocol::{Incarnation, NodeId, Term};
 
-use super::net::{spoken, Net};
+use super::net::{message_input, Net};
 use super::node::{member, members, reply, Image, CLUSTER, ET, HB};
 
 /// Makes node `id` propose a configuration with exactly these voters and learners.
@@ -30,7 +30,7 @@ fn led(voters: u32, n: u32) -> Net {
 }
 
 #[test]
-fn c28_a_configuration_counts_until_its_entry_is_cut_off() {
+fn a_configuration_counts_until_its_entry_is_cut_off_c28() {
     let mut net = led(3, 3);
     net.silence(0);
     change(&mut net, 0, &[0, 1], &[]).expect("it leads");
@@ -47,7 +47,7 @@ fn c28_a_configuration_counts_until_its_entry_is_cut_off() {
 }
 
 #[test]
-fn c28_a_start_finds_the_members_in_its_log() {
+fn a_start_finds_the_members_in_its_log_c28() {
     let mut net = led(3, 4);
     change(&mut net, 0, &[0, 1, 2], &[3]).expect("it leads");
     net.run(HB);
@@ -64,12 +64,12 @@ fn c28_a_start_finds_the_members_in_its_log() {
 /// Raft's 2015 membership bug: with four voters, leader A appends a removal and fails. Leader B appends another removal before it has
 /// committed anything, and the two configurations have disjoint majorities.
 #[test]
-fn c29_a_new_leader_changes_nothing_before_it_has_committed_in_its_term() {
+fn a_new_leader_changes_nothing_before_it_has_committed_in_its_term_c29() {
     let mut net = Net::lone_leader(4, Image::of_terms(&[1, 1]), |_| {});
     assert_eq!(change(&mut net, 0, &[0, 1, 2], &[]), Err(ChangeRefused::Busy));
     let term = net.term(0);
     for puppet in [1, 2] {
-        net.say(puppet, 0, term, reply(1, 3));
+        net.send(puppet, 0, term, reply(1, 3));
     }
     net.settle();
     assert_eq!(net.commit(0), 3);
@@ -77,7 +77,7 @@ fn c29_a_new_leader_changes_nothing_before_it_has_committed_in_its_term() {
 }
 
 #[test]
-fn c29_one_change_at_a_time() {
+fn one_change_at_a_time_c29() {
     let mut net = led(5, 5);
     net.silence(1);
     net.silence(2);
@@ -93,7 +93,7 @@ fn c29_one_change_at_a_time() {
 }
 
 #[test]
-fn t76_a_read_that_waits_is_confirmed_by_the_smaller_quorum() {
+fn a_read_that_waits_is_confirmed_by_the_smaller_quorum_t76() {
     let mut net = led(4, 4);
     net.silence(2);
     net.silence(3);
@@ -107,7 +107,7 @@ fn t76_a_read_that_waits_is_confirmed_by_the_smaller_quorum() {
 
 /// If a new leader finds an uncommitted change in its log, any further change waits until that change is committed.
 #[test]
-fn c29_a_new_leader_first_commits_the_change_that_it_finds_in_its_log() {
+fn a_new_leader_first_commits_the_change_that_it_finds_in_its_log_c29() {
     let mut log = Image::of_terms(&[1]);
     log.append_members(1, &members(0..4));
     let mut net = Net::lone_leader(5, log, |_| {});
@@ -119,7 +119,7 @@ fn c29_a_new_leader_first_commits_the_change_that_it_finds_in_its_log() {
     }
     let term = net.term(0);
     for puppet in [1, 2] {
-        net.say(puppet, 0, term, reply(1, 3));
+        net.send(puppet, 0, term, reply(1, 3));
     }
     net.settle();
     assert_eq!(net.commit(0), 3);
@@ -128,7 +128,7 @@ fn c29_a_new_leader_first_commits_the_change_that_it_finds_in_its_log() {
 
 /// In a two-member cluster, the surviving member steps down after an election timeout, so it cannot remove the other member.
 #[test]
-fn c29_one_of_two_members_removes_nobody_alone() {
+fn one_of_two_members_removes_nobody_alone_c29() {
     let mut net = led(2, 2);
     net.silence(1);
     net.run(ET.times(3));
@@ -145,9 +145,9 @@ fn c29_one_of_two_members_removes_nobody_alone() {
 
 /// Follower F lags and has the members {F, 1, 2a}, where 2a and 2b are disks of node 2. The cluster is {F, 1, 2b}, and 2b leads.
 #[test]
-fn c30_a_leader_is_followed_whoever_is_known_and_answers_count_only_of_members() {
+fn a_leader_is_followed_even_if_unknown_but_only_replies_of_members_count_c30() {
     let of_new_disk = |message| {
-        let Input::Message(envelope) = spoken(2, 0, 5, message) else { unreachable!() };
+        let Input::Message(envelope) = message_input(2, 0, 5, message) else { unreachable!() };
         Input::Message(Envelope { incarnation: Incarnation(999), ..envelope })
     };
     let log = Image::of_terms(&[5, 5]);
@@ -162,14 +162,14 @@ fn c30_a_leader_is_followed_whoever_is_known_and_answers_count_only_of_members()
     net.input(0, Input::Message(Envelope { term: Term(6), ..granted }));
     net.settle();
     assert_eq!(net.term(0), 5, "one vote of three, its own");
-    net.say(1, 0, 6, Message::PreVoteReply { granted: true });
+    net.send(1, 0, 6, Message::PreVoteReply { granted: true });
     net.settle();
     assert_eq!(net.term(0), 6);
     assert_eq!(granted.cluster, CLUSTER);
 }
 
 #[test]
-fn c32_a_learner_gets_everything_and_decides_nothing() {
+fn a_learner_gets_everything_and_decides_nothing_c32() {
     let mut net = led(3, 4);
     for _ in 0..20 {
         net.propose(0, "before").expect("it leads");
@@ -202,11 +202,11 @@ fn c32_a_learner_gets_everything_and_decides_nothing() {
 /// With four voters, the entry that removes node 0 has reached only node 0, and the leader has failed. Node 0 has the longest log and
 /// refuses to vote for the others, but it does not start an election itself.
 #[test]
-fn c35_who_is_removed_as_far_as_it_knows_starts_no_election() {
+fn a_node_that_its_own_log_removes_starts_no_election_c35() {
     let mut net = Net::lone(4, Image::default());
     let mut log = Image::of_terms(&[1]);
     log.append_members(1, &members([1, 2, 3]));
-    net.say(1, 0, 1, log.append(1, 2, 1, 1));
+    net.send(1, 0, 1, log.append(1, 2, 1, 1));
     net.settle();
     assert_eq!(voters(&net, 0), [1, 2, 3]);
     net.run(ET.times(10));
@@ -215,7 +215,7 @@ fn c35_who_is_removed_as_far_as_it_knows_starts_no_election() {
 
 /// Node 3 has become a voter but has not received that entry. The leader fails, and the other nodes need node 3's vote.
 #[test]
-fn c30_a_member_that_does_not_know_of_its_vote_gives_it() {
+fn a_member_that_does_not_know_of_its_vote_gives_it_c30() {
     let mut net = led(3, 4);
     change(&mut net, 0, &[0, 1, 2], &[3]).expect("it leads");
     net.run_until(ET.times(4), "it has caught up", |net| net.raft(0).has_caught_up(net.clock(0), NodeId(3)));
@@ -235,19 +235,19 @@ fn c30_a_member_that_does_not_know_of_its_vote_gives_it() {
 /// A campaign starts on an election timeout, a lost connection to the leader, or a leadership transfer. In all three cases the newest
 /// configuration in the log applies, even if it is neither committed nor applied.
 #[test]
-fn c30_who_has_no_vote_campaigns_on_no_path() {
+fn a_non_voter_never_campaigns_c30() {
     for path in ["time", "connection", "transfer"] {
         let mut log = Image::of_terms(&[1]);
         log.append_members(1, &members([1, 2]));
         let mut net = Net::lone(3, Image::default());
         net.input(0, Input::Connected(NodeId(1)));
         net.input(0, Input::Connected(NodeId(2)));
-        net.say(1, 0, 1, log.append(1, 2, 1, 1));
+        net.send(1, 0, 1, log.append(1, 2, 1, 1));
         net.settle();
         assert_eq!((voters(&net, 0), net.commit(0)), (vec![1, 2], 1));
         match path {
             "connection" => net.input(0, Input::Disconnected(NodeId(1))),
-            "transfer" => net.say(1, 0, 1, Message::TimeoutNow),
+            "transfer" => net.send(1, 0, 1, Message::TimeoutNow),
             _ => {}
         }
         net.run(ET.times(4));
@@ -283,8 +283,8 @@ fn a_cluster_grows_from_one_to_seven_and_shrinks_to_three() {
 #[test]
 fn sabotage_of_the_members_is_noticed() {
     use engine::sabotage::{must_fail, Bug};
-    must_fail(c28_a_configuration_counts_until_its_entry_is_cut_off, Bug::ConfigurationOutlivesEntry);
-    must_fail(c29_a_new_leader_changes_nothing_before_it_has_committed_in_its_term, Bug::ChangeBeforeOwnCommit);
-    must_fail(c29_one_change_at_a_time, Bug::TwoChangesAtOnce);
-    must_fail(c30_a_leader_is_followed_whoever_is_known_and_answers_count_only_of_members, Bug::StrangersCount);
+    must_fail(a_configuration_counts_until_its_entry_is_cut_off_c28, Bug::ConfigurationOutlivesEntry);
+    must_fail(a_new_leader_changes_nothing_before_it_has_committed_in_its_term_c29, Bug::ChangeBeforeOwnCommit);
+    must_fail(one_change_at_a_time_c29, Bug::TwoChangesAtOnce);
+    must_fail(a_leader_is_followed_even_if_unknown_but_only_replies_of_members_count_c30, Bug::StrangersCount);
 }

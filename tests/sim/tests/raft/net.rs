@@ -49,7 +49,7 @@ fn pair(a: u32, b: u32) -> (u32, u32) {
 }
 
 /// Wraps a message in an envelope, as an input for the core.
-pub fn spoken(from: u32, to: u32, term: u64, message: Message) -> Input {
+pub fn message_input(from: u32, to: u32, term: u64, message: Message) -> Input {
     let incarnation = Incarnation(u64::from(from) + 100);
     let (from, to) = (NodeId(from), NodeId(to));
     Input::Message(Envelope { cluster: CLUSTER, incarnation, from, to, term: Term(term), message })
@@ -115,11 +115,11 @@ impl Net {
         net.time_out(0);
         let term = net.term(0) + 1;
         for puppet in 1..n {
-            net.say(puppet, 0, term, Message::PreVoteReply { granted: true });
+            net.send(puppet, 0, term, Message::PreVoteReply { granted: true });
         }
         net.settle();
         for puppet in 1..n {
-            net.say(puppet, 0, term, Message::RequestVoteReply { granted: true });
+            net.send(puppet, 0, term, Message::RequestVoteReply { granted: true });
         }
         net.settle();
         assert!(net.raft(0).is_leader());
@@ -222,8 +222,8 @@ impl Net {
     }
 
     /// Sends a message on behalf of a puppet.
-    pub fn say(&mut self, from: u32, to: u32, term: u64, message: Message) {
-        self.input(to, spoken(from, to, term, message));
+    pub fn send(&mut self, from: u32, to: u32, term: u64, message: Message) {
+        self.input(to, message_input(from, to, term, message));
     }
 
     /// Takes the messages that a puppet has received since the last call.
@@ -310,7 +310,7 @@ impl Net {
             self.checker.read_answered(NodeId(id), &read);
             node.reads.push(read);
         }
-        node.wishes.extend(ready.read_log.drain(..));
+        node.log_reads.extend(ready.read_log.drain(..));
         if let Some(wanted) = ready.fetch_snapshot.take() {
             assert!(node.fetch.is_none(), "one fetch at a time");
             node.fetches.push((self.now, wanted));
@@ -390,9 +390,9 @@ impl Net {
     }
 
     /// Answers a node's oldest request to read old entries from its log.
-    pub fn answer_wish(&mut self, id: u32) -> bool {
-        let Some(wish) = self.node_mut(id).wishes.pop_front() else { return false };
-        let read = self.node(id).durable.read(&wish);
+    pub fn answer_log_read(&mut self, id: u32) -> bool {
+        let Some(log_read) = self.node_mut(id).log_reads.pop_front() else { return false };
+        let read = self.node(id).durable.read(&log_read);
         self.input(id, Input::LogRead(read));
         true
     }
@@ -503,9 +503,9 @@ impl Net {
                 continue;
             }
             let write = !node.disk_held && node.pending.front().is_some_and(|(due, _)| *due <= now);
-            let wish = !node.wishes_held && !node.wishes.is_empty();
+            let log_read = !node.log_reads_held && !node.log_reads.is_empty();
             let fetch = !node.fetch_held && node.fetch.as_ref().is_some_and(|fetch| fetch.due <= now);
-            if write && self.persist(id) || wish && self.answer_wish(id) || fetch && self.end_fetch(id) {
+            if write && self.persist(id) || log_read && self.answer_log_read(id) || fetch && self.end_fetch(id) {
                 return true;
             }
         }

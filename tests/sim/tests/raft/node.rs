@@ -176,20 +176,22 @@ impl Image {
     }
 
     /// Answers a request to read old entries (C-9).
-    pub fn read(&self, wish: &ReadLog) -> LogRead {
-        let result = if wish.from <= self.base.id.index { LogReadResult::Compacted } else { self.entries_from(wish) };
-        LogRead { purpose: wish.purpose, term: wish.term, from: wish.from, result }
+    pub fn read(&self, log_read: &ReadLog) -> LogRead {
+        let result =
+            if log_read.from <= self.base.id.index { LogReadResult::Compacted } else { self.entries_from(log_read) };
+        LogRead { purpose: log_read.purpose, term: log_read.term, from: log_read.from, result }
     }
 
-    fn entries_from(&self, wish: &ReadLog) -> LogReadResult {
-        let Some((previous, chain)) = self.position(wish.from.previous()) else { return LogReadResult::Mismatch };
-        let differs = previous != wish.previous || wish.previous_chain.is_some_and(|expected| expected != chain);
+    fn entries_from(&self, log_read: &ReadLog) -> LogReadResult {
+        let Some((previous, chain)) = self.position(log_read.from.previous()) else { return LogReadResult::Mismatch };
+        let differs =
+            previous != log_read.previous || log_read.previous_chain.is_some_and(|expected| expected != chain);
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0;
-        let skip = usize::try_from(wish.from.0 - self.base.id.index.0 - 1).expect("small");
+        let skip = usize::try_from(log_read.from.0 - self.base.id.index.0 - 1).expect("small");
         for entry in self.entries.iter().skip(skip) {
             bytes += 64 + entry.body.len();
-            if !entries.is_empty() && bytes > wish.bytes_max {
+            if !entries.is_empty() && bytes > log_read.bytes_max {
                 break;
             }
             entries.push(entry.clone());
@@ -242,8 +244,8 @@ pub struct Node {
     pub disk_held: bool,
     /// Number of newest entries that are in memory after a start.
     pub tail: usize,
-    pub wishes: VecDeque<ReadLog>,
-    pub wishes_held: bool,
+    pub log_reads: VecDeque<ReadLog>,
+    pub log_reads_held: bool,
     /// The state machine: all entries that were applied or restored from a snapshot.
     pub applied: Vec<Entry>,
     /// Number of entries in `applied` that came from a snapshot, at the last start or installation.
@@ -277,8 +279,8 @@ impl Node {
             pending: VecDeque::new(),
             disk_held: false,
             tail: usize::MAX,
-            wishes: VecDeque::new(),
-            wishes_held: false,
+            log_reads: VecDeque::new(),
+            log_reads_held: false,
             applied: Vec::new(),
             restored: 0,
             snapshots: Vec::new(),
@@ -360,7 +362,7 @@ impl Node {
             }
         }
         self.handed = self.durable.clone();
-        self.wishes.clear();
+        self.log_reads.clear();
         self.fetch = None;
         self.applied.clear();
         self.reads.clear();
@@ -395,7 +397,7 @@ pub fn settings(id: u32, seed: u64) -> Settings {
             inflight_messages_max: 64,
             tail_bytes_max: 64 << 20,
             uncommitted_bytes_max: 32 << 20,
-            snapshot_patience: ET.times(60),
+            snapshot_timeout: ET.times(60),
         },
         seed,
     }

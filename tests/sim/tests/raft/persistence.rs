@@ -5,7 +5,7 @@ use engine::time::Span;
 use protocol::message::Message;
 use protocol::{Index, NodeId, Round};
 
-use super::net::{spoken, Net};
+use super::net::{message_input, Net};
 use super::node::{id, reply, Image, ET, HB};
 
 /// Takes a puppet's replies and returns the round and matched index of each.
@@ -20,7 +20,7 @@ fn marks(net: &mut Net, puppet: u32) -> Vec<(Round, Index)> {
 
 /// A follower with a blocked disk acknowledges no entries, but its echoes keep the leader in office.
 #[test]
-fn t45_ack_gated_on_sync() {
+fn ack_gated_on_sync_t45() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.silence(1);
@@ -35,7 +35,7 @@ fn t45_ack_gated_on_sync() {
 
 /// The leader's own disk counts like any other: two followers commit without it, one does not.
 #[test]
-fn t46_leader_outside_its_own_quorum() {
+fn leader_outside_its_own_quorum_t46() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.node_mut(0).disk_held = true;
@@ -52,13 +52,13 @@ fn t46_leader_outside_its_own_quorum() {
 
 /// An entry is overwritten and appended again while it is being written. The first completion must not count for the last write (C-10).
 #[test]
-fn t47_append_aba_race() {
+fn append_aba_race_t47() {
     let (a, b, c) = (Image::of_terms(&[1, 1]), Image::of_terms(&[2, 2]), Image::of_terms(&[1, 1, 3]));
     let mut net = Net::lone(7, Image::default());
     net.node_mut(0).disk_held = true;
-    net.say(1, 0, 1, a.append(1, 2, 1, 0));
-    net.say(2, 0, 2, b.append(1, 2, 1, 0));
-    net.say(3, 0, 3, c.append(1, 3, 1, 0));
+    net.send(1, 0, 1, a.append(1, 2, 1, 0));
+    net.send(2, 0, 2, b.append(1, 2, 1, 0));
+    net.send(3, 0, 3, c.append(1, 3, 1, 0));
     assert_eq!(net.node(0).pending.len(), 3);
     let expected = [(Index(0), vec![]), (Index(0), vec![]), (Index(3), vec![(Round(1), Index(3))])];
     for (durable, told) in expected {
@@ -71,7 +71,7 @@ fn t47_append_aba_race() {
 
 /// Runs the overwrite race at every depth, with the write split in two. The net checks that entries counted as durable are on disk.
 #[test]
-fn t47_overwrites_at_every_depth() {
+fn overwrites_at_every_depth_t47() {
     for keep in 0..6_usize {
         for completed in 0..3 {
             let a = Image::of_terms(&[1; 6]);
@@ -80,13 +80,13 @@ fn t47_overwrites_at_every_depth() {
             let b = Image::of_terms(&terms);
             let mut net = Net::lone(3, Image::default());
             net.node_mut(0).disk_held = true;
-            net.say(1, 0, 1, a.append(1, 3, 1, 0));
-            net.say(1, 0, 1, a.append(4, 6, 1, 0));
+            net.send(1, 0, 1, a.append(1, 3, 1, 0));
+            net.send(1, 0, 1, a.append(4, 6, 1, 0));
             for _ in 0..completed {
                 net.persist(0);
             }
             let first = keep as u64 + 1;
-            net.say(2, 0, 2, b.append(first, b.last().index.0, 1, 0));
+            net.send(2, 0, 2, b.append(first, b.last().index.0, 1, 0));
             while net.persist(0) {}
             assert_eq!(net.raft(0).durable_index(), b.last().index);
             assert_eq!(marks(&mut net, 2), [(Round(1), b.last().index)]);
@@ -96,14 +96,14 @@ fn t47_overwrites_at_every_depth() {
 
 /// The overwrite and the completion of an older write arrive together, before the new entries are handed to the disk.
 #[test]
-fn t47_overwrite_and_completion_in_one_batch() {
+fn overwrite_and_completion_in_one_batch_t47() {
     let (old, new) = (Image::of_terms(&[1; 9]), Image::of_terms(&[1, 1, 1, 2, 2]));
     let mut net = Net::lone(3, Image::default());
     net.node_mut(0).disk_held = true;
-    net.say(1, 0, 1, old.append(1, 4, 1, 0));
-    net.say(1, 0, 1, old.append(5, 9, 1, 0));
+    net.send(1, 0, 1, old.append(1, 4, 1, 0));
+    net.send(1, 0, 1, old.append(5, 9, 1, 0));
     let completed = net.complete(0).expect("entries 1 to 4");
-    net.inputs(0, vec![spoken(2, 0, 2, new.append(4, 5, 1, 0)), completed]);
+    net.inputs(0, vec![message_input(2, 0, 2, new.append(4, 5, 1, 0)), completed]);
     assert_eq!(net.raft(0).durable_index(), Index(3), "entry 4 is another one now");
     net.release_disk(0);
     assert_eq!(net.raft(0).durable_index(), Index(5));
@@ -111,9 +111,9 @@ fn t47_overwrite_and_completion_in_one_batch() {
 
 /// When a node loses and regains leadership, write completions from its first term as leader do not count for the second.
 #[test]
-fn t48_leader_self_ack_after_term_change() {
+fn leader_self_ack_after_term_change_t48() {
     let mut net = Net::lone_leader(3, Image::default(), |_| {});
-    net.say(1, 0, 1, reply(1, 1));
+    net.send(1, 0, 1, reply(1, 1));
     assert_eq!(net.commit(0), 1);
     net.node_mut(0).disk_held = true;
     net.propose(0, "two").expect("leads");
@@ -124,7 +124,7 @@ fn t48_leader_self_ack_after_term_change() {
     for _ in 0..2 {
         longer.entries.push(super::node::entry_after(longer.last(), longer.chain(), protocol::Term(2), b""));
     }
-    net.say(1, 0, 2, longer.append(2, 3, 1, 0));
+    net.send(1, 0, 2, longer.append(2, 3, 1, 0));
     assert_eq!(net.terms(0), [1, 2, 2]);
     // The two oldest writes complete. They hold entries 2 and 3 of term 1, which have been replaced.
     net.persist(0);
@@ -133,13 +133,13 @@ fn t48_leader_self_ack_after_term_change() {
     net.persist(0);
     assert_eq!(net.raft(0).durable_index(), Index(3));
     net.time_out(0);
-    net.say(2, 0, 3, Message::PreVoteReply { granted: true });
+    net.send(2, 0, 3, Message::PreVoteReply { granted: true });
     net.persist(0);
-    net.say(2, 0, 3, Message::RequestVoteReply { granted: true });
+    net.send(2, 0, 3, Message::RequestVoteReply { granted: true });
     assert_eq!((net.terms(0), net.raft(0).durable_index()), (vec![1, 2, 2, 3], Index(3)));
-    net.say(2, 0, 3, reply(1, 3));
+    net.send(2, 0, 3, reply(1, 3));
     assert_eq!(net.commit(0), 1, "entry 3 is of an older term");
-    net.say(2, 0, 3, reply(1, 4));
+    net.send(2, 0, 3, reply(1, 4));
     assert_eq!(net.commit(0), 1, "one disk of three: the own no-op is being written");
     net.release_disk(0);
     assert_eq!(net.commit(0), 4);
@@ -148,7 +148,7 @@ fn t48_leader_self_ack_after_term_change() {
 /// A conflict truncates the log while writes are pending, and power is lost at each possible point. Acknowledged entries always
 /// survive, and all nodes converge.
 #[test]
-fn t49_truncate_while_sync_in_progress() {
+fn truncate_while_sync_in_progress_t49() {
     for appends in 0..5 {
         for entries in [None, Some(0), Some(1), Some(2)] {
             let mut net = Net::with(&vec![Image::default(); 3], |settings| settings.tuning.append_bytes_max = 100);
@@ -188,7 +188,7 @@ fn t49_truncate_while_sync_in_progress() {
 
 /// Forces the conflict: the follower is still writing entries 2 to 6 when the next leader overwrites its log with entries 4 to 7.
 #[test]
-fn t49_crash_between_write_and_overwrite() {
+fn crash_between_write_and_overwrite_t49() {
     let old = Image::of_terms(&[1, 1, 1, 1, 1, 1]);
     let new = Image::of_terms(&[1, 1, 1, 2, 2, 2, 2]);
     for appends in 0..=6 {
@@ -196,9 +196,9 @@ fn t49_crash_between_write_and_overwrite() {
             let mut net = Net::lone(3, Image::of_terms(&[1]));
             net.node_mut(0).disk_held = true;
             for first in 2..=6 {
-                net.say(1, 0, 1, old.append(first, first, 1, 0));
+                net.send(1, 0, 1, old.append(first, first, 1, 0));
             }
-            net.say(2, 0, 2, new.append(4, 7, 1, 0));
+            net.send(2, 0, 2, new.append(4, 7, 1, 0));
             for _ in 0..appends {
                 net.persist(0);
             }
@@ -216,7 +216,7 @@ fn t49_crash_between_write_and_overwrite() {
 
 /// An entry that is durable on other nodes is applied before the local write completes. After a crash it is replicated again.
 #[test]
-fn t50_apply_before_local_durability() {
+fn apply_before_local_durability_t50() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.run(HB);
@@ -236,7 +236,7 @@ fn t50_apply_before_local_durability() {
 /// A leader whose log makes no progress for an election timeout steps down, although its rounds are echoed. Another node takes over,
 /// and the hung node does not disrupt it (C-13; in etcd#13527, heartbeats kept a stuck leader in office).
 #[test]
-fn t101_a_leader_with_a_hung_disk_steps_down() {
+fn a_leader_with_a_hung_disk_steps_down_t101() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.node_mut(0).disk_held = true;
@@ -253,7 +253,7 @@ fn t101_a_leader_with_a_hung_disk_steps_down() {
 
 /// A follower whose disk hangs echoes every round, so the leader keeps its quorum.
 #[test]
-fn c13_a_follower_with_a_hung_disk_echoes_rounds() {
+fn a_follower_with_a_hung_disk_echoes_rounds_c13() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.run(HB);
@@ -269,7 +269,7 @@ fn c13_a_follower_with_a_hung_disk_echoes_rounds() {
 
 /// A single node is its own majority, but commits nothing before its own sync, even across restarts (etcd#14370).
 #[test]
-fn t102_alone_nothing_is_acknowledged_before_the_sync() {
+fn alone_nothing_is_acknowledged_before_the_sync_t102() {
     let mut net = Net::cluster(1);
     net.time_out(0);
     net.settle();
@@ -296,7 +296,7 @@ fn t102_alone_nothing_is_acknowledged_before_the_sync() {
 /// A leader with a slow disk stays in office if each write completes well within the timeout of the previous one, even though the
 /// oldest pending write is always much older than that.
 #[test]
-fn c13_a_slow_disk_is_not_a_hung_disk() {
+fn a_slow_disk_is_not_a_hung_disk_c13() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.node_mut(0).disk_held = true;
@@ -312,7 +312,7 @@ fn c13_a_slow_disk_is_not_a_hung_disk() {
 
 /// A follower with a hung disk does not campaign, and stops reporting a leader that has gone silent.
 #[test]
-fn c13_a_hung_follower_forgets_a_leader_that_fell_silent() {
+fn a_hung_follower_forgets_a_leader_that_fell_silent_c13() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.node_mut(2).disk_held = true;
@@ -336,7 +336,7 @@ fn a_leader_knows_whether_its_own_sync_would_commit() {
         net.propose(0, "one").expect("it leads");
         for puppet in 1..=needed {
             assert!(net.raft(0).waits_for_followers());
-            net.say(puppet, 0, net.term(0), reply(1, 2));
+            net.send(puppet, 0, net.term(0), reply(1, 2));
         }
         assert!(net.commit(0) < 2 && !net.raft(0).waits_for_followers(), "{n}");
     }

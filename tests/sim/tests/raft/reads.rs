@@ -10,7 +10,7 @@ use super::node::{heartbeat, members, reply, Image, ET, HB};
 
 fn ready_leader() -> Net {
     let mut net = Net::lone_leader(3, Image::default(), |_| {});
-    net.say(1, 0, 1, reply(1, 1));
+    net.send(1, 0, 1, reply(1, 1));
     assert_eq!(net.commit(0), 1);
     net
 }
@@ -26,24 +26,24 @@ fn round(net: &Net, puppet: u32) -> u64 {
 
 /// Only echoes of a round that began after a read arrived can confirm that read.
 #[test]
-fn t68_quorum_round_started_after_the_read() {
+fn quorum_round_started_after_the_read_t68() {
     let mut net = ready_leader();
     let before = round(&net, 1);
     let first = net.read(0);
     let its_round = round(&net, 1);
     assert!(its_round > before, "a read begins a round");
     for puppet in [1, 2] {
-        net.say(puppet, 0, 1, reply(before, 1));
+        net.send(puppet, 0, 1, reply(before, 1));
     }
     assert_eq!(net.answer(0, first), None, "those were on their way when the read arrived");
     let second = net.read(0);
     assert_eq!(round(&net, 1), its_round, "reads that arrive meanwhile share the next round");
-    net.say(1, 0, 1, reply(its_round, 1));
+    net.send(1, 0, 1, reply(its_round, 1));
     assert_eq!(net.answer(0, first).expect("confirmed").result, Ok(Index(1)));
     assert_eq!(net.answer(0, second), None, "arrived after that round began");
     let next = round(&net, 1);
     assert!(next > its_round);
-    net.say(2, 0, 1, reply(next, 0));
+    net.send(2, 0, 1, reply(next, 0));
     assert_eq!(net.answer(0, second).expect("confirmed").result, Ok(Index(1)));
 }
 
@@ -58,9 +58,9 @@ fn contexts(net: &mut Net, puppet: u32) -> Vec<u64> {
 
 /// Each ReadIndex request of a follower has a new context. Replies to older requests are ignored, from whichever term or process.
 #[test]
-fn t69_context_never_reused() {
+fn context_never_reused_t69() {
     let mut net = Net::lone(3, Image::default());
-    net.say(1, 0, 1, heartbeat(1, 0));
+    net.send(1, 0, 1, heartbeat(1, 0));
     net.settle();
     let token = net.read(0);
     let first = contexts(&mut net, 1)[0];
@@ -69,30 +69,30 @@ fn t69_context_never_reused() {
     assert_eq!(again.len(), 1, "asked again after two heartbeats");
     assert_ne!(again[0], first);
     // The leader changes twice.
-    net.say(2, 0, 2, heartbeat(1, 0));
+    net.send(2, 0, 2, heartbeat(1, 0));
     assert!(net.answer(0, token).expect("answered").result.is_err());
     net.settle();
     let token = net.read(0);
     let second_term = contexts(&mut net, 2)[0];
-    net.say(1, 0, 3, heartbeat(1, 0));
+    net.send(1, 0, 3, heartbeat(1, 0));
     net.settle();
     assert!(net.answer(0, token).expect("answered").result.is_err());
     let token = net.read(0);
     let third_term = contexts(&mut net, 1)[0];
     for context in [first, again[0], second_term] {
-        net.say(1, 0, 3, Message::ReadIndexReply { context, index: Some(Index(0)) });
-        net.say(1, 0, 1, Message::ReadIndexReply { context: third_term, index: Some(Index(0)) });
-        net.say(2, 0, 3, Message::ReadIndexReply { context: third_term, index: Some(Index(0)) });
+        net.send(1, 0, 3, Message::ReadIndexReply { context, index: Some(Index(0)) });
+        net.send(1, 0, 1, Message::ReadIndexReply { context: third_term, index: Some(Index(0)) });
+        net.send(2, 0, 3, Message::ReadIndexReply { context: third_term, index: Some(Index(0)) });
     }
     assert_eq!(net.answer(0, token), None);
-    net.say(1, 0, 3, Message::ReadIndexReply { context: third_term, index: Some(Index(0)) });
+    net.send(1, 0, 3, Message::ReadIndexReply { context: third_term, index: Some(Index(0)) });
     assert_eq!(net.answer(0, token).expect("answered").result, Ok(Index(0)));
     // Contexts also differ across restarts.
     let mut seen = BTreeSet::from([first, again[0], second_term, third_term]);
     for life in 0..20 {
         net.crash(0);
         net.start(0);
-        net.say(1, 0, 3, heartbeat(10 + life, 0));
+        net.send(1, 0, 3, heartbeat(10 + life, 0));
         net.settle();
         for _ in 0..20 {
             net.read(0);
@@ -106,36 +106,36 @@ fn t69_context_never_reused() {
 
 /// Echoes from an earlier term confirm no read in this term, even if their round numbers are higher.
 #[test]
-fn t69_rounds_of_an_earlier_term_do_not_confirm() {
+fn rounds_of_an_earlier_term_do_not_confirm_t69() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |_| {});
-    net.say(1, 0, 2, reply(1, 4));
+    net.send(1, 0, 2, reply(1, 4));
     let token = net.read(0);
     for term in [0, 1] {
-        net.say(1, 0, term, reply(1_000, 4));
-        net.say(2, 0, term, reply(1_000, 4));
+        net.send(1, 0, term, reply(1_000, 4));
+        net.send(2, 0, term, reply(1_000, 4));
     }
-    net.say(2, 0, 2, reply(1_000, 4));
+    net.send(2, 0, 2, reply(1_000, 4));
     assert_eq!(net.answer(0, token), None);
 }
 
 /// Pending reads fail when a leader steps down, or when a follower changes or loses its leader.
 #[test]
-fn t70_leader_change_while_read_waits() {
+fn leader_change_while_read_waits_t70() {
     let mut net = ready_leader();
     let (waiting, asked) = (net.read(0), net.read(0));
     let its_round = round(&net, 1);
-    net.say(2, 0, 5, reply(1, 0));
-    net.say(1, 0, 1, reply(its_round, 1));
+    net.send(2, 0, 5, reply(1, 0));
+    net.send(1, 0, 1, reply(its_round, 1));
     for token in [waiting, asked] {
         assert!(net.answer(0, token).expect("answered").result.is_err());
     }
     let mut net = Net::lone(3, Image::default());
-    net.say(1, 0, 1, heartbeat(1, 0));
+    net.send(1, 0, 1, heartbeat(1, 0));
     net.settle();
     let token = net.read(0);
     let context = contexts(&mut net, 1)[0];
     net.input(0, engine::raft::Input::Disconnected(NodeId(1)));
-    net.say(1, 0, 1, Message::ReadIndexReply { context, index: Some(Index(0)) });
+    net.send(1, 0, 1, Message::ReadIndexReply { context, index: Some(Index(0)) });
     let refused = net.answer(0, token).expect("answered").result.expect_err("refused");
     assert_eq!(refused.leader, None);
     let token = net.read(0);
@@ -144,7 +144,7 @@ fn t70_leader_change_while_read_waits() {
 
 /// A leader that has lost its quorum answers no reads, and fails the pending reads when it steps down.
 #[test]
-fn t70_a_cut_off_leader_answers_no_read() {
+fn a_cut_off_leader_answers_no_read_t70() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.silence(0);
@@ -159,7 +159,7 @@ fn t70_a_cut_off_leader_answers_no_read() {
 
 /// A read index may be ahead of the node's applied index. The node reaches it once the commits arrive.
 #[test]
-fn t71_apply_lag() {
+fn apply_lag_t71() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.run(HB);
@@ -188,22 +188,22 @@ fn t71_apply_lag() {
 /// A leader grants no read index until it has committed an entry of its own term, because its commit index may be out of date
 /// (C-18, C-29; etcd#7331, tikv#9208).
 #[test]
-fn t67_no_read_before_an_entry_of_the_own_term_is_committed() {
+fn no_read_before_an_entry_of_the_own_term_is_committed_t67() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |_| {});
     let (own, peers) = (net.read(0), 77);
-    net.say(2, 0, 2, Message::ReadIndex { context: peers });
+    net.send(2, 0, 2, Message::ReadIndex { context: peers });
     net.run(HB.times(2));
     for puppet in [1, 2] {
         let latest = round(&net, puppet);
-        net.say(puppet, 0, 2, reply(latest, 3));
+        net.send(puppet, 0, 2, reply(latest, 3));
     }
     assert_eq!((net.answer(0, own), net.commit(0)), (None, 0));
     net.mail.clear();
     let latest = round(&net, 1);
-    net.say(1, 0, 2, reply(latest, 4));
+    net.send(1, 0, 2, reply(latest, 4));
     assert_eq!(net.commit(0), 4);
     let latest = round(&net, 1);
-    net.say(1, 0, 2, reply(latest, 4));
+    net.send(1, 0, 2, reply(latest, 4));
     assert_eq!(net.answer(0, own).expect("answered").result, Ok(Index(4)));
     let answer = Message::ReadIndexReply { context: peers, index: Some(Index(4)) };
     assert!(net.mail(2).iter().any(|envelope| envelope.message == answer));
@@ -211,7 +211,7 @@ fn t67_no_read_before_an_entry_of_the_own_term_is_committed() {
 
 /// A lost round delays a read by at most one heartbeat interval. A lost ReadIndex request or reply delays it by two.
 #[test]
-fn c18_a_lost_round_delays_a_read_by_a_heartbeat() {
+fn a_lost_round_delays_a_read_by_a_heartbeat_c18() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.run(HB);
@@ -232,7 +232,7 @@ fn c18_a_lost_round_delays_a_read_by_a_heartbeat() {
 
 /// A follower serves only entries that the leader has committed, and a later read at the leader sees all of them.
 #[test]
-fn c18_a_followers_read_and_a_later_one_at_the_leader() {
+fn a_followers_read_and_a_later_one_at_the_leader_c18() {
     let mut net = Net::cluster(3);
     net.elect(0);
     for _ in 0..20 {
@@ -250,7 +250,7 @@ fn c18_a_followers_read_and_a_later_one_at_the_leader() {
 
 /// While no read index is available, reads beyond a limit are refused instead of queued.
 #[test]
-fn c18_reads_that_wait_are_bounded() {
+fn reads_that_wait_are_bounded_c18() {
     let mut net = Net::lone_leader(3, Image::default(), |_| {});
     let refused = (0..200_000).filter(|_| {
         let token = net.read(0);
@@ -263,7 +263,7 @@ fn c18_reads_that_wait_are_bounded() {
 
 /// A single-node cluster serves reads on its own.
 #[test]
-fn c18_single_node_reads() {
+fn single_node_reads_c18() {
     let mut net = Net::cluster(1);
     net.run(ET);
     let token = net.read(0);
@@ -273,14 +273,14 @@ fn c18_single_node_reads() {
 
 /// A read needs three of four voters and has two. When one voter is removed, the same two are a majority of three and confirm it.
 #[test]
-fn c28_a_read_is_confirmed_by_the_members_that_are_left() {
+fn a_read_is_confirmed_by_the_members_that_are_left_c28() {
     let mut net = Net::lone_leader(4, Image::default(), |_| {});
     for puppet in [1, 2] {
-        net.say(puppet, 0, 1, reply(1, 1));
+        net.send(puppet, 0, 1, reply(1, 1));
     }
     let token = net.read(0);
     let its_round = round(&net, 1);
-    net.say(1, 0, 1, reply(its_round, 1));
+    net.send(1, 0, 1, reply(its_round, 1));
     assert_eq!(net.answer(0, token), None, "two of four");
     let now = net.clock(0);
     let next = (*members(0..3)).clone();

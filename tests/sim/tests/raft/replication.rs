@@ -13,16 +13,16 @@ use super::node::{entry_after, heartbeat, id, rejection, reply, Image, ET, HB};
 /// Figure 8: an entry of an older term on a majority is not committed by counting, and the entries before the own no-op
 /// are committed with it, in order (T-32).
 #[test]
-fn t31_only_the_current_term_commits_by_counting() {
+fn only_the_current_term_commits_by_counting_t31() {
     let mut net = Net::lone_leader(5, Image::of_terms(&[1, 2, 2]), |_| {});
     assert_eq!((net.term(0), net.last_index(0)), (3, Index(4)));
     for puppet in 1..5 {
-        net.say(puppet, 0, 3, reply(1, 3));
+        net.send(puppet, 0, 3, reply(1, 3));
     }
     assert_eq!(net.commit(0), 0, "on all five, and yet a later leader may replace it");
-    net.say(1, 0, 3, reply(1, 4));
+    net.send(1, 0, 3, reply(1, 4));
     assert_eq!(net.commit(0), 0, "two of five hold the no-op");
-    net.say(2, 0, 3, reply(1, 4));
+    net.send(2, 0, 3, reply(1, 4));
     assert_eq!(net.commit(0), 4);
 }
 
@@ -53,7 +53,7 @@ fn t31_figure_8() {
 
 /// The entries before the no-op are committed with it and applied in order.
 #[test]
-fn t32_preceding_entries_commit_together() {
+fn preceding_entries_commit_together_t32() {
     let mut net = Net::with_logs(&[&[1, 1, 2, 2], &[1], &[1, 1]]);
     net.elect(0);
     assert_eq!(net.commit(0), 5);
@@ -70,7 +70,7 @@ fn rejections_of(net: &Net, node: u32) -> usize {
 
 /// The six followers of figure 7 become equal to the leader, each after at most one refusal.
 #[test]
-fn t33_figure_7_repair() {
+fn figure_7_repair_t33() {
     let leader: &[u64] = &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
     // (name, log, refusals)
     let followers: [(&str, &[u64], usize); 6] = [
@@ -99,7 +99,7 @@ fn t33_figure_7_repair() {
 
 /// Repairing thousands of divergent entries costs one rejection per term, whichever side has the higher terms.
 #[test]
-fn t33_a_long_divergence_costs_round_trips_per_term() {
+fn a_long_divergence_costs_round_trips_per_term_t33() {
     let long = |terms: &[u64]| -> Vec<u64> {
         let mut log = vec![1; 100];
         log.extend(terms.iter().flat_map(|term| std::iter::repeat_n(*term, 500)));
@@ -123,7 +123,7 @@ fn t33_a_long_divergence_costs_round_trips_per_term() {
 
 /// A full window of appends arrives in any order, with duplicates. The log stays correct and never loses matched entries.
 #[test]
-fn t34_reordered_and_duplicated_appends() {
+fn reordered_and_duplicated_appends_t34() {
     for seed in 0..200 {
         let mut dice = SplitMix64::new(seed);
         let mut net = Net::with(&vec![Image::default(); 3], |settings| settings.tuning.inflight_messages_max = 8);
@@ -158,13 +158,13 @@ fn t34_reordered_and_duplicated_appends() {
 
 /// A late append whose entries are already in the log does not truncate the entries after them.
 #[test]
-fn t35_old_append_must_not_truncate() {
+fn old_append_must_not_truncate_t35() {
     let log = Image::of_terms(&[1, 1, 2, 2, 2, 2, 2, 2, 2, 2]);
     let mut net = Net::lone(3, log.clone());
-    net.say(1, 0, 2, log.append(11, 10, 1, 0));
+    net.send(1, 0, 2, log.append(11, 10, 1, 0));
     net.settle();
     for (first, last) in [(4, 5), (1, 3), (4, 3), (10, 10), (1, 10)] {
-        net.say(1, 0, 2, log.append(first, last, 1, 0));
+        net.send(1, 0, 2, log.append(first, last, 1, 0));
         net.settle();
         assert_eq!(net.raft(0).last(), id(2, 10), "after entries {first}..={last}");
         assert_eq!(net.node(0).durable.entries.len(), 10);
@@ -173,12 +173,12 @@ fn t35_old_append_must_not_truncate() {
 
 /// A conflict removes exactly the conflicting entries, and the durable index drops before anything is acknowledged.
 #[test]
-fn t36_conflict_truncates_exactly() {
+fn conflict_truncates_exactly_t36() {
     let leader = Image::of_terms(&[1, 1, 2, 3, 3, 3]);
     // Entries 3..=6 arrive together: 3 is already there, 4 and 5 differ.
     let mut net = Net::lone(3, Image::of_terms(&[1, 1, 2, 2, 2]));
     net.node_mut(0).disk_held = true;
-    net.say(1, 0, 3, leader.append(3, 6, 1, 0));
+    net.send(1, 0, 3, leader.append(3, 6, 1, 0));
     assert_eq!(net.terms(0), [1, 1, 2, 3, 3, 3]);
     assert_eq!(net.raft(0).durable_index(), Index(3), "entries 4 to 6 are being written");
     net.settle();
@@ -193,7 +193,7 @@ fn t36_conflict_truncates_exactly() {
 
 /// A follower's commit index never passes the last entry verified against the leader, however high the leader's commit index is.
 #[test]
-fn t37_commit_is_at_most_what_matched() {
+fn commit_is_at_most_what_matched_t37() {
     let leader = Image::of_terms(&[1, 1, 3, 3]);
     let table = [
         (heartbeat(1, 100), 0),
@@ -207,7 +207,7 @@ fn t37_commit_is_at_most_what_matched() {
     ];
     for (message, commit) in table {
         let mut net = Net::lone(3, Image::of_terms(&[1, 1, 2, 2, 2]));
-        net.say(1, 0, 3, message.clone());
+        net.send(1, 0, 3, message.clone());
         net.settle();
         assert_eq!(net.commit(0), commit, "{message:?}");
     }
@@ -215,12 +215,12 @@ fn t37_commit_is_at_most_what_matched() {
 
 /// The commit index never decreases while a node runs. After a restart it starts lower, and the same entries are applied again.
 #[test]
-fn t38_commit_never_decreases() {
+fn commit_never_decreases_t38() {
     let log = Image::of_terms(&[1, 1, 1]);
     let mut net = Net::lone(3, log.clone());
-    net.say(1, 0, 1, log.append(4, 3, 1, 3));
+    net.send(1, 0, 1, log.append(4, 3, 1, 3));
     for message in [heartbeat(2, 1), log.append(2, 2, 2, 1), log.append(4, 3, 3, 2), heartbeat(1, 0)] {
-        net.say(1, 0, 1, message);
+        net.send(1, 0, 1, message);
         assert_eq!(net.commit(0), 3);
     }
     let before = net.node(0).applied.clone();
@@ -228,13 +228,13 @@ fn t38_commit_never_decreases() {
     net.crash(0);
     net.start(0);
     assert_eq!((net.commit(0), net.node(0).applied.len()), (0, 0));
-    net.say(1, 0, 1, log.append(4, 3, 4, 3));
+    net.send(1, 0, 1, log.append(4, 3, 4, 3));
     assert_eq!(net.node(0).applied, before);
 }
 
 /// A follower that missed a commit notification learns of the commit within one heartbeat interval and half a round trip.
 #[test]
-fn t39_lagging_commit_is_bounded() {
+fn lagging_commit_is_bounded_t39() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.run(HB);
@@ -252,31 +252,31 @@ fn t39_lagging_commit_is_bounded() {
 
 /// An acknowledgement counts once, however often it arrives.
 #[test]
-fn t40_acks_counted_once() {
+fn acks_counted_once_t40() {
     let mut net = Net::lone_leader(5, Image::default(), |_| {});
     for round in [1, 1, 1, 1, 1] {
-        net.say(1, 0, 1, reply(round, 1));
+        net.send(1, 0, 1, reply(round, 1));
     }
     assert_eq!(net.commit(0), 0);
-    net.say(2, 0, 1, reply(1, 1));
+    net.send(2, 0, 1, reply(1, 1));
     assert_eq!(net.commit(0), 1);
 }
 
 /// Acknowledgements from unknown nodes, from other terms, or for entries that were never sent are ignored.
 #[test]
-fn t41_ack_of_a_stranger_is_ignored() {
+fn ack_of_an_unknown_node_is_ignored_t41() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[4]), |_| {});
     let term = net.term(0);
-    for stranger in [3, 9] {
-        net.say(stranger, 0, term, reply(1, 2));
-        net.say(stranger, 0, term + 1, reply(1, 2));
+    for unknown_node in [3, 9] {
+        net.send(unknown_node, 0, term, reply(1, 2));
+        net.send(unknown_node, 0, term + 1, reply(1, 2));
     }
-    net.say(1, 0, term - 1, reply(1, 2));
-    net.say(1, 0, term, reply(1, 3));
-    net.say(1, 0, term, reply(99, 2));
-    net.say(1, 0, term, rejection(1, 77, id(3, 60)));
+    net.send(1, 0, term - 1, reply(1, 2));
+    net.send(1, 0, term, reply(1, 3));
+    net.send(1, 0, term, reply(99, 2));
+    net.send(1, 0, term, rejection(1, 77, id(3, 60)));
     assert_eq!((net.commit(0), net.leader(), net.term(0)), (0, Some(0), term));
-    net.say(1, 0, term, reply(1, 2));
+    net.send(1, 0, term, reply(1, 2));
     assert_eq!(net.commit(0), 2);
 }
 
@@ -290,7 +290,7 @@ fn appends_to(net: &Net, node: u32) -> Vec<usize> {
 
 /// When a whole window of four messages is lost, empty probes continue. Once the link recovers, the entries are resent at once.
 #[test]
-fn t43_full_pipeline_pause_and_resume() {
+fn full_pipeline_pause_and_resume_t43() {
     let mut net = Net::with(&vec![Image::default(); 3], |settings| settings.tuning.inflight_messages_max = 4);
     net.elect(0);
     net.run(HB);
@@ -314,7 +314,7 @@ fn t43_full_pipeline_pause_and_resume() {
 
 /// After a reconnect, the leader resumes streaming to an up-to-date follower without needing a new entry to probe it.
 #[test]
-fn t44_recover_from_probing_when_idle() {
+fn recover_from_probing_when_idle_t44() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.run(HB.times(2));
@@ -332,7 +332,7 @@ fn t44_recover_from_probing_when_idle() {
 
 /// Entries lost with a connection are resent as soon as there is a new connection, without waiting for a heartbeat.
 #[test]
-fn t43_a_window_that_was_lost_with_its_connection() {
+fn a_window_that_was_lost_with_its_connection_t43() {
     let mut net = Net::cluster(3);
     net.elect(0);
     net.run(HB.times(2));
@@ -350,22 +350,22 @@ fn t43_a_window_that_was_lost_with_its_connection() {
 
 /// A duplicated rejection triggers only one probe, because a probed peer has at most one consistency check outstanding.
 #[test]
-fn t33_a_repeated_refusal_starts_no_second_probe() {
+fn a_repeated_refusal_starts_no_second_probe_t33() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1, 2, 3, 4]), |_| {});
-    net.say(1, 0, 5, rejection(1, 4, id(2, 2)));
+    net.send(1, 0, 5, rejection(1, 4, id(2, 2)));
     assert_eq!(net.mail(1).len(), 1);
     for _ in 0..3 {
-        net.say(1, 0, 5, rejection(1, 4, id(2, 2)));
-        net.say(1, 0, 5, rejection(1, 3, id(2, 2)));
+        net.send(1, 0, 5, rejection(1, 4, id(2, 2)));
+        net.send(1, 0, 5, rejection(1, 3, id(2, 2)));
     }
     assert!(net.mail(1).is_empty(), "that question was answered");
-    net.say(1, 0, 5, rejection(1, 2, id(1, 1)));
+    net.send(1, 0, 5, rejection(1, 2, id(1, 1)));
     assert_eq!(appends_to(&net, 1).last(), Some(&4));
 }
 
 /// Entries that are not in memory are read from the log in pieces, together with the chain of the preceding entry.
 #[test]
-fn c09_a_lagging_follower_gets_old_entries_from_the_log() {
+fn a_lagging_follower_gets_old_entries_from_the_log_c09() {
     let mut net = Net::with(&vec![Image::default(); 3], |settings| {
         settings.tuning.tail_bytes_max = 200;
         settings.tuning.append_bytes_max = 1000;
@@ -388,7 +388,7 @@ fn entries_stay_in_memory_only_while_a_follower_lacks_them() {
         let mut net = Net::with(&vec![Image::default(); 3], |settings| {
             settings.tuning.tail_bytes_max = SPARE * engine::limits::RAFT_TAIL_SPARE_SHARE;
         });
-        let held = |net: &Net, node| net.raft(node).held().tail_bytes;
+        let held = |net: &Net, node| net.raft(node).memory_usage().tail_bytes;
         net.elect(0);
         net.crash(2);
         for _ in 0..100 {
@@ -426,25 +426,25 @@ fn log_of(entries: usize, body: &'static [u8]) -> Image {
 /// A rejection can move the follower's next index back while a log read is pending. The read is then repeated for the new position,
 /// and only entries that directly follow the previous entry are sent.
 #[test]
-fn c09_a_read_that_no_longer_fits_is_not_sent() {
+fn a_read_that_no_longer_fits_is_not_sent_c09() {
     let mut net = Net::lone_leader(3, log_of(12, &BIG), |settings| {
         settings.tuning.tail_bytes_max = 0;
         settings.tuning.append_bytes_max = 200;
     });
-    net.say(1, 0, 2, reply(1, 13));
+    net.send(1, 0, 2, reply(1, 13));
     net.settle();
     assert_eq!(net.commit(0), 13, "everything is durable, applied and out of memory");
     // Node 2's log is empty. One read returns three entries, which are sent. The read of the next entries is pending.
-    net.say(2, 0, 2, rejection(1, 12, id(0, 0)));
+    net.send(2, 0, 2, rejection(1, 12, id(0, 0)));
     net.settle();
-    net.say(2, 0, 2, reply(1, 0));
-    net.node_mut(0).wishes_held = true;
+    net.send(2, 0, 2, reply(1, 0));
+    net.node_mut(0).log_reads_held = true;
     net.run(HB.times(5));
-    assert_eq!(net.node(0).wishes.front().map(|wish| wish.from), Some(Index(4)));
+    assert_eq!(net.node(0).log_reads.front().map(|log_read| log_read.from), Some(Index(4)));
     // The three entries were lost.
-    net.say(2, 0, 2, rejection(2, 3, id(0, 0)));
+    net.send(2, 0, 2, rejection(2, 3, id(0, 0)));
     net.mail.clear();
-    net.node_mut(0).wishes_held = false;
+    net.node_mut(0).log_reads_held = false;
     net.run(HB.times(2));
     let mail = net.mail(2);
     let mut sent = 0;
@@ -462,13 +462,13 @@ static HALF: [u8; 1_100_000] = [7; 1_100_000];
 /// The follower's log matches up to an entry that is too large to be read together with the next. The leader must keep the first
 /// entry's chain while it reads the second, or the follower waits forever.
 #[test]
-fn c09_a_chain_is_kept_while_the_entry_behind_it_is_read() {
+fn a_chain_is_kept_while_the_next_entry_is_read_c09() {
     let mut net = Net::lone_leader(3, log_of(4, &HALF), |settings| settings.tuning.tail_bytes_max = 0);
-    net.say(1, 0, 2, reply(1, 5));
+    net.send(1, 0, 2, reply(1, 5));
     net.settle();
     assert_eq!(net.commit(0), 5, "everything is durable, applied and out of memory");
     net.mail.clear();
-    net.say(2, 0, 2, rejection(1, 4, id(1, 2)));
+    net.send(2, 0, 2, rejection(1, 4, id(1, 2)));
     net.run(HB.times(5));
     let mail = net.mail(2);
     let mut asked = mail.iter().filter_map(|envelope| match &envelope.message {
@@ -477,7 +477,7 @@ fn c09_a_chain_is_kept_while_the_entry_behind_it_is_read() {
     });
     assert_eq!(asked.next(), Some(Index(2)), "a question about entry 2");
     assert!(asked.all(|previous| previous == Index(2)));
-    net.say(2, 0, 2, reply(1, 2));
+    net.send(2, 0, 2, reply(1, 2));
     net.run(HB.times(2));
     assert!(appends_to(&net, 2).contains(&1), "entry 3 follows");
 }
@@ -485,7 +485,7 @@ fn c09_a_chain_is_kept_while_the_entry_behind_it_is_read() {
 /// A log read requested in an earlier term may return entries that have since been replaced, so it is dropped. The net checks that a
 /// leader sends only entries of its own log.
 #[test]
-fn c09_a_read_of_an_earlier_term_is_dropped() {
+fn a_read_of_an_earlier_term_is_dropped_c09() {
     let mut net = Net::stopped(&[Image::of_terms(&[1; 5]), Image::default(), Image::default()], |_| {});
     for puppet in [1, 2] {
         net.node_mut(puppet).puppet = true;
@@ -494,43 +494,43 @@ fn c09_a_read_of_an_earlier_term_is_dropped() {
     net.start(0);
     let lead = |net: &mut Net, term: u64| {
         net.time_out(0);
-        net.say(1, 0, term, Message::PreVoteReply { granted: true });
+        net.send(1, 0, term, Message::PreVoteReply { granted: true });
         net.settle();
-        net.say(1, 0, term, Message::RequestVoteReply { granted: true });
+        net.send(1, 0, term, Message::RequestVoteReply { granted: true });
         net.settle();
         assert!(net.raft(0).is_leader());
     };
     lead(&mut net, 2);
-    net.node_mut(0).wishes_held = true;
-    net.say(2, 0, 2, rejection(1, 5, id(1, 1)));
-    let wish = net.node_mut(0).wishes.pop_front().expect("entries behind 1");
-    let old = net.node(0).durable.read(&wish);
+    net.node_mut(0).log_reads_held = true;
+    net.send(2, 0, 2, rejection(1, 5, id(1, 1)));
+    let log_read = net.node_mut(0).log_reads.pop_front().expect("entries behind 1");
+    let old = net.node(0).durable.read(&log_read);
     // Another leader replaces entry 3 and what follows; then node 0 leads again.
-    net.say(1, 0, 3, Image::of_terms(&[1, 1, 3]).append(3, 3, 1, 0));
+    net.send(1, 0, 3, Image::of_terms(&[1, 1, 3]).append(3, 3, 1, 0));
     net.settle();
     assert_eq!(net.terms(0), [1, 1, 3]);
     lead(&mut net, 4);
-    net.say(2, 0, 4, rejection(1, 3, id(1, 1)));
-    assert_eq!(net.node(0).wishes.len(), 1);
+    net.send(2, 0, 4, rejection(1, 3, id(1, 1)));
+    assert_eq!(net.node(0).log_reads.len(), 1);
     net.mail.clear();
     net.input(0, Input::LogRead(old));
     assert!(appends_to(&net, 2).last().is_some_and(|entries| *entries <= 1));
     assert!(net.mail(2).is_empty(), "waits for the read of its own term");
-    net.answer_wish(0);
+    net.answer_log_read(0);
     assert_eq!(net.mail(2).len(), 1);
 }
 
 /// A reply that arrives between a log read and the next message does not discard the result of the read.
 #[test]
-fn c09_a_read_for_the_chain_survives_an_answer() {
+fn a_read_for_the_chain_survives_an_answer_c09() {
     let mut net = Net::lone_leader(3, Image::of_terms(&[1; 20]), |settings| settings.tuning.tail_bytes_max = 0);
-    net.say(1, 0, 2, reply(1, 21));
+    net.send(1, 0, 2, reply(1, 21));
     net.settle();
-    net.node_mut(0).wishes_held = true;
-    net.say(2, 0, 2, rejection(1, 20, id(1, 10)));
-    let wish = net.node_mut(0).wishes.pop_front().expect("asks for the chain at 10");
+    net.node_mut(0).log_reads_held = true;
+    net.send(2, 0, 2, rejection(1, 20, id(1, 10)));
+    let log_read = net.node_mut(0).log_reads.pop_front().expect("asks for the chain at 10");
     let now = net.clock(0);
-    let read = net.node(0).durable.read(&wish);
+    let read = net.node(0).durable.read(&log_read);
     let answer = Envelope { message: reply(1, 0), ..net.sent.last().expect("sent").clone() };
     let answer = Envelope { from: NodeId(2), to: NodeId(0), term: Term(2), ..answer };
     let raft = net.node_mut(0).raft.as_mut().expect("alive");
@@ -538,12 +538,12 @@ fn c09_a_read_for_the_chain_survives_an_answer() {
     raft.step(now, Input::Message(answer));
     net.mail.clear();
     net.turn(0);
-    assert!(net.node(0).wishes.is_empty(), "asks for nothing again: {:?}", net.node(0).wishes);
+    assert!(net.node(0).log_reads.is_empty(), "asks for nothing again: {:?}", net.node(0).log_reads);
     assert_eq!(net.mail(2).len(), 1, "the entries go out");
 }
 
 /// Returns the commit index and entry count of each append sent to node 1 since the last call.
-fn told_commits(net: &mut Net) -> Vec<(u64, usize)> {
+fn sent_commits(net: &mut Net) -> Vec<(u64, usize)> {
     let appends = net.mail(1).into_iter().filter_map(|envelope| match envelope.message {
         Message::AppendEntries(append) if !append.heartbeat => Some((append.commit.0, append.entries.len())),
         _ => None,
@@ -553,45 +553,45 @@ fn told_commits(net: &mut Net) -> Vec<(u64, usize)> {
 
 /// A new commit index piggybacks on the next entries. If there are none, it is sent alone, once, after a short delay.
 #[test]
-fn a_commit_is_told_with_entries_or_alone_after_a_moment() {
+fn a_commit_index_is_sent_with_entries_or_alone_after_a_delay() {
     let notice = Span::micros(500);
     let mut net = Net::lone_leader(3, Image::default(), |settings| settings.tuning.commit_notice = notice);
-    net.say(1, 0, 1, reply(0, 1));
+    net.send(1, 0, 1, reply(0, 1));
     assert_eq!(net.commit(0), 1);
-    told_commits(&mut net);
+    sent_commits(&mut net);
     net.propose(0, "a").expect("it leads");
     net.turn(0);
-    assert_eq!(told_commits(&mut net), [(1, 1)], "the entry brings the news of the commit before it");
+    assert_eq!(sent_commits(&mut net), [(1, 1)], "the entry brings the news of the commit before it");
     assert!(net.persist(0));
-    net.say(1, 0, 1, reply(0, 2));
+    net.send(1, 0, 1, reply(0, 2));
     assert_eq!(net.commit(0), 2);
-    assert_eq!(told_commits(&mut net), [], "nothing goes at once");
+    assert_eq!(sent_commits(&mut net), [], "nothing goes at once");
     assert!(net.raft(0).next_deadline() <= net.clock(0) + notice, "it is not forgotten");
     net.run(notice);
-    assert_eq!(told_commits(&mut net), [(2, 0)]);
+    assert_eq!(sent_commits(&mut net), [(2, 0)]);
     net.run(notice.times(4));
-    assert_eq!(told_commits(&mut net), [], "once");
+    assert_eq!(sent_commits(&mut net), [], "once");
 }
 
 /// A commit notification to one follower waits for a log read of its previous entry. The other followers are notified without delay.
 #[test]
-fn a_follower_that_cannot_be_told_a_commit_holds_up_no_other() {
+fn a_delayed_commit_notice_to_one_follower_delays_no_other() {
     let notice = Span::micros(500);
     let mut net = Net::lone_leader(3, Image::of_terms(&[1; 20]), |settings| {
         (settings.tuning.tail_bytes_max, settings.tuning.commit_notice) = (0, notice);
     });
-    net.say(1, 0, 2, reply(1, 21));
+    net.send(1, 0, 2, reply(1, 21));
     net.settle();
-    net.node_mut(0).wishes_held = true;
-    net.say(2, 0, 2, rejection(1, 20, id(1, 10)));
-    net.say(2, 0, 2, reply(1, 10));
+    net.node_mut(0).log_reads_held = true;
+    net.send(2, 0, 2, rejection(1, 20, id(1, 10)));
+    net.send(2, 0, 2, reply(1, 10));
     net.run(notice.times(2));
-    assert!(!net.node(0).wishes.is_empty(), "node 2's entries are being read");
+    assert!(!net.node(0).log_reads.is_empty(), "node 2's entries are being read");
     net.propose(0, "a").expect("it leads");
     assert!(net.persist(0));
-    net.say(1, 0, 2, reply(1, 22));
+    net.send(1, 0, 2, reply(1, 22));
     assert_eq!(net.commit(0), 22);
-    told_commits(&mut net);
+    sent_commits(&mut net);
     net.run(notice);
-    assert_eq!(told_commits(&mut net), [(22, 0)]);
+    assert_eq!(sent_commits(&mut net), [(22, 0)]);
 }

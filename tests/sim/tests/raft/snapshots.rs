@@ -22,10 +22,10 @@ fn left_behind() -> Net {
 }
 
 /// Like [`left_behind`], with the given snapshot timeout.
-fn left_behind_for(patience: Span) -> Net {
-    let mut net = three(|settings| settings.tuning.snapshot_patience = patience);
+fn left_behind_for(timeout: Span) -> Net {
+    let mut net = three(|settings| settings.tuning.snapshot_timeout = timeout);
     net.isolate(2);
-    net.run(patience + HB);
+    net.run(timeout + HB);
     net.snapshot_twice(0);
     assert!(base(&net, 0) > net.last_index(2).0, "the log is cut off behind what node 2 has");
     net
@@ -69,14 +69,14 @@ fn follower(own: Image, theirs: &Image, end: usize) -> (Net, Snapshot) {
 }
 
 fn offer(net: &mut Net, term: u64, snapshot: &Snapshot) {
-    net.say(1, 0, term, Message::InstallSnapshot(snapshot.offer()));
+    net.send(1, 0, term, Message::InstallSnapshot(snapshot.offer()));
 }
 
 // --- T-82 ---
 
 /// An empty follower installs the snapshot, acknowledges it once the log restart is durable, and continues with later entries.
 #[test]
-fn t82_snapshot_to_an_empty_follower() {
+fn snapshot_to_an_empty_follower_t82() {
     let theirs = Image::of_terms(&[1, 1, 1, 2, 2, 2, 2]);
     let (mut net, snapshot) = follower(Image::default(), &theirs, 5);
     offer(&mut net, 2, &snapshot);
@@ -86,7 +86,7 @@ fn t82_snapshot_to_an_empty_follower() {
     let raft = net.raft(0);
     assert_eq!((raft.commit_index(), raft.applied_index(), raft.last()), (Index(5), Index(5), id(2, 5)));
     assert_eq!(net.node(0).applied, theirs.entries[..5]);
-    net.say(1, 0, 2, theirs.append(6, 7, 1, 7));
+    net.send(1, 0, 2, theirs.append(6, 7, 1, 7));
     net.settle();
     assert_eq!(marks(&mut net, 1).last(), Some(&7));
     assert_eq!(net.node(0).applied, theirs.entries);
@@ -94,7 +94,7 @@ fn t82_snapshot_to_an_empty_follower() {
 
 /// A snapshot is not acknowledged before its Base is durable, even if earlier writes complete (C-10, C-11).
 #[test]
-fn t82_a_snapshot_is_acknowledged_when_its_base_is_durable() {
+fn a_snapshot_is_acknowledged_when_its_base_is_durable_t82() {
     let theirs = Image::of_terms(&[1, 1, 1, 2, 2, 2, 2]);
     let (mut net, snapshot) = follower(Image::of_terms(&[1]), &theirs, 5);
     offer(&mut net, 2, &snapshot);
@@ -102,11 +102,11 @@ fn t82_a_snapshot_is_acknowledged_when_its_base_is_durable() {
     net.settle();
     net.node_mut(0).disk_held = true;
     // Entries of the old log are still being written when the snapshot replaces that log.
-    net.say(1, 0, 2, theirs.append(2, 3, 1, 0));
+    net.send(1, 0, 2, theirs.append(2, 3, 1, 0));
     net.node_mut(0).fetch_held = false;
     net.settle();
     assert_eq!(net.installed, [Installed::Restarted]);
-    net.say(1, 0, 2, theirs.append(6, 7, 2, 7));
+    net.send(1, 0, 2, theirs.append(6, 7, 2, 7));
     net.mail(1);
     assert_eq!(net.node(0).pending.len(), 3, "old entries, the restart, new entries");
     net.persist(0);
@@ -119,19 +119,19 @@ fn t82_a_snapshot_is_acknowledged_when_its_base_is_durable() {
 
 /// Completed writes to an old log that was longer than the snapshot do not count for the new log (C-10).
 #[test]
-fn t82_writes_of_the_old_log_do_not_count_for_the_new_one() {
+fn writes_of_the_old_log_do_not_count_for_the_new_one_t82() {
     let (theirs, old) = (Image::of_terms(&[1, 1, 2, 2, 2, 2]), Image::of_terms(&[1; 10]));
     let own = Image { entries: old.entries[..8].to_vec(), ..old.clone() };
     let (mut net, snapshot) = follower(own, &theirs, 5);
     net.node_mut(0).disk_held = true;
-    net.say(2, 0, 1, old.append(9, 9, 1, 0));
-    net.say(2, 0, 1, old.append(10, 10, 2, 0));
+    net.send(2, 0, 1, old.append(9, 9, 1, 0));
+    net.send(2, 0, 1, old.append(10, 10, 2, 0));
     net.node_mut(0).fetch_held = true;
     offer(&mut net, 3, &snapshot);
     assert_eq!(net.node(0).pending.len(), 3, "entry 9, entry 10, the newer term");
     let completed = net.complete(0);
     assert_eq!(net.deliver_snapshot_with(0, snapshot, completed), Installed::Restarted);
-    net.say(1, 0, 3, super::node::heartbeat(1, 0));
+    net.send(1, 0, 3, super::node::heartbeat(1, 0));
     for _ in 0..3 {
         assert_eq!(net.raft(0).durable_index(), Index(0), "nothing of the old log was known to be committed");
         net.persist(0);
@@ -141,7 +141,7 @@ fn t82_writes_of_the_old_log_do_not_count_for_the_new_one() {
 
 /// A log that is shorter than the snapshot is dropped, and so is a conflicting log of any length.
 #[test]
-fn t82_snapshot_to_a_lagging_or_conflicting_follower() {
+fn snapshot_to_a_lagging_or_conflicting_follower_t82() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
     for own in [&[1, 1][..], &[1, 1, 2], &[1, 1, 1, 1, 1], &[1, 1, 1, 1, 1, 1, 1, 1]] {
         let (mut net, snapshot) = follower(Image::of_terms(own), &theirs, 5);
@@ -151,7 +151,7 @@ fn t82_snapshot_to_a_lagging_or_conflicting_follower() {
         assert_eq!((net.raft(0).last(), net.commit(0)), (id(2, 5), 5), "{own:?}");
         assert_eq!(marks(&mut net, 1).last(), Some(&5), "{own:?}");
         assert!(net.node(0).durable.entries.is_empty(), "nothing of the old log replays: {own:?}");
-        net.say(1, 0, 3, theirs.append(6, 6, 1, 6));
+        net.send(1, 0, 3, theirs.append(6, 6, 1, 6));
         net.settle();
         assert_eq!(net.node(0).applied, theirs.entries, "{own:?}");
     }
@@ -159,7 +159,7 @@ fn t82_snapshot_to_a_lagging_or_conflicting_follower() {
 
 /// A follower that holds the snapshot's last entry fetches no file. The offer alone shows that the entry is committed.
 #[test]
-fn t82_a_log_that_matches_needs_no_snapshot() {
+fn a_log_that_matches_needs_no_snapshot_t82() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
     let (mut net, snapshot) = follower(theirs.clone(), &theirs, 5);
     offer(&mut net, 3, &snapshot);
@@ -171,31 +171,31 @@ fn t82_a_log_that_matches_needs_no_snapshot() {
 
 /// If the entries arrive while the snapshot is being fetched, the log tail after the snapshot is kept.
 #[test]
-fn t82_a_tail_that_matches_stays() {
+fn a_tail_that_matches_stays_t82() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
     let (mut net, snapshot) = follower(Image::of_terms(&[1, 1]), &theirs, 5);
     net.node_mut(0).fetch_held = true;
     offer(&mut net, 3, &snapshot);
     net.settle();
-    net.say(2, 0, 4, theirs.append(3, 6, 1, 0));
+    net.send(2, 0, 4, theirs.append(3, 6, 1, 0));
     net.settle();
     net.node_mut(0).fetch_held = false;
     net.settle();
     assert_eq!(net.installed, [Installed::KeptTail]);
     let raft = net.raft(0);
     assert_eq!((raft.last(), raft.commit_index(), raft.applied_index()), (id(2, 6), Index(5), Index(5)));
-    net.say(2, 0, 4, theirs.append(7, 6, 2, 6));
+    net.send(2, 0, 4, theirs.append(7, 6, 2, 6));
     net.settle();
     assert_eq!(net.node(0).applied, theirs.entries);
 }
 
 /// A follower that has committed more ignores the snapshot and acknowledges its commit index, with no other check in this term.
 #[test]
-fn t82_an_older_snapshot_is_ignored_and_answered_with_the_commit_index() {
+fn an_older_snapshot_is_ignored_and_answered_with_the_commit_index_t82() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
     let (mut net, snapshot) = follower(theirs.clone(), &theirs, 4);
     net.checker.committed.extend(theirs.entries[4..].iter().map(|entry| (entry.header.id, Term(2))));
-    net.say(2, 0, 3, theirs.append(7, 6, 1, 6));
+    net.send(2, 0, 3, theirs.append(7, 6, 1, 6));
     net.settle();
     assert_eq!(net.node(0).applied.len(), 6);
     offer(&mut net, 4, &snapshot);
@@ -208,24 +208,24 @@ fn t82_an_older_snapshot_is_ignored_and_answered_with_the_commit_index() {
 
 /// A corrupt log is not mistaken for a match with the leader's log.
 #[test]
-fn t82_chains_that_differ_stop_the_node() {
+fn chains_that_differ_stop_the_node_t82() {
     let theirs = Image::of_terms(&[1, 1, 2]);
     let (mut net, snapshot) = follower(theirs.clone(), &theirs, 3);
     let mut other = snapshot.offer();
     other.chain.0 += 1;
-    net.say(1, 0, 3, Message::InstallSnapshot(other));
+    net.send(1, 0, 3, Message::InstallSnapshot(other));
     assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains("chains differ")));
 }
 
 /// An AppendEntries that starts before the log's base concerns committed entries, so the reply acknowledges the commit index.
 #[test]
-fn t82_an_append_below_the_base_is_answered_with_the_commit_index() {
+fn an_append_below_the_base_is_answered_with_the_commit_index_t82() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
     let (mut net, snapshot) = follower(Image::default(), &theirs, 5);
     offer(&mut net, 3, &snapshot);
     net.settle();
     net.mail(1);
-    net.say(2, 0, 4, theirs.append(2, 6, 1, 6));
+    net.send(2, 0, 4, theirs.append(2, 6, 1, 6));
     net.settle();
     assert_eq!(marks(&mut net, 2).last(), Some(&5));
     assert_eq!((net.raft(0).last(), net.node(0).stop.clone()), (id(2, 5), None));
@@ -236,7 +236,7 @@ fn t82_an_append_below_the_base_is_answered_with_the_commit_index() {
 /// Power is lost between any two steps of an installation: the file, the term and vote, the Base, and the entries. The node can always
 /// restart, has the snapshot once the file is durable, and keeps its vote.
 #[test]
-fn t81_crash_between_the_steps_of_one_persist_batch() {
+fn crash_between_the_steps_of_one_persist_batch_t81() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2, 2]);
     for own in [&[1][..], &[1, 1, 1, 1, 1, 1, 1, 1, 1]] {
         for step in 0..6 {
@@ -247,9 +247,9 @@ fn t81_crash_between_the_steps_of_one_persist_batch() {
             net.node_mut(0).disk_held = true;
             if step > 0 {
                 // One batch: a vote in a newer term, the file, and its leader's first entries.
-                net.say(1, 0, 4, Message::RequestVote { last: id(3, 9), transfer: true });
+                net.send(1, 0, 4, Message::RequestVote { last: id(3, 9), transfer: true });
                 net.deliver_snapshot(0, snapshot.clone());
-                net.say(1, 0, 4, theirs.append(6, 7, 1, 7));
+                net.send(1, 0, 4, theirs.append(6, 7, 1, 7));
             }
             let (appends, records) = match step {
                 0 | 1 => (0, None),
@@ -272,7 +272,7 @@ fn t81_crash_between_the_steps_of_one_persist_batch() {
             if step > 0 {
                 assert!(raft.last() >= id(2, 5), "{own:?}, step {step}: {:?}", raft.last());
             }
-            net.say(1, 0, 4, theirs.append(6, 7, 2, 7));
+            net.send(1, 0, 4, theirs.append(6, 7, 2, 7));
             net.settle();
             let reached = if step == 0 { 0 } else { 7 };
             assert_eq!(net.node(0).applied.len(), reached, "{own:?}, step {step}");
@@ -284,7 +284,7 @@ fn t81_crash_between_the_steps_of_one_persist_batch() {
 
 /// Covers a second snapshot during the transfer of the first, a duplicate file, and a local snapshot that finishes late (etcd#18055).
 #[test]
-fn t84_two_snapshots_at_once() {
+fn two_snapshots_at_once_t84() {
     let theirs = Image::of_terms(&[1, 1, 1, 1, 1, 1, 1]);
     let (mut net, older) = follower(Image::of_terms(&[1]), &theirs, 5);
     let newer = Snapshot::of(&theirs.entries[..7]);
@@ -313,7 +313,7 @@ fn t84_two_snapshots_at_once() {
 
 /// Two snapshots arrive before the log has written the first. Only the second counts, and both Bases go into one write.
 #[test]
-fn t84_two_files_in_one_batch() {
+fn two_files_in_one_batch_t84() {
     let theirs = Image::of_terms(&[1, 1, 1, 1, 1, 1, 1]);
     let (mut net, older) = follower(Image::of_terms(&[1]), &theirs, 5);
     let newer = Snapshot::of(&theirs.entries[..7]);
@@ -321,7 +321,7 @@ fn t84_two_files_in_one_batch() {
     net.node_mut(0).disk_held = true;
     net.deliver_snapshot(0, older);
     net.deliver_snapshot(0, newer);
-    net.say(1, 0, 2, theirs.append(8, 7, 1, 7));
+    net.send(1, 0, 2, theirs.append(8, 7, 1, 7));
     while net.persist(0) {}
     assert_eq!((net.raft(0).durable_index(), net.commit(0)), (Index(7), 7));
     assert_eq!(marks(&mut net, 1).last(), Some(&7));
@@ -332,7 +332,7 @@ fn t84_two_files_in_one_batch() {
 
 /// Replies, heartbeats, entries and offers sent to or by a node before its restart have no effect when they arrive after it.
 #[test]
-fn t85_messages_of_an_earlier_life_change_nothing() {
+fn messages_from_before_a_restart_change_nothing_t85() {
     let mut net = left_behind();
     net.node_mut(2).fetch_held = true;
     net.sent.clear();
@@ -364,9 +364,9 @@ fn t85_messages_of_an_earlier_life_change_nothing() {
 /// The leader compacts entries while it is reading them for a follower. The read reports the compaction, and the follower gets a
 /// snapshot followed by the later entries.
 #[test]
-fn t86_slow_follower_and_compaction_race() {
+fn slow_follower_and_compaction_race_t86() {
     let mut net = Net::with(&vec![Image::default(); 3], |settings| {
-        settings.tuning.snapshot_patience = HB;
+        settings.tuning.snapshot_timeout = HB;
         settings.tuning.tail_bytes_max = 1;
     });
     net.elect(0);
@@ -376,15 +376,15 @@ fn t86_slow_follower_and_compaction_race() {
         net.propose(0, "out of memory at once").expect("leads");
         net.settle();
     }
-    net.node_mut(0).wishes_held = true;
+    net.node_mut(0).log_reads_held = true;
     net.rejoin(2);
     net.run(HB.times(3));
-    assert!(!net.node(0).wishes.is_empty(), "the leader reads old entries for node 2");
+    assert!(!net.node(0).log_reads.is_empty(), "the leader reads old entries for node 2");
     let had = net.last_index(2).0;
     net.sent.clear();
     net.snapshot_twice(0);
     assert!(base(&net, 0) > had);
-    net.node_mut(0).wishes_held = false;
+    net.node_mut(0).log_reads_held = false;
     net.run(HB.times(3));
     net.propose(0, "behind the snapshot").expect("leads");
     net.run(HB);
@@ -395,7 +395,7 @@ fn t86_slow_follower_and_compaction_race() {
         Message::AppendEntries(append) if !append.entries.is_empty() => Some(append.previous.index),
         _ => None,
     });
-    assert!(net.node(0).wishes.is_empty());
+    assert!(net.node(0).log_reads.is_empty());
     assert_eq!(previous.min(), Some(end), "from the snapshot on");
     net.assert_converged();
 }
@@ -403,7 +403,7 @@ fn t86_slow_follower_and_compaction_race() {
 /// The leader compacts three times during one transfer, but keeps the entries after the transferred snapshot until the transfer is
 /// done. The follower therefore needs no second snapshot.
 #[test]
-fn t86_three_compactions_during_a_transfer_make_no_loop() {
+fn three_compactions_during_a_transfer_make_no_loop_t86() {
     let mut net = left_behind_for(HB.times(3));
     net.node_mut(2).fetch_held = true;
     net.rejoin(2);
@@ -464,8 +464,8 @@ fn l10_the_log_does_not_grow_without_end_for_a_slow_follower() {
 
 /// The leader keeps entries for a lagging follower that has made recent progress, but not for one that has been away for long.
 #[test]
-fn l10_entries_are_kept_for_a_follower_that_gets_on() {
-    let mut net = three(|settings| settings.tuning.snapshot_patience = HB.times(5));
+fn entries_are_kept_for_a_follower_that_makes_progress_l10() {
+    let mut net = three(|settings| settings.tuning.snapshot_timeout = HB.times(5));
     net.isolate(2);
     net.snapshot_twice(0);
     net.run(HB);
@@ -484,7 +484,7 @@ fn l10_entries_are_kept_for_a_follower_that_gets_on() {
 
 /// Failed fetches are retried with growing pauses. The other nodes are not delayed, and the last attempt succeeds.
 #[test]
-fn t87_failed_transfers_are_retried_with_back_off() {
+fn failed_transfers_are_retried_with_back_off_t87() {
     let mut net = left_behind();
     net.node_mut(2).fetch_held = true;
     net.rejoin(2);
@@ -512,7 +512,7 @@ fn t87_failed_transfers_are_retried_with_back_off() {
 
 /// If the leader fails during a snapshot transfer, the next leader offers its own snapshot.
 #[test]
-fn t87_the_next_leader_offers_its_own() {
+fn the_next_leader_offers_its_own_t87() {
     let mut net = left_behind();
     net.snapshot(1);
     net.node_mut(2).fetch_held = true;
@@ -531,22 +531,22 @@ fn t87_the_next_leader_offers_its_own() {
 
 /// A follower that needs a snapshot gets heartbeats without a consistency check, and one snapshot offer per heartbeat.
 #[test]
-fn c12_heartbeats_and_offers_to_a_peer_that_needs_a_snapshot() {
-    let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |settings| settings.tuning.snapshot_patience = HB);
-    net.say(1, 0, 2, super::node::reply(1, 4));
+fn heartbeats_and_offers_to_a_peer_that_needs_a_snapshot_c12() {
+    let mut net = Net::lone_leader(3, Image::of_terms(&[1, 1, 1]), |settings| settings.tuning.snapshot_timeout = HB);
+    net.send(1, 0, 2, super::node::reply(1, 4));
     net.settle();
     net.snapshot(0);
     net.propose(0, "more").expect("leads");
-    net.say(1, 0, 2, super::node::reply(1, 5));
+    net.send(1, 0, 2, super::node::reply(1, 5));
     net.settle();
     net.run(HB.times(2));
     net.snapshot(0);
     net.settle();
     assert_eq!(base(&net, 0), 4);
-    net.say(2, 0, 2, super::node::rejection(1, 3, id(0, 0)));
+    net.send(2, 0, 2, super::node::rejection(1, 3, id(0, 0)));
     net.mail.clear();
     for _ in 0..3 {
-        net.say(1, 0, 2, super::node::reply(1, 5));
+        net.send(1, 0, 2, super::node::reply(1, 5));
         net.run(HB);
         let mail = net.mail(2);
         assert_eq!(offers(&mail), [5], "once");
@@ -555,7 +555,7 @@ fn c12_heartbeats_and_offers_to_a_peer_that_needs_a_snapshot() {
             message => matches!(message, Message::InstallSnapshot(_)),
         }));
     }
-    net.say(2, 0, 2, super::node::reply(1, 5));
+    net.send(2, 0, 2, super::node::reply(1, 5));
     assert!(offers(&net.mail(2)).is_empty(), "it has it");
 }
 
@@ -564,7 +564,7 @@ fn c12_heartbeats_and_offers_to_a_peer_that_needs_a_snapshot() {
 /// The wal refuses to start if the log begins after the end of the newest snapshot (exit code 78). The core refuses such a gap too.
 #[test]
 #[should_panic(expected = "the state machine is at a place in the log")]
-fn t88_the_core_does_not_run_with_a_gap() {
+fn the_core_does_not_run_with_a_gap_t88() {
     let image = Image::of_terms(&[1; 12]);
     let mut log = image.clone();
     log.entries.drain(..10);
@@ -576,7 +576,7 @@ fn t88_the_core_does_not_run_with_a_gap() {
 
 /// With a snapshot at 90 and a log up to 100, a restart applies entries 91 to 100 exactly once and no earlier entry.
 #[test]
-fn t89_restart_replays_exactly_once() {
+fn restart_replays_exactly_once_t89() {
     let mut net = three(|_| {});
     while net.commit(0) < 100 {
         net.propose(0, "applied once").expect("leads");
@@ -603,8 +603,8 @@ fn t89_restart_replays_exactly_once() {
 
 /// If the newest snapshot is corrupt, the node starts from the older one. The log still reaches back to it, so nothing is lost.
 #[test]
-fn c05_a_rotten_newest_snapshot_costs_nothing() {
-    let mut net = three(|settings| settings.tuning.snapshot_patience = HB);
+fn a_rotten_newest_snapshot_costs_nothing_c05() {
+    let mut net = three(|settings| settings.tuning.snapshot_timeout = HB);
     for node in [1, 2] {
         for _ in 0..4 {
             net.propose(0, "between snapshots").expect("leads");
@@ -625,7 +625,7 @@ fn c05_a_rotten_newest_snapshot_costs_nothing() {
 
 /// All nodes restart from their snapshots and compacted logs, and the cluster keeps working.
 #[test]
-fn c05_a_cluster_restarts_behind_its_snapshots() {
+fn a_cluster_restarts_from_its_snapshots_c05() {
     let mut net = left_behind();
     net.snapshot(1);
     net.rejoin(2);
@@ -648,7 +648,7 @@ fn c05_a_cluster_restarts_behind_its_snapshots() {
 /// A log read whose entries are removed meanwhile gets the answer "compacted" (C-9). This is a valid result, both in a read for a peer
 /// and, after an installation, in a read for the node's own state machine.
 #[test]
-fn c09_a_read_that_an_installation_overtakes_is_dropped() {
+fn a_read_that_an_installation_overtakes_is_dropped_c09() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
     let mut own = Image::of_terms(&[1, 1]);
     own.hard_state.term = Term(1);
@@ -657,25 +657,25 @@ fn c09_a_read_that_an_installation_overtakes_is_dropped() {
     net.node_mut(0).tail = 0;
     net.start(0);
     net.turn(0);
-    net.node_mut(0).wishes_held = true;
-    net.say(1, 0, 3, theirs.append(3, 2, 1, 2));
+    net.node_mut(0).log_reads_held = true;
+    net.send(1, 0, 3, theirs.append(3, 2, 1, 2));
     net.settle();
-    assert_eq!(net.node(0).wishes.len(), 1, "entries 1 and 2 are read for the state machine");
+    assert_eq!(net.node(0).log_reads.len(), 1, "entries 1 and 2 are read for the state machine");
     net.deliver_snapshot(0, snapshot);
     net.settle();
-    net.node_mut(0).wishes_held = false;
+    net.node_mut(0).log_reads_held = false;
     net.settle();
-    net.say(1, 0, 3, theirs.append(6, 6, 2, 6));
+    net.send(1, 0, 3, theirs.append(6, 6, 2, 6));
     net.settle();
     assert_eq!((net.node(0).stop.clone(), net.node(0).applied.clone()), (None, theirs.entries));
 }
 
 /// The log's base may move between a reader's two checks of it. A read of the entries directly after the base is then repeated (C-9).
 #[test]
-fn c09_compacted_right_behind_the_base_is_asked_again() {
+fn a_compacted_read_directly_after_the_base_is_repeated_c09() {
     let mut net = left_behind();
     let first = base(&net, 0) + 1;
-    net.node_mut(0).wishes_held = true;
+    net.node_mut(0).log_reads_held = true;
     let (term, now) = (net.raft(0).term(), net.clock(0));
     let compacted = |purpose| {
         let result = LogReadResult::Compacted;
@@ -695,7 +695,7 @@ fn c09_compacted_right_behind_the_base_is_asked_again() {
 /// A snapshot is not fetched until the term of its offer is durable, because a crash must not leave a log with a later term than the
 /// hard state (C-7).
 #[test]
-fn t81_a_snapshot_is_fetched_when_its_term_is_durable() {
+fn a_snapshot_is_fetched_when_its_term_is_durable_t81() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2]);
     let (mut net, snapshot) = follower(Image::of_terms(&[1]), &theirs, 5);
     net.node_mut(0).disk_held = true;
@@ -708,12 +708,12 @@ fn t81_a_snapshot_is_fetched_when_its_term_is_durable() {
 /// A crash between writing a snapshot file and the hard state can leave a log with a later term than the hard state. That term had a
 /// leader, so the node adopts it and grants no vote in it. The node sends nothing until this is durable.
 #[test]
-fn t81_a_log_of_a_later_term_raises_the_term() {
+fn a_log_of_a_later_term_raises_the_term_t81() {
     let mut own = Image::of_terms(&[1, 2]);
     own.hard_state.term = Term(1);
     let mut net = Net::lone(3, own);
     assert_eq!(net.term(0), 2);
-    net.say(1, 0, 2, Message::RequestVote { last: id(2, 2), transfer: false });
+    net.send(1, 0, 2, Message::RequestVote { last: id(2, 2), transfer: false });
     net.settle();
     let granted = net.mail(1).iter().any(|sent| matches!(sent.message, Message::RequestVoteReply { granted: true }));
     assert!(!granted, "who led that term is decided");
@@ -722,7 +722,7 @@ fn t81_a_log_of_a_later_term_raises_the_term() {
 
 /// If the log holds the snapshot's last entry with a different chain, then the log or the snapshot is corrupt (C-8).
 #[test]
-fn t82_a_snapshot_whose_chain_differs_stops_the_node() {
+fn a_snapshot_whose_chain_differs_stops_the_node_t82() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
     let (mut net, snapshot) = follower(theirs.clone(), &theirs, 5);
     let mut end = snapshot.end;
@@ -735,7 +735,7 @@ fn t82_a_snapshot_whose_chain_differs_stops_the_node() {
 
 /// A leader does not offer a damaged snapshot, and resumes offers once it has taken a new one.
 #[test]
-fn c05_a_damaged_snapshot_is_not_offered() {
+fn a_damaged_snapshot_is_not_offered_c05() {
     let mut net = left_behind();
     let newest = net.node(0).snapshots.last().expect("taken").clone();
     net.node_mut(0).raft.as_mut().expect("alive").snapshot_damaged(newest.end.id.index);
@@ -752,7 +752,7 @@ fn c05_a_damaged_snapshot_is_not_offered() {
 /// If the log's base is at the only snapshot, the next snapshot triggers a compaction at that same base. Older files that were kept as
 /// a fallback can then be removed at once, not one snapshot later.
 #[test]
-fn c05_a_log_is_cut_off_where_it_begins() {
+fn a_log_is_cut_off_where_it_begins_c05() {
     let mut net = left_behind();
     net.rejoin(2);
     net.run(HB.times(3));
@@ -784,7 +784,7 @@ fn a_log_that_is_cut_off_answers_for_its_base() {
 
 /// The target of a leadership transfer needs entries that the leader has compacted.
 #[test]
-fn c39_who_is_to_lead_gets_the_snapshot_first() {
+fn a_transfer_target_gets_the_snapshot_first_c39() {
     let mut net = left_behind();
     net.rejoin(2);
     let now = net.clock(0);

@@ -4,7 +4,7 @@ use engine::raft::ProposeError;
 use engine::time::Span;
 use protocol::message::Message;
 
-use super::net::{spoken, Net};
+use super::net::{message_input, Net};
 use super::node::{heartbeat, ET, HB};
 
 /// A cluster that node 0 leads.
@@ -24,7 +24,7 @@ pub fn transfer(net: &mut Net, to: u32) -> bool {
 
 /// The other nodes vote for the target even though they have a healthy leader.
 #[test]
-fn c39_the_chosen_member_leads_long_before_an_election_timeout() {
+fn the_chosen_member_leads_long_before_an_election_timeout_c39() {
     for n in [2, 3, 5, 7] {
         let mut net = led(n);
         let term = net.term(0);
@@ -41,7 +41,7 @@ fn c39_the_chosen_member_leads_long_before_an_election_timeout() {
 }
 
 #[test]
-fn c39_who_is_behind_is_brought_up_to_date_first() {
+fn a_lagging_transfer_target_is_caught_up_first_c39() {
     let mut net = led(3);
     net.silence(2);
     for _ in 0..50 {
@@ -59,7 +59,7 @@ fn c39_who_is_behind_is_brought_up_to_date_first() {
 }
 
 #[test]
-fn c39_a_transfer_that_leads_nowhere_ends_and_writes_go_on() {
+fn a_failed_transfer_is_abandoned_and_writes_resume_c39() {
     let mut net = led(3);
     net.silence(2);
     net.propose(0, "missed").expect("it leads");
@@ -82,22 +82,22 @@ fn c39_a_transfer_that_leads_nowhere_ends_and_writes_go_on() {
 
 /// A node obeys TIMEOUT_NOW only from its current leader.
 #[test]
-fn c39_nobody_else_lets_a_node_campaign() {
+fn only_the_current_leader_can_trigger_a_campaign_c39() {
     let mut net = led(3);
     let term = net.term(0);
-    net.say(2, 1, term, Message::TimeoutNow);
-    net.say(0, 1, term - 1, Message::TimeoutNow);
+    net.send(2, 1, term, Message::TimeoutNow);
+    net.send(0, 1, term - 1, Message::TimeoutNow);
     net.run(Span(HB.0 * 2));
     assert_eq!((net.leader(), net.term(1)), (Some(0), term));
 }
 
 /// The leader has abandoned the transfer and is still leading. A TIMEOUT_NOW that is processed late does not depose it.
 #[test]
-fn c39_a_leader_that_leads_on_is_heard_before_its_earlier_word() {
+fn a_later_heartbeat_cancels_timeout_now_c39() {
     let mut net = led(3);
     let term = net.term(0);
-    let told = spoken(0, 2, term, Message::TimeoutNow);
-    let heartbeat = spoken(0, 2, term, heartbeat(0, 0));
+    let told = message_input(0, 2, term, Message::TimeoutNow);
+    let heartbeat = message_input(0, 2, term, heartbeat(0, 0));
     net.inputs(2, vec![told.clone(), heartbeat]);
     net.run(HB);
     assert_eq!((net.leader(), net.term(2)), (Some(0), term));

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use engine::disk::{Disk, VirtualDisk};
 use engine::kv::snapshot::Decoder;
 use engine::wal::{Options, Wal};
-use protocol::format::{Format, HardState, Member};
+use protocol::format::{ClusterIdentity, HardState, Member};
 use protocol::{Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Term};
 
 use super::Input;
@@ -31,7 +31,7 @@ pub fn snapshot(data: &[u8]) {
     let mut decoder = Decoder::new();
     let mut rest = data;
     while decoder.wants() > 0 {
-        let Some((next, behind)) = rest.split_at_checked(decoder.wants()) else {
+        let Some((next, after)) = rest.split_at_checked(decoder.wants()) else {
             let _ = decoder.footer_ahead(rest);
             let _ = decoder.truncated();
             return;
@@ -39,7 +39,7 @@ pub fn snapshot(data: &[u8]) {
         if decoder.take(next).is_err() {
             return;
         }
-        rest = behind;
+        rest = after;
     }
 }
 
@@ -65,7 +65,7 @@ fn open_patched(data: &[u8], chosen: impl Fn(&str) -> bool) {
     }
     let Ok((mut wal, found)) = Wal::open(&Disk::virtual_(disk.clone()), Path::new(DIR), options(2)) else { return };
     // A log that was accepted must be writable, and must recover the new entry.
-    if found.meta.format.is_none() {
+    if found.meta.identity.is_none() {
         return;
     }
     let next = entry(found.last.id.index.next(), found.last.id.term.max(Term(9)), found.last.chain, b"more");
@@ -82,7 +82,7 @@ fn written() -> &'static VirtualDisk {
     WRITTEN.get_or_init(|| {
         let disk = VirtualDisk::new();
         let (mut wal, _) = Wal::open(&Disk::virtual_(disk.clone()), Path::new(DIR), options(1)).expect("a new disk");
-        wal.push(None, Some(&format()), &[]).expect("there is room");
+        wal.push(None, Some(&identity()), &[]).expect("there is room");
         wal.commit().expect("it syncs");
         let mut chain = Chain::origin(CLUSTER);
         for index in 1..=40 {
@@ -105,14 +105,14 @@ fn options(random: u64) -> Options {
     Options { segment_bytes: 2 * 4096, ..Options::new(NodeId(0), random) }
 }
 
-fn format() -> Format {
+fn identity() -> ClusterIdentity {
     let member = |id: u32| Member {
         id: NodeId(id),
         incarnation: Incarnation(u64::from(id) + 1),
         client_address: format!("127.0.0.1:{}", 7400 + 10 * id),
         peer_address: format!("127.0.0.1:{}", 7401 + 10 * id),
     };
-    Format { cluster: CLUSTER, members: (0..3).map(member).collect() }
+    ClusterIdentity { cluster: CLUSTER, members: (0..3).map(member).collect() }
 }
 
 fn entry(index: Index, term: Term, before: Chain, body: &[u8]) -> Entry {

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use engine::raft::{AppendSequence, Input as RaftInput, Proposal, Raft, Ready, Recovered, Settings, Tuning};
 use engine::time::{Span, Time};
-use protocol::format::{Format, Member};
+use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Sequence,
@@ -21,7 +21,7 @@ pub fn raft_step(data: &[u8]) {
     let commit_notice = if data.len() & 1 == 0 { Span::ZERO } else { Span::millis(5) };
     let mut input = Input(data);
     let mut node = Node {
-        raft: Raft::new(Time(0), settings(commit_notice), Recovered::empty(&format())),
+        raft: Raft::new(Time(0), settings(commit_notice), Recovered::empty(&identity())),
         now: Time(0),
         appends: Vec::new(),
         chain: Chain::origin(CLUSTER),
@@ -183,7 +183,7 @@ fn entry(id: EntryId, before: Chain) -> Entry {
     Entry::after(&previous, id.term, EntryKind::Noop, "")
 }
 
-fn format() -> Format {
+fn identity() -> ClusterIdentity {
     let (client_address, peer_address) = (String::new(), String::new());
     let member = |id| Member {
         id: NodeId(id),
@@ -191,7 +191,7 @@ fn format() -> Format {
         client_address: client_address.clone(),
         peer_address: peer_address.clone(),
     };
-    Format { cluster: CLUSTER, members: (0..3).map(member).collect() }
+    ClusterIdentity { cluster: CLUSTER, members: (0..3).map(member).collect() }
 }
 
 fn settings(commit_notice: Span) -> Settings {
@@ -208,7 +208,7 @@ fn settings(commit_notice: Span) -> Settings {
             inflight_messages_max: 4,
             tail_bytes_max: 1 << 20,
             uncommitted_bytes_max: 10_000,
-            snapshot_patience: Span::secs(10),
+            snapshot_timeout: Span::secs(10),
         },
         seed: 1,
     }

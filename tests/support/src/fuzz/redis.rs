@@ -61,12 +61,12 @@ pub fn redis_commands(data: &[u8]) {
     let mut together = rig::Rig::new();
     let pipelined = rig::replies(together.send(0, &packet));
     if replies.len() > 1 {
-        replies.iter_mut().for_each(word_for_a_pipeline);
+        replies.iter_mut().for_each(to_pipeline_error);
     }
     // A series takes one revision for several commands (C-75), and these commands show or compare revisions.
-    let tells_revisions =
+    let shows_revisions =
         [&b"kv."[..], b"info"].iter().any(|name| packet.windows(name.len()).any(|bytes| bytes == *name));
-    if together.store.applied() != single.store.applied() && tells_revisions {
+    if together.store.applied() != single.store.applied() && shows_revisions {
         assert_eq!(pipelined.len(), replies.len());
     } else {
         assert_eq!(pipelined, replies);
@@ -74,7 +74,7 @@ pub fn redis_commands(data: &[u8]) {
 }
 
 /// Rewrites a LOADING error to the error used inside a pipeline. Only a command that is sent alone gets LOADING (C-68).
-fn word_for_a_pipeline(reply: &mut String) {
+fn to_pipeline_error(reply: &mut String) {
     if let Some(cause) = reply.strip_prefix("-LOADING ").and_then(|rest| rest.strip_suffix("; not executed, try again"))
     {
         *reply = format!("-ERR unavailable: {cause}; this command was not executed, try it again");

@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use protocol::reply::Effect;
 use x509_parser::prelude::{parse_x509_pem, GeneralName};
 
-use super::issue::{Authority, Issued};
+use super::issue::{Ca, Issued};
 use crate::access::read_pem;
 use crate::exit;
 use crate::report::Report;
 
 /// The base name of the CA's files.
-pub(super) const AUTHORITY: &str = "ca";
+pub(super) const CA: &str = "ca";
 
 /// The paths NAME.crt and NAME.key.
 pub(crate) struct Pair {
@@ -38,15 +38,15 @@ impl Pair {
         Self { dir: dir.to_owned(), certificate: file("crt"), key: file("key") }
     }
 
-    pub(crate) fn authority(dir: &Path) -> Self {
-        Self::of(dir, AUTHORITY)
+    pub(crate) fn ca(dir: &Path) -> Self {
+        Self::of(dir, CA)
     }
 
-    pub(crate) fn read_authority(&self) -> Result<Authority, Report> {
+    pub(crate) fn read_ca(&self) -> Result<Ca, Report> {
         let hint = "`raftkv certificate new-authority` creates a CA; --dir selects its directory";
-        let read = |path| read_pem("the CA", path).map_err(|report| report.hinting(hint));
-        Authority::parse(&read(&self.certificate)?, &read(&self.key)?).map_err(|why| {
-            Report::usage(format!("the CA in {} cannot sign: {why}", self.dir.display())).hinting(hint)
+        let read = |path| read_pem("the CA", path).map_err(|report| report.with_hint(hint));
+        Ca::parse(&read(&self.certificate)?, &read(&self.key)?).map_err(|why| {
+            Report::usage(format!("the CA in {} cannot sign: {why}", self.dir.display())).with_hint(hint)
         })
     }
 
@@ -82,7 +82,7 @@ impl Pair {
                 Existing::Refuse(hint) if error.kind() == io::ErrorKind::AlreadyExists && self.dir.is_dir() => Report {
                     name: "EXISTS".to_owned(),
                     exit: exit::CONFLICT,
-                    ..Report::usage(format!("{files} exists")).hinting(hint)
+                    ..Report::usage(format!("{files} exists")).with_hint(hint)
                 },
                 _ => Report::local(format!("{files} cannot be written: {error}"), Effect::None),
             }

@@ -26,10 +26,10 @@ pub(crate) enum Holder<'a> {
 }
 
 /// A CA with its signing key.
-pub(crate) struct Authority {
+pub(crate) struct Ca {
     issuer: Issuer<'static, KeyPair>,
     /// The CA's expiry time, since the Unix epoch.
-    ends: Duration,
+    not_after_epoch: Duration,
 }
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -37,7 +37,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 const BACKDATED: Duration = Duration::from_secs(3600);
 
 /// Creates a CA that cannot sign intermediate CAs.
-pub(crate) fn authority(days: u32) -> Result<Issued, Report> {
+pub(crate) fn ca(days: u32) -> Result<Issued, Report> {
     let key = KeyPair::generate().map_err(failed)?;
     // During a rotation two CAs are trusted at once, so each needs a distinct name.
     let mark: String = key.public_key_raw().iter().rev().take(4).map(|byte| format!("{byte:02x}")).collect();
@@ -48,7 +48,7 @@ pub(crate) fn authority(days: u32) -> Result<Issued, Report> {
     Ok(Issued { certificate, key: key.serialize_pem(), expires: params.not_after.date().to_string() })
 }
 
-impl Authority {
+impl Ca {
     /// Parses a CA from PEM. If there are several certificates, the one that matches the key is used.
     pub(super) fn parse(certificates: &[u8], key: &[u8]) -> Result<Self, &'static str> {
         let key = KeyPair::from_pem(&String::from_utf8_lossy(key))
@@ -60,15 +60,16 @@ impl Authority {
             if *certificate.public_key().subject_public_key.data != *key.public_key_raw() {
                 continue;
             }
-            let ends = Duration::from_secs(certificate.validity().not_after.timestamp().try_into().unwrap_or(0));
+            let not_after_epoch =
+                Duration::from_secs(certificate.validity().not_after.timestamp().try_into().unwrap_or(0));
             if !certificate.is_ca() {
                 return Err("ca.crt is not a CA certificate");
             }
-            if ends <= now() {
+            if not_after_epoch <= now() {
                 return Err("ca.crt has expired");
             }
             let issuer = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key).map_err(|_| damaged)?;
-            return Ok(Self { issuer, ends });
+            return Ok(Self { issuer, not_after_epoch });
         }
         Err("ca.key does not match any certificate in ca.crt")
     }
@@ -79,7 +80,7 @@ impl Authority {
             Holder::User => (&[][..], vec![ClientAuth]),
             Holder::Node(names) => (names, vec![ServerAuth, ClientAuth]),
         };
-        let mut params = params(name, names, self.ends.min(now() + DAY * days))?;
+        let mut params = params(name, names, self.not_after_epoch.min(now() + DAY * days))?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;
@@ -90,12 +91,12 @@ impl Authority {
     }
 }
 
-fn params(common_name: &str, names: &[String], ends: Duration) -> Result<CertificateParams, Report> {
+fn params(common_name: &str, names: &[String], not_after_epoch: Duration) -> Result<CertificateParams, Report> {
     let mut params = CertificateParams::new(names).map_err(failed)?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
-    (params.not_before, params.not_after) = (epoch + now().saturating_sub(BACKDATED), epoch + ends);
+    (params.not_before, params.not_after) = (epoch + now().saturating_sub(BACKDATED), epoch + not_after_epoch);
     Ok(params)
 }
 
@@ -111,13 +112,13 @@ fn failed(error: rcgen::Error) -> Report {
 mod tests {
     use super::*;
 
-    fn signer(certificate: &Issued, key: &Issued) -> Result<Authority, &'static str> {
-        Authority::parse(certificate.certificate.as_bytes(), key.key.as_bytes())
+    fn signer(certificate: &Issued, key: &Issued) -> Result<Ca, &'static str> {
+        Ca::parse(certificate.certificate.as_bytes(), key.key.as_bytes())
     }
 
     #[test]
     fn a_user_with_the_cluster_s_name_is_no_node() {
-        let root = authority(30).expect("made");
+        let root = ca(30).expect("made");
         let powers = |holder| {
             let issued = signer(&root, &root).expect("it signs").issue("raftkv", holder, 365).expect("issued");
             assert_eq!(issued.expires, root.expires, "it expires with its CA");
@@ -132,12 +133,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_valid_authority_with_its_own_key_signs() {
-        let [root, other, expired] = [30, 30, 0].map(|days| authority(days).expect("made"));
+    fn only_a_valid_ca_with_its_own_key_signs() {
+        let [root, other, expired] = [30, 30, 0].map(|days| ca(days).expect("made"));
         let user = signer(&root, &root).expect("it signs").issue("app1", Holder::User, 1).expect("issued");
         assert_eq!(signer(&root, &other).err(), Some("ca.key does not match any certificate in ca.crt"));
         assert_eq!(signer(&expired, &expired).err(), Some("ca.crt has expired"));
         assert_eq!(signer(&user, &user).err(), Some("ca.crt is not a CA certificate"));
-        assert!(Authority::parse((other.certificate + &root.certificate).as_bytes(), root.key.as_bytes()).is_ok());
+        assert!(Ca::parse((other.certificate + &root.certificate).as_bytes(), root.key.as_bytes()).is_ok());
     }
 }

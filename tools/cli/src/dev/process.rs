@@ -18,7 +18,7 @@ pub(super) enum Outlives {
     /// The process keeps running after its parent exits (background cluster).
     Parent,
     /// The process is terminated when its parent exits for any reason (foreground cluster).
-    Nobody,
+    Nothing,
 }
 
 /// A server process. The start time distinguishes it from a later process with the same pid.
@@ -126,7 +126,7 @@ pub(super) fn spawn(dir: &Path, state: &State, node: u32, outlives: Outlives) ->
         command.pre_exec(move || {
             // Start a new process session, so that the terminal's Ctrl-C reaches only the parent.
             setsid()?;
-            if outlives == Outlives::Nobody {
+            if outlives == Outlives::Nothing {
                 set_parent_process_death_signal(Some(Signal::TERM))?;
                 // The parent may have exited before the death signal was set.
                 if getppid() != Some(parent) {
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stat_line_is_read_behind_the_name() {
+    fn a_stat_line_is_parsed_after_the_process_name() {
         let line = "42 (a) b (c)) S 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 777 20";
         assert_eq!(parse_stat(line), Some(('S', 777)));
         assert_eq!(parse_stat("42 (name"), None);

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::certificate::files::{Existing, Pair};
 use crate::certificate::issue::{self, Holder};
-use crate::certificate::{AUTHORITY_DAYS, CLUSTER_NAME, LOOPBACK};
+use crate::certificate::{CA_DAYS, CLUSTER_NAME, LOOPBACK};
 use crate::report::Report;
 
 const DIR: &str = "tls";
@@ -14,38 +14,38 @@ const DIR: &str = "tls";
 const NODE: &str = "node";
 
 /// Returns the path of the CA certificate, if the cluster in `dir` uses TLS.
-pub(super) fn authority(dir: &Path) -> Option<PathBuf> {
-    let (authority, node) = pairs(dir);
-    node.certificate.exists().then(|| authority.certificate.canonicalize().unwrap_or(authority.certificate))
+pub(super) fn ca(dir: &Path) -> Option<PathBuf> {
+    let (ca, node) = pairs(dir);
+    node.certificate.exists().then(|| ca.certificate.canonicalize().unwrap_or(ca.certificate))
 }
 
 /// Creates the nodes' certificate, and a CA if there is none.
 pub(super) fn create(dir: &Path) -> Result<(), Report> {
-    let (authority, node) = pairs(dir);
+    let (ca, node) = pairs(dir);
     let existing = Existing::Refuse("remove that file, or choose another --dir");
-    if !authority.certificate.exists() {
-        authority.write(&issue::authority(AUTHORITY_DAYS)?, existing)?;
+    if !ca.certificate.exists() {
+        ca.write(&issue::ca(CA_DAYS)?, existing)?;
     }
     let names: Vec<String> = LOOPBACK.into_iter().chain([CLUSTER_NAME]).map(str::to_owned).collect();
-    node.write(&authority.read_authority()?.issue(NODE, Holder::Node(&names), AUTHORITY_DAYS)?, existing)
+    node.write(&ca.read_ca()?.issue(NODE, Holder::Node(&names), CA_DAYS)?, existing)
 }
 
 /// Adds the TLS flags to a node's command. Clients need only the CA certificate.
 pub(super) fn configure(dir: &Path, serve: &mut Command) {
-    let Some(authority) = authority(dir) else { return };
+    let Some(ca) = ca(dir) else { return };
     let (_, node) = pairs(dir);
     serve.args(["--tls", "require", "--tls-client-certs", "optional", "--tls-cluster-name", CLUSTER_NAME]);
-    serve.arg("--tls-ca").arg(authority).arg("--tls-cert").arg(node.certificate).arg("--tls-key").arg(node.key);
+    serve.arg("--tls-ca").arg(ca).arg("--tls-cert").arg(node.certificate).arg("--tls-key").arg(node.key);
 }
 
 /// Removes the files written by [`create`]. Other certificates in the directory are kept.
 pub(super) fn remove(dir: &Path) -> io::Result<()> {
-    let (authority, node) = pairs(dir);
-    [node.certificate, node.key, authority.certificate, authority.key].iter().try_for_each(std::fs::remove_file)?;
+    let (ca, node) = pairs(dir);
+    [node.certificate, node.key, ca.certificate, ca.key].iter().try_for_each(std::fs::remove_file)?;
     let _ = std::fs::remove_dir(dir.join(DIR));
     Ok(())
 }
 
 fn pairs(dir: &Path) -> (Pair, Pair) {
-    (Pair::authority(&dir.join(DIR)), Pair::of(&dir.join(DIR), NODE))
+    (Pair::ca(&dir.join(DIR)), Pair::of(&dir.join(DIR), NODE))
 }

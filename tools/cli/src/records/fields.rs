@@ -10,7 +10,7 @@ use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error as _, MapAcces
 use serde_json::error::Category;
 use serde_json::Value;
 
-use super::letters::{Letters, Place};
+use super::letters::{Position, TextReader};
 use super::Fault;
 use crate::{json, text};
 
@@ -65,8 +65,8 @@ struct Plain(Vec<(String, Value)>);
 
 impl<'de> Deserialize<'de> for Plain {
     fn deserialize<D: Deserializer<'de>>(parser: D) -> Result<Self, D::Error> {
-        struct Whole;
-        impl<'de> Visitor<'de> for Whole {
+        struct PlainVisitor;
+        impl<'de> Visitor<'de> for PlainVisitor {
             type Value = Plain;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -85,13 +85,13 @@ impl<'de> Deserialize<'de> for Plain {
                 Ok(Plain(list))
             }
         }
-        parser.deserialize_map(Whole)
+        parser.deserialize_map(PlainVisitor)
     }
 }
 
 /// The fast path: reads the next object if it is valid and fully buffered. Several times faster than [`read`], which handles all
 /// other cases.
-pub(super) fn read_plain(letters: &mut Letters<impl Read>) -> Option<Fields> {
+pub(super) fn read_plain(letters: &mut TextReader<impl Read>) -> Option<Fields> {
     let line = letters.line_ahead();
     let mut objects = serde_json::Deserializer::from_slice(letters.ahead()).into_iter::<Plain>();
     let Plain(list) = objects.next()?.ok()?;
@@ -103,7 +103,7 @@ pub(super) fn read_plain(letters: &mut Letters<impl Read>) -> Option<Fields> {
 type Take<'a> = &'a mut dyn FnMut(Fields) -> Result<(), String>;
 
 /// Reads the next object and passes it to `take`. For etcdctl's output, passes each object in its list instead.
-pub(super) fn read(letters: &mut Letters<impl Read>, take: Take<'_>) -> Result<(), Fault> {
+pub(super) fn read(letters: &mut TextReader<impl Read>, take: Take<'_>) -> Result<(), Fault> {
     let place = letters.place();
     place.begin_record();
     let begins = letters.ahead();
@@ -119,7 +119,7 @@ pub(super) fn read(letters: &mut Letters<impl Read>, take: Take<'_>) -> Result<(
 }
 
 /// Converts a parser error into a fault, replacing the parser's position with the input's line number.
-fn fault(error: &serde_json::Error, place: &Place, begins: &[u8]) -> Fault {
+fn fault(error: &serde_json::Error, place: &Position, begins: &[u8]) -> Fault {
     let words = error.to_string();
     let words = words.strip_suffix(&format!(" at line {} column {}", error.line(), error.column())).unwrap_or(&words);
     match error.classify() {
@@ -143,7 +143,7 @@ fn hint(error: &serde_json::Error, begins: &[u8]) -> String {
 
 /// The visitor for one object.
 struct Object<'a> {
-    place: &'a Place,
+    place: &'a Position,
     take: Take<'a>,
     may_hold_list: bool,
 }
@@ -204,7 +204,7 @@ impl<'de> Visitor<'de> for Object<'_> {
 
 /// The visitor for etcdctl's list.
 struct List<'a> {
-    place: &'a Place,
+    place: &'a Position,
     take: Take<'a>,
 }
 

@@ -25,7 +25,7 @@ const GZIP: &[u8] = &[0x1f, 0x8b];
 /// The magic bytes of a raftkv snapshot.
 const SNAPSHOT: &[u8] = b"RKVSNAP\n";
 /// The length of the longest magic byte sequence above.
-const SIGN_BYTES: u64 = 8;
+const MAGIC_BYTES: u64 = 8;
 
 /// A file or a pipe.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl Input {
 /// Returns the text in `input`, decompressing gzip. Other known formats produce an error that names the format.
 pub(super) fn unpacked<'a>(mut input: impl Read + 'a) -> Result<Box<dyn Read + 'a>, Fault> {
     let mut head = Vec::new();
-    let read = (&mut input).take(SIGN_BYTES).read_to_end(&mut head);
+    let read = (&mut input).take(MAGIC_BYTES).read_to_end(&mut head);
     read.map_err(|error| Fault::new(1, format!("the input cannot be read: {error}")))?;
     if let Some((_, what, program)) = OTHERS.iter().find(|(sign, ..)| head.starts_with(sign)) {
         return Err(Fault::new(1, format!("the input is {what}; use `{program} FILE | raftkv ...`")));

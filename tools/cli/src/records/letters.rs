@@ -21,19 +21,19 @@ enum Encoding {
 
 /// The read position. Shared, because the JSON parser borrows the reader while its records are processed.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct Position {
     /// The line of the last byte read, starting at 1.
     line: Cell<u64>,
     last: Cell<u8>,
     /// The line of the second-to-last non-whitespace byte.
     line_before: Cell<u64>,
     /// The line of the last non-whitespace byte.
-    line_inked: Cell<u64>,
+    line_non_blank: Cell<u64>,
     /// The remaining size allowance of the current record.
     bytes_left: Cell<u64>,
 }
 
-impl Place {
+impl Position {
     pub(super) fn line(&self) -> u64 {
         self.line.get()
     }
@@ -52,7 +52,7 @@ impl Place {
         if self.last.get() == b'{' {
             self.line_before.get()
         } else {
-            self.line_inked.get()
+            self.line_non_blank.get()
         }
     }
 
@@ -63,14 +63,14 @@ impl Place {
             self.line.set(self.line.get() + 1);
         }
         if !letter.is_ascii_whitespace() {
-            self.line_before.set(self.line_inked.replace(self.line.get()));
+            self.line_before.set(self.line_non_blank.replace(self.line.get()));
         }
         self.bytes_left.set(self.bytes_left.get().saturating_sub(1));
     }
 }
 
 /// A reader that yields the text of `input` as UTF-8, byte by byte.
-pub(super) struct Letters<R> {
+pub(super) struct TextReader<R> {
     input: R,
     encoding: Option<Encoding>,
     /// Bytes not yet decoded: an incomplete character.
@@ -80,13 +80,14 @@ pub(super) struct Letters<R> {
     has_ended: bool,
     /// The invalid byte that follows `text`, if decoding failed.
     wrong: Option<u8>,
-    place: Rc<Place>,
+    place: Rc<Position>,
 }
 
-impl<R: Read> Letters<R> {
+impl<R: Read> TextReader<R> {
     pub(super) fn new(input: R) -> Self {
         let one = || Cell::new(1);
-        let place = Place { line: one(), last: Cell::new(0), line_before: one(), line_inked: one(), bytes_left: one() };
+        let place =
+            Position { line: one(), last: Cell::new(0), line_before: one(), line_non_blank: one(), bytes_left: one() };
         place.begin_record();
         Self {
             input,
@@ -100,7 +101,7 @@ impl<R: Read> Letters<R> {
         }
     }
 
-    pub(super) fn place(&self) -> Rc<Place> {
+    pub(super) fn place(&self) -> Rc<Position> {
         self.place.clone()
     }
 
@@ -117,7 +118,7 @@ impl<R: Read> Letters<R> {
         &self.text[self.next..]
     }
 
-    /// Consumes `length` bytes of [`Letters::ahead`].
+    /// Consumes `length` bytes of [`TextReader::ahead`].
     pub(super) fn skip_all(&mut self, length: usize) {
         let passed = &self.text[self.next..self.next + length];
         match passed {
@@ -150,7 +151,7 @@ impl<R: Read> Letters<R> {
         Ok(Some(self.text[self.next]))
     }
 
-    /// Consumes the byte returned by [`Letters::peek`].
+    /// Consumes the byte returned by [`TextReader::peek`].
     pub(super) fn skip(&mut self) {
         self.place.pass(self.text[self.next]);
         self.next += 1;
@@ -223,7 +224,7 @@ impl<R: Read> Letters<R> {
 }
 
 /// Reads one byte at a time, so that a parser cannot buffer input beyond the value that it parses.
-impl<R: Read> Read for Letters<R> {
+impl<R: Read> Read for TextReader<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let (Some(place), Some(letter)) = (out.first_mut(), self.peek()?) else { return Ok(0) };
         self.check_length()?;

@@ -19,7 +19,7 @@ use std::io::Read;
 
 pub(crate) use fields::Fields;
 pub(crate) use input::Input;
-use letters::Letters;
+use letters::TextReader;
 pub(crate) use pair::Pair;
 pub(crate) use rows::write as show_row;
 use rows::Rows;
@@ -31,7 +31,7 @@ use crate::text;
 /// The byte before each object of a JSON text sequence (RFC 7464), as written by `jq --seq`.
 const RECORD_SEPARATOR: u8 = 0x1e;
 /// The maximum length of an error message, in characters.
-const WORDS_MAX: usize = 600;
+const MESSAGE_CHARS_MAX: usize = 600;
 
 /// An input error: its line and cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl Fault {
 
 impl std::fmt::Display for Fault {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let end = self.what.char_indices().nth(WORDS_MAX).map(|(end, _)| end);
+        let end = self.what.char_indices().nth(MESSAGE_CHARS_MAX).map(|(end, _)| end);
         let dots = if end.is_some() { "..." } else { "" };
         write!(f, "line {}: {}{dots}", self.line, &self.what[..end.unwrap_or(self.what.len())])
     }
@@ -75,7 +75,7 @@ pub(crate) fn each(
     form: Form,
     take: &mut dyn FnMut(Fields) -> Result<(), String>,
 ) -> Result<(), Fault> {
-    let mut letters = Letters::new(input::unpacked(input)?);
+    let mut letters = TextReader::new(input::unpacked(input)?);
     let mut list_begun = None;
     let mut may_separate = false;
     let mut rows = Rows::default();
@@ -121,7 +121,7 @@ pub(crate) fn each(
 /// Parses `input` as a single JSON value, in any supported encoding. Objects with duplicate fields are rejected.
 pub(crate) fn one_value(input: impl Read) -> Result<Value, String> {
     let unpacked = input::unpacked(input).map_err(|fault| fault.to_string())?;
-    let mut letters = Letters::new(unpacked);
+    let mut letters = TextReader::new(unpacked);
     let first = loop {
         match letters.peek().map_err(|error| letters.fault(&error).to_string())? {
             Some(b' ' | b'\t' | b'\r' | b'\n') => letters.skip(),
@@ -132,7 +132,8 @@ pub(crate) fn one_value(input: impl Read) -> Result<Value, String> {
     if first.is_none() {
         return Err("the input is empty".to_owned());
     }
-    let Strict(value) = serde_json::from_reader(letters).map_err(|error| format!("the input is not a valid JSON object: {error}"))?;
+    let Strict(value) =
+        serde_json::from_reader(letters).map_err(|error| format!("the input is not a valid JSON object: {error}"))?;
     Ok(value)
 }
 

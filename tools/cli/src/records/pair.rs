@@ -45,7 +45,9 @@ impl Pair {
         }
         let number = |name| {
             let given = fields.find(name).filter(|value| !value.is_null());
-            given.map(|value| value.as_u64().ok_or_else(|| format!("\"{name}\" is not a non-negative integer"))).transpose()
+            given
+                .map(|value| value.as_u64().ok_or_else(|| format!("\"{name}\" is not a non-negative integer")))
+                .transpose()
         };
         Ok(Self { line: fields.line, key, value, ttl_ms: number("ttl_ms")?, was_owned: number("owner")?.is_some() })
     }
@@ -73,7 +75,9 @@ fn of_consul(fields: &Fields, [key, flags, value]: [&str; 3]) -> Result<(Vec<u8>
     refuse_unknown(fields, is_known)?;
     let kept = fields.part(flags)?;
     if kept.as_u64() != Some(0) {
-        return Err(format!("\"{flags}\" is {kept}, but raftkv does not store flags; set it to 0 to import the key without them"));
+        return Err(format!(
+            "\"{flags}\" is {kept}, but raftkv does not store flags; set it to 0 to import the key without them"
+        ));
     }
     let bytes = match fields.part(value)? {
         Value::Null => Vec::new(),

@@ -3,7 +3,7 @@
 
 use std::io::Read;
 
-use super::letters::Letters;
+use super::letters::TextReader;
 use super::{Fault, Fields};
 use crate::text;
 
@@ -36,7 +36,7 @@ impl Rows {
     /// Reads the next row and passes it to `take`.
     pub(super) fn read(
         &mut self,
-        letters: &mut Letters<impl Read>,
+        letters: &mut TextReader<impl Read>,
         take: &mut dyn FnMut(Fields) -> Result<(), String>,
     ) -> Result<(), Fault> {
         let row = letters.rest_of_line().map_err(|error| letters.fault(&error))?;
@@ -47,8 +47,7 @@ impl Rows {
 
     fn parse(&mut self, row: &str) -> Result<(Vec<u8>, Vec<u8>), String> {
         let Some((key, value)) = row.split_once('\t') else { return Err(super::no_record(row)) };
-        let other =
-            |why: &str| format!("{why}, so this is not the output of `raftkv scan`; convert it to JSON");
+        let other = |why: &str| format!("{why}, so this is not the output of `raftkv scan`; convert it to JSON");
         let (key, value) = (text::parse_line(key)?, text::parse_line(value)?);
         if write(&key, &value) != row {
             return Err(other("the row is a heading, has a quoted cell, or has more than one tab"));

@@ -131,10 +131,7 @@ fn a_fault_has_one_line_number_and_it_is_the_right_one() {
         ("{\"key\":\"a\",\"value\":\"1\",}", "line 3: not JSON: trailing comma"),
         ("{\"key\":\"a\",\"value\":\"1\"", "line 3: not JSON: expected `,` or `}`"),
         ("{\"key\":\"a\",\"value\":\"1", "line 3: not JSON: control character"),
-        (
-            "{'key':'a','value':'1'}",
-            "line 3: not JSON: key must be a string, but found '; JSON strings use \"",
-        ),
+        ("{'key':'a','value':'1'}", "line 3: not JSON: key must be a string, but found '; JSON strings use \""),
         ("{“key”:“a”}", "line 3: not JSON: key must be a string, but found U+201C, which only looks like"),
         ("{\"key\":\"a\",\u{a0}\"value\":\"1\"}", "line 3: not JSON: key must be a string, but found U+00A0"),
         ("{\"key\":\"a\"}", "line 3: no \"value\""),

@@ -35,12 +35,12 @@ pub struct SaveArgs {
 pub type SnapshotCheck = Box<dyn FnMut(&[u8]) -> Result<bool, String>>;
 
 /// The time without a reply after which a connection is considered broken.
-const SILENCE: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time without progress after which an interrupted download is no longer resumed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(250);
 /// The maximum number of download attempts when the node keeps replacing the snapshot file.
-const BEGINNINGS_MAX: u32 = 3;
+const ATTEMPTS_MAX: u32 = 3;
 
 pub(crate) fn save(
     client: &mut Client,
@@ -65,9 +65,9 @@ pub(crate) fn save(
         .and_then(|file| target.finish().map(|()| file));
     progress.clear();
     match saved {
-        Ok(file) => match before.and_then(|status| export::doubt(&status, file.index.0)) {
+        Ok(file) => match before.and_then(|status| export::why_incomplete(&status, file.index.0)) {
             Some(why) => Err(uncertain(arguments, &address, &file, &why)),
-            None => tell(globals, arguments, &address, &file),
+            None => print_result(globals, arguments, &address, &file),
         },
         Err(report) => {
             target.give_up();
@@ -84,15 +84,15 @@ fn source(client: &mut Client, globals: &Globals, arguments: &SaveArgs) -> Resul
         (None, _) => {}
     }
     let reports = client.status_all();
-    let knows_most = |wanted: Option<Role>| {
+    let most_up_to_date = |wanted: Option<Role>| {
         let is_wanted = |status: &NodeStatus| wanted.is_none_or(|role| status.role == role);
         let found = reports.iter().filter(|report| report.status.as_ref().is_ok_and(is_wanted));
         found.max_by_key(|report| report.status.as_ref().map_or(Index(0), |status| status.applied_index)).cloned()
     };
-    let serves = || knows_most(Some(Role::Follower)).or_else(|| knows_most(Some(Role::Leader)));
+    let serves = || most_up_to_date(Some(Role::Follower)).or_else(|| most_up_to_date(Some(Role::Leader)));
     // Otherwise use any node that answers, or else the first endpoint, whose error explains why nothing can be saved.
     let found = if arguments.local { None } else { serves() };
-    let found = found.or_else(|| knows_most(None));
+    let found = found.or_else(|| most_up_to_date(None));
     let address = found.map(|report| report.address).or_else(|| reports.first().map(|report| report.address.clone()));
     address.ok_or_else(|| Report::usage("no node is known; give their addresses with --endpoints"))
 }
@@ -101,7 +101,7 @@ fn source(client: &mut Client, globals: &Globals, arguments: &SaveArgs) -> Resul
 fn local(client: &mut Client, globals: &Globals, address: &str) -> Result<NodeStatus, Report> {
     let status =
         export::caught_up(client, address, globals.timeout()).map_err(|error| Report::of(&error, "snapshot"))?;
-    match export::doubt(&status, 0) {
+    match export::why_incomplete(&status, 0) {
         // A node that has applied nothing never takes a snapshot, so waiting would not help.
         Some(why) if status.applied_index == Index(0) => {
             Err(failed(address, &format!("the node has not applied any entries: {why}"), exit::NOT_APPLIED))
@@ -130,12 +130,14 @@ fn copy(
     check: fn() -> SnapshotCheck,
     progress: &mut Progress,
 ) -> Result<SnapshotFile, Report> {
-    for _ in 0..BEGINNINGS_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let (fetch, file) = newest_since(client, address, revision, progress)?;
         match pull(fetch, address, client.pipeline().access(), &file, target, check(), progress)? {
-            Pulled::Whole => return Ok(file),
+            Pulled::Complete => return Ok(file),
             Pulled::Gone if target.restart()? => {}
-            Pulled::Gone => return Err(failed(address, "a newer snapshot replaced it during the download", exit::OTHER)),
+            Pulled::Gone => {
+                return Err(failed(address, "a newer snapshot replaced it during the download", exit::OTHER))
+            }
         }
     }
     Err(failed(address, "newer snapshots kept replacing it during the download", exit::OTHER))
@@ -150,7 +152,7 @@ fn newest_since(
     progress: &mut Progress,
 ) -> Result<(SnapshotFetch, SnapshotFile), Report> {
     loop {
-        let mut fetch = SnapshotFetch::open_with(address, client.pipeline().access(), SILENCE)
+        let mut fetch = SnapshotFetch::open_with(address, client.pipeline().access(), READ_TIMEOUT)
             .map_err(|error| not_fetched(address, &error))?;
         match fetch.describe(Index(0)) {
             Ok(file) if file.index >= revision => return Ok((fetch, file)),
@@ -168,7 +170,7 @@ fn newest_since(
 }
 
 enum Pulled {
-    Whole,
+    Complete,
     /// The node no longer has the file.
     Gone,
 }
@@ -198,13 +200,13 @@ fn pull(
                 moved = Instant::now();
                 progress.show(offset, file.bytes);
                 if is_whole {
-                    return Ok(Pulled::Whole);
+                    return Ok(Pulled::Complete);
                 }
             }
             Err(FetchError::Gone { reason: GoneReason::NotHere, .. }) => return Ok(Pulled::Gone),
             // The node also reports `Busy` while it still counts this client's broken connections as other clients.
             Err(FetchError::Broken(_) | FetchError::Gone { reason: GoneReason::Busy, .. })
-                if moved.elapsed() < PATIENCE =>
+                if moved.elapsed() < RESUME_TIMEOUT =>
             {
                 fetch = None;
                 std::thread::sleep(PAUSE);
@@ -215,7 +217,7 @@ fn pull(
 }
 
 fn reopen(address: &str, access: &Access, file: &SnapshotFile) -> Result<SnapshotFetch, FetchError> {
-    let mut fetch = SnapshotFetch::open_with(address, access, SILENCE)?;
+    let mut fetch = SnapshotFetch::open_with(address, access, READ_TIMEOUT)?;
     if fetch.describe(file.index)? != *file {
         let text = "the file was replaced".to_owned();
         return Err(FetchError::Gone { reason: GoneReason::NotHere, text });
@@ -223,7 +225,12 @@ fn reopen(address: &str, access: &Access, file: &SnapshotFile) -> Result<Snapsho
     Ok(fetch)
 }
 
-fn tell(globals: &Globals, arguments: &SaveArgs, address: &str, file: &SnapshotFile) -> Result<ExitCode, Report> {
+fn print_result(
+    globals: &Globals,
+    arguments: &SaveArgs,
+    address: &str,
+    file: &SnapshotFile,
+) -> Result<ExitCode, Report> {
     let (index, bytes, path) = (file.index, file.bytes, arguments.file.display());
     let said = match globals.output {
         Output::Text => format!("saved everything up to revision {index} from {address}: {bytes} bytes in {path}"),
@@ -262,7 +269,10 @@ fn failed(address: &str, why: &str, exit: u8) -> Report {
 }
 
 fn damaged(address: &str, why: &str) -> Report {
-    Report { name: "DAMAGED".to_owned(), ..failed(address, &format!("the data that it sent is damaged: {why}"), exit::PROBLEMS) }
+    Report {
+        name: "DAMAGED".to_owned(),
+        ..failed(address, &format!("the data that it sent is damaged: {why}"), exit::PROBLEMS)
+    }
 }
 
 fn not_fetched(address: &str, error: &FetchError) -> Report {
@@ -270,8 +280,7 @@ fn not_fetched(address: &str, error: &FetchError) -> Report {
     match error {
         FetchError::Denied(denial, why) => Report::denied(*denial, failed(address, why, exit::DENIED).what),
         FetchError::Unsupported => {
-            let hint =
-                "upgrade that node; or run `raftkv snapshot take` and copy the file from its data \
+            let hint = "upgrade that node; or run `raftkv snapshot take` and copy the file from its data \
                         directory; `raftkv snapshot restore` accepts that file too";
             Report { name: "UNSUPPORTED".to_owned(), hint: hint.to_owned(), ..report(exit::OTHER) }
         }
@@ -343,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_node_is_told_from_one_that_cannot() {
+    fn an_older_node_is_distinguished_from_a_busy_one() {
         let old = not_fetched("h:1", &FetchError::Unsupported);
         assert!(old.what.ends_with("its version gives snapshots to other nodes only"), "{}", old.what);
         assert!(old.hint.starts_with("upgrade that node"), "{}", old.hint);

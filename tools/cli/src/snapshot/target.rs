@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_left_of_what_came_to_nothing() {
+    fn a_failed_save_leaves_no_file() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("backup");
         // A partial file left by a killed process is overwritten.

@@ -144,7 +144,7 @@ pub enum Action {
         /// The completed operation.
         token: Token,
         /// The operation's result.
-        end: End,
+        end: OperationResult,
     },
 }
 
@@ -159,7 +159,7 @@ pub enum Own {
 
 /// The result of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum OperationResult {
     /// The result is the reply in this step's [`Input::Reply`], which may be a success or an error.
     Answered {
         /// The endpoint that replied.

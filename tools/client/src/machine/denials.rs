@@ -22,20 +22,20 @@ impl Machine {
     }
 
     /// Fails the operations that were denied and have tried all other endpoints without success.
-    pub(super) fn end_denied(&mut self) {
+    pub(super) fn fail_denied(&mut self) {
         if self.waiting.is_empty() && self.unnumbered.is_empty() || self.endpoints.denier(Time(0)).is_none() {
             return;
         }
         let (mut waiting, mut unnumbered) = (std::mem::take(&mut self.waiting), std::mem::take(&mut self.unnumbered));
-        let mut goes_on = |operation: &Operation| {
+        let mut keep_waiting = |operation: &Operation| {
             let is_over = self.denier(operation).is_some() && self.endpoints.are_exhausted(operation.submitted);
             if is_over {
                 self.fail(*operation);
             }
             !is_over
         };
-        waiting.retain(&mut goes_on);
-        unnumbered.retain(&mut goes_on);
+        waiting.retain(&mut keep_waiting);
+        unnumbered.retain(&mut keep_waiting);
         (self.waiting, self.unnumbered) = (waiting, unnumbered);
     }
 

@@ -11,14 +11,14 @@ const ATTEMPT_MAX: Span = Span(16_000_000_000);
 
 /// The origin of an operation: the caller or the state machine itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum Origin {
     Caller(Token),
     Own(Own),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Operation {
-    pub(super) what: What,
+    pub(super) origin: Origin,
     pub(super) kind: Kind,
     /// The write's session and sequence number, which stay the same across retries.
     pub(super) number: Option<Number>,
@@ -47,9 +47,9 @@ pub(super) struct Operation {
 }
 
 impl Operation {
-    pub(super) fn new(now: Time, what: What, kind: Kind, deadline: Time, only: Option<EndpointId>) -> Self {
+    pub(super) fn new(now: Time, origin: Origin, kind: Kind, deadline: Time, only: Option<EndpointId>) -> Self {
         Self {
-            what,
+            origin,
             kind,
             number: None,
             submitted: now,
@@ -76,14 +76,14 @@ impl Operation {
 
     /// Returns the time at which an unanswered attempt is retried on another node. The timeout of a write doubles with each attempt:
     /// on a busy cluster the write is slow rather than lost, and retries would add load.
-    pub(super) fn attempt_end(&self, since: Time, patience: Span) -> Time {
+    pub(super) fn attempt_deadline(&self, since: Time, timeout: Span) -> Time {
         match (self.kind, self.number) {
-            (Kind::Read, _) => since.plus(patience),
-            (Kind::Repeatable, None) if matches!(self.what, What::Own(_)) => since.plus(patience),
+            (Kind::Read, _) => since.plus(timeout),
+            (Kind::Repeatable, None) if matches!(self.origin, Origin::Own(_)) => since.plus(timeout),
             (Kind::Repeatable | Kind::Write, None) if !self.is_urgent => Time(u64::MAX),
             // Redirects to a frozen leader must not lengthen an urgent operation's timeout.
-            _ if self.is_urgent => since.plus(Span(doubled(patience, self.timeouts, ATTEMPT_MAX))),
-            _ => since.plus(Span(doubled(patience, self.attempts - 1, ATTEMPT_MAX))),
+            _ if self.is_urgent => since.plus(Span(doubled(timeout, self.timeouts, ATTEMPT_MAX))),
+            _ => since.plus(Span(doubled(timeout, self.attempts - 1, ATTEMPT_MAX))),
         }
     }
 }

@@ -16,5 +16,5 @@ fn public_types_keep_their_auto_traits() {
     }
     check!(has_all: Client, Pipeline, Settings, Access, Tls, TlsError, Error, Denial, Entry, Written, NodeReport);
     check!(has_all: ScanOptions, ScanItem, Election, Queue, WatchOptions, Event, Decision);
-    check!(is_thread_safe: Session, Lock<'static>, Watch);
+    check!(is_thread_safe: Lease, Lock<'static>, Watch);
 }

@@ -11,7 +11,7 @@ use protocol::snapshot::{Chunk, Transfer};
 use protocol::Index;
 use raftkv_client::{FetchError, SnapshotFetch};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts a node that answers the HELLO and then each fetch with the given bytes, and then closes the connection.
 fn node(answers: Vec<Vec<u8>>) -> String {
@@ -46,17 +46,17 @@ fn chunk(offset: u64, total: u64, bytes: &[u8]) -> Vec<u8> {
 fn a_node_of_the_first_version_is_recognised() {
     let text = "this port is for clients; peers have another one";
     let refused = reply(&HelloReply::Refused(Refusal::new(Reason::Unsupported, text)));
-    let error = SnapshotFetch::open(&node(vec![refused]), PATIENCE).expect_err("it refuses");
+    let error = SnapshotFetch::open(&node(vec![refused]), TIMEOUT).expect_err("it refuses");
     assert!(matches!(error, FetchError::Unsupported), "{error}");
 }
 
 #[test]
-fn what_does_not_fit_the_question_is_an_error() {
+fn a_reply_that_does_not_match_the_fetch_is_an_error() {
     let hello = reply(&HelloReply::Accepted(Hello::client()));
     let described = chunk(0, 3, &[]);
     let read = |answer: Vec<u8>| {
         let address = node(vec![hello.clone(), described.clone(), answer]);
-        let mut fetch = SnapshotFetch::open(&address, PATIENCE).expect("it welcomes");
+        let mut fetch = SnapshotFetch::open(&address, TIMEOUT).expect("it welcomes");
         let file = fetch.describe(Index(0)).expect("it has one");
         assert_eq!((file.index, file.bytes, file.hash), (Index(5), 3, 9));
         fetch.read(&file, 0)

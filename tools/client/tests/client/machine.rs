@@ -4,7 +4,7 @@
 use protocol::reply::{Effect, Reason, Status};
 use protocol::RequestId;
 use raftkv_client::machine::{
-    Action, ConnectionId, End, EndpointId, Failure, Input, Kind, Machine, Settings, Span, Time, Token,
+    Action, ConnectionId, EndpointId, Failure, Input, Kind, Machine, OperationResult, Settings, Span, Time, Token,
 };
 use raftkv_client::Cause;
 
@@ -94,19 +94,18 @@ fn send(actions: &[Action]) -> (ConnectionId, RequestId) {
 
 fn failure(actions: &[Action]) -> Failure {
     match actions {
-        [.., Action::Done { end: End::Failed(failure), .. }] | [Action::Done { end: End::Failed(failure), .. }, ..] => {
-            *failure
-        }
+        [.., Action::Done { end: OperationResult::Failed(failure), .. }]
+        | [Action::Done { end: OperationResult::Failed(failure), .. }, ..] => *failure,
         other => panic!("no failure: {other:?}"),
     }
 }
 
 fn answered(actions: &[Action]) -> bool {
-    matches!(actions, [Action::Done { end: End::Answered { .. }, .. }])
+    matches!(actions, [Action::Done { end: OperationResult::Answered { .. }, .. }])
 }
 
 #[test]
-fn a_write_goes_to_the_first_endpoint_and_its_answer_ends_it() {
+fn a_write_goes_to_the_first_endpoint_and_completes_with_its_reply() {
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
     assert_eq!(sent.0.endpoint, EndpointId(0));
@@ -128,7 +127,7 @@ fn a_redirect_is_followed_to_the_leader_also_to_a_new_address() {
 }
 
 #[test]
-fn a_redirect_is_the_end_where_it_is_not_to_be_followed() {
+fn a_redirect_is_the_result_when_redirects_are_off() {
     let mut rig = Rig::with(|settings| Settings { follow_redirects: false, ..settings });
     let sent = rig.sent(Kind::Write);
     assert!(answered(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("b:1"))));
@@ -149,13 +148,13 @@ fn a_leader_whose_address_cannot_be_reached_is_found_among_the_endpoints() {
     assert_eq!(third.endpoint, EndpointId(2));
     let sent = send(&rig.step(Input::Connected(third)));
     let end = rig.reply(sent, Status::Created, Reason::None, None);
-    assert!(matches!(end[..], [Action::Done { end: End::Answered { attempts: 3, .. }, .. }]), "{end:?}");
+    assert!(matches!(end[..], [Action::Done { end: OperationResult::Answered { attempts: 3, .. }, .. }]), "{end:?}");
     // The client remembers the leader's endpoint, even after late redirects from followers.
     assert_eq!(send(&rig.submit(2, Kind::Write)).0, third);
 }
 
 #[test]
-fn a_leader_whose_address_swallows_packets_is_looked_for_elsewhere_meanwhile() {
+fn other_endpoints_are_tried_while_the_leaders_address_drops_packets() {
     let mut rig = Rig::new();
     let (sent, start) = (rig.sent(Kind::Write), rig.now);
     let inside = connect(&rig.reply(sent, Status::Redirect, Reason::NotLeader, Some("inside:9")));
@@ -262,9 +261,9 @@ fn nodes_that_point_at_each_other_are_asked_ever_more_slowly_until_the_deadline(
 /// For any deadline, the error reports the last node's reply, because no attempt starts that the deadline would cut short.
 #[test]
 fn an_operation_that_is_refused_until_its_deadline_ends_with_the_last_answer() {
-    for (kind, patience) in (300..340).flat_map(|ms| [(Kind::Write, ms), (Kind::Read, ms)]) {
+    for (kind, timeout) in (300..340).flat_map(|ms| [(Kind::Write, ms), (Kind::Read, ms)]) {
         let mut rig = Rig::with(|settings| Settings { endpoints: vec!["a:1".to_owned()], ..settings });
-        let deadline = Time(rig.now.0 + patience * MS);
+        let deadline = Time(rig.now.0 + timeout * MS);
         let mut actions = rig.step(Input::Submit { token: Token(1), kind, deadline, only: None });
         let opened = connect(&actions);
         actions = rig.step(Input::Connected(opened));
@@ -278,13 +277,13 @@ fn an_operation_that_is_refused_until_its_deadline_ends_with_the_last_answer() {
             }
         }
         let failure = failure(&actions);
-        assert_eq!((failure.reason, failure.cause), (Reason::NoLeader, Cause::Answered), "{patience} ms");
+        assert_eq!((failure.reason, failure.cause), (Reason::NoLeader, Cause::Answered), "{timeout} ms");
         assert_eq!(rig.now, deadline);
     }
 }
 
 #[test]
-fn what_may_have_been_executed_is_unknown_and_is_never_sent_again() {
+fn a_possibly_executed_write_is_unknown_and_never_resent() {
     // The connection ends after the request was handed to the kernel.
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
@@ -305,7 +304,7 @@ fn what_may_have_been_executed_is_unknown_and_is_never_sent_again() {
 }
 
 #[test]
-fn what_certainly_was_not_executed_is_sent_elsewhere() {
+fn a_write_that_was_not_executed_is_retried_elsewhere() {
     // The connection closed before the whole frame was passed to the kernel.
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
@@ -336,7 +335,7 @@ fn what_certainly_was_not_executed_is_sent_elsewhere() {
 }
 
 #[test]
-fn a_refusal_that_will_not_pass_is_the_answer() {
+fn a_permanent_refusal_is_not_retried() {
     for reason in [Reason::NoSpace, Reason::Unsupported, Reason::Deadline] {
         let mut rig = Rig::new();
         let sent = rig.sent(Kind::Write);
@@ -375,7 +374,7 @@ fn a_repeated_write_that_is_refused_in_the_end_stays_unknown() {
 
 /// "Not executed" for the last attempt does not settle an earlier attempt with an unknown outcome.
 #[test]
-fn c24_a_refused_attempt_does_not_make_an_uncertain_write_certain() {
+fn a_refused_attempt_does_not_make_an_uncertain_write_certain() {
     let refusals = [(Status::NotExecuted, Reason::Deadline), (Status::Redirect, Reason::NotLeader)];
     for (status, reason) in refusals {
         let mut rig = Rig::with(|settings| Settings { follow_redirects: status != Status::Redirect, ..settings });
@@ -388,7 +387,7 @@ fn c24_a_refused_attempt_does_not_make_an_uncertain_write_certain() {
 }
 
 #[test]
-fn a_read_of_a_node_that_says_nothing_goes_to_another() {
+fn an_unanswered_read_is_retried_on_another_node() {
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Read);
     let connection = connect(&rig.wait());
@@ -403,8 +402,8 @@ fn a_read_of_a_node_that_says_nothing_goes_to_another() {
 fn late_doubled_and_invented_replies_are_ignored() {
     let mut rig = Rig::new();
     let sent = rig.sent(Kind::Write);
-    let stranger = ConnectionId { endpoint: EndpointId(2), life: 9 };
-    assert_eq!(rig.reply((stranger, sent.1), Status::Ok, Reason::None, None), [], "from another connection");
+    let other_connection = ConnectionId { endpoint: EndpointId(2), life: 9 };
+    assert_eq!(rig.reply((other_connection, sent.1), Status::Ok, Reason::None, None), [], "from another connection");
     assert_eq!(rig.reply((sent.0, RequestId(99)), Status::Ok, Reason::None, None), [], "to another request");
     assert!(answered(&rig.reply(sent, Status::Ok, Reason::None, None)));
     assert_eq!(rig.reply(sent, Status::Ok, Reason::None, None), [], "a second time");
@@ -422,7 +421,7 @@ fn an_operation_for_one_endpoint_alone_goes_nowhere_else() {
 }
 
 #[test]
-fn patience_with_a_cluster_that_is_not_there_ends_early() {
+fn the_unreachable_timeout_fails_an_operation_before_its_deadline() {
     let mut rig = Rig::with(|settings| Settings { unreachable_patience: Some(Span(200 * MS)), ..settings });
     let start = rig.now;
     let mut actions = rig.submit(1, Kind::Write);
@@ -448,7 +447,7 @@ fn a_connection_that_does_not_open_is_given_up() {
 
 /// A caller that is busy between two submissions has not polled its sockets, so the awaited reply may already have arrived.
 #[test]
-fn time_runs_out_only_when_the_sockets_were_looked_at() {
+fn timeouts_fire_only_after_the_sockets_were_polled() {
     let mut rig = Rig::with(|settings| Settings { unreachable_patience: Some(Span(200 * MS)), ..settings });
     let connection = connect(&rig.submit(1, Kind::Write));
     for token in 2..5 {
@@ -462,7 +461,7 @@ fn time_runs_out_only_when_the_sockets_were_looked_at() {
 
 /// For a long-lived client, an outage during an idle period does not count against the next operation.
 #[test]
-fn patience_begins_anew_with_the_first_operation_after_an_idle_time() {
+fn the_unreachable_timeout_restarts_after_an_idle_period() {
     let mut rig = Rig::with(|settings| Settings { unreachable_patience: Some(Span(200 * MS)), ..settings });
     let sent = rig.sent(Kind::Write);
     assert!(answered(&rig.reply(sent, Status::Ok, Reason::None, None)));

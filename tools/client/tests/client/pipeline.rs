@@ -124,8 +124,8 @@ fn a_leader_that_is_named_by_an_address_of_another_network_is_found_among_the_en
 /// Through a tunnel, 127.0.0.1:7400 may be a node of another cluster, and writes sent there would be lost.
 #[test]
 fn a_redirect_does_not_lead_to_another_cluster() {
-    let stranger = node_of(ClusterId(2), |_| panic!("nothing is to arrive"));
-    let address: &'static str = stranger.leak();
+    let foreign_node = node_of(ClusterId(2), |_| panic!("nothing is to arrive"));
+    let address: &'static str = foreign_node.leak();
     let follower = node_of(ClusterId(1), move |_| {
         let redirect = reply(Status::Redirect, Reason::NotLeader, ReplyBody::Empty);
         Some(Reply { leader: Some(LeaderHint { node: NodeId(1), address }), ..redirect })
@@ -142,7 +142,7 @@ fn a_status_makes_no_endpoint_of_another_cluster_s_node() {
         let status = NodeStatus { cluster: ClusterId(cluster), id: NodeId(id), members, ..NodeStatus::default() };
         reply(Status::Ok, Reason::None, ReplyBody::Status(Box::new(status)))
     };
-    let stranger = node_of(ClusterId(2), move |incoming| {
+    let foreign_node = node_of(ClusterId(2), move |incoming| {
         Some(match incoming.request {
             Request::Status => status(2, 1, Vec::new()),
             Request::Write(Command::OpenSession) => {
@@ -152,7 +152,7 @@ fn a_status_makes_no_endpoint_of_another_cluster_s_node() {
             _ => reply(Status::Created, Reason::None, ReplyBody::Empty),
         })
     });
-    let address: &'static str = stranger.leak();
+    let address: &'static str = foreign_node.leak();
     let follower = node_of(ClusterId(1), move |incoming| {
         let other = MemberStatus { id: NodeId(1), client_address: address.to_owned(), ..MemberStatus::default() };
         let redirect = reply(Status::Redirect, Reason::NotLeader, ReplyBody::Empty);
@@ -179,7 +179,7 @@ fn every_address_of_a_name_is_tried_before_a_node_counts_as_unreachable() {
 }
 
 #[test]
-fn a_request_that_no_node_would_take_is_refused_and_not_sent() {
+fn an_oversized_request_is_refused_and_not_sent() {
     let address = node(|_| panic!("nothing is to arrive"));
     let mut client = client(vec![address], 5000);
     let (long, longer) = (vec![b'x'; 9 << 20], vec![b'x'; 17 << 20]);
@@ -197,7 +197,7 @@ fn a_request_that_no_node_would_take_is_refused_and_not_sent() {
 }
 
 #[test]
-fn c23_a_node_s_reason_outlives_the_search_for_another_node() {
+fn a_nodes_reason_outlives_the_search_for_another_node() {
     // Opening the session is refused because there is no leader. The other nodes are down.
     let leaderless = node(|_| Some(reply(Status::NotExecuted, Reason::NoLeader, ReplyBody::Empty)));
     for endpoints in [vec![leaderless.clone(), nobody(), nobody()], vec![nobody(), leaderless.clone(), nobody()]] {
@@ -211,13 +211,13 @@ fn c23_a_node_s_reason_outlives_the_search_for_another_node() {
 #[test]
 fn a_read_s_node_is_asked_to_answer_before_the_client_gives_up() {
     // A node without a leader holds a read until the deadline and then reports why it could not answer.
-    let (told, tells) = std::sync::mpsc::channel();
+    let (sender, receiver) = std::sync::mpsc::channel();
     let address = node(move |incoming| {
-        told.send(incoming.header.deadline_ms).expect("the test listens");
+        sender.send(incoming.header.deadline_ms).expect("the test listens");
         Some(reply(Status::NotFound, Reason::None, ReplyBody::Empty))
     });
     client(vec![address], 8_000).get(b"k").expect("an answer: there is none");
-    let deadline_ms = tells.recv().expect("it was asked");
+    let deadline_ms = receiver.recv().expect("it was asked");
     assert!((1..=7_950).contains(&deadline_ms), "{deadline_ms} of 8000");
 }
 

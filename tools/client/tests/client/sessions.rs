@@ -5,7 +5,8 @@ use protocol::command::Command;
 use protocol::reply::{Effect, Reason, SessionTerms, Status};
 use protocol::{RequestId, Sequence, SessionId};
 use raftkv_client::machine::{
-    Action, ConnectionId, End, EndpointId, Failure, Input, Kind, Machine, Number, Own, Settings, Span, Time, Token,
+    Action, ConnectionId, EndpointId, Failure, Input, Kind, Machine, Number, OperationResult, Own, Settings, Span,
+    Time, Token,
 };
 use raftkv_client::Cause;
 
@@ -141,12 +142,12 @@ fn own(actions: &[Action], expected: Own) -> Sent {
 }
 
 fn answered(actions: &[Action]) -> bool {
-    actions.iter().any(|action| matches!(action, Action::Done { end: End::Answered { .. }, .. }))
+    actions.iter().any(|action| matches!(action, Action::Done { end: OperationResult::Answered { .. }, .. }))
 }
 
 fn failure(actions: &[Action]) -> Failure {
     let failed = |action: &Action| match action {
-        Action::Done { end: End::Failed(failure), .. } => Some(*failure),
+        Action::Done { end: OperationResult::Failed(failure), .. } => Some(*failure),
         _ => None,
     };
     actions.iter().find_map(failed).unwrap_or_else(|| panic!("no failure: {actions:?}"))
@@ -196,7 +197,7 @@ fn a_redirect_an_unknown_outcome_and_a_silent_node_keep_the_number() {
 }
 
 #[test]
-fn at_its_deadline_a_write_is_unknown_and_its_number_is_told() {
+fn at_its_deadline_a_write_is_unknown_and_reports_its_number() {
     let (mut rig, sent) = Rig::open();
     let end = loop {
         let actions = rig.wait();
@@ -210,7 +211,7 @@ fn at_its_deadline_a_write_is_unknown_and_its_number_is_told() {
 
 /// After the session expires, a write restarts if no attempt can have been executed. Otherwise its outcome is unknown.
 #[test]
-fn c24_an_expired_session_is_an_answer_only_for_a_first_attempt() {
+fn an_expired_session_restarts_only_a_write_that_was_never_executed() {
     for reason in [Reason::SessionExpired, Reason::Forgotten] {
         let (mut rig, sent) = Rig::open();
         let asked = own(&rig.reply(sent, Status::NotExecuted, reason), Own::OpenSession);
@@ -229,7 +230,7 @@ fn c24_an_expired_session_is_an_answer_only_for_a_first_attempt() {
 }
 
 #[test]
-fn c24_an_attempt_that_never_left_does_not_make_a_write_uncertain() {
+fn an_unsent_attempt_does_not_make_a_write_uncertain() {
     let (mut rig, sent) = Rig::open();
     let again = one(&rig.reconnect(RequestId(sent.request.0 - 1)));
     assert_eq!(again.number, sent.number);
@@ -237,7 +238,7 @@ fn c24_an_attempt_that_never_left_does_not_make_a_write_uncertain() {
 }
 
 #[test]
-fn c24_a_refused_attempt_does_not_make_an_uncertain_write_certain_but_never_does() {
+fn reason_never_settles_an_uncertain_write_and_other_refusals_do_not() {
     let (mut rig, sent) = Rig::open();
     let again = one(&rig.reconnect(sent.request));
     let end = failure(&rig.reply(again, Status::NotExecuted, Reason::Deadline));
@@ -275,7 +276,7 @@ fn a_full_window_waits_for_its_oldest_write() {
 }
 
 #[test]
-fn while_no_session_can_be_had_writes_wait_and_say_why() {
+fn writes_wait_for_a_session_and_report_why_none_opened() {
     let mut rig = Rig::new();
     let mut asked = own(&rig.submit(1, Kind::Write), Own::OpenSession);
     let end = loop {
@@ -298,7 +299,7 @@ fn while_no_session_can_be_had_writes_wait_and_say_why() {
 }
 
 #[test]
-fn a_node_without_sessions_is_written_to_without() {
+fn writes_are_unnumbered_if_the_node_has_no_sessions() {
     let mut rig = Rig::new();
     let asked = own(&rig.submit(1, Kind::Write), Own::OpenSession);
     let sent = one(&rig.reply(asked, Status::BadRequest, Reason::UnknownKind));
@@ -336,7 +337,7 @@ impl Rig {
 }
 
 #[test]
-fn a_session_is_given_back_once_nothing_is_open() {
+fn a_session_is_closed_once_no_write_is_pending() {
     let (mut rig, sent) = Rig::open();
     assert_eq!(rig.machine.close_session(), None, "a write is under way");
     assert!(answered(&rig.reply(sent, Status::Created, Reason::None)));
@@ -347,7 +348,7 @@ fn a_session_is_given_back_once_nothing_is_open() {
 }
 
 #[test]
-fn c53_a_single_write_is_repeated_under_its_number_and_closes_nothing() {
+fn a_single_write_is_retried_with_its_number_and_closes_no_session() {
     let mut rig = Rig::new();
     rig.machine.expect_single_write(77);
     let asked = own(&rig.submit(1, Kind::Write), Own::OpenSession);
@@ -363,7 +364,7 @@ fn c53_a_single_write_is_repeated_under_its_number_and_closes_nothing() {
 }
 
 #[test]
-fn c53_a_node_that_knows_no_offers_is_asked_for_a_session() {
+fn a_node_without_single_write_sessions_is_asked_for_an_ordinary_session() {
     let mut rig = Rig::new();
     rig.machine.expect_single_write(77);
     let offer = own(&rig.submit(1, Kind::Write), Own::OpenSession);
@@ -378,7 +379,7 @@ fn a_denied_session_fails_its_writes_and_later_ones_ask_again() {
     for token in 1..=2 {
         let asked = own(&rig.submit(token, Kind::Write), Own::OpenSession);
         let actions = rig.reply(asked, Status::BadRequest, Reason::Denied);
-        let [Action::Done { end: End::Failed(failure), .. }] = actions[..] else { panic!("{actions:?}") };
+        let [Action::Done { end: OperationResult::Failed(failure), .. }] = actions[..] else { panic!("{actions:?}") };
         assert_eq!(
             (failure.status, failure.reason, failure.effect),
             (Status::BadRequest, Reason::Denied, Effect::None)
@@ -387,13 +388,13 @@ fn a_denied_session_fails_its_writes_and_later_ones_ask_again() {
 }
 
 #[test]
-fn c24_a_denial_settles_an_earlier_copy_only_of_a_numbered_write() {
+fn a_denial_settles_earlier_attempts_only_for_a_numbered_write() {
     let (mut rig, lost) = Rig::open();
     let again = one(&rig.reconnect(lost.request));
     assert!(answered(&rig.reply(again, Status::BadRequest, Reason::Denied)));
     let lost = one(&rig.submit(2, Kind::Repeatable));
     let again = one(&rig.reconnect(lost.request));
     let actions = rig.reply(again, Status::BadRequest, Reason::Denied);
-    let [Action::Done { end: End::Failed(failure), .. }] = actions[..] else { panic!("{actions:?}") };
+    let [Action::Done { end: OperationResult::Failed(failure), .. }] = actions[..] else { panic!("{actions:?}") };
     assert_eq!(failure.effect, Effect::Unknown);
 }

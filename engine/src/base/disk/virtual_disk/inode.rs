@@ -71,7 +71,7 @@ impl Inode {
     }
 
     /// Returns whether the cached pages and the length match the durable image.
-    pub(super) fn is_what_the_disk_holds(&self) -> bool {
+    pub(super) fn cache_matches_disk(&self) -> bool {
         let same = |page: &usize| {
             let cached = self.cached_page(*page);
             self.durable.get(page).map_or(cached.iter().all(|byte| *byte == 0), |durable| *durable == cached)
@@ -115,7 +115,7 @@ impl Inode {
     }
 
     /// Moves the data just written to `page` to page `wrong`, and restores the previous contents (`kept`) of `page`.
-    pub(super) fn put_astray(&mut self, page: usize, wrong: usize, kept: &[u8]) {
+    pub(super) fn misdirect_page(&mut self, page: usize, wrong: usize, kept: &[u8]) {
         let written = self.durable_page(page).to_vec();
         self.durable_page(wrong).copy_from_slice(&written);
         self.durable_page(page).copy_from_slice(kept);

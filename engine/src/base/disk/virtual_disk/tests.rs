@@ -70,8 +70,8 @@ fn a_misdirected_page_is_missing_where_it_belongs_and_harms_another() {
         file.write_at(PAGE as u64, &[2; PAGE]).unwrap();
         disk.misdirect(seed);
         file.sync().unwrap();
-        assert_eq!(disk.take_astray().as_deref(), Some(path));
-        assert_eq!(disk.take_astray(), None);
+        assert_eq!(disk.take_misdirected().as_deref(), Some(path));
+        assert_eq!(disk.take_misdirected(), None);
         assert_eq!(disk.contents(path).unwrap()[PAGE..2 * PAGE], [2; PAGE], "the cache does not know");
         assert_eq!(file.drop_cache().unwrap(), Dropped::Yes);
         let bytes = disk.contents(path).unwrap();
@@ -80,7 +80,7 @@ fn a_misdirected_page_is_missing_where_it_belongs_and_harms_another() {
         assert_eq!([0, 2, 3].into_iter().filter(|page| holds(*page) == 2).count(), 1);
         file.write_at(0, &[3; PAGE]).unwrap();
         file.sync().unwrap();
-        assert_eq!(disk.take_astray(), None, "it was one page");
+        assert_eq!(disk.take_misdirected(), None, "it was one page");
     }
 }
 

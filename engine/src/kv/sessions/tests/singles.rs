@@ -41,7 +41,7 @@ impl Log {
 }
 
 #[test]
-fn c53_a_copy_gets_the_first_result_for_five_minutes_and_is_refused_afterwards() {
+fn a_copy_gets_the_first_result_for_five_minutes_and_is_refused_afterwards_c53() {
     let mut log = Log::raised();
     let id = log.offer();
     assert_eq!(log.increment(id, u64::MAX), Reply::Executed(sum(1, 2)));
@@ -59,7 +59,7 @@ fn c53_a_copy_gets_the_first_result_for_five_minutes_and_is_refused_afterwards()
 }
 
 #[test]
-fn c53_an_offer_holds_however_long_the_cluster_was_idle() {
+fn an_offer_holds_however_long_the_cluster_was_idle_c53() {
     let mut log = Log::raised();
     log.increment(log.offer(), 1);
     let id = log.offer();
@@ -68,7 +68,7 @@ fn c53_an_offer_holds_however_long_the_cluster_was_idle() {
 }
 
 #[test]
-fn c53_never_stays_true() {
+fn never_stays_true_c53() {
     let mut log = Log::raised();
     let id = log.offer();
     assert_eq!(log.query(id, 7), Fate::Never);
@@ -79,32 +79,32 @@ fn c53_never_stays_true() {
 }
 
 #[test]
-fn c53_ids_from_before_the_level_or_from_the_future_are_refused() {
+fn ids_from_before_the_level_or_from_the_future_are_refused_c53() {
     let mut log = Log::new();
     let early = log.offer();
     assert!(log.is_refused(early, 7), "as the first release does");
-    assert_eq!((log.store.digest(), log.store.has_ends()), (Store::new().digest(), false));
+    assert_eq!((log.store.digest(), log.store.has_expiry()), (Store::new().digest(), false));
     log.raise();
     assert!(log.is_refused(early, 7) && log.is_refused(SessionId(u64::MAX), 7));
     assert_eq!(log.query(log.offer(), 0), Fate::SessionExpired, "sequence 0 is the floor's");
 }
 
 #[test]
-fn c53_the_table_is_bounded_and_what_leaves_early_is_not_executed_again() {
+fn the_table_is_bounded_and_what_leaves_early_is_not_executed_again_c53() {
     let mut log = Log::raised();
     let first = log.offer();
     for kept in 0..=limits::SINGLES_MAX {
-        assert_eq!(log.store.sessions().has_room_for_single(), kept < limits::SINGLES_MAX / 4 * 3);
+        assert_eq!(log.store.sessions().has_capacity_for_single(), kept < limits::SINGLES_MAX / 4 * 3);
         assert!(!log.is_refused(log.offer(), 7));
     }
     assert!(log.is_refused(first, 7));
     log.now.0 += TTL + 1;
     log.open();
-    assert_eq!(log.store.capture_sessions().len(), limits::SINGLES_MAX - limits::SINGLES_ENDED_PER_ENTRY + 2);
+    assert_eq!(log.store.capture_sessions().len(), limits::SINGLES_MAX - limits::SINGLES_EXPIRED_PER_ENTRY + 2);
 }
 
 #[test]
-fn c53_a_copy_of_a_transaction_gets_the_first_results_and_their_bytes_are_bounded() {
+fn a_copy_of_a_transaction_gets_the_first_results_and_their_bytes_are_bounded_c53() {
     let mut log = Log::raised();
     let mut builder = TransactionBuilder::default();
     assert!(builder.then(Step::get(b"k")));
@@ -121,13 +121,13 @@ fn c53_a_copy_of_a_transaction_gets_the_first_results_and_their_bytes_are_bounde
         let id = log.offer();
         read(&mut log, id);
     }
-    assert_eq!((read(&mut log, id), log.store.sessions().has_room_for_single()), (None, false));
+    assert_eq!((read(&mut log, id), log.store.sessions().has_capacity_for_single()), (None, false));
 }
 
 proptest! {
     /// Copies, questions, pauses and snapshots in any order.
     #[test]
-    fn c53_no_write_is_executed_twice(steps in proptest::collection::vec((0..5_u8, any::<usize>()), 1..200)) {
+    fn no_write_is_executed_twice_c53(steps in proptest::collection::vec((0..5_u8, any::<usize>()), 1..200)) {
         let mut log = Log::raised();
         let (mut numbers, mut settled) = (vec![(log.offer(), 1)], BTreeSet::new());
         for (step, draw) in steps {
@@ -154,5 +154,5 @@ proptest! {
 #[test]
 fn sabotage_of_the_floor_is_noticed() {
     use crate::sabotage::{must_fail, Bug};
-    must_fail(c53_a_copy_gets_the_first_result_for_five_minutes_and_is_refused_afterwards, Bug::FloorStays);
+    must_fail(a_copy_gets_the_first_result_for_five_minutes_and_is_refused_afterwards_c53, Bug::FloorStays);
 }

@@ -1,0 +1,88 @@
+//! A one-line summary of this machine's limits. Reports include it, because results mean little without it.
+
+use std::fmt;
+use std::io;
+use std::path::Path;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use serde_json::{json, Value};
+
+use super::{disk, wake, Limit};
+use crate::measured::percentile_us;
+
+/// The duration of each of the three measurements. Including the preparation of the file, they take about a second in total.
+const DURATION: Duration = Duration::from_millis(200);
+/// The smallest append size that `raftkv bench limits` measures.
+const APPEND_BYTES: usize = 512;
+
+/// The p50 and p99 latencies, in microseconds, of the three operations that a durable, replicated write waits for.
+pub(crate) struct LimitsSummary {
+    sync: [f64; 2],
+    round_trip: [f64; 2],
+    wake: [f64; 2],
+}
+
+/// Returns the machine's limits, or `None` if `dir` is not writable. The first call measures them with a temporary file in `dir`,
+/// and must happen while no load is running.
+pub(crate) fn summary(dir: &Path) -> Option<&'static LimitsSummary> {
+    static MEASURED: OnceLock<Option<LimitsSummary>> = OnceLock::new();
+    MEASURED.get_or_init(|| measure(dir).ok()).as_ref()
+}
+
+/// Formats the summary as a table footer, which is empty if the limits could not be measured.
+pub(crate) fn foot(dir: &Path) -> String {
+    summary(dir).map_or(String::new(), |summary| format!("  {summary}\n"))
+}
+
+/// Formats the summary as JSON, which is null if the limits could not be measured.
+pub(crate) fn as_json(dir: &Path) -> Value {
+    let pair = |[p50, p99]: [f64; 2]| json!({ "p50_us": p50, "p99_us": p99 });
+    summary(dir).map_or(
+        Value::Null,
+        |summary| json!({ "sync": pair(summary.sync), "round_trip": pair(summary.round_trip), "wake": pair(summary.wake) }),
+    )
+}
+
+fn measure(dir: &Path) -> io::Result<LimitsSummary> {
+    let dir = dir.join(format!("raftkv-bench-beside-{}", std::process::id()));
+    std::fs::create_dir(&dir)?;
+    let sync = disk::appends(&dir, DURATION, APPEND_BYTES, 1);
+    std::fs::remove_dir_all(&dir)?;
+    let figures = |limit: &Limit| {
+        let at = |percentile| limit.latencies.as_ref().map_or(0.0, |latencies| percentile_us(latencies, percentile));
+        [at(50.0), at(99.0)]
+    };
+    Ok(LimitsSummary {
+        sync: figures(&sync?),
+        round_trip: figures(&wake::round_trip(DURATION)?),
+        wake: figures(&wake::wake(DURATION)?),
+    })
+}
+
+impl fmt::Display for LimitsSummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let LimitsSummary { sync, round_trip, wake } = self;
+        write!(
+            f,
+            "machine limits, p50 (p99): sync of {APPEND_BYTES} B {:.0} us ({:.0}), round trip {:.0} us ({:.0}), wake-up \
+             {:.0} us ({:.0})",
+            sync[0], sync[1], round_trip[0], round_trip[1], wake[0], wake[1]
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_is_one_line_and_leaves_no_files() {
+        let dir = std::env::temp_dir().join(format!("raftkv-beside-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).expect("a directory");
+        let line = summary(&dir).expect("it can be written there").to_string();
+        assert!(line.starts_with("machine limits") && !line.contains('\n') && !line.contains(" 0 us"), "{line}");
+        assert!(as_json(&dir)["sync"]["p50_us"].as_f64().is_some_and(|us| us > 0.0));
+        std::fs::remove_dir(&dir).expect("it is empty");
+    }
+}

@@ -1,0 +1,201 @@
+//! Detects copies of a data directory by address (C-77). The process that answers at the member's recorded address has the original disk.
+//!
+//! A process opens a *claim* if no leader is known to have accepted it, if it advertises another address, or if another process with its disk
+//! is connected. The claimant is not admitted while the recorded address is probed. If another process answers there, the claimant is a copy
+//! or has exited: it cannot be the successor of a process that answered after the claimant connected.
+
+use protocol::format::{Hello, HelloReply, Member, Refusal, Start};
+use protocol::reply::Reason;
+use protocol::{Index, NodeId, Term};
+
+use super::{Connection, LinkAction, Links, Stage, Target};
+use crate::limits;
+use crate::node::greeting::refused_as;
+use crate::replica::{self, Replica};
+use crate::time::{Span, Time};
+
+/// A process that claims to have a member's disk.
+#[derive(Debug)]
+pub(super) struct Claim {
+    node: NodeId,
+    start: Start,
+    progress: Progress,
+    state: State,
+}
+
+/// The term and the durable index of a process.
+type Progress = (Term, Index);
+
+fn progress(hello: &Hello) -> Progress {
+    (hello.life.term, hello.life.durable)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// The claim has waited for a probe since this time.
+    Open(Time),
+    /// At this time, no other process answered at the recorded address.
+    Upheld(Time),
+    Copy,
+}
+
+/// The result of a probe.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Probed {
+    /// A process with the member's disk answered. Older versions do not report a start.
+    Answered(Option<Start>, Progress),
+    /// The address refuses connections, or the node there has another disk.
+    Vacant,
+    Silent,
+}
+
+impl<K: Copy + Ord> Links<K> {
+    /// Refuses a known copy, even while the original is down.
+    pub(super) fn refuse_copy(&self, hello: &Hello) -> Result<(), Refusal> {
+        match self.state_of(hello) {
+            Some(State::Copy) => Err(refused_as(&replica::Refusal::Copy(hello.node))),
+            _ => Ok(()),
+        }
+    }
+
+    /// The reason why this process must wait for a probe, if any. `is_at_recorded_address` means that this node has just reached it there.
+    pub(super) fn is_unproven(
+        &mut self,
+        now: Time,
+        hello: &Hello,
+        is_at_recorded_address: bool,
+        replica: &Replica,
+    ) -> Option<&'static str> {
+        let (node, start, recorded) = (hello.node, hello.life.now()?, self.member_with(hello)?.peer_address.clone());
+        let why = match self.connected_as(node).filter(|known| known.incarnation == hello.incarnation) {
+            Some(known) => {
+                let connected = known.life.now().filter(|connected| *connected != start)?;
+                self.open_claim(now, node, connected, progress(known));
+                "another process with this disk id is connected: this one is admitted when that process has exited"
+            }
+            None => {
+                let said = hello.initial_members.iter().find(|member| member.id == node)?;
+                let is_fresh = |at| now.since(at) < Span::millis(limits::WAITING_KEPT_MS);
+                let is_upheld = matches!(self.state_of(hello), Some(State::Upheld(at)) if is_fresh(at));
+                let has_moved = said.peer_address != recorded;
+                if is_at_recorded_address
+                    || !has_moved && replica.is_accepted(hello)
+                    || sabotage!(FirstCallerIsOriginal, is_upheld, true)
+                {
+                    return None;
+                }
+                match has_moved {
+                    true => "it is at a new address, and is admitted once no process answers at its former address",
+                    false => {
+                        "it does not answer at its own peer address, and is admitted once no other process answers there"
+                    }
+                }
+            }
+        };
+        self.open_claim(now, node, start, progress(hello));
+        if self.route(Target::Original(node)).is_none() {
+            self.add_route(Target::Original(node), &recorded, now);
+        }
+        Some(why)
+    }
+
+    /// Records that the target's host refused the connection. No other failure proves that no process listens at the address.
+    pub fn connection_refused(&mut self, now: Time, target: Target) {
+        if let Target::Original(node) = target {
+            self.judge_claims(now, node, Probed::Vacant);
+        }
+    }
+
+    /// Handles the answer to a probe of the recorded address of `node`.
+    pub(super) fn probed(
+        &mut self,
+        now: Time,
+        key: K,
+        node: NodeId,
+        answer: &HelloReply,
+        replica: &mut Replica,
+    ) -> LinkAction<K> {
+        self.connections.get_mut(&key).expect("it has a stage").stage = Stage::Closing;
+        let probed = match answer {
+            HelloReply::Accepted(hello) if hello.node == node && self.member_with(hello).is_some() => {
+                Probed::Answered(hello.life.now(), progress(hello))
+            }
+            HelloReply::Refused(refusal) if refusal.reason != Reason::WrongCluster => Probed::Silent,
+            HelloReply::Accepted(_) | HelloReply::Refused(_) => Probed::Vacant,
+        };
+        if let Some(route) = self.route(Target::Original(node)) {
+            route.dial.failed(now);
+            self.judge_claims(now, node, probed);
+        }
+        let is_copy = self.connected_as(node).is_some_and(|known| self.state_of(known) == Some(State::Copy));
+        if let Some(copy) = self.of(node).filter(|_| is_copy) {
+            self.closed(now, copy, replica);
+            // `late` returns this connection to the caller, which closes it.
+            self.connections
+                .insert(copy, Connection { stage: Stage::Closing, is_dialled: false, at: now, hello: None });
+        }
+        LinkAction::Drop("the probe is complete")
+    }
+
+    /// Decides the claims that were open when the probe began. Probing continues while any claim is open.
+    pub(super) fn judge_claims(&mut self, now: Time, node: NodeId, probed: Probed) {
+        let Some(began) = self.route(Target::Original(node)).map(|route| route.called) else { return };
+        for claim in self.claims.iter_mut().filter(|claim| claim.node == node) {
+            claim.state = match (claim.state, probed) {
+                (State::Open(since), _) if since > began => continue,
+                (State::Open(_), Probed::Answered(other, progress)) if other != Some(claim.start) => {
+                    // This node may have missed a move, and the former machine may be running again. So a claimant that is ahead keeps waiting.
+                    if claim.progress > progress {
+                        continue;
+                    }
+                    State::Copy
+                }
+                (State::Open(since), Probed::Silent) if now.since(since) < Span::millis(limits::PEER_MOVED_MS) => {
+                    continue
+                }
+                (State::Open(_), _) => State::Upheld(now),
+                (State::Upheld(_) | State::Copy, _) => continue,
+            };
+        }
+        let is_decided = |hello: &Hello| hello.node == node && !matches!(self.state_of(hello), Some(State::Open(_)));
+        let waits = |connection: &Connection| {
+            connection.stage == Stage::Held && connection.hello.as_ref().is_some_and(is_decided)
+        };
+        let released: Vec<K> =
+            self.connections.iter().filter(|(_, connection)| waits(connection)).map(|(key, _)| *key).collect();
+        for key in released {
+            self.connections.get_mut(&key).expect("it was just found").at = now;
+        }
+        if !self.claims.iter().any(|claim| claim.node == node && matches!(claim.state, State::Open(_))) {
+            self.routes.retain(|route| route.target != Target::Original(node));
+        }
+    }
+
+    fn open_claim(&mut self, now: Time, node: NodeId, start: Start, progress: Progress) {
+        match self.claims.iter_mut().find(|claim| (claim.node, claim.start) == (node, start)) {
+            Some(Claim { state: state @ State::Upheld(_), .. }) => *state = State::Open(now),
+            Some(_) => {}
+            None => {
+                if self.claims.len() == limits::PEER_UNAUTHENTICATED_MAX {
+                    self.claims.remove(0);
+                }
+                self.claims.push(Claim { node, start, progress, state: State::Open(now) });
+            }
+        }
+    }
+
+    fn state_of(&self, hello: &Hello) -> Option<State> {
+        let is_its = |claim: &&Claim| claim.node == hello.node && Some(claim.start) == hello.life.now();
+        self.claims.iter().find(is_its).map(|claim| claim.state)
+    }
+
+    /// The member that has the node id and disk id in `hello`.
+    fn member_with(&self, hello: &Hello) -> Option<&Member> {
+        self.members.iter().find(|member| (member.id, member.incarnation) == (hello.node, hello.incarnation))
+    }
+
+    /// The HELLO of the process that is connected as `node`.
+    fn connected_as(&self, node: NodeId) -> Option<&Hello> {
+        self.connections.get(&self.of(node)?)?.hello.as_ref()
+    }
+}

@@ -1,0 +1,225 @@
+//! Serves this node's snapshots to other nodes, and to clients that take a backup. The caller owns the connections and passes frames in and
+//! out. A connection's next request is handled only after its previous chunk is sent, so a receiver that stops reading holds only one
+//! chunk of memory.
+
+use std::sync::Arc;
+
+use log::warn;
+use protocol::snapshot::{Chunk, Fetch, Gone, GoneReason, Transfer};
+use protocol::{Chain, Frame, Index, NodeId, Term};
+
+use super::backup_files::Backups;
+use super::rate_limit::Rate;
+use super::snapshot_worker::Shared;
+use crate::limits;
+use crate::metrics::Counter;
+use crate::replica::Input;
+use crate::snapshot::{Checked, Rechecks, SnapshotSender, Snapshots, Summary};
+use crate::time::{Span, Time};
+
+/// Answers snapshot fetches from peers and clients.
+pub struct SnapshotServer {
+    /// The number of open peer connections.
+    peers: usize,
+    /// The number of open client connections.
+    clients: usize,
+    /// The rate limit shared by all peer connections.
+    rate: Rate,
+    /// The rate limit shared by all client connections. It is separate, so that a backup does not slow down a follower.
+    backup_rate: Rate,
+    rechecks: Rechecks,
+    backups: Backups,
+}
+
+/// The state of one connection that fetches a snapshot. Return it to [`SnapshotServer::close`].
+#[derive(Debug)]
+#[must_use]
+pub struct Connection {
+    /// The fetching node, or `None` for a client.
+    peer: Option<NodeId>,
+    /// The snapshot that was asked for last.
+    file: Option<Arc<SnapshotSender>>,
+    /// The connection was refused, and closes once its output is sent.
+    is_refused: bool,
+    /// The connection closes if no further request is handled before this time.
+    deadline: Time,
+    /// When progress was last reported to the replica.
+    reported_at: Time,
+}
+
+impl SnapshotServer {
+    pub(super) fn new(bytes_per_second: u64) -> SnapshotServer {
+        let rate = Rate::new(bytes_per_second);
+        let (rechecks, backups) = (Rechecks::default(), Backups::default());
+        SnapshotServer { peers: 0, clients: 0, rate, backup_rate: rate, rechecks, backups }
+    }
+
+    /// Registers a connection from an admitted node, or from a client if `peer` is `None`. Beyond the connection limit, writes a refusal.
+    pub fn open(&mut self, now: Time, peer: Option<NodeId>, output: &mut Vec<u8>) -> Connection {
+        let max = if peer.is_some() { limits::SNAPSHOTS_SERVED_MAX } else { limits::BACKUPS_SERVED_MAX };
+        let open = self.connection_count(peer);
+        let is_refused = *open >= max;
+        *open += 1;
+        if is_refused {
+            refuse(output, GoneReason::Busy, "too many snapshots are being fetched from this node");
+        }
+        let deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
+        Connection { peer, file: None, is_refused, deadline, reported_at: Time(0) }
+    }
+
+    /// Unregisters a closed connection.
+    pub fn close(&mut self, connection: Connection) {
+        *self.connection_count(connection.peer) -= 1;
+    }
+
+    /// The time, possibly past, from which the connection's next frame may be answered. `is_flushed` means that all its output has been
+    /// sent. An error is the reason to close the connection.
+    pub fn next(&self, now: Time, connection: &Connection, is_flushed: bool) -> Result<Time, &'static str> {
+        let rate = if connection.peer.is_some() { &self.rate } else { &self.backup_rate };
+        match is_flushed {
+            _ if now >= connection.deadline => Err("the connection was idle for too long"),
+            false => Ok(connection.deadline),
+            true if connection.is_refused => Err("it was refused"),
+            true => Ok(rate.due().min(connection.deadline)),
+        }
+    }
+
+    /// Answers one frame. An error is the reason to close the connection.
+    pub fn answer(
+        &mut self,
+        now: Time,
+        connection: &mut Connection,
+        frame: &Frame<'_>,
+        shared: &mut Shared,
+        output: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        let mut fetch = match Transfer::decode(frame) {
+            Ok(Transfer::Fetch(fetch)) => fetch,
+            Ok(other) => return Err(format!("it sent {}", other.kind())),
+            Err(error) => return Err(error.to_string()),
+        };
+        connection.deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
+        match connection.peer {
+            Some(peer) if fetch.offset == 0 && fetch.bytes_max > 0 => {
+                self.rechecks.begun(&shared.snapshots, peer, fetch.last.index);
+            }
+            Some(_) => {}
+            None => connection.find_backup(&mut fetch, &shared.snapshots, &self.backups),
+        }
+        let bytes = connection.answer(&fetch, shared, output);
+        shared.recorder.add(Counter::SnapshotBytesSent, bytes);
+        match (connection.peer, &connection.file) {
+            (Some(peer), _) => {
+                self.rate.spend(now, bytes);
+                if bytes > 0 && now >= connection.reported_at + Span::millis(limits::SNAPSHOT_PROGRESS_MS) {
+                    connection.reported_at = now;
+                    shared.inputs.push(Input::SnapshotServed { to: peer, last: fetch.last.index });
+                }
+            }
+            // A client's progress is not reported, because a backup does not delay log compaction.
+            (None, file) => {
+                self.backup_rate.spend(now, bytes);
+                file.iter().for_each(|file| self.backups.note(now, file));
+            }
+        }
+        Ok(())
+    }
+
+    /// Continues verifying a file that a peer has fetched repeatedly, and closes idle backup files. Returns when to call this again.
+    pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
+        let next = self.backups.expire(now);
+        if !self.rechecks.is_checking() {
+            return next;
+        }
+        if now >= self.rate.due() {
+            let (bytes, end) = self.rechecks.step();
+            self.rate.spend(now, bytes);
+            match end {
+                Some(Checked { member, last, result: Ok(()) }) => {
+                    crate::mark!("node: doubted snapshot is good");
+                    warn!(
+                        "node {member} began to fetch the snapshot at index {last} {} times; the file on this node is intact: \
+                         is that node's disk full, or failing?",
+                        limits::SNAPSHOT_FETCH_STARTS_MAX
+                    );
+                }
+                Some(Checked { last, result: Err(error), .. }) => {
+                    crate::mark!("node: served snapshot found damaged");
+                    shared.damaged(last, error.to_string());
+                }
+                None => {}
+            }
+        }
+        next.min(self.rate.due())
+    }
+
+    fn connection_count(&mut self, peer: Option<NodeId>) -> &mut usize {
+        if peer.is_some() {
+            &mut self.peers
+        } else {
+            &mut self.clients
+        }
+    }
+}
+
+impl Connection {
+    /// Resolves a client's request: index 0 means the newest snapshot, and any other index a snapshot that the client has started to fetch.
+    fn find_backup(&mut self, fetch: &mut Fetch, snapshots: &Snapshots, backups: &Backups) {
+        if fetch.last.index == Index(0) {
+            fetch.last.index = snapshots.newest().map_or(Index(0), |newest| newest.position.id.index);
+        }
+        self.file = self.file.take().filter(|file| file.summary().position.id.index == fetch.last.index);
+        self.file = self.file.take().or_else(|| backups.find(fetch.last.index));
+    }
+
+    /// Writes the requested chunk or a refusal to `output`. Returns the number of file bytes written.
+    fn answer(&mut self, fetch: &Fetch, shared: &mut Shared, output: &mut Vec<u8>) -> u64 {
+        match self.read(fetch, &shared.snapshots) {
+            Ok((Summary { position, bytes: total, hash, .. }, bytes)) => {
+                let (index, offset) = (position.id.index, fetch.offset);
+                Transfer::Chunk(Chunk { index, offset, total, hash, bytes: &bytes }).encode(output);
+                bytes.len() as u64
+            }
+            Err((reason, why)) => {
+                refuse(output, reason, &why);
+                self.is_refused = true;
+                if reason == GoneReason::Unreadable {
+                    shared.damaged(fetch.last.index, why);
+                }
+                0
+            }
+        }
+    }
+
+    fn read(&mut self, fetch: &Fetch, snapshots: &Snapshots) -> Result<(Summary, Vec<u8>), (GoneReason, String)> {
+        if !self.file.as_ref().is_some_and(|file| self.is_wanted(fetch, &file.summary())) {
+            let opened = SnapshotSender::open(snapshots, fetch.last.index);
+            self.file = opened.ok().filter(|file| self.is_wanted(fetch, &file.summary())).map(Arc::new);
+        }
+        let Some(file) = &self.file else {
+            let newest = snapshots.newest().map_or(0, |newest| newest.position.id.index.0);
+            return Err((GoneReason::NotHere, format!("the newest snapshot here ends at index {newest}")));
+        };
+        let summary = file.summary();
+        if fetch.offset > summary.bytes {
+            return Err((GoneReason::BeyondEnd, format!("the file has {} bytes", summary.bytes)));
+        }
+        let bytes_max = (fetch.bytes_max as usize).min(limits::SNAPSHOT_CHUNK_BYTES_MAX);
+        let bytes =
+            file.read_at(fetch.offset, bytes_max).map_err(|error| (GoneReason::Unreadable, error.to_string()))?;
+        Ok((summary, bytes))
+    }
+
+    /// Whether `summary` describes the requested snapshot. Clients may omit the term and the chain.
+    fn is_wanted(&self, fetch: &Fetch, summary: &Summary) -> bool {
+        let (id, chain) = (summary.position.id, summary.position.chain);
+        let any = self.peer.is_none();
+        id.index == fetch.last.index
+            && (id.term == fetch.last.term || any && fetch.last.term == Term(0))
+            && (chain == fetch.chain || any && fetch.chain == Chain(0))
+    }
+}
+
+fn refuse(output: &mut Vec<u8>, reason: GoneReason, text: &str) {
+    Transfer::Gone(Gone { reason, text }).encode(output);
+}

@@ -1,0 +1,100 @@
+//! The worker that writes, fetches and serves a node's snapshot files. Each call to [`SnapshotWorker::step`] reads or writes one block
+//! per task, so the caller can do other work in between.
+
+use log::warn;
+use protocol::Index;
+
+use super::snapshot_fetcher::SnapshotFetcher;
+use super::snapshot_server::SnapshotServer;
+use super::snapshot_writer::SnapshotWriter;
+use crate::kv::{Reader, Retired};
+use crate::limits;
+use crate::metrics::Recorder;
+use crate::replica::Input;
+use crate::snapshot::{Snapshots, Taker};
+use crate::time::{Span, Time};
+
+/// Options for writing and transferring snapshots.
+#[derive(Clone, Copy, Debug)]
+pub struct SnapshotOptions {
+    /// The author recorded in this node's snapshots.
+    pub taker: Taker,
+    /// The rate limit in bytes per second. It applies separately to writing, to sending to nodes and to sending to clients.
+    pub bytes_per_second: u64,
+    /// The number of bytes per fetch request, at most [`limits::SNAPSHOT_CHUNK_BYTES_MAX`].
+    pub chunk_bytes: usize,
+}
+
+/// A node's snapshot files and all tasks that work on them.
+pub struct SnapshotWorker {
+    /// The state shared by the writer, the server and the fetcher.
+    pub shared: Shared,
+    /// Writes this node's snapshots.
+    pub writer: SnapshotWriter,
+    /// Sends snapshots to other nodes and to clients.
+    pub server: SnapshotServer,
+    /// Fetches another node's snapshot.
+    pub fetcher: SnapshotFetcher,
+    /// Replaced states that may still have readers (C-20).
+    retired: Vec<Retired>,
+}
+
+/// The snapshot files, and the outputs of the tasks that work on them.
+pub struct Shared {
+    /// The snapshots on this node's disk.
+    pub snapshots: Snapshots,
+    /// Records metrics.
+    pub recorder: Recorder,
+    /// Inputs for the replica, in order. The caller drains them.
+    pub inputs: Vec<Input>,
+}
+
+impl SnapshotWorker {
+    /// Creates an idle worker. Snapshots are written from the state that `reader` reads.
+    pub fn new(snapshots: Snapshots, reader: Reader, options: SnapshotOptions, recorder: Recorder) -> SnapshotWorker {
+        SnapshotWorker {
+            shared: Shared { snapshots, recorder, inputs: Vec::new() },
+            writer: SnapshotWriter::new(reader, options.taker, options.bytes_per_second),
+            server: SnapshotServer::new(options.bytes_per_second),
+            fetcher: SnapshotFetcher::new(options.chunk_bytes),
+            retired: Vec::new(),
+        }
+    }
+
+    /// Runs one step of each task that is not waiting for a connection. Returns when to call this again; a past time means at once.
+    pub fn step(&mut self, now: Time) -> Time {
+        let Self { shared, writer, server, fetcher, .. } = self;
+        let next = [writer.step(now, shared), server.step(now, shared), fetcher.step(now, shared)];
+        next.into_iter().fold(self.free_retired(now), Time::min)
+    }
+
+    /// Frees a replaced state once it has no readers (C-20).
+    pub fn free(&mut self, state: Retired) {
+        self.retired.push(state);
+    }
+
+    fn free_retired(&mut self, now: Time) -> Time {
+        self.retired =
+            std::mem::take(&mut self.retired).into_iter().filter_map(|state| state.try_free().err()).collect();
+        match self.retired.as_slice() {
+            [] => Time::NEVER,
+            states if states.iter().any(Retired::has_no_readers) => now,
+            _ => now + Span::millis(limits::RETIRED_POLL_MS),
+        }
+    }
+}
+
+impl Shared {
+    /// Reports that the file of the snapshot that ends at `last` is unreadable or damaged.
+    pub(super) fn damaged(&mut self, last: Index, why: String) {
+        self.snapshots.mark_suspect(last);
+        self.inputs.push(Input::SnapshotDamaged { last, why });
+    }
+
+    /// Removes all but the newest snapshots. A failure only leaves a surplus file, and is logged.
+    pub(super) fn prune(&mut self) {
+        if let Err(error) = self.snapshots.prune(limits::SNAPSHOTS_KEPT) {
+            warn!("an old snapshot cannot be removed: {error}");
+        }
+    }
+}

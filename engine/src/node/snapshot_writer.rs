@@ -1,0 +1,83 @@
+//! Writes a snapshot while the state keeps changing. Each step writes one block, at a limited rate, which leaves disk and CPU time for
+//! log syncs and client reads.
+
+use log::{info, warn};
+
+use super::rate_limit::Rate;
+use super::snapshot_worker::Shared;
+use crate::kv::Reader;
+use crate::metrics::Counter;
+use crate::replica::{Input, NotTaken, SnapshotFile, TakeSnapshot};
+use crate::snapshot::{IncrementalWriter, Progress, SnapshotError, Summary, Taker};
+use crate::time::Time;
+
+/// Writes one snapshot at a time.
+pub struct SnapshotWriter {
+    reader: Reader,
+    taker: Taker,
+    rate: Rate,
+    active: Option<IncrementalWriter>,
+}
+
+impl SnapshotWriter {
+    pub(super) fn new(reader: Reader, taker: Taker, bytes_per_second: u64) -> SnapshotWriter {
+        SnapshotWriter { reader, taker, rate: Rate::new(bytes_per_second), active: None }
+    }
+
+    /// Starts a snapshot. Panics if one is in progress; the replica requests only one at a time.
+    pub fn begin(&mut self, wanted: TakeSnapshot, shared: &mut Shared) {
+        assert!(self.active.is_none(), "one snapshot is taken at a time");
+        match IncrementalWriter::begin(&shared.snapshots, self.taker, wanted.contents, wanted.view) {
+            Ok(taking) => self.active = Some(taking),
+            Err(error) => shared.inputs.push(Input::SnapshotTaken(Err(not_taken(&error)))),
+        }
+    }
+
+    /// The current size of the unfinished file, in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.active.as_ref().map_or(0, IncrementalWriter::bytes)
+    }
+
+    /// Writes one block. Returns when the next one is due.
+    pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
+        let Some(taking) = &mut self.active else { return Time::NEVER };
+        if now < self.rate.due() {
+            return self.rate.due();
+        }
+        let before = taking.bytes();
+        let result = taking.step(&mut shared.snapshots, &mut self.reader);
+        let written = taking.bytes() - before;
+        self.rate.spend(now, written);
+        shared.recorder.add(Counter::SnapshotBytesWritten, written);
+        let end = match result {
+            Ok(Progress::More) => return self.rate.due(),
+            Ok(Progress::Done(summary)) => Ok(finished(&summary, shared)),
+            Ok(Progress::Abandoned) => {
+                shared.recorder.count(Counter::SnapshotsAbandoned);
+                warn!("a snapshot was abandoned: values overwritten while it was being written used too much memory");
+                Err(NotTaken::Abandoned)
+            }
+            Err(error) => Err(not_taken(&error)),
+        };
+        self.active = None;
+        shared.inputs.push(Input::SnapshotTaken(end));
+        Time::NEVER
+    }
+}
+
+/// Records a finished snapshot and removes old ones. Two snapshots are kept, and the log reaches back to the older one.
+fn finished(summary: &Summary, shared: &mut Shared) -> SnapshotFile {
+    let Summary { position, bytes, keys, .. } = *summary;
+    crate::mark!("node: snapshot taken");
+    shared.recorder.count(Counter::SnapshotsTaken);
+    info!("took a snapshot at index {}: {keys} keys, {bytes} bytes", position.id.index);
+    shared.prune();
+    SnapshotFile { position, bytes }
+}
+
+fn not_taken(error: &SnapshotError) -> NotTaken {
+    match error.is_no_space() {
+        true => NotTaken::NoSpace(error.to_string()),
+        false => NotTaken::Failed(error.to_string()),
+    }
+}

@@ -1,0 +1,177 @@
+//! The start history on a node's disk (C-38): the disk's own recent starts, and the newest start of every other member. The history
+//! distinguishes the original data directory from a copy or a restored backup.
+//!
+//! The file is human-readable text:
+//!
+//! ```text
+//! raftkv starts 1
+//! own 1797803235 6f3a52c11d08e9b4 0b1c7714c2aa9f03      the start count, and the random numbers of the recent starts
+//! node 2 9c01f6ae33d47b58 1797801725 c4e1a90b7d6632f8    another member's disk, and its newest start
+//! end 5f1d22ab                                            CRC-32C of the lines above
+//! ```
+//!
+//! The count begins at the Unix time in seconds. If the file is lost, the new count is therefore far above any that other nodes have
+//! recorded, and no starts are compared.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use log::warn;
+use protocol::format::{Life, Start};
+use protocol::{Incarnation, NodeId};
+
+use crate::disk::{Disk, Failed};
+use crate::replica::Seen;
+
+const NAME: &str = "starts";
+const UNFINISHED: &str = "starts.tmp";
+const HEAD: &str = "raftkv starts 1\n";
+/// The number of its own starts that a disk remembers. A node that fails right after starting may be restarted many times.
+const KEPT: usize = 256;
+/// The maximum size of a valid file.
+const BYTES_MAX: u64 = 64 * 1024;
+
+/// The `starts` file and its contents.
+#[derive(Debug)]
+pub struct Starts {
+    disk: Disk,
+    dir: PathBuf,
+    own: Life,
+    seen: Vec<Seen>,
+}
+
+impl Starts {
+    /// Reads the start history, or begins an empty one if the file is missing or damaged.
+    pub fn open(disk: &Disk, dir: &Path) -> Starts {
+        let (own, seen) = read(disk, dir).unwrap_or_default();
+        Starts { disk: disk.clone(), dir: dir.to_owned(), own, seen }
+    }
+
+    /// Durably records this process's start under the number `random`. Call this before contacting any peer. `seconds` is the Unix time.
+    pub fn begin(&mut self, random: u64, seconds: u64) -> Result<(), Failed> {
+        self.own.starts = if self.own.starts == 0 { seconds.max(1) } else { self.own.starts + 1 };
+        self.own.numbers.push(random);
+        let surplus = self.own.numbers.len().saturating_sub(KEPT);
+        self.own.numbers.drain(..surplus);
+        self.write()
+    }
+
+    /// This disk's own history, for HELLO.
+    pub fn own(&self) -> &Life {
+        &self.own
+    }
+
+    /// The newest start of each other member.
+    pub fn seen(&self) -> &[Seen] {
+        &self.seen
+    }
+
+    /// Stores the other members' starts. If the write fails, a warning is logged and the next write includes them.
+    pub fn remember(&mut self, seen: Vec<Seen>) {
+        self.seen = seen;
+        if let Err(error) = self.write() {
+            warn!("cannot record the starts of the other nodes: {error}");
+        }
+    }
+
+    fn write(&self) -> Result<(), Failed> {
+        let mut text = format!("{HEAD}own {}", self.own.starts);
+        self.own.numbers.iter().for_each(|number| text.push_str(&format!(" {number:016x}")));
+        text.push('\n');
+        for Seen { node, incarnation, start } in &self.seen {
+            text.push_str(&format!("node {node} {:016x} {} {:016x}\n", incarnation.0, start.count, start.number));
+        }
+        text.push_str(&format!("end {:08x}\n", crc32c::crc32c(text.as_bytes())));
+        let (path, unfinished) = (self.dir.join(NAME), self.dir.join(UNFINISHED));
+        let _ = self.disk.unlink(&unfinished); // left by an interrupted write
+        let file = self.disk.create(&unfinished).map_err(Failed::to("create", &unfinished))?;
+        file.write_at(0, text.as_bytes()).map_err(Failed::to("write", &unfinished))?;
+        file.sync().map_err(Failed::to("sync", &unfinished))?;
+        self.disk.rename(&unfinished, &path).map_err(Failed::to("rename", &unfinished))?;
+        self.disk.sync_dir(&self.dir).map_err(Failed::to("sync", &self.dir))
+    }
+}
+
+/// Reads and parses the file. Returns `None` if it is missing, unreadable or damaged.
+fn read(disk: &Disk, dir: &Path) -> Option<(Life, Vec<Seen>)> {
+    let path = dir.join(NAME);
+    let bytes = || -> io::Result<Vec<u8>> {
+        let file = disk.open_to_read(&path)?;
+        let mut bytes = vec![0; usize::try_from(file.size()?.min(BYTES_MAX)).expect("it is small")];
+        file.read_at(0, &mut bytes)?;
+        Ok(bytes)
+    };
+    let found = match bytes() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+        Err(error) => Err(error.to_string()),
+        Ok(bytes) => std::str::from_utf8(&bytes).ok().and_then(parse).ok_or_else(|| "it is damaged".to_owned()),
+    };
+    found.inspect_err(|why| warn!("{} is reset: {why}", path.display())).ok()
+}
+
+fn parse(text: &str) -> Option<(Life, Vec<Seen>)> {
+    let lines = text.get(..text.trim_end().rfind('\n')? + 1)?;
+    let checksum = text[lines.len()..].trim_end().strip_prefix("end ")?;
+    if u32::from_str_radix(checksum, 16).ok()? != crc32c::crc32c(lines.as_bytes()) {
+        return None;
+    }
+    let hex = |word: &str| u64::from_str_radix(word, 16).ok();
+    let mut lines = lines.strip_prefix(HEAD)?.lines();
+    let mut own = lines.next()?.strip_prefix("own ")?.split(' ');
+    let starts = own.next()?.parse().ok()?;
+    let own = Life { starts, numbers: own.map(hex).collect::<Option<_>>()?, ..Life::default() };
+    let seen = lines.map(|line| {
+        let [node, incarnation, count, number] =
+            line.strip_prefix("node ")?.split(' ').collect::<Vec<_>>().try_into().ok()?;
+        let start = Start { count: count.parse().ok()?, number: hex(number)? };
+        Some(Seen { node: NodeId(node.parse().ok()?), incarnation: Incarnation(hex(incarnation)?), start })
+    });
+    Some((own, seen.collect::<Option<_>>()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::VirtualDisk;
+
+    const DIR: &str = "/node";
+
+    fn begin(disk: &VirtualDisk, random: u64) -> Starts {
+        let mut starts = Starts::open(&Disk::virtual_(disk.clone()), Path::new(DIR));
+        starts.begin(random, 1_000 * random).expect("the disk works");
+        starts
+    }
+
+    #[test]
+    fn a_disk_knows_its_last_starts_and_those_of_others_c38() {
+        let disk = VirtualDisk::new();
+        let first = begin(&disk, 100).own().clone();
+        assert_eq!(first, Life { starts: 100_000, numbers: vec![100], ..Life::default() });
+        let start = Start { count: 5, number: u64::MAX };
+        let seen = vec![Seen { node: NodeId(2), incarnation: Incarnation(7), start }];
+        begin(&disk, 101).remember(seen.clone());
+        for number in 102..=400 {
+            let started = begin(&disk, number);
+            assert_eq!((started.own().starts, started.seen()), (100_000 + number - 100, &seen[..]));
+        }
+        let last = begin(&disk, 401).own().clone();
+        assert_eq!(last.numbers, (146..=401).collect::<Vec<u64>>());
+        let at = |count, number| last.includes(Start { count, number });
+        assert!(at(100_301, 401) && at(100_046, 146) && at(100_045, 1), "its own, and what it has forgotten");
+        assert!(!at(100_301, 1) && !at(100_046, 1) && !at(100_302, 402), "those of a copy, and later ones");
+        assert!(!first.includes(last.now().expect("it has started")), "an old backup");
+    }
+
+    /// Peers do not refuse a disk because this file is gone, or because an older version ran with the disk.
+    #[test]
+    fn a_lost_or_damaged_file_is_reset() {
+        let disk = VirtualDisk::new();
+        let mut before = begin(&disk, 1).own().now().expect("it has started");
+        for at in [0, 20, 40] {
+            disk.flip_bits(&Path::new(DIR).join(NAME), at, 1);
+            let started = begin(&disk, at + 2);
+            assert_eq!((started.own().starts, started.own().includes(before)), (1_000 * (at + 2), true), "byte {at}");
+            before = started.own().now().expect("it has started");
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Recovers a node's state from disk at startup: first the identity, then the newest readable snapshot, then the log, which is
+//! reconciled with that snapshot (C-5).
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use log::info;
+use protocol::configuration::Configuration;
+use protocol::format::ClusterIdentity;
+use protocol::{Incarnation, Position};
+
+use crate::disk::Disk;
+use crate::exit;
+use crate::kv::{Restored, Store};
+use crate::raft;
+use crate::replica::{self, SnapshotFile};
+use crate::snapshot::{self, SnapshotError, Snapshots, Summary};
+use crate::wal::{self, Directory, Wal, WalError};
+
+use super::start_history::Starts;
+
+/// A node's storage after recovery.
+pub struct Storage {
+    /// The open log.
+    pub wal: Wal,
+    /// The snapshot files.
+    pub snapshots: Snapshots,
+    /// The state of the newest snapshot; empty without one.
+    pub store: Store,
+    /// The recovered state for the replica.
+    pub recovered: replica::Recovered,
+    /// The id of this disk.
+    pub incarnation: Incarnation,
+    /// The start history. Call [`Starts::begin`] before the node contacts any peer.
+    pub starts: Starts,
+    /// The provisional cluster identity from the backup, if the node was restored and belongs to no cluster yet (C-42).
+    pub beginning: Option<ClusterIdentity>,
+    /// Whether this start truncated a torn tail of the log.
+    pub is_torn: bool,
+}
+
+/// The reason why a node cannot start from its data directory.
+#[derive(Debug)]
+pub enum StorageError {
+    /// The identity or the log could not be opened.
+    Wal(WalError),
+    /// The log does not begin where a snapshot ends, and newer snapshots were set aside because they are damaged.
+    SnapshotsDamaged(WalError),
+    /// A snapshot could not be opened.
+    Snapshot(SnapshotError),
+    /// There is a snapshot, and the meta files say that the node belongs to no cluster.
+    StraySnapshot(Summary),
+    /// The node in this directory was restored from a backup, and has no snapshot.
+    NotRestored(PathBuf),
+}
+
+/// Opens the node's files in `dir`. The log and the snapshots may use separate `Disk` handles.
+pub fn open(log: &Disk, snapshots: &Disk, dir: &Path, mut options: wal::Options) -> Result<Storage, StorageError> {
+    let directory = Directory::open(log, dir, &options).map_err(StorageError::Wal)?;
+    let mut snapshots = Snapshots::open(snapshots, dir).map_err(StorageError::Snapshot)?;
+    let is_restored = directory.meta().is_restored();
+    let loaded = load(&directory, &mut snapshots, dir)?;
+    let beginning = loaded.as_ref().filter(|_| is_restored).map(|(_, restored)| restored.identity.clone());
+    let applied = loaded.as_ref().map(|(_, restored)| restored.position);
+    let file = loaded.as_ref().map(|(summary, _)| SnapshotFile { position: summary.position, bytes: summary.bytes });
+    // A snapshot with a provisional position is never offered to peers.
+    let file = file.filter(|file| Some(file.position) == applied);
+    options.snapshot = applied;
+    let configuration = loaded.as_ref().and_then(|(_, restored)| restored.configuration.clone());
+    let store = loaded.map_or_else(Store::new, |(_, restored)| Store::restore(restored));
+    let (wal, found) = Wal::open_in(directory, options).map_err(|error| classify_log_error(error, log, dir))?;
+    let starts = Starts::open(log, dir);
+    let (incarnation, is_torn) = (found.meta.incarnation, found.is_torn);
+    let recovered = for_replica(found, applied, file, configuration);
+    Ok(Storage { wal, snapshots, store, recovered, incarnation, starts, beginning, is_torn })
+}
+
+/// Loads the newest readable snapshot. A node without a cluster must have a snapshot if and only if it was restored.
+fn load(
+    directory: &Directory,
+    snapshots: &mut Snapshots,
+    dir: &Path,
+) -> Result<Option<(Summary, Restored)>, StorageError> {
+    let meta = directory.meta();
+    let (cluster, is_restored) = (meta.identity.as_ref().map(|identity| identity.cluster), meta.is_restored());
+    if let (None, false, Some(stray)) = (cluster, is_restored, snapshots.newest()) {
+        return Err(StorageError::StraySnapshot(stray));
+    }
+    let loaded = snapshots.load_newest(cluster).map_err(StorageError::Snapshot)?;
+    match &loaded {
+        Some((summary, restored)) if is_restored && !snapshot::is_restore_point(&restored.identity) => {
+            return Err(StorageError::StraySnapshot(*summary));
+        }
+        Some((summary, _)) => info!("snapshot up to index {}: {} keys", summary.position.id.index, summary.keys),
+        None if is_restored => return Err(StorageError::NotRestored(dir.to_owned())),
+        None => {}
+    }
+    Ok(loaded)
+}
+
+/// Converts the log's recovered state to the replica's types, so that neither module depends on the other.
+/// `configuration` is the snapshot's configuration, if the membership had changed.
+fn for_replica(
+    found: wal::Recovered,
+    applied: Option<Position>,
+    snapshot: Option<SnapshotFile>,
+    configuration: Option<Arc<Configuration>>,
+) -> replica::Recovered {
+    let of_format = || Arc::new(found.meta.identity.as_ref().map(Configuration::of).unwrap_or_default());
+    let log = raft::Recovered {
+        hard_state: found.meta.hard_state,
+        applied: applied.unwrap_or(found.base),
+        base: found.base,
+        runs: found.runs.into_iter().map(|(term, first)| raft::TermRun { term, first }).collect(),
+        last: found.last,
+        configuration: configuration.unwrap_or_else(of_format),
+        changes: found.configurations.into_iter().map(|(index, changed)| (index, Arc::new(changed))).collect(),
+        tail: found.tail,
+    };
+    replica::Recovered { identity: found.meta.identity, log, snapshot, user_changes: found.user_changes }
+}
+
+/// Classifies a log error. If the log begins after the loaded snapshot and snapshots were set aside as damaged, that damage is the cause.
+fn classify_log_error(error: WalError, disk: &Disk, dir: &Path) -> StorageError {
+    let names = disk.list(dir).unwrap_or_default(); // only affects the error message
+    let damaged = names.iter().any(|name| name.extension().is_some_and(|end| end == "damaged"));
+    if matches!(error, WalError::Uncovered { .. }) && damaged {
+        StorageError::SnapshotsDamaged(error)
+    } else {
+        StorageError::Wal(error)
+    }
+}
+
+impl StorageError {
+    /// Whether the node has lost data that it acknowledged (C-34).
+    pub fn is_loss(&self) -> bool {
+        match self {
+            StorageError::Wal(error) | StorageError::SnapshotsDamaged(error) => error.is_loss(),
+            _ => false,
+        }
+    }
+
+    /// The exit code for the process.
+    pub fn exit_code(&self) -> i32 {
+        match self {
+            StorageError::Wal(error) | StorageError::SnapshotsDamaged(error) => error.exit_code(),
+            StorageError::Snapshot(error) => error.exit_code(),
+            StorageError::StraySnapshot(_) | StorageError::NotRestored(_) => exit::REFUSED,
+        }
+    }
+}
+
+impl fmt::Display for StorageError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            StorageError::Wal(error) if error.is_no_space() => write!(f, "{error}; free some disk space and start again"),
+            StorageError::Wal(error) => error.fmt(f),
+            StorageError::SnapshotsDamaged(error) => write!(
+                f,
+                "{error}. Newer snapshots are damaged and were set aside (snapshot-*.damaged). Restore an undamaged copy of one"
+            ),
+            StorageError::Snapshot(error) => error.fmt(f),
+            StorageError::StraySnapshot(stray) => write!(
+                f,
+                "the data directory has a snapshot of cluster {:016x}, but its meta files say that this node belongs to no \
+                 cluster yet: the files do not belong together. To create a new cluster from a snapshot, use `raftkv snapshot restore`",
+                stray.cluster.0
+            ),
+            StorageError::NotRestored(dir) => write!(
+                f,
+                "{} was restored from a backup, and its snapshot is damaged or missing: remove the directory and restore it \
+                 again",
+                dir.display()
+            ),
+        }
+    }
+}
+
+impl std::error::Error for StorageError {}
+
+#[cfg(test)]
+mod tests {
+    use protocol::Index;
+
+    use super::*;
+    use crate::disk::VirtualDisk;
+
+    /// Damaged snapshots are kept forever, so their presence must not be blamed for every later error.
+    #[test]
+    fn snapshots_are_blamed_only_for_a_log_that_lacks_one() {
+        let (disk, dir) = (Disk::virtual_(VirtualDisk::new()), Path::new("/data"));
+        disk.create_dir(dir).expect("a directory");
+        disk.create(&dir.join("snapshot-7.damaged")).expect("a file");
+        let uncovered = || WalError::Uncovered { begin: Index(7), snapshot: None };
+        assert!(matches!(classify_log_error(uncovered(), &disk, dir), StorageError::SnapshotsDamaged(_)));
+        let damaged = WalError::Damaged { path: dir.join("log-1"), offset: 512, reason: "a bad checksum".to_owned() };
+        assert!(matches!(classify_log_error(damaged, &disk, dir), StorageError::Wal(_)));
+        assert!(matches!(classify_log_error(uncovered(), &disk, Path::new("/other")), StorageError::Wal(_)));
+    }
+}

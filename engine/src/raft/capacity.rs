@@ -1,0 +1,84 @@
+//! Capacity for new entries (C-41). Followers report their capacity. A leader accepts only what a majority can store, and steps down if a
+//! majority of other nodes has more capacity than it does.
+
+use std::cmp::Reverse;
+
+use protocol::message::Capacity;
+
+use super::progress::Progress;
+use super::{quorum, Raft, Role};
+use crate::time::{Span, Time};
+
+/// The capacity of this node and, on a leader, of a majority.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Capacities {
+    pub(super) own: Capacity,
+    /// The capacity of a majority, as of the last `ready`.
+    pub(super) majority: Capacity,
+    /// Since when a majority without this node has had more capacity than this node, or `None` if there is no such majority.
+    others_have_more: Option<Time>,
+}
+
+impl Capacities {
+    pub(super) const ENOUGH: Capacities =
+        Capacities { own: Capacity::Enough, majority: Capacity::Enough, others_have_more: None };
+}
+
+impl Raft {
+    /// Sets this node's capacity, as determined by its free disk space and memory.
+    pub fn set_capacity(&mut self, capacity: Capacity) {
+        self.capacities.own = capacity;
+    }
+
+    /// The capacity for proposals on this node. A leader is limited by both its own capacity and that of a majority. A leader that is about to
+    /// step down for lack of capacity draws on its reserve until then, to keep the effect on clients small.
+    pub fn capacity(&self) -> Capacity {
+        let Capacities { own, majority, others_have_more, .. } = self.capacities;
+        match self.is_leader() {
+            true if others_have_more.is_some() && own == Capacity::NoGrowth => majority,
+            true => own.max(majority),
+            false => own,
+        }
+    }
+
+    /// Leader: recomputes the capacity of a majority. An unresponsive follower counts as having none.
+    pub(super) fn update_capacities(&mut self, now: Time) {
+        let Role::Leader(leader) = &self.role else { return };
+        let (own, timeout) = (self.capacities.own, self.settings.tuning.election_timeout_min);
+        let capacities = leader.voters().map(|peer| Reverse(peer.capacity_at(now, timeout)));
+        let majority = quorum::committed_with(Reverse(own), capacities).0;
+        let has_more = |peer: &&Progress| peer.capacity.is_some() && peer.capacity_at(now, timeout) < own;
+        let more = leader.voters().filter(has_more).count();
+        let others_have_more = (more >= self.majority()).then(|| self.capacities.others_have_more.unwrap_or(now));
+        self.capacities = Capacities { own, majority, others_have_more };
+    }
+
+    /// Leader: whether to step down because other voters have reported more capacity for two election timeouts. The delay is needed because,
+    /// when all nodes regain capacity, this node may notice last. The others form a majority without this node, so the next leader has a quorum.
+    pub(super) fn should_yield(&self, now: Time) -> bool {
+        let timeout = self.settings.tuning.election_timeout_min.times(2);
+        let is_due = self.capacities.others_have_more.is_some_and(|since| now.since(since) >= timeout);
+        is_due && self.has_committed_in_own_term()
+    }
+}
+
+impl Progress {
+    /// The follower's capacity: none if it has been silent for the given timeout, and unrestricted if it has not reported yet.
+    fn capacity_at(&self, now: Time, timeout: Span) -> Capacity {
+        match now.since(self.contacted) < timeout {
+            true => self.capacity.unwrap_or_default(),
+            false => Capacity::None,
+        }
+    }
+
+    /// Whether the follower has at least the leader's capacity, and can at least store deletions.
+    pub(super) fn has_capacity_of(&self, leader: Capacity) -> bool {
+        self.capacity.unwrap_or_default() <= leader.min(Capacity::Removals)
+    }
+
+    /// Whether to send this follower no entries, because its log is full and a majority can do without it. Its votes then do not queue
+    /// after writes that its disk cannot complete.
+    pub(super) fn is_paused(&self, majority: Capacity) -> bool {
+        self.capacity == Some(Capacity::None) && majority != Capacity::None
+    }
+}

@@ -1,0 +1,65 @@
+//! Raises the cluster's feature level before the log holds an entry that older versions cannot read (C-36, C-49).
+
+use protocol::command::KEEP_LEASES_LEVEL;
+use protocol::configuration::Configuration;
+use protocol::format::Member;
+use protocol::reply::Reason;
+use protocol::users::USERS_LEVEL;
+
+use super::effects::NotChanged;
+use super::{Phase, Replica};
+use crate::raft::ChangeRefused;
+use crate::time::Time;
+
+/// The result of an attempt to raise the feature level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Raised {
+    /// The log records the level. The entry need not be committed, because a node reads later entries only after reading that one.
+    Recorded,
+    /// The level cannot be raised yet. Retry after the next commit.
+    NotYet,
+}
+
+impl Replica {
+    /// Applies `cluster-level = hold`, which stops this node from raising the level so that an upgrade can be rolled back.
+    pub fn set_level_held(&mut self, is_held: bool) {
+        self.is_level_held = is_held;
+    }
+
+    /// Leader only: ensures that the log records `level` before it holds an entry that needs that level (C-36, C-49). An error is the
+    /// reason why the write that needs the level is not executed.
+    pub(super) fn raise_level(&mut self, now: Time, level: u32) -> Result<Raised, Reason> {
+        let Phase::Member(raft) = &self.phase else { return Ok(Raised::Recorded) };
+        let current = raft.configuration();
+        if sabotage!(LevelNotRaised, current.level >= level, true) || !raft.is_leader() {
+            return Ok(Raised::Recorded); // a node that is not the leader proposes nothing
+        }
+        let next = Configuration { level, ..Configuration::clone(current) };
+        self.check_versions(current, &next).map_err(|_| Reason::Version)?;
+        let Phase::Member(raft) = &mut self.phase else { unreachable!("seen above") };
+        match raft.change(now, next) {
+            Ok(_) => Ok(Raised::Recorded),
+            Err(ChangeRefused::Busy) => Ok(Raised::NotYet),
+            Err(ChangeRefused::NotLeader { .. }) => Ok(Raised::Recorded),
+        }
+    }
+
+    /// Checks that all connected members, except one that the change removes, support the new level (C-36). Disconnected old members cannot
+    /// elect a leader: every majority includes a node that has the change, refuses their version, and has the longer log.
+    pub(super) fn check_versions(&self, current: &Configuration, next: &Configuration) -> Result<(), NotChanged> {
+        // A restored state may already need a higher level: its keys must still expire, and its users must be able to write.
+        let is_needed = next.level <= KEEP_LEASES_LEVEL && self.store.next_expiry().is_some()
+            || next.level <= USERS_LEVEL && !self.store.users().are_initial();
+        if self.is_level_held && !is_needed {
+            return Err(NotChanged::LevelHeld);
+        }
+        let stays = |member: &&Member| next.names(member.id, member.incarnation) && member.id != self.settings.id;
+        let is_old = |member: &&Member| {
+            self.formation.is_disk_connected(member) && !self.formation.supports_level(member.id, next.level)
+        };
+        match current.members().filter(stays).find(is_old) {
+            Some(member) => Err(NotChanged::OldVersion(member.id)),
+            None => Ok(()),
+        }
+    }
+}

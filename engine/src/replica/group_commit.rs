@@ -1,0 +1,256 @@
+//! Group commit: decides when the leader proposes queued writes (D-23, D-42).
+//!
+//! Whatever its size, a group costs one sync on every node and one loop iteration on every thread that handles it. Writes therefore wait while
+//! a group is in flight. That rule alone splits clients with one outstanding write each into two or three cohorts, which wait for each other's
+//! commits indefinitely. So after a commit the leader *gathers*: it waits for the next writes of the clients that it has just answered.
+//!
+//! ```text
+//! without   | A commits | B commits | A commits | B commits |
+//! with      | A+B commit |gather| A+B commit |gather| A+B commit |
+//! ```
+//!
+//! Gathering only delays writes that arrive independently of replies, or from distant clients. Each gathering is therefore evaluated, and
+//! after a few unprofitable ones, gathering is paused. A wait shorter than a commit always pays off. A longer wait pays off only if groups are
+//! costly on this machine, so it must beat the throughput measured during the last pause. This module affects timing only, not correctness.
+
+use std::collections::VecDeque;
+
+use protocol::Index;
+
+use crate::limits;
+use crate::time::{Span, Time};
+
+const WAIT_MAX: Span = Span::micros(limits::PROPOSALS_WAIT_US);
+/// A gathering may last this multiple of the preceding commit's duration, or 1.5 times the last complete gathering if that is longer. The
+/// thread's timer rounds the wait up to milliseconds.
+const COMMITS_WAITED: u64 = 2;
+/// One in this many answered clients is not waited for, so that the slowest clients do not delay the group.
+const STRAGGLERS: usize = 32;
+/// A gathering pays off only if writes arrive at least this many times faster than during the preceding commit.
+const BURST_FACTOR: u64 = 2;
+/// Writers are expected only if they were present at each of this many commits, because an occasional writer does not return.
+const COMMITS_REMEMBERED: usize = 4;
+/// The trust score after a pause. Cohorts need a few gatherings to merge.
+const TRUST_MIN: u64 = 8;
+/// The maximum trust score, high enough that a single stall of the clients does not cause a pause.
+const TRUST_MAX: u64 = 32;
+/// The length of the first pause, in commits. Each further pause is twice as long.
+const PAUSE_MIN: u32 = 32;
+/// The length of the longest pause, in commits, chosen so that trials delay fewer than one group in a hundred.
+const PAUSE_MAX: u32 = 2048;
+/// The throughput is measured again after it has justified this many gatherings, because the load may have changed.
+const PACE_USES: u32 = 1024;
+
+/// The limits of a wait for more writes. Queued writes are proposed when either limit is reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hold {
+    /// The time at which the wait ends.
+    pub until: Time,
+    /// The number of further writes that ends the wait; at least one.
+    pub missing: usize,
+}
+
+/// A leader's uncommitted groups, and its statistics about client behaviour.
+#[derive(Debug, Default)]
+pub(super) struct GroupCommit {
+    /// The last index and the number of the writes proposed in this iteration of the event loop.
+    open: Option<(Index, usize)>,
+    in_flight: VecDeque<Group>,
+    /// Set only while no group is in flight.
+    gathering: Option<Gathering>,
+    /// The number of answered plus queued writes at each recent commit, newest first.
+    writers: [usize; COMMITS_REMEMBERED],
+    /// When the last group was seen committed.
+    committed: Time,
+    /// How long the last gathering took if all expected writes arrived, otherwise zero.
+    returned_in: Span,
+    trust: Trust,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Group {
+    last: Index,
+    writes: usize,
+    proposed: Time,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Gathering {
+    begun: Time,
+    until: Time,
+    /// How long the preceding group took to commit.
+    commit: Span,
+    /// Writes that arrived during that commit.
+    early: usize,
+    /// The number of writes, including the early ones, that ends the gathering.
+    expected: usize,
+}
+
+/// A score that decides whether gathering is worth trying.
+#[derive(Debug)]
+struct Trust {
+    /// Rises by one with each profitable gathering, and falls by the loss of each unprofitable one. A pause begins at 0.
+    left: u64,
+    /// Commits until the pause is over.
+    pause: u32,
+    next_pause: u32,
+    /// The throughput without gathering, measured over the final commits of the last pause.
+    without: Throughput,
+    /// The number of gatherings that were profitable because they beat `without`.
+    pace_uses: u32,
+}
+
+/// Throughput: the number of writes committed in a span of time.
+#[derive(Clone, Copy, Debug, Default)]
+struct Throughput {
+    writes: u64,
+    took: Span,
+}
+
+/// The outcome of a gathering.
+#[derive(Clone, Copy, Debug)]
+enum GatheringOutcome {
+    /// The clients returned in less time than a commit takes.
+    Quick,
+    /// The clients took longer, but the throughput was still higher than without gathering.
+    Faster,
+    /// The gathering wasted the time of this many commits.
+    Loss(u64),
+}
+
+impl GroupCommit {
+    /// Adds the write proposed at `index` to the open group.
+    #[inline]
+    pub(super) fn add(&mut self, index: Index) {
+        self.open = Some((index, self.open.map_or(1, |(_, writes)| writes + 1)));
+    }
+
+    /// Closes the group of the writes added since the last call.
+    pub(super) fn close(&mut self, now: Time) {
+        if let Some((last, writes)) = self.open.take() {
+            self.in_flight.push_back(Group { last, writes, proposed: now });
+            self.gathering = None;
+        }
+    }
+
+    /// Forgets all groups, so that no write is delayed. Called when this node is not the leader.
+    pub(super) fn clear(&mut self) {
+        self.in_flight.clear();
+        (self.open, self.gathering) = (None, None);
+    }
+
+    /// Begins and ends gatherings. `waiting` counts all writes that have arrived by now.
+    pub(super) fn update(&mut self, now: Time, commit: Index, waiting: usize) {
+        let ended = self.gathering.take_if(|gathering| now >= gathering.until || waiting >= gathering.expected);
+        if let Some(gathering) = ended.filter(|_| waiting > 0) {
+            self.returned_in = if waiting >= gathering.expected { now.since(gathering.begun) } else { Span::ZERO };
+            self.trust.record_result(gathering.outcome(now, waiting, self.trust.without));
+        }
+        let (mut answered, mut took) = (0, Span::ZERO);
+        while let Some(group) = self.in_flight.front().filter(|group| group.last <= commit) {
+            (answered, took) = (answered + group.writes, now.since(group.proposed));
+            self.in_flight.pop_front();
+        }
+        if answered == 0 || !self.in_flight.is_empty() {
+            return;
+        }
+        self.writers.rotate_right(1);
+        self.writers[0] = waiting + answered;
+        let steady = self.writers.into_iter().min().unwrap_or(0);
+        let expected = steady - steady / STRAGGLERS;
+        // A time without load does not count.
+        let cycle = now.since(std::mem::replace(&mut self.committed, now)).min(took + WAIT_MAX);
+        if self.trust.allows(Throughput { writes: answered as u64, took: cycle })
+            && expected > waiting.max(1)
+            && expected < limits::PROPOSALS_WAITING_MAX
+        {
+            let until = now + took.times(COMMITS_WAITED).max(self.returned_in + self.returned_in.half()).min(WAIT_MAX);
+            self.gathering = Some(Gathering { begun: now, until, commit: took, early: waiting, expected });
+        }
+    }
+
+    /// The wait that applies to `waiting` queued writes, or `None` if they should be proposed now.
+    #[inline]
+    pub(super) fn hold(&self, now: Time, waiting: usize) -> Option<Hold> {
+        let enough = self.gathering.map_or(limits::PROPOSALS_WAITING_MAX, |gathering| gathering.expected);
+        let until = self.held_until();
+        (now < until && waiting < enough).then(|| Hold { until, missing: enough - waiting })
+    }
+
+    /// The latest time until which writes wait for a larger group.
+    #[inline]
+    pub(super) fn held_until(&self) -> Time {
+        match (self.in_flight.back(), &self.gathering) {
+            (Some(group), _) => group.proposed + WAIT_MAX,
+            (None, Some(gathering)) => gathering.until,
+            (None, None) => Time(0),
+        }
+    }
+}
+
+impl Gathering {
+    /// Evaluates the gathering. It can pay off only if the writes arrived in time and in a burst, which shows that the replies triggered them.
+    fn outcome(&self, now: Time, waiting: usize, without: Throughput) -> GatheringOutcome {
+        let (early, late, waited) =
+            (self.early as u64, waiting.saturating_sub(self.early) as u64, now.since(self.begun));
+        let are_back = now < self.until && self.commit.times(late) >= waited.times(BURST_FACTOR * early);
+        if !are_back {
+            GatheringOutcome::Loss(waited.0.div_ceil(self.commit.0.max(1)))
+        } else if waited < self.commit {
+            GatheringOutcome::Quick
+        } else if (Throughput { writes: waiting as u64, took: waited + self.commit }).beats(without) {
+            GatheringOutcome::Faster
+        } else {
+            GatheringOutcome::Loss(1) // the minimum loss, because cohorts that are still merging are not faster yet
+        }
+    }
+}
+
+impl Throughput {
+    /// Whether this throughput is higher than `other`. False if `other` was never measured.
+    fn beats(self, other: Throughput) -> bool {
+        other.took.times(self.writes) > self.took.times(other.writes)
+    }
+}
+
+impl Default for Trust {
+    fn default() -> Self {
+        Self { left: TRUST_MIN, pause: 0, next_pause: PAUSE_MIN, without: Throughput::default(), pace_uses: 0 }
+    }
+}
+
+impl Trust {
+    /// Counts a commit and returns whether gathering is allowed, which it is not during a pause.
+    fn allows(&mut self, commit: Throughput) -> bool {
+        if self.pause == 0 {
+            return true;
+        }
+        if self.pause == PAUSE_MIN {
+            // Skip this commit, which may have followed a gathering.
+            (self.without, self.pace_uses) = (Throughput::default(), 0);
+        } else if self.pause < PAUSE_MIN {
+            self.without =
+                Throughput { writes: self.without.writes + commit.writes, took: self.without.took + commit.took };
+        }
+        self.pause -= 1;
+        false
+    }
+
+    fn record_result(&mut self, outcome: GatheringOutcome) {
+        self.left = match outcome {
+            GatheringOutcome::Quick | GatheringOutcome::Faster => TRUST_MAX.min(self.left + 1),
+            GatheringOutcome::Loss(commits) => self.left.saturating_sub(commits),
+        };
+        self.pace_uses += u32::from(matches!(outcome, GatheringOutcome::Faster));
+        if self.left == 0 {
+            (self.left, self.pause, self.next_pause) = (TRUST_MIN, self.next_pause, PAUSE_MAX.min(2 * self.next_pause));
+        } else if self.pace_uses >= PACE_USES {
+            self.pause = PAUSE_MIN;
+        } else if self.left == TRUST_MAX {
+            self.next_pause = PAUSE_MIN;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,68 @@
+//! A leader offers a single-write session where that saves entries, and opens an ordinary one otherwise (C-53).
+
+use protocol::command::{Command, SINGLE_WRITE_LEVEL};
+use protocol::format::Member;
+use protocol::message::Capacity;
+use protocol::EntryKind;
+
+use super::effects::{Completion, WriteResult};
+use super::waiting::Waiting;
+use super::Replica;
+use crate::kv::Outcome;
+use crate::raft::Proposal;
+use crate::time::Time;
+
+/// The leader's choice in reply to [`Command::OfferSession`].
+enum Offer {
+    Single,
+    /// The first entry of the term, or the one that raises the feature level, is not applied yet.
+    NotYet,
+    Ordinary,
+}
+
+impl Replica {
+    /// Answers [`Command::OfferSession`], or proposes an ordinary session instead. Returns the write if it has to wait.
+    pub(super) fn offer_session(&mut self, now: Time, write: Waiting) -> Option<Waiting> {
+        match self.choose_offer(now) {
+            Offer::Single => {
+                let (reply_to, result) =
+                    (write.reply_to, WriteResult::Done(Outcome::SessionOffered, self.store.applied()));
+                self.outbox.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
+                None
+            }
+            Offer::NotYet => Some(write),
+            Offer::Ordinary => {
+                let mut body = Vec::new();
+                Command::OpenSession.encode(&mut body);
+                let proposal = Proposal { user: write.proposal.user, ..Proposal::own(EntryKind::Command, body) };
+                self.propose(now, Waiting { proposal, ..write })
+            }
+        }
+    }
+
+    fn choose_offer(&mut self, now: Time) -> Offer {
+        let Some(raft) = self.raft() else { return Offer::Ordinary };
+        match raft.leads_from() {
+            None => return Offer::Ordinary, // the client is then redirected
+            Some(first) if self.store.applied() < first => return Offer::NotYet,
+            Some(_) => {}
+        }
+        // Without a majority, a single write's outcome would be unknown. If a session fails to open, the write is certainly not applied.
+        if raft.capacity() != Capacity::Enough || !raft.would_have_quorum(now, raft.configuration()) {
+            return Offer::Ordinary;
+        }
+        if self.store.sessions().has_capacity_for_single() {
+            return Offer::Single;
+        }
+        // An ordinary write must not raise the level and lock out a disconnected member, which may run an older version.
+        let is_disk_connected =
+            |member: &Member| member.id == self.settings.id || self.formation.is_disk_connected(member);
+        let are_all_connected = raft.configuration().members().all(is_disk_connected);
+        let may_rise = are_all_connected && raft.applied_configuration().level < SINGLE_WRITE_LEVEL;
+        if may_rise && self.raise_level(now, SINGLE_WRITE_LEVEL).is_ok() {
+            Offer::NotYet
+        } else {
+            Offer::Ordinary
+        }
+    }
+}

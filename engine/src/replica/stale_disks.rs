@@ -1,0 +1,106 @@
+//! Detects stale data directories, which lack data that they acknowledged: copies, backups and rollbacks (C-38, C-78). Only a leader declares
+//! a directory stale based on its history. `node/links/copy_check.rs` detects copies by address.
+
+use protocol::format::Hello;
+use protocol::reply::Reason;
+use protocol::starts::StartReport;
+use protocol::NodeId;
+
+use super::effects::{Effects, Mark, Seen, Stop};
+use super::refusal::PERMANENT_REFUSAL;
+use super::{Phase, Refusal, Replica};
+use crate::exit;
+use crate::raft::Raft;
+
+/// The feature level from which nodes exit on [`Refusal::ShortLog`].
+const SHORT_LOG_LEVEL: u32 = 3;
+
+impl Replica {
+    /// Whether a peer with this HELLO may connect (C-17). The answer to this node's own HELLO is checked too.
+    pub fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
+        let leads = sabotage!(FollowerEndsCopy, self.raft().is_some_and(Raft::is_leader), true);
+        match self.formation.admit(hello) {
+            Err(Refusal::MissingStart(node)) if leads => Err(Refusal::Outrun(node)),
+            Ok(()) if sabotage!(OldDiskAccepted, self.has_forgotten(hello), false) => {
+                let is_copy = self.formation.connected_disks().any(|disk| disk == (hello.node, hello.incarnation));
+                let may_heal = !is_copy && hello.feature_level >= SHORT_LOG_LEVEL;
+                Err(if may_heal { Refusal::ShortLog(hello.node) } else { Refusal::Outrun(hello.node) })
+            }
+            admitted => admitted,
+        }
+    }
+
+    /// Whether a leader has accepted the process that sent this HELLO, as far as this node knows.
+    pub fn is_accepted(&self, hello: &Hello) -> bool {
+        self.formation.is_recorded(hello)
+    }
+
+    /// Leader only: whether the disk lacks entries that it acknowledged in this term. A low index in a HELLO from the known process proves
+    /// nothing, because the HELLO may have been sent before the acknowledgement.
+    fn has_forgotten(&self, hello: &Hello) -> bool {
+        let Some(raft) = self.raft().filter(|_| self.is_member(hello.node, hello.incarnation)) else { return false };
+        // A peer in a later term than this leader's may have legitimately replaced the entries that it acknowledged.
+        let has_less = hello.life.durable < raft.acknowledged_by(hello.node) && hello.life.term <= raft.term();
+        match self.formation.is_another_start(hello) {
+            true => has_less,
+            false => hello.life.now().is_some() && raft.rolled_back().any(|node| node == hello.node),
+        }
+    }
+
+    /// Reports this node's start once a leader has accepted it, and acts on rollbacks that Raft has found.
+    pub(super) fn check_starts(&mut self, effects: &mut Effects) {
+        let Phase::Member(raft) = &self.phase else { return };
+        if raft.leader().is_some() {
+            self.formation.report_start(raft.is_leader(), &mut effects.start_reports);
+        }
+        // A rolled-back peer receives the refusal when it reconnects.
+        effects
+            .disconnect
+            .extend(raft.rolled_back().filter(|node| self.formation.supports_level(*node, SHORT_LOG_LEVEL)));
+        if let Some(follower) = raft.outrun_by() {
+            let text = format!(
+                "node {follower} holds entries that this node wrote as the leader of term {} and does not have any more: its data \
+                 directory, or its whole machine, was rolled back. This node exits",
+                raft.term()
+            );
+            effects.stop = Some(Stop { exit_code: exit::REFUSED, text, mark: Some(Mark::Stale) });
+        }
+    }
+
+    /// Handles a peer's report of a start that a leader has accepted.
+    pub(super) fn start_reported(&mut self, from: NodeId, report: StartReport) {
+        let StartReport { cluster, node, incarnation, start } = report;
+        if cluster != self.formation.cluster() {
+            return self.published.count_refused_message();
+        }
+        let seen = Seen { node, incarnation, start };
+        let decides = self.raft().is_some_and(|raft| raft.was_elected_without(seen.node));
+        if from == seen.node {
+            self.formation.take_own_report(seen);
+        } else if decides && self.formation.take_evidence(seen) {
+            self.outbox.disconnect.push(seen.node);
+        }
+    }
+
+    /// Reports a refused process to the leader if the process lacks a recorded start.
+    pub(super) fn report_refused(&mut self, hello: &Hello) {
+        let leader = self.raft().and_then(Raft::leader);
+        self.outbox.start_reports.extend(leader.and_then(|leader| self.formation.report_missing_start(hello, leader)));
+    }
+
+    /// Handles a peer's refusal of this node. A disk that is stale, replaced or removed must not vote, so the process exits.
+    pub(super) fn stop_if_unfit(&mut self, reason: Reason, text: &str) {
+        // A process at other addresses is a copy, which must not take the member's place as a new disk.
+        let may_renew = !self.formation.has_moved();
+        let (mark, outcome) = match reason {
+            Reason::Outrun | Reason::ShortLog if self.formation.identity().is_none() => return,
+            Reason::ShortLog if may_renew => (Some(Mark::ShortLog), ". This node exits"),
+            Reason::Outrun if !text.contains(PERMANENT_REFUSAL) => (None, ". This node exits"),
+            Reason::Outrun | Reason::ShortLog => (Some(Mark::Stale), ". This node exits"),
+            Reason::Replaced if may_renew && self.raft().is_some() => (Some(Mark::Replaced), ""),
+            Reason::Replaced | Reason::Removed => (Some(Mark::Removed), ". This node exits; its data is kept"),
+            _ => return,
+        };
+        self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text: format!("{text}{outcome}"), mark });
+    }
+}

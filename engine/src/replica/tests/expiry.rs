@@ -1,0 +1,276 @@
+//! Expiry of keys and leases, and the entries that a leader appends for it.
+
+use protocol::command::{Leases, Operation, KEEP_LEASES_LEVEL};
+use protocol::transaction::{Step, TransactionBuilder, Ttl};
+use protocol::users::{UserAction, UserChange};
+use protocol::UserId;
+
+use super::*;
+
+impl Rig {
+    fn command(&mut self, node: usize, request: u64, command: &Command<'_>) -> Vec<Completion> {
+        self.propose(node, request, command, TIMEOUT);
+        self.settle();
+        self.take_done()
+    }
+
+    /// Advances time and processes all resulting effects.
+    fn wait(&mut self, span: Span) {
+        let until = self.now + span;
+        while self.now < until {
+            self.pass(Span::millis(50).min(until.since(self.now)));
+        }
+    }
+
+    fn open_lease(&mut self, request: u64) -> SessionId {
+        match self.command(0, request, &Command::OpenLease { ttl_ms: 10_000 })[..] {
+            [Completion::Write { result: WriteResult::Done(Outcome::LeaseOpened { .. }, index), .. }] => {
+                SessionId(index.0)
+            }
+            ref other => panic!("{other:?}"),
+        }
+    }
+
+    /// Writes a key with a TTL of `ms` milliseconds.
+    fn write_lasting(&mut self, key: &[u8], ms: u64) {
+        let mut builder = TransactionBuilder::default();
+        let step = Step::change(Operation::Update { key, value: b"v" }).with_ttl(Ttl::For(ms));
+        assert!(builder.then(step));
+        let done = self.command(0, 1, &Command::Transaction(builder.transaction()));
+        assert!(matches!(done[..], [Completion::TransactionResult { .. }]), "{done:?}");
+    }
+
+    fn applied(&self) -> Index {
+        self.replicas[0].store().applied()
+    }
+}
+
+#[test]
+fn commands_that_an_older_member_does_not_know_are_kept_out_of_the_log_c49() {
+    let mut rig = Rig::led(3);
+    let old = protocol::format::Hello { feature_level: KEEP_LEASES_LEVEL - 1, ..rig.replicas[1].hello() };
+    rig.replicas[0].step(rig.now, Input::Connected(old));
+    rig.settle();
+    let before = rig.applied();
+    let refused = WriteResult::NotExecuted { reason: Reason::Version, leader: None };
+    assert_eq!(rig.command(0, 1, &Command::OpenLease { ttl_ms: 10_000 }), [write(1, refused, true)]);
+    assert_eq!(rig.applied(), before, "nothing was written");
+    let upgraded = rig.replicas[1].hello();
+    rig.replicas[0].step(rig.now, Input::Connected(upgraded));
+    rig.settle();
+    let lease = rig.open_lease(2);
+    assert_eq!(lease.0, before.0 + 2, "behind the entry that says what members must know");
+    rig.wait(Span::millis(200));
+    assert!(rig.replicas.iter().all(|replica| replica.raft().expect("formed").configuration().level == 3));
+}
+
+#[test]
+fn the_keep_alives_of_a_tenth_of_a_second_are_one_entry_c44() {
+    let mut rig = Rig::led(3);
+    let leases: Vec<SessionId> = (1..=3).map(|request| rig.open_lease(request)).collect();
+    let before = rig.applied();
+    for (request, lease) in (10..).zip(leases.into_iter().chain([SessionId(99)])) {
+        assert_eq!(rig.command(0, request, &Command::KeepLeases(Leases::one(&lease.0.to_le_bytes()))), []);
+        rig.pass(Span::millis(10));
+    }
+    rig.wait(Span::millis(100));
+    let kept = |request| write(request, WriteResult::Done(Outcome::SessionKept, before.next()), true);
+    let gone = write(13, WriteResult::Done(Outcome::SessionExpired, before.next()), true);
+    assert_eq!(rig.take_done(), [kept(10), kept(11), kept(12), gone]);
+    assert_eq!(rig.applied(), before.next());
+}
+
+/// An entry that no node can read would stop them all, at every start.
+#[test]
+fn more_keep_alives_than_an_entry_holds_are_several_entries_c44() {
+    let mut rig = Rig::led(3);
+    rig.open_lease(1);
+    let before = rig.applied();
+    let leases: Vec<u8> = (0..700_u64).flat_map(u64::to_le_bytes).collect();
+    let mut answered = 0;
+    for request in 10..14 {
+        let mut body = Vec::new();
+        let ids: Vec<SessionId> =
+            leases.chunks(8).map(|id| SessionId(u64::from_le_bytes(id.try_into().expect("eight")))).collect();
+        Command::encode_keep_leases(&ids, &mut body);
+        let Ok(Command::KeepLeases(all)) = Command::decode(&body) else { panic!("it is one") };
+        answered += rig.command(0, request, &Command::KeepLeases(all)).len();
+    }
+    rig.wait(Span::millis(500));
+    answered += rig.take_done().len();
+    assert_eq!(answered, 4);
+    assert_eq!(rig.applied().0, before.0 + 4);
+}
+
+#[test]
+fn a_follower_refuses_renewals_at_once_c44() {
+    let mut rig = Rig::led(3);
+    let lease = rig.open_lease(1).0.to_le_bytes();
+    let elsewhere = WriteResult::NotExecuted { reason: Reason::NotLeader, leader: Some(NodeId(0)) };
+    assert_eq!(rig.command(1, 2, &Command::KeepLeases(Leases::one(&lease))), [write(2, elsewhere, true)]);
+    rig.cut.insert(0);
+    assert_eq!(rig.command(0, 3, &Command::KeepLeases(Leases::one(&lease))), []);
+    rig.wait(Span::secs(2));
+    let unknown = WriteResult::Unknown { reason: Reason::LeaderChanged };
+    assert_eq!(rig.take_done(), [write(3, unknown, true)]);
+}
+
+#[test]
+fn keys_that_expire_together_are_removed_by_one_entry_c50() {
+    let mut rig = Rig::led(3);
+    rig.write_lasting(b"a", 1_000);
+    rig.write_lasting(b"b", 1_000 + limits::KEYS_EXPIRED_WAIT_MS / 2);
+    let written = rig.applied();
+    rig.wait(Span::millis(900));
+    assert!(rig.replicas.iter().all(|replica| replica.store().keys() == 2));
+    assert_eq!(rig.applied(), written);
+    rig.wait(Span::millis(500));
+    assert!(rig.replicas.iter().all(|replica| replica.store().keys() == 0));
+    assert_eq!(rig.applied(), written.next(), "one entry");
+    rig.wait(Span::secs(120));
+    assert_eq!(rig.applied(), written.next(), "nothing waits for its end any more");
+}
+
+#[test]
+fn a_backlog_allows_two_removals_in_flight_but_never_three_c50() {
+    for (entries, in_flight) in [(1, 1), (3, 2)] {
+        let mut rig = Rig::led(3);
+        (0..entries * limits::KEYS_EXPIRED_PER_ENTRY).for_each(|key| rig.write_lasting(&key.to_be_bytes(), 50));
+        let written = rig.applied().0;
+        rig.cut.insert(0);
+        rig.wait(Span::millis(150));
+        assert_eq!(rig.replicas[0].raft().expect("formed").last().index.0, written + in_flight);
+        rig.cut.clear();
+        rig.wait(Span::millis(500));
+        assert_eq!((rig.replicas[0].store().keys(), rig.applied().0), (0, written + entries as u64));
+    }
+}
+
+#[test]
+fn a_new_leader_resumes_the_previous_log_time_c51() {
+    let mut rig = Rig::led(3);
+    rig.write_lasting(b"a", 100_000);
+    let began = rig.replicas[0].raft().expect("formed").last_log_time();
+    rig.wait(Span::secs(50));
+    rig.ask(0, Request::Lead { reply_to: reply_to(1), member: Some(NodeId(2)) });
+    rig.pass(Span::ZERO);
+    assert!(rig.leads(2));
+    let now = rig.replicas[2].raft().expect("formed").last_log_time();
+    assert_eq!(now.0 - began.0, 50_000);
+    rig.wait(Span::secs(48));
+    assert_eq!(rig.replicas[2].store().keys(), 1);
+    rig.wait(Span::secs(3));
+    assert_eq!(rig.replicas[2].store().keys(), 0);
+}
+
+/// The next leader continues from the last entry, so a crash prolongs a key by the time since that entry.
+#[test]
+fn an_idle_leader_logs_the_time_after_a_tenth_of_the_nearest_deadline_c51() {
+    for (ttl_ms, silence_ms) in [(5_000, 1_000), (120_000, 12_000), (1_000_000, 60_000)] {
+        let mut rig = Rig::led(3);
+        rig.write_lasting(b"a", ttl_ms);
+        let written = rig.applied();
+        rig.wait(Span::millis(silence_ms - 50));
+        assert_eq!(rig.applied(), written, "a key of {ttl_ms} ms");
+        rig.wait(Span::millis(100));
+        assert_eq!(rig.applied(), written.next(), "a key of {ttl_ms} ms");
+    }
+}
+
+#[test]
+fn a_leader_without_a_successor_logs_the_time_before_it_stops_c51() {
+    let mut rig = Rig::led(1);
+    rig.write_lasting(b"a", 1_000_000);
+    let began = rig.replicas[0].raft().expect("formed").last_log_time();
+    rig.wait(Span::secs(50));
+    rig.replicas[0].about_to_stop(rig.now);
+    assert!(!rig.replicas[0].may_stop(), "the entry is not durable");
+    rig.settle();
+    assert!(rig.replicas[0].may_stop());
+    assert_eq!(rig.replicas[0].raft().expect("formed").last_log_time().0 - began.0, 50_000);
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn sabotage_of_the_logged_time_is_noticed() {
+    use crate::sabotage::{must_fail, Bug};
+    must_fail(an_idle_leader_logs_the_time_after_a_tenth_of_the_nearest_deadline_c51, Bug::IdleTimeNotLogged);
+}
+
+#[test]
+fn an_offer_costs_no_entry_once_the_level_has_risen_c53() {
+    let mut rig = Rig::led(3);
+    let raised = rig.applied().next();
+    for request in 1..=2 {
+        let offered = write(request, WriteResult::Done(Outcome::SessionOffered, raised), true);
+        assert_eq!(rig.command(0, request, &Command::OfferSession), [offered]);
+    }
+    assert_eq!(rig.applied(), raised);
+    let elsewhere = WriteResult::NotExecuted { reason: Reason::NotLeader, leader: Some(NodeId(0)) };
+    assert_eq!(rig.command(1, 3, &Command::OfferSession), [write(3, elsewhere, true)]);
+}
+
+#[test]
+fn an_ordinary_session_stands_in_while_the_level_must_not_rise_c53() {
+    let obstacles: [fn(&mut Rig); 3] = [
+        |rig| rig.replicas[0].set_level_held(true),
+        |rig| rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(1))),
+        |rig| {
+            let old = protocol::format::Hello { feature_level: 0, ..rig.replicas[1].hello() };
+            rig.replicas[0].step(rig.now, Input::Connected(old));
+        },
+    ];
+    for obstacle in obstacles {
+        let mut rig = Rig::led(3);
+        obstacle(&mut rig);
+        let opened = WriteResult::Done(Outcome::SessionOpened, rig.applied().next());
+        assert_eq!(rig.command(0, 1, &Command::OfferSession), [write(1, opened, true)]);
+        assert_eq!(Command::decode(&rig.handed.last().expect("an entry").body), Ok(Command::OpenSession));
+        assert_eq!(rig.replicas[0].raft().expect("formed").configuration().level, 0);
+    }
+}
+
+#[test]
+fn a_held_level_refuses_what_needs_a_higher_one_c36() {
+    let mut rig = Rig::led(3);
+    rig.replicas[0].set_level_held(true);
+    let refused = WriteResult::NotExecuted { reason: Reason::Version, leader: None };
+    assert_eq!(rig.command(0, 1, &Command::OpenLease { ttl_ms: 10_000 }), [write(1, refused, true)]);
+    let change = MemberChange::Remove { node: NodeId(2), incarnation: Incarnation(102) };
+    let changed = rig.replicas[0].change_members(rig.now, &Change { change, is_rehearsal: false });
+    assert_eq!(changed, Err(NotChanged::LevelHeld));
+    rig.replicas[0].set_level_held(false);
+    rig.open_lease(2);
+}
+
+#[test]
+fn all_nodes_record_changes_once_one_has_a_watcher_c45() {
+    let mut rig = Rig::led(3);
+    let unwatched = rig.applied();
+    rig.write(0, 1, TIMEOUT);
+    rig.wait(Span::millis(200));
+    let watched = rig.applied();
+    rig.ask(1, Request::Watch { io_loop: 0, is_on: true });
+    rig.write(0, 2, TIMEOUT);
+    rig.wait(Span::millis(200));
+    rig.take_done();
+    rig.ask(2, Request::Watch { io_loop: 0, is_on: true });
+    let [Completion::History(history)] = &rig.take_done()[..] else { panic!("no history") };
+    assert!(history.goes_back_to(watched) && history.up_to() > watched, "the watcher goes on without a reset");
+    assert!(!history.goes_back_to(unwatched), "nothing is recorded without watchers");
+}
+
+/// The counterexample: a follower's io thread does not know the lease's user yet, and its raft thread then applies the user and the lease.
+#[test]
+fn only_the_leader_denies_a_keep_alive_c59() {
+    let mut rig = Rig::led(3);
+    rig.command(0, 1, &Command::ChangeUsers(UserChange { name: "app", action: UserAction::Add(None) }));
+    rig.user = UserId::LOCAL;
+    let lease = rig.open_lease(2).0.to_le_bytes();
+    rig.wait(Span::millis(200));
+    rig.user = UserId::ANONYMOUS;
+    let keep = Command::KeepLeases(Leases::one(&lease));
+    let redirect = WriteResult::NotExecuted { reason: Reason::NotLeader, leader: Some(NodeId(0)) };
+    assert_eq!(rig.command(1, 3, &keep), [write(3, redirect, true)]);
+    assert_eq!(rig.command(0, 4, &keep), [write(4, WriteResult::Done(Outcome::Denied, Index(0)), true)]);
+}

@@ -1,0 +1,133 @@
+//! Copies and rollbacks of data directories (C-38, C-78).
+
+use protocol::format::Life;
+use protocol::message::{AppendReply, RejectHint};
+use protocol::starts::StartReport;
+
+use super::*;
+
+fn life(numbers: &[u64]) -> Life {
+    Life { starts: numbers.len() as u64, numbers: numbers.to_vec(), ..Life::default() }
+}
+
+/// Node 0 leads by the vote of node 1. Every disk has had the starts 1 and 2.
+fn cluster() -> Rig {
+    let mut rig = Rig::unformed_with(3, |settings| settings.life = life(&[1, 2]));
+    rig.lead();
+    rig
+}
+
+/// A process with the disk of `node`, its whole log, and these starts.
+fn process(rig: &Rig, node: usize, numbers: &[u64]) -> Hello {
+    let hello = rig.replicas[node].hello();
+    Hello { life: Life { term: hello.life.term, durable: hello.life.durable, ..life(numbers) }, ..hello }
+}
+
+fn sent_by(rig: &Rig, from: usize, to: u32, message: Message) -> Input {
+    let Hello { cluster, incarnation, node, life, .. } = rig.replicas[from].hello();
+    Input::Peer(Envelope { cluster, incarnation, from: node, to: NodeId(to), term: life.term, message })
+}
+
+fn effects_of_leader(rig: &mut Rig) -> Effects {
+    let mut effects = Effects::default();
+    rig.replicas[0].effects(rig.now, &mut effects);
+    effects
+}
+
+#[test]
+fn only_a_leader_stops_a_process_that_lacks_an_accepted_start_c38() {
+    let rig = cluster();
+    let copy = process(&rig, 2, &[1, 7]);
+    assert_eq!(rig.replicas[0].admit(&copy), Err(Refusal::Outrun(NodeId(2))));
+    let held = rig.replicas[1].admit(&copy).expect_err("the follower has recorded start 2");
+    assert_eq!((held.reason(), held), (Reason::None, Refusal::MissingStart(NodeId(2))));
+    let begun_anew = process(&rig, 2, &[7]);
+    assert_eq!(rig.replicas[0].admit(&begun_anew), Ok(()), "a list of one start proves nothing");
+}
+
+#[test]
+fn a_copy_that_no_leader_accepts_does_not_lock_the_original_out_c38() {
+    let mut rig = cluster();
+    rig.cut.insert(2);
+    let copy = process(&rig, 2, &[1, 2, 7]);
+    rig.replicas[1].step(rig.now, Input::Connected(copy));
+    rig.pass(Span::millis(50));
+    assert_eq!(rig.replicas[1].admit(&process(&rig, 2, &[1, 2, 3])), Ok(()));
+}
+
+/// The leader was away while start 3 of a disk was accepted, and has admitted a copy that lacks it.
+#[test]
+fn a_leader_that_was_elected_without_a_process_decides_on_a_followers_evidence_c38() {
+    for (suspect, witness, decides) in [(2, 1, true), (1, 2, false)] {
+        let mut rig = cluster();
+        let (original, copy) = (process(&rig, suspect, &[1, 2, 3]), process(&rig, suspect, &[1, 2, 7]));
+        let (node, incarnation, start) = (original.node, original.incarnation, original.life.now().expect("a start"));
+        let report = StartReport { cluster: original.cluster, node, incarnation, start };
+        rig.replicas[witness].step(rig.now, Input::Connected(original));
+        rig.replicas[witness].step(rig.now, Input::StartReported { from: node, report });
+        rig.replicas[witness].step(rig.now, Input::Disconnected(node));
+        rig.cut.insert(suspect);
+        rig.replicas[0].step(rig.now, Input::Connected(copy.clone()));
+        rig.settle();
+        assert_eq!(rig.replicas[0].admit(&copy), Ok(()));
+        rig.connect_refused(witness, copy.clone());
+        assert_eq!(rig.replicas[0].admit(&copy).is_err(), decides, "node {suspect}");
+    }
+}
+
+impl Rig {
+    fn connect_refused(&mut self, node: usize, hello: Hello) {
+        let text = self.replicas[node].admit(&hello).expect_err("it is refused").to_string();
+        self.replicas[node].step(self.now, Input::Refused { hello, text });
+        self.settle();
+    }
+}
+
+#[test]
+fn a_follower_is_rolled_back_only_if_it_rejects_a_later_probe_c78() {
+    let mut rig = cluster();
+    rig.write(0, 1, TIMEOUT);
+    rig.pass(Span::ZERO);
+    let acknowledged = rig.replicas[0].raft().expect("formed").acknowledged_by(NodeId(2));
+    let mut low = rig.replicas[2].hello();
+    low.life.durable = acknowledged.previous();
+    assert_eq!(rig.replicas[0].admit(&low), Ok(()), "a low HELLO may have crossed the acknowledgement");
+    let reject = Some(RejectHint { rejected: acknowledged, hint: EntryId::default() });
+    rig.cut.insert(2);
+    rig.pass(Span::millis(1));
+    let mut round = Round(0);
+    for is_later in [false, true] {
+        let reply = sent_by(&rig, 2, 0, Message::AppendReply(AppendReply { round, reject, ..AppendReply::default() }));
+        rig.replicas[0].step(rig.now, reply);
+        assert_eq!(effects_of_leader(&mut rig).disconnect == [NodeId(2)], is_later);
+        rig.now += rig.replicas[0].settings.tuning.heartbeat;
+        round = match &effects_of_leader(&mut rig).messages[0].message {
+            Message::AppendEntries(heartbeat) => heartbeat.round,
+            other => panic!("{other:?}"),
+        };
+    }
+    rig.cut_off(2);
+    assert_eq!(rig.replicas[0].admit(&low), Err(Refusal::ShortLog(NodeId(2))));
+    assert_eq!(rig.replicas[0].admit(&process(&rig, 2, &[1, 2, 3])), Ok(()), "the original has everything");
+}
+
+#[test]
+fn a_leader_whose_follower_holds_more_of_its_term_is_stale_c78() {
+    let mut rig = cluster();
+    let matched = rig.replicas[0].raft().expect("formed").last().index.next();
+    let reply = sent_by(&rig, 1, 0, Message::AppendReply(AppendReply { matched, ..AppendReply::default() }));
+    rig.replicas[0].step(rig.now, reply);
+    let stop = effects_of_leader(&mut rig).stop.expect("it ends");
+    assert_eq!((stop.exit_code, stop.mark), (78, Some(Mark::Stale)));
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn sabotage_of_the_checks_for_copies_is_noticed() {
+    use crate::sabotage::{must_fail, Bug};
+    must_fail(only_a_leader_stops_a_process_that_lacks_an_accepted_start_c38, Bug::OldDiskAccepted);
+    must_fail(only_a_leader_stops_a_process_that_lacks_an_accepted_start_c38, Bug::FollowerEndsCopy);
+    must_fail(a_copy_that_no_leader_accepts_does_not_lock_the_original_out_c38, Bug::UnacceptedStartRecorded);
+    must_fail(a_follower_is_rolled_back_only_if_it_rejects_a_later_probe_c78, Bug::RollbackIgnored);
+    must_fail(a_leader_whose_follower_holds_more_of_its_term_is_stale_c78, Bug::RollbackIgnored);
+}

@@ -1,0 +1,139 @@
+//! Recent key changes, retained so that a watcher that loses its node can resume at another node (C-45, C-46).
+//! A node starts recording at its first watch, and asks the other nodes to record too. All nodes record once the cluster has a lease or a key
+//! with a deadline, because a client that waits for a lock watches from a revision that it read earlier.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use protocol::message::{Message, WATCHED_LEVEL};
+use protocol::{Index, NodeId};
+
+use super::effects::{Completion, Effects};
+use super::Replica;
+use crate::kv::Changes;
+use crate::limits;
+
+/// The changes after a revision, in blocks, oldest first. Each io loop with watches has its own copy, and the copies share the blocks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct History {
+    blocks: VecDeque<Arc<Changes>>,
+    bytes: usize,
+    bytes_max: usize,
+    /// Changes up to and including this revision are not available.
+    after: Index,
+    up_to: Index,
+}
+
+impl History {
+    /// Creates an empty history that starts after `revision`.
+    pub fn after(revision: Index) -> History {
+        History { after: revision, up_to: revision, bytes_max: limits::WATCH_HISTORY_BYTES, ..History::default() }
+    }
+
+    /// Appends the next block of changes, and drops the oldest blocks if the history exceeds its size limit.
+    pub fn push(&mut self, changes: Arc<Changes>) {
+        self.up_to = self.up_to.max(changes.up_to());
+        if changes.is_empty() {
+            return;
+        }
+        self.bytes += changes.bytes();
+        self.blocks.push_back(changes);
+        while self.bytes > self.bytes_max && self.blocks.len() > 1 {
+            let oldest = self.blocks.pop_front().expect("there are some");
+            self.bytes -= oldest.bytes();
+            self.after = oldest.up_to();
+        }
+    }
+
+    /// The newest revision that the history has recorded.
+    pub fn up_to(&self) -> Index {
+        self.up_to
+    }
+
+    /// Whether the history has all changes after `revision`.
+    pub fn goes_back_to(&self, revision: Index) -> bool {
+        revision >= sabotage!(ResetLeftOut, self.after, Index(0))
+    }
+
+    /// The blocks in which there may be changes after this revision.
+    pub fn blocks_after(&self, revision: Index) -> impl Iterator<Item = &Arc<Changes>> {
+        let first = self.blocks.partition_point(|changes| changes.up_to() <= revision);
+        self.blocks.range(first..)
+    }
+}
+
+/// The recorded history and its subscribers.
+#[derive(Debug, Default)]
+pub(super) struct WatchState {
+    history: Option<History>,
+    /// Io loops with watches.
+    loops: Vec<u16>,
+    /// Connected nodes that were asked to record changes.
+    pub(super) notified: BTreeSet<NodeId>,
+}
+
+impl Replica {
+    /// Records that an io loop has gained its first watch or lost its last one.
+    pub(super) fn set_watching(&mut self, io_loop: u16, is_on: bool) {
+        self.watching.loops.retain(|other| *other != io_loop);
+        if is_on {
+            self.record();
+            self.watching.loops.push(io_loop);
+            let history = self.watching.history.clone().expect("it is recorded");
+            self.outbox.completions.push((io_loop, Completion::History(Box::new(history))));
+        }
+    }
+
+    /// While this node has watches, asks each other node, once per connection, to record changes.
+    pub(super) fn announce_watches(&mut self, effects: &mut Effects) {
+        if self.watching.loops.is_empty() {
+            return;
+        }
+        let formation = &self.formation;
+        for node in formation.connected_ids() {
+            if formation.has_member(node)
+                && formation.supports_level(node, WATCHED_LEVEL)
+                && self.watching.notified.insert(node)
+            {
+                effects.messages.push(formation.envelope(node, Message::Watched));
+            }
+        }
+    }
+
+    /// Records changes from now on.
+    pub(super) fn record(&mut self) {
+        if self.watching.history.is_none() {
+            self.watching.history = Some(History {
+                bytes_max: self.settings.budgets.watch_history,
+                ..History::after(self.store.applied())
+            });
+            self.store.record();
+        }
+    }
+
+    /// Adds the changes of newly published entries to the history, and sends them to the io loops with watches.
+    pub(super) fn note_changes(&mut self, effects: &mut Effects) {
+        let Some(history) = &mut self.watching.history else {
+            if self.store.next_expiry().is_some() {
+                self.record();
+            }
+            return;
+        };
+        let changes = Arc::new(self.store.take_changes());
+        history.push(Arc::clone(&changes));
+        for io_loop in &self.watching.loops {
+            effects.completions.push((*io_loop, Completion::Changes(Arc::clone(&changes))));
+        }
+    }
+
+    /// Resets the history after a snapshot has replaced the state, because the changes that led to the new state are unknown.
+    pub(super) fn forget_changes(&mut self) {
+        let Some(history) = &mut self.watching.history else { return };
+        *history = History { bytes_max: history.bytes_max, ..History::after(self.store.applied()) };
+        drop(self.store.take_changes());
+        for io_loop in &self.watching.loops {
+            let history = Box::new(history.clone());
+            self.outbox.completions.push((*io_loop, Completion::History(history)));
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Writes a whole snapshot file in one pass, blocking the caller.
+
+use std::path::Path;
+
+use protocol::transaction::Expiry;
+
+use crate::disk::Disk;
+use crate::kv::snapshot::{Encoder, Header};
+use crate::kv::{Item, Session};
+
+use super::output::Output;
+use super::{SnapshotError, Summary};
+
+/// A snapshot file being written.
+pub(super) struct BlockingWriter<'a> {
+    output: Output,
+    header: &'a Header,
+    encoder: Encoder,
+}
+
+impl<'a> BlockingWriter<'a> {
+    /// Creates the file.
+    pub(super) fn create(disk: &Disk, path: &Path, header: &'a Header) -> Result<Self, SnapshotError> {
+        let mut output = Output::create(disk, path)?;
+        let encoder = Encoder::begin(header, &mut output.next);
+        Ok(Self { output, header, encoder })
+    }
+
+    /// Writes items, whose keys must be greater than all keys written before.
+    pub(super) fn items<'i>(
+        &mut self,
+        mut items: impl Iterator<Item = (Item<'i>, Expiry)>,
+    ) -> Result<(), SnapshotError> {
+        while self.encoder.items(&mut items, &mut self.output.next) > 0 {
+            self.output.write()?;
+        }
+        Ok(())
+    }
+
+    /// Writes sessions. Must be called after all items have been written.
+    pub(super) fn sessions<'s>(
+        &mut self,
+        mut sessions: impl Iterator<Item = &'s Session>,
+    ) -> Result<(), SnapshotError> {
+        while self.encoder.sessions(&mut sessions, &mut self.output.next) > 0 {
+            self.output.write()?;
+        }
+        Ok(())
+    }
+
+    /// Writes the footer. The contents are durable when this returns, but the caller must sync the directory.
+    pub(super) fn finish(mut self) -> Result<Summary, SnapshotError> {
+        let footer = self.encoder.finish(&mut self.output.next);
+        self.output.write()?;
+        self.output.sync()?;
+        Ok(Summary::new(self.header, &footer))
+    }
+}

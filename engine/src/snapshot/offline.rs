@@ -1,0 +1,63 @@
+//! Offline access to snapshots: finding and loading those of a stopped node without changing them, and writing a new file.
+
+use std::path::{Path, PathBuf};
+
+use protocol::ClusterId;
+
+use crate::disk::Disk;
+use crate::kv::snapshot::Header;
+use crate::kv::{Restored, Store};
+
+use super::blocking_writer::BlockingWriter;
+use super::{Backup, SnapshotError, SnapshotLoader, Summary, PREFIX};
+
+/// The result of searching a directory for its newest intact snapshot.
+#[derive(Debug, Default)]
+pub struct Newest {
+    /// The newest intact snapshot, if there is one.
+    pub found: Option<Backup>,
+    /// The errors found in newer, damaged snapshots.
+    pub damaged: Vec<SnapshotError>,
+}
+
+impl Newest {
+    /// Finds and verifies the newest intact snapshot in `dir`, which must belong to `cluster`.
+    pub fn find(disk: &Disk, dir: &Path, cluster: ClusterId) -> Result<Newest, SnapshotError> {
+        let names = disk.list(dir).map_err(SnapshotError::io("list", dir))?;
+        let is_whole =
+            |name: &&PathBuf| name.extension().is_none() && name.to_str().is_some_and(|name| name.starts_with(PREFIX));
+        let mut newest = Newest::default();
+        // Indexes in names have a fixed width, so the names sort in index order.
+        for path in names.iter().filter(is_whole).rev().map(|name| dir.join(name)) {
+            match Backup::open(disk, &path) {
+                Ok(backup) if backup.position_in(cluster).is_none() => {
+                    let theirs = backup.summary().cluster;
+                    return Err(SnapshotError::Foreign { path, cluster: theirs, expected: cluster });
+                }
+                Ok(backup) => {
+                    newest.found = Some(backup);
+                    break;
+                }
+                Err(error) if error.is_corruption() => newest.damaged.push(error),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(newest)
+    }
+}
+
+/// Loads a whole snapshot file.
+pub fn load(disk: &Disk, path: &Path) -> Result<Restored, SnapshotError> {
+    SnapshotLoader::of(disk, path)?.run()
+}
+
+/// Writes all of `store`, including sessions, to a new file. The store must not be modified meanwhile. The contents are durable when this
+/// returns, but the caller must sync the directory.
+pub fn write(disk: &Disk, path: &Path, header: &Header, store: &Store) -> Result<Summary, SnapshotError> {
+    assert_eq!(store.applied(), header.position.id.index, "the position is the state's");
+    let mut blocking_writer = BlockingWriter::create(disk, path, header)?;
+    let mut reader = store.reader();
+    blocking_writer.items(reader.pin().range(&[], None).with_expiry())?;
+    blocking_writer.sessions(store.capture_sessions().iter().map(|session| &**session))?;
+    blocking_writer.finish()
+}

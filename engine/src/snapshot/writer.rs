@@ -1,0 +1,159 @@
+//! Writes a snapshot from a view of the store, while writes continue.
+
+use protocol::request::ViewId;
+use protocol::{Incarnation, NodeId};
+
+use crate::disk::Disk;
+use crate::kv::snapshot::{Encoder, Footer, Header};
+use crate::kv::{Contents, Reader};
+
+use super::output::Output;
+use super::{Progress, SnapshotError, Snapshots, Summary, TAKING};
+
+/// The identity of the node that takes a snapshot, as recorded in the header.
+#[derive(Clone, Copy, Debug)]
+pub struct Taker {
+    /// The node's id.
+    pub node: NodeId,
+    /// The incarnation of the node's data directory.
+    pub incarnation: Incarnation,
+}
+
+/// A snapshot being taken. If this value is dropped early, the partial file stays until the next start.
+#[derive(Debug)]
+pub struct IncrementalWriter {
+    disk: Disk,
+    output: Output,
+    header: Header,
+    contents: Contents,
+    view: ViewId,
+    stage: Next,
+    encoder: Encoder,
+}
+
+/// The next section of the file to write.
+#[derive(Debug)]
+enum Next {
+    /// The keys, starting at this key.
+    Items(Vec<u8>),
+    /// The sessions, starting at this position in the list.
+    Sessions(usize),
+    Footer,
+    /// The snapshot is complete or was abandoned.
+    Ended,
+}
+
+impl IncrementalWriter {
+    /// Creates the file. `contents` must have been captured when `view` was opened (C-22).
+    pub fn begin(snapshots: &Snapshots, taker: Taker, contents: Contents, view: ViewId) -> Result<Self, SnapshotError> {
+        let Contents { position, identity, configuration, has_expiry, .. } = &contents;
+        assert_eq!(view.revision, position.id.index, "contents and keys are those of one revision");
+        let mut path = snapshots.path_of(position.id.index);
+        path.set_extension(TAKING);
+        let header = Header {
+            node: taker.node,
+            incarnation: taker.incarnation,
+            boot: view.boot,
+            position: *position,
+            identity: identity.clone(),
+            configuration: configuration.clone(),
+            has_expiry: *has_expiry,
+            users: contents.users.clone(),
+        };
+        let disk = snapshots.disk.clone();
+        let _ = disk.unlink(&path); // left by a `IncrementalWriter` that was dropped
+        let mut output = Output::create(&disk, &path)?;
+        let encoder = Encoder::begin(&header, &mut output.next);
+        let stage = Next::Items(Vec::new());
+        Ok(Self { disk, output, header, contents, view, stage, encoder })
+    }
+
+    /// Writes one block, or finishes the file. After an error or [`Progress::Abandoned`] the file is removed, and no more steps are needed. The
+    /// view may be closed as soon as the result is not [`Progress::More`].
+    pub fn step(&mut self, snapshots: &mut Snapshots, reader: &mut Reader) -> Result<Progress<Summary>, SnapshotError> {
+        let result = self.advance(snapshots, reader);
+        if !matches!(result, Ok(Progress::More | Progress::Done(_))) {
+            self.give_up();
+        }
+        result
+    }
+
+    /// Abandons the snapshot and removes the partial file.
+    pub fn abandon(mut self) {
+        self.give_up();
+    }
+
+    /// The view that the snapshot is read from.
+    pub fn view(&self) -> ViewId {
+        self.view
+    }
+
+    /// Bytes written so far.
+    pub fn bytes(&self) -> u64 {
+        self.output.written()
+    }
+
+    fn advance(&mut self, snapshots: &mut Snapshots, reader: &mut Reader) -> Result<Progress<Summary>, SnapshotError> {
+        match &mut self.stage {
+            Next::Items(from) => {
+                // Pin again for each block, so that versions overwritten meanwhile can be reclaimed (C-21).
+                let pinned = reader.pin();
+                let Some(at_view) = pinned.at_view(self.view) else { return Ok(Progress::Abandoned) };
+                let mut last = None;
+                let range = sabotage!(SnapshotShowsNewest, at_view.range(from, None), pinned.range(from, None));
+                let mut items = range.with_expiry().inspect(|(item, _)| last = Some(item.key));
+                if self.encoder.items(&mut items, &mut self.output.next) == 0 {
+                    self.stage = Next::Sessions(0);
+                } else if let Some(last) = last {
+                    from.clear();
+                    from.extend_from_slice(last);
+                    from.push(0); // the smallest key above `last`
+                }
+            }
+            Next::Sessions(from) => {
+                let mut sessions = self.contents.sessions[*from..].iter().map(|session| &**session);
+                let encoded = self.encoder.sessions(&mut sessions, &mut self.output.next);
+                *from += encoded;
+                if encoded == 0 {
+                    self.stage = Next::Footer;
+                }
+            }
+            Next::Footer => return self.finish(snapshots).map(Progress::Done),
+            Next::Ended => return Ok(Progress::Abandoned),
+        }
+        self.output.write()?;
+        Ok(Progress::More)
+    }
+
+    fn finish(&mut self, snapshots: &mut Snapshots) -> Result<Summary, SnapshotError> {
+        let footer = self.encoder.finish(&mut self.output.next);
+        self.output.write()?;
+        self.output.sync()?;
+        let summary = Summary::new(&self.header, &footer);
+        snapshots.adopt(&self.output.path, summary)?;
+        self.stage = Next::Ended;
+        Ok(summary)
+    }
+
+    fn give_up(&mut self) {
+        if !matches!(self.stage, Next::Ended) {
+            self.stage = Next::Ended;
+            if let Err(error) = self.disk.unlink(&self.output.path) {
+                log::warn!("{} is left over until the next start: {error}", self.output.path.display());
+            }
+        }
+    }
+}
+
+impl Summary {
+    pub(super) fn new(header: &Header, footer: &Footer) -> Self {
+        Self {
+            cluster: header.cluster(),
+            position: header.position,
+            bytes: footer.bytes,
+            keys: footer.keys,
+            sessions: footer.sessions,
+            hash: footer.hash,
+        }
+    }
+}

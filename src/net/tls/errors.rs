@@ -1,0 +1,49 @@
+//! Explains TLS failures for operators.
+
+use std::io;
+
+use rustls::{CertificateError, Error, InvalidMessage};
+
+use super::certificate::date;
+
+/// Explains why a connection failed; in the text, "it" is the other side. Each cause has a fixed text, so that repeats can be counted.
+pub fn explain(error: &io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
+        Some(Error::InvalidCertificate(error)) => format!("its certificate {}", describe_certificate_error(error)),
+        Some(Error::NoCertificatesPresented) => "it presented no certificate".to_owned(),
+        Some(Error::AlertReceived(alert)) => format!("it refuses this node with the TLS alert {alert:?}"),
+        Some(Error::PeerIncompatible(what)) => {
+            format!("it shares no TLS version or algorithm with this port ({what:?})")
+        }
+        Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            "it does not speak TLS; all nodes need `tls = accept` before one has `prefer`".to_owned()
+        }
+        _ => error.to_string(),
+    }
+}
+
+/// Returns the words that complete the sentence "the certificate ...".
+pub fn describe_certificate_error(error: &CertificateError) -> String {
+    use CertificateError::*;
+    match error {
+        ExpiredContext { not_after, .. } => format!("or its issuer expired on {}", date(not_after.as_secs() as i64)),
+        NotValidYetContext { not_before, .. } => {
+            format!("is not valid before {}; check the clocks", date(not_before.as_secs() as i64))
+        }
+        Revoked => "is revoked (tls-crl)".to_owned(),
+        UnknownIssuer => "is not from a trusted CA, or its intermediates are missing".to_owned(),
+        BadSignature => {
+            "has a signature that does not verify: another CA of the same name, or a wrong or weak key".to_owned()
+        }
+        NotValidForName => "lacks the cluster's name (tls-cluster-name)".to_owned(),
+        InvalidPurpose | InvalidPurposeContext { .. } => {
+            "has the wrong extended key usage: nodes need serverAuth, clients clientAuth".to_owned()
+        }
+        UnsupportedSignatureAlgorithmContext { .. } | UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "is signed with an unsupported algorithm; use SHA-256 or SHA-384 with ECDSA or RSA, or Ed25519".to_owned()
+        }
+        BadEncoding => "is malformed".to_owned(),
+        Other(cause) => format!("cannot be used ({cause}); it must be X.509 version 3, and not a CA certificate"),
+        other => format!("cannot be used: {other}"),
+    }
+}

@@ -1,0 +1,300 @@
+//! The table of metrics that are computed on demand, for both `/metrics` and the status. Metrics that threads record themselves are in
+//! [`Counter`] and [`engine::metrics::Measure`].
+
+use engine::metrics::Counter;
+use engine::time::Time;
+use protocol::reply::Role;
+
+use super::certificates::State;
+use super::process::Process;
+use crate::background::Task;
+use crate::logging;
+use crate::net::port::Port;
+use crate::net::refusals::Refusals;
+
+/// One metric.
+pub(super) struct Row {
+    /// The name in `/metrics`, without the prefix `raftkv_` and without the suffix `_total` of counters.
+    pub(super) name: &'static str,
+    /// The name among the counters of a status, if the metric appears there.
+    pub(super) in_status: Option<&'static str>,
+    pub(super) kind: Kind,
+    pub(super) help: &'static str,
+    pub(super) read: fn(&Process, Time) -> Value,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Goes up and down.
+    Gauge,
+    /// Only increases, until the process exits.
+    Counter,
+}
+
+/// The value of a metric.
+pub(super) enum Value {
+    Number(u64),
+    Fraction(f64),
+    /// One number for each value of this label.
+    By(&'static str, Vec<(String, u64)>),
+}
+
+const fn gauge(name: &'static str, help: &'static str, read: fn(&Process, Time) -> Value) -> Row {
+    Row { name, in_status: None, kind: Kind::Gauge, help, read }
+}
+
+const fn counter(name: &'static str, help: &'static str, read: fn(&Process, Time) -> Value) -> Row {
+    Row { name, in_status: None, kind: Kind::Counter, help, read }
+}
+
+impl Row {
+    /// Also includes the metric in the status, under this name.
+    const fn in_status(self, name: &'static str) -> Row {
+        Row { in_status: Some(name), ..self }
+    }
+}
+
+/// All computed metrics, in output order.
+pub(super) const TABLE: &[Row] = &[
+    gauge("uptime_seconds", "Time since the process started.", |process, now| {
+        Value::Fraction(now.since(process.started).as_millis() as f64 / 1e3)
+    }),
+    gauge(
+        "ready",
+        "1 = /readyz succeeds: a leader is known, and this node has caught up and is not waiting to become a voter.",
+        |process, _| is(process.ready().is_ok()),
+    ),
+    gauge("problem", "1 = this node reports a problem of this kind, in its status or at /readyz.", |process, now| {
+        let findings = [process.findings(now), Vec::from_iter(process.ready().err())].concat();
+        let has =
+            |kind: &health::Kind| (kind.name().to_owned(), findings.iter().any(|finding| finding.kind == *kind).into());
+        Value::By("kind", health::Kind::ALL.iter().filter(|kind| kind.is_reported_by_nodes()).map(has).collect())
+    }),
+    gauge("is_leader", "1 = this node is the leader.", |process, _| is(process.published.role() == Role::Leader)),
+    gauge("has_leader", "1 = this node knows a leader.", |process, _| is(process.published.leader().is_some())),
+    gauge("term", "The node's term.", |process, _| Value::Number(process.published.term().0)),
+    gauge("commit_index", "The last entry that this node knows to be committed.", |process, _| {
+        Value::Number(process.published.commit().0)
+    }),
+    gauge("applied_index", "The last entry that this node has applied.", |process, _| {
+        Value::Number(process.published.applied().0)
+    }),
+    gauge("durable_index", "The last entry that is synced on this node.", |process, _| {
+        Value::Number(process.published.durable().0)
+    }),
+    gauge("behind_entries", "Entries that the leader has committed and this node has not applied.", |process, _| {
+        Value::Number(process.published.behind())
+    }),
+    gauge("keys", "Keys that exist.", |process, _| Value::Number(process.published.keys())),
+    gauge("keys_expiring", "Keys that have a time to live.", |process, _| {
+        Value::Number(process.published.deadlines().keys)
+    })
+    .in_status("keys_expiring"),
+    gauge(
+        "state_equal_index",
+        "The last index at which this node's state is known to match a majority's; 0 = none since the start.",
+        |process, _| Value::Number(process.published.digests.equal().0),
+    )
+    .in_status("state_equal_index"),
+    counter(
+        "state_comparisons_undecided",
+        "Comparisons by this leader in which the nodes' states differed and no majority agreed.",
+        |process, _| Value::Number(process.published.digests.undecided()),
+    )
+    .in_status("state_comparisons_undecided"),
+    gauge(
+        "uncommitted_full",
+        "1 = the limit on uncommitted bytes is reached; reading from clients is paused.",
+        |process, _| is(process.published.paused()),
+    ),
+    gauge("peer_connected", "1 = there is a connection to this peer.", |process, _| {
+        by_peer(process, |peer| Some(u64::from(peer.queued.is_some())))
+    }),
+    gauge("peer_queued_bytes", "Bytes that wait to be sent to this peer.", |process, _| {
+        by_peer(process, |peer| Some(peer.queued.unwrap_or(0)))
+    }),
+    gauge("peer_lag_entries", "On a leader: entries that are not known to be durable on this peer.", |process, _| {
+        let last = process.published.durable().max(process.published.commit()).0;
+        by_peer(process, |peer| peer.matched.map(|matched| last.saturating_sub(matched.0)))
+    }),
+    gauge("client_connections_open", "Open client connections.", |process, _| {
+        Value::Number(process.gauges.clients_open() as u64)
+    }),
+    gauge("client_connections_limit", "Maximum number of client connections.", |process, _| {
+        Value::Number(process.clients_max as u64)
+    }),
+    counter(
+        "client_connections_turned_away",
+        "Connections to the client port that were closed for a cause that needs fixing.",
+        |process, _| by_cause(&process.gauges.refusals, Port::Clients),
+    ),
+    counter(
+        "peer_connections_turned_away",
+        "Connections to the peer port that were closed for a cause that needs fixing.",
+        |process, _| by_cause(&process.gauges.refusals, Port::Peers),
+    ),
+    gauge(
+        "tls_expiry_timestamp_seconds",
+        "When the node's certificate or its issuer expires; 0 = TLS is off.",
+        |process, _| of_tls(process, |state| state.credentials.material.validity.not_after.max(1) as u64),
+    )
+    .in_status("tls_expiry"),
+    counter("tls_reloads", "Times that changed TLS files were loaded.", |process, _| {
+        of_tls(process, |state| state.reloads)
+    })
+    .in_status("tls_reloads"),
+    gauge("tls_reload_failing", "1 = the TLS files have changed and cannot be used; status says why.", |process, _| {
+        of_tls(process, |state| state.failure.is_some().into())
+    }),
+    gauge(
+        "tls_former_authorities",
+        "CAs that were removed from tls-ca and stay trusted until all members have new certificates.",
+        |process, _| of_tls(process, |state| state.credentials.former_ca_count() as u64),
+    )
+    .in_status("tls_former_authorities"),
+    gauge("credits_free", "Requests that this io thread can still accept.", |process, _| {
+        let free = process.gauges.credits().enumerate();
+        Value::By("thread", free.map(|(number, free)| (format!("io-{number}"), free)).collect())
+    }),
+    gauge("credits_limit", "Maximum number of requests in progress per io thread.", |process, _| {
+        Value::Number(process.config.credits.into())
+    }),
+    gauge("pool_used_bytes", "Bytes of read buffers in use.", |process, _| Value::Number(process.pool.used() as u64)),
+    gauge("pool_allocated_bytes", "Bytes of allocated read buffers, in use or idle.", |process, _| {
+        Value::Number(process.pool.allocated() as u64)
+    }),
+    gauge("pool_mapped_bytes", "Bytes of memory mapped for read buffers.", |process, _| {
+        Value::Number(process.pool.mapped() as u64)
+    }),
+    gauge("pool_limit_bytes", "Maximum bytes of read buffers.", |process, _| {
+        Value::Number(process.pool.budget() as u64)
+    }),
+    #[cfg(not(feature = "global-memory"))]
+    counter("spans_ready", "Spans of memory that were prefaulted before the state grew into them.", |_, _| {
+        Value::Number(engine::pool::spans_ahead().ready)
+    }),
+    #[cfg(not(feature = "global-memory"))]
+    counter("spans_late", "Spans of memory that the state grew into before they were prefaulted.", |_, _| {
+        Value::Number(engine::pool::spans_ahead().late)
+    }),
+    gauge(
+        "bytes_written_per_byte_appended",
+        "Bytes written to disk per byte appended to the log, since the start.",
+        |process, _| {
+            let total = |counter| process.metrics.total(counter);
+            Value::Fraction(total(Counter::BytesWritten) as f64 / total(Counter::BytesAppended).max(1) as f64)
+        },
+    ),
+    counter("log_lines", "Lines of the server log.", |_, _| Value::Number(logging::counters().lines))
+        .in_status("log_lines"),
+    counter(
+        "log_lines_dropped",
+        "Lines of the server log that were dropped, because more was logged than could be written.",
+        |_, _| Value::Number(logging::counters().dropped),
+    )
+    .in_status("log_lines_dropped"),
+    counter("log_lines_lost", "Lines of the server log that a sink could not write.", |_, _| {
+        Value::Number(logging::counters().lost)
+    })
+    .in_status("log_lines_lost"),
+    counter(
+        "log_failures",
+        "Operations on the server log's sinks that failed: writing, opening, rotating, compressing.",
+        |_, _| Value::Number(logging::counters().failures),
+    )
+    .in_status("log_failures"),
+    counter(
+        "refused_messages",
+        "Peer messages dropped because they named another cluster, incarnation or node.",
+        |process, _| Value::Number(process.published.refused_messages()),
+    )
+    .in_status("refused_messages"),
+    gauge("feature_level", "Feature level that the members need.", |process, _| {
+        Value::Number(process.published.level().into())
+    })
+    .in_status("feature_level"),
+    gauge("sessions_open", "Open client sessions.", |process, _| Value::Number(process.published.sessions().open))
+        .in_status("sessions"),
+    counter("sessions_expired", "Sessions that expired because they were idle.", |process, _| {
+        Value::Number(process.published.sessions().expired)
+    })
+    .in_status("sessions_expired"),
+    counter("requests_repeated", "Retried requests that were answered from their session.", |process, _| {
+        Value::Number(process.published.sessions().repeated)
+    })
+    .in_status("requests_repeated"),
+    gauge("state_bytes", "Bytes of keys, values and memory waiting to be freed.", |process, _| {
+        Value::Number(process.published.state().bytes)
+    })
+    .in_status("state_bytes"),
+    gauge("snapshot_index", "The last index in the newest snapshot; 0 = there is none.", |process, _| {
+        Value::Number(process.published.state().snapshot.0)
+    })
+    .in_status("snapshot_index"),
+    gauge(
+        "log_bytes_since_snapshot",
+        "Bytes of entries applied since the newest snapshot was started.",
+        |process, _| Value::Number(process.published.state().log_bytes),
+    )
+    .in_status("log_bytes_since_snapshot"),
+    gauge(
+        "background_failing",
+        "1 = the last attempt of this background task failed; status says why.",
+        |process, _| by_task(|task| process.failure(task).is_some().into()),
+    ),
+    counter("background_failures", "Attempts of this background task that failed.", |process, _| {
+        by_task(|task| process.background.failures(task))
+    })
+    .in_status("background_failures"),
+    gauge("disk_free_bytes", "Free bytes on the data directory's file system.", |process, _| {
+        Value::Number(process.gauges.space().0)
+    }),
+    gauge("disk_reserved_bytes", "Bytes of disk space reserved for the log and the next snapshot.", |process, _| {
+        Value::Number(process.gauges.space().1)
+    }),
+    gauge(
+        "room",
+        "Writes that this node accepts: 0 = all, 1 = those that do not enlarge the state, 2 = only removals, 3 = none.",
+        |process, _| Value::Number(process.published.capacity() as u64),
+    ),
+    gauge("state_limit_bytes", "Maximum size of the state (state-bytes-max).", |process, _| {
+        Value::Number(process.live.state_bytes_max())
+    }),
+    counter("writes_refused", "Writes refused for lack of disk space or memory.", |process, _| {
+        Value::Number(process.published.writes_refused())
+    }),
+];
+
+/// Returns the table's metrics that appear among the counters of a status.
+pub(super) fn in_status(process: &Process, now: Time) -> impl Iterator<Item = (String, u64)> + '_ {
+    TABLE.iter().filter_map(move |row| {
+        let number = match (row.read)(process, now) {
+            _ if row.in_status.is_none() => return None,
+            Value::Number(number) => number,
+            Value::Fraction(fraction) => fraction as u64,
+            Value::By(_, numbers) => numbers.iter().map(|(_, number)| number).sum(),
+        };
+        Some((row.in_status?.to_owned(), number))
+    })
+}
+
+fn is(condition: bool) -> Value {
+    Value::Number(condition.into())
+}
+
+fn of_tls(process: &Process, read: impl Fn(State) -> u64) -> Value {
+    Value::Number(process.certificates.as_ref().map_or(0, |certificates| read(certificates.state())))
+}
+
+fn by_peer(process: &Process, read: impl Fn(&super::gauges::PeerGauges) -> Option<u64>) -> Value {
+    let peers = process.gauges.peers();
+    Value::By("peer", peers.iter().filter_map(|peer| Some((peer.node.to_string(), read(peer)?))).collect())
+}
+
+fn by_cause(refusals: &Refusals, port: Port) -> Value {
+    Value::By("cause", refusals.counts(port).map(|(cause, count)| (cause.name().to_owned(), count)).collect())
+}
+
+fn by_task(read: impl Fn(Task) -> u64) -> Value {
+    Value::By("task", Task::ALL.iter().map(|task| (task.name().to_owned(), read(*task))).collect())
+}

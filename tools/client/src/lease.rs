@@ -1,0 +1,256 @@
+//! A lease that a background thread renews. Locks, elections and queues are built on it.
+#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where threads and clocks are")]
+
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use protocol::command::Operation;
+use protocol::reply::{Effect, Fate, Reason, Status};
+use protocol::transaction::{CompareTarget, Comparison, Condition, Step, TransactionBuilder};
+use protocol::{Index, SessionId};
+
+use crate::access::Access;
+use crate::client::Client;
+use crate::clock::uptime;
+use crate::driver::Settings;
+use crate::error::{Error, More};
+use crate::machine::Number;
+
+/// A lease that a background thread renews. Dropping the value closes the lease and removes the keys that it owns. If the process
+/// dies or cannot reach the cluster, the lease expires after its TTL.
+#[derive(Debug)]
+pub struct Lease {
+    id: SessionId,
+    access: Access,
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<()>>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Debug)]
+struct State {
+    /// The [`uptime`] until which the lease is guaranteed to exist.
+    until: Duration,
+    is_lost: bool,
+    /// Whether the handle was dropped, so that the thread should close the lease.
+    is_closing: bool,
+    /// The keys of released locks and claims that could not be removed immediately.
+    left: Vec<ReleasedKey>,
+    /// Whether the thread has work to do before the next renewal is due.
+    has_work: bool,
+}
+
+/// A key of the lease that is waiting to be removed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ReleasedKey {
+    key: Vec<u8>,
+    created: Created,
+}
+
+/// Identifies one creation of a key, because another user of the same lease may create the same key again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Created {
+    At(Index),
+    /// The key was created by this transaction if its conditions were met. The transaction may still be in flight.
+    By(Number),
+    Unknown,
+}
+
+impl Lease {
+    /// Opens a lease that expires if it is not renewed for `ttl`. The TTL must be between two seconds and one day.
+    pub fn open(settings: Settings, ttl: Duration) -> Result<Self, Error> {
+        Self::open_with(settings, Access::default(), ttl)
+    }
+
+    /// Like [`Lease::open`], but with TLS or a login. The lease belongs to the authenticated user.
+    pub fn open_with(settings: Settings, access: Access, ttl: Duration) -> Result<Self, Error> {
+        let mut client = Client::with_access(settings, access.clone()).map_err(|error| Error::cannot_wait(&error))?;
+        let sent = uptime();
+        let id = client.open_lease(ttl)?.id;
+        let state = Mutex::new(State {
+            until: sent + safe_ttl(ttl),
+            is_lost: false,
+            is_closing: false,
+            left: Vec::new(),
+            has_work: false,
+        });
+        let shared = Arc::new(Shared { state, changed: Condvar::new() });
+        let own = Arc::clone(&shared);
+        let keeper = std::thread::Builder::new()
+            .name("session".to_owned())
+            .spawn(move || renew_until_closed(&own, client, id, ttl));
+        let thread = Some(keeper.map_err(|error| Error::cannot_wait(&error))?);
+        Ok(Self { id, access, shared, thread })
+    }
+
+    /// Returns the lease's id, which is used to attach keys to the lease.
+    pub fn id(&self) -> SessionId {
+        self.id
+    }
+
+    pub(crate) fn access(&self) -> &Access {
+        &self.access
+    }
+
+    /// Schedules the removal of `key` if the failed transaction that should have created it may have taken effect, or still may.
+    pub(crate) fn undo(&self, key: &[u8], error: &Error) {
+        if error.effect != Effect::None {
+            let created = if let More::Number(number) = error.more { Created::By(number) } else { Created::Unknown };
+            self.schedule_removal(ReleasedKey { key: key.to_vec(), created });
+        }
+    }
+
+    /// Passes a key to the renewal thread, which removes the key when the cluster is reachable.
+    fn schedule_removal(&self, left: ReleasedKey) {
+        let mut state = self.shared.lock();
+        state.left.push(left);
+        state.has_work = true;
+        drop(state);
+        self.shared.changed.notify_all();
+    }
+
+    /// Returns whether `key` is scheduled for removal. Such a key may be removed at any moment and must not be reused yet.
+    pub(crate) fn is_being_removed(&self, key: &[u8]) -> bool {
+        self.shared.lock().left.iter().any(|left| left.key == key)
+    }
+
+    /// Removes a key of this lease now if possible, otherwise when the cluster is reachable again or the lease expires.
+    pub(crate) fn give_up(&self, client: &mut Client, key: Vec<u8>, token: Index) {
+        let left = ReleasedKey { key, created: Created::At(token) };
+        if !self.is_alive() || release(client, self.id, &left).is_err() {
+            self.schedule_removal(left);
+        }
+    }
+
+    /// Returns whether the lease is guaranteed to exist right now. The process can be paused just after this call, so an action that
+    /// must not happen twice should still carry the key's create revision as a fencing token.
+    pub fn is_alive(&self) -> bool {
+        let state = self.shared.lock();
+        !state.is_lost && uptime() < state.until
+    }
+
+    /// Waits at most `timeout` for the lease to be lost. Returns `true` if the lease is no longer guaranteed to exist.
+    pub fn wait_lost(&self, timeout: Duration) -> bool {
+        let end = uptime().saturating_add(timeout);
+        let mut state = self.shared.lock();
+        loop {
+            let now = uptime();
+            if state.is_lost || now >= state.until {
+                return true;
+            }
+            if now >= end {
+                return false;
+            }
+            // Wait in short steps, because the condition variable's timeout does not count system suspend.
+            let left = POLL_INTERVAL.min(end.min(state.until) - now);
+            state = self.shared.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+        }
+    }
+}
+
+/// Closes the lease, which removes its keys immediately if the cluster is reachable.
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let may_be_there = self.is_alive();
+        let mut state = self.shared.lock();
+        (state.is_closing, state.has_work) = (true, true);
+        drop(state);
+        self.shared.changed.notify_all();
+        // Do not block on a cluster that has not answered for the lease's whole TTL.
+        if let Some(thread) = self.thread.take().filter(|_| may_be_there) {
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The interval at which a blocked call checks whether it should keep waiting.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Returns the part of the TTL that the client relies on. Log time runs up to 10% fast on older servers, and clock rates differ.
+fn safe_ttl(ttl: Duration) -> Duration {
+    ttl * 9 / 10
+}
+
+/// Renews the lease until its handle is dropped or the lease is lost.
+fn renew_until_closed(shared: &Shared, mut client: Client, id: SessionId, ttl: Duration) {
+    let mut pause = ttl / 3;
+    loop {
+        let state = shared.lock();
+        let wait = shared.changed.wait_timeout_while(state, pause, |state| !state.has_work);
+        let (mut state, _) = wait.unwrap_or_else(PoisonError::into_inner);
+        state.has_work = false;
+        if state.is_closing {
+            drop(state);
+            // If this request is lost, the lease expires on its own.
+            let _ = client.close_lease(id);
+            return;
+        }
+        let left = state.left.clone();
+        drop(state);
+        let sent = uptime();
+        let kept = client.keep_lease(id);
+        let mut state = shared.lock();
+        match &kept {
+            Ok(()) => state.until = sent + safe_ttl(ttl),
+            Err(error) => {
+                state.is_lost = error.reason == Reason::SessionExpired || uptime() >= state.until;
+                pause = Duration::from_millis(200).min(ttl / 10);
+            }
+        }
+        let is_lost = state.is_lost;
+        drop(state);
+        shared.changed.notify_all();
+        if is_lost {
+            return;
+        }
+        if kept.is_ok() {
+            // Use the time until the next renewal to remove released keys.
+            let in_time = left.iter().take_while(|_| uptime() < sent + ttl / 3);
+            let gone: Vec<&ReleasedKey> = in_time.filter(|left| release(&mut client, id, left).is_ok()).collect();
+            shared.lock().left.retain(|left| !gone.contains(&left));
+            pause = (sent + ttl / 3).saturating_sub(uptime());
+        }
+    }
+}
+
+/// Removes a key, unless it is already gone or was recreated.
+fn release(client: &mut Client, lease: SessionId, ReleasedKey { key, created }: &ReleasedKey) -> Result<(), Error> {
+    let fact = match *created {
+        Created::At(revision) => CompareTarget::CreateRevision(revision),
+        // The query also prevents a delayed attempt from creating the key afterwards.
+        Created::By(number) => match client.outcome(number)? {
+            Fate::Executed(answer) => CompareTarget::CreateRevision(answer.revision),
+            Fate::Never => return Ok(()),
+            Fate::Forgotten | Fate::SessionExpired => CompareTarget::Owner(lease),
+        },
+        Created::Unknown => CompareTarget::Owner(lease),
+    };
+    let mut builder = TransactionBuilder::default();
+    let is_own = Condition { key, fact, is: Comparison::Equal };
+    let is_built = builder.condition(is_own) && builder.then(Step::change(Operation::Remove { key }));
+    assert!(is_built, "it has one condition and one step");
+    client.transaction(builder.transaction()).map(drop)
+}
+
+/// Returns the error for a lease that was lost during an operation.
+pub(crate) fn lost() -> Error {
+    Error {
+        status: Status::NotExecuted,
+        reason: Reason::SessionExpired,
+        effect: Effect::None,
+        cause: crate::error::Cause::Answered,
+        ..Error::unexpected("the lease has expired or was closed")
+    }
+}
