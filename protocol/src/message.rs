@@ -216,3 +216,15 @@ impl Message {
         }
     }
 }
+
+/// The former name of [`Capacity`].
+#[deprecated(since = "0.3.0", note = "renamed to `Capacity`")]
+pub use Capacity as Room;
+
+impl AppendReply {
+    /// The former name of [`Self::capacity`].
+    #[deprecated(since = "0.3.0", note = "renamed to `capacity`")]
+    pub fn room(&self) -> Capacity {
+        self.capacity()
+    }
+}

@@ -11,6 +11,7 @@ mod cluster;
 mod commit;
 mod directories;
 mod diverged;
+mod docs;
 mod durability;
 mod exactly_once;
 mod explain;

@@ -630,7 +630,7 @@ fn peer_messages() -> Vec<(&'static str, &'static str, Sample)> {
             "Write 7 brought the number 42.",
             message(Message::ForwardReply {
                 number: 7,
-                result: ForwardResult::One(StepResult::Number { sum: 42, created: true }),
+                verdict: ForwardResult::One(StepResult::Number { sum: 42, created: true }),
             }),
         ),
         (

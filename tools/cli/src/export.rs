@@ -15,7 +15,7 @@ use crate::args::{ExportArgs, Globals, Output};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::scan::{note_pattern, range};
-use crate::{exit, json, lasting, output, text};
+use crate::{exit, json, output, text, ttl};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -84,11 +84,7 @@ fn write_all(client: &mut Client, options: ScanOptions, globals: &Globals) -> Re
                 return Err(report);
             }
         };
-        whole(writeln!(
-            out,
-            "{}",
-            json::record(&item.key, &item.entry.value, lasting::ttl_and_owner(scan.last_expiry()))
-        ))?;
+        whole(writeln!(out, "{}", json::record(&item.key, &item.entry.value, ttl::ttl_and_owner(scan.last_expiry()))))?;
         count += 1;
         bytes += item.entry.value.len() as u64;
         progress.show(count, || bytes);

@@ -23,7 +23,6 @@ mod export;
 mod follow;
 mod import;
 mod json;
-mod lasting;
 mod lease;
 mod lock;
 mod log_level;
@@ -45,6 +44,7 @@ mod synonyms;
 mod table;
 mod text;
 mod transaction;
+mod ttl;
 mod user;
 mod verbs;
 mod verify;
@@ -161,7 +161,7 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
         ClientCommand::Remove { key, revision: None } => {
             verbs::write(client, globals, Verb::Remove, &key, None, Ttl::AsBefore)
         }
-        ClientCommand::Ttl { key, ttl } => lasting::ttl(client, globals, &key, ttl),
+        ClientCommand::Ttl { key, ttl } => ttl::ttl(client, globals, &key, ttl),
         ClientCommand::Transaction { file } => transaction::run(client, globals, file.as_deref()),
         ClientCommand::Lease(arguments) => lease::run(client, globals, &arguments.verb),
         ClientCommand::Get { key } => verbs::get(client, globals, &key),

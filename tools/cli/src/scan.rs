@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::args::{Globals, Output, ScanArgs};
 use crate::report::Report;
-use crate::{exit, json, lasting, output, records, text};
+use crate::{exit, json, output, records, text, ttl};
 
 /// Returns the range of keys with `prefix`, intersected with `from..to`. An empty upper bound means unbounded.
 pub(crate) fn range(prefix: &[u8], from: Option<Vec<u8>>, to: Option<Vec<u8>>) -> (Vec<u8>, Vec<u8>) {
@@ -87,7 +87,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
             (Output::Text, true) => text::show(&item.key),
             (Output::Text, false) => records::show_row(&item.key, &item.entry.value),
             (Output::Json, true) => json!({ "key": json::from_bytes(&item.key) }).to_string(),
-            (Output::Json, false) => lasting::with_expiry_fields(
+            (Output::Json, false) => ttl::with_expiry_fields(
                 json!({
                     "key": json::from_bytes(&item.key),
                     "value": json::from_bytes(&item.entry.value),

@@ -14,7 +14,7 @@ use serde_json::{json, Map, Value};
 use crate::args::{Globals, Output};
 use crate::records::{self, Input};
 use crate::report::Report;
-use crate::{exit, json, lasting, lease, output, text};
+use crate::{exit, json, lease, output, text, ttl};
 
 /// A parsed step that owns its key and value.
 #[derive(Debug)]
@@ -285,7 +285,7 @@ impl ParsedCondition {
             (ParsedTarget::Revision(wanted), _) => (entry.map(|entry| entry.revision.0), wanted),
             (ParsedTarget::CreateRevision(wanted), _) => (entry.map(|entry| entry.create_revision.0), wanted),
             (ParsedTarget::Version(wanted), _) => (entry.map(|entry| entry.version), wanted),
-            (ParsedTarget::Owner(wanted), _) => (lasting::ttl_and_owner(client.expiry_of(&self.key).ok()?).1, wanted),
+            (ParsedTarget::Owner(wanted), _) => (ttl::ttl_and_owner(client.expiry_of(&self.key).ok()?).1, wanted),
         };
         Some(self.is.holds(&found.unwrap_or(0), wanted))
     }

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::args::{Globals, Output};
 use crate::report::Report;
 use crate::text::Key;
-use crate::{exit, json, lasting, output, text};
+use crate::{exit, json, output, text, ttl};
 
 /// The kind of write.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ pub(crate) fn write(
     let (Key { bytes: key, as_given }, value) =
         text::parse_both(key, value.unwrap_or_default()).map_err(Report::usage)?;
     let lasting = |client: &mut Client, operation| {
-        let (created, revision) = lasting::change(client, operation, lasts)?;
+        let (created, revision) = ttl::change(client, operation, lasts)?;
         Ok(Written { created, revision })
     };
     let written = match verb {
@@ -68,7 +68,7 @@ pub(crate) fn remove_unchanged(
     revision: u64,
 ) -> Result<ExitCode, Report> {
     let key = text::parse_key(key).map_err(Report::usage)?.bytes;
-    let removed = lasting::remove_unchanged(client, &key, Index(revision));
+    let removed = ttl::remove_unchanged(client, &key, Index(revision));
     let revision = removed.map_err(|error| Report::of(&error, &text::name(&key)))?;
     show_written(globals, "removed", &key, Written { created: false, revision })
 }
@@ -158,7 +158,7 @@ pub(crate) fn get(client: &mut Client, globals: &Globals, key: &str) -> Result<E
                 Err(error) if error.reason == Reason::UnknownKind => None,
                 end => end.map_err(|error| Report::of(&error, &text::name(&key)))?,
             };
-            output::line(&lasting::with_expiry_fields(object, end).to_string())?;
+            output::line(&ttl::with_expiry_fields(object, end).to_string())?;
         }
     }
     Ok(ExitCode::from(exit::DONE))

@@ -104,3 +104,11 @@ impl Client {
         }
     }
 }
+
+impl Client {
+    /// The former name of [`Self::expiry_of`].
+    #[deprecated(since = "0.3.0", note = "renamed to `expiry_of`")]
+    pub fn end_of(&mut self, key: &[u8]) -> Result<Option<KeyExpiry>, Error> {
+        self.expiry_of(key)
+    }
+}

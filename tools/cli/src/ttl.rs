@@ -83,7 +83,7 @@ pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option
         let decision = steps(client, &[], &[keep], &[]).map_err(failed)?;
         let (words, ttl_ms) = match ttl {
             TtlArg::Never => ("never expires".to_owned(), Value::Null),
-            TtlArg::For(ms) => (format!("expires in {}", status::span(ms)), json!(ms)),
+            TtlArg::For(ms) => (format!("ends in {}", status::span(ms)), json!(ms)),
         };
         let line = match globals.output {
             Output::Text => format!("{} {words} (revision {})", text::show(&key), decision.revision),
@@ -120,7 +120,7 @@ pub(crate) fn ttl_and_owner(end: Option<KeyExpiry>) -> (Option<u64>, Option<u64>
 
 fn words(end: &KeyExpiry) -> String {
     match end.ends {
-        Expiry::At(_) => format!("expires in {}", status::span(end.left_ms)),
+        Expiry::At(_) => format!("ends in {}", status::span(end.left_ms)),
         Expiry::With(session) => format!("expires with lease {session}"),
         _ => "never expires".to_owned(),
     }

@@ -1,0 +1,103 @@
+//! Checks that the links of the manual work, and that comments and pages follow the rules that a program can check.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The project's files with this extension, and their contents.
+fn files(extension: &str) -> Vec<(PathBuf, String)> {
+    let mut files = ["README", "CHANGELOG", "CONTRIBUTING", "build"]
+        .map(|name| root().join(name).with_extension(extension))
+        .to_vec();
+    let mut folders = ["bench", "docs", "engine", "front", "protocol", "src", "tests", "tools"]
+        .map(|name| root().join(name))
+        .to_vec();
+    while let Some(folder) = folders.pop() {
+        for path in fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path()) {
+            if path.is_dir() {
+                folders.push(path);
+            } else if path.extension().is_some_and(|own| own == extension) {
+                files.push(path);
+            }
+        }
+    }
+    files.into_iter().filter_map(|path| Some((path.clone(), fs::read_to_string(path).ok()?))).collect()
+}
+
+/// The lines of a page outside its code blocks.
+fn prose(page: &str) -> impl Iterator<Item = &str> {
+    page.split("\n```").step_by(2).flat_map(str::lines)
+}
+
+/// The targets of a page's links to other files and to its own headings.
+fn links(page: &str) -> impl Iterator<Item = &str> {
+    let targets =
+        prose(page).flat_map(|line| line.split("](").skip(1)).filter_map(|rest| Some(rest.split_once(')')?.0));
+    targets.filter(|target| !target.contains("://"))
+}
+
+/// The anchor that GitHub gives a heading.
+fn anchor(heading: &str) -> String {
+    let kept = heading.trim_start_matches('#').trim().chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+    kept.collect::<String>().replace(' ', "-").to_lowercase()
+}
+
+fn is_broken(page: &Path, link: &str) -> bool {
+    let (file, fragment) = link.split_once('#').unwrap_or((link, ""));
+    let target = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };
+    let has_heading = |text: String| prose(&text).any(|line| line.starts_with('#') && anchor(line) == fragment);
+    !target.exists() || !fragment.is_empty() && !fs::read_to_string(target).is_ok_and(has_heading)
+}
+
+#[test]
+fn all_links_lead_to_a_file_and_a_heading() {
+    let pages = files("md");
+    let all: Vec<_> = pages.iter().flat_map(|(path, page)| links(page).map(move |link| (path, link))).collect();
+    assert!(all.len() > 100, "found only {} links", all.len());
+    let broken: Vec<_> = all.iter().filter(|(path, link)| is_broken(path, link)).collect();
+    assert!(broken.is_empty(), "{broken:#?}");
+    let readme = root().join("README.md");
+    assert!(is_broken(&readme, "docs/missing.md") && is_broken(&readme, "#missing") && !is_broken(&readme, "#raftkv"));
+}
+
+#[test]
+fn the_index_links_to_every_page() {
+    let docs = root().join("docs");
+    let index = fs::read_to_string(docs.join("README.md")).expect("the index");
+    let listed: Vec<_> = links(&index).filter_map(|link| link.split('#').next()).map(|file| docs.join(file)).collect();
+    let pages = files("md")
+        .into_iter()
+        .map(|(path, _)| path)
+        .filter(|path| path.starts_with(&docs) && !path.ends_with("README.md"));
+    assert_eq!(pages.filter(|path| !listed.contains(path)).collect::<Vec<_>>(), Vec::<PathBuf>::new());
+}
+
+#[test]
+fn pages_that_the_code_names_exist() {
+    for (path, text) in files("rs").iter().filter(|(path, _)| !path.ends_with(file!())) {
+        for rest in text.split("docs/").skip(1) {
+            let name = rest.split(|c: char| !c.is_alphanumeric() && !"/-".contains(c)).next().unwrap_or_default();
+            let is_page = rest[name.len()..].starts_with(".md");
+            assert!(!is_page || root().join(format!("docs/{name}.md")).exists(), "{}: docs/{name}.md", path.display());
+        }
+    }
+}
+
+/// Numbers such as C-38 mean something only to maintainers.
+#[test]
+fn pages_for_users_and_published_crates_cite_no_rule_numbers() {
+    let folders =
+        ["docs/concepts", "docs/clients", "docs/operating", "docs/reference", "protocol/src", "tools/client/src"];
+    for (path, text) in files("md").into_iter().chain(files("rs")) {
+        let is_number = |word: &&str| matches!(word.as_bytes(), [b'C' | b'D' | b'T' | b'I', b'-', b'0'..=b'9', ..]);
+        let cited = text.split(|c: char| !c.is_alphanumeric() && c != '-').find(is_number);
+        assert!(
+            cited.is_none() || !folders.iter().any(|folder| path.starts_with(root().join(folder))),
+            "{}: {cited:?}",
+            path.display()
+        );
+    }
+}
