@@ -1,4 +1,4 @@
-//! Checks the layers: no module imports one of a higher layer, or a sibling.
+//! Checks the layering: no module imports a sibling or a module of a higher layer.
 //!
 //! A module here is a top-level module of the engine or the server, or a whole member crate.
 //! The test reads the sources as text, so that a forbidden `use` fails even in code that is compiled out.
@@ -103,7 +103,7 @@ const MEMBERS: &[(&str, &str)] = &[
     ("bench", "bench/src"),
 ];
 
-/// Rooms without a thread, clock, socket or file of their own, and what they may not name.
+/// Modules that must not use a thread, clock, socket or file. `IMPURE` lists the paths that they may not name.
 const PURE: &[&str] = &["protocol", "health", "raft", "replica", "kv", "limits", "random", "node", "service", "front"];
 const IMPURE: &[&str] =
     &["std::fs", "std::net", "std::time::Instant", "std::time::SystemTime", "std::thread", "std::env", "mio::"];

@@ -13,7 +13,7 @@ use protocol::{watch, Index, NodeId, RequestId, SessionId};
 use super::FrontEnd;
 use crate::Host;
 
-/// An answer without a value.
+/// A reply whose body is empty or only a message.
 struct Plain<'a> {
     status: Status,
     reason: Reason,
@@ -86,7 +86,7 @@ impl FrontEnd {
         plain(out, request, status, refusal.reason(), text);
     }
 
-    /// A large batch that goes to many watches has its checksum computed only once.
+    /// Encodes a batch of watch events. The checksum of a large batch that goes to many watches is computed only once.
     fn events(
         &mut self,
         out: &mut Vec<u8>,
@@ -136,7 +136,7 @@ fn write(out: &mut Vec<u8>, request: RequestId, result: &WriteResult, published:
         WriteResult::Unknown { reason } => {
             sabotage!(UnknownIsNotExecuted: { return not_executed(out, request, reason, None, published); });
             let text = match reason {
-                Reason::LeaderChanged => "the leader changed while the request was under way; it may have taken effect",
+                Reason::LeaderChanged => "the leader changed while the request was in flight; it may have taken effect",
                 _ => "the deadline passed before a majority had confirmed the request; it may have taken effect",
             };
             let plain = Plain { reason, effect: Effect::Unknown, text, ..Plain::of(Status::Unknown) };
@@ -155,7 +155,7 @@ pub fn write_body(executed: Executed) -> ReplyBody<'static> {
         (Outcome::SessionOffered, _) => session(SessionId::single(executed.revision), limits::SESSION_TTL_MS, 1),
         (Outcome::LeaseOpened { ttl_ms }, _) => session(id, ttl_ms, window),
         (Outcome::Denied, _) => ReplyBody::Message(
-            "the user lacks a permission for one of its keys or for administration, or the session is another user's",
+            "the user lacks a permission for one of the keys or for administration, or the session belongs to another user",
         ),
         (_, Detail::Held(held)) => ReplyBody::Decided(TransactionResult { held, results: None }),
         (_, Detail::Number(number)) => ReplyBody::Number(number),
@@ -170,7 +170,7 @@ fn done(out: &mut Vec<u8>, request: RequestId, executed: Executed, receipt: &[u8
     Reply { header, leader: None, body: write_body(executed), trailer: receipt }.encode(out);
 }
 
-/// Certainly not executed: a redirect if somebody else leads, else 503.
+/// Encodes the reply to a request that was definitely not executed: a redirect if another node is the leader, otherwise 503.
 fn not_executed(out: &mut Vec<u8>, request: RequestId, reason: Reason, leader: Option<NodeId>, published: &Published) {
     let address = leader.and_then(|node| published.client_address(node));
     let hint = leader.zip(address.as_deref()).map(|(node, address)| LeaderHint { node, address });
@@ -178,19 +178,19 @@ fn not_executed(out: &mut Vec<u8>, request: RequestId, reason: Reason, leader: O
     let why;
     let text = match reason {
         Reason::NotLeader => "this node is not the leader",
-        Reason::NoLeader => "no leader is known: an election is under way, or no majority is reachable",
+        Reason::NoLeader => "no leader is known: an election is in progress, or no majority is reachable",
         Reason::Forming => {
             why = published.why_not_formed();
             &why
         }
-        Reason::Replaced => "another leader's entry was committed in its place",
+        Reason::Replaced => "another leader's entry was committed instead of this request",
         Reason::Deadline => "the deadline passed before the request could begin",
-        Reason::Overload => "too much is waiting",
+        Reason::Overload => "too many requests are waiting",
         Reason::Stopping => "the server is stopping",
         Reason::Version => {
             "this needs a higher feature level: upgrade all members, and set `cluster-level = auto` where it is `hold`"
         }
-        Reason::NoSpace => "there is no room for more data, on disks or in memory; removals go on",
+        Reason::NoSpace => "not enough disk space or memory for more data; keys can still be removed",
         _ => "the request was not executed",
     };
     Plain { reason, leader: hint, text, ..Plain::of(status) }.encode(out, request);
@@ -221,11 +221,11 @@ fn leader_transfer(out: &mut Vec<u8>, request: RequestId, result: Result<NodeId,
             return plain(out, request, Status::NotExecuted, Reason::Overload, text);
         }
         Err(NotLed::NoMember) => "the cluster has no such other member",
-        Err(NotLed::Unfit) => "no such member can lead now: it was not heard lately, is behind, or lacks room",
-        Err(NotLed::OldVersion) => "the member's version cannot be told to lead: upgrade it first",
-        Err(NotLed::Busy) => "another change of the leader is under way",
+        Err(NotLed::Unfit) => "the member cannot lead now: it has not responded recently, is behind, or is short of disk space or memory",
+        Err(NotLed::OldVersion) => "the member's version does not support leadership transfer: upgrade it first",
+        Err(NotLed::Busy) => "another leadership transfer is in progress",
         Err(NotLed::TooSlow) => {
-            let text = "the member did not take over in time; it may yet";
+            let text = "the member did not take over in time; it may still become the leader";
             let plain =
                 Plain { reason: Reason::CannotLead, effect: Effect::Unknown, text, ..Plain::of(Status::Unknown) };
             return plain.encode(out, request);
@@ -244,23 +244,23 @@ fn member_change(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotCh
         }
         Err(NotChanged::Forming) => return not_executed(out, request, Reason::Forming, None, published),
         Err(NotChanged::Busy) => {
-            let text = "another change of the members is under way, or the leader is new: try again in a moment";
+            let text = "another membership change is in progress, or the leader is new: try again in a moment";
             return plain(out, request, Status::NotExecuted, Reason::Overload, text);
         }
         Err(NotChanged::Unknown) => {
-            let text = "the leader changed while the change was under way; it may have been made";
+            let text = "the leader changed during the request; the membership change may have been made";
             let (reason, effect) = (Reason::LeaderChanged, Effect::Unknown);
             return Plain { reason, effect, text, ..Plain::of(Status::Unknown) }.encode(out, request);
         }
         Err(NotChanged::NoMember) => "the cluster has no such member",
         Err(NotChanged::IsHere) => {
-            "the member's own disk is connected: there is nothing to replace. A new machine needs a number of its own"
+            "the member is connected with its known data directory: there is nothing to replace. A new machine needs its own node id"
         }
-        Err(NotChanged::Removed) => "this disk was removed from the cluster: give the node a new data directory",
-        Err(NotChanged::OtherDisk) => "the node has another disk by now: look at the members and ask again",
+        Err(NotChanged::Removed) => "this data directory was removed from the cluster: give the node a new data directory",
+        Err(NotChanged::OtherDisk) => "the node now has a different data directory: check the member list and try again",
         Err(NotChanged::OldVersion(node)) => {
             why = format!(
-                "node {node} runs a version that does not know of changed members: upgrade it first"
+                "node {node} runs a version that does not support membership changes: upgrade it first"
             );
             &why
         }
@@ -268,23 +268,23 @@ fn member_change(out: &mut Vec<u8>, request: RequestId, result: Result<(), NotCh
             "older versions would refuse the data after this change, and the leader has `cluster-level = hold`: set it to `auto`"
         }
         Err(NotChanged::NoQuorum) => {
-            "of the members that would vote then, no majority is here and up to date: bring back those that are missing, or add \
-             one first"
+            "no majority of the resulting voters is connected and up to date: bring back the missing members, or add \
+             a member first"
         }
         Err(NotChanged::Taken(node)) => {
-            why = format!("node {node} is at one of these addresses: each needs its own");
+            why = format!("node {node} already uses one of these addresses: each node needs its own");
             &why
         }
         Err(NotChanged::Behind) => {
-            "the node is not connected, or has not caught up: with a vote it would only be missed. Try again when it has"
+            "the node is not connected, or has not caught up, so it cannot become a voter yet: try again when it has caught up"
         }
-        Err(NotChanged::TooMany) => "the cluster has as many members as it can have: remove one first",
-        Err(NotChanged::LeadsAlone) => "this node leads, and no other can take over now",
+        Err(NotChanged::TooMany) => "the cluster already has the maximum number of members: remove one first",
+        Err(NotChanged::LeadsAlone) => "this node is the leader, and no other member can take over now",
     };
     plain(out, request, Status::NotExecuted, Reason::CannotChange, text);
 }
 
-/// 200 with a body.
+/// Encodes a 200 reply with a body.
 pub(super) fn body(out: &mut Vec<u8>, request: RequestId, revision: Index, body: ReplyBody<'_>) {
     with_trailer(out, request, revision, body, &[]);
 }

@@ -1,4 +1,4 @@
-//! AUTH, and the permissions of reads. Writes are authorised when they are applied (C-59).
+//! AUTH, and permission checks for reads. Writes are authorised when they are applied (C-59).
 
 use protocol::reply::Reason;
 use protocol::users::{is_name, Rights, DEFAULT_NAME};
@@ -11,7 +11,7 @@ use super::{Context, Step};
 use crate::resp::Arguments;
 use engine::kv::Users;
 
-/// The login of the command at the front of the read buffer.
+/// The state of the login attempt made by the command at the front of the read buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Login {
     None,
@@ -29,7 +29,7 @@ pub(super) fn auth(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Don
 }
 
 impl Call<'_, '_> {
-    /// Halts until the password is verified: the commands behind it in the same packet are the new user's (C-62).
+    /// Halts until the password is verified, so that later commands in the same packet run as the new user (C-62).
     pub(super) fn log_in(&mut self, name: &[u8], password: &[u8]) -> Done {
         let name = std::str::from_utf8(name).ok().filter(|name| is_name(name));
         let Context { service, connection, .. } = self.turn;
@@ -74,8 +74,9 @@ impl Call<'_, '_> {
             .or_else(|halt| ["auth", "hello", "quit", "reset"].contains(&command.name).then_some(()).ok_or(halt))
     }
 
-    /// The user for the connection's entries. A node that has just started knows it once it has caught up, as it has for a read. A node
-    /// that lags may not know a certificate's user either, so it catches up once before it takes that for `default`.
+    /// Returns the user to record in the connection's log entries. A node that has just started must first catch up, which it does by
+    /// obtaining a read permit.
+    /// A lagging node may not know a certificate's user either, so it catches up once before it falls back to `default`.
     #[inline]
     pub(super) fn writer(&mut self) -> Done<UserId> {
         let connection = &mut *self.turn.connection;
@@ -89,7 +90,7 @@ impl Call<'_, '_> {
         Ok(self.reader().1)
     }
 
-    /// Refuses the program in the scratch unless the user may read all of its keys.
+    /// Refuses the scratch program unless the user may read all of its keys.
     pub(super) fn check_reads(&mut self) -> Done {
         let users = self.turn.pinned.users();
         let user = self.turn.connection.caller.user(users);
@@ -111,7 +112,7 @@ impl Call<'_, '_> {
         )))
     }
 
-    /// The users of the state that is read, and the connection's among them.
+    /// Returns the users in the pinned state, and the id of the connection's user.
     fn reader(&mut self) -> (&Users, UserId) {
         let users = self.turn.pinned.users();
         (users, self.turn.connection.caller.user(users))

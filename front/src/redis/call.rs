@@ -1,4 +1,4 @@
-//! One attempt at one command: in which order it is checked, when it has to wait, and how its program is read or proposed.
+//! A single attempt to run a command: the order of its checks, when it must wait, and how its program is evaluated or proposed.
 
 use protocol::command::Command;
 use protocol::program::{Instruction, Op, Property, When, INSTRUCTIONS_MAX};
@@ -16,18 +16,18 @@ use engine::kv;
 use engine::limits;
 use engine::service::{self, is_overdue, Route, Tag, Write};
 
-/// A session and a sequence in it; zeroes for an ordinary write.
+/// A session id and a sequence number. Both are zero for a write outside a session.
 pub(super) type Numbered = (SessionId, Sequence);
 
-/// Everything that a command can use. A command that halts with a [`Step`] is run again, and must have changed nothing until then.
+/// The context in which a command runs. A command that halts with a [`Step`] is run again, so it must not change anything before halting.
 pub(super) struct Call<'c, 't> {
     pub(super) shared: &'c Shared,
     pub(super) scratch: &'c mut Scratch,
     pub(super) client: &'c mut Client,
     pub(super) turn: &'c mut Context<'t>,
-    /// What has arrived behind the commands that this call takes.
+    /// The input that follows the commands consumed by this call.
     pub(super) following: &'c [u8],
-    /// The number of those commands.
+    /// The number of commands consumed by this call.
     pub(super) commands: u32,
 }
 
@@ -47,7 +47,7 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    /// The commands are taken; their replies begin at `before`.
+    /// Records that this call's commands were consumed, and drops a muted reply. `before` is the offset of their replies in the output.
     #[inline]
     fn count_taken(&mut self, before: usize) {
         self.client.has_awaited_removal = false;
@@ -61,8 +61,8 @@ impl Call<'_, '_> {
         }
     }
 
-    /// Refuses the command that `bytes` begin with. One that is only too long is skipped: a client sends all of it before it reads, and
-    /// would never see the error if the connection were closed.
+    /// Refuses the malformed command at the start of `bytes`. A command that is merely too long is skipped, and the connection stays open.
+    /// A client sends the whole command before it reads, so it would never see the error if the connection were closed.
     pub(super) fn refuse_stream(&mut self, malformed: Malformed, bytes: &[u8]) -> Result<Taken, Step> {
         if self.after_writes().is_err() {
             return Err(Step::Waits);
@@ -104,7 +104,7 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    /// Halts until the connection has a read permission.
+    /// Halts until the connection has a read permit.
     pub(super) fn permitted(&mut self) -> Done {
         engine::sabotage!(ReadOvertakesWrite, self.after_writes(), Done::Ok(()))?;
         if self.client.permit == Permit::Granted {
@@ -120,12 +120,13 @@ impl Call<'_, '_> {
         Err(Halt::Step(Step::Waits))
     }
 
-    /// A connection's responses need no tags, because its writes complete in order and it waits for everything else.
+    /// Creates the tag and deadline for a service request. The default tag suffices, because a connection's writes complete in order and
+    /// all other requests block the connection.
     fn service_call(&self) -> service::Call {
         service::Call::new(Tag::default(), self.turn.service.now() + self.shared.settings.leader_wait)
     }
 
-    /// One wait for a leader stands for a whole pipeline (C-68).
+    /// Fails if an earlier command of the pipeline was refused. A pipeline waits for a leader only once (C-68).
     #[inline]
     fn check_not_refused(&mut self) -> Done {
         let knows_leader = || self.turn.service.published().leader().is_some();
@@ -136,7 +137,7 @@ impl Call<'_, '_> {
         }
     }
 
-    /// Builds a command's program in the scratch.
+    /// Compiles a command into the scratch program.
     pub(super) fn compile(&mut self, name: &'static str, compile: Compile, arguments: Arguments<'_>) -> Done<Shape> {
         let mut compiler = Compiler::new(name, self);
         let shape = compile(&mut compiler, arguments)?;
@@ -144,7 +145,7 @@ impl Call<'_, '_> {
         Ok(shape)
     }
 
-    /// Reads or proposes the program in the scratch. `shape` is taken unless the command halts.
+    /// Evaluates the scratch program locally if it only reads, and proposes it otherwise. `shape` is left intact if the command halts.
     pub(super) fn execute(&mut self, shape: &mut Shape) -> Done {
         if self.only_reads() {
             self.read(shape)
@@ -170,7 +171,7 @@ impl Call<'_, '_> {
         self.propose_now(shape, numbered)
     }
 
-    /// As [`Call::propose_program`], however many writes are under way.
+    /// Like [`Call::propose_program`], but ignores the limit on value-returning writes in flight.
     pub(super) fn propose_now(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
         self.check_size(self.scratch.program.count(), self.scratch.program.bytes())?;
         let Scratch { program, bytes, .. } = self.scratch;
@@ -181,7 +182,7 @@ impl Call<'_, '_> {
         self.propose(shape, numbered)
     }
 
-    /// Proposes the encoded command in the scratch.
+    /// Proposes the encoded command in the scratch buffer.
     pub(super) fn propose(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
         self.check_not_refused()?;
         let user = self.writer()?;
@@ -198,7 +199,7 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    /// The size of the largest native command, for which segments and peers' frames have room.
+    /// The maximum size of a program. This is the size of the largest native command, which always fits in a log segment and a peer frame.
     pub(super) fn program_bytes_max(&self) -> usize {
         protocol::frame::client_frame_bytes_max(limits::KEY_BYTES_MAX, self.turn.service.sizes().value_bytes_max)
     }
@@ -213,7 +214,7 @@ impl Call<'_, '_> {
         )))
     }
 
-    /// Refuses to keep more for a connection once all of them keep too much.
+    /// Refuses the command if this thread's connections have used up their memory budget for transactions, watches and scans.
     pub(super) fn check_held(&self) -> Done {
         if self.scratch.held < self.shared.settings.budgets.front_end {
             return Ok(());
@@ -268,7 +269,7 @@ impl Call<'_, '_> {
         }
     }
 
-    /// Halts once, until an entry has removed those keys of the program in the scratch that are past their deadline (C-50).
+    /// Halts until a log entry has removed the scratch program's overdue keys (C-50). A command waits for this at most once.
     pub(super) fn without_overdue_keys(&mut self) -> Done {
         let call = self.service_call();
         let Context { service, pinned, connection, .. } = self.turn;
@@ -286,7 +287,7 @@ impl Call<'_, '_> {
         Err(Halt::Step(Step::Waits))
     }
 
-    /// Answers a program of look-ups, all at one revision.
+    /// Evaluates a read-only program at a single revision and writes the reply.
     fn read(&mut self, shape: &Shape) -> Done {
         self.permitted()?;
         self.check_reads()?;

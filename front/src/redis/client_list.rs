@@ -1,4 +1,4 @@
-//! CLIENT, and the list of a node's Redis connections that it shows.
+//! The CLIENT command and the list of a node's Redis connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,7 @@ impl ClientList {
         self.open.remove(&id);
     }
 
-    /// Connections that are open, and that were ever opened.
+    /// Returns the number of open connections and the total number ever opened.
     pub(super) fn counts(&self) -> (usize, u64) {
         (self.open.len(), self.last)
     }
@@ -58,10 +58,10 @@ impl ClientInfo {
 }
 
 impl Call<'_, '_> {
-    /// Brings the connection's card up to date, and reads or changes it.
+    /// Refreshes the connection's [`ClientInfo`] and passes it to `edit`.
     pub(super) fn edit_info<R>(&self, edit: impl FnOnce(&mut ClientInfo) -> R) -> R {
         let mut client_list = locked(&self.shared.client_list);
-        let info = client_list.open.get_mut(&self.client.id).expect("an open connection has a card");
+        let info = client_list.open.get_mut(&self.client.id).expect("an open connection is in the client list");
         info.choices = self.client.choices;
         edit(info)
     }
@@ -116,7 +116,7 @@ fn list(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
     Ok(())
 }
 
-/// The subcommands that are answered with OK.
+/// Runs the CLIENT subcommands that reply with OK.
 fn set(call: &mut Call<'_, '_>, subcommand: &[u8], mut arguments: Arguments<'_>) -> Done {
     let (count, first) = (arguments.len(), arguments.next().unwrap_or_default());
     match (Keyword::of(subcommand).bytes(), Keyword::of(first).bytes(), count) {
@@ -129,7 +129,7 @@ fn set(call: &mut Call<'_, '_>, subcommand: &[u8], mut arguments: Arguments<'_>)
         (b"reply", b"on", 1) => call.client.choices.muted = 0,
         (b"reply", b"off", 1) => call.client.choices.muted = u64::MAX,
         (b"reply", b"skip", 1) => call.client.choices.muted = call.client.choices.muted.max(2),
-        // Nothing is ever evicted, or tracked.
+        // raftkv never evicts or tracks keys.
         (b"no-evict" | b"no-touch", b"on" | b"off", 1) | (b"tracking", b"off", 1) => {}
         (b"tracking", ..) => {
             return Err(Halt::failed("ERR raftkv sends no invalidations; turn client-side caching off"))

@@ -1,4 +1,4 @@
-//! Builds the program of one command: prefixes its keys (C-70), checks sizes, and reads times (C-72).
+//! Builds the program of one command: prefixes its keys (C-70), checks sizes, and parses expiry times (C-72).
 
 use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When, UNIX_TIME};
 
@@ -13,13 +13,13 @@ use engine::replica::Published;
 use engine::service::SizeLimits;
 use engine::time::Time;
 
-/// The prefixes of the keys, by database.
+/// The key prefix of each database.
 pub(super) const PREFIXES: [&str; DATABASES as usize] = [
     "", "@db1/", "@db2/", "@db3/", "@db4/", "@db5/", "@db6/", "@db7/", "@db8/", "@db9/", "@db10/", "@db11/", "@db12/",
     "@db13/", "@db14/", "@db15/",
 ];
 
-/// How a command states a time.
+/// The unit of a command's time argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unit {
     Seconds,
@@ -40,9 +40,9 @@ pub(super) struct Compiler<'c> {
     program: &'c mut ProgramBuilder,
     /// The key of the following instructions, with its prefix.
     key: &'c mut Vec<u8>,
-    /// An instruction has named that key already.
+    /// An earlier instruction already contains `key`, so later instructions omit it.
     is_named: bool,
-    /// A limit that was exceeded.
+    /// The error text, if a limit was exceeded.
     fault: Option<&'static str>,
 }
 
@@ -68,7 +68,7 @@ impl<'c> Compiler<'c> {
         self.fault.map_or(Ok(()), |text| Err(Halt::refused(text)))
     }
 
-    /// The following instructions are about this key.
+    /// Selects the key for the following instructions.
     pub(super) fn on(&mut self, key: &[u8]) -> &mut Self {
         self.key.clear();
         self.key.extend_from_slice(self.prefix);
@@ -85,7 +85,7 @@ impl<'c> Compiler<'c> {
         self.report(When::Always, Op::Get(property))
     }
 
-    /// An instruction whose result the reply needs.
+    /// Adds an instruction whose result is needed for the reply.
     pub(super) fn report(&mut self, when: When, op: Op<'_>) -> &mut Self {
         self.push(when, op, true)
     }
@@ -121,7 +121,8 @@ impl<'c> Compiler<'c> {
         self.report(When::Always, Op::Rename(&to));
     }
 
-    /// The stated time as instructions have it: milliseconds from their entry, or a marked Unix time. 0 is the past.
+    /// Parses a time argument into the form that instructions use: milliseconds after the entry's log time, or a Unix time flagged with
+    /// `UNIX_TIME`. Returns 0 if the argument is not positive.
     pub(super) fn time(&self, text: &[u8], unit: Unit) -> Done<u64> {
         let factor = if matches!(unit, Unit::Seconds | Unit::UnixSeconds) { 1000 } else { 1 };
         let ms = integer(text)?.checked_mul(factor).ok_or_else(|| self.invalid_time())?;
@@ -135,13 +136,13 @@ impl<'c> Compiler<'c> {
         }
     }
 
-    /// Unix time minus log time, in milliseconds: as the log has it, or else by this node's clock.
+    /// Returns Unix time minus log time, in milliseconds. Uses the logged offset if it is current, and this node's clock otherwise.
     pub(super) fn clock_offset(&self) -> i64 {
         let estimate = (self.wall_clock)().wrapping_sub(self.published.log_time(self.now).0).cast_signed();
         current_offset(self.published.clock_offset(), estimate)
     }
 
-    /// The same where the stated number must be positive.
+    /// Like [`Compiler::time`], but rejects an argument that is not positive.
     pub(super) fn positive_time(&self, text: &[u8], unit: Unit) -> Done<u64> {
         if integer(text)? <= 0 {
             return Err(self.invalid_time());
@@ -162,7 +163,7 @@ impl<'c> Compiler<'c> {
     }
 }
 
-/// Lets a key expire at a [time](Compiler::time), or removes it if that has passed.
+/// Returns the operation that makes a key expire at [`time`](Compiler::time), or removes the key if `time` is 0.
 pub(super) fn expire(time: u64) -> Op<'static> {
     if time > 0 {
         Op::Expire(time)
@@ -171,7 +172,7 @@ pub(super) fn expire(time: u64) -> Op<'static> {
     }
 }
 
-/// The same with a new value.
+/// Like [`expire`], but also sets a new value.
 pub(super) fn set_for(value: &[u8], time: u64) -> Op<'_> {
     if time > 0 {
         Op::Set(value, time)
@@ -188,7 +189,7 @@ pub(super) fn unsigned(text: &[u8]) -> Done<u64> {
     u64::try_from(integer(text)?).map_err(|_| errors::NO_INTEGER)
 }
 
-/// The next `N` arguments.
+/// Takes the next `N` arguments, or fails with a syntax error.
 pub(super) fn take<'a, const N: usize>(arguments: &mut Arguments<'a>) -> Done<[&'a [u8]; N]> {
     if arguments.len() < N {
         return Err(errors::SYNTAX);
@@ -196,7 +197,7 @@ pub(super) fn take<'a, const N: usize>(arguments: &mut Arguments<'a>) -> Done<[&
     Ok(std::array::from_fn(|_| arguments.next().unwrap_or_default()))
 }
 
-/// A keyword in lower case, to be matched; empty if it is longer than any keyword.
+/// A word converted to lower case for matching against keywords. A word longer than any keyword becomes empty.
 pub(super) struct Keyword([u8; 24], usize);
 
 impl Keyword {
@@ -211,7 +212,7 @@ impl Keyword {
     }
 }
 
-/// The logged offset, unless it is outdated: a leader renews it only while some key has a deadline.
+/// Returns the logged offset, or `estimate` if the logged offset is outdated. A leader renews the offset only while some key has a deadline.
 fn current_offset(logged: Option<i64>, estimate: i64) -> i64 {
     const OUTDATED_MS: u64 = 1_000;
     logged.filter(|logged| logged.abs_diff(estimate) < OUTDATED_MS).unwrap_or(estimate)

@@ -1,10 +1,10 @@
-//! SCAN cursors: clients need numbers, a scan needs the key to go on with. One table serves all connections of a node (C-73).
+//! Maps the numeric SCAN cursors that clients expect to the keys at which scans resume. All connections of a node share one table (C-73).
 
 use std::collections::BTreeMap;
 
 use crate::redis::limits::CURSOR_BYTES_MAX;
 
-/// Bytes that a cursor takes besides its key.
+/// The memory used by a cursor in addition to its key, in bytes.
 const OVERHEAD_BYTES: usize = 96;
 
 #[derive(Debug)]
@@ -17,17 +17,18 @@ pub(super) struct Cursors {
 #[derive(Debug)]
 struct Cursor {
     key: Box<[u8]>,
-    /// The cursor of the call that returned this one, or 0. It stays until this one is used, so that a lost reply can be asked for again.
+    /// The cursor passed to the SCAN that returned this cursor, or 0. The previous cursor stays valid until this cursor is used, so that a
+    /// client can retry after a lost reply.
     previous: u64,
 }
 
 impl Cursors {
-    /// Numbers stay below 2^53, which JavaScript holds exactly.
+    /// Creates an empty table. Cursor numbers stay below 2^53, so that JavaScript represents them exactly.
     pub(super) fn new(random: u64) -> Cursors {
         Cursors { open: BTreeMap::new(), last: random >> 12, bytes: 0 }
     }
 
-    /// The key to go on with.
+    /// Returns the key at which `cursor` resumes, and drops the cursor's predecessor.
     pub(super) fn resume(&mut self, cursor: u64) -> Option<Vec<u8>> {
         let (key, previous) = self.open.get(&cursor).map(|cursor| (cursor.key.to_vec(), cursor.previous))?;
         self.forget(previous);

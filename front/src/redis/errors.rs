@@ -1,4 +1,4 @@
-//! Why a command halts, and errors in the words that clients look for (C-74).
+//! The reasons why a command halts, and error replies with the prefixes that Redis clients expect (C-74).
 
 use std::borrow::Cow;
 
@@ -8,20 +8,20 @@ use super::Step;
 use crate::redis::limits::REPLY_BYTES_MAX;
 use crate::resp::{Arguments, Writer};
 
-/// Bytes of a client's word that an error quotes.
+/// The maximum number of bytes of a client's argument that an error quotes.
 const QUOTED_BYTES_MAX: usize = 128;
 
 pub(super) type Done<T = ()> = Result<T, Halt>;
 
 #[derive(Clone, Debug)]
 pub(super) enum Halt {
-    /// The command is not taken.
+    /// The command is not consumed, and the connection continues with this step.
     Step(Step),
     /// An error of this command alone. Inside MULTI it is one of the results of EXEC.
     Failed(Cow<'static, str>),
-    /// An error that also makes an open transaction end with EXECABORT.
+    /// An error that also makes an open transaction fail with EXECABORT.
     Refused(Cow<'static, str>),
-    /// As [`Halt::Failed`], for a cause that will pass. The command was certainly not executed.
+    /// Like [`Halt::Failed`], but the cause is temporary. The command was definitely not executed.
     Unavailable(&'static str),
 }
 
@@ -39,7 +39,8 @@ impl Halt {
         Halt::Refused(text.into())
     }
 
-    /// Writes the error. Libraries repeat a whole pipeline after LOADING, so a command gets that word only if it `is_alone` (C-68).
+    /// Writes the error. Libraries retry a whole pipeline after LOADING, so that prefix is used only if the command `is_alone` in its
+    /// pipeline (C-68).
     pub(super) fn write(&self, is_alone: bool, out: &mut Writer<'_>) {
         match self {
             Halt::Failed(text) | Halt::Refused(text) => _ = out.error(text),
@@ -76,21 +77,21 @@ pub(super) fn too_long(remedy: &str) -> Halt {
     Halt::failed(format!("ERR the reply would be longer than {} MiB; {remedy}", REPLY_BYTES_MAX >> 20))
 }
 
-/// A read got no permission in time.
+/// The error for a command whose read permit was refused or timed out.
 pub(super) fn unread(reason: Reason) -> Halt {
     not_executed(if reason == Reason::Deadline { Reason::NoLeader } else { reason })
 }
 
-/// Only for commands that were certainly not executed: clients repeat them (C-68).
+/// The error for a command that was definitely not executed. Never use it for other outcomes, because clients retry the command (C-68).
 pub(super) fn not_executed(reason: Reason) -> Halt {
     Halt::failed(match reason {
         Reason::NoLeader | Reason::NotLeader | Reason::Replaced => {
-            return Halt::Unavailable("no leader answers: an election is under way, or no majority is reachable")
+            return Halt::Unavailable("no leader responds: an election is in progress, or no majority is reachable")
         }
         Reason::Forming => return Halt::Unavailable("the cluster is not formed yet"),
-        Reason::Overload | Reason::Deadline | Reason::Stopping => return Halt::Unavailable("too much is waiting"),
+        Reason::Overload | Reason::Deadline | Reason::Stopping => return Halt::Unavailable("too many requests are waiting"),
         Reason::Denied => "NOPERM this user lacks a permission that the command needs; not executed",
-        Reason::NoSpace => "OOM there is no room for more data, on disks or in memory; not executed, remove keys first",
+        Reason::NoSpace => "OOM not enough disk space or memory for more data; not executed, remove keys first",
         Reason::Version => {
             "ERR writes need feature level 4; not executed: upgrade all members, and set `cluster-level = auto` where it is `hold`"
         }
@@ -103,12 +104,12 @@ pub(super) fn not_executed(reason: Reason) -> Halt {
     })
 }
 
-/// No client repeats a command after a plain ERR (C-67).
+/// The error for a write whose outcome is unknown. The prefix is a plain ERR, after which no client retries (C-67).
 pub(super) fn unknown(reason: Reason) -> Halt {
     engine::sabotage!(UnknownIsLoading: { return not_executed(Reason::NoLeader); });
     Halt::failed(match reason {
         Reason::LeaderChanged => {
-            "ERR outcome unknown: the leader was lost meanwhile; the command may have taken effect"
+            "ERR outcome unknown: the leader was lost while the command was in flight; the command may have taken effect"
         }
         _ => "ERR outcome unknown: no majority confirmed it in time; the command may have taken effect",
     })

@@ -1,4 +1,4 @@
-//! A node's description of itself: INFO, CONFIG GET, TIME, KV.STATUS.
+//! Commands that describe the node: INFO, CONFIG GET, TIME and KV.STATUS.
 
 use std::sync::atomic::Ordering;
 
@@ -10,7 +10,7 @@ use crate::redis::limits::DATABASES;
 use crate::resp::{glob, Arguments};
 use engine::kv::Deadlines;
 
-/// The version whose replies are followed; clients choose commands by it.
+/// The Redis version whose replies raftkv imitates. Clients use it to choose commands.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
 pub(super) fn info(call: &mut Call<'_, '_>, wanted: Arguments<'_>) -> Done {

@@ -1,4 +1,4 @@
-//! The programs of commands about keys and their deadlines.
+//! Compiles the commands that act on keys and their expiry.
 
 use protocol::program::When::{Always, Failed, Held};
 use protocol::program::{Op, Property, Test};
@@ -91,7 +91,7 @@ pub(super) fn ttl(program: &mut Compiler<'_>, key: Arguments<'_>, unit: Unit) ->
     let ms = if matches!(unit, Unit::Seconds | Unit::UnixSeconds) { 1000 } else { 1 };
     match unit {
         Unit::Seconds | Unit::Millis => look(program, key, Property::TimeLeft, Shape::TimeLeft { unit: ms }),
-        // Only a found value comes with the log time of its deadline.
+        // Only a `Property::Value` result includes the key's deadline in log time.
         Unit::UnixSeconds | Unit::UnixMillis => {
             let offset = program.clock_offset();
             look(program, key, Property::Value, Shape::Deadline { offset, unit: ms })

@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! bytes --resp::Parser--> table --strings, keys, scripts--> program + shape
-//!                                 it only reads:  permission --> evaluated here, at a pinned state --> shape --> reply
-//!                                 it writes:      Service::submit --> evaluated at apply --> verdict --> shape --> reply
+//!                                 reads:   read permit --> evaluated here, on a pinned state --> shape --> reply
+//!                                 writes:  Service::submit --> evaluated when applied --> result --> shape --> reply
 //! ```
 //!
-//! Only writes, and the reads in their series, are ever under way. Every other command stays in the read buffer until it can be answered, and holds up those behind it:
-//! that keeps replies in order, and a read from seeing later writes, without a copy or a queue of replies (C-65).
+//! Only writes, and the reads in their series, are ever in flight. Every other command stays in the read buffer until it can be answered,
+//! and blocks the commands after it. This keeps replies in order and prevents a read from seeing later writes, without copying commands
+//! or queueing replies (C-65).
 
 mod access;
 mod call;
@@ -52,10 +53,10 @@ use engine::time::{Span, Time};
 use pipeline::Pipeline;
 use shape::Shape;
 
-/// How a port leads its clients to the leader (C-69).
+/// The method by which a port directs its clients to the leader (C-69).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Writes are forwarded; Sentinel's commands name the leader.
+    /// Writes are forwarded to the leader, and the Sentinel commands report its address.
     Plain,
     /// Followers answer MOVED.
     Cluster,
@@ -64,21 +65,21 @@ pub enum Mode {
 /// A node's settings for Redis clients.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Settings {
-    /// This node.
+    /// The id of this node.
     pub id: NodeId,
     /// How long a command waits for a leader (C-68).
     pub leader_wait: Span,
     /// Whether FLUSHDB may empty database 0, which holds the keys of native clients too (C-70).
     pub may_flush_db0: bool,
-    /// By [`Mode`]: the distance of its port from the port for clients, which is taken to be the same on all nodes.
+    /// The offset of each Redis port from the native client port, indexed by [`Mode`]. All nodes are assumed to use the same offsets.
     pub port_offsets: [i32; 2],
-    /// Reads the processor time of the process, in user mode and in the kernel.
+    /// Reads the CPU time of the process: user time, then system time.
     pub cpu_time: Option<fn() -> [Span; 2]>,
-    /// The shares of the memory.
+    /// The node's memory budgets.
     pub budgets: Budgets,
 }
 
-/// State that all io threads of a node share. Commands about keys do not touch its locks.
+/// State shared by all io threads of a node. Ordinary key commands take none of its locks.
 #[derive(Debug)]
 pub struct Shared {
     settings: Settings,
@@ -86,7 +87,7 @@ pub struct Shared {
     cursors: Mutex<cursors::Cursors>,
     scripts: scripts::Loaded,
     client_list: Mutex<client_list::ClientList>,
-    /// Commands that were taken, added once for each turn of a connection.
+    /// The number of commands processed, updated once per connection and iteration of the event loop.
     commands: AtomicU64,
 }
 
@@ -94,21 +95,21 @@ pub struct Shared {
 #[derive(Debug)]
 pub(crate) struct FrontEnd {
     shared: Arc<Shared>,
-    /// The words of an inline command.
+    /// Buffer for the words of an inline command.
     line: Vec<u8>,
     scratch: Scratch,
-    /// The leader that subscribers were last told.
+    /// The leader that was last announced to subscribers.
     leader: Option<NodeId>,
 }
 
-/// The part of a front end that commands work with.
+/// Per-thread buffers and state that commands use while they run.
 #[derive(Debug)]
 struct Scratch {
     program: ProgramBuilder,
     series: series::Series,
-    /// Keys with their database's prefix, then the encoded command.
+    /// Holds the current key with its database prefix during compilation, and the encoded command afterwards.
     bytes: Vec<u8>,
-    /// The sum of [`Client::held`].
+    /// The sum of [`Client::held`] over this thread's connections.
     held: usize,
     random: SplitMix64,
     /// Reads the wall clock, in milliseconds since 1970.
@@ -121,48 +122,48 @@ pub(crate) struct Client {
     id: u64,
     mode: Mode,
     parser: Parser,
-    /// The rest of a command that was refused for its length.
+    /// Skips the rest of a command that was refused as too long.
     skipper: Option<Skipper>,
     choices: Choices,
     permit: Permit,
     login: access::Login,
     pipeline: Pipeline,
-    /// Writes under way, the oldest first.
+    /// Writes in flight, oldest first.
     writes: VecDeque<Awaited>,
-    /// Nothing is taken until all of them are answered.
+    /// No further command is processed until all writes in flight are answered.
     drains: bool,
-    /// A write was taken since bytes last arrived.
+    /// A write was submitted since input last arrived.
     has_written: bool,
-    /// Since then a SET has found no other to make a series with: looking again would parse many commands twice.
+    /// Since input last arrived, a SET found no other command to form a series with. Trying again would parse many commands twice.
     has_lone_set: bool,
-    /// A value may have become large since the last read permission, so its pinned size says nothing.
+    /// A write may have enlarged a value since the last read permit, so sizes in the pinned state are unreliable.
     has_large_write: bool,
     /// The command at the front of the read buffer has waited for the removal of overdue keys.
     has_awaited_removal: bool,
-    /// The node knows all users that are older than this connection.
+    /// This node has caught up with the log, so it knows every user that was created before this connection opened.
     has_caught_up: bool,
     transaction: Option<transaction::Transaction>,
     /// The conditions of the next EXEC.
     watched: ProgramBuilder,
-    /// The progress of a command that takes several turns.
+    /// The progress of a command that spans several iterations of the event loop.
     walk: Option<walk::Walk>,
     subscriptions: Vec<subscriptions::Subscription>,
-    /// Bytes of `transaction`, `watched` and `walk`, as last counted.
+    /// The bytes held by `transaction`, `watched` and `walk`, as last counted.
     held: usize,
 }
 
-/// The settings of a connection that RESET takes back.
+/// The connection settings that RESET restores to their defaults.
 #[derive(Clone, Copy, Debug, Default)]
 struct Choices {
     version: Version,
     database: u8,
-    /// Commands that get no reply, from the current one on (CLIENT REPLY).
+    /// The number of commands whose replies are suppressed, starting with the current command (CLIENT REPLY).
     muted: u64,
     /// READONLY: a follower's cluster port answers reads.
     reads_anywhere: bool,
 }
 
-/// The read permission of a connection (C-18). It covers the commands that had arrived when it was asked for, up to the next write.
+/// The read permit of a connection (C-18). A permit covers the commands that had arrived when it was requested, up to the next write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Permit {
     None,
@@ -171,11 +172,11 @@ enum Permit {
     Refused(Reason),
 }
 
-/// A write without a verdict.
+/// A submitted write whose result has not arrived yet.
 #[derive(Debug)]
 struct Awaited {
     shape: Shape,
-    /// The number of commands that get its reply: more than one for a series of SETs.
+    /// The number of commands that receive this reply. Greater than 1 for a series of SETs.
     commands: u32,
     is_muted: bool,
     /// The database that a transaction selects if it is executed.
@@ -201,7 +202,8 @@ struct Taken {
 }
 
 impl Shared {
-    /// `random` keeps cursors of other nodes and of earlier processes from being taken for this one's.
+    /// Creates the shared state. `random` seeds the SCAN cursor numbers, so that cursors from other nodes or earlier processes are not
+    /// mistaken for local cursors.
     pub fn new(settings: Settings, started: Time, random: u64) -> Shared {
         let cursors = Mutex::new(cursors::Cursors::new(random));
         Shared {
@@ -216,7 +218,7 @@ impl Shared {
 }
 
 impl FrontEnd {
-    /// A front end without connections.
+    /// Creates a front end without connections.
     pub(crate) fn new(shared: Arc<Shared>, seed: u64, wall_clock: fn() -> u64) -> FrontEnd {
         let scratch = Scratch {
             program: ProgramBuilder::default(),
@@ -229,7 +231,7 @@ impl FrontEnd {
         FrontEnd { shared, line: Vec::new(), scratch, leader: None }
     }
 
-    /// A client has connected from `address`.
+    /// Registers a new connection from `address` and returns its state.
     pub(crate) fn open(&self, now: Time, mode: Mode, address: Option<SocketAddr>) -> Client {
         let address = address.map(|address| address.to_string()).unwrap_or_default();
         Client {
@@ -256,7 +258,7 @@ impl FrontEnd {
         }
     }
 
-    /// Its connection is closed.
+    /// Unregisters a closed connection.
     pub(crate) fn close(&mut self, client: &Client) {
         self.scratch.held -= client.held;
         locked(&self.shared.client_list).remove(client.id);
@@ -300,7 +302,7 @@ impl FrontEnd {
         step
     }
 
-    /// Takes the command at the start of `bytes`. If that fails, the next call must start with the same bytes.
+    /// Processes the command at the start of `bytes`. After an `Err`, the next call must start with the same bytes.
     #[inline]
     fn take_command(&mut self, client: &mut Client, bytes: &[u8], turn: &mut Context<'_>) -> Result<Taken, Step> {
         if client.waits() {
@@ -339,13 +341,13 @@ impl FrontEnd {
 }
 
 impl Client {
-    /// More bytes have arrived, after [`Step::Needs`]. The permission is older than they are.
+    /// Called when more input arrives after [`Step::Needs`]. Drops the read permit, which does not cover the new commands.
     pub(crate) fn received(&mut self) {
         (self.has_written, self.has_lone_set) = (false, false);
         self.permit = engine::sabotage!(PermitOutlivesPacket, Permit::None, self.permit);
     }
 
-    /// Takes a response from the service. `has_more` says whether the client may have sent bytes that are not taken yet.
+    /// Handles a response from the service. `has_more` is true if the client may have sent input that is not processed yet.
     pub(crate) fn respond(&mut self, response: Response<'_>, has_more: bool, out: &mut Vec<u8>) -> After {
         let waited = self.waits();
         match response {
@@ -367,14 +369,14 @@ impl Client {
         }
     }
 
-    /// All that the client has sent is taken, and its socket is empty.
+    /// Called when all of the client's input has been processed and its socket is empty.
     pub(crate) fn all_taken(&mut self) {
         if self.writes.is_empty() && self.transaction.is_none() {
             self.pipeline.end();
         }
     }
 
-    /// The commands that have arrived get this refusal too (C-68).
+    /// Records a refusal, which also applies to the commands that have already arrived (C-68).
     fn refuse(&mut self, reason: Reason) {
         self.permit = Permit::Refused(reason);
         if matches!(reason, Reason::NoLeader | Reason::Deadline) {
@@ -386,10 +388,10 @@ impl Client {
         self.drains || self.permit == Permit::Asked || self.login == access::Login::Asked
     }
 
-    /// Each write gets a reply of its own, whatever became of it (C-67).
+    /// Writes the reply to the oldest write in flight. Each write gets its own reply, whatever its outcome (C-67).
     fn answer(&mut self, result: &ForwardResult, has_more: bool, out: &mut Vec<u8>) {
         let Awaited { shape, commands, is_muted, selects } =
-            self.writes.pop_front().expect("each write has one verdict");
+            self.writes.pop_front().expect("each write has one result");
         if self.writes.is_empty() {
             self.drains = false;
             self.writes.shrink_to(limits::WRITES_KEPT);
@@ -411,7 +413,7 @@ impl Client {
     }
 }
 
-/// A panic ends the process, so nobody sees what it left under a lock.
+/// Locks `mutex` and ignores poisoning. A panic terminates the process, so inconsistent state is never observed.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

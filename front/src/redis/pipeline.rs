@@ -1,18 +1,18 @@
-//! A pipeline without a leader (C-68): it waits once, and only a command that is alone in it may be told LOADING.
+//! Pipelines while there is no leader (C-68). A pipeline waits only once, and LOADING is sent only for a command that is alone in its pipeline.
 //!
-//! Libraries answer LOADING by sending the whole pipeline again, also the writes that were executed before or behind the refused one.
-//! RESP does not mark the end of a pipeline. It is taken to end when all that the client has sent is answered. A client that stalls
-//! within a pipeline looks the same, so no command counts as alone once its connection has pipelined a write.
+//! Libraries react to LOADING by resending the whole pipeline, including writes that were executed before or after the refused command.
+//! RESP does not mark the end of a pipeline, so a pipeline is assumed to end when all received commands are answered. A client that stalls
+//! in the middle of a pipeline looks the same. Therefore no command counts as alone once its connection has pipelined a write.
 
-/// What a connection has sent since it was last idle.
+/// A summary of the commands that a connection has sent since it was last idle.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pipeline {
-    /// Commands that are answered or under way. A transaction counts once, at its end.
+    /// The number of commands that are answered or in flight. A transaction counts as one command, when it completes.
     taken: u32,
     has_write: bool,
-    /// One of them has waited for a leader in vain, and none was seen since.
+    /// A command timed out waiting for a leader, and no leader has been seen since.
     has_given_up: bool,
-    /// This pipeline or an earlier one had a write and another command.
+    /// This pipeline or an earlier pipeline contained a write and at least one other command.
     has_pipelined_write: bool,
 }
 
@@ -31,19 +31,19 @@ impl Pipeline {
         self.has_given_up = true;
     }
 
-    /// Whether the next command is refused without a wait. A wait for each read buffer would outlast the client's timeout, after which
-    /// it sends the pipeline again.
+    /// Whether the next command is refused without waiting for a leader. Waiting again for each read buffer would exceed the client's timeout,
+    /// and the client would then resend the pipeline.
     pub(super) fn has_given_up(&mut self, knows_leader: impl FnOnce() -> bool) -> bool {
         self.has_given_up = self.has_given_up && !knows_leader();
         self.has_given_up
     }
 
-    /// Whether the command that is being looked at is alone. `has_more`: the client has sent something behind it.
+    /// Whether the current command is alone in its pipeline. `has_more` is true if more input follows the command.
     pub(super) fn is_next_alone(self, has_more: bool) -> bool {
         self.is_alone(0, has_more)
     }
 
-    /// Whether a write that is under way is alone.
+    /// Whether the write in flight is alone in its pipeline.
     pub(super) fn is_taken_alone(self, has_more: bool) -> bool {
         self.is_alone(1, has_more)
     }

@@ -19,7 +19,7 @@ use forms::{Form, KNOWN};
 /// A SHA-1 in lower-case hexadecimal digits.
 type Sha = [u8; 40];
 
-/// The scripts that a node was sent, by the SHA-1 of their exact text. Clients send a forgotten one again.
+/// The scripts that clients have sent to this node, by the SHA-1 of their exact text. Clients resend a script that the node has dropped.
 #[derive(Debug, Default)]
 pub(super) struct Loaded {
     known: Mutex<BTreeMap<Sha, Form>>,
@@ -35,7 +35,7 @@ impl Loaded {
 
     fn load(&self, text: &[u8]) -> Done<(Sha, Form)> {
         const UNKNOWN: &str =
-            "ERR raftkv runs no Lua, and this is none of the lock and rate-limit scripts that it knows; use \
+            "ERR raftkv runs no Lua, and this is not one of its built-in lock and rate-limit scripts; use \
                                DELEX key IFEQ value, SET key value IFEQ old, or transactions (WATCH, MULTI, EXEC)";
         let name = sha(text);
         if let Some(form) = self.find(&name) {
@@ -56,7 +56,7 @@ impl Loaded {
         Ok((name, form))
     }
 
-    /// Some libraries swallow the error, so the log may be the only trace.
+    /// Logs an unknown script once. Some libraries swallow the error, so the server log may be the only trace.
     fn log_once(&self, name: Sha) {
         let mut logged = locked(&self.logged);
         if logged.len() < UNKNOWN_SCRIPTS_LOGGED_MAX && logged.insert(name) {
@@ -104,7 +104,7 @@ fn run(form: Form, program: &mut Compiler<'_>, mut arguments: Arguments<'_>) -> 
     }
 }
 
-/// The text in lower case with one kind of quotes, and outside of strings without white space, semicolons and line comments.
+/// Converts a script to lower case and double quotes. Outside strings, also removes white space, semicolons and line comments.
 fn normalised(mut text: &[u8]) -> Vec<u8> {
     let (mut normal, mut quote) = (Vec::with_capacity(text.len()), None);
     while let [byte, rest @ ..] = text {
@@ -118,7 +118,7 @@ fn normalised(mut text: &[u8]) -> Vec<u8> {
                 quote = None;
                 normal.push(b'"');
             }
-            // Code can follow a block comment on its line, so that stays, and matches nothing.
+            // Code can follow a block comment on the same line, so block comments are kept. Such a script matches no known hash.
             (None, b'-') if rest.starts_with(b"-") && !rest.starts_with(b"-[") => {
                 text = &rest[rest.iter().position(|byte| matches!(byte, b'\n' | b'\r')).unwrap_or(rest.len())..];
             }

@@ -1,8 +1,8 @@
-//! A series: commands that arrived together on one connection, and share one entry (C-75).
+//! A series is a run of commands that arrived together on one connection and share one log entry (C-75).
 //!
-//! The commands have no reply between them, so they may take effect at one moment, as in MULTI. Unconditional SETs share an entry because its header
-//! alone is larger than many a SET. A read between writes joins them, since it would otherwise wait for a sync and then for a permission; from
-//! there on other writes join too. No key is written twice, so watches see every value.
+//! No reply separates the commands, so they may take effect atomically, as in MULTI. Unconditional SETs share an entry because the entry header
+//! alone is larger than many SETs. A read between writes joins the series, since it would otherwise wait for a sync and then for a read permit.
+//! After a read has joined, other kinds of writes join too. No key is written twice in a series, so watches see every value.
 
 use protocol::message::Capacity;
 use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When};
@@ -15,16 +15,16 @@ use super::table::{self, Command, Run};
 use crate::redis::limits::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_IN_FLIGHT_MAX, SERIES_READ_BYTES_MAX};
 use crate::resp::{Arguments, Bounds, Parsed, Parser};
 
-/// The series that is being collected; keeps its capacity.
+/// The series being collected. Its buffers are reused.
 #[derive(Debug, Default)]
 pub(super) struct Series {
     program: ProgramBuilder,
     commands: usize,
-    /// The commands, once a read is among them. Until then all are SETs, and the result of the first stands for all.
+    /// One part per command, once the series contains a read. Until then all commands are SETs, which share the result of the first.
     parts: Vec<Part>,
-    /// Checksums of the written keys. Two keys with one checksum only end a series early.
+    /// Checksums of the written keys. A collision is harmless: it only cuts the series short.
     written: Vec<u32>,
-    /// The expected bytes of the values that it reads.
+    /// The expected total size of the values that the series reads, in bytes.
     read_bytes: usize,
 }
 
@@ -42,7 +42,7 @@ impl Series {
 }
 
 impl Call<'_, '_> {
-    /// As [`Call::execute`]. If the program in the scratch can begin a series, the commands after it are taken too.
+    /// Like [`Call::execute`], but also consumes the following commands if they can form a series with the scratch program.
     pub(super) fn execute_series(&mut self, shape: &mut Shape) -> Done {
         self.scratch.series.clear();
         let (window, mut taken) = (&self.following[..self.following.len().min(SERIES_BYTES_MAX)], 0);
@@ -74,7 +74,8 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    /// Without room, one new key would have the SETs refused that enlarge nothing (C-41).
+    /// Whether a series may start. None starts while the node is short of space, because one new key would cause the refusal of SETs that
+    /// need no more space (C-41).
     fn may_begin_series(&self, is_read: bool) -> bool {
         !self.following.is_empty()
             && (is_read || !self.client.has_lone_set)
@@ -82,7 +83,8 @@ impl Call<'_, '_> {
             && self.turn.service.published().capacity() == Capacity::Enough
     }
 
-    /// Joins the command that `bytes` begin with, and tells its length. None: it is left for its own turn, also with its errors.
+    /// Adds the command at the start of `bytes` to the series and returns its length. Returns `None` if the command is invalid or cannot
+    /// join; it is then processed on its own.
     fn join_next(&mut self, bytes: &[u8]) -> Option<usize> {
         let mut no_words = Vec::new();
         let (command, arguments, len) = peek(bytes, self.bounds(), &mut no_words)?;
@@ -96,7 +98,7 @@ impl Call<'_, '_> {
         self.join(&shape, is_read, &bytes[len..]).then_some(len)
     }
 
-    /// Adds the program in the scratch to the series, if it fits. `rest`: the bytes after its command.
+    /// Adds the scratch program to the series, if it fits. `rest` is the input after the program's command.
     #[inline]
     fn join(&mut self, shape: &Shape, is_read: bool, rest: &[u8]) -> bool {
         let bytes_max = SERIES_BYTES_MAX.min(self.program_bytes_max());
@@ -110,23 +112,23 @@ impl Call<'_, '_> {
         let set =
             own.instructions().next().filter(|set| is_plain_set(set) && own.count() == 1 && matches!(shape, Shape::Ok));
         let Some(set) = set else { return false };
-        // A denied key would take the others with it.
+        // A denied key would make the whole series fail.
         let users = &self.turn.service.known_users().users;
         let is_permitted = users.may(self.turn.connection.caller.user(users), Rights::WRITE, set.key);
         let checksum = crc32c::crc32c(set.key);
         if !is_permitted || series.written.contains(&checksum) {
             return false;
         }
-        // One result stands for all, and needs no list.
+        // All SETs share the first result, so no result list is needed.
         series.program.push(Instruction { reports: series.commands == 0, ..set });
         series.written.push(checksum);
         series.commands += 1;
         true
     }
 
-    /// As [`Call::join`], for a series with reads.
+    /// Like [`Call::join`], for a series with reads.
     fn join_any(&mut self, shape: &Shape, is_read: bool, rest: &[u8]) -> bool {
-        // A deadline's reply is made with the offset of now, which an earlier write may be about to log (C-72).
+        // An EXPIRETIME reply uses the current clock offset, and an earlier write may be about to log a new offset (C-72).
         if self.client.has_large_write
             || matches!(shape, Shape::Deadline { .. })
             || is_read && !write_follows(rest, self.bounds())
@@ -142,7 +144,7 @@ impl Call<'_, '_> {
             if is_denied || needs_own_entry(op) || op.writes() && series.written.contains(&crc32c::crc32c(key)) {
                 return false;
             }
-            // Changing a key's time copies its value, which counts towards a bound too.
+            // Changing a key's expiry copies its value, which also counts towards a limit.
             if matches!(op, Op::Get(Property::Value) | Op::Expire(_) | Op::Extend(_)) {
                 // The bound counts the stored value even if the series replaces it first.
                 let stored = self.turn.pinned.get(key).map_or(0, |found| found.value.len());
@@ -169,7 +171,8 @@ fn is_plain_set(instruction: &Instruction<'_>) -> bool {
     matches!(instruction, Instruction { op: Op::Set(..), when: When::Always, .. })
 }
 
-/// Revisions are compared and shown command by command, and the size of what the others write is not known.
+/// Whether `op` cannot be part of a series. Revisions must be compared and reported per command, and the other operations write values of
+/// unknown size.
 fn needs_own_entry(op: Op<'_>) -> bool {
     matches!(
         op,
@@ -192,7 +195,8 @@ fn write_follows(mut bytes: &[u8], bounds: Bounds) -> bool {
     false
 }
 
-/// The whole command in array form that `bytes` begin with, its arguments and its length. An inline command would need memory for its words.
+/// Parses a complete array-form command at the start of `bytes` into its table row, arguments and length. Inline commands are ignored,
+/// because their words would need a buffer.
 #[inline]
 fn peek<'a>(
     bytes: &'a [u8],

@@ -1,4 +1,4 @@
-//! How the results of a program become the reply of its command.
+//! Converts the results of a program into the reply to its command.
 
 use protocol::forward::ForwardResult;
 use protocol::reply::Reason;
@@ -7,7 +7,7 @@ use protocol::transaction::{Expiry, Results, StepResult};
 use super::errors::{self, Halt};
 use crate::resp::Writer;
 
-/// A reply. Each takes one result, unless it says otherwise.
+/// The form of a reply. Each variant consumes one result, unless noted otherwise.
 #[derive(Clone, Debug, Default)]
 pub(super) enum Shape {
     /// OK; null if the write was skipped.
@@ -17,7 +17,7 @@ pub(super) enum Shape {
     Renamed,
     /// The value, or null.
     Value,
-    /// These positions of the value, both included.
+    /// The bytes of the value between these positions, inclusive.
     Range(i64, i64),
     /// `string` or `none`.
     Type,
@@ -25,27 +25,27 @@ pub(super) enum Shape {
     Integer,
     /// The length after APPEND.
     Appended,
-    /// The time left, in units of so many milliseconds.
+    /// The remaining TTL, in units of `unit` milliseconds.
     TimeLeft { unit: i64 },
-    /// The deadline of a found value plus this offset, in units of so many milliseconds.
+    /// The key's deadline plus `offset`, in units of `unit` milliseconds.
     Deadline { offset: i64, unit: i64 },
     /// The number if it is positive, else 0.
     Positive,
     /// This number if the instruction took effect, else 0.
     Flag(usize),
-    /// How many of so many results found their key and were not skipped.
+    /// Consumes this many results, and counts those that found their key and were not skipped.
     Count(usize),
-    /// The same, less one.
+    /// Like `Count`, minus one.
     CountFromMinusOne(usize),
-    /// An array of so many values.
+    /// An array of this many values.
     Values(usize),
-    /// An array of a counter and its time left, from two results.
+    /// An array of a counter and its remaining TTL. Consumes two results.
     Window,
     /// An array of replies.
     List(Vec<Shape>),
-    /// A reply that is known already, and takes no result.
+    /// A reply that is already encoded. Consumes no result.
     Literal(Vec<u8>),
-    /// OK, without a result.
+    /// OK. Consumes no result.
     Done,
     /// One reply for each command of a series (C-75).
     Series(Vec<Part>),
@@ -61,11 +61,12 @@ pub(super) struct Part {
 impl Shape {
     pub(super) fn write_result(&self, result: &ForwardResult, is_alone: bool, out: &mut Writer<'_>) {
         if let (Self::Series(parts), ForwardResult::NotExecuted(_) | ForwardResult::Unknown(_)) = (self, result) {
-            // A read has no effect, and the values of a series outgrow their bound only if another client enlarges them meanwhile.
+            // A read has no effect, so it is safe to retry. The values of a series exceed their limit only if another client
+            // enlarged them meanwhile.
             let is_too_large = *result == ForwardResult::NotExecuted(Reason::ResultsTooLarge);
             return parts.iter().for_each(|part| match part.is_read || is_too_large {
                 true => {
-                    Halt::Unavailable("it shared an entry with other commands, and that has failed").write(false, out)
+                    Halt::Unavailable("the log entry shared with other commands failed").write(false, out)
                 }
                 false => part.shape.write_result(result, false, out),
             });
@@ -73,7 +74,7 @@ impl Shape {
         match result {
             ForwardResult::One(result) => self.write(&mut std::iter::once(*result), out),
             ForwardResult::Many(results) => {
-                self.write(&mut Results::decode(results).expect("a verdict's results are checked"), out);
+                self.write(&mut Results::decode(results).expect("forwarded results were validated"), out);
             }
             ForwardResult::Stopped => _ = out.null_array(),
             ForwardResult::ResultsGone => _ = out.error("ERR executed before; the session no longer keeps the result"),
@@ -82,7 +83,8 @@ impl Shape {
         }
     }
 
-    /// Writes exactly one reply for each command, whatever the results are: a session may bring those of another command.
+    /// Writes exactly one reply per command, even if the results do not match the shape. A session may return the saved results of a
+    /// different command.
     pub(super) fn write<'r>(&self, results: &mut impl Iterator<Item = StepResult<'r>>, out: &mut Writer<'_>) {
         let mut next = || results.next().unwrap_or(StepResult::Missing);
         match self {

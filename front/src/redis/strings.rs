@@ -1,4 +1,4 @@
-//! The programs of commands about values.
+//! Compiles the commands that read and write string values.
 
 use protocol::program::When::{Always, Failed, Held};
 use protocol::program::{Op, Property, Test, When};
@@ -58,7 +58,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// A command that reads one property of each of its keys.
+/// Compiles a command that reads one property of each of its keys.
 pub(super) fn look(program: &mut Compiler<'_>, keys: Arguments<'_>, property: Property, shape: Shape) -> Done<Shape> {
     for key in keys {
         program.on(key).get(property);
@@ -169,7 +169,7 @@ pub(super) fn compare_and_set(program: &mut Compiler<'_>, mut arguments: Argumen
     Ok(Shape::Integer)
 }
 
-/// Leaves the flag at `wanted` only if the test ends like that for every key.
+/// Adds a test for each key. Afterwards the program's condition flag equals `wanted` only if every test had that outcome.
 pub(super) fn test_all<'k>(
     program: &mut Compiler<'_>,
     keys: impl Iterator<Item = &'k [u8]>,
@@ -181,7 +181,7 @@ pub(super) fn test_all<'k>(
     }
 }
 
-/// Only the last write reports.
+/// Adds a write for each key-value pair. Only the last write reports a result.
 fn set_all(program: &mut Compiler<'_>, mut pairs: Arguments<'_>, when: When) -> Done {
     while let Some(key) = pairs.next() {
         let value = pairs.next().ok_or_else(|| Halt::failed(errors::arity(program.name)))?;

@@ -1,4 +1,4 @@
-//! Sentinel's channels, which tell of a new leader (C-69). Any other channel is refused: nothing would ever arrive on it.
+//! Sentinel's channels, which announce a new leader (C-69). Other channels are refused, because no message would ever arrive on them.
 
 use super::call::Call;
 use super::errors::{Done, Halt};
@@ -17,12 +17,12 @@ pub(super) enum Kind {
 
 pub(super) type Subscription = (Kind, Vec<u8>);
 
-/// A change of the leader: channels with their messages.
+/// The messages that announce a leader change, each with its channel.
 #[derive(Debug)]
 pub(crate) struct Switch([(&'static str, String); 2]);
 
 impl FrontEnd {
-    /// Call it once a turn. If there is a new leader, each connection is to be told with [`Client::announce`].
+    /// Checks for a new leader. Call once per iteration of the event loop, and pass the result to [`Client::announce`] for every connection.
     pub(crate) fn switch(&mut self, published: &Published) -> Option<Switch> {
         let new = published.leader().filter(|leader| Some(*leader) != self.leader)?;
         let old = self.leader.replace(new);
@@ -55,7 +55,7 @@ impl Client {
 }
 
 impl Call<'_, '_> {
-    /// In RESP2 a subscriber could not tell replies from messages.
+    /// Whether the connection is a RESP2 subscriber, which cannot distinguish replies from messages.
     pub(super) fn only_listens(&self) -> bool {
         !self.client.subscriptions.is_empty() && self.client.choices.version == Version::Two
     }
@@ -102,13 +102,14 @@ pub(super) fn unsubscribe(call: &mut Call<'_, '_>, names: Arguments<'_>, kind: K
     Ok(())
 }
 
-/// Returns how many subscriptions are left.
+/// Removes a subscription and returns the number that remain.
 fn forget(call: &mut Call<'_, '_>, kind: Kind, name: &[u8]) -> i64 {
     call.client.subscriptions.retain(|other| other.0 != kind || other.1 != name);
     call.client.subscriptions.len() as i64
 }
 
-/// Sentinel's events begin with a sign. The others are what node-redis, Lettuce and StackExchange.Redis subscribe to by themselves.
+/// Whether `name` is a failover channel. Sentinel's events begin with `+` or `-`. node-redis, Lettuce and StackExchange.Redis subscribe to
+/// the other names automatically.
 fn is_about_failover(name: &[u8]) -> bool {
     let is_known = matches!(
         name,

@@ -1,4 +1,4 @@
-//! Every command in one table, and COMMAND, which shows it.
+//! The table of all commands, and COMMAND, which lists them.
 
 use protocol::program::Property;
 
@@ -20,9 +20,9 @@ type Handler = fn(&mut Call<'_, '_>, Arguments<'_>) -> Done;
 
 pub(super) struct Command {
     pub(super) name: &'static str,
-    /// [`packed`] of the name.
+    /// The name, encoded by [`packed`].
     id: u128,
-    /// Words, the name among them; negative: at least so many.
+    /// The number of words, including the name. A negative arity `-n` means at least `n` words.
     arity: i8,
     /// Positions of the first and the last key, and the step between keys: cluster clients route by them.
     keys: [i8; 3],
@@ -31,17 +31,17 @@ pub(super) struct Command {
 
 #[derive(Clone, Copy)]
 pub(super) enum Run {
-    /// A program of look-ups.
+    /// A read-only program.
     Read(Compile),
     /// A program that may write.
     Write(Compile),
     /// Answered by this node at once; inside MULTI, the reply is kept for EXEC.
     Local(Handler),
-    /// Refused inside MULTI.
+    /// A command that is refused inside MULTI.
     Alone(Handler),
-    /// The same, but a write: it need not wait for earlier ones.
+    /// A write that is refused inside MULTI. Unlike `Alone`, it does not wait for earlier writes.
     Pipelined(Handler),
-    /// Never queued.
+    /// A command that runs immediately, even inside MULTI.
     Control(Handler),
 }
 
@@ -54,7 +54,7 @@ const fn row(name: &'static str, arity: i8, keys: [i8; 3], run: Run) -> Command 
     Command { name, id: packed(name.as_bytes()), arity, keys, run }
 }
 
-/// Searched from the top: the frequent ones come first.
+/// All commands. The search is linear, so frequent commands come first.
 pub(super) static COMMANDS: &[Command] = &[
     row("get", 2, ONE, Read(|p, a| look(p, a, Property::Value, Shape::Value))),
     row("set", -3, ONE, Write(strings::set)),
@@ -133,7 +133,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row("punsubscribe", -1, NONE, Alone(|call, a| subscriptions::unsubscribe(call, a, Pattern))),
 ];
 
-/// The command of this name, if it takes so many arguments.
+/// Looks up a command by name and checks its number of arguments.
 #[inline]
 pub(super) fn find(name: &[u8], arguments: &Arguments<'_>) -> Done<&'static Command> {
     let Some(command) = named(name) else {
@@ -153,7 +153,7 @@ fn named(name: &[u8]) -> Option<&'static Command> {
     COMMANDS.iter().find(|command| command.id == id)
 }
 
-/// A short name in lower case as one number.
+/// Packs a short name, in lower case, into one integer.
 const fn packed(mut name: &[u8]) -> u128 {
     let mut id = 1;
     while let [byte, rest @ ..] = name {

@@ -1,4 +1,4 @@
-//! The cluster as Redis clients understand it: one master with replicas, named by ROLE, SENTINEL, CLUSTER and MOVED (C-69).
+//! Presents the cluster to Redis clients as one master with replicas, through ROLE, SENTINEL, CLUSTER and MOVED (C-69).
 
 use protocol::reply::{MemberStatus, Reason};
 use protocol::NodeId;
@@ -18,7 +18,7 @@ const LAST_SLOT: i64 = SLOTS as i64 - 1;
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) id: NodeId,
-    /// As in the member's address for clients, and so in its certificate.
+    /// The host of the member's client address, which its certificate also names.
     pub(super) host: String,
     pub(super) port: i64,
     name: String,
@@ -47,7 +47,7 @@ pub(super) fn nodes(published: &Published, settings: &Settings, mode: Mode) -> V
     published.members().into_iter().filter_map(node).collect()
 }
 
-/// Forty hexadecimal digits, as clients expect.
+/// Returns a node's Redis name: forty hexadecimal digits, as clients expect.
 pub(super) fn node_name(published: &Published, id: NodeId) -> String {
     format!("{:016x}{:024x}", published.cluster().0, id.0)
 }
@@ -60,15 +60,16 @@ impl Call<'_, '_> {
         }
     }
 
-    /// The role in INFO and HELLO. Some clients refuse to write to a replica, and every plain port takes writes.
+    /// Whether INFO and HELLO report this node as a master. A plain port always does, because it accepts writes and some clients refuse to
+    /// write to a replica.
     pub(super) fn takes_writes(&self) -> bool {
         self.client.mode == Mode::Plain || self.turn.service.published().leader() == Some(self.shared.settings.id)
     }
 
-    /// MOVED, if the program in the scratch belongs to another node. While no leader can be reached, it waits as on the plain port.
+    /// Fails with MOVED if the leader must run the scratch program. While no leader is reachable, the command is handled as on the plain port.
     #[inline]
     pub(super) fn check_route(&self) -> Done {
-        // Some clients repeat a whole pipeline after MOVED: a packet that has begun to write is finished here.
+        // Some clients retry a whole pipeline after MOVED, so once a packet has submitted a write, the rest of it runs on this node.
         if self.takes_writes() || self.client.has_written || (self.client.choices.reads_anywhere && self.only_reads()) {
             return Ok(());
         }
@@ -92,7 +93,7 @@ impl Call<'_, '_> {
         })
     }
 
-    /// Waits for a leader as a read does (C-68).
+    /// Returns the topology, after waiting for a leader as a read does (C-68).
     fn topology(&mut self) -> Done<Topology> {
         self.permitted()?;
         self.known_topology().ok_or_else(|| errors::not_executed(Reason::NoLeader))

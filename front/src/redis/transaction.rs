@@ -1,4 +1,4 @@
-//! MULTI, EXEC and WATCH: the programs of the queued commands become one (C-66). KV.SESSION: a write that is executed once (C-24).
+//! MULTI, EXEC and WATCH, which merge the queued commands into one program (C-66), and KV.SESSION, for exactly-once writes (C-24).
 
 use protocol::command::Command;
 use protocol::program::{Instruction, Op, ProgramBuilder, Test, When};
@@ -12,16 +12,16 @@ use super::shape::Shape;
 use super::table::{self, Run};
 use crate::resp::{Arguments, Writer};
 
-/// The commands since MULTI.
+/// The commands queued since MULTI.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
-    /// Begins with the conditions of WATCH.
+    /// The conditions of WATCH, followed by the programs of the queued commands.
     program: ProgramBuilder,
     shapes: Vec<Shape>,
     literal_bytes: usize,
     /// The database of the last queued SELECT.
     pub(super) selects: Option<u8>,
-    /// A command was refused; nothing more is kept.
+    /// A command was refused, so EXEC will fail and further commands are discarded.
     is_doomed: bool,
 }
 
@@ -43,7 +43,7 @@ impl Call<'_, '_> {
         PREFIXES[usize::from(engine::sabotage!(SelectIgnored, database, 0u8))].as_bytes()
     }
 
-    /// Queues the program in the scratch, or the error that EXEC is to show in its place.
+    /// Queues the scratch program, or the error that EXEC will return in its place.
     pub(super) fn queue(&mut self, compiled: Done<Shape>) -> Done {
         self.check_held()?;
         let shape = match compiled {
@@ -118,7 +118,7 @@ pub(super) fn watch(call: &mut Call<'_, '_>, keys: Arguments<'_>) -> Done {
     let compiled = call.compile("watch", keys::exists, keys);
     call.check_route()?;
     let done = compiled.and_then(|_| note_revisions(call));
-    // A client that pipelines WATCH may not look at its reply: its transaction must not run unconditionally.
+    // A client that pipelines WATCH may ignore its reply. After a failed WATCH, the transaction must not run unconditionally.
     if matches!(done, Err(Halt::Failed(_) | Halt::Refused(_) | Halt::Unavailable(_))) {
         call.client.watched = ProgramBuilder::default();
         call.client.watched.push(Instruction { key: b"-", op: Op::Stop, when: When::Always, reports: false });
@@ -126,7 +126,7 @@ pub(super) fn watch(call: &mut Call<'_, '_>, keys: Arguments<'_>) -> Done {
     done
 }
 
-/// Makes the next transaction depend on the keys of the program in the scratch.
+/// Makes the next transaction conditional on the current revisions of the scratch program's keys.
 fn note_revisions(call: &mut Call<'_, '_>) -> Done {
     call.permitted()?;
     call.check_reads()?;

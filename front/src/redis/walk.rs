@@ -1,4 +1,4 @@
-//! Commands that go over a range of keys, in steps of bounded work: SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHDB, KV.RANGE (C-70, C-73).
+//! Commands that iterate over a key range in steps of bounded work: SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHDB, KV.RANGE (C-70, C-73).
 
 use protocol::forward::ForwardResult;
 use protocol::program::{Instruction, Op, When};
@@ -14,19 +14,19 @@ use engine::kv::Item;
 use engine::limits;
 use engine::service::ranges::{self, prefix_end, upper_bound};
 
-/// A range of one database, and what was collected of it so far.
+/// An iteration over a key range of one database, with the results collected so far.
 #[derive(Debug, Default)]
 pub(super) struct Walk {
-    /// The first key that was not looked at; none at the end.
+    /// The next key to examine, or `None` when the range is exhausted.
     next: Option<Vec<u8>>,
-    /// The end of the range, excluded; empty: there is none.
+    /// The exclusive end of the range. Empty if the range is unbounded.
     to: Vec<u8>,
-    /// Bytes of the database's prefix.
+    /// The length of the database's key prefix.
     prefix_len: usize,
     count: usize,
-    /// Elements of the reply.
+    /// The encoded elements of the reply.
     encoded: Vec<u8>,
-    /// Why a removal of FLUSHDB failed.
+    /// The error, if a step of FLUSHDB failed.
     failure: Option<Halt>,
 }
 
@@ -35,7 +35,7 @@ impl Walk {
         self.encoded.len()
     }
 
-    /// The verdict on one step of FLUSHDB.
+    /// Records the result of one step of FLUSHDB.
     pub(super) fn removed(&mut self, result: &ForwardResult) {
         self.failure = match result {
             ForwardResult::NotExecuted(reason) if self.count == 0 => Some(errors::not_executed(*reason)),
@@ -45,7 +45,7 @@ impl Walk {
         self.count += 1;
     }
 
-    /// The keys of the selected database that can match `pattern`, or the rest of them if the command has begun in an earlier turn.
+    /// Starts a walk over the keys of the selected database that can match `pattern`, or resumes the command's unfinished walk.
     fn matching(call: &mut Call<'_, '_>, pattern: &[u8]) -> Done<Walk> {
         if pattern.len() > limits::KEY_BYTES_MAX {
             return Err(Halt::failed("ERR the pattern is longer than any key"));
@@ -66,7 +66,7 @@ impl Walk {
         Ok(call.client.walk.take().unwrap_or(Walk { next: Some(from), to, prefix_len, ..Walk::default() }))
     }
 
-    /// Visits matching keys until `visit` wants no more, or one page's work is done.
+    /// Visits matching keys until `visit` returns false or the work limit of one page is reached.
     fn step(&mut self, turn: &mut Context<'_>, pattern: &[u8], mut visit: impl FnMut(&mut Walk, Item<'_>) -> bool) {
         let (to, mut looked, mut steps, mut wants_more) = (self.to.clone(), 0, 0, true);
         let mut from = self.next.take();
@@ -101,7 +101,7 @@ impl Walk {
         (self.count as u64) < count_max && self.encoded.len() < limits::PAGE_BYTES_MAX
     }
 
-    /// Halts until the next turn, unless the range is done.
+    /// Returns the walk if its range is exhausted. Otherwise saves the walk and halts until the next iteration of the event loop.
     fn finished(self, call: &mut Call<'_, '_>) -> Done<Walk> {
         if self.next.is_none() {
             return Ok(self);
@@ -126,7 +126,7 @@ pub(super) fn scan(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Don
     }
     let mut walk = Walk::matching(call, pattern)?;
     if cursor != 0 {
-        let unknown = Halt::failed("ERR invalid cursor: it is old, or another node's; begin again with 0");
+        let unknown = Halt::failed("ERR invalid cursor: it has expired or belongs to another node; start again with 0");
         let resume = locked(&call.shared.cursors).resume(cursor).ok_or(unknown)?;
         // Any client can name any cursor: it must not lead out of the range that was authorised.
         walk.next = engine::sabotage!(CursorLeavesRange, walk.next.max(Some(resume)), Some(resume));
@@ -165,7 +165,7 @@ pub(super) fn dbsize(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
     Ok(())
 }
 
-/// One of the first keys: the skip list cannot find the n-th.
+/// RANDOMKEY. Chooses among the first keys only, because the skip list cannot find the n-th key.
 pub(super) fn randomkey(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
     let (mut walk, mut chosen) = (Walk::matching(call, b"*")?, Vec::new());
     walk.step(call.turn, b"*", |walk, item| {
@@ -184,7 +184,7 @@ pub(super) fn randomkey(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Done {
     Ok(())
 }
 
-/// Lists some keys, removes them by one entry, and goes on behind them: no entry holds up heartbeats, however large the database is.
+/// FLUSHDB. Removes the keys in batches of one log entry each, so that no entry delays heartbeats, however large the database is.
 pub(super) fn flushdb(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
     if arguments.len() > 1 || !arguments.all(|word| matches!(Keyword::of(word).bytes(), b"sync" | b"async")) {
         return Err(errors::SYNTAX);
@@ -218,7 +218,7 @@ pub(super) fn flushdb(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> 
     proposed.and(Err(Halt::Step(Step::Again)))
 }
 
-/// KV.RANGE from to [LIMIT n]: one page at one revision, and the key that the next one begins with.
+/// KV.RANGE from to [LIMIT n]. Replies with one page, read at a single revision, and the first key of the next page.
 pub(super) fn range(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
     let ([from, to], prefix) = (take(&mut arguments)?, call.prefix());
     let limit = match (arguments.next(), arguments.next(), arguments.next()) {

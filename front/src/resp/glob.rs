@@ -1,11 +1,11 @@
 //! The patterns of MATCH and KEYS: `*`, `?`, `[a-z]`, `[^a]`, and `\` before a literal byte.
 
-/// Whether all of `text` matches.
+/// Whether `pattern` matches all of `text`.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     matches_counting(pattern, text, &mut 0)
 }
 
-/// The same; adds its work to `steps`. Only the last star is ever retried, so that is at most the product of both lengths.
+/// Like [`matches()`], but adds the work done to `steps`. Only the last star is ever retried, so the work is at most the product of both lengths.
 pub fn matches_counting(mut pattern: &[u8], mut text: &[u8], steps: &mut u64) -> bool {
     let mut star: Option<(&[u8], &[u8])> = None;
     loop {
@@ -40,7 +40,7 @@ pub fn literal_prefix(mut pattern: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Whether the pattern's first element matches `byte`, and the pattern behind that element.
+/// Returns whether the pattern's first element matches `byte`, and the rest of the pattern.
 fn element(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     match pattern {
         [] => (false, pattern),

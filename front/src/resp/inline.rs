@@ -2,7 +2,7 @@
 
 use super::{Version, Writer};
 
-/// Appends the words of `line` as bulk strings and counts them; none if its quotes do not match.
+/// Appends the words of `line` as bulk strings and returns their number, or `None` if the quotes are unbalanced.
 pub(super) fn split(line: &[u8], out: &mut Vec<u8>) -> Option<usize> {
     let (mut rest, mut count) = (line.trim_ascii_start(), 0);
     while !rest.is_empty() {
@@ -16,7 +16,7 @@ pub(super) fn split(line: &[u8], out: &mut Vec<u8>) -> Option<usize> {
     Some(count)
 }
 
-/// Emits the bytes of the first word, and returns the text behind it.
+/// Emits the bytes of the first word, and returns the text after the word.
 fn word(mut text: &[u8], mut emit: impl FnMut(u8)) -> Option<&[u8]> {
     let ends = |text: &[u8]| text.first().is_none_or(u8::is_ascii_whitespace);
     let mut quote = None;

@@ -1,5 +1,5 @@
-//! RESP2 and RESP3, the wire format of Redis: commands read in place, replies appended to a buffer. What commands mean is
-//! [`crate::redis`].
+//! RESP2 and RESP3, the wire format of Redis. Commands are parsed in place, and replies are appended to a buffer.
+//! [`crate::redis`] implements the commands.
 #![forbid(unsafe_code)]
 
 pub mod glob;
@@ -10,10 +10,10 @@ mod writer;
 pub use parser::{take_get, Arguments, Bounds, Malformed, Parsed, Parser, Skipper};
 pub use writer::{Version, Writer};
 
-/// Hash slots of Redis Cluster.
+/// The number of hash slots in Redis Cluster.
 pub const SLOTS: u16 = 16_384;
 
-/// The hash slot of a key: CRC-16/XMODEM of its `{tag}`, or of all of it.
+/// The hash slot of a key: the CRC-16/XMODEM of its `{tag}`, or of the whole key if it has no tag.
 pub fn slot(key: &[u8]) -> u16 {
     let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
         let rest = &key[open + 1..];

@@ -1,50 +1,50 @@
-//! Cuts commands out of received bytes, without a copy. A command that arrives in pieces is checked once, not once per piece.
+//! Parses commands from received bytes without copying. A command that arrives in pieces is validated once, not once per piece.
 
 use std::fmt;
 
 use super::inline;
 use crate::redis::limits::{SHORT_COMMAND_BYTES_MAX, SKIPPED_ARGUMENT_BYTES_MAX};
 
-/// Digits of a length; more than any bound needs.
+/// The maximum number of digits in a length, which is more than any limit needs.
 const DIGITS_MAX: usize = 9;
 /// Bytes of an empty argument: `$0\r\n\r\n`.
 const ARGUMENT_BYTES_MIN: usize = 6;
 
-/// The progress within one connection's next command.
+/// The parsing state of a connection's next command.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Parser {
-    /// Bytes that are checked.
+    /// The number of bytes validated so far.
     checked: usize,
-    /// Arguments among them.
+    /// The number of complete arguments in the validated bytes.
     arguments: usize,
 }
 
 /// Limits that are enforced as soon as a length is announced (C-74).
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Bytes of one argument.
+    /// The maximum length of one argument, in bytes.
     pub argument_bytes: usize,
-    /// Bytes of one command.
+    /// The maximum length of one command, in bytes.
     pub command_bytes: usize,
 }
 
-/// The start of the received bytes.
+/// The result of parsing the start of the received bytes.
 #[derive(Clone, Debug)]
 pub enum Parsed<'a> {
-    /// A command of so many bytes. An empty one gets no reply.
+    /// A complete command and its length in bytes. An empty command gets no reply.
     Command(Arguments<'a>, usize),
-    /// A part of a command that has at least so many bytes: more than are there, and within the bound.
+    /// An incomplete command that needs at least this many bytes in total. The number exceeds the bytes received and is within the limit.
     Needs(usize),
 }
 
-/// Why the stream cannot be cut into commands any more.
+/// A framing error, after which the parser cannot find the next command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
-    /// The number of arguments is no number, or too large.
+    /// The argument count is not a number, or is too large.
     Count,
-    /// The length of an argument is no number, or above this bound.
+    /// An argument's length is not a number, or exceeds this limit.
     Length(usize),
-    /// An argument begins with this byte.
+    /// An argument begins with this byte instead of `$`.
     Marker(u8),
     /// An argument is longer than announced.
     End,
@@ -57,14 +57,14 @@ pub enum Malformed {
 /// The name and the arguments of a command.
 #[derive(Clone, Debug, Default)]
 pub struct Arguments<'a> {
-    /// Checked bulk strings.
+    /// The remaining arguments, as validated bulk strings.
     rest: &'a [u8],
     left: usize,
 }
 
 impl Parser {
-    /// Looks at the command that `bytes` begin with. After [`Parsed::Needs`], call it with the same bytes and more. An inline command
-    /// is unquoted into `scratch`.
+    /// Parses the command at the start of `bytes`. After [`Parsed::Needs`], call again with the same bytes followed by the new input.
+    /// An inline command is unquoted into `scratch`.
     #[inline]
     pub fn parse<'a>(
         &mut self,
@@ -88,7 +88,7 @@ impl Parser {
     fn array<'a>(&mut self, bytes: &'a [u8], bounds: Bounds) -> Result<Parsed<'a>, Malformed> {
         let more = Ok(Parsed::Needs(bytes.len() + 1));
         let count_max = bounds.command_bytes / ARGUMENT_BYTES_MIN;
-        // Like Redis, take an array of negative length for an empty one.
+        // Like Redis, treat an array of negative length as empty.
         let head = length(bytes, count_max, Malformed::Count).or_else(|wrong| match bytes {
             [_, b'-', ..] => Ok(length(&bytes[1..], usize::MAX, wrong)?.map(|(_, len)| (0, len + 1))),
             _ => Err(wrong),
@@ -127,17 +127,17 @@ impl Parser {
     }
 }
 
-/// Passes over one command in array form without keeping any of it.
+/// Skips one command in array form without buffering it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Skipper {
-    /// Arguments that have not begun; none before the first line.
+    /// The number of arguments not yet started, or `None` before the array header has been read.
     arguments: Option<usize>,
-    /// Bytes that are left of the current argument, with its line end.
+    /// The remaining bytes of the current argument, including its CRLF.
     bytes: usize,
 }
 
 impl Skipper {
-    /// How many of `bytes` belong to the command. A part of a length's line is left for the next call.
+    /// Returns how many of `bytes` were skipped as part of the command. An incomplete length line is left for the next call.
     pub fn skip(&mut self, bytes: &[u8]) -> Result<usize, Malformed> {
         let mut at = 0;
         loop {
@@ -157,13 +157,13 @@ impl Skipper {
         }
     }
 
-    /// Whether the whole command has passed.
+    /// Whether the whole command has been skipped.
     pub fn is_done(&self) -> bool {
         (self.arguments, self.bytes) == (Some(0), 0)
     }
 }
 
-/// The number behind a marker, and the bytes of its line; none while the line is incomplete.
+/// Returns the number after the type marker and the length of the line, or `None` while the line is incomplete.
 #[inline]
 fn length(line: &[u8], max: usize, wrong: Malformed) -> Result<Option<(usize, usize)>, Malformed> {
     let (mut number, mut at) = (0, 1);
@@ -178,7 +178,7 @@ fn length(line: &[u8], max: usize, wrong: Malformed) -> Result<Option<(usize, us
     }
 }
 
-/// Takes a whole GET from the front of `bytes` and returns its key. A look ahead, which need not find every spelling.
+/// Takes a complete GET from the front of `bytes` and returns its key. This only serves prefetching, so it need not recognise every encoding of GET.
 pub fn take_get<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     const HEAD: &[u8] = b"*2\r\n$3\r\nGET\r\n$";
     let (_, rest) = bytes.split_at_checked(HEAD.len()).filter(|(head, _)| head.eq_ignore_ascii_case(HEAD))?;
@@ -190,7 +190,7 @@ pub fn take_get<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 impl<'a> Arguments<'a> {
-    /// Takes the first `count` arguments off; none if there are fewer.
+    /// Splits off the first `count` arguments. Returns `None` if there are fewer.
     pub fn split_off(&mut self, count: usize) -> Option<Arguments<'a>> {
         let first = (count <= self.left).then_some(Arguments { rest: self.rest, left: count })?;
         self.take(count).for_each(drop);

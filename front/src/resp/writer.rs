@@ -1,12 +1,12 @@
-//! Replies, in the version that the connection has chosen.
+//! Encodes replies in the RESP version that the connection has chosen.
 
 /// The version of RESP.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Version {
-    /// Until HELLO says otherwise.
+    /// RESP2, used until HELLO selects another version.
     #[default]
     Two = 2,
-    /// With maps, one null, and pushes.
+    /// RESP3, which adds maps, a single null type and push messages.
     Three = 3,
 }
 
@@ -20,36 +20,36 @@ pub struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// A writer that appends to `bytes`.
+    /// Creates a writer that appends to `bytes`.
     pub fn new(bytes: &'a mut Vec<u8>, version: Version) -> Self {
         Self { bytes, version }
     }
 
-    /// A simple string, which has no line break.
+    /// Writes a simple string. `text` must not contain a line break.
     #[inline]
     pub fn status(&mut self, text: &str) -> &mut Self {
         self.raw(b"+").raw(text.as_bytes()).raw(b"\r\n")
     }
 
-    /// An error. The text may quote the client: line breaks become spaces.
+    /// Writes an error. Line breaks are replaced by spaces, because the text may quote client input.
     pub fn error(&mut self, text: &str) -> &mut Self {
         self.bytes.push(b'-');
         self.bytes.extend(text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
         self.raw(b"\r\n")
     }
 
-    /// An integer.
+    /// Writes an integer.
     pub fn integer(&mut self, number: i64) -> &mut Self {
         self.raw(if number < 0 { b":-" } else { b":" }).digits(number.unsigned_abs())
     }
 
-    /// A bulk string.
+    /// Writes a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: impl AsRef<[u8]>) -> &mut Self {
         self.head(b'$', bytes.as_ref().len()).raw(bytes.as_ref()).raw(b"\r\n")
     }
 
-    /// Lines for people, as INFO has them.
+    /// Writes human-readable text, such as the reply to INFO.
     pub fn text(&mut self, text: &str) -> &mut Self {
         match self.version {
             Version::Two => self.bulk(text),
@@ -57,22 +57,22 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// A missing value.
+    /// Writes a null value.
     pub fn null(&mut self) -> &mut Self {
         self.raw(if self.version == Version::Two { b"$-1\r\n" } else { b"_\r\n" })
     }
 
-    /// A missing array.
+    /// Writes a null array.
     pub fn null_array(&mut self) -> &mut Self {
         self.raw(if self.version == Version::Two { b"*-1\r\n" } else { b"_\r\n" })
     }
 
-    /// The head of an array; its elements follow.
+    /// Writes an array header. The elements must follow.
     pub fn array(&mut self, len: usize) -> &mut Self {
         self.head(b'*', len)
     }
 
-    /// The head of a map; names and values follow in turns.
+    /// Writes a map header. Names and values must follow alternately.
     pub fn map(&mut self, pairs: usize) -> &mut Self {
         match self.version {
             Version::Two => self.array(2 * pairs),
@@ -80,17 +80,17 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// A whole map of strings.
+    /// Writes a complete map of strings.
     pub fn fields(&mut self, fields: &[(&str, &str)]) -> &mut Self {
         fields.iter().fold(self.map(fields.len()), |out, (name, value)| out.bulk(name).bulk(value))
     }
 
-    /// The head of a message to a subscriber.
+    /// Writes the header of a push message for a subscriber.
     pub fn push(&mut self, len: usize) -> &mut Self {
         self.head(if self.version == Version::Two { b'*' } else { b'>' }, len)
     }
 
-    /// Bytes that are RESP already.
+    /// Appends bytes that are already encoded as RESP.
     #[inline]
     pub fn raw(&mut self, bytes: &[u8]) -> &mut Self {
         self.bytes.extend_from_slice(bytes);

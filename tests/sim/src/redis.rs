@@ -1,5 +1,5 @@
 //! A Redis client at each node's plain port (C-65, C-67 to C-69, C-75). It pipelines SET and GET of two keys through the shipped front end.
-//! Each value is written once, so the log tells where its write stands, and every reply is checked against that.
+//! Each value is written only once, so the log identifies the revision of its write. Every reply is checked against that revision.
 
 use std::collections::VecDeque;
 
@@ -9,23 +9,24 @@ use support::resp;
 use crate::oracle::{violated, Oracle};
 use crate::random::Random;
 
-/// Behind the keys of the other clients.
+/// These keys sort after the keys of the other clients.
 const KEYS: [&str; 2] = ["~~r", "~~s"];
 const PAUSE: Span = Span::millis(300);
 const COMMANDS_PER_PACKET_MAX: u64 = 5;
 
 pub struct RedisClient {
     random: Random,
-    /// Commands without a reply: the key, and the value of a SET.
+    /// Unanswered commands: the key and, for a SET, the value.
     asked: VecDeque<(&'static str, Option<String>)>,
-    /// The commands of the last packet.
+    /// The number of commands in the last packet.
     commands: u64,
-    /// The keys that this packet has set at the revision `floor`: a SET of another key may share that (C-75).
+    /// The keys that this packet has set at revision `floor`. A SET of a different key may share that revision (C-75).
     set_at_floor: Vec<&'static str>,
-    /// No reply is from before this revision: that of any answer before the packet, or of the reply before.
+    /// The lowest revision that the next reply may reflect: that of the latest answer before the packet was sent, or of the previous reply.
     floor: u64,
     next_packet: Time,
-    /// There were no users at its first packet: a write that was taken as `default` may be applied when that is restricted.
+    /// Whether no users existed when this client sent its first packet. A write accepted as `default` may then be applied after that user
+    /// was restricted.
     predates_users: Option<bool>,
 }
 
@@ -46,7 +47,7 @@ impl RedisClient {
         self.asked.is_empty()
     }
 
-    /// Returns the next packet, if the last one is answered and the pause is over.
+    /// Returns the next packet, if the previous packet is answered and the pause is over.
     pub fn ask(&mut self, now: Time, oracle: &Oracle) -> Option<Vec<u8>> {
         if !self.is_idle() || now < self.next_packet {
             return None;

@@ -1,4 +1,4 @@
-//! The known scripts, and the program of each. Arguments are checked before anything is done, whichever branch would use them.
+//! The known scripts and their programs. All arguments are validated up front, even those that the executed branch does not use.
 
 use protocol::program::When::{Always, Failed, Held};
 use protocol::program::{Op, Property, Test, When};
@@ -14,13 +14,13 @@ use Form::{AllKeys, OneKey};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Form {
-    /// Takes ARGV; the first key is selected.
+    /// The function receives ARGV, with the first key already selected.
     OneKey(Compile),
-    /// Takes KEYS and ARGV.
+    /// The function receives KEYS and ARGV.
     AllKeys(fn(&mut Compiler<'_>, Arguments<'_>, Arguments<'_>) -> Done<Shape>),
 }
 
-/// By the SHA-1 of the normalised text.
+/// The known scripts, by the SHA-1 of their normalised text.
 pub(super) static KNOWN: &[(&Sha, Form)] = &[
     // Redis' documentation, Laravel, redsync; each also without `else`
     (b"436c6eb9061c0fd6bb5eb9f0ccd80873a070bd03", OneKey(release)),
@@ -63,7 +63,7 @@ pub(super) static KNOWN: &[(&Sha, Form)] = &[
 #[derive(PartialEq, Eq)]
 enum Window {
     Fixed,
-    /// Each hit begins it anew.
+    /// Each hit restarts the window.
     Renewed,
 }
 
@@ -73,12 +73,12 @@ fn release(program: &mut Compiler<'_>, mut arguments: Arguments<'_>) -> Done<Sha
     Ok(Shape::Flag(1))
 }
 
-/// As `release`, but -1 for a missing key.
+/// Like `release`, but replies -1 for a missing key.
 fn release_or_missing(program: &mut Compiler<'_>, arguments: Arguments<'_>) -> Done<Shape> {
     release(program.get(Property::Length), arguments).map(|_| Shape::CountFromMinusOne(2))
 }
 
-/// The milliseconds that the token's lock has left; 0 if it does not hold one.
+/// Replies with the lock's remaining TTL in milliseconds, or 0 if the token does not hold the lock.
 fn time_held(program: &mut Compiler<'_>, mut arguments: Arguments<'_>) -> Done<Shape> {
     let [token] = take(&mut arguments)?;
     program.test(Test::ValueIs(token)).report(Held, Op::Get(Property::TimeLeft));
@@ -108,8 +108,8 @@ fn extend(program: &mut Compiler<'_>, mut arguments: Arguments<'_>) -> Done<Shap
     let op = match (integer(ms)?, arguments.next()) {
         (0.., Some(b"0")) => Op::Extend(time),
         (1.., _) => expire(time),
-        // The versions of this script disagree on what that means.
-        _ => return Err(Halt::failed("ERR a lock is extended by a positive time")),
+        // The versions of this script treat such a time differently.
+        _ => return Err(Halt::failed("ERR a lock can only be extended by a positive time")),
     };
     program.test(Test::ValueIs(token)).quiet(Held, Op::Test(Test::Expires)).report(Held, op);
     Ok(Shape::Flag(1))
@@ -169,7 +169,7 @@ fn add_and_expire_if_new(program: &mut Compiler<'_>, mut arguments: Arguments<'_
     Ok(Shape::Integer)
 }
 
-/// Counts one hit; a counter without a deadline begins anew.
+/// Counts one hit. A counter without a TTL restarts from zero.
 fn hit(program: &mut Compiler<'_>, mut arguments: Arguments<'_>, window: Window) -> Done<Shape> {
     let [ms] = take(&mut arguments)?;
     let ms = program.positive_time(ms, Unit::Millis)?;
@@ -191,7 +191,7 @@ fn hits(program: &mut Compiler<'_>, _: Arguments<'_>) -> Done<Shape> {
     Ok(Shape::List(vec![Shape::Value, Shape::Integer]))
 }
 
-/// Counts points; a counter without a deadline gets one.
+/// Adds points to a counter, and sets its TTL if it has none.
 fn consume(program: &mut Compiler<'_>, mut arguments: Arguments<'_>) -> Done<Shape> {
     let [points, seconds] = take(&mut arguments)?;
     let ms = program.positive_time(seconds, Unit::Seconds)?;
