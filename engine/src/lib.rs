@@ -1,7 +1,7 @@
-//! The engine of raftkv: consensus, the log, the state machine, and a node's decisions around them.
+//! The engine of raftkv: consensus, the log, the state machine, and the node logic that connects them.
 //!
 //! The engine opens no socket, starts no thread and reads no clock. Time, random numbers and the disk are arguments, so the server and
-//! the simulator drive the same code. `docs/internals/architecture.md` is the map.
+//! the simulator drive the same code. See `docs/internals/architecture.md` for an overview.
 
 #[macro_use]
 mod base;

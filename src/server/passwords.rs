@@ -1,5 +1,5 @@
-//! The passwords thread: verifies one Argon2id hash at a time, so that logins cost one core and 64 MiB at most (C-62). A password that was
-//! right once is recognised by a keyed fast hash, on the thread that asks.
+//! The passwords thread. It verifies one Argon2id hash at a time, so logins use at most one core and 64 MiB (C-62). A password that has
+//! been verified once is recognised by a fast keyed hash on the calling thread.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -19,20 +19,20 @@ use super::process::Process;
 use crate::net::stream::{Origin, Remote, Stream};
 use crate::system;
 
-/// Shared by the passwords thread and those that ask it.
+/// State shared by the passwords thread and the threads that request verifications.
 pub(super) struct Passwords {
     published: Arc<Published>,
-    /// Random, and never leaves the process.
+    /// The random key of the fast hash. The key never leaves the process.
     key: hmac::Key,
-    /// By the stored hash, so that a changed password is not recognised.
+    /// Fast hashes of verified passwords. They are keyed by the stored hash, so an old password is not recognised after a change.
     recognised: Mutex<BTreeMap<PasswordHash, hmac::Tag>>,
-    /// Until when a host that was wrong about a user is not served by `recognised`, at whose speed it could guess.
+    /// Hosts that sent a wrong password for a user. They may not use `recognised` until the given time, which prevents fast guessing.
     suspects: Mutex<BTreeMap<(Option<IpAddr>, UserId), Time>>,
     queue: Mutex<Queue>,
     has_work: Condvar,
 }
 
-/// A name and a password.
+/// A login attempt.
 pub(super) struct Attempt {
     pub(super) name: String,
     pub(super) password: Box<[u8]>,
@@ -45,14 +45,14 @@ struct Waiting {
     on_result: Box<dyn FnOnce(Verification) + Send>,
 }
 
-/// Hosts take turns, so that one which guesses passwords delays another by one hash.
+/// Pending logins. Hosts are served round-robin, so a host that guesses passwords delays another host by only one hash.
 #[derive(Default)]
 struct Queue {
     hosts: VecDeque<(Option<IpAddr>, VecDeque<Waiting>)>,
     len: usize,
 }
 
-/// The credentials that a connection brings before any login.
+/// The credentials that a connection has before any login.
 pub(super) fn caller_of(stream: &Stream) -> Caller {
     match (stream.remote(), stream.origin()) {
         (Remote::Local, _) => Caller::local(),
@@ -61,7 +61,7 @@ pub(super) fn caller_of(stream: &Stream) -> Caller {
     }
 }
 
-/// Starts the thread. Nobody waits for its end.
+/// Starts the passwords thread, which is never joined.
 pub(super) fn spawn(process: Arc<Process>) -> io::Result<()> {
     let run = move || loop {
         process.passwords.verify_next();
@@ -83,7 +83,7 @@ impl Passwords {
         }
     }
 
-    /// The verdict if it needs no hashing. Otherwise `on_result` is called with it, on any thread.
+    /// Verifies a login. Returns the result if no slow hash is needed; otherwise `on_result` is called with it, on any thread.
     pub(super) fn verify(
         &self,
         now: Time,
@@ -102,12 +102,12 @@ impl Passwords {
         None
     }
 
-    /// Waits for a login, and ends it.
+    /// Waits for the next queued login and verifies it.
     fn verify_next(&self) {
         let queue = self.has_work.wait_while(lock(&self.queue), |queue| queue.len == 0);
         let next = queue.unwrap_or_else(PoisonError::into_inner).pop();
         let Some(Waiting { attempt, deadline, on_result }) = next else { return };
-        // After a fail-over many wait with the same password.
+        // After a failover, many queued logins have the same password.
         let now = system::now();
         let result = self.recognise(now, &attempt).or((deadline < now).then_some(Verification::Busy));
         on_result(result.unwrap_or_else(|| self.hash(&attempt)));
@@ -141,12 +141,12 @@ impl Passwords {
         if let (true, Some(account)) = (hash.verify(&attempt.password), account) {
             let mut recognised = lock(&self.recognised);
             if recognised.len() >= 2 * limits::USERS_MAX {
-                recognised.clear(); // most are of passwords that have changed
+                recognised.clear(); // most entries belong to passwords that have since changed
             }
             recognised.insert(hash, hmac::sign(&self.key, &attempt.password));
             return Verification::Accepted(Some((account.user.id, attempt.name.clone())));
         }
-        // A name that is nobody's may be a password in the wrong field.
+        // Do not log an unknown name: it may be a password typed into the wrong field.
         let name = if account.is_some() { &attempt.name } else { "(unknown)" };
         Audited::begin(name, attempt.address, "login").end("refused", self.published.applied());
         Verification::Wrong
@@ -154,7 +154,7 @@ impl Passwords {
 }
 
 impl Queue {
-    /// Beyond the bound, returns the newest login of the host that has the most.
+    /// Queues a login. If the queue is full, evicts and returns the newest login of the host with the most pending logins.
     fn push(&mut self, waiting: Waiting) -> Option<Waiting> {
         let host = waiting.attempt.address.map(|address| address.ip());
         match self.hosts.iter_mut().find(|(other, _)| *other == host) {
@@ -196,7 +196,7 @@ mod tests {
 
     use super::*;
 
-    /// `app` is the only user, and has this password.
+    /// Makes `app` the only added user, with this password.
     fn set_password(passwords: &Passwords, password: &[u8]) {
         let (mut store, hash) = (Store::new(), PasswordHash::new(password, [1; 16]));
         let change = UserChange { name: "app", action: UserAction::Add(Some(hash.as_bytes())) };
@@ -204,7 +204,7 @@ mod tests {
         passwords.published.users.set(store.users().clone(), false);
     }
 
-    /// Err: the login waits for the thread. Time stands still.
+    /// Attempts a login at a fixed time. Returns `Err` if the login was queued for the passwords thread.
     fn ask(
         passwords: &Passwords,
         host: u8,
@@ -223,7 +223,7 @@ mod tests {
         let hashed = |name, password| {
             let told = ask(&passwords, 1, name, password).expect_err("it needs a hash");
             passwords.verify_next();
-            told.recv().expect("a verdict")
+            told.recv().expect("a result")
         };
         let accepted = Verification::Accepted(Some((UserId(2), "app".to_owned())));
         set_password(&passwords, b"old");

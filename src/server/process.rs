@@ -1,4 +1,4 @@
-//! What the threads of a process share: the settings, and what each of them publishes for replies and the admin pages.
+//! State shared by the threads of a process: the settings, and the data that each thread publishes for replies and the admin pages.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -27,15 +27,15 @@ use crate::net::hosts::Hosts;
 use crate::net::refusals::Cause;
 use crate::net::stream::{Origin, Remote, Stream};
 
-/// Each thread has a reference to it.
+/// Process-wide state, shared by all threads.
 pub(super) struct Process {
-    /// As the process was started.
+    /// The settings with which the process was started.
     pub(super) config: Config,
     /// Anchored at the data directory (C-76).
     pub(super) disk: Disk,
     /// The version, commit and formats of this program.
     pub(super) build: Build,
-    /// What SIGHUP changes.
+    /// The settings that SIGHUP reloads.
     pub(super) live: Live,
     pub(super) published: Arc<Published>,
     pub(super) metrics: Metrics,
@@ -44,20 +44,20 @@ pub(super) struct Process {
     pub(super) gauges: Gauges,
     pub(super) background: Background,
     pub(super) slow_disk: Arc<SlowDisk>,
-    /// Of the clients' read buffers.
+    /// The pool of client read buffers.
     pub(super) pool: Pool,
-    /// None: TLS is off.
+    /// `None` if TLS is off.
     pub(super) certificates: Option<Arc<Certificates>>,
-    /// When it was started.
+    /// The start time of the process.
     pub(super) started: Time,
-    /// Clients that may be connected, over all io threads.
+    /// Maximum number of connected clients, over all io threads.
     pub(super) clients_max: usize,
-    /// None: one address may have all of them.
+    /// Connection counts per client address. `None` if there is no per-address limit.
     hosts: Option<Hosts>,
 }
 
 impl Process {
-    /// `files`: how many it may open.
+    /// Creates the shared state. `files` is the process's limit on open files.
     pub(super) fn new(
         config: Config,
         disk: Disk,
@@ -66,7 +66,7 @@ impl Process {
         published: Arc<Published>,
         files: usize,
     ) -> Process {
-        // Clients must not take the files that the log and the peers need.
+        // Clients must not use up the file descriptors that the log and the peers need.
         let for_tls = if config.tls.is_some() { limits::tls::OPEN_FILES_KEPT } else { 0 };
         let kept = limits::OPEN_FILES_KEPT + for_tls + 2 * usize::from(config.io_threads);
         Process {
@@ -89,7 +89,7 @@ impl Process {
         }
     }
 
-    /// Counts a new client for its address. False: it is one too many, and is to be closed.
+    /// Counts a new client against its address's limit. Returns false if the limit is exceeded and the connection must be closed.
     pub(super) fn admits(&self, now: Time, stream: &mut Stream) -> bool {
         let is_admitted = self.hosts.as_ref().is_none_or(|hosts| stream.count_among(hosts));
         if !is_admitted {
@@ -102,13 +102,13 @@ impl Process {
         is_admitted
     }
 
-    /// Whether a client is refused while the user `default` may do everything (C-60).
+    /// Whether this client must be refused as long as the user `default` is unrestricted (C-60).
     pub(super) fn needs_restricted_default(&self, stream: &Stream) -> bool {
         let is_remote = matches!(stream.remote(), Remote::At(address) if !address.ip().to_canonical().is_loopback());
         is_remote && stream.origin() == Origin::Tls && !self.config.is_insecure
     }
 
-    /// A thread's own counters.
+    /// Creates a metrics recorder for one thread.
     pub(super) fn recorder(&self) -> Recorder {
         self.metrics.recorder()
     }
@@ -118,7 +118,7 @@ impl Process {
         let published = &self.published;
         let mut counters = self.metrics.named();
         counters.extend(metrics_table::in_status(self, now));
-        // An index and its digest in one counter: `raftkv verify` never takes one for that of another index.
+        // The index and its digest share one counter, so `raftkv verify` cannot pair a digest with the wrong index.
         counters
             .extend(published.digests.own().map(|(index, digest)| (format!("state_digest_at_{}", index.0), digest)));
         counters.extend(self.live.counters(&self.config));
@@ -170,7 +170,7 @@ impl Process {
         members
     }
 
-    /// As [`Published::ready`]; a process that stops is not.
+    /// Like [`Published::ready`], but a process that is stopping is not ready.
     pub(super) fn ready(&self) -> Result<(), Finding> {
         self.stopping().map_or_else(|| self.published.ready(), Err)
     }
@@ -179,7 +179,7 @@ impl Process {
         self.gauges.is_stopping().then(|| Finding::new(Kind::Stopping, "stopping"))
     }
 
-    /// Why a background task fails. A snapshot that could not be fetched is no matter once entries have come instead.
+    /// The error of a failing background task. A failed snapshot fetch is ignored once the node no longer needs a snapshot.
     pub(super) fn failure(&self, task: Task) -> Option<String> {
         let is_moot = task == Task::FetchSnapshot && !self.published.needs_snapshot();
         self.background.failure(task).filter(|_| !is_moot)

@@ -1,4 +1,4 @@
-//! The store's side of permissions: entries are authorised when they are applied (C-59).
+//! Permission checks in the store. Entries are authorised when they are applied (C-59).
 
 use std::sync::Arc;
 
@@ -10,24 +10,24 @@ use super::sessions::Origin;
 use super::{Executed, Outcome, Store, Users};
 
 impl Store {
-    /// The users after the last entry that was executed, published or not.
+    /// The user table after the last executed entry, whether or not that entry is published.
     pub fn users(&self) -> &Arc<Users> {
         &self.users
     }
 
-    /// The users once these entries of the log are applied; none if they change nothing.
+    /// Predicts the user table after these log entries are applied. Returns `None` if they do not change it.
     pub fn foresee_users(&self, entries: &[Entry]) -> Option<Users> {
         self.users.foresee(entries.iter().filter(|entry| entry.header.id.index > self.applied()))
     }
 
-    /// The result of a command that is refused for its user, or that changes users. None: it is executed as without users.
+    /// Handles a command that its user may not run, or that changes users. Returns `None` if the command should be executed normally.
     #[inline(never)]
     pub(super) fn guard(&mut self, revision: Index, origin: Origin, command: &Command<'_>) -> Option<Executed> {
-        // To its client, another user's session is one that has ended: it opens its own.
+        // Another user's session is reported as expired, so that the client opens its own.
         if sabotage!(ForeignSessionUsed, self.sessions.is_foreign(origin), false) || !self.may_use_session(origin) {
             return Some(Executed { outcome: Outcome::SessionExpired, revision });
         }
-        // A repeated write gets its first result, whatever the permissions are by now (C-24).
+        // A retried write gets its original result, even if permissions have changed since (C-24).
         if sabotage!(WriteNotAuthorised, !self.users.permit(origin.user, command, &self.sessions), false) {
             return Some(self.execute_once(revision, origin, |_, _| (Outcome::Denied, None)));
         }
@@ -35,7 +35,8 @@ impl Store {
         Some(self.execute_once(revision, origin, |_, users| (change_users(users, revision, origin.user, change), None)))
     }
 
-    /// Every use renews a session. Strangers share their id with the sessions from before the restriction, and a lease holds locks.
+    /// Whether the user may use the session. Every use renews a session, and a lease can hold locks. The check is needed because
+    /// unauthenticated clients have the same user id as sessions that were opened before access was restricted.
     fn may_use_session(&self, Origin { session, user, .. }: Origin) -> bool {
         session == SessionId(0)
             || self.users.may_somewhere(user, Rights::WRITE)

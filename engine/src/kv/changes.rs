@@ -1,4 +1,4 @@
-//! What entries have done to keys, for those who watch (C-45): encoded once, as it travels to them.
+//! Key changes recorded for watches (C-45). Each change is encoded once, in its wire format.
 
 use protocol::reply::Versioned;
 use protocol::watch::{Change, Happened};
@@ -12,19 +12,19 @@ pub struct Changes {
     up_to: Index,
 }
 
-/// Where one change stands.
+/// The location of one change in the encoded buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Mark {
     revision: Index,
     start: u32,
-    /// Where its key begins, and how long that is.
+    /// Offset of the key in the buffer.
     key_at: u32,
     key_len: u32,
-    /// How it looks without its value.
+    /// The change without its value.
     bare: Bare,
 }
 
-/// A written key without its value: the encoding up to the value's length.
+/// The part of an encoded change that precedes the value's length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Bare {
     end: u32,
@@ -34,30 +34,30 @@ struct Bare {
 /// Why a key is removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// Somebody wanted it.
+    /// A client removed the key.
     #[default]
     Asked,
-    /// Its time had passed.
+    /// The key's deadline passed.
     Expired,
-    /// Its owner has ended.
+    /// The key's lease expired or was closed.
     OwnerEnded,
 }
 
 /// One change of [`Changes`].
 #[derive(Clone, Copy, Debug)]
 pub struct RecordedChange<'a> {
-    /// The entry that made it.
+    /// The revision of the entry that made the change.
     pub revision: Index,
-    /// Which key.
+    /// The changed key.
     pub key: &'a [u8],
-    /// As it travels.
+    /// The change in wire format.
     pub encoded: &'a [u8],
-    /// The same without the value, which is to be followed by an empty one if there is one.
+    /// The encoding without the value, and whether an empty value must be appended to it.
     bare: (&'a [u8], bool),
 }
 
 impl Changes {
-    /// `value`: none for a removal.
+    /// Records a change. `value` is `None` for a removal.
     pub(super) fn note(&mut self, revision: Index, key: &[u8], value: Option<Versioned<'_>>, cause: Cause) {
         let what = match (value, cause) {
             (Some(versioned), _) => Happened::Written(versioned),
@@ -78,33 +78,33 @@ impl Changes {
         });
     }
 
-    /// There are no others up to this revision.
+    /// Marks the list as complete up to revision `up_to`.
     pub(super) fn finish(mut self, up_to: Index) -> Changes {
         self.up_to = up_to;
         self
     }
 
-    /// They are all up to this revision, behind those before.
+    /// The last revision covered. The list holds every change after the previous list, up to this revision.
     pub fn up_to(&self) -> Index {
         self.up_to
     }
 
-    /// About as many bytes as they take.
+    /// Approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
         size_of::<Self>() + self.encoded.capacity() + self.marks.capacity() * size_of::<Mark>()
     }
 
-    /// How many they are.
+    /// The number of changes.
     pub fn len(&self) -> usize {
         self.marks.len()
     }
 
-    /// Nothing was changed.
+    /// Whether the list has no changes.
     pub fn is_empty(&self) -> bool {
         self.marks.is_empty()
     }
 
-    /// The change at this place. Panics if there is none.
+    /// Returns the change at index `place`. Panics if the index is out of range.
     pub fn at(&self, place: usize) -> RecordedChange<'_> {
         let Mark { revision, start, key_at, key_len, bare } = self.marks[place];
         let end = self.marks.get(place + 1).map_or(self.encoded.len(), |next| next.start as usize);
@@ -118,7 +118,7 @@ impl Changes {
 }
 
 impl RecordedChange<'_> {
-    /// Appends the change as it travels.
+    /// Appends the change to `out` in wire format.
     pub fn encode(&self, keys_only: bool, out: &mut Vec<u8>) {
         match self.bare {
             (bare, true) if keys_only => {

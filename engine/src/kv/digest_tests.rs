@@ -1,4 +1,4 @@
-//! The digest tells the state and nothing else: not how it came to be.
+//! The digest depends only on the state, not on the history that produced it.
 
 use proptest::prelude::*;
 use protocol::command::Operation;
@@ -22,9 +22,9 @@ enum Entry {
     Ask(usize, i64),
     /// Log time passes, in seconds.
     Wait(u64),
-    /// A session that may own keys, of so many seconds.
+    /// Opens a lease with this TTL in seconds.
     Lease(u64),
-    /// A transaction of a session: keys of 0 to 8, each lasting as the number says.
+    /// A transaction in a session, on keys 0 to 8. Each key's number selects its TTL.
     Lasting(usize, i64, Vec<(u8, u8)>),
     RemoveEnded,
 }
@@ -49,12 +49,12 @@ fn entry() -> impl Strategy<Value = Entry> {
     ]
 }
 
-/// What makes commands of [`Entry`]s.
+/// Turns each [`Entry`] into a command.
 #[derive(Default)]
 struct Log {
     index: u64,
     seconds: u64,
-    /// Ids, and the last sequence of each.
+    /// The session ids, each with its last sequence number.
     sessions: Vec<(u64, i64)>,
 }
 
@@ -152,7 +152,7 @@ impl Log {
     }
 }
 
-/// What a snapshot makes of it: sessions as bytes and back, keys in their order.
+/// Simulates a snapshot of the store: encodes and decodes the sessions, and copies the keys in order.
 fn copied(store: &Store) -> Restored {
     let mut reader = store.reader();
     let pinned = reader.pin();
@@ -241,7 +241,7 @@ fn whatever_differs_is_seen_c43() {
         }
         digests.push(store.digest());
     }
-    // A key that was created anew at its last revision is the same key, whatever was before.
+    // A key that was recreated at its last revision has the same hash, whatever its earlier history.
     assert_eq!(digests.remove(6), digests[3]);
     digests.sort_unstable();
     digests.dedup();
@@ -260,7 +260,7 @@ fn what_is_gone_leaves_nothing_c43() {
     assert_eq!(store.digest(), 0);
 }
 
-/// Other versions compare with these numbers: a change here needs another definition number (docs/internals/peer-protocol.md).
+/// Other versions rely on these numbers. Changing them requires a new definition number (docs/internals/peer-protocol.md).
 #[test]
 fn the_definition_is_fixed_c43() {
     let mut store = Store::new();

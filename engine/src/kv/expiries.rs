@@ -1,36 +1,36 @@
-//! Which keys end by themselves, and when: at a deadline, or with the session that owns them (C-50, C-52). It follows from the keys
-//! alone, so it is the same on every node, and no snapshot holds it.
+//! The index of keys that expire, either at a deadline or with their lease (C-50, C-52). The index is derived from the keys, so it is
+//! the same on every node and is not stored in snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::transaction::Expiry;
 use protocol::{LogTime, SessionId};
 
-/// Order in which keys end, and who owns which.
+/// Expiring keys, indexed by deadline and by lease.
 #[derive(Debug, Default)]
 pub(super) struct Expiries {
     deadlines: BTreeSet<(LogTime, Box<[u8]>)>,
-    /// Each open lease has an entry, also one that owns nothing.
+    /// The keys of each open lease. A lease without keys has an empty set.
     owned: BTreeMap<SessionId, BTreeSet<Box<[u8]>>>,
-    /// Of the keys above.
+    /// Memory used by the keys in `deadlines` and `owned`.
     key_bytes: usize,
     deadline_sum: u128,
 }
 
-/// The keys that expire at a deadline.
+/// Statistics about the keys that expire at a deadline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Deadlines {
-    /// How many they are.
+    /// The number of keys that have a deadline.
     pub keys: u64,
-    /// Their mean deadline; 0 without any.
+    /// The mean deadline, or 0 if no key has one.
     pub mean: LogTime,
 }
 
-/// What a key takes here beside itself: its place in a tree, which is about three quarters full.
+/// Overhead per key: its slot in a B-tree whose nodes are about three quarters full.
 const PLACE_BYTES: usize = 40;
 
 impl Expiries {
-    /// A key ends otherwise than before.
+    /// Updates the index after a key's expiry changed from `before` to `after`.
     pub(super) fn moved(&mut self, key: &[u8], before: Expiry, after: Expiry) {
         let was_there = match before {
             Expiry::At(time) => self.deadlines.remove(&(time, key.into())),
@@ -51,24 +51,24 @@ impl Expiries {
         self.deadline_sum = self.deadline_sum + deadline(after, is_there) - deadline(before, was_there);
     }
 
-    /// A session may own keys from now on.
+    /// Registers a lease, so that it can own keys.
     pub(super) fn open(&mut self, lease: SessionId) {
         self.owned.entry(lease).or_default();
     }
 
-    /// A lease has ended; the keys that it owned, which are still there.
+    /// Unregisters a lease and returns its keys. The caller removes them from the store.
     pub(super) fn close(&mut self, lease: SessionId) -> BTreeSet<Box<[u8]>> {
         let keys = self.owned.remove(&lease).unwrap_or_default();
         self.key_bytes -= keys.iter().map(|key| PLACE_BYTES + key.len()).sum::<usize>();
         keys
     }
 
-    /// How many keys a session owns. None: it cannot own any, because it has ended or is no lease.
+    /// The number of keys that a lease owns. Returns `None` if `session` is not an open lease.
     pub(super) fn owned_by(&self, session: SessionId) -> Option<usize> {
         self.owned.get(&session).map(BTreeSet::len)
     }
 
-    /// The first key that ends at a deadline.
+    /// The key with the earliest deadline.
     pub(super) fn first(&self) -> Option<(LogTime, &[u8])> {
         self.deadlines.first().map(|(time, key)| (*time, &**key))
     }
@@ -83,7 +83,7 @@ impl Expiries {
         self.deadlines.iter().map(|(time, _)| *time)
     }
 
-    /// Forgets the first key whose deadline has passed; the caller removes it.
+    /// Pops the key with the earliest deadline, if that deadline has passed. The caller removes the key from the store.
     pub(super) fn pop_expired(&mut self, log_time: LogTime) -> Option<Box<[u8]>> {
         self.first().filter(|(time, _)| *time <= log_time)?;
         let (time, key) = self.deadlines.pop_first()?;
@@ -92,12 +92,12 @@ impl Expiries {
         Some(key)
     }
 
-    /// About as many bytes as it takes.
+    /// Approximate memory use in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.key_bytes as u64
     }
 
-    /// Whether a key or a session is there that earlier versions do not know.
+    /// Whether there are no deadlines and no leases. Earlier versions support neither.
     pub(super) fn is_empty(&self) -> bool {
         self.deadlines.is_empty() && self.owned.is_empty()
     }

@@ -1,4 +1,4 @@
-//! Keys that end, owners, and transactions (C-48, C-50, C-52), entry by entry, and in random logs against a model.
+//! Tests of key expiry, leases and transactions (C-48, C-50, C-52): entry by entry, and with random logs against a model.
 
 use protocol::command::Operation;
 use protocol::transaction::{
@@ -8,11 +8,11 @@ use protocol::Sequence;
 
 use super::*;
 
-/// A log whose entries come at the times that the test says.
+/// A log whose entry times are set by the test.
 #[derive(Default)]
 struct Log {
     store: Store,
-    /// Milliseconds.
+    /// The current log time in milliseconds.
     time: u64,
 }
 
@@ -75,7 +75,7 @@ fn a_key_ends_by_an_entry_and_never_before_its_time_c50() {
     assert_eq!((log.keys().len(), log.store.keys(), log.store.next_expiry()), (0, 0, None));
 }
 
-/// The key has ended, and no entry has removed it: all that the next entry does must agree with that.
+/// The key has expired but no entry has removed it yet. The next entry must treat it as missing throughout.
 #[test]
 fn a_command_finds_no_key_whose_time_has_passed_c50() {
     let put = Command::Put { key: b"k", value: b"new" };
@@ -162,7 +162,7 @@ fn all_keys_of_a_session_go_at_one_revision_c52() {
     }
 }
 
-/// A session that comes back too late finds that it has ended, and nothing of it is left.
+/// A lease that is used too late is reported as expired, and none of its keys remain.
 #[test]
 fn a_late_write_of_the_owner_creates_nothing_c52() {
     let mut log = Log::default();
@@ -203,7 +203,7 @@ fn another_owner_creates_the_key_anew_c52() {
     }
     assert_eq!(created, [3, 3, 5, 6]);
     assert_eq!(log.store.keys(), 1);
-    // The one that lost it takes nothing along.
+    // Removing the previous lease does not remove the key.
     log.entry(Origin { session: two, ..Origin::default() }, &Command::CloseSession);
     assert_eq!(log.keys(), [b"lock"]);
 }
@@ -295,7 +295,7 @@ fn steps_see_those_before_and_a_refusal_undoes_all_c48() {
     assert_eq!(results.next(), Some(StepResult::Found { versioned, ends: Expiry::At(LogTime(9)) }));
     assert_eq!((results.next(), results.next()), (Some(StepResult::Removed), Some(StepResult::Missing)));
     assert_eq!((results.next(), log.store.keys(), log.store.next_expiry()), (None, 0, None));
-    // The kept value is what the steps before have left, also in the state.
+    // A step that keeps the value keeps the one written by earlier steps, in the stored state too.
     assert_eq!(log.steps(&[put, add, keep]), HELD);
     assert_eq!(log.store.get(key).map(|found| (found.value.to_vec(), found.version)), Some((b"3".to_vec(), 3)));
 }
@@ -310,7 +310,7 @@ fn results_that_no_reply_holds_are_refused_before_anything_is_written_c48() {
     assert_eq!(log.steps(&[Step::get(b"k"), remove]), HELD);
 }
 
-/// Changing the time of a key writes its value again: a short request must not cost gigabytes.
+/// Changing a key's TTL rewrites its value. A short request must not be able to copy gigabytes.
 #[test]
 fn so_many_bytes_are_written_again_and_no_more_c48() {
     let mut log = Log::default();
@@ -321,7 +321,7 @@ fn so_many_bytes_are_written_again_and_no_more_c48() {
     assert_eq!(log.steps(&[keep, keep]), refused(1, Refusal::ResultsTooLarge));
 }
 
-/// A copy is told what the first one was told, not what its reads would find now.
+/// A retry gets the original results, not the values that its reads would find now.
 #[test]
 fn a_copy_gets_the_first_results_c48() {
     let mut log = Log::default();
@@ -336,7 +336,7 @@ fn a_copy_gets_the_first_results_c48() {
     assert_eq!(log.entry(origin(1), &Command::Transaction(builder.transaction())), HELD);
     assert_eq!(log.results(), first);
     assert_eq!(log.store.get(b"k").map(|found| found.value), Some(&b"9"[..]), "and nothing is done");
-    // Later ones take the place of its results: then it is told only which steps were done.
+    // Once later transactions have evicted the results, a retry learns only which list of steps ran.
     let large = vec![1; 10_000];
     log.entry(Origin::default(), &Command::Put { key: b"large", value: &large });
     let mut read = TransactionBuilder::default();
@@ -364,14 +364,14 @@ mod model {
     #[derive(Clone, Default)]
     struct Model {
         keys: BTreeMap<Vec<u8>, Held>,
-        /// The time to live of each lease, and the last log time at which it can be kept.
+        /// The time to live of each lease, and the last log time at which it can be renewed.
         leases: BTreeMap<SessionId, (u64, u64)>,
-        /// Of the entry that is executed.
+        /// Taken from the entry being executed.
         revision: Index,
         now: u64,
     }
 
-    /// A key; the default is what conditions see of a missing one.
+    /// A key's state. The default value is how conditions see a missing key.
     #[derive(Clone, Default)]
     struct Held {
         value: Vec<u8>,
@@ -534,7 +534,7 @@ mod model {
         random: SplitMix64,
         log: Log,
         model: Model,
-        /// The newest leases, ended or not.
+        /// The newest leases, including expired and closed ones.
         leases: [SessionId; 2],
     }
 

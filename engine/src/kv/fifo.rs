@@ -1,14 +1,14 @@
-//! A queue that grows by whole chunks: pushing never copies what is already in it, so that a long queue makes no pause.
+//! A queue that grows in chunks. Pushing never copies existing items, so a long queue causes no latency spike.
 
 use std::collections::VecDeque;
 
 const CHUNK: usize = 256;
-/// Emptied chunks that are kept: a large group of writes fills some, and empties them again.
+/// Maximum number of empty chunks kept for reuse. A large group of writes fills and empties several chunks.
 const SPARE_MAX: usize = 16;
 
-/// First in, first out.
+/// A first-in, first-out queue.
 pub(super) struct Fifo<T> {
-    /// None is empty, except that the last one may be.
+    /// Only the last chunk can be empty.
     chunks: VecDeque<VecDeque<T>>,
     spare: Vec<VecDeque<T>>,
     length: usize,
@@ -41,7 +41,7 @@ impl<T> Fifo<T> {
         self.chunks.front()?.front()
     }
 
-    /// The item that has so many before it.
+    /// Returns the item at `position`, counted from the front.
     #[inline]
     pub(super) fn get(&self, position: usize) -> Option<&T> {
         let first = self.chunks.front()?;

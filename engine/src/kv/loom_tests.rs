@@ -1,12 +1,12 @@
-//! Readers beside the writer under loom, on the shipped code:
+//! Loom models of readers running concurrently with the writer, using the shipped code:
 //!
 //! ```text
 //! RUSTFLAGS="--cfg loom" cargo test --release --lib kv::loom
 //! ```
 //!
-//! Every look at a node or a version and every freeing passes its guard (`sync::Alive`), so that a model fails when
-//! memory is read after it was freed, or at the same time. Loom sees all executions that the memory model allows, up
-//! to the given number of preemptions; a list has two levels here, and there are two readers and two views at most.
+//! Every access to a node or version, and every free, goes through a guard (`sync::Alive`). A model therefore fails if memory is read
+//! during or after its free. Loom explores all executions that the memory model allows, up to the given number of preemptions. Under
+//! loom a list has two levels, at most two readers and at most two views.
 
 use loom::thread;
 use protocol::Position;
@@ -23,7 +23,7 @@ fn update<'a>(key: &'a [u8], value: &'a [u8]) -> Command<'a> {
     Command::Update { key, value }
 }
 
-/// One published entry.
+/// Applies and publishes one entry.
 fn write(store: &mut Store, commands: &[Command<'_>]) {
     let revision = store.applied().next();
     store.apply_all(revision, commands, &mut Vec::new());
@@ -34,7 +34,7 @@ fn value<'a>(found: Option<Versioned<'a>>) -> Option<&'a [u8]> {
     found.map(|found| found.value)
 }
 
-/// What a pin may see of keys "a" and "b" if each entry wrote both, and entry r wrote the value [r].
+/// Checks that a pin sees "a" and "b" from the same entry, given that entry r wrote the value [r] to both.
 fn sees_whole_entries(pinned: &Pinned<'_>) {
     let (a, b) = (value(pinned.get(b"a")), value(pinned.get(b"b")));
     let applied = [pinned.applied().0 as u8];
@@ -69,14 +69,14 @@ fn updates_beside_a_reader() {
         write(&mut store, &[update(b"a", &[1]), update(b"b", &[1])]);
         let mut reader = store.reader();
         let reading = thread::spawn(move || sees_whole_entries(&reader.pin()));
-        // The second frees what the first superseded, if nobody reads it.
+        // The second write frees the version that the first superseded, unless a reader still uses it.
         write(&mut store, &[update(b"a", &[2]), update(b"b", &[2])]);
         write(&mut store, &[update(b"a", &[3]), update(b"b", &[3])]);
         reading.join().unwrap();
     });
 }
 
-/// The same slot pins again: what its first pin read may be freed during its second.
+/// A reader pins twice. Versions read during the first pin may be freed during the second.
 #[test]
 fn a_reader_that_pins_twice() {
     model(4, || {
@@ -114,7 +114,7 @@ fn a_node_that_is_removed_and_freed_under_a_walk() {
     });
 }
 
-/// A key that comes back while the node of its former life is on its way out.
+/// A key is recreated while its old node is being reclaimed.
 #[test]
 fn a_key_that_is_removed_and_created_again() {
     model(4, || {
@@ -160,13 +160,13 @@ fn a_view_that_is_closed_under_its_reader() {
     });
 }
 
-/// A view's id reaches another thread before anything else does: at the view, all up to its revision is seen.
+/// A view's id reaches another thread without other synchronisation. Reads at the view still see all writes up to its revision.
 #[test]
 fn a_view_that_is_opened_beside_a_pin() {
     model(4, || {
         let mut store = Store::new();
         let mut reader = store.reader();
-        let view = ViewId { boot: 1, revision: Index(1), serial: sync::VIEWS as u64 }; // what the first one will be
+        let view = ViewId { boot: 1, revision: Index(1), serial: sync::VIEWS as u64 }; // the id that the first view will get
         let reading = thread::spawn(move || {
             let pinned = reader.pin();
             if let Some(at_view) = pinned.at_view(view) {
@@ -180,7 +180,7 @@ fn a_view_that_is_opened_beside_a_pin() {
     });
 }
 
-/// Whoever is last frees it all; loom reports what is lost.
+/// The last owner frees everything; loom reports any leak.
 #[test]
 fn the_store_goes_before_its_reader() {
     model(5, || {
@@ -197,7 +197,7 @@ fn the_store_goes_before_its_reader() {
     });
 }
 
-/// The state after the entry at `applied`, as if from a file: "a" and "b" with that value.
+/// A snapshot state at `applied`, in which "a" and "b" have that revision as their value.
 fn restored(applied: u64) -> Restored {
     let value = [applied as u8];
     let versioned = Versioned { value: &value, revision: Index(applied), create_revision: Index(1), version: 1 };
@@ -216,7 +216,7 @@ fn restored(applied: u64) -> Restored {
     }
 }
 
-/// The list is replaced and freed, by a third thread, while a reader pins twice: each pin sees one list whole.
+/// The list is replaced, and freed by a third thread, while a reader pins twice. Each pin sees one complete list.
 #[test]
 fn a_list_that_is_replaced_and_freed_beside_a_reader() {
     model(3, || {
@@ -235,7 +235,7 @@ fn a_list_that_is_replaced_and_freed_beside_a_reader() {
     });
 }
 
-/// At a view of the old list a pin sees that list's state, at one of the new list the new one's, or neither.
+/// A pin sees the old state at a view of the old list and the new state at a view of the new list, or finds the view closed.
 #[test]
 fn views_of_a_list_that_is_replaced() {
     model(3, || {
@@ -244,7 +244,7 @@ fn views_of_a_list_that_is_replaced() {
         let mut reader = store.reader();
         let old = store.open_view(1).expect("the first");
         write(&mut store, &[update(b"a", &[2])]);
-        let new = ViewId { boot: 1, revision: Index(5), serial: 2 * sync::VIEWS as u64 }; // what the second one will be
+        let new = ViewId { boot: 1, revision: Index(5), serial: 2 * sync::VIEWS as u64 }; // the id that the second view will get
         let reading = thread::spawn(move || {
             let pinned = reader.pin();
             if let Some(at_view) = pinned.at_view(old) {

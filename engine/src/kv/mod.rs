@@ -1,7 +1,7 @@
 //! The key-value state machine: an ordered, multi-version map with one writer and lock-free readers.
 //!
 //! The raft thread owns the [`Store`] and applies committed entries; each io thread owns a [`Reader`]. Revisions are
-//! log indexes. Nothing that an entry wrote is seen before [`Store::publish`] names it (C-19).
+//! log indexes. Readers do not see an entry's writes until [`Store::publish`] is called with its revision (C-19).
 //!
 //! ```text
 //!  raft thread                                  io thread
@@ -74,11 +74,11 @@ pub use view::{ViewCounts, ViewsFull};
 pub struct Store {
     list: skiplist::Writer,
     keys: u64,
-    /// When keys end by themselves.
+    /// The index of expiring keys.
     expiries: Expiries,
     sessions: Sessions,
     users: Arc<Users>,
-    /// What the steps of the last transaction brought, until somebody takes it.
+    /// The step results of the last transaction, kept until [`Store::take_results`] is called.
     results: Option<Arc<[u8]>>,
 }
 
@@ -94,7 +94,7 @@ impl Store {
         Self::over(Builder::new().finish(Index(0)), Sessions::default(), Arc::default())
     }
 
-    /// The state that a snapshot holds, at start. Its position is beyond the file's if that is [`provisional`].
+    /// Creates a store from a snapshot at startup. If the file's position is [`provisional`], the store starts at a later one.
     pub fn restore(restored: Restored) -> Self {
         let mut store = Self::over(restored.built, Sessions::restore(restored.sessions), restored.users);
         if restored.position.id.index > store.applied() {
@@ -103,9 +103,9 @@ impl Store {
         store
     }
 
-    /// Puts the state of a snapshot in place of this one, in one step (C-19): readers see the old state or the new one, and
-    /// the new one's revision with it. All views end. The snapshot must be newer than what is published. The old list is
-    /// given back, to be freed elsewhere (C-20).
+    /// Atomically replaces the state with that of a snapshot (C-19). Readers see either the old state or the new state with its
+    /// revision. All views are closed. The snapshot must be newer than the published revision. Returns the old list, to be freed on
+    /// another thread (C-20).
     pub fn replace(&mut self, restored: Restored) -> Retired {
         let index = restored.position.id.index;
         assert!(index == restored.built.applied(), "a list of {} at position {index}", restored.built.applied());
@@ -119,10 +119,11 @@ impl Store {
         self.list.replace(built)
     }
 
-    /// Executes the command of the entry at `revision`, which must be above what is published, unless its session has
-    /// its result already: then that is the answer, and nothing is done (C-24). Sessions that have expired by the entry's
-    /// log time are removed first. Readers see what it writes once [`Store::publish`] has named the revision. What a transaction
-    /// brings is for [`Store::take_results`].
+    /// Executes the command of the entry at `revision`, which must be above the published revision.
+    ///
+    /// Sessions that have expired by the entry's log time are removed first. If the command's session already has a result for it,
+    /// that result is returned and nothing is executed (C-24). Readers see the writes once [`Store::publish`] is called with the
+    /// revision. A transaction's step results are available from [`Store::take_results`].
     pub fn execute(&mut self, revision: Index, origin: Origin, command: &Command<'_>) -> Reply {
         self.sessions.expire(origin.log_time);
         if self.sessions.is_overdue_lease(origin.session, origin.log_time) {
@@ -171,19 +172,20 @@ impl Store {
         Reply::Executed(Executed { outcome, revision })
     }
 
-    /// An entry that is no command was committed: only log time has moved.
+    /// Advances log time for a committed entry that has no command.
     pub fn pass(&mut self, log_time: LogTime) {
         self.sessions.expire(log_time);
     }
 
-    /// The configuration at `revision` has this feature level.
+    /// Enables the features of `level`, the feature level of the configuration at `revision`.
     pub fn reach_level(&mut self, revision: Index, level: u32) {
         if level >= SINGLE_WRITE_LEVEL {
             self.sessions.enable_singles(revision);
         }
     }
 
-    /// One page of the leases with ids above `after`, as of `log_time`: those that the user may use, all for an administrator.
+    /// Lists one page of the leases with ids above `after`, as of `log_time`. Administrators see all leases; other users see the leases
+    /// that they may use.
     pub fn leases(&self, user: UserId, after: SessionId, log_time: LogTime) -> Vec<OpenLease> {
         let lease = |(id, ttl_ms, expiry): (SessionId, u64, LogTime)| OpenLease {
             id,
@@ -195,13 +197,13 @@ impl Store {
         self.sessions.leases_after(user, after).take(crate::limits::LEASES_PER_PAGE).map(lease).collect()
     }
 
-    /// Says which keys the commands that are executed next will look for, at most [`crate::limits::WARM_KEYS`] of them:
-    /// finding them then costs less waiting for memory. Changes nothing that can be seen.
+    /// Prefetches up to [`crate::limits::WARM_KEYS`] keys that the next commands will look up, to reduce cache misses. Has no visible
+    /// effect.
     pub fn warm<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
         self.list.warm(keys);
     }
 
-    /// Applies a command's operations, whatever its session, at log time 0. Panics if it has none.
+    /// Applies a command's operations at log time 0, without a session. Panics if the command has no operations.
     pub fn apply(&mut self, revision: Index, command: &Command<'_>) -> Outcome {
         self.execute_once(revision, Origin::default(), |keys, _| keys.execute(command)).outcome
     }
@@ -210,33 +212,33 @@ impl Store {
         self.keys = self.keys.checked_add_signed(keys).expect("only keys that exist are removed");
     }
 
-    /// What the steps of the transaction that was executed last brought, encoded as in a reply.
+    /// Takes the step results of the last executed transaction, encoded as in a reply.
     pub fn take_results(&mut self) -> Option<Arc<[u8]>> {
         self.results.take()
     }
 
-    /// Notes what is done to keys from now on, for [`Store::take_changes`].
+    /// Starts recording key changes for [`Store::take_changes`].
     pub fn record(&mut self) {
         self.list.record();
     }
 
-    /// What was done to keys since this was called last, all of it published. Empty if it is not recorded.
+    /// Takes the key changes since the previous call. All of them are published. The list is empty if recording is off.
     pub fn take_changes(&mut self) -> Changes {
         self.list.take_changes()
     }
 
-    /// When the next key or lease comes to its end, if nobody uses it: then [`Command::RemoveEnded`] is due (C-50).
+    /// The time at which the next key or lease expires unless it is renewed. A [`Command::RemoveEnded`] is due then (C-50).
     pub fn next_expiry(&self) -> Option<LogTime> {
         let first = self.expiries.first().map(|(time, _)| time);
         [first, self.sessions.first_lease_expiry()].into_iter().flatten().min()
     }
 
-    /// The keys that expire at a deadline.
+    /// Statistics about the keys that expire at a deadline.
     pub fn deadlines(&self) -> Deadlines {
         self.expiries.summary()
     }
 
-    /// Whether more keys are past their deadline than one entry removes.
+    /// Whether more keys are past their deadline than a single entry can remove.
     pub fn has_expiry_backlog(&self, log_time: LogTime) -> bool {
         self.expiries
             .deadlines()
@@ -250,14 +252,14 @@ impl Store {
         !self.expiries.is_empty() || self.sessions.has_transacted() || self.sessions.has_singles()
     }
 
-    /// Removes what has come to its end, in order, as much as one entry may (C-50).
+    /// Removes expired keys and leases in deadline order, up to the limit for one entry (C-50).
     fn remove_expired(&mut self, revision: Index, log_time: LogTime) -> Outcome {
         let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, log_time);
         let mut left = crate::limits::KEYS_EXPIRED_PER_ENTRY - applying.remove_expired();
         let keys = applying.keys;
         self.count(keys);
         while let Some(lease) = self.sessions.overdue_lease(log_time) {
-            // All of a lease's keys go at one revision (C-52), and the first lease always finds room.
+            // All keys of a lease are removed at one revision (C-52). A single lease always fits within the limit for one entry.
             let owned = self.expiries.owned_by(lease).unwrap_or(0).max(1);
             if owned > left {
                 break;
@@ -268,7 +270,7 @@ impl Store {
         Outcome::Ended
     }
 
-    /// The lease of this origin was not used in time.
+    /// Removes the lease of `origin`, which was not renewed in time, and its keys.
     fn expire_lease(&mut self, revision: Index, origin: Origin) {
         self.remove_owned(revision, origin.log_time, origin.session);
         self.sessions.expire_lease(origin.session);
@@ -285,18 +287,18 @@ impl Store {
         self.count(keys);
     }
 
-    /// Leases that own nothing are known only from the sessions.
+    /// Registers every lease in the expiry index. Leases without keys appear only in the session table.
     fn open_leases(&mut self) {
         self.sessions.leases().for_each(|lease| self.expiries.open(lease));
     }
 
-    /// Several commands at one revision.
+    /// Applies several commands at one revision.
     #[cfg(test)]
     pub fn apply_all(&mut self, revision: Index, commands: &[Command<'_>], outcomes: &mut Vec<Outcome>) {
         outcomes.extend(commands.iter().map(|command| self.apply(revision, command)));
     }
 
-    /// All sessions as they are now, by id: a snapshot's other half (C-22).
+    /// Captures all sessions for a snapshot, ordered by id (C-22).
     pub fn capture_sessions(&self) -> Vec<Arc<Session>> {
         self.sessions.capture()
     }
@@ -306,19 +308,19 @@ impl Store {
         &self.sessions
     }
 
-    /// Publishes everything up to `applied` (C-19); call it after every entry, also after those that write nothing.
-    /// Then frees a bounded number of old versions (C-20): more than the entry can have left, so that a backlog shrinks.
+    /// Publishes all writes up to `applied` (C-19). Call this after every entry, including entries that write nothing.
+    /// Also frees a bounded number of old versions (C-20). The bound is more than one entry can create, so a backlog shrinks.
     pub fn publish(&mut self, applied: Index) {
         self.list.users().put(&self.users);
         self.list.publish(applied.0);
     }
 
-    /// Frees a bounded number of old versions (C-20), as [`Store::publish`] does; for when nothing is written.
+    /// Frees a bounded number of old versions (C-20), as [`Store::publish`] does. Call this while there are no writes.
     pub fn reclaim(&mut self) {
         self.list.reclaim(crate::limits::RECLAIM_IDLE_STEPS);
     }
 
-    /// Whether there is anything to free that no open view holds: call [`Store::reclaim`] again in a while.
+    /// Whether old versions that no open view holds remain to be freed. If so, call [`Store::reclaim`] again later.
     pub fn is_reclaiming(&self) -> bool {
         self.list.is_reclaiming()
     }
@@ -328,25 +330,25 @@ impl Store {
         Index(self.list.applied())
     }
 
-    /// Keys that exist, published or not.
+    /// The number of keys, including unpublished writes.
     pub fn keys(&self) -> u64 {
         self.keys
     }
 
-    /// The state in one number, as of the last entry that was executed, published or not (C-43). Equal states have equal ones,
-    /// whether they came from the log or from a snapshot; of 2^64 others one has the same, of 2^32 that differ in one value.
+    /// The state digest as of the last executed entry, published or not (C-43). Equal states have equal digests, whether they came
+    /// from the log or from a snapshot. Different states collide with probability 2^-64, or 2^-32 if they differ in only one value.
     pub fn digest(&self) -> u64 {
         self.list.digest().wrapping_add(self.sessions.digest()).wrapping_add(self.users.digest())
     }
 
-    /// Bytes of the blocks of nodes and versions, those that wait to be freed included; the pages that the blocks lie in
-    /// are some percent more. A key of 16 bytes with a value of 64 takes 154.7 on average (measured: see `tests::bytes_per_key`).
+    /// Bytes allocated for nodes and versions, including those waiting to be freed. The pages that hold them take a few percent more.
+    /// A 16-byte key with a 64-byte value takes 154.7 bytes on average (measured by `tests::bytes_per_key`).
     pub fn bytes(&self) -> u64 {
         self.list.bytes() as u64 + self.expiries.bytes()
     }
 
-    /// Old versions and nodes that wait to be unlinked or freed, because readers may need them or their turn has not
-    /// come. What views hold back is not in it.
+    /// The number of old versions and nodes waiting to be unlinked or freed, either because readers may need them or because
+    /// reclamation has not reached them. Versions held by views are not counted.
     pub fn backlog(&self) -> u64 {
         self.list.backlog() as u64
     }
@@ -356,24 +358,25 @@ impl Store {
         self.list.found(key).map(|found| found.versioned)
     }
 
-    /// When `key` ends by itself, if it exists.
+    /// The expiry of `key`, or `None` if the key does not exist.
     pub fn ends(&self, key: &[u8]) -> Option<Expiry> {
         self.list.found(key).map(|found| found.ends)
     }
 
-    /// A reader for another thread. It may outlive the store. Panics beyond [`crate::limits::READERS_MAX`] readers.
+    /// Creates a reader for another thread. The reader may outlive the store. Panics beyond [`crate::limits::READERS_MAX`] readers.
     pub fn reader(&self) -> Reader {
         self.list.reader().expect("READERS_MAX counts all threads that read")
     }
 
-    /// Opens a view of the published revision (C-21). `boot` is the random number of this process.
+    /// Opens a view of the published revision (C-21). `boot` is the random number that identifies this process.
     pub fn open_view(&mut self, boot: u64) -> Result<ViewId, ViewsFull> {
         self.list.open_view(boot, Purpose::Client)
     }
 
-    /// Opens a view for a snapshot of the published revision: it has places and a limit of its own. A `blocking` one has no
-    /// limit and is never abandoned: whoever opens it holds writes back while [`Store::snapshot_held_bytes`] is above
-    /// [`crate::limits::SNAPSHOT_VIEW_BYTES_MAX`] (C-21).
+    /// Opens a view of the published revision for a snapshot. Snapshot views have their own slots and byte limit.
+    ///
+    /// A `blocking` view has no limit and is never abandoned. Instead, the caller must delay writes while
+    /// [`Store::snapshot_held_bytes`] is above [`crate::limits::SNAPSHOT_VIEW_BYTES_MAX`] (C-21).
     pub fn open_snapshot_view(&mut self, boot: u64, blocking: bool) -> Result<ViewId, ViewsFull> {
         self.list.open_view(boot, if blocking { Purpose::BlockingSnapshot } else { Purpose::Snapshot })
     }
@@ -383,18 +386,18 @@ impl Store {
         self.list.view_is_open(view)
     }
 
-    /// Bytes of old versions that only open views for snapshots hold back.
+    /// Bytes of old versions that are retained only for open snapshot views.
     pub fn snapshot_held_bytes(&self) -> u64 {
         self.list.snapshot_held_bytes() as u64
     }
 
-    /// Closes a view; false if it was not open (closed before, or abandoned because it held too many bytes). Readers
-    /// that found it open keep reading at it until their pin ends.
+    /// Closes a view. Returns false if it was already closed, or abandoned for holding too many bytes. Readers that found the view
+    /// open can keep using it until they release their pin.
     pub fn close_view(&mut self, view: ViewId) -> bool {
         self.list.close_view(view)
     }
 
-    /// Numbers about the views.
+    /// Statistics about views.
     pub fn views(&self) -> ViewCounts {
         self.list.view_counts()
     }
@@ -407,7 +410,7 @@ impl Store {
         store
     }
 
-    /// Lets `execute` change keys or users, unless the write's session already has a result for it.
+    /// Runs `execute` to change keys or users, unless the write's session already has a result for the write.
     #[inline]
     fn execute_once(
         &mut self,
@@ -424,13 +427,13 @@ impl Store {
         executed
     }
 
-    /// While memory is scarce: no view may hold more than so many bytes, whatever its own bound is.
+    /// Limits every view to `bytes`, on top of its own limit. Used while memory is scarce.
     pub fn restrict_views(&mut self, bytes: usize) {
         self.list.restrict_views(bytes);
     }
 
-    /// Sets how many bytes of old versions a view of a client may hold, and one of a snapshot: for those who want to reach the
-    /// bounds ([`crate::limits::VIEW_BYTES_MAX`], [`crate::limits::SNAPSHOT_VIEW_BYTES_MAX`]) with little memory.
+    /// Sets how many bytes of old versions a client view or a snapshot view may hold. This lets tests reach the limits
+    /// ([`crate::limits::VIEW_BYTES_MAX`], [`crate::limits::SNAPSHOT_VIEW_BYTES_MAX`]) with little memory.
     pub fn set_view_bytes_max(&mut self, bytes: usize) {
         self.list.set_view_bytes_max(bytes);
     }

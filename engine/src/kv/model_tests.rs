@@ -1,4 +1,4 @@
-//! The store against a model that keeps every revision whole.
+//! Tests the store against a model that keeps a full copy of every revision.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -8,7 +8,7 @@ use protocol::command::{BatchBuilder, Operation};
 
 use super::*;
 
-/// Keys and what they were, at one revision: value, revision, create revision, version.
+/// The keys at one revision, each with its value, revision, create revision and version.
 type State = BTreeMap<Vec<u8>, (Vec<u8>, u64, u64, u64)>;
 
 #[derive(Clone, Debug)]
@@ -20,7 +20,7 @@ enum Change {
     Increment(u8, i64),
 }
 
-/// What revision a compare-and-set expects.
+/// The revision that a compare-and-set expects.
 #[derive(Clone, Copy, Debug)]
 enum Expected {
     Absent,
@@ -30,15 +30,15 @@ enum Expected {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// One entry, whose changes succeed or not each for itself.
+    /// One entry whose changes succeed or fail independently.
     Entry(Vec<Change>),
     /// One entry, all or nothing.
     Batch(Vec<Change>),
-    /// Holds a pin over so many of the steps that follow.
+    /// Holds a pin during this many of the following steps.
     Pin(usize),
     OpenView,
     CloseView(usize),
-    /// Everything that can be read must be as the model says.
+    /// Checks that all readable state matches the model.
     Range(Vec<u8>, Option<Vec<u8>>),
 }
 
@@ -154,7 +154,7 @@ impl Model {
         }
     }
 
-    /// Takes the steps; a pin is held on the stack while the steps under it are taken.
+    /// Runs the steps. A pin is held on the stack while its nested steps run.
     fn run(&mut self, mut steps: &[Step]) {
         while let Some((step, rest)) = steps.split_first() {
             steps = rest;
@@ -185,7 +185,7 @@ impl Model {
                     self.run(under);
                     let state = &self.history[revision as usize];
                     check(state, b"", None, pinned.range(b"", None), |key| pinned.get(key));
-                    // Those that were closed meanwhile are still whole.
+                    // Views that were closed in the meantime are still fully readable.
                     for at_view in at_views {
                         let state = &self.history[at_view.revision().0 as usize];
                         check(state, b"", None, at_view.range(b"", None), |key| at_view.get(key));
@@ -198,7 +198,7 @@ impl Model {
     }
 }
 
-/// A change with everything in it decided.
+/// A change with all of its parameters resolved.
 struct Owned {
     key: Vec<u8>,
     value: Vec<u8>,
@@ -250,7 +250,7 @@ impl Owned {
     }
 }
 
-/// What one operation does to a whole map.
+/// Applies one operation to the model's map.
 fn change_state(state: &mut State, revision: u64, change: &Owned) -> Outcome {
     let old = state.get(&change.key).cloned();
     let written = if old.is_some() { Outcome::Updated } else { Outcome::Created };
@@ -319,7 +319,7 @@ proptest! {
         let mut model = Model { store: Store::new(), history: vec![State::new()], views: Vec::new() };
         let empty = model.store.bytes();
         model.run(&steps);
-        // In the end all comes back.
+        // At the end, all memory is freed.
         for view in std::mem::take(&mut model.views) {
             assert!(model.store.close_view(view));
         }

@@ -1,4 +1,4 @@
-//! Numbers as programs read and write them. No floating point: every node and every later version must compute the same bytes.
+//! Number parsing and formatting for programs. Floating point is avoided, because every node and version must compute the same bytes.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use crate::limits::forwarding::FRACTION_BYTES_MAX;
 
 const PLACES: u32 = 17;
 
-/// An integer in its shortest notation: no plus sign, no leading zero, no "-0".
+/// Parses an integer in canonical form: no plus sign, no leading zero, no "-0".
 pub fn integer(text: &[u8]) -> Option<i64> {
     match text {
         b"0" => Some(0),
@@ -45,7 +45,7 @@ impl Fraction {
         Some(Fraction(if text.starts_with('-') { -units } else { units }))
     }
 
-    /// None for a sum that [`Fraction::parse`] could not read back.
+    /// Adds two numbers. Returns `None` if the sum is outside the range that [`Fraction::parse`] accepts.
     pub(super) fn checked_add(self, other: Fraction) -> Option<Fraction> {
         self.0.checked_add(other.0).filter(|sum| *sum != i128::MIN).map(Fraction)
     }

@@ -14,12 +14,12 @@ use crate::limits;
 
 const _: () = assert!(limits::BATCH_OPERATIONS_MAX == command::BATCH_OPERATIONS_MAX);
 
-/// What a write leaves at its key.
+/// The new state that a write gives its key.
 #[derive(Clone, Copy)]
 pub(super) struct Write<'a> {
     pub(super) value: Written<'a>,
     pub(super) ends: Expiry,
-    /// The key's history begins anew, whether it exists or not.
+    /// Whether the key's create revision and version are reset, even if the key exists.
     pub(super) is_anew: bool,
 }
 
@@ -28,30 +28,30 @@ pub(super) struct Write<'a> {
 pub(super) enum Written<'a> {
     Value(&'a [u8]),
     Number(Decimal),
-    /// The one that is there.
+    /// The key keeps its current value.
     Same,
-    /// None: the key is removed.
+    /// The key is removed.
     Tombstone,
 }
 
 /// A number as decimal text.
 #[derive(Clone, Copy)]
 pub(super) struct Decimal {
-    /// "-9223372036854775808" is the longest.
+    /// Sized for the longest number, "-9223372036854775808".
     text: [u8; 20],
     start: u8,
 }
 
-/// What a key is.
+/// The stored state of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Found<'a> {
-    /// Value and history.
+    /// The value, revisions and version.
     pub versioned: Versioned<'a>,
-    /// When it ends by itself.
+    /// The key's expiry.
     pub ends: Expiry,
 }
 
-/// What a key will be once the steps so far are done.
+/// The state that a key would have after the steps so far, during a transaction's dry run.
 #[derive(Clone, Copy)]
 pub(super) struct Draft<'a> {
     value: Written<'a>,
@@ -61,13 +61,13 @@ pub(super) struct Draft<'a> {
     ends: Expiry,
 }
 
-/// The keys while one entry changes them.
+/// Write access to the keys while one entry is applied.
 pub(super) struct Applying<'s> {
     pub(super) list: &'s mut Writer,
     pub(super) expiries: &'s mut Expiries,
     pub(super) revision: Index,
     pub(super) log_time: LogTime,
-    /// By how many the number of keys has changed.
+    /// The net change in the number of keys.
     pub(super) keys: i64,
 }
 
@@ -77,7 +77,7 @@ impl<'s> Applying<'s> {
         Self { list, expiries, revision, log_time, keys: 0 }
     }
 
-    /// Executes a command that is not about sessions; a transaction has results.
+    /// Executes a command on keys. Transactions and programs may also return step results.
     #[inline]
     pub(super) fn execute(&mut self, command: &Command<'_>) -> (Outcome, Option<Results>) {
         match command {
@@ -92,7 +92,7 @@ impl<'s> Applying<'s> {
         }
     }
 
-    /// Removes the first keys whose deadline has passed, as many as one entry may. Returns their number.
+    /// Removes expired keys in deadline order, up to the limit for one entry. Returns the number removed.
     pub(super) fn remove_expired(&mut self) -> usize {
         let expired = std::iter::from_fn(|| self.expiries.pop_expired(self.log_time));
         let expired: Vec<Box<[u8]>> = expired.take(limits::KEYS_EXPIRED_PER_ENTRY).collect();
@@ -110,7 +110,7 @@ impl<'s> Applying<'s> {
         expired.len()
     }
 
-    /// Keys whose deadline has passed are removed before a command that names them looks at them (C-50).
+    /// Removes those of `keys` whose deadline has passed, so that a command never sees an expired key (C-50).
     #[inline]
     pub(super) fn expire_keys_of<'k, I: Iterator<Item = &'k [u8]>>(&mut self, keys: impl FnOnce() -> I) {
         let has_passed = |time: LogTime| time <= self.log_time;
@@ -125,14 +125,14 @@ impl<'s> Applying<'s> {
         }
     }
 
-    /// Removes a key that exists, though nobody asks for it.
+    /// Removes an existing key because it or its lease has expired, or its lease was closed.
     pub(super) fn remove(&mut self, key: &[u8], cause: Cause) {
         self.list.set_cause(cause);
         self.change(&Operation::Remove { key }, Ttl::AsBefore).expect("it exists");
         self.list.set_cause(Cause::Asked);
     }
 
-    /// One operation.
+    /// Applies one operation.
     #[inline]
     pub(super) fn change(&mut self, operation: &Operation<'_>, lasts: Ttl) -> Result<Outcome, Refusal> {
         let log_time = self.log_time;
@@ -145,7 +145,7 @@ impl<'s> Applying<'s> {
         Ok(outcome)
     }
 
-    /// Writes what `decide` says, who is told what is there.
+    /// Passes the key's current state to `decide` and applies the write that it returns.
     #[inline(always)]
     pub(super) fn write<'w, R>(
         &mut self,
@@ -170,7 +170,7 @@ impl<'s> Applying<'s> {
     }
 }
 
-/// The table of outcomes.
+/// Computes an operation's outcome and write from the key's current state.
 #[inline(always)]
 pub(super) fn decide<'a>(
     operation: &Operation<'a>,
@@ -199,7 +199,7 @@ pub(super) fn decide<'a>(
     Ok((outcome, Write::with_ttl(value, lasts, log_time, found.as_ref())))
 }
 
-/// A sign, if any, and decimal digits. Every node looks at the value while it applies, so one of a megabyte of zeroes is none.
+/// Parses an optional sign and decimal digits. The length is limited, because every node parses the value while applying the entry.
 fn number(value: &[u8]) -> Result<i64, Refusal> {
     if value.len() > limits::NUMBER_BYTES_MAX {
         return Err(Refusal::NotANumber);
@@ -211,13 +211,13 @@ impl<'a> Write<'a> {
     pub(super) const TOMBSTONE: Write<'static> =
         Write { value: Written::Tombstone, ends: Expiry::Never, is_anew: false };
 
-    /// A value at a key that is `found` now.
+    /// Creates a write of `value` with the given TTL, for a key whose current state is `found`.
     #[inline]
     pub(super) fn with_ttl(value: Written<'a>, lasts: Ttl, log_time: LogTime, found: Option<&Found<'_>>) -> Self {
         let before = found.map_or(Expiry::Never, |found| found.ends);
         let (ends, is_anew) = match lasts {
             Ttl::For(ms) => (Expiry::At(LogTime(log_time.0.saturating_add(ms))), false),
-            // Whoever comes to own a key sees by its create revision since when (C-52).
+            // A new lease resets the create revision, which then shows since when that lease has owned the key (C-52).
             Ttl::With(session) => (Expiry::With(session), before != Expiry::With(session)),
             Ttl::Forever => (Expiry::Never, false),
             _ => (before, false),
@@ -225,13 +225,13 @@ impl<'a> Write<'a> {
         Self { value, ends, is_anew }
     }
 
-    /// Who will own the key.
+    /// The lease that will own the key.
     pub(super) fn owner(&self) -> Option<SessionId> {
         owner(self.ends)
     }
 }
 
-/// Who owns a key that ends like this.
+/// The lease that owns a key with this expiry, if any.
 pub(super) fn owner(ends: Expiry) -> Option<SessionId> {
     match ends {
         Expiry::With(session) => Some(session),
@@ -240,7 +240,7 @@ pub(super) fn owner(ends: Expiry) -> Option<SessionId> {
 }
 
 impl<'a> Written<'a> {
-    /// The value; `old` is the one that is there.
+    /// The value to store, given the key's current value `old`.
     pub(super) fn value<'v>(&'v self, old: Option<&'v [u8]>) -> Option<&'v [u8]>
     where
         'a: 'v,
@@ -255,7 +255,7 @@ impl<'a> Written<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// What a write at `revision` leaves of a key that is `found` now; none: nothing. `same` is the value that is there.
+    /// The state of a key after a write at `revision`, or `None` if the write removes it. `found` and `same` are its current state and value.
     pub(super) fn after(
         found: Option<&Found<'_>>,
         write: &Write<'a>,

@@ -1,24 +1,24 @@
-//! What became of commands, and how a reply says it.
+//! Command outcomes and their conversion to protocol replies.
 
 use protocol::reply::{self, Answer, Detail, Effect, Reason, RefusedOperation, Status};
 use protocol::Index;
 
 use super::UsersRefusal;
 
-/// What became of a command.
+/// The outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// The key is new (put, update, compare-and-set).
+    /// The key was created (put, update, compare-and-set).
     Created,
     /// The key's value was replaced (update, compare-and-set).
     Updated,
-    /// The key is gone (remove).
+    /// The key was removed (remove).
     Removed,
     /// The key holds the sum (increment).
     Number {
-        /// What it is now.
+        /// The key's new value.
         sum: i64,
-        /// The key is new.
+        /// Whether the key was created.
         created: bool,
     },
     /// All operations of the batch were applied.
@@ -27,68 +27,68 @@ pub enum Outcome {
     Exists,
     /// Refused: there is no such key (remove).
     NotFound,
-    /// Refused: the key is at this revision and not at the expected one; 0 = it does not exist (compare-and-set).
+    /// Refused: the key has this revision instead of the expected one; 0 means that it does not exist (compare-and-set).
     Mismatch(Index),
     /// Refused: the value is not a number (increment).
     NotANumber,
-    /// Refused: the sum does not fit 64 bits (increment).
+    /// Refused: the sum does not fit in 64 bits (increment).
     Overflow,
-    /// Refused: this operation of the batch would be, so none was applied.
+    /// Refused: one operation of the batch was refused, so none was applied.
     BatchRefused {
-        /// Its position, from 0.
+        /// The position of the refused operation, from 0.
         position: u8,
-        /// Why.
+        /// The reason for the refusal.
         why: Refusal,
     },
-    /// The steps of a transaction were done.
+    /// The transaction was executed.
     TransactionResult {
-        /// All conditions held, so it was the first list.
+        /// Whether all conditions held, so that the first list of steps ran.
         held: bool,
     },
-    /// Refused: this step of the transaction would be, so none was done.
+    /// Refused: one step of the transaction was refused, so none was applied.
     TransactionRefused {
-        /// Its position, counted over both lists.
+        /// The position of the refused step, counted over both lists.
         position: u16,
-        /// Why.
+        /// The reason for the refusal.
         why: Refusal,
     },
     /// Refused: the user lacks a permission (C-61).
     Denied,
-    /// Refused: a change of users.
+    /// Refused: the change to the user table is not allowed.
     UsersRefused(UsersRefusal),
     /// The lease is open; its id is the revision.
     LeaseOpened {
-        /// How long it lasts without being used, in milliseconds of log time.
+        /// The lease's time to live, in milliseconds of log time.
         ttl_ms: u64,
     },
-    /// What has come to its end was removed, as much as one entry may.
+    /// Expired keys and leases were removed, up to the limit for one entry.
     Ended,
     /// The session is open; its id is the revision.
     SessionOpened,
-    /// Nothing was written: a single write may name this revision in its session id (C-53).
+    /// Nothing was written. The client may use this revision in the session id of a single write (C-53).
     SessionOffered,
     /// The session is closed.
     SessionClosed,
-    /// The session was used, and nothing else was done.
+    /// The session was renewed; nothing else changed.
     SessionKept,
-    /// Not executed: there are as many sessions as there may be.
+    /// Not executed: the session table is full.
     SessionsFull,
-    /// Not executed: there is no such session any more (C-24).
+    /// Not executed: the session no longer exists (C-24).
     SessionExpired,
-    /// Not executed: the session keeps no result of a sequence so far behind.
+    /// Not executed: the sequence number is too old for the session to still have its result.
     Forgotten,
-    /// Not executed, and never will be: its outcome was asked for before it came (C-24).
+    /// Not executed, and never will be: the request's outcome was queried before the request arrived (C-24).
     Never,
 }
 
 impl Outcome {
-    /// Whether only transactions end like this.
+    /// Whether this outcome is specific to transactions.
     pub(super) fn is_of_transaction(&self) -> bool {
         matches!(self, Self::TransactionResult { .. } | Self::TransactionRefused { .. })
     }
 }
 
-/// Why an operation changes nothing.
+/// The reason why an operation was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Refusal {
     /// See [`Outcome::Exists`].
@@ -101,42 +101,42 @@ pub enum Refusal {
     NotANumber,
     /// See [`Outcome::Overflow`].
     Overflow,
-    /// The session that is to own the key has ended, or is no lease.
+    /// The lease that should own the key no longer exists, or the id is not a lease.
     OwnerEnded,
-    /// The session owns as many keys as it may.
+    /// The lease already owns the maximum number of keys.
     OwnsTooMany,
-    /// The results would be larger than a reply may be.
+    /// The results would exceed the maximum reply size.
     ResultsTooLarge,
 }
 
-/// A command's result: the first one, however often it comes (C-24).
+/// The result of a command. Retries get the result of the first execution (C-24).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Executed {
-    /// What became of it.
+    /// The command's outcome.
     pub outcome: Outcome,
-    /// The entry that executed it.
+    /// The revision of the entry that executed the command.
     pub revision: Index,
 }
 
-/// What became of a request that somebody asks about (C-24).
+/// The answer to a query for the outcome of an earlier request (C-24).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fate {
-    /// It was executed.
+    /// The request was executed.
     Executed(Executed),
-    /// It never was and never will be.
+    /// The request was not executed and never will be.
     Never,
-    /// Its result is not kept, or it is too far ahead to be marked.
+    /// The result is no longer stored, or the sequence number is too far ahead to be marked as never executed.
     Forgotten,
     /// There is no such session.
     SessionExpired,
 }
 
-/// What an entry's command is answered.
+/// The state machine's reply to an entry's command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reply {
-    /// Its result.
+    /// The command's result.
     Executed(Executed),
-    /// What it asked for.
+    /// The answer to an outcome query.
     Fate(Fate),
 }
 
@@ -167,7 +167,7 @@ impl From<Fate> for reply::Fate {
 }
 
 impl Executed {
-    /// The result in the protocol's words.
+    /// Converts the result to a protocol answer.
     pub fn answer(&self) -> Answer {
         let answer = |status, reason, effect| {
             let revision = if status == Status::NotExecuted { Index(0) } else { self.revision };
@@ -211,7 +211,7 @@ impl Executed {
         }
     }
 
-    /// One of several operations was refused, and none was applied.
+    /// The answer for a batch or transaction that was not applied because the step at `position` was refused.
     fn refused_step(&self, position: u16, why: Refusal) -> Answer {
         let revision = if let Refusal::Mismatch(revision) = why { revision } else { Index(0) };
         let detail = Detail::Refused(RefusedOperation { position: position.into(), revision });

@@ -1,4 +1,5 @@
-//! Programs (C-66). Their outcomes and results are those of operations and transactions, so sessions and snapshots keep them as they are.
+//! Program execution (C-66). Programs reuse the outcomes and results of operations and transactions, so sessions and snapshots need no
+//! new encoding for them.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ use crate::limits::{VALUE_BYTES_MAX, WARM_KEYS};
 /// The outcome of a skipped instruction and of a failed test.
 const SKIPPED: Outcome = Outcome::Mismatch(Index(0));
 
-/// The result of [`Op::Get`] for a key that is `found` at `log_time`.
+/// The result of [`Op::Get`] at `log_time` for a key whose state is `found`.
 #[inline]
 pub fn property(property: Property, found: Option<Found<'_>>, log_time: LogTime) -> StepResult<'_> {
     let sum = match (property, found) {
@@ -33,7 +34,7 @@ pub fn property(property: Property, found: Option<Found<'_>>, log_time: LogTime)
 }
 
 impl Executed {
-    /// The verdict on a committed write that brought no list of results.
+    /// The result to send back for a committed, forwarded write that has no list of step results.
     pub fn result(self) -> ForwardResult {
         match (self.outcome, self.outcome.as_result()) {
             (_, Some(result)) => ForwardResult::One(result),
@@ -49,7 +50,7 @@ impl Executed {
 }
 
 impl Outcome {
-    /// The outcome of a single operation as a result; none for any other.
+    /// Converts the outcome of a single operation to a step result. Returns `None` for other outcomes.
     fn as_result(self) -> Option<StepResult<'static>> {
         Some(match self {
             Self::Created => StepResult::Created,
@@ -66,7 +67,7 @@ impl Outcome {
     }
 }
 
-/// The results so far. A single outcome stands for itself, so that SET, INCR and DEL allocate nothing.
+/// The results collected so far. A single outcome is not encoded, so that SET, INCR and DEL do not allocate.
 #[derive(Default)]
 struct Reported {
     only: Option<Outcome>,
@@ -89,7 +90,7 @@ impl Reported {
 }
 
 impl Applying<'_> {
-    /// Executes a program: all of it, or nothing if it could exceed its bounds.
+    /// Executes a program. Nothing is executed if the program could exceed its size limits.
     #[inline(never)]
     pub(super) fn program(&mut self, program: &Program<'_>) -> (Outcome, Option<Results>) {
         self.expire_keys_of(|| program.keys().map(|(key, _)| key));
@@ -100,7 +101,7 @@ impl Applying<'_> {
         let mut rest = program.instructions();
         for position in 0_usize.. {
             let Some(Instruction { key, op, when, reports }) = rest.next() else { break };
-            // The first key was warmed with those of other entries, and most programs have no other.
+            // The first key was prefetched together with the keys of other entries, and most programs have only one key.
             if position % WARM_KEYS == 1 && { rest }.next().is_some_and(|next| next.key != key) {
                 self.list.warm(std::iter::once(key).chain(rest.map(|later| later.key)));
             }
@@ -137,7 +138,7 @@ impl Applying<'_> {
         }
     }
 
-    /// Whether the values that it returns and copies stay within their bounds, whichever way its tests go.
+    /// Whether the values that the program returns and copies stay within their limits, whatever the results of its tests.
     fn is_bounded(&self, program: &Program<'_>) -> bool {
         let reads = |op: Op<'_>| matches!(op, Op::Get(Property::Value) | Op::AddFraction(_));
         let copies = |op: Op<'_>| matches!(op, Op::Append(..) | Op::Expire(_) | Op::Extend(_) | Op::Rename(_));
@@ -167,7 +168,7 @@ impl Applying<'_> {
         true
     }
 
-    /// An operation that writes.
+    /// Applies a writing operation.
     fn edit(&mut self, key: &[u8], op: Op<'_>) -> Result<Outcome, Refusal> {
         let lasts = |ms| if ms == 0 { Ttl::Forever } else { Ttl::For(ms) };
         match op {

@@ -1,7 +1,8 @@
 //! The id and the first revision of a restored cluster (C-42).
 //!
-//! A restore cannot draw them, because each founder is restored by itself. Its snapshot names a *provisional* id and position. The lowest
-//! founder draws the id when the cluster forms, and the position follows from that id, so the Format alone tells every node where its log begins:
+//! A restore cannot choose them at random, because each founding member is restored separately. The restored snapshot therefore holds a
+//! *provisional* id and position. The founder with the lowest node id draws the real id when the cluster forms. The position is derived
+//! from that id, so every node can compute the start of its log from the `ClusterIdentity` alone:
 //!
 //! ```text
 //! id XOR provisional id:  | 16 zero bits | 10 random bits, not all zero | 38 bits: ticks from the backup's log time to the formation |
@@ -14,7 +15,7 @@ use protocol::{Chain, ClusterId, EntryId, Index, LogTime, Position};
 use super::snapshot::fold;
 use crate::limits::RESTORE_REVISIONS_PER_MS;
 
-/// The feature level of founders that take a drawn id.
+/// The feature level from which founders accept a randomly drawn cluster id.
 pub const DRAWN_ID_LEVEL: u32 = 5;
 const TICK_MS: u64 = 10;
 /// Enough for 87 years.
@@ -22,7 +23,7 @@ const TICK_BITS: u32 = 38;
 const TICKS_MAX: u64 = (1 << TICK_BITS) - 1;
 const RANDOM_BITS: u32 = 10;
 
-/// The id of a cluster that forms at `wall_clock` from a backup of `log_time`.
+/// Draws the id of a cluster that forms at `wall_clock` from a backup taken at `log_time`.
 pub fn draw(provisional: ClusterId, log_time: LogTime, wall_clock: LogTime, random: u64) -> ClusterId {
     let ticks = (wall_clock.0.saturating_sub(log_time.0) / TICK_MS).min(TICKS_MAX);
     let random = 1 + random % ((1 << RANDOM_BITS) - 1);
@@ -35,7 +36,7 @@ pub fn becomes(provisional: ClusterId, cluster: ClusterId) -> bool {
     (provisional.0 ^ cluster.0) >> (TICK_BITS + RANDOM_BITS) == 0
 }
 
-/// Where the log of `cluster` begins, given the `provisional` id and position.
+/// The position at which the log of `cluster` begins, given the `provisional` id and position.
 pub fn position((provisional, at): (ClusterId, Position), cluster: ClusterId) -> Position {
     if cluster == provisional {
         return at;

@@ -1,4 +1,4 @@
-//! Lists that are built from sorted items, and that replace another one beside its readers.
+//! Tests of building a list from sorted items, and of replacing a list while it has readers.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ fn item<'a>(key: &'a [u8], value: &'a [u8], revision: u64) -> Item<'a> {
     Item { key, versioned }
 }
 
-/// A state at `applied`, as if from a file.
+/// A state at `applied`, as if loaded from a snapshot file.
 fn restored(applied: u64, items: &[Item<'_>]) -> Restored {
     let mut builder = Builder::new();
     for item in items {
@@ -40,7 +40,7 @@ fn update<'a>(key: &'a [u8], value: &'a [u8]) -> Command<'a> {
     Command::Update { key, value }
 }
 
-/// Frees a replaced list, which nobody reads; counts the calls.
+/// Frees a replaced list that has no readers. Returns the number of calls needed.
 fn free(mut retired: Retired) -> usize {
     for calls in 1.. {
         retired = match retired.try_free() {
@@ -79,7 +79,7 @@ fn a_value_from_the_future_is_impossible() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// A restored store is like one that was written: same look-ups, same ranges, and it goes on the same way.
+    /// A restored store behaves like a written one in look-ups, ranges and later writes.
     #[test]
     fn a_built_list_reads_and_changes_like_a_written_one(
         keys in proptest::collection::btree_map(proptest::collection::vec(any::<u8>(), 0..4), 0..50u8, 0..120),
@@ -179,7 +179,7 @@ fn a_replaced_list_is_freed_in_bounded_steps() {
     assert_eq!(free(retired), 3, "the head is a node too");
 }
 
-/// The views of the old list end; those of the new one are its own, and no pin takes one list's view for the other's.
+/// Replacing a list closes its views. A pin never mistakes a view of one list for a view of the other.
 #[test]
 fn views_end_with_their_list() {
     let mut store = Store::new();
@@ -250,7 +250,7 @@ fn a_snapshot_that_is_not_newer_is_impossible() {
     store.replace(restored(3, &[]));
 }
 
-/// Every byte comes back, whoever is last; `WholeList` asserts it.
+/// All memory is freed, whichever owner is dropped last; `WholeList` asserts this.
 #[test]
 fn store_readers_and_replaced_lists_may_go_in_any_order() {
     for order in 0..6 {

@@ -1,4 +1,4 @@
-//! What a snapshot is made of, and what it becomes: the state machine at one position of the log.
+//! The state machine at one log position, as it is written to a snapshot and as it is loaded from one.
 
 use std::sync::Arc;
 
@@ -8,35 +8,35 @@ use protocol::Position;
 
 use super::{Built, Session, Users};
 
-/// The part of a snapshot that is no key, captured when its view was opened (C-22).
+/// Everything in a snapshot except the keys, captured when the snapshot's view was opened (C-22).
 #[derive(Clone, Debug)]
 pub struct Contents {
-    /// Where in the log; the view's revision is its index.
+    /// The log position of the snapshot. Its index is the view's revision.
     pub position: Position,
-    /// The cluster and its first members.
+    /// The cluster's id and initial members.
     pub identity: ClusterIdentity,
-    /// The members at this position; none: those of the Format, which have never changed.
+    /// The members at this position, or `None` if they are still the initial members in `identity`.
     pub configuration: Option<Arc<Configuration>>,
-    /// The table of sessions.
+    /// The session table.
     pub sessions: Vec<Arc<Session>>,
-    /// The users.
+    /// The user table.
     pub users: Arc<Users>,
-    /// Some keys end by themselves, or some sessions have what earlier versions do not know.
+    /// Whether the state has expiring keys, or sessions with data that earlier versions cannot read.
     pub has_expiry: bool,
 }
 
-/// What a verified snapshot became.
+/// The state loaded from a verified snapshot.
 pub struct Restored {
-    /// Where in the log.
+    /// The log position of the snapshot.
     pub position: Position,
-    /// The cluster and its first members.
+    /// The cluster's id and initial members.
     pub identity: ClusterIdentity,
-    /// The members at this position; none: those of the Format, which have never changed.
+    /// The members at this position, or `None` if they are still the initial members in `identity`.
     pub configuration: Option<Arc<Configuration>>,
-    /// The table of sessions.
+    /// The session table.
     pub sessions: Vec<Session>,
-    /// The users.
+    /// The user table.
     pub users: Arc<Users>,
-    /// The keys, applied up to the position.
+    /// The keys as of `position`.
     pub built: Built,
 }

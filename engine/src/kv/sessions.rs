@@ -1,12 +1,11 @@
-//! Sessions: what makes a write that is sent often be executed once (C-24).
+//! Sessions, which ensure that a retried write is executed only once (C-24).
 //!
-//! A session keeps the results of its last [`limits::SESSION_WINDOW`] sequences; the highest that was executed, or marked,
-//! is the last of them. A copy gets the first result. The table is part of the state machine: it changes by entries alone,
-//! expires by their log time, and is the same on every node that has applied the same entries.
+//! A session stores the results of its last [`limits::SESSION_WINDOW`] sequence numbers. The window ends at the highest number that was
+//! executed, or marked as never executed. A retry gets the original result. The session table is part of the state machine: only entries
+//! change it, and sessions expire by log time, so it is the same on every node that has applied the same entries.
 //!
-//! A session's results lie in a ring that grows with its use up to the window; from then on a write allocates nothing.
-//! When sessions expire is kept in a heap with one record per session, which says when it may expire at the earliest and is
-//! put right when that time comes; so using a session costs no order.
+//! Results are stored in a ring that grows up to the window size; after that, writes do not allocate. A heap holds each session's
+//! earliest possible expiry time. A heap record is corrected only when its time comes, so using a session does not reorder the heap.
 
 mod leases;
 mod record;
@@ -27,18 +26,18 @@ pub(super) use leases::Lease;
 pub use record::SessionError;
 use singles::Singles;
 
-/// The ring's size; sequences find their place by their lowest bits.
+/// The size of the result ring. The lowest bits of a sequence number select its slot.
 const WINDOW: u64 = limits::SESSION_WINDOW as u64;
 const _: () = assert!(limits::SESSION_WINDOW.is_power_of_two());
 
-/// From which request an entry comes: what its header says.
+/// The request that an entry came from, as recorded in the entry's header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
-    /// Its session, or 0.
+    /// The request's session, or 0 if it has none.
     pub session: SessionId,
-    /// Its sequence within the session.
+    /// The request's sequence number within the session.
     pub sequence: Sequence,
-    /// Its user.
+    /// The user who sent the request.
     pub user: UserId,
     /// The log time of the entry.
     pub log_time: LogTime,
@@ -48,30 +47,30 @@ pub struct Origin {
 #[derive(Clone, Debug, Default)]
 pub struct Sessions {
     open: BTreeMap<SessionId, Arc<Session>>,
-    /// When a session may expire, at the earliest; one record for each, and some of sessions that were closed.
+    /// The earliest possible expiry time of each ordinary session. May contain stale records of closed sessions.
     due: BinaryHeap<Reverse<(LogTime, SessionId)>>,
-    /// The leases, each with the last log time at which it is there for certain.
+    /// The leases, ordered by the last log time at which each is still valid.
     leases: BTreeSet<(LogTime, SessionId)>,
     counts: SessionCounts,
     singles: Singles,
-    /// Places of all rings together.
+    /// Total number of slots in all result rings.
     places: usize,
-    /// Of all results of transactions.
+    /// Total size of the stored transaction results.
     result_bytes: usize,
-    /// There may be a result that earlier versions do not know.
+    /// Whether a session may hold a transaction result, which earlier versions cannot read.
     has_transacted: bool,
     /// The sum of the sessions' hashes.
     digest: u64,
 }
 
-/// Numbers for status; unlike the sessions themselves they are this process's own.
+/// Session statistics for the node's status. Unlike the sessions, they are local to this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SessionCounts {
     /// Sessions that are open.
     pub open: u64,
     /// Sessions that have expired.
     pub expired: u64,
-    /// Requests that were answered with their first result.
+    /// Retried requests that were answered with their original result.
     pub repeated: u64,
 }
 
@@ -82,27 +81,27 @@ pub struct Session {
     /// The user who opened it (C-59).
     user: UserId,
     last_use: LogTime,
-    /// The highest sequence that has a result.
+    /// The highest sequence number that has a result.
     highest: Sequence,
-    /// A ring: a sequence's place is its remainder by the window. Empty places have sequence 0.
+    /// A ring indexed by sequence number modulo the window size. Empty slots have sequence number 0.
     results: Vec<Kept>,
-    /// The sum of the hashes of the results that count.
+    /// The sum of the hashes of the results within the window.
     digest: u64,
     lease: Option<Lease>,
-    /// What the steps of its last transactions brought, for copies (C-48).
+    /// The step results of recent transactions, kept for retries (C-48).
     step_results: StepResults,
 }
 
-/// Results of transactions, the newest last, of at most [`limits::SESSION_RESULTS_BYTES_MAX`].
+/// Transaction results, oldest first, limited to [`limits::SESSION_RESULTS_BYTES_MAX`] in total.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct StepResults {
     results: VecDeque<(Sequence, Results)>,
     bytes: usize,
-    /// The sum of their hashes.
+    /// The sum of the hashes of `results`.
     digest: u64,
 }
 
-/// A result, and whose it is.
+/// A stored result and its sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Kept {
     sequence: Sequence,
@@ -110,7 +109,7 @@ struct Kept {
 }
 
 impl Sessions {
-    /// The table of a snapshot.
+    /// Builds the table from a snapshot's sessions.
     pub fn restore(sessions: Vec<Session>) -> Self {
         let mut restored = Self::default();
         for session in sessions {
@@ -131,12 +130,12 @@ impl Sessions {
         restored
     }
 
-    /// Puts the table of a snapshot in place of this one; the counts go on.
+    /// Replaces the table with a snapshot's sessions. The statistics are preserved.
     pub(super) fn replace(&mut self, sessions: Vec<Session>) {
         *self = Self { counts: self.counts, ..Self::restore(sessions) };
     }
 
-    /// All sessions, by id. What is returned does not change any more (C-22).
+    /// Captures all sessions, ordered by id. Later entries do not affect the returned sessions (C-22).
     pub fn capture(&self) -> Vec<Arc<Session>> {
         let mut sessions = self.open.values().cloned().collect();
         self.singles.capture(&mut sessions);
@@ -148,7 +147,7 @@ impl Sessions {
         self.digest.wrapping_add(self.singles.digest())
     }
 
-    /// About as many bytes as the sessions take. Single writes have a bound of their own, and never make the state full.
+    /// Approximate memory use in bytes. Single writes are excluded: they have their own limit and never make the state full.
     pub fn bytes(&self) -> u64 {
         (self.open.len() * size_of::<Session>() + self.places * size_of::<Kept>() + self.result_bytes) as u64
     }
@@ -161,23 +160,23 @@ impl Sessions {
         }
     }
 
-    /// Whether the user may name this session in a command: to keep it, close it, query it or own keys with it.
+    /// Whether the user may refer to this session in a command: to renew, close or query it, or to attach keys to it.
     pub fn is_open_to(&self, user: UserId, id: SessionId, sequence: Sequence) -> bool {
         self.owner(id, sequence).is_none_or(|owner| is_shared(owner, user))
     }
 
-    /// Whether the request is numbered in another user's session.
+    /// Whether the request uses another user's session.
     pub(super) fn is_foreign(&self, origin: Origin) -> bool {
         origin.user != UserId::LOCAL
             && self.owner(origin.session, origin.sequence).is_some_and(|owner| owner != origin.user)
     }
 
-    /// Numbers for status.
+    /// Statistics for the node's status.
     pub fn counts(&self) -> SessionCounts {
         SessionCounts { open: self.open.len() as u64, ..self.counts }
     }
 
-    /// Removes what has not been used for longer than [`limits::SESSION_TTL_MS`]. Every entry does it first.
+    /// Removes sessions that have been idle for longer than [`limits::SESSION_TTL_MS`]. Called before each entry is applied.
     pub(super) fn expire(&mut self, log_time: LogTime) {
         self.singles.expire(log_time);
         while let Some(&Reverse((due, id))) = self.due.peek() {
@@ -210,7 +209,7 @@ impl Sessions {
         }
         self.due.push(Reverse((session.expiry(), session.id)));
         self.open.insert(session.id, Arc::new(session));
-        // Those that were closed leave their records behind until these are due.
+        // Closed sessions leave stale records in the heap until those are due.
         if self.due.len() > 2 * limits::SESSIONS_MAX {
             self.rebuild_due();
         }
@@ -225,12 +224,12 @@ impl Sessions {
         }
     }
 
-    /// Whether one may keep the result of a transaction.
+    /// Whether any session may hold a transaction result.
     pub(super) fn has_transacted(&self) -> bool {
         self.has_transacted
     }
 
-    /// It is used: a lease lasts longer.
+    /// Records a use of the session, which postpones its expiry.
     fn renew(leases: &mut BTreeSet<(LogTime, SessionId)>, session: &mut Session, log_time: LogTime) {
         if session.is_lease() && session.last_use != log_time {
             leases.remove(&(session.expiry(), session.id));
@@ -260,7 +259,7 @@ impl Sessions {
         Outcome::SessionKept
     }
 
-    /// Runs `execute` for the write in the entry at `revision`, and stores its result. A repeated write gets its first result instead (C-24).
+    /// Runs `execute` for the write in the entry at `revision`, and stores its result. A retry gets the original result instead (C-24).
     #[inline]
     pub(super) fn execute_once(
         &mut self,
@@ -314,8 +313,8 @@ impl Sessions {
         result
     }
 
-    /// Says what became of a request, in the entry at `revision`; one that has not come is refused from now on (C-24).
-    /// Asking does not use the session.
+    /// Looks up the outcome of a request, for the query in the entry at `revision`. A request that has not arrived yet is refused from
+    /// now on (C-24). The query does not renew the session.
     pub(super) fn query(&mut self, asked: Origin, revision: Index) -> Fate {
         let Origin { session: id, sequence, .. } = asked;
         if id.is_single() {
@@ -325,7 +324,7 @@ impl Sessions {
         match session.kept(sequence) {
             Some(Executed { outcome: Outcome::Never, .. }) => Fate::Never,
             Some(executed) => Fate::Executed(executed),
-            // Marking what is further ahead than any honest client can be would make the session forget what it is at.
+            // No correct client is more than a window ahead. Marking such a sequence number would evict the session's current results.
             None if session.has_forgotten(sequence) || sequence.0.saturating_sub(session.highest.0) > WINDOW => {
                 Fate::Forgotten
             }
@@ -339,12 +338,12 @@ impl Sessions {
         }
     }
 
-    /// Single writes are taken behind the entry at `revision`.
+    /// Enables single writes for entries after `revision`.
     pub(super) fn enable_singles(&mut self, revision: Index) {
         self.singles.enable(revision);
     }
 
-    /// Whether single writes are taken.
+    /// Whether single writes are enabled.
     pub fn has_singles(&self) -> bool {
         self.singles.is_enabled()
     }
@@ -376,26 +375,26 @@ impl Session {
         }
     }
 
-    /// Whether it has a time of its own and may own keys.
+    /// Whether the session is a lease, which has its own TTL and may own keys.
     pub fn is_lease(&self) -> bool {
         self.lease.is_some()
     }
 
-    /// Its id: the index of the entry that opened it.
+    /// The session's id: the index of the entry that opened it.
     pub fn id(&self) -> SessionId {
         self.id
     }
 
-    /// Its place in a snapshot: the id, and of single writes, which share ids, the sequence.
+    /// The session's sort key in a snapshot: its id, plus the sequence number for single writes, which can share an id.
     pub fn number(&self) -> (SessionId, Sequence) {
         (self.id, if self.id.is_single() { self.highest } else { Sequence(0) })
     }
 
-    /// Keeps the result of a sequence that is not forgotten; gives the number of places that the ring has grown by.
+    /// Stores the result of a sequence number that is not below the window. Returns the number of slots by which the ring grew.
     pub(super) fn keep(&mut self, sequence: Sequence, executed: Executed) -> usize {
         let (place, before) = (place(sequence), self.results.len());
         if self.results.len() <= place {
-            // In powers of two: a session that is used once stays small.
+            // Grow in powers of two, so that a session that is used once stays small.
             self.results.resize((place + 1).next_power_of_two(), Kept::EMPTY);
         }
         self.forget_up_to(sequence.0.saturating_sub(WINDOW));
@@ -409,7 +408,7 @@ impl Session {
         self.results.len() - before
     }
 
-    /// The results up to `last` will not count any more. As a rule that is one, or none.
+    /// Removes the results up to sequence number `last` from the digest, as they leave the window. Usually there is at most one.
     fn forget_up_to(&mut self, last: u64) {
         let first = self.highest.0.saturating_sub(WINDOW) + 1;
         for sequence in first..=last.min(self.highest.0) {
@@ -419,7 +418,7 @@ impl Session {
         }
     }
 
-    /// What the state's digest has of it.
+    /// The session's contribution to the state digest.
     pub(super) fn hash(&self) -> u64 {
         let hash = digest::hash([self.id.0, self.last_use.0, self.highest.0, self.digest]);
         if !self.has_more() {
@@ -428,7 +427,7 @@ impl Session {
         digest::hash([hash, self.lease.map_or(0, Lease::ttl_ms), self.step_results.digest, self.user.0.into()])
     }
 
-    /// The result of a sequence.
+    /// The stored result of a sequence number.
     fn kept(&self, sequence: Sequence) -> Option<Executed> {
         if self.has_forgotten(sequence) {
             return None;
@@ -436,13 +435,13 @@ impl Session {
         self.results.get(place(sequence)).filter(|kept| kept.sequence == sequence).map(|kept| kept.executed)
     }
 
-    /// Whether the sequence is a window or more behind the highest, or no sequence at all.
+    /// Whether the sequence number is 0, or at least a window below the highest.
     fn has_forgotten(&self, sequence: Sequence) -> bool {
         let window = sabotage!(WindowOffByOne, WINDOW, WINDOW + 1);
         sequence.0 == 0 || self.highest.0.saturating_sub(sequence.0) >= window
     }
 
-    /// The last log time at which it is still there.
+    /// The last log time at which the session is still valid.
     fn expiry(&self) -> LogTime {
         let ttl_ms = self.lease.map_or(limits::SESSION_TTL_MS, Lease::ttl_ms);
         LogTime(self.last_use.0.saturating_add(ttl_ms))
@@ -458,7 +457,7 @@ impl StepResults {
         self.digest = self.digest.wrapping_add(Self::hash(sequence, &results));
         self.results.push_back((sequence, results));
         while self.bytes > limits::SESSION_RESULTS_BYTES_MAX || self.results.len() > limits::SESSION_WINDOW {
-            let (sequence, oldest) = self.results.pop_front().expect("what is too much is something");
+            let (sequence, oldest) = self.results.pop_front().expect("a list over its limit is not empty");
             self.bytes -= oldest.len();
             self.digest = self.digest.wrapping_sub(Self::hash(sequence, &oldest));
         }
@@ -477,7 +476,7 @@ impl StepResults {
     }
 }
 
-/// Equal are sessions that answer equally: what lies forgotten in the ring does not count.
+/// Sessions are equal if they give the same answers. Ring slots outside the window are ignored.
 impl PartialEq for Session {
     fn eq(&self, other: &Self) -> bool {
         let head = |session: &Self| (session.id, session.user, session.last_use, session.highest, session.lease);
@@ -494,7 +493,8 @@ impl Kept {
         Self { sequence: Sequence(0), executed: Executed { outcome: Outcome::Never, revision: Index(0) } };
 }
 
-/// A session that was opened without a login is anybody's, so its locks survive when its client becomes a user (C-60).
+/// Whether user `with` may use a session of `owner`. Any user may use a session that was opened without a login, so a client keeps its
+/// locks when it logs in (C-60).
 fn is_shared(owner: UserId, with: UserId) -> bool {
     owner == with || owner == UserId::ANONYMOUS || with == UserId::LOCAL
 }

@@ -1,5 +1,5 @@
-//! Reader threads beside the writer on real hardware: what sanitizers and Miri look at. Bounded by counts, without
-//! clocks or sleeps.
+//! Reader threads running concurrently with the writer on real hardware, for sanitizers and Miri. The tests are bounded by counts and
+//! use no clocks or sleeps.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -11,7 +11,7 @@ use super::*;
 const READERS: usize = 3;
 const KEYS: u64 = 16;
 const ENTRIES: u64 = if cfg!(miri) { 200 } else { 60_000 };
-/// After so many entries a snapshot is installed that is somewhat newer than the list.
+/// The number of entries between snapshot installations. Each snapshot is slightly newer than the list.
 const ENTRIES_PER_LIST: u64 = ENTRIES / 60;
 /// Pins that every reader must have had before the writer stops.
 const PINS: u64 = if cfg!(miri) { 10 } else { 2_000 };
@@ -49,7 +49,7 @@ fn number(found: Versioned<'_>) -> u64 {
     value
 }
 
-/// What a snapshot at `revision` holds.
+/// The contents of a snapshot at `revision`.
 fn restored(revision: u64) -> Restored {
     let mut builder = Builder::new();
     let all = |side: usize| (0..KEYS).filter_map(move |k| Some((names(k)[side].clone(), expected(k, revision)?)));
@@ -69,7 +69,7 @@ fn restored(revision: u64) -> Restored {
     }
 }
 
-/// Frees replaced lists as they come, as the bulk worker does.
+/// Frees replaced lists as they arrive, like the bulk worker.
 fn free(lists: &std::sync::mpsc::Receiver<Retired>) -> usize {
     let free = |mut list: Retired| {
         while let Err(left) = list.try_free() {
@@ -80,7 +80,7 @@ fn free(lists: &std::sync::mpsc::Receiver<Retired>) -> usize {
     lists.iter().map(free).count()
 }
 
-/// All that is seen at `revision` is what the entries up to it left, whole.
+/// Checks that the state seen at `revision` is exactly the result of the entries up to that revision.
 fn check<'a>(
     revision: u64,
     salt: u64,
@@ -104,7 +104,7 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// A view's id on its way to the readers.
+/// A view id shared with the readers.
 #[derive(Default)]
 struct Posted {
     revision: AtomicU64,
@@ -117,7 +117,7 @@ impl Posted {
         self.serial.store(view.serial, Ordering::Relaxed);
     }
 
-    /// May be torn: then there is no such view.
+    /// Reads the id. A torn read yields an id that matches no view.
     fn look(&self) -> ViewId {
         let (revision, serial) = (self.revision.load(Ordering::Relaxed), self.serial.load(Ordering::Relaxed));
         ViewId { boot: 1, revision: Index(revision), serial }
@@ -173,14 +173,14 @@ fn readers_beside_the_writer() {
             if revision.is_multiple_of(ENTRIES_PER_LIST) {
                 revision += revision % 90;
                 retire.send(store.replace(restored(revision))).expect("it is waiting for them");
-                view = None; // it ended with its list
+                view = None; // the view was closed when its list was replaced
                 continue;
             }
             apply(&mut store, revision);
             if revision.is_multiple_of(50) {
                 match view.take() {
                     Some(view) => assert!(store.close_view(view)),
-                    // Full: a reader was interrupted within a pin, and all that was closed since waits for it.
+                    // No slot is free: a reader was preempted while pinned, and all views closed since then wait for it.
                     None => view = store.open_view(1).ok(),
                 }
                 view.into_iter().for_each(|view| posted.post(view));
@@ -196,7 +196,7 @@ fn readers_beside_the_writer() {
         freeing.join().expect("every list is left in the end")
     });
     assert!(freed >= 30, "{freed} lists were replaced");
-    // Nobody reads anymore: everything goes.
+    // No readers remain, so everything is freed.
     for key in (0..KEYS).flat_map(names) {
         let revision = store.applied().next();
         store.apply(revision, &Command::Remove { key: &key });
@@ -204,7 +204,7 @@ fn readers_beside_the_writer() {
     }
     while store.backlog() > 0 || store.views().held_bytes > 0 {
         let before = (store.backlog(), store.views(), store.bytes());
-        // What one call unlinks stays in the backlog until the next may free it: if all is still linked, the first moves nothing.
+        // Unlinked items stay in the backlog until the next call frees them, so the first call may not shrink the backlog.
         store.publish(store.applied());
         store.publish(store.applied());
         assert_ne!((store.backlog(), store.views(), store.bytes()), before, "each two calls go on");

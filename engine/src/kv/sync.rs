@@ -1,23 +1,22 @@
-//! The atomics that the skip list runs on: the standard library's, or loom's under `cfg(loom)`, so that the shipped code
-//! is what the model checker runs.
+//! Atomics for the skip list: the standard library's, or loom's under `cfg(loom)`. The model checker therefore runs the shipped code.
 
 #[cfg(not(loom))]
 mod real {
     pub(in crate::kv) use std::sync::atomic::{fence, AtomicBool, AtomicPtr, AtomicU64, AtomicUsize, Ordering};
     pub(in crate::kv) use std::sync::Arc;
 
-    /// Readers that may exist at a time.
+    /// Maximum number of readers.
     pub(in crate::kv) const READERS: usize = crate::limits::READERS_MAX;
-    /// Views of clients that may exist at a time.
+    /// Maximum number of client views.
     pub(in crate::kv) const CLIENT_VIEWS: usize = crate::limits::VIEWS_MAX;
-    /// Views that may exist at a time.
+    /// Maximum number of views, including snapshot views.
     pub(in crate::kv) const VIEWS: usize = CLIENT_VIEWS + crate::limits::SNAPSHOT_VIEWS_MAX;
-    /// Levels of the skip list. With a quarter of each level's nodes on the next, 16 levels serve 4^16 keys.
+    /// Levels of the skip list. A quarter of each level's nodes also appear on the next level, so 16 levels are enough for 4^16 keys.
     pub(in crate::kv) const LEVELS: usize = 16;
-    /// Taller nodes have a finger: one in sixteen.
+    /// Nodes taller than this, one in sixteen, get a search finger.
     pub(in crate::kv) const FINGER_HEIGHT: usize = 2;
 
-    /// Watches, under loom only, that memory is not read once it was freed. Here it is nothing.
+    /// A use-after-free check under loom. In normal builds it is a zero-sized no-op.
     pub(in crate::kv) struct Alive;
 
     impl Alive {
@@ -42,8 +41,8 @@ mod real {
     pub(in crate::kv) const LEVELS: usize = 2;
     pub(in crate::kv) const FINGER_HEIGHT: usize = 1;
 
-    /// Every look at a node or version is a read of its cell, and freeing it is a write: loom fails the model if the
-    /// two race, and the assertion fails it if the read comes after.
+    /// A use-after-free check. Accessing a node or version reads the cell, and freeing it writes the cell. Loom fails the model if the
+    /// two race, and the assertion fails if the read comes after the write.
     pub(in crate::kv) struct Alive(loom::cell::UnsafeCell<bool>);
 
     impl Alive {
@@ -51,7 +50,7 @@ mod real {
             Self(loom::cell::UnsafeCell::new(true))
         }
         pub(in crate::kv) fn read(&self) {
-            // SAFETY: loom's cell itself reports a write at the same time.
+            // SAFETY: loom's cell detects and reports a concurrent write.
             self.0.with(|alive| assert!(unsafe { *alive }, "read after free"));
         }
         pub(in crate::kv) fn end(&self) {

@@ -10,7 +10,7 @@ fn outcomes_and_numbers() {
     let put = |value| Command::Put { key: b"k", value };
     let update = |value| Command::Update { key: b"k", value };
     let remove = Command::Remove { key: b"k" };
-    /// Command, its outcome, and what the key is then: value, create revision, version.
+    /// A command, its outcome, and the key's resulting value, create revision and version.
     type Step<'a> = (Command<'a>, Outcome, Option<(&'a [u8], u64, u64)>);
     let steps: [Step<'_>; 9] = [
         (remove, Outcome::NotFound, None),
@@ -123,7 +123,7 @@ fn update<'a>(key: &'a [u8], value: &'a [u8]) -> Command<'a> {
     Command::Update { key, value }
 }
 
-/// One entry with one command, published.
+/// Applies and publishes one entry with one command.
 fn write(store: &mut Store, command: Command<'_>) -> Outcome {
     let revision = store.applied().next();
     let outcome = store.apply(revision, &command);
@@ -131,7 +131,7 @@ fn write(store: &mut Store, command: Command<'_>) -> Outcome {
     outcome
 }
 
-/// Lets entries without writes pass until there is nothing left to reclaim.
+/// Publishes empty entries until there is nothing left to reclaim.
 fn settle(store: &mut Store) {
     for _ in 0..1_000 {
         store.publish(store.applied().next());
@@ -183,7 +183,7 @@ fn applied_never_goes_back() {
     store.publish(Index(1));
 }
 
-/// What a pin may look at stays; when it ends, all of it goes, in bounded steps.
+/// Versions that a pin can see are retained. After the pin is released, they are all freed in bounded steps.
 #[test]
 fn a_pin_holds_old_versions_back_and_no_longer() {
     let mut store = Store::new();
@@ -207,7 +207,7 @@ fn a_pin_holds_old_versions_back_and_no_longer() {
     assert_eq!(reader.pin().get(b"a").map(|found| found.version), Some(MANY + 1));
 }
 
-/// Tombstones go with their nodes: an emptied store is as small as a new one.
+/// Tombstones are freed with their nodes, so an emptied store is as small as a new one.
 #[test]
 fn removed_keys_leave_nothing_behind() {
     let mut store = Store::new();
@@ -267,19 +267,19 @@ fn a_view_holds_exactly_what_it_needs() {
     assert!(store.bytes().abs_diff(before) < 200, "only the height of one tower may differ");
 }
 
-/// Besides its value; a version whose value is a multiple of 8 long is not rounded up.
+/// The size of a version without its value. There is no padding if the value's length is a multiple of 8.
 fn size_of_version() -> usize {
     40
 }
 
-/// Bytes of the node of `key`: what its removal gives back, besides a version.
+/// The size of the node of `key`: the bytes freed by removing the key, apart from its version.
 fn node_bytes(store: &mut Store, key: &[u8]) -> u64 {
     let value = store.get(key).expect("it exists").value.to_vec();
     let before = store.bytes();
     write(store, Command::Remove { key });
     settle(store);
     let bytes = before - store.bytes() - (size_of_version() + value.len()) as u64;
-    // Written again, until its tower is as tall as it was.
+    // Rewrite the key until its tower has its previous height.
     loop {
         write(store, update(key, &value));
         if store.bytes() == before {
@@ -373,8 +373,8 @@ fn views_are_few_and_their_ids_are_not_reused() {
     assert!(pinned.at_view(ViewId { serial: 0, ..again }).is_none());
 }
 
-/// A store whose readers live on, and the other way round; with all kinds of things that are not freed yet. That every
-/// byte comes back is asserted by whoever is last.
+/// The store may be dropped before or after its readers, with all kinds of garbage still pending. The last owner asserts that all
+/// memory is freed.
 #[test]
 fn store_and_readers_may_go_in_any_order() {
     for order in 0..3 {
@@ -421,7 +421,6 @@ fn reader_slots_are_given_back() {
     }
 }
 
-/// The aim is 80 bytes at most.
 #[test]
 fn keys_may_be_fetched_in_any_number_and_nothing_changes() {
     let mut store = Store::new();
@@ -446,6 +445,7 @@ fn keys_may_be_fetched_in_any_number_and_nothing_changes() {
     assert_eq!(empty.get(b"a"), None);
 }
 
+/// The target is at most 80 bytes of overhead per key.
 #[test]
 fn bytes_per_key() {
     let mut store = Store::new();
@@ -459,7 +459,7 @@ fn bytes_per_key() {
     assert!((68.0..if cfg!(miri) { 88.0 } else { 75.5 }).contains(&overhead), "{overhead:.1} bytes per key");
 }
 
-/// A page of a view must not walk for ever over what was written since.
+/// Reading one page of a view must not walk an unbounded number of keys that were written after the view was opened.
 #[test]
 fn a_range_ends_after_so_many_keys_shown_or_not_c21() {
     let mut store = Store::new();

@@ -1,4 +1,4 @@
-//! Transactions (C-48): conditions against the state before the entry, then one of two lists of steps, all or nothing.
+//! Transactions (C-48). The conditions are checked against the state before the entry, then one of two step lists is applied atomically.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use super::operations::{decide, owner, Applying, Draft, Found, Write, Written};
 use super::outcome::{Outcome, Refusal};
 use crate::limits;
 
-/// What each step brought, encoded as in a reply.
+/// The results of a transaction's steps, encoded as in a reply.
 pub(super) type Results = Arc<[u8]>;
 
 impl Applying<'_> {
-    /// Executes a transaction. The results are those of its steps; none: it was refused.
+    /// Executes a transaction. Returns its outcome and, unless it was refused, the results of its steps.
     pub(super) fn transaction(&mut self, transaction: &Transaction<'_>) -> (Outcome, Option<Results>) {
         self.expire_keys_of(|| transaction.keys());
         let held = transaction.conditions().all(|condition| self.holds(&condition));
@@ -72,13 +72,14 @@ impl Applying<'_> {
         }
     }
 
-    /// What the steps will bring, each seeing those before it; or which of them is refused, so that nothing is done.
+    /// Computes the steps' results without writing anything; each step sees the effects of earlier ones. Fails with the position and
+    /// reason of the first refusal.
     fn dry_run<'s, 'a: 's>(&'s self, steps: impl Iterator<Item = Step<'a>>) -> Result<Vec<u8>, (u16, Refusal)> {
         let mut drafts: BTreeMap<&[u8], Option<Draft<'s>>> = BTreeMap::new();
-        // By how many keys each session owns more than before.
+        // The net change in the number of keys that each lease owns.
         let mut owned: BTreeMap<SessionId, i64> = BTreeMap::new();
         let mut results = Vec::new();
-        // Values that are written again, because only the time of their keys changes.
+        // Bytes of values that are rewritten only because their key's TTL changes.
         let mut rewritten = 0;
         for (position, step) in (0..).zip(steps) {
             let key = step.key();
@@ -110,7 +111,7 @@ impl Applying<'_> {
         Ok(results)
     }
 
-    /// What a step does to a key that is `found`; none: it only reads.
+    /// Computes a step's effect on a key whose state is `found`. Returns `None` for a read.
     fn decide<'a>(&self, step: &Step<'a>, found: Option<Found<'_>>) -> Option<Result<(Outcome, Write<'a>), Refusal>> {
         Some(match step.action {
             Action::Change(operation) => decide(&operation, step.lasts, self.log_time, found),
@@ -124,7 +125,7 @@ impl Applying<'_> {
         })
     }
 
-    /// A session that has ended owns nothing, and no session more than it may (C-52).
+    /// Counts a change of the key's lease in `owned`. Fails if the new lease is not open or would own too many keys (C-52).
     fn count_owned(
         &self,
         owned: &mut BTreeMap<SessionId, i64>,
@@ -148,7 +149,7 @@ impl Applying<'_> {
         Ok(())
     }
 
-    /// Does a step that was rehearsed.
+    /// Applies a step after the dry run has succeeded.
     fn take(&mut self, step: &Step<'_>) -> Result<Outcome, Refusal> {
         match step.action {
             Action::Change(operation) => self.change(&operation, step.lasts),

@@ -1,5 +1,5 @@
-//! Users and their permissions: replicated state (C-59 to C-61). A table never changes; an entry replaces it with another, so that
-//! readers and snapshots share it without a lock.
+//! Users and their permissions, which are replicated state (C-59 to C-61). A user table is immutable and an entry replaces it as a whole,
+//! so readers and snapshots can share it without a lock.
 
 mod changes;
 mod needs;
@@ -21,7 +21,7 @@ pub struct Users {
     table: UserTable,
     /// The users' part of the state's digest; 0 for the initial table, which earlier versions have too.
     digest: u64,
-    /// Everybody's rights on all keys: most requests need no other look.
+    /// The rights that every client has on all keys. Most requests need no further check.
     public: Rights,
 }
 
@@ -37,7 +37,7 @@ impl Default for Users {
 }
 
 impl Users {
-    /// None if the table is larger than it may be.
+    /// Wraps a user table. Returns `None` if the table exceeds a size limit.
     pub fn of(table: UserTable) -> Option<Self> {
         let mut encoded = Vec::new();
         table.encode(&mut encoded);
@@ -56,33 +56,33 @@ impl Users {
         &self.table
     }
 
-    /// The entry that changed a user last.
+    /// The revision of the last entry that changed a user.
     pub fn revision(&self) -> Index {
         self.table.revision
     }
 
-    /// Differs between tables.
+    /// A hash of the table.
     pub fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// No entry has changed a user: everybody may do everything.
+    /// Whether no entry has changed a user yet. Until then, every client has all permissions.
     #[inline]
     pub fn are_initial(&self) -> bool {
         self.table.revision == Index(0)
     }
 
-    /// Whether `default` is restricted: there are keys that need a login to be written.
+    /// Whether `default` is restricted, so that writing some keys requires a login.
     pub fn is_restricted(&self) -> bool {
         !self.public.contains(Rights::WRITE)
     }
 
-    /// The user of this name.
+    /// Looks up a user by name.
     pub fn named(&self, name: &str) -> Option<&Account> {
         self.table.accounts.iter().find(|account| account.user.name == name)
     }
 
-    /// A user's name, for people.
+    /// A user's name, for display.
     pub fn name_of(&self, user: UserId) -> &str {
         match user {
             UserId::ANONYMOUS => DEFAULT_NAME,
@@ -97,7 +97,7 @@ impl Users {
         self.public.contains(rights) || self.rights(user, |prefix| key.starts_with(prefix)).contains(rights)
     }
 
-    /// Whether the user has these rights on a prefix of all keys in `from..to`. An empty `to` is the end of all keys.
+    /// Whether the user has these rights on a prefix common to all keys in `from..to`. An empty `to` means no upper bound.
     #[inline]
     pub fn may_range(&self, user: UserId, rights: Rights, from: &[u8], to: &[u8]) -> bool {
         self.public.contains(rights) || self.rights(user, |prefix| covers(prefix, from, to)).contains(rights)
@@ -114,13 +114,13 @@ impl Users {
         self.may(user, Rights::ADMIN, &[])
     }
 
-    /// A client that has not logged in, and may do nothing until it has.
+    /// Whether `user` is a client that has not logged in and has no permissions without a login.
     #[inline]
     pub fn is_unauthenticated(&self, user: UserId) -> bool {
         user == UserId::ANONYMOUS && !self.may_somewhere(user, Rights::ALL)
     }
 
-    /// The users that `caller` is shown.
+    /// Lists the users that `caller` may see.
     pub fn list(&self, caller: UserId) -> UserList {
         let user = |account: &Account| account.user.clone();
         let users = match self.is_admin(caller) {
@@ -135,7 +135,7 @@ impl Users {
         accounts.binary_search_by_key(&user, |account| account.user.id).ok().map(|place| &accounts[place])
     }
 
-    /// The user's own account, and `default` while anybody can be that: logging in never takes a permission away (C-60).
+    /// The user's own account, plus `default` if it has no password. Logging in therefore never removes a permission (C-60).
     fn accounts_of(&self, user: UserId) -> impl Iterator<Item = &Account> {
         let open = self.table.accounts.first().filter(|default| default.password.is_none() && user != UserId::DEFAULT);
         open.into_iter().chain(self.account(user))
@@ -154,7 +154,7 @@ impl Users {
 /// Whether `from` and all keys in `from..to` begin with `prefix`.
 fn covers(prefix: &[u8], from: &[u8], to: &[u8]) -> bool {
     let ends_within = match prefix.iter().rposition(|byte| *byte != u8::MAX) {
-        None => true, // no key lies above those of the prefix
+        None => true, // no key sorts after the keys with this prefix
         Some(last) => !to.is_empty() && to.iter().le(prefix[..last].iter().chain(&[prefix[last] + 1])),
     };
     from.starts_with(prefix) && sabotage!(RangeCheckedAtItsStart, ends_within, true)

@@ -1,15 +1,14 @@
-//! Views: pinned revisions (C-21). Which views there are, what each one holds back, and when it may let go.
+//! Views, which keep a revision readable (C-21). This module tracks the views, the old versions that each holds, and when to release them.
 //!
-//! The raft thread opens and closes views; other threads read at an open one by its id, through [`ViewTable`]. A view
-//! goes through three states:
+//! The raft thread opens and closes views. Other threads look up an open view by its id in the [`ViewTable`]. A view has three states:
 //!
-//! 1. *Open.* An old version that it needs, and that nobody else does, stays linked in its key's list and is noted here.
-//! 2. *Closing.* The table says closed, so no pin that begins now finds it. But a pin that found it open may still be
-//!    reading at its revision, and must not miss a version halfway: so everything the view needs stays *linked*, and the
-//!    view goes on holding, until every slot is above the revision at which it was closed. Such a slot's reader has
-//!    acquired a later revision, and with it the closing.
-//! 3. *Draining.* Nobody reads at it. What it held is given, in bounded steps, to another view that needs it, or
-//!    unlinked and retired like any other version. Then the place is free.
+//! 1. *Open.* An old version that only views still need stays linked in its key's list and is recorded here.
+//! 2. *Closing.* The table marks the view as closed, so new pins do not find it. A pin that found it open may still be reading at
+//!    its revision, and must not lose a version midway. Everything that the view needs therefore stays *linked*, and the view keeps
+//!    collecting versions, until every reader slot is above the revision at which the view was closed. The reader of such a slot
+//!    has acquired a later revision, and therefore also sees that the view is closed.
+//! 3. *Draining.* No reader uses the view. In bounded steps, its versions are passed to another view that needs them, or are
+//!    unlinked and retired like any other version. Its place in the table is then free.
 
 use protocol::request::ViewId;
 use protocol::Index;
@@ -18,28 +17,27 @@ use super::fifo::Fifo;
 use super::sync::{AtomicU64, Ordering, CLIENT_VIEWS, VIEWS};
 use crate::limits;
 
-/// No view can be opened now: [`limits::VIEWS_MAX`], or [`limits::SNAPSHOT_VIEWS_MAX`] for snapshots, are open or being
-/// taken down.
+/// No view can be opened, because [`limits::VIEWS_MAX`] views ([`limits::SNAPSHOT_VIEWS_MAX`] for snapshots) are open or still closing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ViewsFull;
 
-/// What a view is opened for. Clients cannot take the places of snapshots, nor the other way round.
+/// The purpose of a view. Client views and snapshot views use separate slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// A scan in pages; holds at most [`limits::VIEW_BYTES_MAX`].
+    /// A paginated scan; holds at most [`limits::VIEW_BYTES_MAX`].
     Client,
     /// A snapshot; holds at most [`limits::SNAPSHOT_VIEW_BYTES_MAX`].
     Snapshot,
-    /// A snapshot that must succeed: it is never abandoned, writes wait instead.
+    /// A snapshot that must succeed. The view is never abandoned; writes wait instead.
     BlockingSnapshot,
 }
 
-/// Views, counted.
+/// Statistics about views.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ViewCounts {
-    /// Open ones, those of snapshots included.
+    /// The number of open views, including snapshot views.
     pub open: usize,
-    /// Bytes of old versions that only views hold back, those on their way out included.
+    /// Bytes of old versions that are retained only for views, including views that are closing.
     pub held_bytes: u64,
     /// Views that were closed because they held more than [`limits::VIEW_BYTES_MAX`].
     pub abandoned: u64,
@@ -69,18 +67,18 @@ impl ViewTable {
         &self.places[(serial % VIEWS as u64) as usize]
     }
 
-    /// Whether the view is open. The caller holds a pin that began before; then the view's revision stays readable as
-    /// long as that pin. Acquire, partner of [`ViewTable::open`]: all that was applied up to the view's revision.
+    /// Whether the view is open. The caller must already hold a pin; an open view's revision then stays readable for the life of that
+    /// pin. The acquire load pairs with [`ViewTable::open`] and makes all writes up to the view's revision visible.
     pub(super) fn is_open(&self, view: ViewId) -> bool {
         let place = self.place(view.serial);
-        // The other two may belong to a successor in this place; then they differ, or name the same revision.
+        // `boot` and `revision` may belong to a later view in this slot. They then either fail to match or denote the same revision.
         view.serial != 0
             && place.serial.load(Ordering::Acquire) == view.serial
             && place.boot.load(Ordering::Relaxed) == view.boot
             && place.revision.load(Ordering::Relaxed) == view.revision.0
     }
 
-    /// Release, partner of [`ViewTable::is_open`].
+    /// Marks the view as open. The release store pairs with [`ViewTable::is_open`].
     fn open(&self, view: ViewId) {
         let place = self.place(view.serial);
         place.boot.store(view.boot, Ordering::Relaxed);
@@ -88,23 +86,23 @@ impl ViewTable {
         place.serial.store(view.serial, Ordering::Release);
     }
 
-    /// Relaxed: who must see it, sees it by what the writer does next, the fence of a reclaim, the release of `applied`
-    /// or that of a new root.
+    /// Marks the view as closed. Relaxed ordering suffices: readers that must see the store synchronise with the writer's next step,
+    /// which is the fence in a reclaim, or the release store of `applied` or of a new root.
     fn close(&self, view: ViewId) {
         self.place(view.serial).serial.store(0, Ordering::Relaxed);
     }
 }
 
-/// The writer's views. `H` names a version that a view holds.
+/// The writer's state of all views. `H` is a handle to a version that a view holds.
 pub(super) struct Views<H> {
     places: [Option<View<H>>; VIEWS],
     opened: u64,
     abandoned: u64,
     snapshots_abandoned: u64,
-    /// What a view may hold, of a client and of a snapshot.
+    /// The byte limits for a client view and for a snapshot view.
     bytes_max: usize,
     snapshot_bytes_max: usize,
-    /// A smaller bound for both while memory is scarce.
+    /// A lower limit for both kinds of view while memory is scarce.
     pub(super) restriction: usize,
 }
 
@@ -113,20 +111,19 @@ struct View<H> {
     purpose: Purpose,
     state: State,
     held: Fifo<H>,
-    /// Bytes of what it holds.
+    /// Total size of the versions in `held`.
     bytes: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Open,
-    /// Closed when so much was applied.
+    /// The view was closed at this applied revision.
     Closing(u64),
     Draining,
 }
 
 impl<H> Default for Views<H> {
-    /// No views.
     fn default() -> Self {
         Self {
             places: std::array::from_fn(|_| None),
@@ -169,7 +166,7 @@ impl<H> Views<H> {
         place.is_some_and(|view| view.id == id && view.state == State::Open)
     }
 
-    /// False if it is not open.
+    /// Closes a view. Returns false if it was not open.
     pub(super) fn close(&mut self, table: &ViewTable, id: ViewId, applied: u64) -> bool {
         let place = &mut self.places[(id.serial % VIEWS as u64) as usize];
         match place {
@@ -182,7 +179,7 @@ impl<H> Views<H> {
         }
     }
 
-    /// Ends all views together with their list, with which goes what they held.
+    /// Closes all views when their list is replaced. The versions that they held are freed with the list.
     pub(super) fn close_all(&mut self, table: &ViewTable) {
         for view in self.places.iter_mut().filter_map(Option::take) {
             if view.state == State::Open {
@@ -191,7 +188,7 @@ impl<H> Views<H> {
         }
     }
 
-    /// The place of the newest view that needs what was valid from revision `from` until before `until`.
+    /// The slot of the newest view that needs a version which was current during the revisions `from..until`.
     pub(super) fn needing(&self, from: u64, until: u64) -> Option<usize> {
         let needs = |view: &View<H>| view.state != State::Draining && (from..until).contains(&view.id.revision.0);
         let places = self.places.iter().enumerate();
@@ -200,7 +197,7 @@ impl<H> Views<H> {
         views.max_by_key(|(_, view)| view.id.serial / VIEWS as u64).map(|(place, _)| place)
     }
 
-    /// Hangs a version on the view in `place`. A view that holds too much is abandoned: closed for its readers.
+    /// Adds a version to the view in slot `place`. A view that exceeds its byte limit is abandoned, which closes it for its readers.
     pub(super) fn hold(&mut self, table: &ViewTable, place: usize, held: H, bytes: usize, applied: u64) {
         let view = self.places[place].as_mut().expect("`needing` named it");
         view.held.push(held);
@@ -225,7 +222,7 @@ impl<H> Views<H> {
         }
     }
 
-    /// Lets views drain that nobody can be reading at. `oldest` is the lowest slot, read after a fence.
+    /// Starts draining the closed views that no reader can still be using. `oldest` is the lowest reader slot, read after a fence.
     pub(super) fn settle(&mut self, oldest: u64) {
         for place in &mut self.places {
             let Some(view) = place else { continue };
@@ -238,7 +235,7 @@ impl<H> Views<H> {
         }
     }
 
-    /// One more of what draining views held.
+    /// Takes the next version held by a draining view.
     pub(super) fn drain(&mut self) -> Option<H> {
         for place in &mut self.places {
             let Some(view) = place.as_mut().filter(|view| view.state == State::Draining) else { continue };
@@ -250,12 +247,12 @@ impl<H> Views<H> {
         None
     }
 
-    /// Whether any view is on its way out.
+    /// Whether any view is closing or draining.
     pub(super) fn any_closing(&self) -> bool {
         self.places.iter().flatten().any(|view| view.state != State::Open)
     }
 
-    /// Bytes that open views of snapshots hold.
+    /// Bytes held by open snapshot views.
     pub(super) fn snapshot_held_bytes(&self) -> usize {
         let views = self.places.iter().flatten();
         views.filter(|view| view.purpose != Purpose::Client && view.state == State::Open).map(|view| view.bytes).sum()

@@ -1,4 +1,4 @@
-//! The first frame of a connection: who may connect, as what, and what the other side is told.
+//! The HELLO exchange on a peer connection: which nodes are admitted, for which purpose, and how a refusal is reported.
 
 use protocol::format::{negotiate, Hello, Purpose, Refusal};
 use protocol::reply::Reason;
@@ -7,24 +7,24 @@ use protocol::ClusterId;
 use super::links::Target;
 use crate::replica::{self, Replica};
 
-/// The answer to the HELLO of a node that has connected (C-17).
+/// Answers the HELLO of a node that has connected to this node (C-17).
 pub fn greet_node(hello: &Hello, replica: &Replica) -> Result<Hello, Refusal> {
     if hello.purpose == Purpose::Client {
-        return Err(Refusal::new(Reason::Unsupported, "this port is for peers; clients have another one"));
+        return Err(Refusal::new(Reason::Unsupported, "this port is for peers; clients must use the client port"));
     }
     admit(hello, replica)?;
     let own = replica.hello();
     if hello.purpose == Purpose::Snapshot && (own.cluster == ClusterId(0) || hello.cluster != own.cluster) {
-        return Err(Refusal::new(Reason::WrongCluster, "only members of a formed cluster fetch its snapshots"));
+        return Err(Refusal::new(Reason::WrongCluster, "only members of a formed cluster may fetch its snapshots"));
     }
     Ok(Hello { purpose: hello.purpose, ..own })
 }
 
-/// Whether `answer`, to this node's own HELLO, is one of `asked` that may stay connected.
+/// Checks that `answer`, the reply to this node's HELLO, comes from the node `asked`, and that this node admits it.
 pub fn check_answer(asked: Target, answer: &Hello, replica: &Replica) -> Result<(), Refusal> {
     match asked {
         Target::Node(asked) if asked != answer.node => {
-            let text = format!("node {asked}'s address is answered by node {}", answer.node);
+            let text = format!("expected node {asked} at this address, but node {} answered", answer.node);
             Err(Refusal::new(Reason::None, text))
         }
         _ => admit(answer, replica),
@@ -36,7 +36,7 @@ fn admit(hello: &Hello, replica: &Replica) -> Result<(), Refusal> {
     replica.admit(hello).map_err(|refusal| refused_as(&refusal))
 }
 
-/// As the other side is told.
+/// Converts the replica's refusal to the form that is sent to the peer.
 pub fn refused_as(refusal: &replica::Refusal) -> Refusal {
     Refusal::new(refusal.reason(), refusal.to_string())
 }

@@ -1,5 +1,5 @@
-//! What a node decides, apart from its threads: disk, time and random numbers are arguments, frames and results are values.
-//! `server` carries it out with threads and sockets, the simulator with virtual ones.
+//! A node's logic, separated from its threads. The disk, time and random numbers are arguments; frames and results are returned as
+//! values. `server` runs this logic with real threads and sockets, and the simulator with virtual ones.
 #![forbid(unsafe_code)]
 
 pub mod arena;

@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection.
+//! The identity of the client on a connection.
 
 use core::net::SocketAddr;
 
@@ -6,17 +6,17 @@ use protocol::UserId;
 
 use crate::kv::Users;
 
-/// A connection's credentials, and the user that they stand for.
+/// A connection's credentials and the user that they resolve to.
 #[derive(Clone, Debug, Default)]
 pub struct Caller {
-    /// None on the Unix socket.
+    /// The client's address, or `None` on the Unix socket.
     pub address: Option<SocketAddr>,
-    /// The names in its verified certificate; the first that is a user's counts.
+    /// The names in the client's verified certificate. The first name that matches a user is used.
     names: Vec<String>,
     is_local: bool,
-    /// The user whose password it has given, which goes before the certificate. The id tells a later user of that name apart.
+    /// The user who logged in with a password; takes precedence over the certificate. The id distinguishes a later user of the same name.
     login: Option<(UserId, String)>,
-    /// Its user in the table of this digest.
+    /// The cached user, with the digest of the user table in which it was resolved.
     resolved: Option<(u64, UserId)>,
 }
 
@@ -31,17 +31,17 @@ impl Caller {
         Caller { is_local: true, ..Caller::default() }
     }
 
-    /// The password of this user was verified; none: the login is taken back.
+    /// Records the user whose password was verified. `None` clears the login.
     pub fn set_login(&mut self, login: Option<(UserId, String)>) {
         (self.login, self.resolved) = (login, None);
     }
 
-    /// Whether it has shown anything that could stand for a user.
+    /// Whether the client has presented any credentials.
     pub fn has_credentials(&self) -> bool {
         self.is_local || !self.names.is_empty() || self.login.is_some()
     }
 
-    /// Its user among these. A connection that is open when its certificate's user is added becomes that user.
+    /// Resolves the client's user in `users`. If a user matching the certificate is added later, an open connection becomes that user.
     #[inline]
     pub fn user(&mut self, users: &Users) -> UserId {
         match self.resolved {
@@ -54,7 +54,7 @@ impl Caller {
     fn resolve(&self, users: &Users) -> UserId {
         let id_of = |name: &String| users.named(name).map(|account| account.user.id);
         let user = match &self.login {
-            // Without users the log stays readable for earlier versions.
+            // While no users are configured, entries carry no user id, so that earlier versions can read the log.
             _ if users.are_initial() => None,
             Some((user, name)) => {
                 users.named(name).filter(|account| account.user.id == *user && account.user.has_password).map(|_| *user)

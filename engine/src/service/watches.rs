@@ -1,10 +1,10 @@
-//! The watches of one io loop's clients (C-45 to C-47): which changes each is told, and what of the range it is sent when the changes
-//! that it needs are not known any more.
+//! The watches of one io loop's clients (C-45 to C-47). This module decides which changes to send to each watch, and sends the range's
+//! current keys when the changes that a watch needs are no longer in the history.
 //!
-//! A watch is *live* when it has been told all that the loop knows of; then only a change of its range costs anything. One that has
-//! fallen behind, because its client does not read or because it has just begun, is told the rest from the history, a batch at a time.
-//! Where the history does not go back so far, it *reads* the range: pages of the state, each of the newest revision, and in between the
-//! changes of keys that it has passed. No view is held for it.
+//! A watch is *live* once it has received all changes known to the loop. A live watch costs nothing until its range changes. A watch
+//! that is new, or whose client reads too slowly, catches up from the history one batch at a time. If the history does not reach back
+//! far enough, the watch *reads* the range: it receives pages of keys, each at the newest revision, interleaved with changes to the keys
+//! already sent. This does not hold a view.
 
 mod by_range;
 mod delivery;
@@ -25,23 +25,23 @@ use crate::replica::{ConnectionId, History};
 use by_range::ByRange;
 pub(super) use delivery::Progress;
 
-/// A watch's name.
+/// The identifier of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WatchId {
     connection: ConnectionId,
     tag: Tag,
 }
 
-/// All of them.
+/// All watches of one io loop.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     watches: BTreeMap<WatchId, Watch>,
     index: ByRange,
-    /// None: the replica was not asked for it yet, or has not answered.
+    /// Recent changes. `None` until they have been requested and received from the replica.
     history: Option<History>,
-    /// Of their ranges' keys.
+    /// Total size of the bounds of the watched ranges.
     key_bytes: usize,
-    /// Those that have something to be told once more is known.
+    /// Watches that cannot continue until more changes arrive.
     waiting: BTreeSet<WatchId>,
     shared: SharedBatch,
 }
@@ -50,53 +50,53 @@ pub(super) struct Watches {
 struct Watch {
     range: Arc<WatchedRange>,
     stage: Stage,
-    /// What it was told last, for sure.
+    /// All changes up to at least this revision have been sent.
     delivered: Index,
 }
 
-/// What is watched.
+/// The key range and options of a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct WatchedRange {
     from: Box<[u8]>,
-    /// Empty: to the end.
+    /// The exclusive upper bound; empty if there is none.
     to: Box<[u8]>,
     keys_only: bool,
 }
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// Told all up to the history's end, but for this.
+    /// All changes in the history have been sent, except those in `hit`.
     Live { hit: Option<Hit> },
-    /// Told all up to `delivered`.
+    /// All changes up to `delivered` have been sent.
     Behind,
-    /// Sent the keys of the range below `next`.
+    /// The range's keys are being sent in pages.
     Reading(Reading),
 }
 
-/// A block that has changes for a live watch.
+/// A block of the history that has changes for a live watch.
 #[derive(Clone, Copy, Debug)]
 struct Hit {
-    /// Where it ends.
+    /// The last revision of the block.
     block: Index,
-    /// The first and the last of them.
+    /// The indexes in the block of the first and last matching change.
     first: usize,
     last: usize,
 }
 
 #[derive(Clone, Debug)]
 struct Reading {
-    /// The first key that was not sent; none: all were.
+    /// The first key not yet sent, or `None` if all keys were sent.
     next: Option<Box<[u8]>>,
-    /// The last page: its first key, and its revision. Up to that, changes of its keys are in it.
+    /// The first key and the revision of the last page sent. That page already reflects changes to its keys up to that revision.
     page: Option<(Box<[u8]>, Index)>,
 }
 
-/// What is to be done about a watch after it was given its turn.
+/// The next step for a watch after a call to [`Watches::send`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// Nothing until something happens.
+    /// The watch has nothing to send for now.
     Wait,
-    /// It has more to be told.
+    /// The watch has more to send.
     Continue,
 }
 
@@ -133,7 +133,7 @@ impl WatchedRange {
 }
 
 impl Watches {
-    /// Whether a connection may have one more, of this range.
+    /// Whether the limits allow the connection to add a watch of this range.
     pub(super) fn has_capacity(&self, connection: ConnectionId, range: &WatchedRange) -> bool {
         let [first, last] = [0, u64::MAX].map(|request| WatchId::new(connection, RequestId(request)));
         self.watches.len() < limits::WATCHES_MAX
@@ -146,12 +146,12 @@ impl Watches {
         self.watches.is_empty()
     }
 
-    /// Whether the watch is there, and the user may not read its range.
+    /// Whether the watch exists and the user may not read its range.
     pub(super) fn is_denied(&self, id: WatchId, users: &Users, user: UserId) -> bool {
         !users.are_initial() && self.watches.get(&id).is_some_and(|watch| !watch.range.is_permitted(users, user))
     }
 
-    /// All that a connection has.
+    /// The watches of a connection.
     pub(super) fn of(&self, connection: ConnectionId) -> Vec<WatchId> {
         let [first, last] = [0, u64::MAX].map(|request| WatchId::new(connection, RequestId(request)));
         self.watches.range(first..=last).map(|(id, _)| *id).collect()
@@ -161,17 +161,17 @@ impl Watches {
         self.watches.keys().copied()
     }
 
-    /// A watch that was permitted at `permitted`: all that is committed by now is published.
+    /// Starts a watch. `permitted` is the revision of its read permit; all entries committed before the request are already published.
     pub(super) fn begin(&mut self, id: WatchId, range: WatchedRange, start: Start, permitted: Index) {
         let reading = Stage::Reading(Reading { next: Some(range.from.clone()), page: None });
         let (stage, delivered) = match start {
             Start::Now => (Stage::Behind, permitted),
             Start::State => (reading, Index(0)),
-            // A revision that the cluster does not have yet is another one's.
+            // A revision that this cluster has not reached must come from another cluster.
             Start::After(revision) if revision > permitted => (reading, Index(0)),
             Start::After(revision) => (Stage::Behind, sabotage!(WatchSkips, revision, permitted)),
         };
-        // A client may number two watches alike: the newer one counts.
+        // If a client reuses a request id, the newer watch replaces the older one.
         if let Some(old) = self.watches.remove(&id) {
             self.forget(id, &old.range);
         }
@@ -196,10 +196,10 @@ impl Watches {
         self.waiting.remove(&id);
     }
 
-    /// The replica tells what it knows. All watches look where they are in it.
+    /// Installs the history received from the replica. All watches are appended to `due`, so that each finds its position in it.
     pub(super) fn take_history(&mut self, history: History, due: &mut Vec<WatchId>) {
         if self.watches.is_empty() {
-            return; // the last one has ended meanwhile
+            return; // the last watch was closed in the meantime
         }
         self.waiting.clear();
         self.shared.reset();
@@ -211,14 +211,14 @@ impl Watches {
         self.history = Some(history);
     }
 
-    /// Entries were applied. Appends those that are to be told something.
+    /// Adds the changes of newly applied entries, and appends the watches that have something to send to `due`.
     pub(super) fn take_changes(&mut self, changes: Arc<Changes>, due: &mut Vec<WatchId>) {
         let Some(history) = &mut self.history else { return };
         let (before, block) = (history.up_to(), changes.up_to());
         self.index.each_hit(&changes, |id, first, last| {
             let watch = self.watches.get_mut(&id).expect("what is in the index is a watch");
             match &mut watch.stage {
-                // It is due already, and finds both blocks.
+                // The watch is already due, and will find both blocks in the history.
                 Stage::Live { hit: Some(_) } => watch.stage = Stage::Behind,
                 Stage::Live { hit } => {
                     *hit = Some(Hit { block, first, last });
@@ -233,7 +233,7 @@ impl Watches {
         due.extend(std::mem::take(&mut self.waiting));
     }
 
-    /// A client had no room for what its watch was to be told: that comes from the history later.
+    /// Postpones a watch whose client's send buffer is full. The watch catches up from the history later.
     pub(super) fn postpone(&mut self, id: WatchId) {
         let known = self.history.as_ref().map(History::up_to);
         if let Some(watch) = self.watches.get_mut(&id) {
@@ -241,7 +241,7 @@ impl Watches {
         }
     }
 
-    /// Writes the next batch of a watch, if there is something to tell.
+    /// Sends the next batch of a watch, if there is one.
     pub(super) fn send(&mut self, id: WatchId, pinned: &Pinned<'_>, respond: Respond<'_>) -> Next {
         let (Some(watch), Some(history)) = (self.watches.get_mut(&id), &self.history) else { return Next::Wait };
         let was_live = watch.is_live();
@@ -255,7 +255,7 @@ impl Watches {
         next
     }
 
-    /// All that is committed is known here: says so to the live ones.
+    /// Sends an empty batch with the current revision if the watch is live. The history must include all committed entries.
     pub(super) fn send_progress(&self, id: WatchId, respond: Respond<'_>) {
         let is_live = matches!(self.watches.get(&id), Some(Watch { stage: Stage::Live { hit: None }, .. }));
         if let Some(history) = self.history.as_ref().filter(|_| is_live) {
@@ -281,7 +281,7 @@ impl Watch {
             Stage::Live { hit: None } => return Next::Wait,
             Stage::Reading(Reading { page: None, .. }) => {}
             _ if history.goes_back_to(self.delivered) => {}
-            // Changes that it needs are not known any more (C-46).
+            // The changes that the watch needs are no longer in the history (C-46).
             _ => self.stage = Stage::Reading(Reading { next: Some(self.range.from.clone()), page: None }),
         }
         match self.stage.clone() {
@@ -290,7 +290,7 @@ impl Watch {
         }
     }
 
-    /// `known`: up to where a live one was told everything; none: it is what it was told.
+    /// Moves a live watch to [`Stage::Behind`]. `known` is the end of the history, if any; a watch without a pending hit resumes there.
     fn fall_behind(&mut self, known: Option<Index>) {
         if let Stage::Live { hit } = self.stage {
             if let (None, Some(known)) = (hit, known) {
@@ -300,10 +300,10 @@ impl Watch {
         }
     }
 
-    /// Tells the next changes; when there are no more, the watch is live.
+    /// Sends the next batch of changes. The watch becomes live when none are left.
     fn catch_up(&mut self, id: WatchId, history: &History, shared: &mut SharedBatch, respond: Respond<'_>) -> Next {
         if history.up_to() < self.delivered {
-            return Next::Wait; // the state is ahead of what was told of it
+            return Next::Wait; // the history has not yet caught up with the published state
         }
         shared.gather(self, history);
         shared.send(id, respond);
@@ -316,7 +316,7 @@ impl Watch {
         Next::Wait
     }
 
-    /// First the changes of what was sent, then the next page.
+    /// Sends the changes to keys that were already sent, then the next page of the range.
     fn read(
         &mut self,
         id: WatchId,
@@ -370,29 +370,29 @@ impl Watch {
     }
 }
 
-/// Changes on their way into one batch.
+/// A batch of changes being encoded.
 #[derive(Debug, Default)]
 struct EventBatch {
     encoded: Vec<u8>,
     count: usize,
 }
 
-/// The batch of changes that was gathered last. Watches of the same range at the same revision are sent it as it is (C-47).
+/// The most recently built batch of changes. Watches of the same range at the same revision reuse it (C-47).
 #[derive(Debug, Default)]
 struct SharedBatch {
     batch: EventBatch,
-    /// Rises whenever the batch is gathered again.
+    /// Incremented whenever the batch is rebuilt.
     serial: u64,
-    /// Its range, and the revision after which it begins.
+    /// The batch's key range, and the revision after which it begins.
     of: Option<(Arc<WatchedRange>, Index)>,
-    /// The revision up to which it is complete.
+    /// The revision up to which the batch is complete.
     up_to: Index,
-    /// Newer changes would not be part of it.
+    /// Whether the batch reached its size limit, so that newer changes would not be added.
     is_full: bool,
 }
 
 impl SharedBatch {
-    /// Makes this the watch's next batch. The history must go back to what the watch was told.
+    /// Builds the watch's next batch, unless it is already cached. The history must reach back to the watch's `delivered` revision.
     fn gather(&mut self, watch: &Watch, history: &History) {
         let is_alike =
             self.of.as_ref().is_some_and(|(range, after)| *after == watch.delivered && *range == watch.range);
@@ -426,7 +426,7 @@ impl SharedBatch {
 /// All changes of the history after this revision.
 fn changes_after(history: &History, revision: Index) -> impl Iterator<Item = RecordedChange<'_>> {
     history.blocks_after(revision).flat_map(move |changes| {
-        // Bisection, because a large block is sent in many batches.
+        // Use binary search, because a large block is sent in many batches.
         let (mut first, mut end) = (0, changes.len());
         while first < end && changes.at(first).revision <= revision {
             let middle = first.midpoint(end);
@@ -437,7 +437,7 @@ fn changes_after(history: &History, revision: Index) -> impl Iterator<Item = Rec
 }
 
 impl EventBatch {
-    /// Takes the range's changes, in whole revisions (C-45). Returns the last revision taken if the batch is full before the end.
+    /// Adds the range's changes, never splitting a revision (C-45). If the batch fills up early, returns the last revision added.
     fn fill<'a>(&mut self, changes: impl Iterator<Item = RecordedChange<'a>>, range: &WatchedRange) -> Option<Index> {
         let mut last = Index(0);
         for change in changes.filter(|change| range.has(change.key)) {

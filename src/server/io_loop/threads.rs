@@ -1,4 +1,4 @@
-//! All io threads: who accepts, and how they are linked with the others.
+//! Setup of the io threads: which thread accepts connections, and their channels to the other threads.
 
 use std::io;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ use crate::server::process::Process;
 use crate::server::raft_loop::{Completions, IoLink, Requests};
 use crate::server::threads::{spawn, Place, Running};
 
-/// The io threads before they are started, and the other ends of their links.
+/// The io threads before they are started, and the other ends of their channels.
 pub(in crate::server) struct IoThreads {
     pub(in crate::server) loops: Vec<IoLoop>,
-    /// The raft thread's.
+    /// The channel ends for the raft thread.
     pub(in crate::server) links: Vec<IoLink>,
-    /// The bulk worker's.
+    /// The channel ends for the bulk worker.
     pub(in crate::server) fetchers: Vec<Receiver<Vec<(PeerConnection, Caller)>>>,
 }
 
 impl IoThreads {
-    /// One for each of `readers`; the first one accepts.
+    /// Creates one io loop for each of `readers`. The first loop accepts connections.
     pub(in crate::server) fn new(
         readers: Vec<Reader>,
         mut listeners: Listeners,
@@ -58,7 +58,7 @@ impl IoThreads {
     }
 }
 
-/// Starts them.
+/// Starts one thread for each io loop.
 pub(in crate::server) fn spawn_all(loops: Vec<IoLoop>) -> io::Result<Vec<Running>> {
     let start = |io_loop: IoLoop| {
         spawn(&format!("io-{}", io_loop.host.number), io_loop.place.stop.clone(), move || io_loop.run())

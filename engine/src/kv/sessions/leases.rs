@@ -1,7 +1,7 @@
-//! Leases (C-52). A lease is stored as a session with a time to live of its own, and it may own keys.
+//! Leases (C-52). A lease is stored as a session that has its own time to live and may own keys.
 //!
-//! A lease must not disappear before its keys do, so ordinary entries do not expire it. It ends by an entry of its own (C-50), or when it
-//! is used too late.
+//! A lease must not disappear before its keys do, so ordinary entries do not expire it. An overdue lease is removed by a dedicated
+//! entry (C-50), or by the next request sent in its session.
 
 use std::ops::Bound;
 
@@ -54,7 +54,7 @@ impl Sessions {
         self.leases.iter().map(|(_, id)| *id)
     }
 
-    /// Renews a lease. Returns false if there is none with this id, or if it is overdue.
+    /// Renews a lease. Returns false if the lease does not exist or is overdue.
     pub(in crate::kv) fn keep_lease(&mut self, id: SessionId, log_time: LogTime) -> bool {
         let is_alive =
             self.lease(id).is_some_and(|lease| lease.expiry() >= sabotage!(OverdueSessionKept, log_time, LogTime(0)));

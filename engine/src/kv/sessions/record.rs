@@ -1,4 +1,4 @@
-//! A session as bytes: a record of a snapshot.
+//! The encoding of a session as a snapshot record.
 //!
 //! | size | field |
 //! |---|---|
@@ -8,16 +8,16 @@
 //! | 4 | number of results |
 //! | 40 each | results, by sequence: sequence (8), revision (8), outcome (1), flag (1), position (1), why (1), reserved (4), number (8), revision found (8) |
 //!
-//! A lease, a user's session, and one that keeps what transactions brought, goes on (from version 3):
+//! The record continues for leases, sessions of logged-in users, and sessions with transaction results (from version 3):
 //!
 //! | size | field |
 //! |---|---|
-//! | 4 | milliseconds of a lease, or 0 |
+//! | 4 | a lease's TTL in milliseconds, or 0 |
 //! | 4 | user; 0 in version 3 |
 //! | 4 | number of transactions |
-//! | 12 + n each | in the order in which they came: sequence (8), bytes (4), results as in a reply |
+//! | 12 + n each | in order of execution: sequence (8), bytes (4), results as in a reply |
 //!
-//! A single-write session (version 3) has the highest bit of its id set, and one result. One such record has none: the floor.
+//! A single-write session (version 3) has the highest bit of its id set, and one result. One such record has no result: it stores the floor.
 
 use std::fmt;
 
@@ -31,20 +31,20 @@ use crate::limits;
 
 const HEAD_BYTES: usize = 28;
 const RESULT_BYTES: usize = 40;
-/// Behind the results, and before each transaction's.
+/// Size of the extension header that follows the results and precedes the transaction results.
 const MORE_BYTES: usize = 12;
 const STEP_RESULTS_HEAD_BYTES: usize = 12;
 
-/// A record that is no session.
+/// An invalid session record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionError {
-    /// What is wrong with it.
+    /// A description of the defect.
     pub what: &'static str,
 }
 
 impl fmt::Display for SessionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "not a session: {}", self.what)
+        write!(f, "invalid session record: {}", self.what)
     }
 }
 
@@ -64,7 +64,7 @@ impl Session {
         self.is_lease() || self.user != UserId::ANONYMOUS || !self.step_results.results.is_empty()
     }
 
-    /// Appends the session.
+    /// Appends the session's record to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let count = u32::try_from(self.kept_results().count()).expect("not more than the window");
         out.extend_from_slice(&self.id.0.to_le_bytes());
@@ -86,10 +86,10 @@ impl Session {
         }
     }
 
-    /// Reads a whole session; nothing may be left over, and nothing may be in it that no session can have.
+    /// Decodes one record. Fails on trailing bytes and on any content that a valid session cannot have.
     pub fn decode(bytes: &[u8]) -> Result<Self, SessionError> {
         let wrong = |what| SessionError { what };
-        let (head, mut rest) = bytes.split_at_checked(HEAD_BYTES).ok_or(wrong("it ends early"))?;
+        let (head, mut rest) = bytes.split_at_checked(HEAD_BYTES).ok_or(wrong("truncated header"))?;
         let count = u32::from_le_bytes(head[24..28].try_into().expect("four bytes")) as usize;
         let mut session = Session {
             id: SessionId(u64_at(head, 0)),
@@ -102,33 +102,33 @@ impl Session {
             step_results: StepResults::default(),
         };
         let kept = count.checked_mul(RESULT_BYTES).and_then(|bytes| rest.split_at_checked(bytes));
-        let (kept, more) = kept.filter(|_| session.id.0 != 0).ok_or(wrong("its id or length"))?;
+        let (kept, more) = kept.filter(|_| session.id.0 != 0).ok_or(wrong("bad id or length"))?;
         rest = kept;
         while let Some((result, after)) = rest.split_at_checked(RESULT_BYTES) {
-            let kept = Kept::decode(result).ok_or(wrong("a result"))?;
+            let kept = Kept::decode(result).ok_or(wrong("malformed result"))?;
             if kept.sequence <= session.highest || kept.executed.revision.0 == 0 {
-                return Err(wrong("the order of its results"));
+                return Err(wrong("results out of order"));
             }
             session.keep(kept.sequence, kept.executed);
             rest = after;
         }
         let highest = Sequence(u64_at(head, 16));
         if session.highest != highest || session.kept_results().count() != count {
-            return Err(wrong("a result outside its window"));
+            return Err(wrong("result outside the window"));
         }
         if !more.is_empty() {
-            session.decode_more(more).ok_or(wrong("its time or the results of transactions"))?;
+            session.decode_more(more).ok_or(wrong("bad TTL or transaction results"))?;
         }
         if session.id.is_single() {
             if count > 1 || session.is_lease() {
-                return Err(wrong("more than a single write"));
+                return Err(wrong("single write with a TTL or several results"));
             }
             session.results = session.kept_results().copied().collect();
         }
         Ok(session)
     }
 
-    /// What stands behind the results; none: it is nothing that [`Session::encode`] writes.
+    /// Decodes the extension that follows the results. Returns `None` if [`Session::encode`] could not have written it.
     fn decode_more(&mut self, more: &[u8]) -> Option<()> {
         let (head, mut rest) = more.split_at_checked(MORE_BYTES)?;
         let ttl_ms = u64::from(u32::from_le_bytes(head[..4].try_into().ok()?));
@@ -149,7 +149,7 @@ impl Session {
         (rest.is_empty() && is_valid && self.has_more()).then_some(())
     }
 
-    /// The results that count, by sequence.
+    /// The results within the window, ordered by sequence number.
     pub(super) fn kept_results(&self) -> impl Iterator<Item = &Kept> {
         let behind = self.highest.0 % WINDOW + 1;
         let (newer, older) = self.results.split_at((behind as usize).min(self.results.len()));
@@ -159,7 +159,7 @@ impl Session {
 }
 
 impl Kept {
-    /// What the state's digest has of it: its record without the reserved bytes, of which either number is 0.
+    /// The result's contribution to the state digest. The record's two numbers share one word, because at least one of them is 0.
     pub(super) fn hash(&self) -> u64 {
         let (code, number, found) = self.outcome();
         digest::hash([self.sequence.0, self.executed.revision.0, u32::from_le_bytes(code).into(), number | found])
@@ -175,7 +175,7 @@ impl Kept {
         out.extend_from_slice(&found.to_le_bytes());
     }
 
-    /// Outcome, flag, position and why; number; revision found.
+    /// The encoded outcome: the four code bytes (outcome, flag, position, why), the number, and the revision found.
     fn outcome(&self) -> ([u8; 4], u64, u64) {
         let refused = |outcome, position, refusal| match refusal {
             Refusal::OwnerEnded => ([outcome, 0, position, 6], 0, 0),
@@ -215,7 +215,7 @@ impl Kept {
             | Outcome::SessionKept
             | Outcome::SessionsFull
             | Outcome::SessionExpired
-            | Outcome::Forgotten => unreachable!("only what operations did is kept"),
+            | Outcome::Forgotten => unreachable!("sessions store only the outcomes of operations"),
         }
     }
 
@@ -252,7 +252,7 @@ impl Kept {
         };
         let executed = Executed { outcome, revision: Index(u64_at(bytes, 8)) };
         let kept = Self { sequence: Sequence(u64_at(bytes, 0)), executed };
-        // One session has one form as bytes: what is not used is zero.
+        // The encoding is canonical: unused bytes must be zero.
         let mut again = Vec::with_capacity(RESULT_BYTES);
         kept.encode(&mut again);
         (again == bytes).then_some(kept)

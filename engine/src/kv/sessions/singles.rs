@@ -1,8 +1,8 @@
-//! Single-write sessions (C-53): the write opens its session, so that it costs one entry and is still executed once.
+//! Single-write sessions (C-53). The write opens its own session, so it needs only one entry and is still executed at most once.
 //!
-//! Such a write is named by a revision that was committed before it was first sent, which is in its session id, and by a random
-//! sequence. Its result is kept for [`limits::SESSION_TTL_MS`]. When a result leaves, the *floor* rises to its id. A write at or
-//! below the floor that has no result may be a late copy, and is refused.
+//! A single write is identified by a random sequence number and a session id. The id contains a revision that was committed before the
+//! write was first sent. The result is kept for [`limits::SESSION_TTL_MS`]. When a result is evicted, the *floor* rises to its id. A write
+//! at or below the floor that has no stored result may be a late retry, and is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,19 +14,19 @@ use crate::kv::outcome::{Executed, Fate, Outcome};
 use crate::kv::transaction::Results;
 use crate::limits;
 
-/// The name of a single write.
+/// The identifier of a single write.
 type Number = (SessionId, Sequence);
 
 /// The results of single writes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Singles {
-    /// None until the feature level is applied: older versions refuse all such ids, and so must a replay of their entries (C-49).
+    /// `None` until the feature level is reached. Older versions refuse all single-write ids, and replaying their entries must too (C-49).
     floor: Option<SessionId>,
-    /// Each has one result, and never changes.
+    /// One immutable session per write, each with one result.
     kept: BTreeMap<Number, Arc<Session>>,
-    /// The same, in the order in which they end.
+    /// The keys of `kept`, ordered by expiry time.
     order: BTreeSet<(LogTime, Number)>,
-    /// Of the first in `order`: every entry looks at it.
+    /// The first expiry time in `order`, cached because every entry checks it.
     first_expiry: Option<LogTime>,
     result_bytes: usize,
     /// The sum of the hashes of `kept`.
@@ -34,7 +34,7 @@ pub(super) struct Singles {
 }
 
 impl Singles {
-    /// Takes a record of a snapshot; one without a result is the floor.
+    /// Loads a snapshot record. A record without a result holds the floor.
     pub(super) fn restore(&mut self, session: Session) {
         if session.results.is_empty() {
             self.floor = Some(session.id);
@@ -43,7 +43,7 @@ impl Singles {
         }
     }
 
-    /// Appends the records of a snapshot, by number.
+    /// Appends the records for a snapshot, ordered by identifier.
     pub(super) fn capture(&self, sessions: &mut Vec<Arc<Session>>) {
         let Some(floor) = self.floor_record() else { return };
         let number = floor.number();
@@ -56,7 +56,7 @@ impl Singles {
         self.floor_record().map_or(0, |floor| self.digest.wrapping_add(floor.hash()))
     }
 
-    /// The entry at `revision` has the feature level.
+    /// Enables single writes, because the entry at `revision` reached the required feature level.
     pub(super) fn enable(&mut self, revision: Index) {
         self.floor.get_or_insert(SessionId::single(revision.previous()));
     }
@@ -65,7 +65,7 @@ impl Singles {
         self.floor.is_some()
     }
 
-    /// Whether more may be offered. The last quarter is for writes that are under way, so that no result leaves early.
+    /// Whether more sessions may be offered. A quarter of the table is reserved for writes in flight, so that no result is evicted early.
     pub(super) fn has_capacity(&self) -> bool {
         self.is_enabled()
             && self.kept.len() < limits::SINGLES_MAX / 4 * 3
@@ -82,24 +82,24 @@ impl Singles {
         }
     }
 
-    /// The user of a write that was executed. A mark "never" holds for every user.
+    /// The user of an executed write. A "never executed" mark has no owner, because it applies to every user.
     pub(super) fn owner(&self, number: Number) -> Option<UserId> {
         let session = self.kept.get(&number)?;
         (session.results[0].executed.outcome != Outcome::Never).then_some(session.user)
     }
 
-    /// The first result of the write in the entry at `revision`, or its refusal. None: it is new.
+    /// The original result or the refusal for the write in the entry at `revision`. Returns `None` if the write is new.
     pub(super) fn known(&self, origin: Origin, revision: Index) -> Option<(Executed, Option<Results>)> {
         let Origin { session: id, sequence, .. } = origin;
         if let Some(session) = self.kept.get(&(id, sequence)) {
             return Some((session.results[0].executed, session.step_results.of(sequence)));
         }
-        // An id from the future would lift the floor above all honest ones.
+        // An id with a future revision would raise the floor above all valid ids.
         let is_new = self.floor.is_some_and(|floor| id > floor) && id.revision() < revision && sequence.0 != 0;
         (!is_new).then_some((Executed { outcome: Outcome::SessionExpired, revision }, None))
     }
 
-    /// Keeps the result of a new write. Clients that ask for no offer can fill the table: then the oldest results leave.
+    /// Stores the result of a new write. Clients that do not request an offer can fill the table; the oldest results are then evicted.
     pub(super) fn keep(&mut self, origin: Origin, executed: Executed, results: Option<Results>) {
         let kept = Kept { sequence: origin.sequence, executed };
         let empty = Session { user: origin.user, ..Session::new(origin.session, origin.log_time) };
@@ -113,7 +113,7 @@ impl Singles {
         }
     }
 
-    /// What became of a write; one that has not come is refused from now on (C-24).
+    /// Looks up the outcome of a write. A write that has not arrived yet is refused from now on (C-24).
     pub(super) fn query(&mut self, origin: Origin, revision: Index) -> Fate {
         match self.known(origin, revision).map(|(executed, _)| executed) {
             Some(Executed { outcome: Outcome::SessionExpired, .. }) => Fate::SessionExpired,

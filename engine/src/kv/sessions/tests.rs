@@ -43,7 +43,7 @@ impl Log {
         }
     }
 
-    /// The reply of an entry that was executed just now.
+    /// The expected reply for the most recent entry.
     fn now(&self, outcome: Outcome) -> Reply {
         Reply::Executed(Executed { outcome, revision: self.index })
     }
@@ -65,7 +65,7 @@ fn a_copy_gets_the_first_result_at_the_first_revision_and_executes_nothing() {
     assert_eq!(log.increment(session, 1), Reply::Executed(sum(1, 2)));
     assert_eq!(log.increment(session, 2), Reply::Executed(sum(2, 4)));
     assert_eq!(log.increment(session, 1), Reply::Executed(sum(1, 2)));
-    // A refusal is a result like any other: the copy is refused though it would not be any more.
+    // A refusal is stored like any other result: the retry is refused even though the write would now succeed.
     let put = Command::Put { key: b"sum", value: b"0" };
     let refused = log.entry(session, 3, put);
     assert_eq!(refused, log.now(Outcome::Exists));
@@ -192,7 +192,7 @@ fn what_was_captured_does_not_change_any_more_c22() {
     let after = log.store.capture_sessions();
     assert_eq!(before[0].kept(Sequence(2)), None);
     assert_eq!(after[0].kept(Sequence(2)), Some(sum(2, 3)));
-    // The schedule of C-22: restored from what was captured, the next entry is executed and not taken for a copy.
+    // The counterexample of C-22: after a restore from the capture, the next entry must be executed and not mistaken for a retry.
     let mut restored = Sessions::restore(vec![Session::clone(&before[0])]);
     let origin = Origin { session, sequence: Sequence(2), log_time: log.now, ..Origin::default() };
     let execute = |sessions: &mut Sessions| sessions.execute_once(origin, Index(4), || (Outcome::Created, None)).0;
@@ -237,17 +237,17 @@ fn records_that_no_session_wrote_are_refused() {
         damage.iter().for_each(|(at, byte)| bytes[*at] = *byte);
         Session::decode(&bytes).map(|_| ()).unwrap_err().what
     };
-    assert_eq!(refused(&[(0, 0)]), "its id or length");
-    assert_eq!(refused(&[(24, 3)]), "its id or length");
-    assert_eq!(refused(&[(16, 45)]), "a result outside its window", "300 is 256 + 44");
-    assert_eq!(refused(&[(28, 44)]), "the order of its results", "the same sequence twice");
-    assert_eq!(refused(&[(29, 0)]), "a result outside its window", "sequence 43 is forgotten at 300");
+    assert_eq!(refused(&[(0, 0)]), "bad id or length");
+    assert_eq!(refused(&[(24, 3)]), "bad id or length");
+    assert_eq!(refused(&[(16, 45)]), "result outside the window", "300 is 256 + 44");
+    assert_eq!(refused(&[(28, 44)]), "results out of order", "the same sequence twice");
+    assert_eq!(refused(&[(29, 0)]), "result outside the window", "sequence 43 is forgotten at 300");
     for (at, byte) in [(44, 0), (44, 9), (45, 1), (47, 6), (48, 1), (52, 1)] {
-        assert_eq!(refused(&[(at, byte)]), "a result", "byte {at}");
+        assert_eq!(refused(&[(at, byte)]), "malformed result", "byte {at}");
     }
 }
 
-/// What can be kept.
+/// The outcomes that a session can store.
 fn outcomes() -> impl Strategy<Value = Outcome> {
     let refusals = prop_oneof![
         Just(Refusal::Exists),
@@ -276,7 +276,7 @@ proptest! {
     ) {
         let mut session = Session::new(SessionId(id), LogTime(last_use));
         for (ahead, outcome, revision) in steps {
-            // Around the highest, on both sides.
+            // Check sequence numbers on both sides of the highest.
             let sequence = Sequence((session.highest.0 + ahead).saturating_sub(300));
             if !session.has_forgotten(sequence) {
                 session.keep(sequence, Executed { outcome, revision: Index(revision) });

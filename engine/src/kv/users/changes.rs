@@ -1,4 +1,4 @@
-//! Changes of users: each makes a new table, or is refused as a whole.
+//! Changes to the user table. Each change produces a new table or is refused as a whole.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,11 @@ use protocol::{Entry, EntryHeader, Index, SessionId, UserId};
 use super::Users;
 use crate::kv::Outcome;
 
-/// Why a change of users is refused, beside a name that exists or is missing. The numbers stand in snapshots.
+/// The reason why a user change is refused, other than a duplicate or unknown name. The discriminants are stored in snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum UsersRefusal {
-    /// Only the Unix socket could administer the cluster then (C-60).
+    /// After the change, the cluster could be administered only through the Unix socket (C-60).
     LastAdministrator = 1,
     /// The table would exceed a limit.
     TooMany = 2,
@@ -29,7 +29,7 @@ impl UsersRefusal {
 }
 
 impl Users {
-    /// The table after the entry at `revision`, in which the administrator `by` asks for `change`; or the refusal.
+    /// Applies `change`, requested by administrator `by` in the entry at `revision`. Returns the new table or the refusal.
     pub(in crate::kv) fn changed(
         &self,
         revision: Index,
@@ -70,8 +70,8 @@ impl Users {
         Ok(users)
     }
 
-    /// The table once these entries are applied; none if they change nothing. Sessions are not asked, so a change that its session
-    /// refuses is included.
+    /// Predicts the table after these entries are applied, or returns `None` if they do not change it. The session table is not
+    /// consulted, so the prediction includes changes that their session will refuse.
     pub(in crate::kv) fn foresee<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> Option<Users> {
         let (mut foreseen, mut numbers) = (None, BTreeSet::new());
         for Entry { header: EntryHeader { id, session, sequence, user, .. }, body } in entries {
@@ -85,8 +85,9 @@ impl Users {
         foreseen
     }
 
-    /// Whether somebody is known to be able to administer over the network. An administrator without a password counts if it makes
-    /// this change itself and had none `before`: its certificate works. Whoever uses the socket has that way back.
+    /// Whether the cluster is known to keep a usable administrator. An administrator without a password counts in two cases: it makes
+    /// this change itself and had no password `before`, which proves that its certificate works; or the change comes through the Unix
+    /// socket, which remains available for recovery.
     fn have_administrator(&self, before: &Users, by: UserId) -> bool {
         let has_certificate = before.account(by).is_some_and(|account| account.password.is_none());
         let can_log_in = |user: &User| user.has_password || by == UserId::LOCAL || user.id == by && has_certificate;

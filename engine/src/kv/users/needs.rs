@@ -1,4 +1,4 @@
-//! The permission that each command needs (C-61). Every replica asks this when it applies the entry.
+//! The permission that each command needs (C-61). Every replica checks it when applying the entry.
 
 use protocol::accesses::Access;
 use protocol::command::Command;
@@ -21,7 +21,7 @@ impl Users {
             | Command::Batch(_)
             | Command::Transaction(_)
             | Command::Program(_) => command.accesses().all(|access| self.permit_access(user, &access, sessions)),
-            // A transaction that only reads is numbered too.
+            // Read-only transactions also use sessions.
             Command::OpenSession | Command::OfferSession => self.may_somewhere(user, Rights::ALL),
             Command::OpenLease { .. } => self.may_somewhere(user, Rights::WRITE),
             Command::CloseLease { lease } => {
@@ -33,7 +33,7 @@ impl Users {
             }
             // The session in the header is checked for every command.
             Command::CloseSession | Command::KeepAlive => true,
-            // The leader writes these itself, and has checked whose leases it keeps.
+            // The leader proposes these itself, and has already checked who may renew each lease.
             Command::RemoveEnded | Command::KeepLeases(_) => true,
             _ => self.is_admin(user),
         }

@@ -1,4 +1,4 @@
-//! The users that readers see: those of the revision that they have pinned (C-59).
+//! Publication of user tables to readers. A reader uses the table that was current at its pinned revision (C-59).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,17 +7,18 @@ use protocol::Index;
 
 use super::Users;
 
-/// The last two tables that were published. A reader takes the lock once per change of the users.
+/// The two most recently published user tables. A reader takes the lock only once per change to the users.
 #[derive(Default)]
 pub(in crate::kv) struct Shelf {
-    /// Of the newest table. Relaxed: it is stored before the revision is published (release), and loaded after that was (acquire).
+    /// The revision of the newest table. Relaxed ordering suffices: the writer stores this before it publishes a revision (release),
+    /// and a reader loads this after it has read the published revision (acquire).
     revision: AtomicU64,
-    /// The newest first.
+    /// The tables, newest first.
     tables: Mutex<[Arc<Users>; 2]>,
 }
 
 impl Shelf {
-    /// Writer only, before it publishes a revision at which these are the users.
+    /// Stores the user table. Only the writer calls this, before it publishes a revision that uses the table.
     pub(in crate::kv) fn put(&self, users: &Arc<Users>) {
         if !self.is_newest(users) {
             let mut tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
@@ -31,7 +32,7 @@ impl Shelf {
         self.revision.load(Ordering::Relaxed) == users.revision().0
     }
 
-    /// The users at a published revision. None: they have changed twice since, so a newer revision is published.
+    /// The user table at a published revision. Returns `None` if the users have changed twice since; a newer revision is then available.
     #[cold]
     pub(in crate::kv) fn at(&self, revision: Index) -> Option<Arc<Users>> {
         let tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! Users in a store, entry by entry.
+//! Tests of users and permissions in a store, entry by entry.
 
 use proptest::prelude::*;
 use protocol::command::{BatchBuilder, Command, Operation};

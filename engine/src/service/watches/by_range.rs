@@ -1,4 +1,4 @@
-//! The index from keys to watches (C-47). A change costs one look for each range that has its key, however many watch that range.
+//! The index from keys to watches (C-47). A change costs one lookup per range that contains its key, however many watches share that range.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +7,10 @@ use crate::kv::Changes;
 use crate::limits;
 use crate::service::ranges::prefix_end;
 
-/// Watches by their range, which is one key or a prefix as a rule.
+/// Watches grouped by range. Most ranges are a single key or a prefix.
 #[derive(Debug, Default)]
 pub(super) struct ByRange {
-    /// By length, then by prefix.
+    /// Prefix ranges, indexed by length and then by prefix.
     prefixes: BTreeMap<usize, BTreeMap<Box<[u8]>, Group>>,
     keys: BTreeMap<Box<[u8]>, Group>,
     others: Vec<(WatchedRange, Group)>,
@@ -19,11 +19,11 @@ pub(super) struct ByRange {
 /// The watches of one range.
 #[derive(Debug, Default)]
 struct Group {
-    /// How many they are.
+    /// The number of watches.
     watches: usize,
     /// The watches that a hit is reported to: every live one, and those that fell behind since the last hit.
     armed: BTreeSet<WatchId>,
-    /// Places of the range's first and last change in a block; none outside [`ByRange::each_hit`].
+    /// The indexes of the range's first and last change in the current block. Set only during [`ByRange::each_hit`].
     hit: Option<(usize, usize)>,
 }
 
@@ -64,8 +64,8 @@ impl ByRange {
         }
     }
 
-    /// Calls `report` once for each armed watch whose range has changes, with the places of the first and the last one. The watch stays
-    /// armed if that returns true.
+    /// Calls `report` once for each armed watch whose range has changes, with the indexes of the first and last change. The watch stays
+    /// armed if `report` returns true.
     pub(super) fn each_hit(&mut self, changes: &Changes, mut report: impl FnMut(WatchId, usize, usize) -> bool) {
         let mut firsts = Vec::new();
         for place in 0..changes.len() {
@@ -92,7 +92,7 @@ impl ByRange {
         self.keys.get_mut(key).into_iter().chain(prefixes).chain(others).for_each(visit);
     }
 
-    /// The range's group; an empty one is made if there is none.
+    /// Returns the range's group, creating an empty one if necessary.
     fn group(&mut self, range: &WatchedRange) -> &mut Group {
         match range.shape() {
             Shape::Key => self.keys.entry(range.from.clone()).or_default(),
@@ -108,7 +108,7 @@ impl ByRange {
     }
 }
 
-/// What a range is.
+/// The kind of a watched range.
 enum Shape {
     Key,
     Prefix,

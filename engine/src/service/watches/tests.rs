@@ -1,4 +1,4 @@
-//! Watches against a store of their own, with the test in the replica's place.
+//! Tests of watches against a real store, with the test acting as the replica.
 
 use protocol::command::Command;
 use protocol::watch::Watch;
@@ -6,7 +6,7 @@ use protocol::watch::Watch;
 use super::*;
 use crate::kv::{Reader, Store};
 
-/// A store, what is known of its past, and all watches of one io loop.
+/// A store, its change history, and the watches of one io loop.
 struct Rig {
     store: Store,
     reader: Reader,
@@ -15,7 +15,7 @@ struct Rig {
     revision: u64,
 }
 
-/// A frame as a client sees it: part, revision, and the changes' keys with `-` before those that are gone.
+/// A frame as a client sees it: part, revision, and the changed keys, with `-` before removed keys.
 type Seen = (Part, u64, Vec<String>);
 
 fn id(request: u64) -> WatchId {
@@ -38,7 +38,7 @@ impl Rig {
         assert!(due.contains(&id(request)));
     }
 
-    /// Applies these keys, an entry each (`-key` removes), and tells the watches. Given are those that are due.
+    /// Writes each key in its own entry (`-key` removes it) and notifies the watches. Returns the watches that are due.
     fn write(&mut self, keys: &[&str]) -> Vec<WatchId> {
         for key in keys {
             self.revision += 1;
@@ -56,7 +56,7 @@ impl Rig {
         due
     }
 
-    /// Gives a watch one turn. Returns its batches as frames, whose decoder shows the changes.
+    /// Lets a watch send once. Returns its batches as encoded frames.
     fn send(&mut self, request: u64) -> (Next, Vec<Vec<u8>>) {
         let mut batches = Vec::new();
         let next = self.watches.send(id(request), &self.reader.pin(), &mut |tag, response| {
@@ -68,7 +68,7 @@ impl Rig {
         (next, batches)
     }
 
-    /// All that a watch is told now.
+    /// Collects everything that can be delivered to a watch now.
     fn delivered(&mut self, request: u64) -> Vec<Seen> {
         let mut delivered = Vec::new();
         loop {
@@ -123,12 +123,12 @@ fn a_watch_goes_on_behind_the_revision_that_it_names_c45() {
     rig.write(&["a", "b", "-a", "c"]);
     rig.watch(1, b"", b"", Start::After(Index(2)));
     assert_eq!(rig.delivered(1), changes(4, &["-a", "c"]));
-    // The state is ahead of what the client knows of another node.
+    // A watch that starts at the newest revision receives no changes.
     rig.watch(2, b"", b"", Start::After(Index(4)));
     assert_eq!(rig.delivered(2), changes(4, &[]));
 }
 
-/// C-46: what the history does not have is made up for by the whole range.
+/// C-46: if the history lacks the needed changes, the whole range is sent instead.
 #[test]
 fn a_revision_that_is_too_old_means_the_whole_range_c46() {
     let mut rig = Rig::new();
@@ -138,12 +138,12 @@ fn a_revision_that_is_too_old_means_the_whole_range_c46() {
     let delivered = rig.delivered(1);
     assert_eq!(delivered.first(), Some(&(Part::First, 3, vec!["b".to_owned()])));
     assert_eq!(delivered.last(), changes(3, &[]).last());
-    // So does one that the cluster does not have yet: it is another one's.
+    // The same applies to a revision that the cluster has not reached: it belongs to another cluster.
     rig.watch(2, b"", b"", Start::After(Index(99)));
     assert_eq!(rig.delivered(2)[0].0, Part::First);
 }
 
-/// C-47: nothing is kept for a client that does not read but its place.
+/// C-47: for a client that does not read, only its position is stored.
 #[test]
 fn who_does_not_read_goes_on_where_it_was_c47() {
     let mut rig = Rig::new();
@@ -157,7 +157,7 @@ fn who_does_not_read_goes_on_where_it_was_c47() {
     assert_eq!(rig.delivered(1), changes(4, &["d"]));
 }
 
-/// A range of many pages, of which keys change while it is sent.
+/// Keys change while a range of many pages is being sent.
 #[test]
 fn what_changes_while_a_range_is_sent_is_told_in_between_c46() {
     let mut rig = Rig::new();
@@ -179,7 +179,7 @@ fn what_changes_while_a_range_is_sent_is_told_in_between_c46() {
         if next == Next::Wait {
             break;
         }
-        // One from the beginning goes, one at the end comes, and one that was sent comes back.
+        // Remove a key at the start, add a key at the end, and recreate a key that was already sent.
         let number = frames % 1_000;
         rig.write(&[&format!("-{number:08}"), &format!("9{number:07}"), &format!("{:08}x", number)]);
     }
@@ -190,7 +190,7 @@ fn what_changes_while_a_range_is_sent_is_told_in_between_c46() {
     assert!(known == state);
 }
 
-/// So is one whose range was being sent when the changes of what was sent were forgotten.
+/// The range is sent again if the history drops changes to keys that were already sent.
 #[test]
 fn a_range_is_sent_anew_if_its_changes_are_forgotten_meanwhile_c46() {
     let mut rig = Rig::new();
@@ -206,7 +206,7 @@ fn a_range_is_sent_anew_if_its_changes_are_forgotten_meanwhile_c46() {
     assert_eq!(delivered.iter().map(|(_, _, keys)| keys.len()).sum::<usize>(), 39_999);
 }
 
-/// A client may number two watches alike: the newer one counts, and nothing is left of the other.
+/// If a client reuses a request id, the newer watch fully replaces the older one.
 #[test]
 fn a_number_that_comes_twice_is_one_watch() {
     let mut rig = Rig::new();

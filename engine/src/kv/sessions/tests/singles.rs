@@ -26,7 +26,7 @@ impl Log {
         self.increment(id, sequence) == self.now(Outcome::SessionExpired)
     }
 
-    /// Replaces the table by what a snapshot makes of it.
+    /// Round-trips the session table through a snapshot.
     fn reload(&mut self) {
         let (captured, digest) = (self.store.capture_sessions(), self.store.digest());
         assert!(captured.is_sorted_by(|a, b| a.number() < b.number()));
@@ -125,7 +125,7 @@ fn a_copy_of_a_transaction_gets_the_first_results_and_their_bytes_are_bounded_c5
 }
 
 proptest! {
-    /// Copies, questions, pauses and snapshots in any order.
+    /// Retries, outcome queries, pauses and snapshots in any order.
     #[test]
     fn no_write_is_executed_twice_c53(steps in proptest::collection::vec((0..5_u8, any::<usize>()), 1..200)) {
         let mut log = Log::raised();
