@@ -52,7 +52,6 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    /// Returns the exit code for this error.
     pub fn exit_code(&self) -> i32 {
         match self {
             ConfigError::Usage(_) => exit::USAGE,

@@ -32,7 +32,6 @@ const LOG_FILES: &str = "log-";
 
 /// Where the backup comes from.
 pub enum Source {
-    /// A file.
     File(PathBuf),
     /// A stream that can be read only once.
     Stream(Box<dyn Read>),
@@ -60,9 +59,7 @@ pub fn has_diverged(dir: &Path) -> bool {
 /// The node whose data directory is to be created.
 #[derive(Clone, Debug)]
 pub struct NewNode {
-    /// The node id.
     pub id: NodeId,
-    /// The data directory.
     pub data: PathBuf,
     /// The members of the new cluster, including this node. They must match the node's `--peers`.
     pub members: Vec<Member>,
@@ -83,7 +80,6 @@ impl RestoredNode {
         self.cluster == self.source.cluster
     }
 
-    /// Returns the result as a JSON object.
     pub fn json(&self) -> serde_json::Value {
         let Summary { cluster, position, keys, sessions, .. } = self.source;
         serde_json::json!({

@@ -45,7 +45,6 @@ pub(crate) struct Args {
     dir: PathBuf,
 }
 
-/// The result of one run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct RunResult {
     per_second: f64,

@@ -22,7 +22,6 @@ pub(crate) enum Signal {
 pub(crate) struct Children(Vec<Child>);
 
 impl Children {
-    /// Adds a child.
     pub(crate) fn push(&mut self, child: Child) {
         self.0.push(child);
     }
@@ -51,7 +50,6 @@ impl Children {
         Ok(process::kill_process(process::Pid::from_child(&self.0[number]), number_of)?)
     }
 
-    /// Returns the process ids.
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.0.iter().map(Child::id).collect()
     }

@@ -46,7 +46,6 @@ impl Distribution {
         Distribution::new(Spread::Uniform, keys)
     }
 
-    /// Creates a picker for one thread.
     pub(crate) fn picker(self, seed: u64) -> Picker {
         let at = mix(seed) % self.keys;
         Picker { of: self, at }

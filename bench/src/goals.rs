@@ -113,7 +113,6 @@ pub(crate) fn as_text(compared: &[Comparison]) -> String {
     }
 }
 
-/// Formats the outcomes as JSON.
 pub(crate) fn as_json(compared: &[Comparison]) -> Value {
     let object = |outcome: Outcome| {
         let Goal { load: (name, connections, depth), against, bound, .. } = outcome.goal;

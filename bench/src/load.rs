@@ -21,7 +21,6 @@ use crate::random::mix;
 use crate::report::{Report, Run};
 use crate::workload::{Fresh, Generator, Kind, Mix, ValueBytes};
 
-/// The parameters of a load.
 #[derive(Clone, Debug)]
 pub struct Load {
     /// The name shown in reports.
@@ -30,13 +29,11 @@ pub struct Load {
     pub mix: Mix,
     /// The distribution of requests over the key set.
     pub spread: Spread,
-    /// The number of connections.
     pub connections: u32,
     /// Requests in flight per connection, in a closed loop.
     pub depth: u32,
     /// Total requests per second. If set, the load is an open loop.
     pub rate: Option<f64>,
-    /// The number of driver threads.
     pub threads: u32,
     /// The measured duration of each run.
     pub duration: Duration,
@@ -44,9 +41,7 @@ pub struct Load {
     pub warm_up: Duration,
     /// The number of runs.
     pub repeats: u32,
-    /// Length of each key.
     pub key_bytes: usize,
-    /// Length of each value.
     pub value_bytes: ValueBytes,
     /// The number of keys in the key set.
     pub keys: u64,

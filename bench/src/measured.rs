@@ -49,7 +49,6 @@ impl Measured {
         self.late = 0;
     }
 
-    /// Records a failure.
     pub fn failed(&mut self, why: String) {
         self.failed_times(why, 1);
     }
@@ -87,7 +86,6 @@ impl Measured {
         self.missing
     }
 
-    /// The number of failed requests.
     pub fn failures(&self) -> u64 {
         self.failed.values().sum()
     }

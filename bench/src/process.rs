@@ -57,7 +57,6 @@ pub struct Usage {
 }
 
 impl Monitored {
-    /// Monitors the given processes.
     pub fn processes(pids: Vec<u32>) -> Monitored {
         let device = pids.iter().find_map(|pid| device_of(*pid));
         Monitored { pids, device, admin: None }
@@ -77,7 +76,6 @@ impl Monitored {
         Monitored { admin, ..self }
     }
 
-    /// The ids of the monitored processes.
     pub fn pids(&self) -> &[u32] {
         &self.pids
     }
@@ -112,7 +110,6 @@ impl Monitored {
     }
 }
 
-/// Returns the CPU time of this process.
 pub(crate) fn own_cpu() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)

@@ -3,7 +3,6 @@
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
-/// The state of the progress line.
 pub(crate) struct Progress {
     name: String,
     whole: Duration,
@@ -11,7 +10,6 @@ pub(crate) struct Progress {
     is_shown: bool,
 }
 
-/// The interval between updates.
 const EVERY: Duration = Duration::from_millis(500);
 
 impl Progress {
@@ -53,7 +51,6 @@ impl Progress {
         self.shown = Some((elapsed, completed));
     }
 
-    /// Whether progress is displayed.
     pub(crate) fn is_shown(&self) -> bool {
         self.is_shown
     }

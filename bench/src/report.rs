@@ -32,7 +32,6 @@ pub struct Run {
 /// A load and the results of its runs.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The load's parameters.
     pub load: Load,
     /// The runs; never empty.
     pub runs: Vec<Run>,
@@ -107,7 +106,6 @@ impl Report {
         figures.filter(|figures| !figures.is_empty()).map(|figures| Figure::of(figures.into_iter()))
     }
 
-    /// Formats the report as text.
     pub fn text(&self) -> String {
         let mut text = format!("{}\n", self.load);
         let mut line = |name: &str, figure: Option<Figure>, digits: usize, unit: &str| {

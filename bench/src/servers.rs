@@ -62,12 +62,10 @@ impl Servers {
         self.children.kill(node)
     }
 
-    /// Sends a node a signal.
     pub(crate) fn signal(&self, node: usize, signal: Signal) -> io::Result<()> {
         self.children.signal(node, signal)
     }
 
-    /// Returns a node's process id.
     pub(crate) fn pid(&self, node: usize) -> u32 {
         self.children.pids()[node]
     }
@@ -77,7 +75,6 @@ impl Servers {
         self.addresses.iter().map(|(client, _)| client.clone()).collect()
     }
 
-    /// Returns a node's data directory.
     pub fn data(&self, node: usize) -> PathBuf {
         self.dir.join(format!("node-{node}"))
     }

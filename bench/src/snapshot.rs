@@ -36,7 +36,6 @@ pub struct Args {
     dir: PathBuf,
 }
 
-/// The result of one run.
 struct Run {
     p999_us: f64,
     snapshots: u32,

@@ -106,7 +106,6 @@ impl Stages {
         text
     }
 
-    /// Formats the stages as JSON.
     pub(crate) fn as_json(&self) -> Value {
         let stage = |stage: Stage| json!({ "stage": stage.name, "times": stage.times, "mean_us": stage.mean_us });
         self.each().into_iter().map(stage).collect()

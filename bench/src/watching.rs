@@ -41,7 +41,6 @@ pub(crate) struct Args {
     dir: PathBuf,
 }
 
-/// The results of one run.
 #[derive(Clone, Copy, Debug)]
 struct RunResult {
     delivered: f64,

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use crate::distribution::{Distribution, Picker};
 use crate::random::{mix, Random};
 
-/// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A write of a key that does not exist yet.
@@ -23,7 +22,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All kinds.
     pub const ALL: [Kind; 5] = [Kind::Create, Kind::Update, Kind::Read, Kind::Scan, Kind::ReadThenUpdate];
 }
 
@@ -128,7 +126,6 @@ pub(crate) struct RequestSpec {
     pub(crate) kind: Kind,
     /// The key's number.
     pub(crate) key: u64,
-    /// The value's length.
     pub(crate) value_bytes: u32,
     /// The number of keys to scan.
     pub(crate) keys: u32,
@@ -189,7 +186,6 @@ impl Generator {
         Generator { source, random: Random::new(seed), value_bytes }
     }
 
-    /// Returns the maximum value size.
     pub(crate) fn value_bytes_max(&self) -> u32 {
         self.value_bytes.max
     }

@@ -44,12 +44,9 @@ impl IdentityArgs {
     }
 }
 
-/// A node's id, data directory and cluster members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The node id.
     pub id: NodeId,
-    /// The data directory.
     pub data: PathBuf,
     /// All members, this one included, sorted by id.
     pub members: Vec<Member>,

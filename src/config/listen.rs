@@ -16,7 +16,6 @@ use crate::net::listen::{joined, ListenAt};
 use crate::net::port::Port;
 use crate::server::{AdminListen, RedisConfig};
 
-/// The listen addresses of a node.
 pub(super) struct ListenAddresses {
     pub(super) client: ListenAt,
     pub(super) peer: ListenAt,

@@ -66,7 +66,6 @@ pub enum Origin {
     Variable,
     /// A line of the configuration file.
     File {
-        /// The file's path.
         path: PathBuf,
         /// The line number, starting at 1.
         line: usize,

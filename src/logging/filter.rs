@@ -16,12 +16,9 @@ pub struct Filter {
     levels: BTreeMap<String, LevelFilter>,
 }
 
-/// An error from parsing a filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FilterError {
-    /// An invalid level.
     Level(String),
-    /// An invalid logger name.
     Name(String),
     /// The filter has too many directives or bytes.
     TooLong,
@@ -69,7 +66,6 @@ impl Filter {
 }
 
 impl Default for Filter {
-    /// Returns the filter `info`.
     fn default() -> Filter {
         Filter { levels: BTreeMap::from([(String::new(), LevelFilter::Info)]) }
     }

@@ -118,14 +118,12 @@ pub struct Counts {
     pub failures: u64,
 }
 
-/// Returns the current statistics.
 pub fn counters() -> Counts {
     let [lines, dropped, lost, failures] = [&COUNTERS.lines, &COUNTERS.dropped, &COUNTERS.lost, &COUNTERS.failures]
         .map(|count| count.load(Ordering::Relaxed));
     Counts { lines, dropped, lost, failures }
 }
 
-/// Returns the current filter.
 pub fn filter() -> Filter {
     FRONT.get().map(Front::filter).unwrap_or_default()
 }

@@ -23,15 +23,12 @@ pub struct Options {
 /// A log destination with its level and format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sink {
-    /// The destination.
     pub output: Output,
     /// The most verbose level that this sink accepts, even if the filter allows more.
     pub level: LevelFilter,
-    /// The line format.
     pub form: Form,
 }
 
-/// The destination of a sink.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Standard error.
@@ -49,13 +46,11 @@ pub enum Output {
     },
 }
 
-/// The format of a log line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Form {
     /// Text laid out by the configured pattern.
     #[default]
     Pattern,
-    /// A JSON object.
     Json,
 }
 

@@ -84,7 +84,6 @@ impl Queue {
         self.slots.is_full()
     }
 
-    /// Counts a dropped line.
     pub(super) fn drop_one(&self) {
         COUNTERS.dropped.fetch_add(1, Ordering::Relaxed);
     }

@@ -17,7 +17,6 @@ pub(super) struct Rotated {
     keep: usize,
 }
 
-/// One rotated file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RotatedFile {
     pub(super) path: PathBuf,

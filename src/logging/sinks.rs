@@ -126,7 +126,6 @@ impl Sinks {
         self.write();
     }
 
-    /// Reopens all files.
     pub(super) fn reopen(&mut self, now: u64) {
         self.log_repeat_count();
         self.write();

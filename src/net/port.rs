@@ -10,7 +10,6 @@ pub enum Port {
     Clients,
     /// The port for other nodes.
     Peers,
-    /// The admin port.
     Admin,
     /// The port that serves only `/livez` and `/readyz`.
     Probes,
@@ -55,7 +54,6 @@ impl Port {
         self.row().0
     }
 
-    /// Returns the port's protocol.
     pub fn protocol_kind(self) -> PortProtocol {
         self.row().1
     }

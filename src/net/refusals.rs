@@ -14,7 +14,6 @@ use super::port::Port;
 use super::stream::Stream;
 use crate::logging::throttle::EventThrottle;
 
-/// The reason why a connection was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// The limit on open files or on connections per thread was reached.

@@ -22,14 +22,12 @@ const FIRST: usize = 2;
 
 /// A connection type that owns a stream.
 pub trait Socket {
-    /// Returns the stream.
     fn stream(&mut self) -> &mut Stream;
 }
 
 /// A readiness event for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ready {
-    /// The connection's key.
     pub key: Key,
     /// Whether a read may return data, EOF or an error.
     pub readable: bool,
@@ -43,7 +41,6 @@ pub struct Ready {
 #[derive(Debug)]
 pub struct Sockets<C> {
     registry: Registry,
-    /// The listening sockets.
     pub listeners: Listeners,
     slots: Slab<(u32, C)>,
     /// The generation of the newest connection. It wraps after four billion connections, by when no old key is left.
@@ -110,24 +107,20 @@ impl<C> Sockets<C> {
         }
     }
 
-    /// Iterates over all connections.
     pub fn iter(&self) -> impl Iterator<Item = (Key, &C)> {
         self.slots.iter().map(|(slot, (generation, value))| (Key { slot: slot as u32, generation: *generation }, value))
     }
 
-    /// Iterates mutably over all connections.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (Key, &mut C)> {
         self.slots
             .iter_mut()
             .map(|(slot, (generation, value))| (Key { slot: slot as u32, generation: *generation }, value))
     }
 
-    /// Returns the number of connections.
     pub fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// Returns true if there are no connections.
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }

@@ -85,12 +85,10 @@ impl Stream {
         }
     }
 
-    /// Returns the port that the stream belongs to.
     pub fn port(&self) -> Port {
         self.port
     }
 
-    /// Returns the other side's address.
     pub fn remote(&self) -> Remote {
         self.remote
     }
@@ -120,7 +118,6 @@ impl Stream {
         }
     }
 
-    /// Returns the TLS session, if there is one.
     pub fn tls(&self) -> Option<&Session> {
         match &self.transport {
             Transport::Tls(session) => Some(session),

@@ -187,7 +187,6 @@ impl Plan {
         self.present.len() > self.voters.len() / 2
     }
 
-    /// Returns the plan as a JSON object.
     pub fn json(&self) -> Value {
         let row = |row: &Row| match &row.found {
             Ok(found) => json!({

@@ -88,7 +88,6 @@ fn partial(file: &Path) -> PathBuf {
 }
 
 impl Saved {
-    /// Returns the summary as a JSON object.
     pub fn json(&self) -> Value {
         let Summary { position, keys, sessions, bytes, .. } = self.summary;
         json!({

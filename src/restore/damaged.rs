@@ -29,9 +29,7 @@ const STARTS: &str = "starts";
 /// The identity that a node had before its data was damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FormerIdentity {
-    /// The node's cluster.
     pub cluster: ClusterId,
-    /// The former disk id.
     pub incarnation: Incarnation,
 }
 

@@ -50,7 +50,6 @@ pub(super) fn spawn(
     Ok(())
 }
 
-/// The state of the admin thread.
 struct AdminLoop {
     place: Place<Poll>,
     connections: Sockets<Connection>,

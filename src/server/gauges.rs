@@ -26,7 +26,6 @@ pub(super) struct Gauges {
     disk_reserved: AtomicU64,
 }
 
-/// The gauges of one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PeerGauges {
     pub(super) node: NodeId,

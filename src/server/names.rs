@@ -31,7 +31,6 @@ pub(super) struct LookUp {
     pub(super) again: bool,
 }
 
-/// The result of a lookup.
 pub(super) struct Found {
     /// Copied from the request.
     pub(super) purpose: Purpose,
@@ -39,7 +38,6 @@ pub(super) struct Found {
     pub(super) address: io::Result<SocketAddr>,
 }
 
-/// The state of the resolver thread.
 pub(super) struct Names {
     pub(super) place: Place<Arc<ThreadPark>>,
     pub(super) wanted: Receiver<Vec<LookUp>>,

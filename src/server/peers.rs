@@ -78,9 +78,7 @@ struct Connection {
 /// A connection over which a member will fetch a snapshot. It is not registered with any poll. The reply to its HELLO is queued,
 /// and later input may already be buffered.
 pub(super) struct Fetcher {
-    /// The member.
     pub(super) node: NodeId,
-    /// The connection.
     pub(super) socket: PeerConnection,
 }
 

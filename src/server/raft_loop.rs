@@ -71,7 +71,6 @@ pub(super) struct Links {
     pub(super) found: Receiver<Vec<Found>>,
 }
 
-/// The state of the raft thread.
 pub(super) struct RaftLoop {
     replica: Replica,
     peers: Peers,
@@ -83,7 +82,7 @@ pub(super) struct RaftLoop {
     has_fetch_failed: bool,
     recorder: Recorder,
     process: Arc<Process>,
-    /// When the oldest of the writes that are held for batching arrived.
+    /// The arrival time of the oldest write that is held for batching.
     waiting_since: Option<Time>,
     watchdog: Watchdog,
     /// Notified once during shutdown, when this node is not the leader or no other node can take over.
@@ -149,7 +148,6 @@ impl Batch for Completions {
 }
 
 impl RaftLoop {
-    /// Creates the raft thread's state.
     pub(super) fn new(
         place: Place<Poll>,
         replica: Replica,
@@ -187,7 +185,6 @@ impl RaftLoop {
         RaftLoop { is_torn, ..self }
     }
 
-    /// Starts the thread.
     pub(super) fn spawn(self) -> io::Result<Running> {
         spawn("raft", self.place.stop.clone(), move || self.run())
     }

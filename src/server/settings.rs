@@ -24,11 +24,9 @@ use crate::system;
 /// A validated configuration. The server does not check it again.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This node's id.
     pub id: NodeId,
     /// A human-readable name; may be empty.
     pub name: String,
-    /// The data directory.
     pub data: PathBuf,
     /// The initial members, sorted by id, this node included; incarnations are not known yet (0).
     pub members: Vec<Member>,
@@ -40,13 +38,10 @@ pub struct Config {
     pub is_level_held: bool,
     /// How linearizable reads get their read permit (C-14).
     pub reads_by: ReadsBy,
-    /// The listen address for clients.
     pub listen_client: ListenAt,
-    /// The listen address for peers.
     pub listen_peer: ListenAt,
     /// The listen address for `/metrics`, `/livez`, `/readyz` and `/status`; `None` disables it.
     pub listen_admin: Option<AdminListen>,
-    /// The Redis ports.
     pub redis: RedisConfig,
     /// The listen address for `/livez` and `/readyz` only; `None` disables it.
     pub listen_probes: Option<ListenAt>,
@@ -60,7 +55,6 @@ pub struct Config {
     pub election_timeout_min: Span,
     /// The interval between the leader's heartbeats.
     pub heartbeat: Span,
-    /// Options of the server log.
     pub logging: logging::Options,
     /// The size of a log segment.
     pub segment_bytes: u64,
@@ -233,7 +227,6 @@ impl Config {
 /// The TLS settings, and the contents of the TLS files when the settings were read.
 #[derive(Clone, Debug)]
 pub struct TlsConfig {
-    /// The paths of the TLS files.
     pub files: Files,
     /// The host in this node's client address. Clients expect it in the node's certificate.
     pub host: Option<String>,
@@ -352,7 +345,6 @@ impl Live {
     }
 }
 
-/// The settings for Redis clients.
 #[derive(Clone, Debug, Default)]
 pub struct RedisConfig {
     /// The plain port and the cluster port; `None` disables a port.
@@ -378,7 +370,6 @@ impl RedisConfig {
 /// The listen address of the admin endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminListen {
-    /// The addresses.
     pub at: ListenAt,
     /// Whether the address was set explicitly. If so, failure to bind is fatal; otherwise the server runs without the admin port.
     pub is_asked_for: bool,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use engine::time::{Span, Time};
 use log::warn;
 
-/// The duration from which a sync counts as slow, in milliseconds.
+/// The threshold for a slow sync, in milliseconds.
 const SLOW_MS: u64 = 250;
 /// The number of consecutive slow syncs after which a disk is reported. Healthy disks have isolated slow syncs.
 const SLOW_SYNCS: u32 = 5;

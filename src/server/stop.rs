@@ -24,7 +24,6 @@ impl StopSwitch {
         self.parking.notify();
     }
 
-    /// Wakes the thread.
     pub fn wake(&self) {
         self.parking.notify();
     }

@@ -66,7 +66,6 @@ impl<W> Place<W> {
     }
 }
 
-/// Starts a thread.
 pub(super) fn spawn(name: &str, stop: StopSwitch, run: impl FnOnce() + Send + 'static) -> io::Result<Running> {
     let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
     Ok(Running { thread, stop })

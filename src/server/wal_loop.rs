@@ -26,7 +26,6 @@ use crate::system;
 
 /// An append queued for the wal thread.
 pub(super) struct Queued {
-    /// The data to append.
     pub(super) append: Append,
     /// When the raft thread handed it over.
     pub(super) at: Time,
@@ -34,7 +33,6 @@ pub(super) struct Queued {
 
 /// A durable append, returned to the raft thread.
 pub(super) struct Persisted {
-    /// Identifies the append.
     pub(super) sequence: AppendSequence,
     /// Messages that waited for the sync and may now be sent.
     pub(super) waiting: Vec<Envelope>,
@@ -46,7 +44,6 @@ pub(super) struct Persisted {
     pub(super) sync_us: u32,
 }
 
-/// The state of the wal thread.
 pub(super) struct WalLoop {
     writer: LogWriter,
     appends: Receiver<Vec<Queued>>,
@@ -68,7 +65,7 @@ struct InGroup {
 }
 
 impl WalLoop {
-    /// `bulk_worker` prepares segments.
+    /// Creates the loop. `bulk_worker` wakes the thread that prepares segments.
     pub(super) fn new(
         place: Place<Arc<ThreadPark>>,
         wal: Wal,
@@ -81,7 +78,6 @@ impl WalLoop {
         WalLoop { writer, appends, persisted, place, bulk_worker, recorder, background, slow_disk }
     }
 
-    /// Starts the thread.
     pub(super) fn spawn(self) -> io::Result<Running> {
         spawn("wal", self.place.stop.clone(), move || self.run())
     }

@@ -5,7 +5,6 @@ use std::net::TcpListener;
 
 use super::journal::Journal;
 
-/// The size of the read buffer.
 const PIECE_BYTES: usize = 1024 * 1024;
 
 /// Serves the leader until it closes the connection.

@@ -73,7 +73,6 @@ fn line(Side { peer, report, .. }: &Side) -> String {
     )
 }
 
-/// Formats the comparison as JSON.
 pub(super) fn as_json(compared: &[Comparison], with_goals: bool) -> Value {
     let failed: u64 = compared.iter().flat_map(|compared| &compared.sides).map(|side| side.report.failures()).sum();
     let mut object = json!({

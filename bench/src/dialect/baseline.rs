@@ -9,9 +9,7 @@
 use super::{Answer, Dialect, ProtocolError, Request, Step};
 use crate::workload::Kind;
 
-/// Size of the request header.
 pub(crate) const HEAD_BYTES: usize = 8;
-/// Size of a reply.
 pub(crate) const ANSWER_BYTES: usize = 4;
 
 /// The client side of the baseline's protocol, which has no state.

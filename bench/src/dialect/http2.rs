@@ -11,7 +11,6 @@ pub(super) const INITIAL_WINDOW: i64 = 65_535;
 /// The maximum flow-control window.
 pub(super) const WINDOW_MAX: u32 = (1 << 31) - 1;
 
-/// Frame types.
 pub(super) mod kind {
     pub(in super::super) const DATA: u8 = 0;
     pub(in super::super) const HEADERS: u8 = 1;
@@ -61,7 +60,6 @@ impl<'a> Frame<'a> {
         HEAD_BYTES + self.payload.len()
     }
 
-    /// Whether this flag is set.
     pub(super) fn has(&self, flag: u8) -> bool {
         self.flags & flag != 0
     }
@@ -78,14 +76,12 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// Appends a frame header.
 pub(super) fn put_head(out: &mut Vec<u8>, length: usize, kind: u8, flags: u8, stream: u32) {
     let length = u32::try_from(length).expect("frames are short").to_be_bytes();
     out.extend_from_slice(&[length[1], length[2], length[3], kind, flags]);
     out.extend_from_slice(&stream.to_be_bytes());
 }
 
-/// Appends a whole frame.
 pub(super) fn put_frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     put_head(out, payload.len(), kind, flags, stream);
     out.extend_from_slice(payload);
@@ -99,7 +95,6 @@ pub(super) fn put_greeting(out: &mut Vec<u8>) {
     put_frame(out, kind::WINDOW_UPDATE, 0, 0, &(WINDOW_MAX - INITIAL_WINDOW as u32).to_be_bytes());
 }
 
-/// Appends a SETTINGS frame.
 pub(super) fn put_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
     put_head(out, 6 * settings.len(), kind::SETTINGS, 0, 0);
     for (identifier, value) in settings {

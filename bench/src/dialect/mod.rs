@@ -34,7 +34,6 @@ pub(crate) struct Request<'a> {
 /// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// The request succeeded.
     Done,
     /// The key that was read does not exist.
     Missing,
@@ -64,7 +63,6 @@ pub(crate) trait Dialect {
     /// The largest value that this dialect can write.
     const VALUE_BYTES_MAX: u32;
 
-    /// Creates the state of a new connection.
     fn new() -> Self;
 
     /// Appends the handshake.
@@ -84,6 +82,5 @@ pub(crate) trait Dialect {
     /// Parses the next message in `input`. Protocol messages to send, such as acknowledgements, go to `out`.
     fn next(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Step, ProtocolError>;
 
-    /// Whether the protocol supports this kind of request.
     fn supports(kind: Kind) -> bool;
 }

@@ -11,7 +11,6 @@ use super::Dialer;
 use crate::dialect::{Answer, Dialect, ProtocolError, Step};
 use crate::workload::RequestSpec;
 
-/// A request in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlightRequest {
     pub(super) ask: RequestSpec,
@@ -57,7 +56,6 @@ impl Slots {
         Some(waiting)
     }
 
-    /// Iterates over the requests in flight.
     pub(super) fn iter(&self) -> impl Iterator<Item = &InFlightRequest> {
         self.slots.iter().flatten()
     }

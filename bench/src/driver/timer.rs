@@ -9,7 +9,6 @@ use mio::{Interest, Registry, Token};
 use rustix::time::{timerfd_create, timerfd_settime, Itimerspec, Timespec};
 use rustix::time::{TimerfdClockId, TimerfdFlags, TimerfdTimerFlags};
 
-/// A timerfd.
 pub(super) struct Timer(OwnedFd);
 
 impl Timer {

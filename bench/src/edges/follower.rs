@@ -97,7 +97,6 @@ fn record_catch_up(
     Ok(())
 }
 
-/// Returns the commit index that `node` reports.
 pub(super) fn commit_index(servers: &Servers, node: usize) -> io::Result<Index> {
     let mut client = servers.client()?;
     let status = client.status_of(&servers.endpoints()[node]);

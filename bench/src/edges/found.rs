@@ -21,7 +21,6 @@ pub(super) struct EdgeResult {
     pub(super) notes: Vec<String>,
 }
 
-/// A named measurement.
 pub(super) struct Measurement {
     /// The JSON field name, which includes the unit.
     pub(super) name: &'static str,
@@ -40,7 +39,6 @@ impl EdgeResult {
     }
 }
 
-/// Formats the results as text.
 pub(super) fn as_text(all: &[EdgeResult]) -> String {
     let mut text = line(&["", "/s", "p50 us", "p99 us", "p99.9 us", "max us", "CPU us/op", "RSS MB", "failed"]);
     for found in all {
@@ -88,7 +86,6 @@ fn line(cells: &[&str; 9]) -> String {
     line.trim_end().to_owned() + "\n"
 }
 
-/// Formats the results as JSON.
 pub(super) fn as_json(all: &[EdgeResult]) -> Value {
     let edges = all.iter().map(|found| {
         let measurements: Map<String, Value> =

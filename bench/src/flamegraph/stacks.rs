@@ -27,7 +27,6 @@ pub(super) enum Place {
     Ours,
     /// Other user-space code.
     Library,
-    /// The kernel.
     Kernel,
 }
 
@@ -47,7 +46,6 @@ impl Stacks {
         stacks
     }
 
-    /// Returns the total number of samples.
     pub(super) fn samples(&self) -> u64 {
         self.root.samples
     }

@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use super::escaped;
 use super::scale::{short, Axis, Scale};
 
-/// A line chart.
 pub(super) struct Lines {
     pub(super) title: String,
     /// The label and scale of the x axis.

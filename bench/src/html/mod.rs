@@ -75,7 +75,6 @@ impl Page {
         self
     }
 
-    /// Writes the page to `path`.
     pub(crate) fn write(self, path: &Path) -> io::Result<()> {
         let title = escaped(&self.title);
         let page = format!(

@@ -5,7 +5,6 @@
 pub(super) enum Scale {
     /// Linear, starting at 0.
     Linear,
-    /// Logarithmic.
     Log,
     /// Percentiles: 90, 99, 99.9 and so on are evenly spaced.
     Percentile,
@@ -15,7 +14,6 @@ pub(super) enum Scale {
 pub(super) const PERCENTILES: [f64; 13] =
     [0.0, 25.0, 50.0, 75.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.9, 99.95, 99.99, 99.999];
 
-/// An axis with its scale and range.
 pub(super) struct Axis {
     scale: Scale,
     low: f64,

@@ -21,7 +21,6 @@ use crate::scratch;
 use crate::servers::Servers;
 use crate::workload::Generator;
 
-/// The number of nodes in a cluster.
 pub(crate) const NODES: usize = 3;
 /// The time limit for the nodes to catch up, and for the first write to succeed.
 const TIMEOUT: Duration = Duration::from_secs(120);

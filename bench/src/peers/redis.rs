@@ -21,7 +21,6 @@ pub(super) fn version() -> io::Result<String> {
     Ok(format!("Redis {number}"))
 }
 
-/// Returns the number of keys.
 pub(super) fn stored_keys(address: SocketAddr) -> io::Result<u64> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(TIMEOUT))?;

@@ -15,10 +15,8 @@ pub const TRY_AGAIN: i32 = 75;
 /// The configuration or the data was refused.
 pub const REFUSED: i32 = 78;
 
-/// The reason why a server failed to start.
 #[derive(Clone, Debug)]
 pub struct StartError {
-    /// The process's exit code.
     pub exit_code: i32,
     /// A message of one or two sentences for the operator.
     pub text: String,

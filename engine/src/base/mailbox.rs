@@ -55,7 +55,6 @@ impl<T: Send> Batch for Vec<T> {
 pub enum Flush {
     /// The batch was sent, and the sender has an empty batch to fill.
     Sent,
-    /// There was nothing to send.
     Empty,
     /// Too many batches are in flight. Keep filling, and flush again when the consumer returns a batch and wakes this thread's [`Parking`].
     Busy,

@@ -127,10 +127,8 @@ measured! {
     }
 }
 
-/// The unit of a histogram's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// Microseconds.
     Micros,
     /// A plain count.
     Number,
@@ -166,9 +164,7 @@ pub struct CoarseHistogram {
     /// Ascending bounds, each with the number of values at or below it. Times are truncated to whole microseconds, so a time bound is a
     /// power of two and counts the values strictly below it.
     pub buckets: Vec<(u64, u64)>,
-    /// The number of values.
     pub count: u64,
-    /// The sum of all values.
     pub sum: u64,
 }
 
@@ -232,13 +228,11 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// Increments a counter.
     #[inline]
     pub fn count(&mut self, counter: Counter) {
         self.add(counter, 1);
     }
 
-    /// Adds `n` to a counter.
     pub fn add(&mut self, counter: Counter, n: u64) {
         raise(&self.shard.counters[counter as usize], n);
     }

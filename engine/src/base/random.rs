@@ -10,7 +10,6 @@ impl SplitMix64 {
         Self(seed)
     }
 
-    /// Returns the next value.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;

@@ -21,20 +21,16 @@ impl Time {
 }
 
 impl Span {
-    /// The empty span.
     pub const ZERO: Span = Span(0);
 
-    /// Creates a span of `n` seconds.
     pub const fn secs(n: u64) -> Span {
         Span(n * 1_000_000_000)
     }
 
-    /// Creates a span of `n` milliseconds.
     pub const fn millis(n: u64) -> Span {
         Span(n * 1_000_000)
     }
 
-    /// Creates a span of `n` microseconds.
     pub const fn micros(n: u64) -> Span {
         Span(n * 1_000)
     }

@@ -15,7 +15,6 @@ pub struct Dial {
     due: Time,
     /// The delay after the next failure, before jitter.
     delay: Span,
-    /// The last attempt failed.
     has_failed: bool,
     /// An extra delay that lets the peer dial first.
     yields: Span,
@@ -23,7 +22,6 @@ pub struct Dial {
     random: SplitMix64,
 }
 
-/// A connection attempt.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Attempt {
     /// The address as `host:port`, where the host is an IP address or a name to resolve.
@@ -53,12 +51,10 @@ impl Dial {
         self.next == 0
     }
 
-    /// When the next attempt is due.
     pub fn due(&self) -> Time {
         self.due
     }
 
-    /// Whether the next attempt is due at `now`.
     pub fn is_due(&self, now: Time) -> bool {
         self.due <= now
     }

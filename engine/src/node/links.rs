@@ -45,7 +45,6 @@ pub struct Links<K> {
 /// The destination of an outgoing connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
-    /// The node with this id.
     Node(NodeId),
     /// The node at the `--join` address with this index.
     Join(u16),
@@ -117,9 +116,8 @@ pub enum LinkAction<K> {
     Wait,
     /// Use the connection for Raft from now on, and close the connection that it replaces.
     Up {
-        /// The peer.
         node: NodeId,
-        /// A former connection of the same node.
+        /// The same node's earlier connection, which this one replaces.
         instead_of: Option<K>,
     },
     /// Use the connection for a snapshot transfer. [`Links`] no longer tracks it.
@@ -136,9 +134,7 @@ pub type Answered<K> = (Option<HelloReply>, LinkAction<K>);
 /// A connection to be opened.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Call {
-    /// The destination.
     pub target: Target,
-    /// The address to dial.
     pub attempt: Attempt,
 }
 
@@ -178,7 +174,6 @@ impl<K: Copy + Ord> Links<K> {
         Some(Call { target: route.target, attempt: route.dial.start() })
     }
 
-    /// Records that a connection attempt failed.
     pub fn dial_failed(&mut self, now: Time, target: Target) {
         if let Some(route) = self.route(target) {
             route.dial.failed(now);
@@ -211,7 +206,6 @@ impl<K: Copy + Ord> Links<K> {
         })
     }
 
-    /// The handshake stage of the connection.
     pub fn stage(&self, key: K) -> Option<Stage> {
         self.connections.get(&key).map(|connection| connection.stage)
     }

@@ -21,7 +21,6 @@ pub struct LogWriter {
 }
 
 impl LogWriter {
-    /// Creates a writer with an empty group.
     pub fn new(wal: Wal) -> LogWriter {
         LogWriter { wal, bytes: 0, compact: None, restarts: false }
     }

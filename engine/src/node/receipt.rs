@@ -13,9 +13,7 @@ use crate::time::{Span, Time};
 /// A request that asks for a receipt, as passed from an io thread to the raft thread.
 #[derive(Clone, Copy, Debug)]
 pub struct Explained {
-    /// The destination of the reply.
     pub reply_to: ReplyTo,
-    /// The kind of request.
     pub what: What,
     /// The request's position in its batch.
     pub position: usize,
@@ -43,7 +41,6 @@ pub struct OpenReceipt {
     released: Time,
 }
 
-/// The raft thread's tracing state.
 #[derive(Debug)]
 pub struct Trace {
     own: NodeId,
@@ -81,7 +78,6 @@ struct Answered {
 }
 
 impl Trace {
-    /// Creates the state with no traced request.
     pub fn new(own: NodeId) -> Trace {
         Trace { own, traced: None }
     }

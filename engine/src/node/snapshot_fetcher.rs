@@ -120,7 +120,6 @@ impl SnapshotFetcher {
         std::mem::take(&mut self.output)
     }
 
-    /// Handles an incoming frame.
     pub fn receive(&mut self, now: Time, frame: &Frame<'_>, shared: &mut Shared) {
         let Some(Active { mut wanted, stage, .. }) = self.active.take() else { return };
         let stage = self.take_frame(now, &mut wanted, stage, frame, shared);

@@ -67,7 +67,6 @@ impl SnapshotServer {
         Connection { peer, file: None, is_refused, deadline, reported_at: Time(0) }
     }
 
-    /// Unregisters a closed connection.
     pub fn close(&mut self, connection: Connection) {
         *self.connection_count(connection.peer) -= 1;
     }

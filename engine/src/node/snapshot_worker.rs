@@ -41,9 +41,7 @@ pub struct SnapshotWorker {
 
 /// The snapshot files, and the outputs of the tasks that work on them.
 pub struct Shared {
-    /// The snapshots on this node's disk.
     pub snapshots: Snapshots,
-    /// Records metrics.
     pub recorder: Recorder,
     /// Inputs for the replica, in order. The caller drains them.
     pub inputs: Vec<Input>,

@@ -22,9 +22,7 @@ use super::start_history::Starts;
 
 /// A node's storage after recovery.
 pub struct Storage {
-    /// The open log.
     pub wal: Wal,
-    /// The snapshot files.
     pub snapshots: Snapshots,
     /// The state of the newest snapshot; empty without one.
     pub store: Store,
@@ -40,7 +38,6 @@ pub struct Storage {
     pub is_torn: bool,
 }
 
-/// The reason why a node cannot start from its data directory.
 #[derive(Debug)]
 pub enum StorageError {
     /// The identity or the log could not be opened.
@@ -141,7 +138,6 @@ impl StorageError {
         }
     }
 
-    /// The exit code for the process.
     pub fn exit_code(&self) -> i32 {
         match self {
             StorageError::Wal(error) | StorageError::SnapshotsDamaged(error) => error.exit_code(),

@@ -59,7 +59,6 @@ const APPLY_BYTES_MAX: usize = 1024 * 1024;
 /// A message that would raise the term by more than this is dropped, so that no peer can exhaust the term numbers.
 const TERM_JUMP_MAX: u64 = 1 << 32;
 
-/// The Raft state of one node.
 #[derive(Clone, Debug)]
 pub struct Raft {
     settings: Settings,
@@ -114,11 +113,9 @@ pub enum Role {
     PreCandidate(Campaign),
     /// Asks for votes.
     Candidate(Campaign),
-    /// Is the leader of the current term.
     Leader(Leader),
 }
 
-/// The state of a follower.
 #[derive(Clone, Debug, Default)]
 pub struct Follower {
     leader: Option<NodeId>,
@@ -155,7 +152,6 @@ pub struct Campaign {
     is_transfer: bool,
 }
 
-/// The state of a leader.
 #[derive(Clone, Debug)]
 pub struct Leader {
     peers: Vec<Progress>,
@@ -424,12 +420,10 @@ impl Raft {
         self.log.end().log_time
     }
 
-    /// This node's current role.
     pub fn role(&self) -> &Role {
         &self.role
     }
 
-    /// Whether this node is the leader.
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
@@ -462,7 +456,6 @@ impl Raft {
         }
     }
 
-    /// The current term.
     pub fn term(&self) -> Term {
         self.hard_state.term
     }

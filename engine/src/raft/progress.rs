@@ -98,12 +98,10 @@ impl Window {
         }
     }
 
-    /// Bytes in flight.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Messages in flight.
     pub(super) fn len(&self) -> usize {
         self.messages.len()
     }

@@ -2,7 +2,6 @@
 
 use crate::limits::MEMBERS_MAX;
 
-/// The size of a majority among `voters`.
 pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }

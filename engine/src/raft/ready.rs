@@ -17,9 +17,7 @@ use crate::time::Span;
 /// This node's identity and tuning parameters.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node's id.
     pub id: NodeId,
-    /// The cluster's id.
     pub cluster: ClusterId,
     /// The incarnation of this node's data directory.
     pub incarnation: Incarnation,
@@ -121,12 +119,10 @@ impl Recovered {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AppendSequence(pub u64);
 
-/// An input to the Raft core.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// Runs the timers that are due. All other available input must be passed in first (C-15).
     Tick,
-    /// A message from a peer.
     Message(Envelope),
     /// The connection to a peer has opened.
     Connected(NodeId),
@@ -153,7 +149,6 @@ pub enum Input {
 /// A request to the leader to append an entry.
 #[derive(Clone, Debug)]
 pub struct Proposal {
-    /// The kind of entry.
     pub kind: EntryKind,
     /// The session, or 0 for none.
     pub session: SessionId,
@@ -161,7 +156,6 @@ pub struct Proposal {
     pub sequence: Sequence,
     /// The user who made the request.
     pub user: UserId,
-    /// The entry's body.
     pub body: Bytes,
     /// The CRC-32C of the body.
     pub body_checksum: u32,
@@ -185,7 +179,6 @@ impl Proposal {
 /// Why a proposal was not appended. The proposal is guaranteed to have no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposeError {
-    /// This node is not the leader.
     NotLeader {
         /// The leader, if known.
         leader: Option<NodeId>,
@@ -198,7 +191,6 @@ pub enum ProposeError {
 /// Why a configuration change was not appended. The change is guaranteed to have no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeRefused {
-    /// This node is not the leader.
     NotLeader {
         /// The leader, if known.
         leader: Option<NodeId>,

@@ -7,7 +7,6 @@ use protocol::{Index, NodeId, Round};
 use super::{Raft, Role};
 use crate::time::Time;
 
-/// A leadership transfer in progress.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transfer {
     pub(super) to: NodeId,

@@ -15,7 +15,6 @@ use crate::raft::Proposal;
 /// The newest user table that a node knows. Logins, status and administration use this table; reads and writes use the state machine's.
 #[derive(Clone, Debug, Default)]
 pub struct KnownUsers {
-    /// The user table.
     pub users: Arc<Users>,
     /// The table includes changes that were in the log at startup and are not applied again yet (C-59). Those changes may never be
     /// applied, so user ids from this table must not be written to the log.
@@ -32,7 +31,6 @@ pub struct PublishedUsers {
 }
 
 impl PublishedUsers {
-    /// The current user table.
     pub fn known(&self) -> KnownUsers {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -21,7 +21,6 @@ pub(super) struct OwnCapacity {
     is_state_full: bool,
     /// The bytes that each view may pin. Set only while the state and its old versions have used up the overdraft budget.
     view_bytes_max: Option<u64>,
-    /// The number of refused writes.
     refused: u64,
 }
 
@@ -55,7 +54,6 @@ impl OwnCapacity {
         self.view_bytes_max.unwrap_or(u64::MAX)
     }
 
-    /// The number of writes refused so far.
     pub(super) fn refused(&self) -> u64 {
         self.refused
     }
@@ -67,7 +65,6 @@ impl OwnCapacity {
 }
 
 impl Replica {
-    /// Sets the capacity according to free disk space.
     pub(super) fn set_disk_capacity(&mut self, capacity: Capacity) {
         self.capacity.disk = capacity;
         if capacity == Capacity::Enough {

@@ -23,7 +23,6 @@ use crate::time::{Span, Time};
 /// The replica's settings, fixed at startup.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node's id.
     pub id: NodeId,
     /// The id of this node's disk. It must already be durable in the meta files, because the first HELLO carries it (C-17).
     pub incarnation: Incarnation,
@@ -61,11 +60,8 @@ pub struct Settings {
 /// The newest start of another node's disk that this node has recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// The node that owns the disk.
     pub node: NodeId,
-    /// The disk id.
     pub incarnation: Incarnation,
-    /// The recorded start.
     pub start: Start,
 }
 
@@ -107,7 +103,6 @@ pub struct ConnectionId {
 pub struct ReplyTo {
     /// The io loop that holds the connection and lent the credit.
     pub io_loop: u16,
-    /// The connection.
     pub connection: ConnectionId,
     /// The client's own number for its request.
     pub request: RequestId,
@@ -118,7 +113,6 @@ pub struct ReplyTo {
 pub enum Request {
     /// A write.
     Propose {
-        /// The destination of the reply.
         reply_to: ReplyTo,
         /// The encoded command.
         body: Bytes,
@@ -135,9 +129,7 @@ pub enum Request {
     },
     /// A write that this node forwards to the leader (C-69). Forwarded writes are executed and answered in arrival order.
     Relay {
-        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// The write.
         write: Write,
         /// CRC-32C of its body.
         body_checksum: u32,
@@ -162,26 +154,22 @@ pub enum Request {
     },
     /// Restarts a view's 30 s idle timeout after a page was read. Sent at most once per iteration and view.
     TouchView {
-        /// The view.
         view: ViewId,
     },
     /// Takes a snapshot of everything applied so far.
     TakeSnapshot {
-        /// The destination of the reply.
         reply_to: ReplyTo,
         /// When the client stops waiting. The snapshot is still completed after that.
         deadline: Time,
     },
     /// Transfers leadership to another member.
     Lead {
-        /// The destination of the reply.
         reply_to: ReplyTo,
         /// The new leader, or `None` for the most suitable member.
         member: Option<NodeId>,
     },
     /// Lists one page of leases, for a read that already has its read permit.
     Leases {
-        /// The destination of the reply.
         reply_to: ReplyTo,
         /// Only leases with a higher id are listed.
         after: SessionId,
@@ -190,9 +178,7 @@ pub enum Request {
     },
     /// Changes the cluster membership.
     Change {
-        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// The requested change.
         change: Change,
     },
     /// Reports that an io loop has gained its first watch or lost its last one.
@@ -204,7 +190,6 @@ pub enum Request {
     },
     /// Closes a view, because its last page was read or the client released it.
     CloseView {
-        /// The view.
         view: ViewId,
     },
 }
@@ -212,7 +197,6 @@ pub enum Request {
 /// A request to change the cluster membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The change.
     pub change: MemberChange,
     /// Only checks whether the change can be made.
     pub is_rehearsal: bool,
@@ -223,23 +207,18 @@ pub struct Change {
 pub enum MemberChange {
     /// Adds a node as a learner, replacing its former disk if that disk is a member.
     Admit {
-        /// The new member.
         member: Member,
         /// Whether to promote the learner as soon as it has caught up.
         is_to_vote: bool,
     },
     /// Removes a member.
     Remove {
-        /// The member's node id.
         node: NodeId,
-        /// The member's disk id.
         incarnation: Incarnation,
     },
     /// Promotes a learner to a voter.
     Promote {
-        /// The learner's node id.
         node: NodeId,
-        /// The learner's disk id.
         incarnation: Incarnation,
     },
     /// Changes a member's addresses.
@@ -272,7 +251,6 @@ impl From<protocol::members::MemberChange<'_>> for Change {
     }
 }
 
-/// An input to the replica.
 pub enum Input {
     /// Runs the timers that are due. All socket input of the batch must be delivered first (C-15).
     Tick,
@@ -280,9 +258,7 @@ pub enum Input {
     Peer(Envelope),
     /// A peer's report of a start, from an admitted connection (C-38).
     StartReported {
-        /// The peer.
         from: NodeId,
-        /// The report.
         report: StartReport,
     },
     /// A peer connection is up: the peer's HELLO was admitted and ours was sent. A second connection replaces the first.
@@ -292,7 +268,6 @@ pub enum Input {
     /// This node refused a peer's HELLO, or the peer's reply to ours ([`Replica::admit`](super::Replica::admit)). Status shows the
     /// refusal until the peer connects.
     Refused {
-        /// The peer's HELLO.
         hello: Hello,
         /// The reason, as text for the operator.
         text: String,
@@ -312,7 +287,6 @@ pub enum Input {
     Request(Request),
     /// An append is durable; its `waiting` envelopes may be sent now. Completions come in order.
     Persisted {
-        /// The append's sequence number.
         sequence: raft::AppendSequence,
         /// How long the append waited for the wal thread, in microseconds.
         queue_us: u32,
@@ -340,7 +314,6 @@ pub enum Input {
     },
     /// The bulk worker has sent part of a snapshot to a peer, which shows that the peer is making progress.
     SnapshotServed {
-        /// The peer.
         to: NodeId,
         /// The last index that the snapshot covers.
         last: Index,
@@ -424,7 +397,6 @@ pub struct Effects {
 /// The reason why the process must exit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stop {
-    /// The process's exit code.
     pub exit_code: i32,
     /// The message for the operator.
     pub text: String,
@@ -454,16 +426,13 @@ pub enum Mark {
 pub enum Completion {
     /// The final reply to a write.
     Write {
-        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// The result of the write.
         result: WriteResult,
         /// Whether this reply returns the request's credit. If not, a later [`Completion::Credit`] returns it (C-26).
         credit: bool,
     },
     /// A transaction was executed. Returns the request's credit.
     TransactionResult {
-        /// The destination of the reply.
         reply_to: ReplyTo,
         /// Whether all conditions held.
         held: bool,
@@ -474,9 +443,7 @@ pub enum Completion {
     },
     /// The result of a [`Request::Relay`]. The io loop returns the credit when it replies.
     Relayed {
-        /// The destination of the reply.
         reply_to: ReplyTo,
-        /// The result of the write.
         result: ForwardResult,
     },
     /// All key changes made by newly applied entries.
@@ -487,42 +454,36 @@ pub enum Completion {
     Credit(u32),
     /// The result of a [`Request::Read`]. The io loop holds the credits of reads, and returns them when it replies.
     Read {
-        /// The request's token.
         token: u64,
         /// On success, the read index. The published state is at or after this index and may be read.
         result: Result<Index, (Reason, Option<NodeId>)>,
     },
     /// The result of a [`Request::OpenView`].
     View {
-        /// The request's token.
         token: u64,
         /// The view, ready to be read by every io thread.
         result: Result<ViewId, (Reason, Option<NodeId>)>,
     },
     /// The result of a [`Request::TakeSnapshot`]. Returns the request's credit.
     Snapshot {
-        /// The destination of the reply.
         reply_to: ReplyTo,
         /// The durable snapshot, or the error. [`Reason::None`] means that the file could not be written.
         result: Result<SnapshotFile, Reason>,
     },
     /// The result of a [`Request::Change`]. Returns the request's credit.
     Changed {
-        /// The destination of the reply.
         reply_to: ReplyTo,
         /// `Ok` means that the change is committed.
         result: Result<(), NotChanged>,
     },
     /// The result of a leadership transfer. Returns the request's credit.
     Led {
-        /// The destination of the reply.
         reply_to: ReplyTo,
         /// The new leader, or the reason why the transfer failed.
         result: Result<NodeId, NotLed>,
     },
     /// The answer to [`Request::Leases`]; the read still holds its credit.
     Leases {
-        /// The destination of the reply.
         reply_to: ReplyTo,
         /// The revision at which the leases were read.
         revision: Index,
@@ -542,7 +503,7 @@ pub enum NotChanged {
     NoMember,
     /// The member has a different disk than the request names.
     OtherDisk,
-    /// The disk that is to be replaced is connected.
+    /// The member's current disk is still connected, so it cannot be replaced.
     IsHere,
     /// This disk was removed permanently.
     Removed,
@@ -596,14 +557,12 @@ pub enum WriteResult {
     Fate(Fate, Index),
     /// The write was not executed and never will be.
     NotExecuted {
-        /// The reason for the refusal.
         reason: Reason,
         /// The leader to retry at, if known.
         leader: Option<NodeId>,
     },
     /// The write may have been executed, or may still be executed.
     Unknown {
-        /// The reason why the outcome is unknown.
         reason: Reason,
     },
 }

@@ -47,7 +47,7 @@ pub(super) struct Formation {
     links: BTreeMap<NodeId, Connection>,
     /// The newest refusal of each node that has no connection now.
     refusals: BTreeMap<NodeId, (Time, String)>,
-    /// The refusal text from each peer that refuses this node.
+    /// The refusal message from each peer that refuses this node.
     turned_away: BTreeMap<Option<NodeId>, String>,
     /// Set, with an explanation, if this node has formed a second cluster while the original cluster still lists its former disk (C-40).
     shadowed_by: Option<String>,
@@ -211,7 +211,6 @@ impl Formation {
         own.zip(self.configuration.member(self.id)).is_some_and(|(own, known)| is_elsewhere(known, &own))
     }
 
-    /// The current configuration.
     pub(super) fn configuration(&self) -> &Arc<Configuration> {
         &self.configuration
     }

@@ -107,7 +107,6 @@ struct Throughput {
     took: Span,
 }
 
-/// The outcome of a gathering.
 #[derive(Clone, Copy, Debug)]
 enum GatheringOutcome {
     /// The clients returned in less time than a commit takes.

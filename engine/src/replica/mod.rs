@@ -117,9 +117,7 @@ pub struct Replica {
     snapshots: Snapshots,
     reclaim: Reclaim,
     capacity: OwnCapacity,
-    /// The leadership transfer in progress.
     transfer: Option<Transfer>,
-    /// Membership changes in progress.
     membership_changes: MembershipChanges,
     /// Schedules the removal of expired keys and leases.
     expiry: ExpirySchedule,

@@ -176,7 +176,6 @@ impl Published {
         }
     }
 
-    /// The node's role.
     pub fn role(&self) -> Role {
         match self.role.load(Ordering::Relaxed) {
             role if role == Role::Leader as u8 => Role::Leader,
@@ -195,7 +194,6 @@ impl Published {
         }
     }
 
-    /// The current term.
     pub fn term(&self) -> Term {
         Term(self.term.load(Ordering::Relaxed))
     }
@@ -215,7 +213,6 @@ impl Published {
         self.needs_snapshot.load(Ordering::Relaxed)
     }
 
-    /// The commit index.
     pub fn commit(&self) -> Index {
         Index(self.commit.load(Ordering::Relaxed))
     }
@@ -260,7 +257,6 @@ impl Published {
         ClusterId(self.cluster.load(Ordering::Relaxed))
     }
 
-    /// The number of keys.
     pub fn keys(&self) -> u64 {
         self.keys.load(Ordering::Relaxed)
     }

@@ -8,6 +8,8 @@ use protocol::{ClusterId, Incarnation, NodeId};
 use super::formation::NEW;
 
 /// The reason why a peer is not admitted. Both nodes show it in the server log and in status.
+///
+/// In all variants, `node` and `theirs` describe the refused peer, and `own` and `ours` describe this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The peer has the same node id as this node.
@@ -20,7 +22,6 @@ pub enum Refusal {
     Removed(NodeId),
     /// The peer's disk was replaced by another disk, which is now a voter (C-33).
     Replaced {
-        /// The refused node.
         node: NodeId,
         /// The member's disk.
         by: Incarnation,
@@ -39,41 +40,29 @@ pub enum Refusal {
     Recovering(NodeId),
     /// The peer has lost its data but still belongs to a cluster (C-34), and this node belongs to none.
     HasCluster {
-        /// The refused node.
         node: NodeId,
-        /// This node.
         own: NodeId,
     },
     /// The peer belongs to no cluster, and this node waits to be admitted to one.
     NoCluster {
-        /// The refused node.
         node: NodeId,
-        /// This node.
         own: NodeId,
     },
     /// The peer belongs to another cluster.
     OtherCluster {
-        /// The refused node.
         node: NodeId,
-        /// The peer's cluster.
         theirs: ClusterId,
-        /// This node.
         own: NodeId,
-        /// The cluster this node belongs to.
         ours: ClusterId,
     },
     /// The peer belongs to a cluster, and this node was restored to form a new one (C-42).
     NotRestored {
-        /// The refused node.
         node: NodeId,
-        /// The peer's cluster.
         theirs: ClusterId,
-        /// This node.
         own: NodeId,
     },
     /// The cluster lists the peer's node id with a different disk.
     OtherIncarnation {
-        /// The refused node.
         node: NodeId,
         /// The peer's disk id.
         theirs: Incarnation,
@@ -82,18 +71,15 @@ pub enum Refusal {
     },
     /// Neither node has a cluster identity, and their member lists differ.
     OtherMembers {
-        /// The refused node.
         node: NodeId,
         /// A description of the first difference.
         difference: String,
     },
     /// Neither node has a cluster identity, and they were not restored from the same backup (C-42).
     OtherBackup {
-        /// The refused node.
         node: NodeId,
         /// The mark of the peer's backup, or 0 if the peer is a new node.
         theirs: Incarnation,
-        /// This node.
         own: NodeId,
         /// The mark of this node's backup, or 0 if this node is new.
         ours: Incarnation,

@@ -49,7 +49,6 @@ pub(super) struct Snapshots {
     pub(super) late: Option<TakeSnapshot>,
 }
 
-/// A snapshot in progress.
 #[derive(Debug)]
 struct ActiveSnapshot {
     view: ViewId,

@@ -19,7 +19,6 @@ pub(super) struct BlockingWriter<'a> {
 }
 
 impl<'a> BlockingWriter<'a> {
-    /// Creates the file.
     pub(super) fn create(disk: &Disk, path: &Path, header: &'a Header) -> Result<Self, SnapshotError> {
         let mut output = Output::create(disk, path)?;
         let encoder = Encoder::begin(header, &mut output.next);

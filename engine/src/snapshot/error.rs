@@ -17,18 +17,13 @@ pub enum SnapshotError {
     Disk(Failed),
     /// The file is not a valid snapshot.
     Damaged {
-        /// The damaged file.
         path: PathBuf,
-        /// The kind and offset of the damage.
         damaged: Damaged,
     },
     /// The snapshot belongs to another cluster.
     Foreign {
-        /// The snapshot file.
         path: PathBuf,
-        /// The cluster that the snapshot belongs to.
         cluster: ClusterId,
-        /// The expected cluster.
         expected: ClusterId,
     },
     /// The received snapshot does not match the offer.

@@ -61,7 +61,6 @@ impl Report {
         self.summary.position.log_time
     }
 
-    /// The report as a JSON object.
     pub fn json(&self) -> Value {
         let Summary { cluster, position, bytes, keys, sessions, hash } = &self.summary;
         json!({

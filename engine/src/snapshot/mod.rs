@@ -67,9 +67,7 @@ pub struct Summary {
     pub position: Position,
     /// The size of the file in bytes.
     pub bytes: u64,
-    /// The number of keys.
     pub keys: u64,
-    /// The number of sessions.
     pub sessions: u64,
     /// A hash of the whole file.
     pub hash: u64,
@@ -147,7 +145,6 @@ impl Snapshots {
         Ok(None)
     }
 
-    /// The newest snapshot.
     pub fn newest(&self) -> Option<Summary> {
         self.kept.last().map(|kept| kept.summary)
     }

@@ -18,7 +18,6 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// Creates the file.
     pub(super) fn create(disk: &Disk, path: &Path) -> Result<Output, SnapshotError> {
         let file = disk.create(path).map_err(SnapshotError::io("create", path))?;
         Ok(Output { path: path.to_owned(), file, next: Vec::new(), written: 0, unsynced: 0 })

@@ -57,7 +57,6 @@ impl Backup {
         }
     }
 
-    /// The path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }

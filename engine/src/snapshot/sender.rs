@@ -71,7 +71,6 @@ impl Rechecks {
         is_over_limit
     }
 
-    /// Whether a check is in progress.
     pub fn is_checking(&self) -> bool {
         self.checking.is_some()
     }
@@ -99,14 +98,12 @@ pub struct SnapshotSender {
 }
 
 impl SnapshotSender {
-    /// Opens the snapshot at `index`.
     pub fn open(snapshots: &Snapshots, index: Index) -> Result<Self, SnapshotError> {
         let kept = snapshots.find(index)?;
         let file = snapshots.disk.open_to_read(&kept.path).map_err(SnapshotError::io("open", &kept.path))?;
         Ok(Self { file, path: kept.path.clone(), summary: kept.summary })
     }
 
-    /// The metadata of the snapshot.
     pub fn summary(&self) -> Summary {
         self.summary
     }

@@ -13,9 +13,7 @@ use super::{Progress, SnapshotError, Snapshots, Summary, TAKING};
 /// The identity of the node that takes a snapshot, as recorded in the header.
 #[derive(Clone, Copy, Debug)]
 pub struct Taker {
-    /// The node's id.
     pub node: NodeId,
-    /// The incarnation of the node's data directory.
     pub incarnation: Incarnation,
 }
 

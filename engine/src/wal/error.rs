@@ -17,7 +17,6 @@ const SYNC: &str = "sync";
 pub enum WalError {
     /// Another process has locked the data directory.
     Locked {
-        /// The data directory.
         dir: PathBuf,
     },
     /// A file operation failed; it is never retried (C-6), unless there was [no space](WalError::is_no_space).
@@ -43,22 +42,18 @@ pub enum WalError {
     },
     /// Data that was synced cannot be read back intact.
     Damaged {
-        /// The damaged file.
         path: PathBuf,
         /// The byte offset of the damage.
         offset: u64,
-        /// A description of the damage.
         reason: String,
     },
     /// The caller violated an invariant, for example with a gap, a wrong chain value, or entries before the cluster identity.
     Impossible {
-        /// A description of the violation.
         reason: String,
     },
 }
 
 impl WalError {
-    /// The process's exit code for this error.
     pub fn exit_code(&self) -> i32 {
         match self {
             WalError::Locked { .. } => exit::BUSY,

@@ -16,7 +16,7 @@ use super::record::{BASE_BYTES, RECORDS_AT};
 const CHUNK: usize = 512;
 /// The distance in bytes after which a run of consecutive entries gets another mark.
 const SPACING_BYTES: u64 = 4096;
-/// Set in a mark's offset when it is a Base.
+/// Set in a mark's offset if the mark points to a Base record.
 const BASE_BIT: u64 = 1 << 63;
 /// Set in a mark's offset when its entry continues the previous run.
 const CONTINUES_BIT: u64 = 1 << 62;

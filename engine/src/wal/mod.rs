@@ -46,7 +46,6 @@ use reader::View;
 use record::Owner;
 use writer::{Group, Start, Writer};
 
-/// Options for opening a log.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Size of a segment, in bytes; a multiple of 4096. An entry that does not fit gets a segment of its own size.

@@ -42,9 +42,7 @@ use protocol::{Chain, ClusterId, Entry, EntryHeader, EntryId, Incarnation, Index
 
 /// The offset of the first record in a segment.
 pub const RECORDS_AT: u64 = 4096;
-/// Bytes of a Batch record.
 pub const BATCH_BYTES: u64 = 80;
-/// Bytes of a Base record.
 pub const BASE_BYTES: u64 = 40;
 /// Bytes of an Entry record before its body.
 pub const ENTRY_PREFIX_BYTES: u64 = 8 + EntryHeader::BYTES as u64;
@@ -75,11 +73,8 @@ pub struct SegmentHeader {
 /// The identity of the node whose log a segment belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// The cluster's id.
     pub cluster: ClusterId,
-    /// The node's id.
     pub node: NodeId,
-    /// The incarnation of the node's data directory.
     pub incarnation: Incarnation,
 }
 

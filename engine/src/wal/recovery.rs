@@ -89,7 +89,7 @@ pub(super) fn open_segments(disk: &Disk, dir: &std::path::Path) -> Result<Segmen
 }
 
 impl Segments {
-    /// Gives up the segments up to and including position `place` in `readable`.
+    /// Discards the segments up to and including position `place` in `readable`.
     fn lose(&mut self, place: usize, why: WalError) {
         self.lost.extend(self.readable.drain(..=place).map(|segment| segment.path.clone()));
         self.why.get_or_insert(why);

@@ -39,7 +39,6 @@ pub(super) struct Active {
     pub(super) end: u64,
 }
 
-/// The file name of a segment.
 pub(super) fn file_name(sequence: u64) -> String {
     format!("log-{sequence:016}")
 }

@@ -11,7 +11,6 @@ use crate::net::sockets::Socket;
 use crate::net::stream::{read_once, Received, Stream};
 use crate::net::timeout::timeout;
 
-/// The state of one HTTP connection.
 pub struct Connection {
     stream: Stream,
     stage: Stage,
@@ -63,7 +62,6 @@ impl Socket for Connection {
 }
 
 impl Connection {
-    /// Wraps an accepted stream.
     pub fn new(now: Time, stream: Stream) -> Connection {
         let deadline = now + timeout(limits::ADMIN_HEAD_MS);
         Connection { stream, stage: Stage::Open, input: Vec::new(), output: Vec::new(), sent: 0, deadline }

@@ -39,45 +39,29 @@ pub struct Request {
 /// Credentials of Basic authentication (RFC 7617).
 #[derive(Clone, PartialEq, Eq)]
 pub struct Basic {
-    /// The user name.
     pub name: String,
     /// The password, which `Debug` omits.
     pub password: Box<[u8]>,
 }
 
-/// An HTTP status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// 200.
     Ok,
-    /// 400.
     BadRequest,
-    /// 401.
     Unauthorized,
-    /// 403.
     Forbidden,
-    /// 404.
     NotFound,
-    /// 405.
     MethodNotAllowed,
-    /// 413.
     ContentTooLarge,
-    /// 431.
     HeadTooLarge,
-    /// 503.
     Unavailable,
-    /// 505.
     VersionNotSupported,
 }
 
-/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The status code.
     pub status: Status,
-    /// The value of the `Content-Type` header.
     pub content_type: &'static str,
-    /// The body.
     pub body: String,
 }
 

@@ -27,7 +27,6 @@ const ONLY_TLS13: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
 
 /// The TLS configurations of all ports. They are immutable: a reload builds new credentials.
 pub struct Credentials {
-    /// The TLS settings.
     pub policy: Policy,
     /// The most recently loaded certificate files.
     pub material: Arc<Material>,

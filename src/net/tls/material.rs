@@ -47,7 +47,6 @@ pub struct Identity {
 }
 
 impl Contents {
-    /// Reads the files.
     pub fn read(files: &Files) -> Result<Contents, FileError> {
         let optional = |key, path: &Option<PathBuf>| path.as_ref().map(|path| PemFile::read(key, path)).transpose();
         Ok(Contents {

@@ -13,7 +13,6 @@ use rustls::pki_types::pem::PemObject;
 pub struct FileError {
     /// The setting that names the file.
     pub key: &'static str,
-    /// The file's path.
     pub path: PathBuf,
     /// The cause and the remedy.
     pub why: String,
@@ -40,7 +39,6 @@ impl PemFile {
         client::pem::sections(&self.bytes, what).map_err(|why| self.error(why))
     }
 
-    /// Creates an error for this file.
     pub fn error(&self, why: impl Into<String>) -> FileError {
         FileError { key: self.key, path: self.path.clone(), why: why.into() }
     }

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, ParsedExtension, X509Certificate, X509Extension};
 
-/// One revocation list.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Revocations {
     issuer: Vec<u8>,

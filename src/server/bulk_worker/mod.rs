@@ -59,7 +59,6 @@ pub(super) enum Job {
     Forget,
 }
 
-/// The state of the bulk worker thread.
 pub(super) struct BulkWorker {
     reader: LogReader,
     preparer: Preparer,

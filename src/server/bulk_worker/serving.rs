@@ -38,7 +38,7 @@ pub(super) enum Requester {
 
 struct Served {
     requester: Requester,
-    /// "node 1", or "a client".
+    /// The requester's name in messages: "node 1" or "a client".
     name: String,
     socket: PeerConnection,
     connection: snapshot_server::Connection,

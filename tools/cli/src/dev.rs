@@ -28,7 +28,6 @@ const READY_WITHIN: Duration = Duration::from_secs(20);
 const LEADER_WITHIN: Duration = Duration::from_secs(3);
 /// The time a server has to exit after SIGTERM.
 const STOP_WITHIN: Duration = Duration::from_secs(5);
-/// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The exit code for a port in use; the server uses the same code.
 const BUSY: u8 = 73;

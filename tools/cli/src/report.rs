@@ -58,7 +58,6 @@ impl Report {
         Self { hint, ..Self::local(what, Effect::Applied) }
     }
 
-    /// Replaces the hint.
     pub(crate) fn with_hint(self, hint: &str) -> Self {
         Self { hint: hint.to_owned(), ..self }
     }

@@ -34,7 +34,6 @@ pub(crate) fn note_pattern(globals: &Globals, typed: Option<&str>) {
     }
 }
 
-/// Converts the command-line arguments to scan options.
 fn options(arguments: &ScanArgs) -> Result<ScanOptions, Report> {
     let part = |typed: &Option<String>| typed.as_deref().map(text::parse_key).transpose().map_err(Report::usage);
     let typed = [&arguments.prefix, &arguments.from, &arguments.to];

@@ -15,7 +15,6 @@ const EXCERPT_CHARS_MAX: usize = 80;
 /// A key parsed from the command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Key {
-    /// The key's bytes.
     pub(crate) bytes: Vec<u8>,
     /// The exact bytes of the file or pipe, if a line ending or byte-order mark was stripped. A key with these bytes may also exist.
     pub(crate) as_given: Option<Vec<u8>>,

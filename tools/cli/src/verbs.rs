@@ -13,7 +13,6 @@ use crate::report::Report;
 use crate::text::Key;
 use crate::{exit, json, lasting, output, text};
 
-/// The kind of write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Verb {
     Put,

@@ -120,7 +120,6 @@ const COUNTER_PREFIX: &str = "notes_of_";
 /// A problem or a warning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// The kind of finding.
     pub kind: Kind,
     /// The affected nodes; empty if only the text identifies them.
     pub nodes: Vec<u32>,

@@ -34,7 +34,6 @@ pub trait Notation: Sized {
     /// Whether the settings file may write the value as an array.
     const IS_LIST: bool = false;
 
-    /// Parses a value.
     fn read(text: &str) -> Result<Self, ParseError>;
     /// Formats the value so that [`Notation::read`] accepts it.
     fn show(&self) -> String;
@@ -62,7 +61,6 @@ impl Notation for PathBuf {
     }
 }
 
-/// A parse error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ParseError {
     /// The syntax is invalid. Contains a message for the user, with an example.

@@ -8,7 +8,6 @@ use super::unquoted;
 /// A path after trimming and expansion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Intended {
-    /// The resulting path.
     pub path: PathBuf,
     /// The part of the input that was removed or expanded, such as `~` or a line ending; `None` if the input was used unchanged.
     pub beside: Option<&'static str>,

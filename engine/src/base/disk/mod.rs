@@ -129,11 +129,9 @@ pub struct Failed {
     pub operation: &'static str,
     /// The file or directory of the failed step. This may differ from the path passed to the call.
     pub path: PathBuf,
-    /// The underlying error.
     pub source: io::Error,
 }
 
-/// The reason why a directory could not be locked.
 #[derive(Debug)]
 pub enum LockError {
     /// Another process or handle holds the lock.
@@ -249,7 +247,6 @@ impl Disk {
         }
     }
 
-    /// Removes an empty directory.
     pub fn remove_dir(&self, dir: &Path) -> io::Result<()> {
         match &self.inner {
             Inner::Real(files) => files.unlink(dir, AtFlags::REMOVEDIR),

@@ -84,7 +84,6 @@ enum NameChange {
 }
 
 impl VirtualDisk {
-    /// Creates an empty disk.
     pub fn new() -> VirtualDisk {
         VirtualDisk::default()
     }

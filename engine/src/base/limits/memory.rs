@@ -77,7 +77,6 @@ impl Default for Budgets {
 /// The parts of a node's configuration that determine its worst-case memory use.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// Number of io threads.
     pub io_threads: u16,
     /// Number of cluster members, including this node.
     pub members: usize,
@@ -85,7 +84,6 @@ pub struct Shape {
     pub credits: u32,
     /// Memory for client read buffers, in bytes.
     pub pool_bytes: u64,
-    /// Whether TLS is enabled.
     pub has_tls: bool,
     /// An enabled front end that keeps state of its own and forwards writes.
     pub front_end: Option<FrontEndMemory>,

@@ -41,7 +41,6 @@ unsafe impl Send for Buffer {}
 unsafe impl Sync for Buffer {}
 
 impl Pool {
-    /// Creates a pool with a budget of `bytes`.
     pub fn new(bytes: usize) -> Self {
         Self { heap: Heap::new(bytes), budget: bytes }
     }
@@ -132,7 +131,6 @@ impl Buffers {
 }
 
 impl Buffer {
-    /// Returns the capacity, in bytes.
     pub fn capacity(&self) -> usize {
         self.capacity
     }

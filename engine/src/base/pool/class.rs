@@ -19,7 +19,6 @@ const DOUBLINGS: usize = (CLASS_BYTES_MAX / SMALL_MAX).ilog2() as usize;
 
 /// The largest class, in bytes.
 pub(super) const CLASS_BYTES_MAX: usize = 256 * 1024;
-/// Total number of classes.
 pub(super) const CLASSES: usize = SMALL_CLASSES + STEPS * DOUBLINGS;
 
 /// Returns the smallest class that holds `bytes`, which must be at most [`CLASS_BYTES_MAX`].

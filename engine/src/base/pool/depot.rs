@@ -50,7 +50,6 @@ const fn rounds(class: usize) -> usize {
 }
 
 impl Magazine {
-    /// Creates an empty magazine for blocks of `class`.
     pub(super) fn new(class: usize) -> Box<Self> {
         Box::new(Self { count: 0, full: rounds(class) as u32, rounds: [None; ROUNDS_MAX], touched: Touched::new() })
     }

@@ -91,7 +91,6 @@ impl Heap {
 }
 
 impl Cache {
-    /// Returns the heap that this cache belongs to.
     pub(super) fn heap(&self) -> Heap {
         Heap { shared: Arc::clone(&self.shared) }
     }

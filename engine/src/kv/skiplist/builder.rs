@@ -51,7 +51,6 @@ impl Default for Builder {
 }
 
 impl Builder {
-    /// Creates a builder with an empty list.
     pub fn new() -> Self {
         let mut memory = Memory::default();
         let list = List::new(&mut memory);
@@ -126,7 +125,6 @@ impl Built {
         self.applied
     }
 
-    /// Returns the number of keys.
     pub fn keys(&self) -> u64 {
         self.keys
     }

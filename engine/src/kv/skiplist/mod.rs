@@ -66,7 +66,6 @@ pub(super) struct Writer {
     shared: Arc<Shared>,
     list: NonNull<List>,
     memory: Memory,
-    /// The published revision.
     applied: u64,
     /// The newest revision that was written, published or not.
     written: u64,

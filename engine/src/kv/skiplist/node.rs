@@ -299,7 +299,6 @@ impl<'a> VersionRef<'a> {
         block_bytes(self.header().layout().size())
     }
 
-    /// Returns the key's expiry.
     #[inline]
     pub(super) fn ends(self) -> Expiry {
         let header = self.header();

@@ -105,7 +105,6 @@ impl Pinned<'_> {
         &self.reader.users
     }
 
-    /// Returns the value of `key`.
     pub fn get(&self, key: &[u8]) -> Option<Versioned<'_>> {
         self.state.get(key)
     }
@@ -158,12 +157,10 @@ pub struct ViewPinned<'a> {
 }
 
 impl<'a> ViewPinned<'a> {
-    /// Returns the view's revision.
     pub fn revision(&self) -> Index {
         Index(self.state.revision)
     }
 
-    /// Returns the value of `key`.
     pub fn get(&self, key: &[u8]) -> Option<Versioned<'a>> {
         self.state.get(key)
     }
@@ -176,7 +173,6 @@ impl<'a> ViewPinned<'a> {
 
 /// An iterator over keys and values in ascending key order.
 pub struct Range<'a> {
-    /// The next node to visit.
     next: Option<NodeRef<'a>>,
     to: Option<&'a [u8]>,
     revision: u64,
@@ -212,7 +208,6 @@ impl<'a> Range<'a> {
         WithExpiry(self)
     }
 
-    /// Returns the next item and its expiry.
     #[inline]
     pub fn next_with_expiry(&mut self) -> Option<(Item<'a>, Expiry)> {
         let (key, version) = self.next_version()?;

@@ -68,7 +68,6 @@ impl Shared {
         &self.slots[slot]
     }
 
-    /// Takes a free slot.
     pub(super) fn take_slot(&self) -> Option<usize> {
         let slot = self.slots.iter().position(Slot::take)?;
         // Relaxed suffices: only the thread that owns the store takes slots (the store is not Sync). If another thread scans the slots to

@@ -64,7 +64,6 @@ struct Head {
 pub enum Piece<'a> {
     /// The header or block is incomplete and continues with the next call.
     Part,
-    /// The header.
     Header(Header),
     /// A block of items, with keys greater than all previous keys.
     Items(Items<'a>),

@@ -24,7 +24,6 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Appends the header.
     pub fn begin(header: &Header, out: &mut Vec<u8>) -> Self {
         let start = out.len();
         out.put_slice(MAGIC);

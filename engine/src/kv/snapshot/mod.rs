@@ -135,9 +135,7 @@ pub struct Header {
 pub struct Footer {
     /// Number of blocks before the footer.
     pub blocks: u64,
-    /// Number of keys.
     pub keys: u64,
-    /// Number of sessions.
     pub sessions: u64,
     /// Size of the whole file, in bytes.
     pub bytes: u64,
@@ -145,7 +143,6 @@ pub struct Footer {
     pub hash: u64,
 }
 
-/// The kind of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Users,
@@ -159,11 +156,9 @@ enum Kind {
 pub struct Damaged {
     /// Offset of the invalid header or block.
     pub offset: u64,
-    /// The cause of the error.
     pub reason: Reason,
 }
 
-/// The cause of a snapshot decoding error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// The file does not start with the snapshot magic.
@@ -191,7 +186,6 @@ pub enum Reason {
 }
 
 impl Header {
-    /// Returns the id of the cluster that the snapshot belongs to.
     pub fn cluster(&self) -> ClusterId {
         self.identity.cluster
     }

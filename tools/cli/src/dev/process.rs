@@ -24,7 +24,6 @@ pub(super) enum Outlives {
 /// A server process. The start time distinguishes it from a later process with the same pid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Process {
-    /// The node id.
     pub(super) id: u32,
     pub(super) pid: u32,
     /// The start time, in kernel clock ticks since boot.

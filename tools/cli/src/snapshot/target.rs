@@ -15,7 +15,6 @@ use crate::report::Report;
 pub(super) enum Target {
     /// Standard output.
     Pipe,
-    /// A file.
     File {
         /// The final path.
         path: PathBuf,
@@ -54,7 +53,6 @@ impl Target {
         Ok(Target::File { path: path.to_owned(), partial, file })
     }
 
-    /// Appends bytes.
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Report> {
         match self {
             // Unlike in other commands, a closed pipe is an error here, because the reader has no complete backup.
