@@ -213,17 +213,17 @@ mod tests {
     ) -> Result<Verification, Receiver<Verification>> {
         let attempt =
             Attempt { name: name.to_owned(), password: password.into(), address: Some(([127, 0, 0, host], 1).into()) };
-        let (on_result, told) = channel();
-        passwords.verify(Time(u64::MAX / 2), attempt, move |result| drop(on_result.send(result))).ok_or(told)
+        let (on_result, results) = channel();
+        passwords.verify(Time(u64::MAX / 2), attempt, move |result| drop(on_result.send(result))).ok_or(results)
     }
 
     #[test]
     fn only_the_current_password_is_recognised_without_hashing_c62() {
         let passwords = Passwords::new(Arc::new(Published::new(Time(0))));
         let hashed = |name, password| {
-            let told = ask(&passwords, 1, name, password).expect_err("it needs a hash");
+            let results = ask(&passwords, 1, name, password).expect_err("it needs a hash");
             passwords.verify_next();
-            told.recv().expect("a result")
+            results.recv().expect("a result")
         };
         let accepted = Verification::Accepted(Some((UserId(2), "app".to_owned())));
         set_password(&passwords, b"old");
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_guesses_keeps_no_other_out_c62() {
+    fn a_guessing_host_does_not_block_other_logins_c62() {
         let passwords = Passwords::new(Arc::new(Published::new(Time(0))));
         set_password(&passwords, b"right");
         let guess = |_| ask(&passwords, 1, "app", b"guess").expect_err("it waits");

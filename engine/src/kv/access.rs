@@ -16,8 +16,8 @@ impl Store {
     }
 
     /// Predicts the user table after these log entries are applied. Returns `None` if they do not change it.
-    pub fn foresee_users(&self, entries: &[Entry]) -> Option<Users> {
-        self.users.foresee(entries.iter().filter(|entry| entry.header.id.index > self.applied()))
+    pub fn predict_users(&self, entries: &[Entry]) -> Option<Users> {
+        self.users.predict(entries.iter().filter(|entry| entry.header.id.index > self.applied()))
     }
 
     /// Handles a command that its user may not run, or that changes users. Returns `None` if the command should be executed normally.

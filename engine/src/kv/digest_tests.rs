@@ -25,7 +25,7 @@ enum Entry {
     /// Opens a lease with this TTL in seconds.
     Lease(u64),
     /// A transaction in a session, on keys 0 to 8. Each key's number selects its TTL.
-    Lasting(usize, i64, Vec<(u8, u8)>),
+    WriteWithTtl(usize, i64, Vec<(u8, u8)>),
     RemoveEnded,
 }
 
@@ -44,7 +44,7 @@ fn entry() -> impl Strategy<Value = Entry> {
         1 => (0..200u64).prop_map(Entry::Wait),
         2 => (2..100u64).prop_map(Entry::Lease),
         5 => (0..4usize, Just(1i64), proptest::collection::vec((0..9u8, any::<u8>()), 1..4))
-            .prop_map(|(at, distance, keys)| Entry::Lasting(at, distance, keys)),
+            .prop_map(|(at, distance, keys)| Entry::WriteWithTtl(at, distance, keys)),
         2 => Just(Entry::RemoveEnded),
     ]
 }
@@ -72,7 +72,7 @@ impl Log {
                 Command::OpenLease { ttl_ms: seconds * 1_000 }
             }
             Entry::RemoveEnded => Command::RemoveEnded,
-            Entry::Lasting(at, distance, keys) => {
+            Entry::WriteWithTtl(at, distance, keys) => {
                 let (id, last) = session_at(*at);
                 (session, sequence) = (id, last + distance);
                 if let Some((_, last)) = self.sessions.get_mut(*at) {
@@ -218,7 +218,7 @@ proptest! {
 }
 
 #[test]
-fn whatever_differs_is_seen_c43() {
+fn any_difference_in_state_changes_the_digest_c43() {
     type Writes<'a> = &'a [(u64, Command<'a>)];
     let update = |key, value| Command::Update { key, value };
     let (a, b) = (b"a".as_slice(), b"b".as_slice());
@@ -249,7 +249,7 @@ fn whatever_differs_is_seen_c43() {
 }
 
 #[test]
-fn what_is_gone_leaves_nothing_c43() {
+fn removed_state_leaves_no_trace_in_the_digest_c43() {
     let mut store = Store::new();
     for number in 0..1_000u64 {
         store.apply(Index(number + 1), &Command::Update { key: &(number % 10).to_be_bytes(), value: b"x" });

@@ -62,7 +62,7 @@ fn refused(position: u16, why: Refusal) -> Outcome {
 }
 
 #[test]
-fn a_key_ends_by_an_entry_and_never_before_its_time_c50() {
+fn a_key_expires_by_an_entry_and_never_early_c50() {
     let mut log = Log { time: 1_000, ..Log::default() };
     assert_eq!(log.put(b"k", Ttl::For(500)), HELD);
     assert_eq!(log.store.next_expiry(), Some(LogTime(1_500)));
@@ -103,7 +103,7 @@ fn a_command_finds_no_key_whose_time_has_passed_c50() {
 }
 
 #[test]
-fn one_entry_removes_so_many_keys_and_no_more_c50() {
+fn one_entry_removes_a_bounded_number_of_keys_c50() {
     let mut log = Log::default();
     let count = crate::limits::KEYS_EXPIRED_PER_ENTRY as u64 + 10;
     for number in 0..count {
@@ -119,7 +119,7 @@ fn one_entry_removes_so_many_keys_and_no_more_c50() {
 }
 
 #[test]
-fn a_write_that_says_nothing_leaves_the_end_as_it_is() {
+fn a_write_without_a_ttl_keeps_the_expiry() {
     let mut log = Log::default();
     log.put(b"k", Ttl::For(500));
     log.time = 100;
@@ -137,7 +137,7 @@ fn a_write_that_says_nothing_leaves_the_end_as_it_is() {
 }
 
 #[test]
-fn all_keys_of_a_session_go_at_one_revision_c52() {
+fn all_keys_of_a_lease_are_removed_at_one_revision_c52() {
     for closes in [true, false] {
         let mut log = Log::default();
         let session = log.lease(10_000);
@@ -164,7 +164,7 @@ fn all_keys_of_a_session_go_at_one_revision_c52() {
 
 /// A lease that is used too late is reported as expired, and none of its keys remain.
 #[test]
-fn a_late_write_of_the_owner_creates_nothing_c52() {
+fn a_write_with_an_expired_lease_creates_nothing_c52() {
     let mut log = Log::default();
     let session = log.lease(10_000);
     log.put(b"lock", Ttl::With(session));
@@ -178,7 +178,7 @@ fn a_late_write_of_the_owner_creates_nothing_c52() {
 }
 
 #[test]
-fn using_a_session_keeps_its_keys_c52() {
+fn using_a_lease_keeps_its_keys_c52() {
     let mut log = Log::default();
     let session = log.lease(10_000);
     log.put(b"lock", Ttl::With(session));
@@ -192,7 +192,7 @@ fn using_a_session_keeps_its_keys_c52() {
 
 /// Two holders of a lock must not have equal tokens.
 #[test]
-fn another_owner_creates_the_key_anew_c52() {
+fn a_new_lease_resets_the_create_revision_c52() {
     let mut log = Log::default();
     let (one, two) = (log.lease(10_000), log.lease(10_000));
     let update = |session| Step::change(Operation::Update { key: b"lock", value: b"v" }).with_ttl(Ttl::With(session));
@@ -209,7 +209,7 @@ fn another_owner_creates_the_key_anew_c52() {
 }
 
 #[test]
-fn a_session_owns_so_many_keys_and_no_more_c52() {
+fn a_lease_owns_a_bounded_number_of_keys_c52() {
     let mut log = Log::default();
     let session = log.lease(10_000);
     let max = crate::limits::KEYS_PER_LEASE_MAX as u64;
@@ -301,7 +301,7 @@ fn steps_see_those_before_and_a_refusal_undoes_all_c48() {
 }
 
 #[test]
-fn results_that_no_reply_holds_are_refused_before_anything_is_written_c48() {
+fn oversized_results_are_refused_before_anything_is_written_c48() {
     let mut log = Log::default();
     let value = vec![7; crate::limits::VALUE_BYTES_MAX / 2 + 40_000];
     log.entry(Origin::default(), &Command::Put { key: b"k", value: &value });
@@ -312,7 +312,7 @@ fn results_that_no_reply_holds_are_refused_before_anything_is_written_c48() {
 
 /// Changing a key's TTL rewrites its value. A short request must not be able to copy gigabytes.
 #[test]
-fn so_many_bytes_are_written_again_and_no_more_c48() {
+fn bytes_rewritten_for_ttl_changes_are_bounded_c48() {
     let mut log = Log::default();
     let value = vec![7; crate::limits::VALUE_BYTES_MAX];
     log.entry(Origin::default(), &Command::Put { key: b"k", value: &value });
@@ -323,7 +323,7 @@ fn so_many_bytes_are_written_again_and_no_more_c48() {
 
 /// A retry gets the original results, not the values that its reads would find now.
 #[test]
-fn a_copy_gets_the_first_results_c48() {
+fn a_retry_gets_the_original_results_c48() {
     let mut log = Log::default();
     log.entry(Origin::default(), &Command::OpenSession);
     let session = SessionId(log.store.applied().0);
@@ -630,7 +630,7 @@ mod model {
 
     #[test]
     #[cfg_attr(miri, ignore = "80,000 entries")]
-    fn ends_owners_and_transactions_agree_with_the_model() {
+    fn expiry_leases_and_transactions_agree_with_the_model() {
         let mut outcomes = BTreeSet::new();
         for seed in 0..200 {
             println!("seed {seed}");
@@ -645,10 +645,10 @@ mod model {
 
     #[cfg(debug_assertions)]
     #[test]
-    fn sabotage_of_ends_is_noticed() {
+    fn sabotage_of_expiry_is_noticed() {
         use crate::sabotage::{must_fail, Bug};
         for bug in [Bug::EndedKeyFound, Bug::OwnedKeyStays, Bug::OverdueSessionKept] {
-            must_fail(ends_owners_and_transactions_agree_with_the_model, bug);
+            must_fail(expiry_leases_and_transactions_agree_with_the_model, bug);
         }
     }
 }

@@ -47,7 +47,7 @@ impl<T> Fifo<T> {
         let first = self.chunks.front()?;
         match position.checked_sub(first.len()) {
             None => first.get(position),
-            Some(behind) => self.chunks.get(1 + behind / CHUNK)?.get(behind % CHUNK),
+            Some(offset) => self.chunks.get(1 + offset / CHUNK)?.get(offset % CHUNK),
         }
     }
 

@@ -182,7 +182,7 @@ fn a_view_that_is_opened_beside_a_pin() {
 
 /// The last owner frees everything; loom reports any leak.
 #[test]
-fn the_store_goes_before_its_reader() {
+fn the_store_is_dropped_before_its_reader() {
     model(5, || {
         let mut store = Store::new();
         write(&mut store, &[update(b"a", &[1])]);

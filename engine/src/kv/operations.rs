@@ -20,7 +20,7 @@ pub(super) struct Write<'a> {
     pub(super) value: Written<'a>,
     pub(super) ends: Expiry,
     /// Whether the key's create revision and version are reset, even if the key exists.
-    pub(super) is_anew: bool,
+    pub(super) resets_history: bool,
 }
 
 /// The value of a write.
@@ -209,20 +209,20 @@ fn number(value: &[u8]) -> Result<i64, Refusal> {
 
 impl<'a> Write<'a> {
     pub(super) const TOMBSTONE: Write<'static> =
-        Write { value: Written::Tombstone, ends: Expiry::Never, is_anew: false };
+        Write { value: Written::Tombstone, ends: Expiry::Never, resets_history: false };
 
     /// Creates a write of `value` with the given TTL, for a key whose current state is `found`.
     #[inline]
     pub(super) fn with_ttl(value: Written<'a>, lasts: Ttl, log_time: LogTime, found: Option<&Found<'_>>) -> Self {
         let before = found.map_or(Expiry::Never, |found| found.ends);
-        let (ends, is_anew) = match lasts {
+        let (ends, resets_history) = match lasts {
             Ttl::For(ms) => (Expiry::At(LogTime(log_time.0.saturating_add(ms))), false),
             // A new lease resets the create revision, which then shows since when that lease has owned the key (C-52).
             Ttl::With(session) => (Expiry::With(session), before != Expiry::With(session)),
             Ttl::Forever => (Expiry::Never, false),
             _ => (before, false),
         };
-        Self { value, ends, is_anew }
+        Self { value, ends, resets_history }
     }
 
     /// The lease that will own the key.
@@ -267,7 +267,7 @@ impl<'a> Draft<'a> {
             Written::Same => same.expect("a key that is kept is there"),
             value => value,
         };
-        let before = found.filter(|_| !write.is_anew).map(|found| found.versioned);
+        let before = found.filter(|_| !write.resets_history).map(|found| found.versioned);
         let create_revision = before.map_or(revision, |before| before.create_revision);
         let version = 1 + before.map_or(0, |before| before.version);
         Some(Self { value, revision, create_revision, version, ends: write.ends })
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_is_refused() {
+    fn non_numeric_values_are_refused() {
         for value in [&b""[..], b" 1", b"1 ", b"-", b"1.0", b"0x10", b"9223372036854775808", b"\xff"] {
             assert_eq!(number(value), Err(Refusal::NotANumber), "{value:?}");
         }

@@ -225,7 +225,7 @@ impl Applying<'_> {
             self.edit(key, Op::Remove)?;
             // A session owns only the keys that its own user has given it (C-59).
             let ends = if matches!(ends, Expiry::With(_)) { Expiry::Never } else { ends };
-            let write = Write { value: Written::Value(&value), ends, is_anew: true };
+            let write = Write { value: Written::Value(&value), ends, resets_history: true };
             let created = self.write(to, |found| Ok((found.is_none(), write)))?;
             self.keys += i64::from(created);
         }

@@ -181,7 +181,7 @@ fn a_replaced_list_is_freed_in_bounded_steps() {
 
 /// Replacing a list closes its views. A pin never mistakes a view of one list for a view of the other.
 #[test]
-fn views_end_with_their_list() {
+fn replacing_a_list_closes_its_views() {
     let mut store = Store::new();
     write(&mut store, update(b"a", b"old"));
     let client = store.open_view(1).expect("the first");

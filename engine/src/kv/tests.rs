@@ -422,7 +422,7 @@ fn reader_slots_are_given_back() {
 }
 
 #[test]
-fn keys_may_be_fetched_in_any_number_and_nothing_changes() {
+fn prefetching_any_number_of_keys_has_no_visible_effect() {
     let mut store = Store::new();
     for number in 0..2_000 {
         let update = Command::Update { key: &key(2 * number), value: b"v" };
@@ -461,7 +461,7 @@ fn bytes_per_key() {
 
 /// Reading one page of a view must not walk an unbounded number of keys that were written after the view was opened.
 #[test]
-fn a_range_ends_after_so_many_keys_shown_or_not_c21() {
+fn a_range_visits_a_bounded_number_of_keys_visible_or_not_c21() {
     let mut store = Store::new();
     let mut reader = store.reader();
     let write = |store: &mut Store, revision: u64, key: u64| {

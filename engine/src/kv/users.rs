@@ -3,7 +3,7 @@
 
 mod changes;
 mod needs;
-mod shelf;
+mod recent;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
@@ -13,7 +13,7 @@ use protocol::{Index, UserId};
 use super::digest;
 use crate::limits;
 pub use changes::UsersRefusal;
-pub(super) use shelf::Shelf;
+pub(super) use recent::RecentUsers;
 
 /// All users at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]

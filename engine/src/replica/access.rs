@@ -55,8 +55,8 @@ impl PublishedUsers {
 impl Replica {
     /// Publishes the users at startup, including changes that are only in the log. Until a leader reports the commit index, the state is that
     /// of the last snapshot, which may predate a restriction of the user `default`.
-    pub(super) fn foresee_users(&mut self, logged: &[protocol::Entry]) {
-        if let Some(users) = sabotage!(StartForgetsUsers, self.store.foresee_users(logged), None) {
+    pub(super) fn predict_users(&mut self, logged: &[protocol::Entry]) {
+        if let Some(users) = sabotage!(StartForgetsUsers, self.store.predict_users(logged), None) {
             self.known_users = self.published.users.set(Arc::new(users), true);
         }
         self.publish_users();

@@ -217,7 +217,7 @@ impl Replica {
             }
             None => replica.beginning = recovered.snapshot.map(|file| (recovered.log, file)),
         }
-        replica.foresee_users(&recovered.user_changes);
+        replica.predict_users(&recovered.user_changes);
         replica.outbox.members = Some(replica.formation.members().to_vec());
         replica
     }

@@ -160,8 +160,8 @@ impl Call<'_, '_> {
     }
 
     pub(super) fn propose_program(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
-        let brings_value = |one: Instruction<'_>| one.op == Op::Get(Property::Value);
-        if self.client.writes.len() >= redis::VALUE_WRITES_MAX && self.scratch.program.instructions().any(brings_value)
+        let returns_value = |one: Instruction<'_>| one.op == Op::Get(Property::Value);
+        if self.client.writes.len() >= redis::VALUE_WRITES_MAX && self.scratch.program.instructions().any(returns_value)
         {
             self.after_writes()?;
         }

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_scan_evicts_no_other_but_abandoned_ones_are_bounded_c73() {
+    fn a_long_scan_evicts_no_cursors_and_abandoned_cursors_are_bounded_c73() {
         let (mut cursors, key) = (Cursors::new(u64::MAX), [7; 4096]);
         let (slow, mut fast) = (cursors.add(b"slow", 0), 0);
         for _ in 0..CURSOR_BYTES_MAX / key.len() {

@@ -6,12 +6,12 @@ use protocol::program::{Op, Property, Test};
 use super::compiler::{self, take, Compiler, Keyword, Unit};
 use super::errors::{self, Done, Halt};
 use super::shape::Shape;
-use super::strings::look;
+use super::strings::read_property;
 use crate::resp::Arguments;
 
 pub(super) fn exists(program: &mut Compiler<'_>, keys: Arguments<'_>) -> Done<Shape> {
     let shape = Shape::Count(keys.len());
-    look(program, keys, Property::Length, shape)
+    read_property(program, keys, Property::Length, shape)
 }
 
 pub(super) fn del(program: &mut Compiler<'_>, keys: Arguments<'_>) -> Done<Shape> {
@@ -90,11 +90,11 @@ pub(super) fn persist(program: &mut Compiler<'_>, mut arguments: Arguments<'_>) 
 pub(super) fn ttl(program: &mut Compiler<'_>, key: Arguments<'_>, unit: Unit) -> Done<Shape> {
     let ms = if matches!(unit, Unit::Seconds | Unit::UnixSeconds) { 1000 } else { 1 };
     match unit {
-        Unit::Seconds | Unit::Millis => look(program, key, Property::TimeLeft, Shape::TimeLeft { unit: ms }),
+        Unit::Seconds | Unit::Millis => read_property(program, key, Property::TimeLeft, Shape::TimeLeft { unit: ms }),
         // Only a `Property::Value` result includes the key's deadline in log time.
         Unit::UnixSeconds | Unit::UnixMillis => {
             let offset = program.clock_offset();
-            look(program, key, Property::Value, Shape::Deadline { offset, unit: ms })
+            read_property(program, key, Property::Value, Shape::Deadline { offset, unit: ms })
         }
     }
 }

@@ -59,7 +59,7 @@ impl<'a> Options<'a> {
 }
 
 /// Compiles a command that reads one property of each of its keys.
-pub(super) fn look(program: &mut Compiler<'_>, keys: Arguments<'_>, property: Property, shape: Shape) -> Done<Shape> {
+pub(super) fn read_property(program: &mut Compiler<'_>, keys: Arguments<'_>, property: Property, shape: Shape) -> Done<Shape> {
     for key in keys {
         program.on(key).get(property);
     }
@@ -68,7 +68,7 @@ pub(super) fn look(program: &mut Compiler<'_>, keys: Arguments<'_>, property: Pr
 
 pub(super) fn mget(program: &mut Compiler<'_>, keys: Arguments<'_>) -> Done<Shape> {
     let shape = Shape::Values(keys.len());
-    look(program, keys, Property::Value, shape)
+    read_property(program, keys, Property::Value, shape)
 }
 
 pub(super) fn getrange(program: &mut Compiler<'_>, mut arguments: Arguments<'_>) -> Done<Shape> {

@@ -7,7 +7,7 @@ use super::compiler::Unit::{Millis, Seconds, UnixMillis, UnixSeconds};
 use super::compiler::{take, Compiler, Keyword};
 use super::errors::{self, Done, Halt};
 use super::shape::Shape;
-use super::strings::look;
+use super::strings::read_property;
 use super::subscriptions::Kind::{Channel, Pattern};
 use super::{
     access, client_list, connection, info, keys, scripts, strings, subscriptions, topology, transaction, walk, Step,
@@ -56,7 +56,7 @@ const fn row(name: &'static str, arity: i8, keys: [i8; 3], run: Run) -> Command 
 
 /// All commands. The search is linear, so frequent commands come first.
 pub(super) static COMMANDS: &[Command] = &[
-    row("get", 2, ONE, Read(|p, a| look(p, a, Property::Value, Shape::Value))),
+    row("get", 2, ONE, Read(|p, a| read_property(p, a, Property::Value, Shape::Value))),
     row("set", -3, ONE, Write(strings::set)),
     row("ping", -1, NONE, Local(connection::ping)),
     row("incr", 2, ONE, Write(|p, a| strings::add(p, a, 1))),
@@ -73,7 +73,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row("getdel", 2, ONE, Write(strings::getdel)),
     row("getex", -2, ONE, Write(strings::getex)),
     row("getrange", 4, ONE, Read(strings::getrange)),
-    row("strlen", 2, ONE, Read(|p, a| look(p, a, Property::Length, Shape::Integer))),
+    row("strlen", 2, ONE, Read(|p, a| read_property(p, a, Property::Length, Shape::Integer))),
     row("append", 3, ONE, Write(strings::append)),
     row("decr", 2, ONE, Write(|p, a| strings::add(p, a, -1))),
     row("decrby", 3, ONE, Write(|p, a| strings::add(p, a, -1))),
@@ -82,7 +82,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row("delex", -2, ONE, Write(keys::delex)),
     row("delifeq", 3, ONE, Write(keys::delifeq)),
     row("touch", -2, ALL, Read(keys::exists)),
-    row("type", 2, ONE, Read(|p, a| look(p, a, Property::Length, Shape::Type))),
+    row("type", 2, ONE, Read(|p, a| read_property(p, a, Property::Length, Shape::Type))),
     row("rename", 3, [1, 2, 1], Write(keys::rename)),
     row("expire", -3, ONE, Write(|p, a| keys::expire(p, a, Seconds))),
     row("pexpire", -3, ONE, Write(|p, a| keys::expire(p, a, Millis))),
@@ -106,7 +106,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row("dbsize", 1, NONE, Alone(walk::dbsize)),
     row("randomkey", 1, NONE, Alone(walk::randomkey)),
     row("flushdb", -1, NONE, Alone(walk::flushdb)),
-    row("kv.rev", 2, ONE, Read(|p, a| look(p, a, Property::Revision, Shape::Integer))),
+    row("kv.rev", 2, ONE, Read(|p, a| read_property(p, a, Property::Revision, Shape::Integer))),
     row("kv.cas", 4, ONE, Write(strings::compare_and_set)),
     row("kv.range", -3, NONE, Alone(walk::range)),
     row("kv.session", -2, NONE, Pipelined(transaction::session)),

@@ -19,7 +19,7 @@ pub fn matches_counting(mut pattern: &[u8], mut text: &[u8], steps: &mut u64) ->
                 *steps += (pattern.len() - rest.len()) as u64;
                 (pattern, text) = match star {
                     _ if is_match => (rest, later),
-                    Some((behind, [_, later @ ..])) => *star.insert((behind, later)),
+                    Some((after_star, [_, later @ ..])) => *star.insert((after_star, later)),
                     _ => return false,
                 };
             }

@@ -9,7 +9,7 @@ fn parsed(bytes: &str) -> Result<String, Malformed> {
 }
 
 #[test]
-fn commands_are_cut_or_refused() {
+fn commands_are_parsed_or_refused() {
     for (bytes, expected) in [
         ("*2\r\n$2\r\n\r\n\r\n$0\r\n\r\n*1", Ok("\r\n|")),
         ("*1\r\n$20\r\n", Ok("needs 31")),

@@ -151,8 +151,8 @@ impl Session {
 
     /// The results within the window, ordered by sequence number.
     pub(super) fn kept_results(&self) -> impl Iterator<Item = &Kept> {
-        let behind = self.highest.0 % WINDOW + 1;
-        let (newer, older) = self.results.split_at((behind as usize).min(self.results.len()));
+        let oldest_slot = self.highest.0 % WINDOW + 1;
+        let (newer, older) = self.results.split_at((oldest_slot as usize).min(self.results.len()));
         let in_order = older.iter().chain(newer);
         in_order.filter(|kept| !self.has_forgotten(kept.sequence))
     }

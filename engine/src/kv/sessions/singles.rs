@@ -78,7 +78,7 @@ impl Singles {
             if self.first_expiry.is_none_or(|expiry| expiry >= log_time) {
                 return;
             }
-            self.end_oldest();
+            self.evict_oldest();
         }
     }
 
@@ -109,7 +109,7 @@ impl Singles {
         }
         self.insert(session);
         while self.kept.len() > limits::SINGLES_MAX || self.result_bytes > limits::SINGLES_RESULTS_BYTES_MAX {
-            self.end_oldest();
+            self.evict_oldest();
         }
     }
 
@@ -135,7 +135,7 @@ impl Singles {
     }
 
     #[cold]
-    fn end_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         let (_, number) = self.order.pop_first().expect("the table is not empty");
         let session = self.kept.remove(&number).expect("both trees hold the same");
         self.first_expiry = self.order.first().map(|(expiry, _)| *expiry);

@@ -58,7 +58,7 @@ fn sum(sum: i64, revision: u64) -> Executed {
 }
 
 #[test]
-fn a_copy_gets_the_first_result_at_the_first_revision_and_executes_nothing() {
+fn a_retry_gets_the_original_result_and_executes_nothing() {
     let mut log = Log::new();
     let session = log.open();
     assert_eq!(log.increment(session, 1), Reply::Executed(sum(1, 2)));
@@ -91,7 +91,7 @@ fn sequences_are_executed_in_any_order_within_the_window_t92() {
 }
 
 #[test]
-fn gaps_of_any_size_are_allowed_and_the_end_of_the_numbers_harms_nobody() {
+fn sequence_gaps_and_the_maximum_sequence_are_allowed() {
     let mut log = Log::new();
     let session = log.open();
     let expected = [(1, 1), (5_000, 2), (5_001, 3), (u64::MAX - 1, 4), (u64::MAX, 5)];
@@ -146,7 +146,7 @@ fn a_closed_session_is_gone_and_its_neighbours_are_not() {
 }
 
 #[test]
-fn who_is_told_never_can_rely_on_it_c24() {
+fn a_request_reported_as_never_executed_is_refused_later_c24() {
     let mut log = Log::new();
     let session = log.open();
     log.increment(session, 1);
@@ -165,7 +165,7 @@ fn who_is_told_never_can_rely_on_it_c24() {
 }
 
 #[test]
-fn there_is_a_bound_and_closed_sessions_leave_nothing_behind() {
+fn the_session_table_is_bounded_and_closed_sessions_are_freed() {
     let mut log = Log::new();
     for _ in 0..5 * limits::SESSIONS_MAX {
         let session = log.open();
@@ -182,7 +182,7 @@ fn there_is_a_bound_and_closed_sessions_leave_nothing_behind() {
 }
 
 #[test]
-fn what_was_captured_does_not_change_any_more_c22() {
+fn captured_sessions_do_not_change_c22() {
     let mut log = Log::new();
     let session = log.open();
     log.increment(session, 1);
@@ -269,7 +269,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: crate::amount(64, 256), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn records_say_all_that_counts(
+    fn session_records_round_trip(
         steps in proptest::collection::vec((0..600_u64, outcomes(), 1..u64::MAX), 0..400),
         id in 1..SessionId::single(Index(0)).0,
         last_use: u64,

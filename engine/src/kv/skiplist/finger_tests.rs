@@ -23,7 +23,7 @@ fn key(number: u64) -> Vec<u8> {
 
 /// Returns a write without an expiry.
 fn written(value: &[u8]) -> Write<'_> {
-    Write { value: Written::Value(value), ends: Expiry::Never, is_anew: false }
+    Write { value: Written::Value(value), ends: Expiry::Never, resets_history: false }
 }
 
 struct Rig {

@@ -51,7 +51,7 @@ use super::digest;
 use super::fifo::Fifo;
 use super::operations::{Found, Write};
 use super::sync::{fence, Arc, Ordering, FINGER_HEIGHT, LEVELS};
-use super::users::Shelf;
+use super::users::RecentUsers;
 use super::view::{Purpose, ViewCounts, Views, ViewsFull};
 use crate::limits;
 use protocol::request::ViewId;
@@ -213,7 +213,7 @@ impl Writer {
     }
 
     /// Returns the user tables that are shared with the readers.
-    pub(super) fn users(&self) -> &Shelf {
+    pub(super) fn users(&self) -> &RecentUsers {
         &self.shared.users
     }
 
@@ -570,7 +570,7 @@ fn describe<'w>(revision: u64, old: Option<VersionRef<'w>>, write: &'w Write<'_>
     match write.value.value(old.map(|old| old.value)) {
         None => NewVersion { revision, create_revision: 0, version: 0, ends: Expiry::Never, value: &[] },
         Some(value) => {
-            let old = old.filter(|_| !write.is_anew);
+            let old = old.filter(|_| !write.resets_history);
             let create_revision = old.map_or(revision, |old| old.create_revision.0);
             let version = 1 + old.map_or(0, |old| old.version);
             NewVersion { revision, create_revision, version, ends: write.ends, value }

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use super::list::{List, WholeList};
 use crate::kv::sync::{AtomicBool, AtomicPtr, AtomicU64, AtomicUsize, Ordering, READERS};
-use crate::kv::users::Shelf;
+use crate::kv::users::RecentUsers;
 use crate::kv::view::ViewTable;
 
 /// The value of a slot that pins no revision.
@@ -19,7 +19,7 @@ pub(super) struct Shared {
     /// Number of slots that were ever taken. The writer scans only these.
     slots_used: AtomicUsize,
     pub(super) views: ViewTable,
-    pub(super) users: Shelf,
+    pub(super) users: RecentUsers,
     /// The list of a dropped store, and the remains of replaced lists (at least their headers, about thirty bytes each). The mutex is
     /// locked only to add a list, never on the read path.
     retired_lists: Mutex<Vec<WholeList>>,
@@ -42,7 +42,7 @@ impl Shared {
             slots: std::array::from_fn(slot),
             slots_used: AtomicUsize::new(0),
             views: ViewTable::new(),
-            users: Shelf::default(),
+            users: RecentUsers::default(),
             retired_lists: Mutex::new(Vec::new()),
         }
     }

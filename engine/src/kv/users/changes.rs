@@ -72,17 +72,17 @@ impl Users {
 
     /// Predicts the table after these entries are applied, or returns `None` if they do not change it. The session table is not
     /// consulted, so the prediction includes changes that their session will refuse.
-    pub(in crate::kv) fn foresee<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> Option<Users> {
-        let (mut foreseen, mut numbers) = (None, BTreeSet::new());
+    pub(in crate::kv) fn predict<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> Option<Users> {
+        let (mut predicted, mut numbers) = (None, BTreeSet::new());
         for Entry { header: EntryHeader { id, session, sequence, user, .. }, body } in entries {
             let Ok(Command::ChangeUsers(change)) = Command::decode(body) else { continue };
-            let users = foreseen.as_ref().unwrap_or(self);
+            let users = predicted.as_ref().unwrap_or(self);
             let is_first = *session == SessionId(0) || numbers.insert((user, session, sequence));
             if is_first && users.is_admin(*user) {
-                foreseen = users.changed(id.index, *user, &change).ok().or(foreseen);
+                predicted = users.changed(id.index, *user, &change).ok().or(predicted);
             }
         }
-        foreseen
+        predicted
     }
 
     /// Whether the cluster is known to keep a usable administrator. An administrator without a password counts in two cases: it makes

@@ -98,7 +98,7 @@ fn changes(revision: u64, keys: &[&str]) -> Vec<Seen> {
 }
 
 #[test]
-fn a_watch_is_told_the_changes_of_its_range_and_no_others_c45() {
+fn a_watch_receives_only_the_changes_of_its_range_c45() {
     let mut rig = Rig::new();
     rig.write(&["a/1", "b"]);
     rig.watch(1, b"a/", b"a0", Start::Now); // a prefix
@@ -118,7 +118,7 @@ fn a_watch_is_told_the_changes_of_its_range_and_no_others_c45() {
 }
 
 #[test]
-fn a_watch_goes_on_behind_the_revision_that_it_names_c45() {
+fn a_watch_resumes_after_the_given_revision_c45() {
     let mut rig = Rig::new();
     rig.write(&["a", "b", "-a", "c"]);
     rig.watch(1, b"", b"", Start::After(Index(2)));
@@ -145,7 +145,7 @@ fn a_revision_that_is_too_old_means_the_whole_range_c46() {
 
 /// C-47: for a client that does not read, only its position is stored.
 #[test]
-fn who_does_not_read_goes_on_where_it_was_c47() {
+fn a_slow_client_resumes_at_its_position_c47() {
     let mut rig = Rig::new();
     rig.watch(1, b"", b"", Start::Now);
     rig.delivered(1);
@@ -159,7 +159,7 @@ fn who_does_not_read_goes_on_where_it_was_c47() {
 
 /// Keys change while a range of many pages is being sent.
 #[test]
-fn what_changes_while_a_range_is_sent_is_told_in_between_c46() {
+fn changes_during_a_range_read_are_sent_between_pages_c46() {
     let mut rig = Rig::new();
     let keys: Vec<String> = (0..40_000).map(|number| format!("{number:08}")).collect();
     rig.write(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
@@ -208,7 +208,7 @@ fn a_range_is_sent_anew_if_its_changes_are_forgotten_meanwhile_c46() {
 
 /// If a client reuses a request id, the newer watch fully replaces the older one.
 #[test]
-fn a_number_that_comes_twice_is_one_watch() {
+fn a_reused_request_id_replaces_the_watch() {
     let mut rig = Rig::new();
     rig.watch(1, b"a", b"b", Start::Now);
     rig.watch(1, b"c", b"d", Start::Now);
@@ -222,7 +222,7 @@ fn a_number_that_comes_twice_is_one_watch() {
 }
 
 #[test]
-fn a_watch_that_has_ended_is_told_nothing() {
+fn a_closed_watch_receives_nothing() {
     let mut rig = Rig::new();
     rig.watch(1, b"a", b"b", Start::Now);
     rig.watch(2, b"a", b"b", Start::Now);

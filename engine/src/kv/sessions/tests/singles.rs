@@ -68,7 +68,7 @@ fn an_offer_holds_however_long_the_cluster_was_idle_c53() {
 }
 
 #[test]
-fn never_stays_true_c53() {
+fn a_single_write_reported_as_never_executed_is_refused_later_c53() {
     let mut log = Log::raised();
     let id = log.offer();
     assert_eq!(log.query(id, 7), Fate::Never);
@@ -90,7 +90,7 @@ fn ids_from_before_the_level_or_from_the_future_are_refused_c53() {
 }
 
 #[test]
-fn the_table_is_bounded_and_what_leaves_early_is_not_executed_again_c53() {
+fn the_table_is_bounded_and_evicted_writes_are_not_executed_again_c53() {
     let mut log = Log::raised();
     let first = log.offer();
     for kept in 0..=limits::SINGLES_MAX {

@@ -9,7 +9,7 @@ use super::Users;
 
 /// The two most recently published user tables. A reader takes the lock only once per change to the users.
 #[derive(Default)]
-pub(in crate::kv) struct Shelf {
+pub(in crate::kv) struct RecentUsers {
     /// The revision of the newest table. Relaxed ordering suffices: the writer stores this before it publishes a revision (release),
     /// and a reader loads this after it has read the published revision (acquire).
     revision: AtomicU64,
@@ -17,7 +17,7 @@ pub(in crate::kv) struct Shelf {
     tables: Mutex<[Arc<Users>; 2]>,
 }
 
-impl Shelf {
+impl RecentUsers {
     /// Stores the user table. Only the writer calls this, before it publishes a revision that uses the table.
     pub(in crate::kv) fn put(&self, users: &Arc<Users>) {
         if !self.is_newest(users) {
