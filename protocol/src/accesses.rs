@@ -34,6 +34,8 @@ pub enum AccessKind {
     Create,
     /// Creates the key, or replaces its value.
     Replace,
+    /// Creates or replaces the key if it has the expected revision.
+    CompareAndSet,
     /// Adds to a number, and returns the sum.
     Add,
     /// Writes an amount of data that depends on the stored value, as an append or a rename does.
@@ -98,7 +100,7 @@ impl AccessKind {
     /// Whether a missing key can be created.
     #[inline]
     pub fn may_create(self) -> bool {
-        matches!(self, Self::Create | Self::Replace | Self::Add | Self::Copy)
+        matches!(self, Self::Create | Self::Replace | Self::CompareAndSet | Self::Add | Self::Copy)
     }
 }
 
@@ -138,7 +140,8 @@ impl<'a> Access<'a> {
     fn of_operation(operation: Operation<'a>) -> Self {
         let kind = match operation {
             Operation::Put { .. } => AccessKind::Create,
-            Operation::Update { .. } | Operation::CompareAndSet { .. } => AccessKind::Replace,
+            Operation::Update { .. } => AccessKind::Replace,
+            Operation::CompareAndSet { .. } => AccessKind::CompareAndSet,
             Operation::Increment { .. } => AccessKind::Add,
             Operation::Remove { .. } => AccessKind::Remove,
         };

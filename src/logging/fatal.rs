@@ -8,7 +8,7 @@ use std::time::Duration;
 use engine::{exit, limits};
 use rustix::event::{poll, PollFd, PollFlags, Timespec};
 
-use super::front::{Front, Route};
+use super::logger::{Front, Route};
 use super::FRONT;
 
 /// How long an exiting process waits for a stalled log. A busy disk or CPU can stall the log for several hundred milliseconds.

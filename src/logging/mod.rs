@@ -19,7 +19,7 @@ mod compress;
 mod fatal;
 mod file;
 mod filter;
-mod front;
+mod logger;
 mod names;
 mod options;
 mod pattern;
@@ -41,7 +41,7 @@ pub use fatal::{
     write_stderr, write_stderr_in_signal_handler, write_stderr_untruncated,
 };
 pub use filter::{parse_level, Filter, FilterError};
-use front::{Front, Route};
+use logger::{Front, Route};
 pub use options::{Form, Options, Output, Rotation, Sink};
 pub use pattern::{Pattern, PatternError};
 use queue::Queue;

@@ -154,7 +154,8 @@ fn write(entry: &Entry) -> Option<(Index, String)> {
     let more = if writes.next().is_some() { ", ..." } else { "" };
     let what = match command {
         Command::Batch(batch) => format!("a batch of {}: {}, ...", batch.count(), first?),
-        Command::Transaction(_) => format!("a transaction: {}{more}", first?),
+        Command::Transaction(all) if all.steps().count() > 1 => format!("a transaction: {}, ...", first?),
+        Command::Transaction(_) => format!("a transaction: {}", first?),
         Command::CloseLease { lease } => format!("close lease {lease} and remove its keys"),
         _ => first? + more,
     };
@@ -164,7 +165,7 @@ fn write(entry: &Entry) -> Option<(Index, String)> {
 fn verb(command: &Command<'_>, kind: AccessKind) -> &'static str {
     match (command, kind) {
         (Command::Program(_), _) => "a Redis write of",
-        (Command::CompareAndSet { .. }, _) => "cas",
+        (_, AccessKind::CompareAndSet) => "cas",
         (_, AccessKind::Create) => "put",
         (_, AccessKind::Remove) => "remove",
         (_, AccessKind::Add) => "increment",
@@ -308,7 +309,7 @@ mod tests {
         assert!(builder.then(Step::get(b"a")));
         assert_eq!(words(Command::Transaction(builder.transaction())), None, "it only reads");
         assert!(builder.otherwise(Step::change(Operation::Remove { key: b"b" })));
-        assert_eq!(words(Command::Transaction(builder.transaction())).as_deref(), Some("a transaction: remove b"));
+        assert_eq!(words(Command::Transaction(builder.transaction())).as_deref(), Some("a transaction: remove b, ..."));
         assert!(words(Command::CloseLease { lease: SessionId(7) }).is_some());
     }
 }

@@ -189,9 +189,9 @@ fn what_cannot_be_restored_leaves_nothing() {
     };
     let middle = good.len() / 2;
     let table: [(&str, Vec<u8>, &str, &str); 6] = [
-        ("damaged", changed(&|bytes| bytes[middle] ^= 1), "checksum", "an older one"),
+        ("damaged", changed(&|bytes| bytes[middle] ^= 1), "checksum", "an older snapshot"),
         ("truncated", changed(&|bytes| bytes.truncate(middle)), "ends before its footer", "copy it again"),
-        ("longer", changed(&|bytes| bytes.push(0)), "extra bytes after its footer", "an older one"),
+        ("longer", changed(&|bytes| bytes.push(0)), "extra bytes after its footer", "an older snapshot"),
         ("foreign", vec![b'{'; 500], "does not begin like a snapshot", "raftkv import"),
         ("compressed", [&[0x1f, 0x8b][..], &good].concat(), "compressed with gzip", "gunzip"),
         ("empty", Vec::new(), "ends before its footer", "copy it again"),

@@ -77,7 +77,7 @@ const MODULES: &[(&str, &[&str])] = &[
             "system",
         ],
     ),
-    ("config", &["protocol", "limits", "time", "exit", "logging", "net", "server", "client", "notation"]),
+    ("config", &["protocol", "limits", "time", "exit", "logging", "net", "server", "front", "client", "notation"]),
     (
         "main",
         &[

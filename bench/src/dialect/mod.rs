@@ -40,7 +40,10 @@ pub(crate) enum Answer {
     /// The request failed or its outcome is unknown. Holds the error message.
     Failed(String),
     /// This server does not accept requests. `leader` is the leader's address, if the server reported it.
-    Redirect { why: String, leader: Option<String> },
+    Redirect {
+        why: String,
+        leader: Option<String>,
+    },
 }
 
 /// The result of parsing the start of the received bytes.

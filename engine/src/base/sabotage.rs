@@ -199,8 +199,8 @@ mod switch {
         AnyCertificateIsNode, "any-certificate-is-node", "the peer port accepts any certificate issued by the CA (C-57)";
         FormerAuthorityDropped, "former-authority-dropped", "a node with a renewed CA refuses nodes that still have the old CA (C-58)";
         ProbesNeedCertificate, "probes-need-certificate", "probes are refused like other pages (C-63)";
-        // the Redis ports
-        ReadOvertakesWrite, "read-overtakes-write", "a Redis read does not wait for its connection's writes (C-65)";
+        // pipelines, programs and forwarded writes
+        ReadOvertakesWrite, "read-overtakes-write", "a pipelined read does not wait for its connection's writes (C-65)";
         PermitOutlivesPacket, "permit-outlives-packet", "a read permit covers commands that arrive after it (C-65)";
         ProgramTestHolds, "program-test-holds", "a program's tests are not evaluated when it is applied (C-66)";
         UnknownIsLoading, "unknown-is-loading", "an unknown outcome gets the error that makes clients retry (C-67)";

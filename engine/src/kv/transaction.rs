@@ -21,8 +21,9 @@ impl Applying<'_> {
         let held = transaction.conditions().all(|condition| self.holds(&condition));
         let (first, steps) =
             if held { (0, transaction.then()) } else { (transaction.then_count(), transaction.otherwise()) };
-        match self.run(steps) {
-            Ok(results) => (Outcome::TransactionResult { held }, Some(results.into())),
+        let mut results = Vec::new();
+        match self.run(steps, Some(&mut results)) {
+            Ok(()) => (Outcome::TransactionResult { held }, Some(results.into())),
             Err((position, why)) => (Outcome::TransactionRefused { position: first + position, why }, None),
         }
     }
@@ -30,23 +31,26 @@ impl Applying<'_> {
     /// Executes a batch, which is a transaction without conditions and results.
     pub(super) fn batch(&mut self, batch: &Batch<'_>) -> Outcome {
         self.expire_keys_of(|| batch.operations().map(|operation| operation.key()));
-        match self.run(batch.operations().map(Step::change)) {
-            Ok(_) => Outcome::BatchApplied,
+        match self.run(batch.operations().map(Step::change), None) {
+            Ok(()) => Outcome::BatchApplied,
             Err((position, why)) => Outcome::BatchRefused { position: position as u8, why },
         }
     }
 
     /// Executes all steps, or none if one of them is refused. Readers see them at once, because they share a revision (C-19).
-    fn run<'a>(&mut self, steps: impl Iterator<Item = Step<'a>> + Clone) -> Result<Vec<u8>, (u16, Refusal)> {
-        let results = self.dry_run(steps.clone());
-        let count =
-            results.as_ref().map_or_else(|_refused| sabotage!(BatchHalfApplied, 0, _refused.0.into()), |_| usize::MAX);
+    fn run<'a>(
+        &mut self,
+        steps: impl Iterator<Item = Step<'a>> + Clone,
+        results: Option<&mut Vec<u8>>,
+    ) -> Result<(), (u16, Refusal)> {
+        let checked = self.dry_run(steps.clone(), results);
+        let count = checked.map_or_else(|_refused| sabotage!(BatchHalfApplied, 0, _refused.0.into()), |()| usize::MAX);
         for (_position, step) in steps.take(count).enumerate() {
             sabotage!(HalfVisibleEntry: { self.revision = Index(self.revision.0 + u64::from(_position == 1)) });
             // The refusal of an optional step is already among the results.
             let _ = self.take(&step);
         }
-        results
+        checked
     }
 
     fn holds(&self, condition: &Condition<'_>) -> bool {
@@ -74,11 +78,14 @@ impl Applying<'_> {
 
     /// Computes the steps' results without writing anything; each step sees the effects of earlier ones. Fails with the position and
     /// reason of the first refusal.
-    fn dry_run<'s, 'a: 's>(&'s self, steps: impl Iterator<Item = Step<'a>>) -> Result<Vec<u8>, (u16, Refusal)> {
+    fn dry_run<'s, 'a: 's>(
+        &'s self,
+        steps: impl Iterator<Item = Step<'a>>,
+        mut results: Option<&mut Vec<u8>>,
+    ) -> Result<(), (u16, Refusal)> {
         let mut drafts: BTreeMap<&[u8], Option<Draft<'s>>> = BTreeMap::new();
         // The net change in the number of keys that each lease owns.
         let mut owned: BTreeMap<SessionId, i64> = BTreeMap::new();
-        let mut results = Vec::new();
         // Bytes of values that are rewritten only because their key's TTL changes.
         let mut rewritten = 0;
         for (position, step) in (0..).zip(steps) {
@@ -103,12 +110,13 @@ impl Applying<'_> {
                 Some(Err(why)) if step.may_be_refused => refused(why),
                 Some(Err(why)) => return Err((position, why)),
             };
-            result.encode(&mut results);
+            let Some(results) = &mut results else { continue };
+            result.encode(results);
             if results.len().max(rewritten) > RESULTS_BYTES_MAX {
                 return Err((position, Refusal::ResultsTooLarge));
             }
         }
-        Ok(results)
+        Ok(())
     }
 
     /// Computes a step's effect on a key whose state is `found`. Returns `None` for a read.

@@ -131,7 +131,7 @@ fn growth(access: &Access<'_>, store: &Store) -> Option<i64> {
     Some(match (access.kind, store.get(access.key).map(|found| bytes(found.value))) {
         (AccessKind::Copy, _) => return None,
         (AccessKind::Remove, Some(before)) => -(key + before),
-        (AccessKind::Replace, Some(before)) => value - before,
+        (AccessKind::Replace | AccessKind::CompareAndSet, Some(before)) => value - before,
         (kind, None) if kind.may_create() => key + value.max(1),
         // Creating an existing key is refused, and a sum has only a few digits.
         _ => 0,

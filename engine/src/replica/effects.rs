@@ -153,9 +153,7 @@ pub enum Request {
         token: u64,
     },
     /// Restarts a view's 30 s idle timeout after a page was read. Sent at most once per iteration and view.
-    TouchView {
-        view: ViewId,
-    },
+    TouchView { view: ViewId },
     /// Takes a snapshot of everything applied so far.
     TakeSnapshot {
         reply_to: ReplyTo,
@@ -177,10 +175,7 @@ pub enum Request {
         user: UserId,
     },
     /// Changes the cluster membership.
-    Change {
-        reply_to: ReplyTo,
-        change: Change,
-    },
+    Change { reply_to: ReplyTo, change: Change },
     /// Reports that an io loop has gained its first watch or lost its last one.
     Watch {
         /// The reporting io loop.
@@ -189,9 +184,7 @@ pub enum Request {
         is_on: bool,
     },
     /// Closes a view, because its last page was read or the client released it.
-    CloseView {
-        view: ViewId,
-    },
+    CloseView { view: ViewId },
 }
 
 /// A request to change the cluster membership.
@@ -212,15 +205,9 @@ pub enum MemberChange {
         is_to_vote: bool,
     },
     /// Removes a member.
-    Remove {
-        node: NodeId,
-        incarnation: Incarnation,
-    },
+    Remove { node: NodeId, incarnation: Incarnation },
     /// Promotes a learner to a voter.
-    Promote {
-        node: NodeId,
-        incarnation: Incarnation,
-    },
+    Promote { node: NodeId, incarnation: Incarnation },
     /// Changes a member's addresses.
     Move {
         /// The member, with its new addresses.
@@ -257,10 +244,7 @@ pub enum Input {
     /// A peer's message, from an admitted connection.
     Peer(Envelope),
     /// A peer's report of a start, from an admitted connection (C-38).
-    StartReported {
-        from: NodeId,
-        report: StartReport,
-    },
+    StartReported { from: NodeId, report: StartReport },
     /// A peer connection is up: the peer's HELLO was admitted and ours was sent. A second connection replaces the first.
     Connected(Hello),
     /// The connection to the peer has closed.
@@ -442,10 +426,7 @@ pub enum Completion {
         results: Arc<[u8]>,
     },
     /// The result of a [`Request::Relay`]. The io loop returns the credit when it replies.
-    Relayed {
-        reply_to: ReplyTo,
-        result: ForwardResult,
-    },
+    Relayed { reply_to: ReplyTo, result: ForwardResult },
     /// All key changes made by newly applied entries.
     Changes(Arc<Changes>),
     /// The retained history of key changes, sent in reply to [`Request::Watch`] and after a snapshot is installed.
@@ -562,9 +543,7 @@ pub enum WriteResult {
         leader: Option<NodeId>,
     },
     /// The write may have been executed, or may still be executed.
-    Unknown {
-        reason: Reason,
-    },
+    Unknown { reason: Reason },
 }
 
 impl Effects {

@@ -39,28 +39,13 @@ pub enum Refusal {
     /// The peer's data was damaged, and the leader will send it a new copy (C-34).
     Recovering(NodeId),
     /// The peer has lost its data but still belongs to a cluster (C-34), and this node belongs to none.
-    HasCluster {
-        node: NodeId,
-        own: NodeId,
-    },
+    HasCluster { node: NodeId, own: NodeId },
     /// The peer belongs to no cluster, and this node waits to be admitted to one.
-    NoCluster {
-        node: NodeId,
-        own: NodeId,
-    },
+    NoCluster { node: NodeId, own: NodeId },
     /// The peer belongs to another cluster.
-    OtherCluster {
-        node: NodeId,
-        theirs: ClusterId,
-        own: NodeId,
-        ours: ClusterId,
-    },
+    OtherCluster { node: NodeId, theirs: ClusterId, own: NodeId, ours: ClusterId },
     /// The peer belongs to a cluster, and this node was restored to form a new one (C-42).
-    NotRestored {
-        node: NodeId,
-        theirs: ClusterId,
-        own: NodeId,
-    },
+    NotRestored { node: NodeId, theirs: ClusterId, own: NodeId },
     /// The cluster lists the peer's node id with a different disk.
     OtherIncarnation {
         node: NodeId,

@@ -415,7 +415,7 @@ fn an_entry_that_cannot_be_applied_stops_with_its_reason_whatever_follows() {
     rig.replicas[1].effects(rig.now, &mut effects);
     let stop = effects.stop.expect("it cannot go on");
     assert_eq!(stop.exit_code, 70);
-    assert!(stop.text.contains("is no command"), "{}", stop.text);
+    assert!(stop.text.contains("is not a valid command"), "{}", stop.text);
     assert_eq!(rig.replicas[1].store().applied(), Index(2));
 }
 

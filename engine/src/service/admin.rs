@@ -1,5 +1,6 @@
 //! Administrative requests, and their lines in the audit log (C-64).
 
+use protocol::forward::ForwardResult;
 use protocol::members::{MemberAction, MemberChange};
 use protocol::reply::{Effect, Reason};
 use protocol::{Index, NodeId, RequestId};
@@ -94,6 +95,12 @@ impl Service {
             | Completion::Led { reply_to, result: Err(NotLed::TooSlow) } => (reply_to, Some(("unknown", applied))),
             Completion::Changed { reply_to, result } => (reply_to, of(result.is_ok())),
             Completion::Led { reply_to, result } => (reply_to, of(result.is_ok())),
+            Completion::Relayed { reply_to, result: ForwardResult::Unknown(_) } => {
+                (reply_to, Some(("unknown", applied)))
+            }
+            Completion::Relayed { reply_to, result } => {
+                (reply_to, of(!matches!(result, ForwardResult::NotExecuted(_))))
+            }
             Completion::Snapshot { reply_to, result } => (reply_to, of(result.is_ok())),
             _ => return,
         };

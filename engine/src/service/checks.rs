@@ -7,7 +7,7 @@ use protocol::reply::Reason;
 use protocol::users::Rights;
 use protocol::Incarnation;
 
-use super::{Connection, Refusal, Service, Write};
+use super::{Connection, Refusal, Route, Service, Write};
 use crate::kv::Reader;
 use crate::limits;
 use crate::replica::Standing;
@@ -53,17 +53,18 @@ impl Service {
             return Err(Refusal::invalid(Reason::ValueTooLarge, "the request is longer than one key and one value"));
         }
         if has_long_key {
-            return self.check_long_keys(connection, command, reader);
+            return self.check_long_keys(connection, command, write.route, reader);
         }
         Ok(())
     }
 
-    /// A key beyond the operator's limit must exist already. Only the leader can tell, so a follower lets the write continue.
+    /// A key beyond the operator's limit must exist already. A follower that redirects the write leaves this check to the leader.
     #[cold]
     fn check_long_keys(
         &self,
         connection: &mut Connection,
         command: &Command<'_>,
+        route: Route,
         reader: &mut Reader,
     ) -> Result<(), Refusal> {
         let standing = self.published.standing();
@@ -74,7 +75,7 @@ impl Service {
             pinned.users().may(user, Rights::WRITE, access.key) && pinned.get(access.key).is_some()
         };
         let mut long = command.accesses().filter(|access| self.sizes.exceeds_key_limit(access));
-        if standing == Standing::Follows || long.all(exists) {
+        if standing == Standing::Follows && route == Route::Redirect || long.all(exists) {
             return Ok(());
         }
         if standing == Standing::CatchesUp {

@@ -89,7 +89,7 @@ pub(super) struct Reads {
 }
 
 impl Service {
-    /// Starts a read or a watch.
+    /// Starts a read or a watch. One that needs no permit is returned at once, for [`Service::answer`].
     #[inline]
     pub fn read(
         &mut self,
@@ -97,7 +97,7 @@ impl Service {
         call: Call,
         query: Query<'_>,
         mode: ReadMode,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<Answer>, Refusal> {
         let kind = self.prepare(connection, query)?;
         // The later pages of a view are covered by the permit of its first page.
         let needs_permit = mode != ReadMode::Local && !matches!(&kind, ReadKind::Scan(scan) if scan.view.is_some());
@@ -106,15 +106,14 @@ impl Service {
         }
         let read = Read { removes_overdue: mode != ReadMode::Local, ..self.begin_read(connection, call, kind) };
         if !needs_permit || sabotage!(ViewBeforePermission, false, read.is_scan()) {
-            self.due.push(Answer(Due::Read(read, Index(0))));
-            return Ok(());
+            return Ok(Some(Answer(Due::Read(read, Index(0)))));
         }
         if call.explain {
             let reply_to = self.reply_to(connection.id, call.tag);
             self.reads.explained.get_or_insert((reply_to, self.now));
         }
         self.reads.collect(read);
-        Ok(())
+        Ok(None)
     }
 
     /// Requests a read permit alone, for a front end that looks its keys up itself.

@@ -53,8 +53,9 @@ impl Rig {
     /// Starts a linearizable read whose deadline is `tag` times 10 ms.
     fn read(&mut self, tag: u64, query: Query<'_>) {
         let call = Call::new(RequestId(tag), Time(0) + Span::millis(10 * tag));
-        if let Err(refusal) = self.service.read(&mut self.connection, call, query, ReadMode::Linearizable) {
-            self.responses.push((tag, Seen::Refused(refusal.reason())));
+        match self.service.read(&mut self.connection, call, query, ReadMode::Linearizable) {
+            Ok(answer) => self.service.due.extend(answer),
+            Err(refusal) => self.responses.push((tag, Seen::Refused(refusal.reason()))),
         }
     }
 

@@ -16,16 +16,9 @@ pub enum SnapshotError {
     /// A file operation failed. A failed sync is not retried, and the file is discarded (C-6).
     Disk(Failed),
     /// The file is not a valid snapshot.
-    Damaged {
-        path: PathBuf,
-        damaged: Damaged,
-    },
+    Damaged { path: PathBuf, damaged: Damaged },
     /// The snapshot belongs to another cluster.
-    Foreign {
-        path: PathBuf,
-        cluster: ClusterId,
-        expected: ClusterId,
-    },
+    Foreign { path: PathBuf, cluster: ClusterId, expected: ClusterId },
     /// The received snapshot does not match the offer.
     NotAsOffered {
         /// The property that differs.

@@ -16,9 +16,7 @@ const SYNC: &str = "sync";
 #[derive(Debug)]
 pub enum WalError {
     /// Another process has locked the data directory.
-    Locked {
-        dir: PathBuf,
-    },
+    Locked { dir: PathBuf },
     /// A file operation failed; it is never retried (C-6), unless there was [no space](WalError::is_no_space).
     Disk(Failed),
     /// An earlier call failed, so the log refuses all further calls (C-6).
@@ -48,9 +46,7 @@ pub enum WalError {
         reason: String,
     },
     /// The caller violated an invariant, for example with a gap, a wrong chain value, or entries before the cluster identity.
-    Impossible {
-        reason: String,
-    },
+    Impossible { reason: String },
 }
 
 impl WalError {

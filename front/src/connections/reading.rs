@@ -138,8 +138,7 @@ impl Connections {
             requests_left: *requests_left,
         };
         let step = self.front_ends.take(&mut client.state, &mut turn);
-        let left = turn.requests_left;
-        self.recorder.add(Counter::Requests, (std::mem::replace(requests_left, left) - left).into());
+        *requests_left = turn.requests_left;
         // A connection that waits for this node is not late.
         if client.input.untaken().len() < untaken || matches!(step, Step::Waits | Step::Again) {
             client.input_deadline = Time::NEVER;

@@ -8,7 +8,7 @@ use engine::replica::{History, WriteResult};
 use protocol::command::Command;
 use protocol::format::Hello;
 use protocol::reply::{Effect, Reason, Reply, ReplyHeader, Status};
-use protocol::request::{Request as Wire, RequestHeader};
+use protocol::request::{ReadMode, Request as Wire, RequestHeader};
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::watch::{Events, Watch};
 use protocol::{split, Index, RequestId, SessionId, UserId};
@@ -215,6 +215,19 @@ fn a_write_in_a_session_that_is_too_long_to_read_is_not_called_denied_c59() {
         rig.turn();
         assert_eq!((rig.reply(id).reason, rig.host.socket(id).is_closed), (reason, true));
     }
+}
+
+#[test]
+fn local_reads_of_a_slow_client_hold_no_credits_c26() {
+    let mut rig = Rig::new();
+    let (id, mut bytes) = (rig.client(), Vec::new());
+    rig.change(1, 100_000);
+    rig.host.socket(id).output_max = 0;
+    Wire::Get { key: b"key" }
+        .encode(&RequestHeader { read_mode: ReadMode::Local, ..RequestHeader::default() }, &mut bytes);
+    rig.send(id, &bytes.repeat(100));
+    rig.turn();
+    assert_eq!((rig.front.service().credits(), rig.front.paused.len()), (limits::CREDITS, 1));
 }
 
 #[test]

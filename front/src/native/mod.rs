@@ -120,9 +120,9 @@ impl FrontEnd {
         }
         match frame::split(bytes, bytes_max) {
             Ok(Some((frame, length))) => {
-                let Turn { service, reader, host, connection, output, requests_left, .. } = turn;
+                let Turn { service, reader, recorder, host, connection, output, requests_left, .. } = turn;
                 let mut call =
-                    requests::Context { client, service, reader, host: *host, connection, out: output.out() };
+                    requests::Context { client, service, reader, recorder, host: *host, connection, out: output.out() };
                 let taken = self.take_request(&frame, &mut call);
                 *requests_left -= 1;
                 turn.input.take(length);

@@ -2,7 +2,8 @@
 
 use engine::kv::Reader;
 use engine::limits;
-use engine::service::{Call, Connection, Query, Refusal, Route, Service, Write};
+use engine::metrics::{Counter, Recorder};
+use engine::service::{Answer, Call, Connection, Query, Refusal, Response, Route, Service, Write};
 use engine::time::Span;
 use protocol::reply::{Reason, ReplyBody, Status};
 use protocol::request::{Incoming, LogLevel, Request, RequestHeader};
@@ -17,6 +18,7 @@ pub(super) struct Context<'a> {
     pub(super) client: &'a mut Client,
     pub(super) service: &'a mut Service,
     pub(super) reader: &'a mut Reader,
+    pub(super) recorder: &'a mut Recorder,
     pub(super) host: &'a mut dyn Host,
     pub(super) connection: &'a mut Connection,
     pub(super) out: &'a mut Vec<u8>,
@@ -25,10 +27,19 @@ pub(super) struct Context<'a> {
 impl FrontEnd {
     /// Starts or refuses one request. A frame that is not a request closes the connection, and so does a failed login (C-62).
     #[inline]
-    pub(super) fn take_request(&self, frame: &Frame<'_>, context: &mut Context<'_>) -> Result<(), Step> {
-        let (id, refusal) = match Request::decode(frame) {
+    pub(super) fn take_request(&mut self, frame: &Frame<'_>, context: &mut Context<'_>) -> Result<(), Step> {
+        let decoded = Request::decode(frame);
+        context.recorder.add(Counter::Requests, decoded.is_ok().into());
+        let (id, refusal) = match decoded {
             Ok(incoming) => match context.start(&incoming) {
-                Ok(()) => return Ok(()),
+                Ok(None) => return Ok(()),
+                // Answering at once lets the output limit stop a deep pipeline of local reads before it takes many credits.
+                Ok(Some(answer)) => {
+                    let Context { service, connection, reader, host, out, .. } = context;
+                    let respond = &mut |tag, response: Response<'_>| self.encode(tag, response, *host, out);
+                    service.answer(answer, connection, true, &reader.pin(), respond);
+                    return Ok(());
+                }
                 Err(refusal) => (Some(incoming.header.request), refusal),
             },
             Err(error) => (Request::id(frame), Refusal::invalid(error.reason(), error.to_string())),
@@ -43,14 +54,14 @@ impl FrontEnd {
 
 impl Context<'_> {
     #[inline]
-    fn start(&mut self, incoming: &Incoming<'_>) -> Result<(), Refusal> {
+    fn start(&mut self, incoming: &Incoming<'_>) -> Result<Option<Answer>, Refusal> {
         let RequestHeader { request: tag, session, sequence, explain, read_mode, deadline_ms, .. } = incoming.header;
         let call = Call { tag, deadline: self.service.now() + timeout(deadline_ms), explain };
         let query = match incoming.request {
             Request::Write(ref command) => {
                 let (body, checksum) = (incoming.command, incoming.command_checksum);
                 let write = Write { body, checksum, session, sequence, route: Route::Redirect };
-                return self.service.submit(self.connection, call, command, write, self.reader);
+                return self.service.submit(self.connection, call, command, write, self.reader).map(|()| None);
             }
             _ if session.0 != 0 || sequence.0 != 0 => {
                 return Err(Refusal::invalid(Reason::Malformed, "only writes have a session and a sequence"));
@@ -62,7 +73,7 @@ impl Context<'_> {
             Request::Watch(watch) => Query::Watch(watch),
             Request::Leases { after } => Query::Leases(after),
             Request::Users => Query::Users,
-            ref other => return self.start_other(call, other),
+            ref other => return self.start_other(call, other).map(|()| None),
         };
         self.service.read(self.connection, call, query, read_mode)
     }

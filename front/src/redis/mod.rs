@@ -3,7 +3,7 @@
 //! ```text
 //! bytes --resp::Parser--> table --strings, keys, scripts--> program + shape
 //!                                 reads:   read permit --> evaluated here, on a pinned state --> shape --> reply
-//!                                 writes:  Service::submit --> evaluated when applied --> result --> shape --> reply
+//!                                 writes:  Service::submit_as --> evaluated when applied --> result --> shape --> reply
 //! ```
 //!
 //! Only writes, and the reads in their series, are ever in flight. Every other command stays in the read buffer until it can be answered,
@@ -47,6 +47,7 @@ use call::Call;
 use engine::kv::Pinned;
 use engine::limits::memory::Budgets;
 use engine::limits::CLIENT_OUT_BYTES_MAX;
+use engine::metrics::Counter;
 use engine::random::SplitMix64;
 use engine::service::{Connection, Response, Service};
 use engine::time::{Span, Time};
@@ -277,28 +278,30 @@ impl FrontEnd {
         if turn.output.unsent().len() >= unsent_max {
             return Step::Paused;
         }
-        let (mut bytes, allowed, pinned) = (turn.input.untaken(), turn.requests_left, &turn.reader.pin());
+        let (mut bytes, mut commands, pinned) = (turn.input.untaken(), 0, &turn.reader.pin());
         if client.permit == Permit::Granted && client.choices.database == 0 {
             let mut rest = bytes;
-            pinned.warm(std::iter::from_fn(|| resp::take_get(&mut rest)).take(allowed as usize));
+            pinned.warm(std::iter::from_fn(|| resp::take_get(&mut rest)).take(turn.requests_left as usize));
         }
         let (out, has_unread) = (turn.output.out(), turn.has_unread);
         let out_max = out.len() + CLIENT_OUT_BYTES_MAX;
         let mut context = Context { service: turn.service, pinned, connection: turn.connection, out, has_unread };
         let step = loop {
-            if turn.requests_left == 0 || context.out.len() >= out_max {
+            if commands >= turn.requests_left || context.out.len() >= out_max {
                 break Step::Again;
             }
             match self.take_command(client, bytes, &mut context) {
                 Ok(taken) => {
                     bytes = &bytes[taken.bytes..];
-                    turn.requests_left = turn.requests_left.saturating_sub(taken.commands);
+                    commands += taken.commands;
                 }
                 Err(step) => break step,
             }
         };
         turn.input.take(turn.input.untaken().len() - bytes.len());
-        self.shared.commands.fetch_add((allowed - turn.requests_left).into(), Ordering::Relaxed);
+        turn.requests_left = turn.requests_left.saturating_sub(commands);
+        turn.recorder.add(Counter::Requests, commands.into());
+        self.shared.commands.fetch_add(commands.into(), Ordering::Relaxed);
         step
     }
 

@@ -65,9 +65,7 @@ impl Shape {
             // enlarged them meanwhile.
             let is_too_large = *result == ForwardResult::NotExecuted(Reason::ResultsTooLarge);
             return parts.iter().for_each(|part| match part.is_read || is_too_large {
-                true => {
-                    Halt::Unavailable("the log entry shared with other commands failed").write(false, out)
-                }
+                true => Halt::Unavailable("the log entry shared with other commands failed").write(false, out),
                 false => part.shape.write_result(result, false, out),
             });
         }

@@ -59,7 +59,12 @@ impl<'a> Options<'a> {
 }
 
 /// Compiles a command that reads one property of each of its keys.
-pub(super) fn read_property(program: &mut Compiler<'_>, keys: Arguments<'_>, property: Property, shape: Shape) -> Done<Shape> {
+pub(super) fn read_property(
+    program: &mut Compiler<'_>,
+    keys: Arguments<'_>,
+    property: Property,
+    shape: Shape,
+) -> Done<Shape> {
     for key in keys {
         program.on(key).get(property);
     }

@@ -116,7 +116,8 @@ fn read_what_may_not_be_read() {
 
 /// Runs a logging process that exits in the way `end` names, and returns its log.
 fn log_after_exit(end: &str) -> String {
-    let directory = tempfile::tempdir().expect("a directory");
+    // An exiting process gives up on a log that stalls for a second, as a write to the disk can while other tests sync. Memory does not stall.
+    let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
     let file = directory.path().join("log");
     let mut child = logger(end).env("LOGGING_FILE", &file).spawn().expect("it starts");
     let status = child.wait().expect("it ends");

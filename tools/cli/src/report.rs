@@ -301,7 +301,7 @@ mod tests {
         );
         let lost = error(Status::Unknown, Reason::None, Effect::Unknown, Cause::ConnectionLost);
         let text = Report::of(&lost, "hello").text();
-        assert!(text.starts_with("error[CONNECTION_LOST]: the connection at 127.0.0.1:7400 ended"), "{text}");
+        assert!(text.starts_with("error[CONNECTION_LOST]: the connection at 127.0.0.1:7400 closed"), "{text}");
         assert!(text.contains("\neffect: unknown ("), "{text}");
         let leaderless = error(Status::NotExecuted, Reason::NoLeader, Effect::None, Cause::Deadline);
         let text = Report::of(&leaderless, "hello").text();

@@ -116,7 +116,7 @@ mod tests {
             ("0=a:1/a:2|1=b:1/b:2", "node 0: `a:2|1=b:1/b:2` is not host:port"),
             ("0=a:1/a:2,1=b/b:2", "node 1: `b` is not host:port"),
             ("0=a:1/a:0", "node 0: `a:0` is not host:port"),
-            ("0=http://a:1/a:2", "leave `http://` away"),
+            ("0=http://a:1/a:2", "omit `http://`"),
             ("0=a:1/a:2 # first", "`#` is not ID=CLIENT/PEER"),
         ] {
             let why = text.parse::<Peers>().expect_err(text);

@@ -107,7 +107,7 @@ fn the_higher_id_wins_simultaneous_connects() {
     let (own, answer) = rig.dial(Target::Node(NodeId(0)), rig.hello(0, 1));
     assert_eq!(answer.1, LinkAction::Up { node: NodeId(0), instead_of: Some(theirs) });
     let (_, answer) = rig.accept(rig.hello(0, 1));
-    assert!(refusal(&answer).contains("crossed"));
+    assert!(refusal(&answer).contains("at the same time"));
     assert_eq!(rig.links.of(NodeId(0)), Some(own));
 
     let (theirs, _) = rig.accept(rig.hello(2, 1));

@@ -252,7 +252,7 @@ fn refusals_are_shown_until_the_peer_connects() {
     assert!(zero.refused(NOW, &unauthenticated, refusal.to_string()));
     let nobody = Hello { node: NodeId(9), ..unauthenticated };
     assert!(!zero.refused(NOW, &nobody, "a stranger".into()), "not remembered");
-    let expected = "refused node 1: its --peers differ: node 0 has no node 3, and node 1 has 3=host:7430/host:7431; all nodes of a new cluster need the same";
+    let expected = "refused node 1: its --peers differ: node 0 has no node 3, and node 1 has 3=host:7430/host:7431; all nodes of a new cluster need the same list";
     assert_eq!(notes(&zero), ["waiting for 2 of 3: nodes 1, 2"]);
     assert_eq!(zero.refusals(), [(NOW, expected.to_owned())]);
     zero.connected(NOW, &node(1, 11, 3, None).hello());
