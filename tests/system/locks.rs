@@ -211,6 +211,15 @@ fn the_command_does_not_run_without_the_lock() {
 }
 
 #[test]
+fn closing_a_missing_lease_fails_also_after_a_redirect() {
+    let cluster = Cluster::start("close", 3);
+    cluster.wait_for_leader();
+    for endpoint in cluster.endpoints().split(',') {
+        assert_eq!(cluster.cli_at(endpoint, &["lease", "close", "999"]).status.code(), Some(3), "at {endpoint}");
+    }
+}
+
+#[test]
 fn lease_and_transaction_errors_have_distinct_exit_codes() {
     let cluster = Cluster::start("codes", 1);
     let code = |arguments: &[&str]| cluster.cli(arguments).status.code();

@@ -42,10 +42,10 @@ Format:
    \"then\": [{\"op\":\"update\",\"key\":\"a\",\"value\":\"1\",\"ttl\":\"30s\"},
             {\"op\":\"remove\",\"key\":\"b\"}],
    \"else\": [{\"op\":\"get\",\"key\":\"b\"}]}
-Conditions: exists, revision, create_revision, version, value or owner (lease).
+Conditions: exists, revision, create_revision, version, value or lease.
   They test equality unless \"is\" is \"!=\", \"<\", \"<=\", \">\" or \">=\".
 Steps: get, put, update, remove, cas (revision), increment (by), keep (only
-  changes the expiry). \"ttl\" or \"owner\" (lease) sets when the key expires;
+  changes the expiry). \"ttl\" or \"lease\" sets when the key expires;
   \"optional\":true continues if the step is refused.";
 
 pub(crate) const WATCH: &str = "\

@@ -211,6 +211,14 @@ fn reject_unknown_fields(object: &Map<String, Value>, known: &[&str]) -> Result<
     }
 }
 
+/// Reads the field `lease`, whose former name `owner` works too.
+fn lease_id(object: &Map<String, Value>) -> Result<Option<u64>, String> {
+    match (number(object, "lease")?, number(object, "owner")?) {
+        (Some(_), Some(_)) => Err("give \"lease\" or its alias \"owner\", but not both".to_owned()),
+        (lease, owner) => Ok(lease.or(owner)),
+    }
+}
+
 fn bytes(object: &Map<String, Value>, name: &str) -> Result<Vec<u8>, String> {
     json::to_bytes(object.get(name).ok_or_else(|| format!("no \"{name}\""))?)
 }
@@ -219,7 +227,7 @@ impl ParsedCondition {
     fn read(object: &Map<String, Value>) -> Result<Self, String> {
         reject_unknown_fields(
             object,
-            &["key", "exists", "revision", "create_revision", "version", "owner", "value", "is"],
+            &["key", "exists", "revision", "create_revision", "version", "lease", "owner", "value", "is"],
         )?;
         let key = bytes(object, "key")?;
         let (is, or_equal) = match object.get("is").map(|is| is.as_str().unwrap_or_default()) {
@@ -240,13 +248,13 @@ impl ParsedCondition {
             ParsedTarget::CreateRevision(revision)
         } else if let Some(version) = number(object, "version")? {
             ParsedTarget::Version(version)
-        } else if let Some(owner) = number(object, "owner")? {
+        } else if let Some(owner) = lease_id(object)? {
             ParsedTarget::Owner(owner)
         } else if object.contains_key("value") {
             ParsedTarget::Value(bytes(object, "value")?)
         } else {
             return Err(
-                "a condition needs one of exists, revision, create_revision, version, owner or value".to_owned()
+                "a condition needs one of exists, revision, create_revision, version, lease or value".to_owned()
             );
         };
         let condition = Self { key, fact, is };
@@ -321,12 +329,12 @@ impl ParsedStep {
         let mut known = vec!["op", "key", "optional"];
         known.extend(own);
         known.extend(has_value.then_some("value"));
-        known.extend(can_expire.then_some(["ttl", "owner"]).into_iter().flatten());
+        known.extend(can_expire.then_some(["ttl", "lease", "owner"]).into_iter().flatten());
         reject_unknown_fields(object, &known)?;
-        let lasts = match (object.get("ttl"), number(object, "owner")?) {
-            (Some(_), Some(_)) => return Err("a step can have \"ttl\" or \"owner\", but not both".to_owned()),
+        let lasts = match (object.get("ttl"), lease_id(object)?) {
+            (Some(_), Some(_)) => return Err("a step can have \"ttl\" or \"lease\", but not both".to_owned()),
             (None, None) => Ttl::AsBefore,
-            (None, Some(0)) => return Err("\"owner\" must be a lease id, and 0 is not valid".to_owned()),
+            (None, Some(0)) => return Err("\"lease\" must be a lease id, and 0 is not valid".to_owned()),
             (None, Some(owner)) => Ttl::With(SessionId(owner)),
             (Some(ttl), None) => match ttl.as_str() {
                 Some("none") => Ttl::Forever,
@@ -412,6 +420,8 @@ mod tests {
             (r#"{"then":[],"then":[]}"#, "\"then\" appears twice"),
             (r#"{"then":[{"op":"put","key":"a","value":"1","value":"2"}]}"#, "\"value\" appears twice"),
             (r#"{"then":[{"op":"keep","key":"a","owner":0}]}"#, "0 is not valid"),
+            (r#"{"then":[{"op":"keep","key":"a","lease":0}]}"#, "0 is not valid"),
+            (r#"{"if":[{"key":"a","lease":1,"owner":1}]}"#, "not both"),
             ("[]", "not a JSON object"),
             ("{}", "no step"),
             (r#"{"than":[]}"#, "\"than\" is none of"),

@@ -99,7 +99,9 @@ impl Client {
         let closed = self.call(Request::Write(Command::CloseLease { lease }), Call::repeatable(), |_| ());
         match closed {
             // An earlier attempt, whose reply was lost, has closed the lease.
-            Err(error) if error.reason == protocol::reply::Reason::SessionExpired && error.attempts > 1 => Ok(()),
+            Err(error) if error.reason == crate::Reason::SessionExpired && error.effect == crate::Effect::Unknown => {
+                Ok(())
+            }
             closed => closed,
         }
     }
