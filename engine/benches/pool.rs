@@ -1,6 +1,6 @@
-//! Allocation as in a server, where one thread allocates and another frees. Blocks with the sizes of skip list nodes, versions and small commands
-//! are passed in batches of 64 over a channel. The benchmark compares a heap's caches with the process's allocator (preload another allocator
-//! to measure that: `LD_PRELOAD=libjemalloc.so.2`).
+//! Measures allocation as it happens in a server, where one thread allocates and another frees. The blocks have the sizes of skip list nodes,
+//! versions and small commands, and are passed over a channel in batches of 64. The benchmark compares raftkv's own heap and its caches with
+//! the process's allocator. To measure a different allocator, preload it: `LD_PRELOAD=libjemalloc.so.2`.
 //!
 //! ```text
 //! cargo bench -p raftkv-engine --bench pool

@@ -24,7 +24,7 @@ use crossbeam_skiplist::SkipMap;
 
 /// The number of operations in each phase after the inserts.
 const OPERATIONS: u64 = 1_000_000;
-/// The number of commands per entry, and of gets per pin.
+/// The number of commands per entry, and the number of gets each time the store is pinned.
 const BATCH: u64 = 16;
 
 struct Settings {
@@ -160,7 +160,7 @@ fn keys(settings: &Settings, numbers: &[u64]) -> [[u8; 16]; BATCH as usize] {
     })
 }
 
-/// Random numbers of keys that exist in the store.
+/// Picks existing keys at random, and returns their key numbers.
 fn some(settings: &Settings) -> Vec<u64> {
     (0..OPERATIONS).map(|number| mixed(number) % settings.keys).collect()
 }

@@ -16,7 +16,7 @@ impl Audited {
         Audited(format!("user={user} address={address} action={:?}", action.to_string()))
     }
 
-    /// Writes the audit line. `revision` is the index of the action's entry, or else the node's applied index.
+    /// Writes the audit line. `revision` is the index of the action's log entry, or the node's applied index if the action has no entry.
     pub fn end(self, result: &str, revision: Index) {
         log::info!("{} result={result} revision={revision}", self.0);
     }

@@ -58,7 +58,7 @@ pub struct SpaceReport {
 }
 
 impl SpaceReport {
-    /// The bytes, free or in reserve, at which a node that is short of space accepts all writes again.
+    /// The number of bytes, free or in reserve, that a node which is short of space needs before it accepts all writes again.
     pub fn enough(&self) -> u64 {
         let log = self.log_needs + self.log_needs / 8;
         (log.div_ceil(4) * 5).saturating_add(self.snapshots_need)
@@ -79,12 +79,12 @@ impl Space {
         })
     }
 
-    /// The disk for the log and the meta files.
+    /// The handle through which the log and the meta files are written. Its writes can draw on the log's reserve.
     pub fn for_log(&self) -> Disk {
         self.disk.with_reserve(&self.log)
     }
 
-    /// The disk for snapshots.
+    /// The handle through which snapshots are written. Its writes can draw on the snapshot reserve.
     pub fn for_snapshots(&self) -> Disk {
         self.disk.with_reserve(&self.snapshots)
     }
@@ -138,8 +138,8 @@ impl Space {
 }
 
 impl Demand {
-    /// The additional bytes that snapshots need. Two are kept while a third is written, so this is the shortfall from three snapshots, and at
-    /// least the rest of the next one.
+    /// The additional bytes that snapshots need. Two snapshots are kept while a third is written. The result is therefore the size of three
+    /// snapshots minus the bytes already on disk, but never less than the unwritten part of the next snapshot.
     fn snapshots_need(&self) -> u64 {
         if !self.is_snapshot_near {
             return 0;
@@ -166,8 +166,8 @@ fn adjust(reserve: &Reserve, wanted: u64, free: u64, left: u64) -> io::Result<u6
     }
 }
 
-/// The capacity of a log that has `bytes` available and needs `needs`. The capacity rises again only at a quarter above the threshold, so
-/// that it does not flap.
+/// The capacity of a log that has `bytes` available and requires `needs` bytes. To avoid flapping, the capacity returns to a higher level
+/// only when `bytes` is 25% above that level's threshold.
 fn capacity(before: Capacity, bytes: u64, needs: u64) -> Capacity {
     let at = |bytes: u64| match bytes {
         _ if bytes < needs / 4 => Capacity::None,

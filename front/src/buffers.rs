@@ -1,4 +1,5 @@
-//! A connection's buffers. Input comes from the pool, and only while it holds bytes. Output collects responses for one write.
+//! A connection's buffers. The input buffer is borrowed from the pool, and is returned as soon as it is empty. The output buffer collects
+//! responses, so that one write sends them all.
 
 use std::io::{self, ErrorKind};
 
@@ -32,7 +33,7 @@ impl Input {
         self.taken += bytes;
     }
 
-    /// Returns the buffer to the pool if all of it is taken.
+    /// Returns the buffer to the pool if all its bytes have been consumed.
     pub fn release(&mut self, buffers: &mut Buffers) {
         if self.untaken().is_empty() {
             self.taken = 0;
@@ -42,7 +43,7 @@ impl Input {
         }
     }
 
-    /// Returns a buffer that starts with the untaken bytes and holds at least `needed`, or `None` if the pool is exhausted.
+    /// Returns a buffer that starts with the unconsumed bytes and has a capacity of at least `needed`, or `None` if the pool is exhausted.
     pub fn reserve(&mut self, buffers: &mut Buffers, needed: usize) -> Option<&mut Buffer> {
         self.release(buffers);
         match &mut self.buffer {
@@ -117,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    /// A socket that accepts so many bytes into `received`, and then blocks.
+    /// A socket that accepts `capacity` bytes into `received`, and then blocks.
     fn socket(mut capacity: usize, received: &mut Vec<u8>) -> impl FnMut(&[u8]) -> io::Result<usize> + '_ {
         move |bytes| {
             let n = bytes.len().min(std::mem::take(&mut capacity));

@@ -46,11 +46,12 @@ pub trait Host {
 pub enum Received {
     /// This many bytes were read, which with TLS may be 0. More may be available without a further event, so read again.
     More(usize),
-    /// This many bytes were read, and the socket is empty. New bytes raise an event, but an end that was already announced does not.
+    /// This many bytes were read, and the socket is now empty. New bytes raise a new event. An end of stream that an earlier event has already
+    /// reported raises no new event.
     All(usize),
     /// The socket is empty.
     Nothing,
-    /// The other side has closed its direction.
+    /// The other side has shut down its sending side (end of stream).
     End,
 }
 
@@ -61,8 +62,8 @@ pub enum Closed<'a> {
     Done,
     /// The client sent these bytes, which are not the protocol of its port.
     OtherProtocol(&'a [u8]),
-    /// A node came to the port for clients, and was refused.
+    /// A raftkv node connected to the client port, and was refused.
     Peer,
-    /// The client may download a snapshot. The host continues the connection, starting with the bytes that are left in each direction.
+    /// The client may download a snapshot. The host takes the connection over, with the input that is unprocessed and the output that is unsent.
     Backup { caller: Caller, received: &'a [u8], unsent: &'a [u8] },
 }

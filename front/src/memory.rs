@@ -1,4 +1,5 @@
-//! A [`Host`] whose sockets are byte queues, for the simulator and for tests. It has no process, and so no status, log or passwords.
+//! A [`Host`] whose sockets are byte queues, for the simulator and for tests. There is no server process behind this host, so it has no
+//! status, server log or passwords.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read};

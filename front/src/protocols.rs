@@ -32,7 +32,7 @@ pub(crate) struct Turn<'a> {
     pub(crate) input: &'a mut Input,
     pub(crate) output: &'a mut Output,
     pub(crate) pressure: Pressure,
-    /// The number of requests that the connection may still have taken in this iteration.
+    /// The number of further requests that may be decoded from this connection in this iteration.
     pub(crate) requests_left: u32,
     /// The transport may hold bytes that are not in `input` yet.
     pub(crate) has_unread: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Turn<'a> {
     pub(crate) is_barred: bool,
 }
 
-/// The share of an io thread's output budget that its clients have left unread (C-26).
+/// How much of an io thread's output budget is used by output that clients have not read yet (C-26).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pressure {
     Low,
@@ -54,7 +54,7 @@ pub(crate) enum Pressure {
 pub(crate) enum Step {
     /// More input is needed, in a buffer of at least this many bytes.
     Needs(usize),
-    /// The connection waits for a response, which will return [`After::Read`].
+    /// The connection waits for a response. Handling that response returns [`After::Read`], which resumes the connection.
     Waits,
     /// The connection waits for a credit, or for capacity in the batch or in its output.
     Paused,
@@ -62,7 +62,7 @@ pub(crate) enum Step {
     Again,
     /// The connection is to be closed once its responses are sent.
     Close,
-    /// As `Close`, and the client has turned out to be a node.
+    /// Like `Close`, for a client that has turned out to be a raftkv node.
     ClosePeer,
     /// The input is not this protocol, so the connection is closed without a reply.
     OtherProtocol,
@@ -140,7 +140,7 @@ impl FrontEnds {
         }
     }
 
-    /// Takes requests from the connection's input until something stops that.
+    /// Processes requests from the connection's input for as long as possible, and returns the reason for stopping.
     #[inline]
     pub(crate) fn take(&mut self, state: &mut State, turn: &mut Turn<'_>) -> Step {
         match state {
@@ -149,7 +149,7 @@ impl FrontEnds {
         }
     }
 
-    /// Encodes a response. `has_input` says whether the client may have sent bytes that are not taken yet.
+    /// Encodes a response. `has_input` is true if the client may have sent bytes that are not processed yet.
     #[inline]
     pub(crate) fn respond(
         &mut self,
@@ -194,7 +194,7 @@ impl State {
         }
     }
 
-    /// Reports that everything the client has sent is taken.
+    /// Reports that all input from the client has been processed.
     pub(crate) fn all_taken(&mut self) {
         if let State::Redis(client) = self {
             client.all_taken();

@@ -1,5 +1,5 @@
-//! Capacity for new entries (C-41). Followers report their capacity. A leader accepts only what a majority can store, and steps down if a
-//! majority of other nodes has more capacity than it does.
+//! Capacity for new entries (C-41): which writes a node's free disk space and memory still allow. Followers report their capacity. A leader
+//! accepts only writes that a majority can store, and steps down if enough other nodes to form a majority have more capacity than it has.
 
 use std::cmp::Reverse;
 
@@ -15,7 +15,7 @@ pub(super) struct Capacities {
     pub(super) own: Capacity,
     /// The capacity of a majority, as of the last `ready`.
     pub(super) majority: Capacity,
-    /// Since when a majority without this node has had more capacity than this node, or `None` if there is no such majority.
+    /// The time since which enough other voters to form a majority have had more capacity than this node. `None` if too few have more.
     others_have_more: Option<Time>,
 }
 
@@ -53,8 +53,9 @@ impl Raft {
         self.capacities = Capacities { own, majority, others_have_more };
     }
 
-    /// Leader: whether to step down because other voters have reported more capacity for two election timeouts. The delay is needed because,
-    /// when all nodes regain capacity, this node may notice last. The others form a majority without this node, so the next leader has a quorum.
+    /// Leader: whether to step down because other voters have reported more capacity for two election timeouts. Without the delay, this node
+    /// would step down whenever all nodes regain capacity and it is the last to notice. Those voters form a majority without this node, so the
+    /// next leader has a quorum.
     pub(super) fn should_yield(&self, now: Time) -> bool {
         let timeout = self.settings.tuning.election_timeout_min.times(2);
         let is_due = self.capacities.others_have_more.is_some_and(|since| now.since(since) >= timeout);
@@ -63,7 +64,7 @@ impl Raft {
 }
 
 impl Progress {
-    /// The follower's capacity: none if it has been silent for the given timeout, and unrestricted if it has not reported yet.
+    /// The follower's capacity. A follower that has been silent for `timeout` has no capacity, and one that has not reported yet is unrestricted.
     fn capacity_at(&self, now: Time, timeout: Span) -> Capacity {
         match now.since(self.contacted) < timeout {
             true => self.capacity.unwrap_or_default(),
@@ -76,8 +77,8 @@ impl Progress {
         self.capacity.unwrap_or_default() <= leader.min(Capacity::Removals)
     }
 
-    /// Whether to send this follower no entries, because its log is full and a majority can do without it. Its votes then do not queue
-    /// after writes that its disk cannot complete.
+    /// Whether to stop sending entries to this follower, because its log is full and a majority can store the entries without it. The pause
+    /// keeps the follower able to vote: a vote would otherwise be queued after writes that its disk cannot complete.
     pub(super) fn is_paused(&self, majority: Capacity) -> bool {
         self.capacity == Some(Capacity::None) && majority != Capacity::None
     }

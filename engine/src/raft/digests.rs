@@ -120,7 +120,7 @@ impl Raft {
         self.digests.own.clear();
     }
 
-    /// The last index at which this node's state is known to equal a majority's, or 0 if there has been none since the start.
+    /// The last index at which this node's state is known to equal a majority's, or 0 if no comparison has matched since the node started.
     pub fn equal_index(&self) -> Index {
         self.digests.equal
     }
@@ -213,7 +213,7 @@ impl Raft {
         }
     }
 
-    /// Follower: the requested digest, if this node has it and the previous reply carried no digest.
+    /// Follower: the digest that the leader requested. Returns `None` if this node lacks that digest, or if the previous reply carried a digest.
     pub(super) fn digest_to_report(&mut self) -> Option<(Index, u64)> {
         let Role::Follower(follower) = &mut self.role else { return None };
         let own = self.digests.own_at(follower.asked).filter(|_| !follower.reported_digest);

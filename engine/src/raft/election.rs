@@ -16,7 +16,8 @@ const RETRY: (Span, Span) = (Span::millis(50), Span::millis(100));
 const RETRIES: u32 = 3;
 /// C-15: a node that grants a PreVote delays its own by at least this much.
 const GRANT_POSTPONES: Span = Span::millis(50);
-/// C-15: how long an early PreVote waits after this node's read lease promise expires, since the other nodes' promises may expire slightly later.
+/// C-15: the extra delay of an early PreVote after this node's promise not to vote (C-14) has expired. The other nodes made the same promise
+/// for the leader's read lease, and theirs may expire slightly later.
 const PROMISES_SPREAD: Span = Span::millis(2);
 
 /// The timers of a node that is not the leader.
@@ -62,15 +63,16 @@ impl Raft {
         self.timers.election = now + delay + self.random.span(min, min.times(2));
     }
 
-    /// Draws the timeout for the leader's next message. The range is narrower than the one after a lost campaign. Its lower bound ensures that
-    /// leader stickiness has expired when the first node campaigns, and its width makes a simultaneous campaign unlikely.
+    /// Picks a random timeout for the leader's next message. The range is narrower than the range used after a lost campaign. The lower bound
+    /// ensures that leader stickiness has expired when the first node campaigns. The range is still wide enough that two nodes rarely campaign
+    /// at the same time.
     fn draw_leader_timeout(&mut self, now: Time) {
         let min = self.settings.tuning.election_timeout_min;
         self.timers.election = now + self.random.span(min, min.times(3).half());
     }
 
-    /// Whether this node must refuse votes: it is the leader, a leader contacted it within the minimum election timeout (stickiness, T-29), or its
-    /// read lease promise has not expired.
+    /// Whether this node must refuse votes. A node refuses if it is the leader, if a leader contacted it within the minimum election timeout
+    /// (stickiness, T-29), or if it has promised not to vote during the leader's read lease.
     pub(super) fn has_leader(&self, now: Time) -> bool {
         match &self.role {
             _ if self.has_promised(now) => true,

@@ -8,8 +8,8 @@ use super::ready::{AppendSequence, Recovered, TermRun};
 use crate::time::Time;
 
 /// Invariants: `tail` holds consecutive entries that end at `last`; `runs` covers `(base, last]` with ascending terms;
-/// `durable <= handed <= last`; every entry above both `durable` and `base` is in `tail`. `durable` is below `base` while the
-/// Base of a log that was restarted is not durable.
+/// `durable <= handed <= last`; every entry above both `durable` and `base` is in `tail`. After a snapshot has replaced the whole log
+/// ([`Log::restart`]), `durable` stays below `base` until the Base record is durable.
 #[derive(Clone, Debug)]
 pub(super) struct Log {
     base: Position,
@@ -17,7 +17,7 @@ pub(super) struct Log {
     tail: VecDeque<Entry>,
     tail_bytes: usize,
     last: Position,
-    /// The log was restarted at its base, and the restart has not been included in an append yet.
+    /// A snapshot has replaced the whole log, and the new base has not been included in an append yet.
     restarted: bool,
     /// The last index that has been included in an append.
     handed: Index,
@@ -126,8 +126,8 @@ impl Log {
         self.entry(index).map(|entry| entry.header.chain)
     }
 
-    /// The last entry at or below `index` whose term is at most `term`, or the base if there is none. With this, repairing a log takes one
-    /// round trip per *term* instead of one per entry (the optimisation in paper section 5.3).
+    /// The last entry at or below `index` whose term is at most `term`, or the base if there is none. This lookup lets a leader repair a
+    /// follower's log with one round trip per *term* instead of one per entry (the optimisation in paper section 5.3).
     pub(super) fn last_at_most(&self, index: Index, term: Term) -> EntryId {
         let index = index.min(self.last.id.index);
         let after = self.runs.partition_point(|run| run.first <= index && run.term <= term);
@@ -177,8 +177,8 @@ impl Log {
         }
     }
 
-    /// Replaces the whole log with a snapshot that ends at `base`. Until the restart is on disk, only entries up to `committed` count as
-    /// durable. Afterwards, everything up to `base` does.
+    /// Replaces the whole log with a snapshot that ends at `base`. Until the new base is on disk, no entry after `committed` counts as durable.
+    /// Afterwards, all entries up to `base` count as durable.
     pub(super) fn restart(&mut self, base: Position, committed: Index) {
         assert!(base.id.index > committed, "a snapshot takes nothing back");
         self.runs.clear();
@@ -192,7 +192,7 @@ impl Log {
         }
     }
 
-    /// Forgets everything at and before `to`, which is durable and becomes the base.
+    /// Discards all entries up to and including `to`, and makes `to` the new base. The entry at `to` must be durable.
     pub(super) fn compact(&mut self, to: Position) {
         assert_eq!(self.term_at(to.id.index), Some(to.id.term), "the log is cut off at one of its entries");
         assert!(to.id.index <= self.durable, "what is cut off is durable");
@@ -211,7 +211,7 @@ impl Log {
         self.base = to;
     }
 
-    /// Returns the new base, once, if the log was restarted.
+    /// Returns the new base on the first call after [`Log::restart`], and `None` otherwise.
     pub(super) fn take_restart(&mut self) -> Option<Position> {
         std::mem::take(&mut self.restarted).then_some(self.base)
     }
@@ -245,7 +245,8 @@ impl Log {
         self.durable = durable;
     }
 
-    /// Since when appends have been in flight without any completing. Each completion resets this, so a slow disk does not count as hung (C-13).
+    /// The time since which appends have been in flight and none has completed. Each completion resets the time, so a disk that is merely slow
+    /// does not count as hung (C-13).
     pub(super) fn waiting_since(&self) -> Option<Time> {
         self.in_flight.front().map(|append| append.since.max(self.completed))
     }

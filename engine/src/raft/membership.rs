@@ -99,7 +99,7 @@ impl Raft {
         self.membership.committed(self.applied)
     }
 
-    /// Leader: whether this member's log has stayed within about a second of the leader's for an election timeout.
+    /// Leader: whether this member has kept up for a whole election timeout, with its log at most about a second behind the leader's.
     pub fn has_caught_up(&self, now: Time, member: NodeId) -> bool {
         let near_since = self.progress_of(member).and_then(|peer| peer.near_since);
         near_since.is_some_and(|since| now.since(since) >= self.settings.tuning.election_timeout_min)
@@ -121,8 +121,8 @@ impl Raft {
         next.voters.iter().filter(is_here).count() >= quorum::majority(next.voters.len())
     }
 
-    /// Leader: whether a connected voter has acknowledged nothing in this term yet and has not timed out. The leader will soon know whether
-    /// that voter is up to date.
+    /// Leader: whether it is still waiting for a connected voter's first acknowledgement in this term, and that voter has not timed out. If so,
+    /// the leader will soon know whether the voter is up to date.
     pub fn awaits_first_replies(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let timeout = self.settings.tuning.election_timeout_min;
@@ -220,12 +220,12 @@ impl Raft {
         self.configuration().voters.iter().map(|member| member.id).filter(|id| *id != own).collect()
     }
 
-    /// Whether replies from this node id and incarnation count, which requires that the configuration lists both (C-30).
+    /// Whether replies from this node count. They count only if the configuration lists the node with this id and this incarnation (C-30).
     pub(super) fn counts(&self, from: NodeId, incarnation: Incarnation) -> bool {
         sabotage!(StrangersCount, self.configuration().names(from, incarnation), true)
     }
 
-    /// Follower: updates the configurations after `entries` were appended following index `end`, where the log may have been truncated.
+    /// Follower: updates the configurations once `entries` have been appended after index `end`. The append may have truncated the log at `end`.
     pub(super) fn take_configurations(&mut self, now: Time, end: Index, entries: &[Entry]) {
         let mut has_changed = self.membership.truncate_after(end);
         for entry in entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration) {
@@ -250,7 +250,8 @@ impl Raft {
         self.reconfigure(now);
     }
 
-    /// Drops configurations that are no longer needed: applied entries are never truncated, and no snapshot is taken before the applied index.
+    /// Drops the configurations older than the one at the applied index. They are no longer needed, because applied entries are never
+    /// truncated and no snapshot is taken at an earlier index.
     pub(super) fn settle_configurations(&mut self) {
         self.membership.forget_before(self.applied);
     }

@@ -89,7 +89,7 @@ pub struct Raft {
     snapshots: Snapshots,
     capacities: Capacities,
     digests: Digests,
-    /// The last read context that was used (T-69).
+    /// The id most recently given to a ReadIndex request, called its context (T-69).
     context: u64,
     /// Queue time and sync time of the last completed append, in microseconds.
     disk_us: (u32, u32),
@@ -121,14 +121,14 @@ pub struct Follower {
     leader: Option<NodeId>,
     /// When the last message from the leader arrived.
     contacted: Time,
-    /// The highest index verified against *this term's* leader (C-11).
+    /// The highest index up to which this node's log is known to match the log of *this term's* leader (C-11).
     matched: Index,
     /// The commit index in the last non-heartbeat AppendEntries from this term's leader, or 0 before the first. Used for status reports.
     leader_commit: Index,
     /// The leader has compacted entries that this node lacks. Set by a snapshot offer, cleared by the next non-heartbeat AppendEntries.
     needs_snapshot: bool,
     round: Round,
-    /// The length of the read lease promise that the leader has requested since the last reply, or 0 for none.
+    /// How long the leader has asked this node not to vote (for the read lease), in microseconds. 0 if it has not asked since the last reply.
     asked_span_us: u64,
     reject: Option<protocol::message::RejectHint>,
     reported_round: Round,
@@ -177,7 +177,7 @@ pub struct Leader {
     pace: Pace,
     /// The voters that elected this leader.
     electors: Vec<NodeId>,
-    /// A follower that holds more entries of this term than this leader does (C-78).
+    /// A follower that holds more entries of this term than this leader does, which proves that the leader's log has lost entries (C-78).
     outrun_by: Option<NodeId>,
 }
 
@@ -341,8 +341,9 @@ impl Raft {
         self.derive(now, ready, Raft::deliver);
     }
 
-    /// Like [`Raft::ready`], but an up-to-date follower returns only its new entries and holds the committed ones back for the next call, so
-    /// that the disk write overlaps with applying them (D-47). Returns true if committed entries were held back.
+    /// Like [`Raft::ready`], but an up-to-date follower returns only its new entries, and holds the committed entries back for the next call. The
+    /// driver can then start the disk write first, and apply the committed entries while the write runs (D-47). Returns true if committed
+    /// entries were held back.
     #[must_use = "committed entries may wait for another call"]
     pub fn ready_append_first(&mut self, now: Time, ready: &mut Ready) -> bool {
         if self.is_leader() || !self.log.has_entries_to_hand_over() || self.commit > self.log.durable() {
@@ -653,7 +654,7 @@ impl Raft {
         }
     }
 
-    /// Evicts entries from memory. Entries that a follower still lacks are kept up to a size limit, and few others are kept (D-45).
+    /// Evicts entries from memory. Entries that a follower still lacks are kept up to a size limit. Only a few other entries are kept (D-45).
     fn trim_tail(&mut self) {
         let bytes_max = self.settings.tuning.tail_bytes_max;
         self.log.trim(self.delivered, bytes_max);
@@ -716,9 +717,9 @@ impl Raft {
     }
 }
 
-/// Raises the hard state to `last`, the term of the last log entry, if the stored term is lower. That happens when a snapshot file became
-/// durable but its term did not. Starting is safe, because the node has sent nothing in that term. The term already had a leader, so no
-/// candidate needs a vote in it, and the node records a vote for itself.
+/// Raises the stored term to `last`, the term of the last log entry, if the stored term is lower. The stored term is lower if a snapshot file
+/// became durable before the snapshot's term did. The node can safely start in the higher term, because it has sent no message in that term.
+/// The node records a vote for itself, so it grants no vote in that term. No candidate needs the vote, because the term already had a leader.
 fn raised(hard_state: HardState, last: Term, own: NodeId) -> HardState {
     if hard_state.term >= last {
         return hard_state;

@@ -26,7 +26,7 @@ pub(super) struct Progress {
     pub(super) state: State,
     /// The highest round that the follower has echoed.
     pub(super) echoed: Round,
-    /// Until when, by the leader's clock, the follower's read lease promises can be relied on (C-14).
+    /// The time, on the leader's clock, until which the leader may rely on this follower's promise not to vote (read lease, C-14).
     pub(super) promised_until: Option<Time>,
     /// The highest round sent to the follower.
     pub(super) sent_round: Round,
@@ -38,13 +38,13 @@ pub(super) struct Progress {
     pub(super) contacted: Time,
     /// When the follower last made progress, by acknowledging a new entry or fetching part of a snapshot.
     pub(super) advanced: Time,
-    /// The id and chain value of the entry that was sent last or is known to precede `next`. The next AppendEntries needs that chain value.
+    /// The id and chain value of the last entry sent, or of the entry known to precede `next`. The next AppendEntries needs this chain value.
     pub(super) sent: Option<(EntryId, Chain)>,
     /// Old entries read back from the log for this follower.
     pub(super) fetched: VecDeque<Entry>,
     /// A read of old entries is in flight.
     pub(super) fetching: bool,
-    /// Since when a learner has kept up with the log.
+    /// The time since which this learner has kept up with the leader's log.
     pub(super) near_since: Option<Time>,
     /// The capacity that the follower last reported, or `None` if it has reported none in this term.
     pub(super) capacity: Option<Capacity>,
@@ -53,7 +53,8 @@ pub(super) struct Progress {
 /// How the leader replicates to a follower. The states are named as in etcd.
 #[derive(Clone, Debug)]
 pub(super) enum State {
-    /// The match point is unknown. The leader sends one checked AppendEntries at a time, and repeats it with each heartbeat (C-12).
+    /// The leader does not know up to which index the logs match. The leader sends one AppendEntries at a time for the follower's
+    /// consistency check, and repeats it with each heartbeat (C-12).
     Probe {
         /// The round in which the outstanding probe was last sent, or `None` if no probe is outstanding.
         outstanding: Option<Round>,
@@ -145,7 +146,7 @@ impl Progress {
     }
 
     /// Whether to send the commit index in a message of its own now. A new commit index is normally piggybacked on the next entries, and is
-    /// sent separately only if there are none within the given timeout. Under load, this halves the number of messages to a follower.
+    /// sent separately only if no entries are sent within `timeout`. Under load, piggybacking halves the number of messages to a follower.
     pub(super) fn commit_notice_due(&mut self, now: Time, commit: Index, timeout: Span) -> bool {
         if self.lacks_commit(commit) && self.commit_notice_at == Time::NEVER {
             self.commit_notice_at = now + timeout;
@@ -153,8 +154,8 @@ impl Progress {
         self.lacks_commit(commit) && self.commit_notice_at <= now
     }
 
-    /// Updates the commit notice timer after sending. If the notice could not be sent, because the previous entry is still being read from the
-    /// log, it is retried with the next heartbeat.
+    /// Updates the timer for sending the commit index in a message of its own. Call this after sending. That message cannot be sent while its
+    /// previous entry is still being read from the log, and is then retried with the next heartbeat.
     pub(super) fn end_commit_notice(&mut self, now: Time, commit: Index, heartbeat: Span) {
         if !self.lacks_commit(commit) {
             self.commit_notice_at = Time::NEVER;
@@ -177,8 +178,8 @@ impl Progress {
         self.fetched.clear();
     }
 
-    /// Stores old entries read from the log, unless they start after `next`. `next` may have moved back since the read was requested, and the
-    /// entries in a message must follow its previous entry without a gap.
+    /// Stores old entries read from the log. Discards them if they start after `next`, which happens if `next` has moved back since the read was
+    /// requested. Such entries cannot be sent, because a message must have no gap between its previous entry and its first entry.
     pub(super) fn fetched(&mut self, entries: Vec<Entry>) {
         self.fetching = false;
         let serves = entries.first().is_some_and(|first| first.header.id.index <= self.next);

@@ -6,7 +6,7 @@
 //! follower                 \ echo |-------------- promised: the span --------------|
 //! ```
 //!
-//! No two clocks are compared: each node measures a length of time on its own.
+//! Clocks need not be synchronised, because each node only measures a duration on its own clock.
 
 use protocol::message::AppendReply;
 use protocol::Round;
@@ -15,7 +15,8 @@ use super::{quorum, Raft, Role};
 use crate::limits;
 use crate::time::{Span, Time};
 
-/// The leader requests promises at most this many times per span. A promise that answers an older request has already expired.
+/// The maximum number of times per span that the leader requests promises. The leader remembers this number of requests, because a promise
+/// made for any older request has already expired.
 const RENEWALS_PER_SPAN: usize = 3;
 
 /// A leader's requests for read lease promises. The promises are stored in each follower's [`Progress`](super::progress::Progress), so they are
@@ -28,7 +29,8 @@ pub(super) struct ReadLease {
     is_wanted: bool,
     /// When to check whether reads are still arriving. Reads served under the read lease do not wake the event loop.
     pub(super) next_check: Time,
-    /// TIMEOUT_NOW was sent in this term. It may arrive at any time, and the votes that follow ignore promises (C-39).
+    /// The leader has sent TIMEOUT_NOW in this term, and so has given up the read lease. The message may arrive at any later time, and nodes vote
+    /// in the resulting election despite their promises (C-39).
     pub(super) is_renounced: bool,
 }
 
@@ -56,8 +58,8 @@ impl ReadLease {
         self.asked[0].is_some_and(|(asked, _)| asked == round)
     }
 
-    /// The time until which the leader may rely on the promise in `reply`. The promise was made after the echoed round, and every earlier
-    /// round, had begun.
+    /// The time until which the leader may rely on the promise in `reply`. The follower made the promise after the echoed round had begun, and
+    /// therefore after all earlier rounds had begun. The time is counted from the start of the latest of those rounds that requested a promise.
     pub(super) fn reliable_until(&self, reply: &AppendReply, span: Span) -> Option<Time> {
         let is_echoed = |round: Round| sabotage!(LeaseByUnechoedRound, round <= reply.round, true);
         let (_, begun) = self.asked.iter().flatten().find(|(round, _)| is_echoed(*round))?;
@@ -89,8 +91,8 @@ impl Raft {
         quorum::committed_with(Some(Time::NEVER), voters.map(|peer| peer.promised_until))
     }
 
-    /// Puts the span into the hard state. A follower makes promises only once the span is durable. Does nothing during a campaign, because
-    /// the hard state must be durable when the campaign is won.
+    /// Puts the span into the hard state. A follower makes promises only once the span is durable. Does nothing during a campaign, because a
+    /// candidate must have no unsynced change to its hard state when it wins.
     pub fn store_lease_span(&mut self) {
         if matches!(self.role, Role::Follower(_) | Role::Leader(_)) {
             self.hard_state.lease_span_us = self.hard_state.lease_span_us.max(self.lease_span().as_micros());
@@ -107,7 +109,8 @@ impl Raft {
         Span::millis(limits::READ_LEASE_SPAN_MS).min(self.settings.tuning.election_timeout_min.half())
     }
 
-    /// Follower: promises not to vote for `asked_us`, capped at the durable span that a restart would wait out. Returns the promised span.
+    /// Follower: promises not to vote for the next `asked_us` microseconds, and returns the span actually promised. The promise is capped at the
+    /// span stored on disk, because after a restart the node waits only that long before it votes.
     pub(super) fn promise(&mut self, now: Time, asked_us: u64) -> u64 {
         let stored = sabotage!(PromiseBeforeDurable, self.durable_hard_state, self.hard_state).lease_span_us;
         let span_us = asked_us.min(stored).min(self.lease_span().as_micros());

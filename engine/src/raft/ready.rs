@@ -220,7 +220,7 @@ pub struct Ready {
 }
 
 impl Ready {
-    /// Empties everything and keeps the capacities.
+    /// Clears all fields, but keeps the vectors' allocations.
     pub fn clear(&mut self) {
         self.append = None;
         self.messages.clear();
@@ -241,9 +241,9 @@ pub struct Append {
     pub hard_state: Option<HardState>,
     /// The cluster identity. Set only during cluster formation.
     pub identity: Option<ClusterIdentity>,
-    /// The position at which the log restarts before `entries` are written. A durable snapshot ends at this position (C-5).
+    /// If set, the whole log is discarded before `entries` are written, and continues after this position. A durable snapshot ends here (C-5).
     pub base: Option<Position>,
-    /// Consecutive entries. They replace all existing entries from the first one's index onwards (C-1).
+    /// Consecutive entries. Existing entries at or after the index of the first new entry are replaced (C-1).
     pub entries: Vec<Entry>,
     /// The new base of the log once this append is durable. Segments that hold no later entry may then be deleted. A durable snapshot on
     /// this node ends at or after this position (C-5).
@@ -283,7 +283,8 @@ pub enum Installed {
     Ignored,
     /// The log holds the snapshot's last entry and keeps the entries after it. The snapshot replaces the state machine's state.
     KeptTail,
-    /// The log conflicted with the snapshot or ended earlier, and restarts after it. The snapshot replaces the state machine's state.
+    /// The log conflicted with the snapshot or ended before it. The log was discarded, and continues after the snapshot's last entry. The
+    /// snapshot replaces the state machine's state.
     Restarted,
 }
 

@@ -117,7 +117,7 @@ impl Raft {
         self.send(progress.id, Message::AppendEntries(message));
     }
 
-    /// Advances the follower's progress past the entries of a checked AppendEntries.
+    /// Advances the follower's progress past the entries of an AppendEntries that is not a heartbeat.
     fn note_sent(&self, progress: &mut Progress, message: &AppendEntries) {
         let last = message.entries.last().map(|entry| (entry.header.id, entry.header.chain));
         let sent_to = last.map_or(message.previous.index, |(id, _)| id.index);
@@ -324,7 +324,7 @@ impl Raft {
         self.commit_up_to(on_majority);
     }
 
-    /// Leader: whether syncing its own log would commit nothing until another follower replies.
+    /// Leader: whether the next commit must wait for a follower's reply, so that a sync of the leader's own log would not advance the commit index.
     pub fn waits_for_followers(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let last = self.log.last().index;
@@ -512,7 +512,7 @@ impl Raft {
     }
 }
 
-/// The result of processing a checked AppendEntries on a follower.
+/// The result of a follower's processing of an AppendEntries that is not a heartbeat.
 enum Accepted {
     /// The log matches the leader's up to this index.
     Matched(Index),
@@ -524,8 +524,8 @@ enum Accepted {
     Impossible(String),
 }
 
-/// Whether the entries follow the previous entry without a gap, their terms neither fall nor exceed the leader's, and each entry continues
-/// the chain (C-8).
+/// Whether the entries are a valid continuation of the previous entry: there is no gap, the terms never decrease and never exceed the leader's
+/// term, and each chain value follows from the one before (C-8).
 fn continues(append: &AppendEntries, leader_term: Term) -> bool {
     let (mut before, mut chain) = (append.previous, append.previous_chain);
     append.entries.iter().all(|entry| {

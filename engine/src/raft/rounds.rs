@@ -1,4 +1,5 @@
-//! Rounds: a single counter, echoed by followers, serves heartbeats, ReadIndex and CheckQuorum (C-12, C-18).
+//! Rounds (C-12, C-18). The leader puts a round number in its messages, and followers echo it. This one counter serves heartbeats, ReadIndex
+//! and CheckQuorum.
 
 use std::collections::VecDeque;
 
@@ -39,8 +40,8 @@ pub(super) struct Forwarded {
     count: usize,
 }
 
-/// A batch of reads that arrived together. Every request for the batch was sent after the reads arrived, so the reply to any of them is
-/// valid. This matters when a round trip takes longer than the retry timeout, because every reply then belongs to an older request.
+/// A batch of reads that arrived together. Every request for the batch was sent after the reads arrived, so the reply to any of the requests
+/// is valid. Replies to older requests must be accepted: if a round trip takes longer than the retry timeout, every reply arrives after a retry.
 #[derive(Clone, Debug)]
 pub(super) struct Asked {
     /// The context of each request sent for this batch. Contexts are never reused.
@@ -135,8 +136,8 @@ impl Raft {
         }
     }
 
-    /// Leader: begins a round if one is due. Reads start a round only when no other read is waiting for one. Reads that arrive meanwhile share
-    /// the next round, so load makes rounds larger instead of more frequent.
+    /// Leader: begins a round if one is due. A read starts a new round only if no other read is waiting for a round to be confirmed. Reads that
+    /// arrive during that wait share the next round, so higher load means more reads per round instead of more rounds.
     pub(super) fn begin_round_if_due(&mut self, now: Time) {
         let committed_own = sabotage!(ReadBeforeOwnCommit, self.has_committed_in_own_term(), true);
         let (heartbeat, timeout) = (self.settings.tuning.heartbeat, self.settings.tuning.election_timeout_min);
@@ -223,16 +224,16 @@ impl Raft {
     }
 }
 
-/// Log time on a leader (C-25): the log time of its last entry, plus the time on the boot clock since. It never runs backwards, and never
-/// faster than real time. While no majority confirms a round, or the log makes no progress, it advances by at most an election timeout (C-51),
-/// so that leases and keys do not expire because disks hang or machines sleep.
+/// Log time on a leader (C-25): the log time of its last entry, plus the time elapsed since then on the boot clock. Log time never runs
+/// backwards, and never runs faster than real time. While no majority confirms a round, or the log makes no progress, log time advances by at
+/// most an election timeout (C-51). A hung disk or a suspended machine therefore does not make leases and keys expire.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogClock {
     value_ns: u64,
     at: Time,
     /// Time that passes after this moment is not counted.
     until: Time,
-    /// The last time the commit index was seen to rise or no entry was uncommitted, and the commit index at that time.
+    /// When the log last made progress, and the commit index then. Progress means that the commit index rose, or that all entries were committed.
     moved: (Time, Index),
 }
 

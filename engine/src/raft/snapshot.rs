@@ -49,10 +49,14 @@ impl Snapshots {
         }
     }
 
-    /// The position up to which the log may be compacted. The newest snapshot is excluded, so that the previous snapshot and the log can
-    /// replace it if its file is damaged. Among the others, the newest at or below `floor` is chosen. If the list is full and all are above
-    /// `floor`, the oldest is chosen, and lagging followers are no longer waited for. The result may equal `base`: a node that could not verify
-    /// the log before its snapshot starts with its base at that snapshot, while the older segments are still on disk.
+    /// The position up to which the log may be compacted, which is the end of one of the snapshots. Followers still need the entries after `floor`.
+    ///
+    /// The newest snapshot is never chosen: if its file is damaged, the previous snapshot and the log must be able to replace it. Among the other
+    /// snapshots, the newest that ends at or below `floor` is chosen. If all end above `floor` and the list of snapshots is full, the oldest is
+    /// chosen, and compaction stops waiting for lagging followers.
+    ///
+    /// The result may equal `base`, and there can still be segments to delete. If recovery could not verify the entries before the snapshot, the
+    /// base is at that snapshot although the older segments are still on disk.
     fn compaction_point(&self, base: Index, floor: Index) -> Option<Position> {
         let newest = sabotage!(CompactedToNewest, 1, 0);
         let older = self.ends.iter().take(self.ends.len().saturating_sub(newest));
@@ -75,8 +79,8 @@ impl Raft {
         }
     }
 
-    /// Records that the snapshot ending at `last` is damaged. If that is the newest snapshot, none is offered until another is taken, and the
-    /// log is not compacted up to the previous snapshot until then.
+    /// Records that the snapshot ending at `last` is damaged. If it is the newest snapshot, then until another snapshot is taken the node offers
+    /// no snapshot, and does not compact the log up to the previous snapshot.
     pub fn snapshot_damaged(&mut self, last: Index) {
         let snapshots = &mut self.snapshots;
         if snapshots.newest.take_if(|newest| newest.last.index == last).is_some() {
@@ -173,8 +177,8 @@ impl Raft {
         }
     }
 
-    /// Returns the pending fetch request, but only once the term of the offer is durable. Otherwise a crash could leave a snapshot file, and a
-    /// log restarted after it, with a later term than the stored one.
+    /// Returns the pending fetch request, but only once the term of the offer is durable. Otherwise, after a crash, the snapshot file and the log
+    /// that continues from it could have a later term than the hard state.
     pub(super) fn take_fetch_request(&mut self) -> Option<FetchSnapshot> {
         if self.durable_hard_state.term != self.hard_state.term {
             return None;

@@ -54,7 +54,7 @@ pub enum Progress<T> {
     More,
     /// The operation is complete.
     Done(T),
-    /// The operation was abandoned and its file removed, because the view that it was reading is gone (C-21).
+    /// The operation was abandoned and its file removed, because the point-in-time view of the store that it was reading is gone (C-21).
     Abandoned,
 }
 
@@ -86,7 +86,7 @@ pub struct Snapshots {
 struct Kept {
     summary: Summary,
     path: PathBuf,
-    /// The snapshot was found damaged or unreadable. The next start still tries to load it.
+    /// The snapshot was found damaged or unreadable. The node still tries to load it after a restart.
     is_suspect: bool,
 }
 
@@ -119,9 +119,9 @@ impl Snapshots {
 
     /// Loads the newest readable snapshot. A damaged snapshot is set aside with a warning, and the previous one is tried.
     ///
-    /// A snapshot of a cluster other than `cluster` is an error. With `None`, any cluster is accepted, and the caller must check
-    /// [`Summary::cluster`] before using the state. The summary has the position stored in the file, whereas [`Restored::position`] is the
-    /// position in the log of `cluster`.
+    /// If `cluster` is given, a snapshot of any other cluster is an error. If `cluster` is `None`, any snapshot is accepted, and the caller must
+    /// check [`Summary::cluster`] before using the state. The summary has the position stored in the file. [`Restored::position`] is the
+    /// corresponding position in the log of `cluster`, which can differ for a snapshot written by a restore.
     pub fn load_newest(&mut self, cluster: Option<ClusterId>) -> Result<Option<(Summary, Restored)>, SnapshotError> {
         while let Some(Kept { summary, path, .. }) = self.kept.last() {
             let summary = *summary;
@@ -154,8 +154,8 @@ impl Snapshots {
         self.kept.iter().map(|kept| kept.summary)
     }
 
-    /// Marks the snapshot at `index` as suspect, because it was found damaged or unreadable. It no longer counts towards the number that
-    /// [`Snapshots::prune`] keeps. The file stays until there are enough other snapshots, because it may be intact and the only copy.
+    /// Marks the snapshot at `index` as suspect, because it was found damaged or unreadable. [`Snapshots::prune`] no longer counts it as a good
+    /// snapshot. The file stays until there are enough good snapshots, because the file may be intact after all, and may be the only copy.
     pub fn mark_suspect(&mut self, index: Index) {
         let is_suspect = self.kept.iter_mut().rfind(|kept| kept.summary.position.id.index == index);
         if let Some(kept) = is_suspect {
@@ -163,8 +163,8 @@ impl Snapshots {
         }
     }
 
-    /// Removes all but the newest `keep` good snapshots. Suspect snapshots are set aside once there are `keep` good ones, and until then at
-    /// most `keep` of them stay. Returns the number of snapshots removed or set aside.
+    /// Removes all but the newest `keep` good snapshots. Once there are `keep` good snapshots, all suspect snapshots are set aside. Until then,
+    /// at most `keep` suspect snapshots stay. Returns the number of snapshots removed or set aside.
     pub fn prune(&mut self, keep: usize) -> Result<usize, SnapshotError> {
         let mut surplus = 0;
         for is_suspect in [false, true] {

@@ -128,8 +128,8 @@ impl Backup {
     }
 }
 
-/// Whether a snapshot with this cluster identity was written by a restore, rather than taken by a member. In that case all members have the
-/// same placeholder incarnation, and the cluster id is derived from the member list.
+/// Whether a snapshot with this cluster identity was written by a restore, rather than taken by a member. A restore gives all members the
+/// same placeholder incarnation, and derives the cluster id from the member list.
 pub fn is_restore_point(identity: &ClusterIdentity) -> bool {
     let mark = identity.members.first().map(|member| member.incarnation);
     identity.members.iter().all(|member| Some(member.incarnation) == mark)

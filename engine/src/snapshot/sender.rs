@@ -12,12 +12,12 @@ use super::error::READ;
 use super::reader::SnapshotReader;
 use super::{SnapshotError, Snapshots, Summary};
 
-/// Detects snapshots that members keep fetching from the first byte. An interrupted transfer resumes, so a restart means that the member found
-/// the data damaged or could not store it (its disk is full or failing). To tell these causes apart, the file is verified before it is
-/// treated as damaged.
+/// Detects snapshots that a member keeps fetching from the first byte. An interrupted transfer resumes where it stopped. A member therefore
+/// starts over only if it found the data damaged, or if it could not store the data (its disk is full or failing). To distinguish the two
+/// causes, this node verifies its file before it treats the file as damaged.
 #[derive(Debug, Default)]
 pub struct Rechecks {
-    /// For each member, the snapshot that it last started to fetch and how many times. Only members can fetch, so the list is short.
+    /// For each member, the snapshot that it last started to fetch, and the number of attempts. Only members can fetch, so the list is short.
     begun: Vec<(NodeId, Index, u32)>,
     checking: Option<Checking>,
 }

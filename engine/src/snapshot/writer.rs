@@ -1,4 +1,4 @@
-//! Writes a snapshot from a view of the store, while writes continue.
+//! Writes a snapshot from a point-in-time view of the store, while writes to the store continue.
 
 use protocol::request::ViewId;
 use protocol::{Incarnation, NodeId};
@@ -17,7 +17,7 @@ pub struct Taker {
     pub incarnation: Incarnation,
 }
 
-/// A snapshot being taken. If this value is dropped early, the partial file stays until the next start.
+/// A snapshot being taken. If this value is dropped early, the partial file stays until the node restarts.
 #[derive(Debug)]
 pub struct IncrementalWriter {
     disk: Disk,

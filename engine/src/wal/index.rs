@@ -1,8 +1,8 @@
 //! The index of a segment's entries (C-9): an append-only, lock-free table with one writer and any number of readers.
 //!
 //! A mark points to a run of consecutive entries. A mark is added wherever an entry does not directly follow its predecessor in the file, and
-//! about every 4 KiB within a run. To find an entry, start at the newest mark at or below its index. That mark's run is valid up to the
-//! lowest index at which a later run begins.
+//! about every 4 KiB within a run. To find an entry, start at the newest mark at or below the entry's index. A later run may have overwritten
+//! the end of that mark's run, so the run is valid only below the lowest index at which a later run begins.
 #![forbid(unsafe_code)]
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -28,7 +28,7 @@ pub(super) struct Mark {
     pub(super) index: Index,
     /// The byte offset in the segment.
     pub(super) offset: u64,
-    /// The mark is a Base, so no earlier record belongs to the log any more (C-5).
+    /// The mark points to a Base record, so no earlier record belongs to the log any more (C-5).
     pub(super) is_base: bool,
     /// The mark continues the previous run, and exists only to shorten scans.
     pub(super) continues: bool,
@@ -40,7 +40,7 @@ pub(super) struct Marks {
     len: AtomicUsize,
 }
 
-/// Index, and offset with [`BASE_BIT`] and [`CONTINUES_BIT`].
+/// A stored mark: the entry index, and the byte offset combined with the flags [`BASE_BIT`] and [`CONTINUES_BIT`].
 type Slot = (AtomicU64, AtomicU64);
 
 impl Marks {

@@ -56,7 +56,7 @@ pub struct Options {
     pub tail_bytes: usize,
     /// The node that must own the data directory.
     pub node: NodeId,
-    /// A seed from the system's entropy source, new at each start. Segment salts and the incarnation are derived from it.
+    /// A seed from the system's entropy source, drawn anew each time the node starts. Segment salts and the incarnation are derived from it.
     pub random: u64,
     /// The position of the newest durable snapshot, with which recovery reconciles the log (C-5). A restored node's log begins here.
     pub snapshot: Option<Position>,
@@ -82,8 +82,8 @@ pub struct Meta {
     pub hard_state: HardState,
     /// The cluster identity, once the cluster is formed.
     pub identity: Option<ClusterIdentity>,
-    /// The minimum feature level that a program needs to use this directory. Raised to the cluster's level by a membership change (C-36), and
-    /// by the first read lease promise.
+    /// The minimum feature level that a raftkv binary needs to use this directory. A membership change raises it to the cluster's level (C-36).
+    /// The node's first promise not to vote during a read lease also raises it.
     pub level: u32,
 }
 
@@ -198,8 +198,8 @@ impl Directory {
         self.meta.meta()
     }
 
-    /// Durably records that this new node was restored from a snapshot of `term`. Only a restored node has a term without a cluster, so later
-    /// starts know that the snapshot must exist (C-42).
+    /// Durably records that this new node was restored from a snapshot of `term`. Only a restored node has a term but no cluster identity. After
+    /// a restart, the node can therefore tell that it was restored, and that the snapshot file must exist (C-42).
     pub fn set_restored(&mut self, term: Term) -> Result<(), WalError> {
         assert!(self.meta().identity.is_none(), "only a node without a cluster is restored");
         let hard_state = HardState { term, ..HardState::default() };
@@ -247,8 +247,9 @@ impl Wal {
         Ok((wal, recovered))
     }
 
-    /// Adds data to the group that the next [`Wal::commit`] makes durable. Nothing is written yet. An entry at or below the last index replaces
-    /// all entries from its index onwards. An error means that the caller violated an invariant, and the process must exit with code 70.
+    /// Adds data to the group that the next [`Wal::commit`] makes durable. Nothing is written yet. If an entry's index is already in the log, the
+    /// entry replaces the existing entry and all later ones. An error means that the caller violated an invariant, and the process must exit
+    /// with code 70.
     pub fn push(
         &mut self,
         hard_state: Option<HardState>,
@@ -274,8 +275,8 @@ impl Wal {
         self.poison_on_error(pushed)
     }
 
-    /// Adds a restart of the log after `base` to the group. A snapshot that ends at `base` must be durable (C-5). In the group that stores the
-    /// cluster identity, `base` sets where the log of a restored cluster begins (C-42).
+    /// Adds a Base record to the group. The record discards all entries, and the log continues after `base`. A snapshot that ends at `base` must
+    /// be durable (C-5). If the same group stores the cluster identity, `base` instead sets where the log of a restored cluster begins (C-42).
     pub fn push_base(&mut self, base: Position) -> Result<(), WalError> {
         self.refuse_if_poisoned()?;
         match (&self.writer, self.next_meta.as_ref().and_then(owner)) {
@@ -301,8 +302,8 @@ impl Wal {
         self.poison_on_error(committed)
     }
 
-    /// Writes and syncs an empty Batch, which records that the last write was synced (C-3). Call this after 10 ms without a commit. Writes at
-    /// most once per commit, and returns true if it wrote.
+    /// Writes and syncs an empty Batch record, which proves to recovery that the previous write was synced (C-3). Call this after 10 ms without
+    /// a commit. At most one such record is written after each commit. Returns true if a record was written.
     pub fn idle(&mut self) -> Result<bool, WalError> {
         self.refuse_if_poisoned()?;
         match &mut self.writer {

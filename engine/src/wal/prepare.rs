@@ -1,8 +1,8 @@
 //! Preparation of the next segment ahead of time (C-2). The bulk worker normally does this, and the writer does it if the worker is too late.
 //!
-//! The next segment is filled with zeroes 1.5 times as fast as the log fills its current segment, so that no sync waits long for those writes.
-//! Writing zeroes saves each later sync an update of the file's extents. For large groups the zeroes cost more than they save, so the blocks are
-//! then only allocated (D-2).
+//! The next segment is filled with zeroes in small steps, 1.5 times as fast as the log fills its current segment, so that no sync of the log
+//! waits long for the zeroes. Because the blocks are already written, later syncs need not update the file's extents. When group commits are
+//! large, the zeroes cost more than they save, so the blocks are allocated but not written (D-2).
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -59,7 +59,7 @@ const STEP_BYTES_MAX: u64 = 1024 * 1024;
 /// The value of `filled` when there is nothing left to fill.
 const READY: u64 = u64::MAX;
 
-/// Keeps the unfinished segment for another attempt, unless its sync failed, in which case it must be started again (C-6).
+/// Keeps the unfinished segment for another attempt. If its sync failed, the segment is discarded instead, and preparation starts over (C-6).
 fn keep_if_usable(next: &mut Next, unfinished: Unfinished, error: &WalError) {
     let is_lost = matches!(error, WalError::Disk(failed) if failed.operation == SYNC_NEW);
     next.unfinished = Some(unfinished).filter(|_| !is_lost);
@@ -172,14 +172,14 @@ impl Preparer {
     }
 
     /// Returns the next segment, with capacity for an item of `item_bytes`. Uses the prepared or partly prepared segment if that is large
-    /// enough, and otherwise creates a new one. A segment created here is kept small, because the caller waits for it. That always happens at
-    /// startup and at cluster formation.
+    /// enough, and otherwise creates a new one. A segment created here is kept small, because the caller waits for it. At startup and at cluster
+    /// formation no segment is prepared yet, so the segment is always created here.
     pub(super) fn take(&self, item_bytes: u64) -> Result<Active, WalError> {
         self.take_from(&mut self.lock(), item_bytes)
     }
 
-    /// Replaces `active`, which must be synced, with the next segment. The old segment is later dropped from the page cache, because the
-    /// entries that followers still lack are in the leader's memory (D-5).
+    /// Replaces `active`, which must be synced, with the next segment. The old segment is later dropped from the page cache. Its pages are not
+    /// needed, because the leader keeps the entries that followers still lack in its own memory (D-5).
     pub(super) fn take_over(&self, active: &mut Active, item_bytes: u64) -> Result<(), WalError> {
         let mut next = self.lock();
         let taken = self.take_from(&mut next, item_bytes)?;

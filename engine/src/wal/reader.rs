@@ -38,8 +38,8 @@ pub(super) struct View {
     /// Index of the last durable entry.
     last: AtomicU64,
     base: RwLock<Position>,
-    /// The index up to which the log was last compacted. Segments without a later entry may be deleted. This is below `base` if recovery could
-    /// not verify the entries before its snapshot, because the previous snapshot still needs those entries (C-5).
+    /// The index up to which the log was last compacted. Segments without a later entry may be deleted. The index is below `base` if recovery
+    /// could not verify the entries before the newest snapshot. Those entries stay on disk, because the previous snapshot still needs them (C-5).
     cut: AtomicU64,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct View {
 struct Found {
     segment: Arc<Segment>,
     mark: Mark,
-    /// The first index after the mark that was overwritten later.
+    /// The lowest index at which a later run has overwritten this run.
     bound: Index,
 }
 
@@ -86,8 +86,8 @@ impl View {
         self.last.store(last.0, Ordering::Release); // pairs with `read_once`, and makes the marks visible too
     }
 
-    /// Restarts the log after `base`. Call this before adding the Base mark, so that a reader that finds an entry hidden by the mark also sees
-    /// the new base.
+    /// Makes the log empty, continuing after `base`. Call this before adding the Base record's mark to the index. The mark hides all earlier
+    /// entries, and a reader that misses an entry for that reason must already see the new base.
     pub(super) fn restart(&self, base: Position) {
         self.publish(base.id.index, Some(base));
         self.set_cut(base.id.index);
@@ -145,7 +145,7 @@ impl View {
 }
 
 impl Found {
-    /// Calls `visit` with the location of each entry from index `from` onwards, until the valid part of the run ends or `visit` returns false.
+    /// Calls `visit` with the location of each entry, starting at index `from`. Stops when the valid part of the run ends or `visit` returns false.
     fn walk<F>(&self, from: Index, mut visit: F) -> Result<(), WalError>
     where
         F: FnMut(&Segment, u64) -> Result<bool, NotARecord>,

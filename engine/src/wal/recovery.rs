@@ -1,7 +1,8 @@
 //! Recovery: replays the segments at startup to find the log's contents and its end (C-1...C-5, C-8).
 //!
-//! Let D be the largest `synced_to` of any valid Batch. An unreadable record below D is damage, and recovery fails. At or after D, the log ends
-//! at the first invalid record even if valid records follow, because the pages of an unsynced write can reach the disk in any order.
+//! Let D be the largest `synced_to` of any valid Batch record, so everything before D is known to have been synced. An unreadable record
+//! before D is damage, and recovery fails. An invalid record at or after D ends the log, even if valid records follow, because the pages of an
+//! unsynced write can reach the disk in any order.
 #![forbid(unsafe_code)]
 
 use std::collections::VecDeque;
@@ -48,7 +49,7 @@ pub(super) struct Replayed {
 pub(super) struct Segments {
     /// Ordered by the sequence numbers in their headers, which have no gaps (C-2).
     pub(super) readable: Vec<Arc<Segment>>,
-    /// Older files that are unusable, with the first cause in `why`. Recovery succeeds without them if a snapshot covers them (C-34).
+    /// Older files that are unusable. `why` holds the first error. Recovery succeeds without these files if a snapshot covers them (C-34).
     pub(super) lost: Vec<PathBuf>,
     why: Option<WalError>,
 }
@@ -161,7 +162,7 @@ pub(super) fn check_owner(segments: &[Arc<Segment>], owner: Owner) -> Result<(),
 }
 
 /// Replays `segments`, which must not be empty, and adds those that belong to the log to `view`. `reached` is set to the position of the
-/// segment being replayed. If `damage` is given, the first damage ends the log and is stored there instead of being returned.
+/// segment being replayed. If `damage` is given, the log ends at the first damaged record, and the error is stored in `damage`, not returned.
 fn replay(
     segments: &[Arc<Segment>],
     view: &View,
@@ -253,7 +254,7 @@ impl Replay<'_> {
         Ok(offset)
     }
 
-    /// Replays the last segment. The log ends at the first invalid record, unless that record had been synced, which is damage (C-3).
+    /// Replays the last segment. The log ends at the first invalid record. If that record is known to have been synced, it is damage instead (C-3).
     fn last_segment(&mut self, segment: &Arc<Segment>, following: &[Arc<Segment>]) -> Result<u64, WalError> {
         let mut offset = RECORDS_AT;
         let reason = loop {

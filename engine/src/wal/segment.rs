@@ -15,7 +15,7 @@ use super::{WalError, Writes};
 const UNFINISHED_NAME: &str = "log-next.tmp";
 /// The name of the operation that syncs an unfinished segment. If it fails, the file is discarded.
 pub(super) const SYNC_NEW: &str = "sync the new file";
-/// The interval in bytes at which the zeroes of a new segment are synced, so that they do not delay log syncs on the same disk for long.
+/// A new segment is synced each time this many bytes of zeroes have been written, so that the zeroes never delay a sync of the log for long.
 const FILL_SYNC_BYTES: u64 = 1024 * 1024;
 
 /// A readable segment, shared by the writer and the readers. The file is unmapped when the last reference is dropped.
@@ -93,7 +93,7 @@ impl Unfinished {
         self.header.bytes - record::RECORDS_AT
     }
 
-    /// Writes up to `bytes` more zeroes. Unless the file is now full, their write-back has started when this returns.
+    /// Writes up to `bytes` more zeroes. Also starts their write-back to disk, unless the file is now completely filled.
     pub(super) fn fill(&mut self, bytes: u64) -> Result<(), WalError> {
         let end = self.header.bytes.min(self.filled + bytes);
         let is_sync_due = end / FILL_SYNC_BYTES > self.filled / FILL_SYNC_BYTES;
@@ -109,8 +109,8 @@ impl Unfinished {
     /// Like [`Unfinished::fill`], but allocates blocks that read as zeroes without writing them. If allocation fails, writes zeroes instead,
     /// which can draw on the reserve (C-41).
     ///
-    /// The first call allocates the whole rest of the file. A file allocated in steps has dozens of extents, which do not fit in its inode, so
-    /// each sync of the log would write one more block.
+    /// The first call allocates the whole rest of the file. A file allocated in steps would have dozens of extents. They would not fit in the
+    /// inode, so each sync of the log would have to write an extra block of extents.
     pub(super) fn allocate(&mut self, bytes: u64) -> Result<(), WalError> {
         self.is_allocated = self.is_allocated || self.file.allocate_unwritten(self.filled, self.header.bytes).is_ok();
         if !self.is_allocated {

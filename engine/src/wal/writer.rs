@@ -29,7 +29,7 @@ pub(super) struct Writer {
     batch_number: u64,
     /// Everything before this position is synced.
     synced_to: FilePosition,
-    /// The last write carried items, and no later Batch records yet that it was synced (C-3).
+    /// The last write carried items, and no later Batch record proves yet that this write was synced (C-3).
     unconfirmed: bool,
     /// The buffer of the last write.
     pages: Pages,
@@ -50,7 +50,7 @@ pub(super) struct Start {
     pub(super) tip: Tip,
     /// The last replayed position, which the first Batch repeats. Equal to `tip.last` unless the log restarts.
     pub(super) before: Position,
-    /// The end of the valid records, called the cut. In segment 0 for a new log.
+    /// The end of the valid records, called the cut. For a new log, the segment number is 0.
     pub(super) end: FilePosition,
     pub(super) batch_number: u64,
     /// The log restarts at `tip.base`, so a Base record must be written.

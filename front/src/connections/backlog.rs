@@ -1,4 +1,4 @@
-//! Output that can be far larger than the requests that cause it: watch events and postponed answers.
+//! Output that can be far larger than the requests that cause it: watch events, and answers that were postponed because too much output was unread.
 //!
 //! The backlog is sent after an iteration's other responses and only up to a budget, so that writers do not wait for watchers. A watch
 //! that has to wait gets more changes in its next batch.
@@ -15,17 +15,17 @@ use super::{Client, Connections};
 use crate::protocols::Pressure;
 use crate::Host;
 
-/// The queues hold no changes. Those stay in the history until they are sent (C-47).
+/// The watches and connections that have output to produce. The changes are not queued here, but stay in the history until they are sent (C-47).
 #[derive(Default)]
 pub(super) struct Backlog {
     /// Watches with changes to deliver. There are at most [`limits::WATCHES_MAX`] between iterations.
     watches: VecDeque<Answer>,
-    /// Connections that have postponed answers and have read all their output, each at most once.
+    /// Connections that have postponed answers and whose earlier output has all been sent. Each connection is listed at most once.
     postponed: VecDeque<ConnectionId>,
     /// The bytes of the changes that arrived in this iteration.
     changed_bytes: usize,
-    /// One connection's output on its way to the socket. The connection's own buffer is freed whenever it is empty, so using that would
-    /// map new pages for each write.
+    /// A shared buffer in which one connection's output is assembled before it is sent. A connection's own buffer is freed whenever it is empty,
+    /// so assembling the output there would map new pages for each write.
     staged: Vec<u8>,
 }
 
@@ -93,7 +93,8 @@ impl Connections {
         }
     }
 
-    /// Stages a connection's oldest postponed answers, unless it has run out of capacity again while it was queued.
+    /// Encodes a connection's oldest postponed answers into `staged`. Does nothing if the connection has unsent output again, or if the thread's
+    /// output budget is used up.
     fn stage_postponed(&mut self, id: ConnectionId, host: &dyn Host) {
         let Some(client) = self.clients.get_mut(id) else { return };
         client.is_backlogged = false;
@@ -113,7 +114,7 @@ impl Connections {
         }
     }
 
-    /// Sends the staged bytes, and moves the rest to the connection's buffer. Returns the cost in bytes of the budget.
+    /// Sends the staged bytes, and moves any unsent rest to the connection's buffer. Returns the number of bytes to charge to the budget.
     fn send_staged(&mut self, id: ConnectionId, host: &mut dyn Host) -> usize {
         let Some(client) = self.clients.get_mut(id) else { return 0 };
         let (staged, mut sent) = (&mut self.backlog.staged, 0);

@@ -26,11 +26,11 @@ pub(super) struct Client {
     pub(super) is_drained: bool,
     /// The transport held a partial record after the last read.
     pub(super) has_partial_input: bool,
-    /// The socket's end or an error was announced. No event follows, so the socket is read until that shows.
+    /// An event has reported end of stream or an error. No further event follows, so the socket is read until a read returns the end or the error.
     pub(super) is_ending: bool,
     /// No more input is taken. The connection is closed once all responses are sent.
     pub(super) is_closing: bool,
-    /// The client is a node that has come to the wrong port.
+    /// The other side is a raftkv node that connected to the client port instead of the peer port.
     pub(super) is_peer: bool,
     /// The connection is paused for lack of a buffer. Its input deadline keeps running, because connections that each hold a small
     /// buffer and wait for a large one would otherwise wait forever.
@@ -94,12 +94,12 @@ impl Client {
         }
     }
 
-    /// Whether a request or a TLS record has arrived, in full or in part, that is not taken yet.
+    /// Whether any input is still unprocessed: a whole or partial request, or a whole or partial TLS record.
     pub(super) fn holds_input(&self) -> bool {
         !self.input.untaken().is_empty() || self.has_partial_input
     }
 
-    /// Whether more output may be produced for the connection, beyond the `staged` bytes that are not in its buffer yet.
+    /// Whether more output may be produced for the connection. `staged` counts bytes that were produced but are not in its buffer yet.
     #[inline]
     pub(super) fn has_capacity(&self, staged: usize, pressure: Pressure) -> bool {
         pressure.allows(&self.connection, self.output.unsent().len() + staged)
@@ -113,14 +113,15 @@ impl Client {
         self.is_closing && !self.has_unfinished()
     }
 
-    /// Whether the connection's postponed answers wait only for other clients to read. No event on its socket will resume them.
+    /// Whether the connection's postponed answers are blocked only because other clients have not read their output. No event on this
+    /// connection's socket will resume the answers.
     pub(super) fn waits_for_others(&self) -> bool {
         self.connection.has_postponed() && self.output.unsent().is_empty()
     }
 }
 
 impl Pressure {
-    /// Whether more output may be produced for a connection that has so many unsent bytes. Postponed answers go first.
+    /// Whether more output may be produced for a connection with `unsent` bytes still to send. Postponed answers must be sent first.
     #[inline]
     pub(crate) fn allows(self, connection: &Connection, unsent: usize) -> bool {
         self != Pressure::Full && !connection.has_postponed() && unsent < limits::CLIENT_OUT_BYTES_MAX

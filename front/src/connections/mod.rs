@@ -7,8 +7,8 @@
 //! write                          one write per connection; then watch events and postponed answers, up to a budget
 //! ```
 //!
-//! Load is refused only by not reading (C-26). A connection without a credit, a buffer or capacity for its responses is paused in a
-//! FIFO, so its socket fills up and TCP slows the client down.
+//! The only form of backpressure is to stop reading (C-26). A connection is paused in a FIFO queue if it lacks a credit (the right to have one
+//! more request in flight), an input buffer, or capacity for its responses. Its socket then fills up, and TCP slows the client down.
 
 mod backlog;
 mod client;
@@ -60,11 +60,11 @@ pub struct Settings {
 /// A new connection.
 #[derive(Debug)]
 pub struct Accepted {
-    /// The host's name for the connection. Slots index a vector, so they should be dense.
+    /// The id that the host gave the connection. The id's slot indexes a vector, so slot numbers should be dense.
     pub id: ConnectionId,
     pub protocol: Protocol,
     pub caller: Caller,
-    /// The client is on another machine and has no certificate, so it is refused while the user `default` may do everything (C-60).
+    /// The client is on another machine and has no certificate. Such a client is refused as long as the user `default` has all permissions (C-60).
     pub needs_restricted_default: bool,
 }
 
@@ -137,7 +137,7 @@ impl Connections {
         self.clients.insert(client);
     }
 
-    /// Reports that a socket may have input. `is_ending` says that its end or an error was announced, so no further event will follow.
+    /// Reports that a socket may have input. `is_ending` means that the event reported end of stream or an error, so no further event will follow.
     pub fn readable(&mut self, id: ConnectionId, is_ending: bool) {
         let Some(client) = self.clients.get_mut(id) else { return };
         client.is_ending |= is_ending;
@@ -161,7 +161,7 @@ impl Connections {
         }
     }
 
-    /// The first half of an iteration, which ends with a complete batch for the replica.
+    /// Runs the first half of an iteration. Afterwards the batch of requests for the replica is complete.
     pub fn read(&mut self, now: Time, host: &mut dyn Host) {
         self.service.set_time(now);
         self.encode_answers(host);
@@ -174,7 +174,7 @@ impl Connections {
         self.service.end_turn();
     }
 
-    /// Appends the batch for the replica to `requests`, and returns the request that gets a receipt, if any.
+    /// Appends the batch for the replica to `requests`. Returns the request, if any, whose client gets a receipt (a breakdown of its latency).
     pub fn take_requests(&mut self, requests: &mut Vec<Request>, host: &dyn Host) -> Option<Explained> {
         self.service.take_requests(requests, || host.now())
     }
@@ -267,7 +267,7 @@ impl Connections {
         }
     }
 
-    /// Forgets a connection. The caller must give it back to the host.
+    /// Removes a connection from the loop. The caller must then pass it to [`Host::close`].
     fn remove(&mut self, id: ConnectionId) -> Option<Client> {
         let mut client = self.clients.remove(id)?;
         self.service.close(&mut client.connection);

@@ -56,7 +56,8 @@ impl Connections {
         }
     }
 
-    /// Decodes and reads in turn, up to the connection's share of an iteration. If that pauses the connection, returns the counter to raise.
+    /// Alternates between decoding requests and reading the socket, until the connection has used its share of this iteration. If the connection
+    /// has to pause, returns the metrics counter to increment.
     fn read_client(&mut self, id: ConnectionId, host: &mut dyn Host) -> Option<Counter> {
         let mut requests_left = limits::CLIENT_FRAMES_PER_TURN;
         for reads in 0.. {
@@ -149,7 +150,8 @@ impl Connections {
         Some(step)
     }
 
-    /// Handles an empty socket. An idle connection holds no buffer, and one with a partial request must complete it in time.
+    /// Handles a socket with nothing left to read. An idle connection gives up its buffer. A connection with a partial request gets a deadline
+    /// for completing the request.
     fn note_drained(&mut self, id: ConnectionId) {
         let Some(client) = self.clients.get_mut(id) else { return };
         client.is_drained = true;

@@ -1,4 +1,4 @@
-//! The loop with native clients on sockets in memory, and the test in place of the replica.
+//! Tests of the connection loop, with native clients on in-memory sockets. Each test plays the part of the replica.
 
 use engine::kv::sessions::Origin;
 use engine::kv::Store;
@@ -75,7 +75,7 @@ impl Rig {
         Reply::decode(&frame).expect("a reply").header
     }
 
-    /// Connects a client with so many live watches of all keys.
+    /// Connects a client with the given number of live watches, each of which covers all keys.
     fn watcher(&mut self, watches: u32) -> ConnectionId {
         let id = self.client();
         self.send(id, &frames(Wire::Watch(Watch::default()), watches));
@@ -92,7 +92,7 @@ impl Rig {
         id
     }
 
-    /// Applies a write of so many bytes, and runs one iteration.
+    /// Applies a write of the given size, and runs one iteration.
     fn change(&mut self, revision: u64, bytes: usize) {
         self.store.apply(Index(revision), &Command::Update { key: b"key", value: &vec![7; bytes] });
         self.store.publish(Index(revision));
@@ -123,7 +123,7 @@ impl Rig {
     }
 }
 
-/// Encodes a request so many times, with ids from 1.
+/// Encodes a request `count` times, with ids starting at 1.
 fn frames(request: Wire<'_>, count: u32) -> Vec<u8> {
     let mut bytes = Vec::new();
     for id in 1..=count {

@@ -1,4 +1,4 @@
-//! Closes connections that are too slow, or that stay without a login that they need (C-62).
+//! Closes connections that are too slow, or that must log in and have not done so in time (C-62).
 
 use engine::limits;
 use engine::metrics::Counter;

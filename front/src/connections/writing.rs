@@ -20,7 +20,7 @@ pub(super) struct Unsent {
 }
 
 impl Connections {
-    /// Takes the result of a login for which [`Host::verify`] has returned `None`.
+    /// Delivers the result of a password check that finished later, after [`Host::verify`] had returned `None`.
     pub fn finish_login(&mut self, login: PendingLogin, result: Verification, host: &dyn Host) {
         let Some(client) = self.clients.get_mut(login.connection) else { return };
         let mut after = After::Nothing;

@@ -8,7 +8,7 @@ use protocol::{ClusterId, Incarnation};
 use super::{Client, Stage};
 use crate::protocols::{Step, Turn, BARRED};
 
-/// Takes and answers the first frame.
+/// Decodes and answers the connection's first frame.
 pub(super) fn take_hello(client: &mut Client, turn: &mut Turn<'_>) -> Result<(), Step> {
     let bytes = turn.input.untaken();
     Hello::recognise(bytes).map_err(|_| Step::OtherProtocol)?;

@@ -28,14 +28,15 @@ const SESSION_AT: usize = frame::HEADER_BYTES + 8;
 pub(crate) struct FrontEnd {
     node: NodeId,
     published: Arc<Published>,
-    /// The serial number of the last shared batch of events, and its frame from the second use on (C-47).
+    /// The serial number of the last batch of events that several watches share, and the batch's encoded frame. The frame is cached only when
+    /// the batch is sent a second time (C-47).
     shared_events: (Option<u64>, RepeatedEvents),
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Client {
     stage: Stage,
-    /// No input is taken until the login has its result (C-62).
+    /// A login is being verified. No further input is processed until the result is known (C-62).
     is_logging_in: bool,
 }
 
@@ -157,7 +158,7 @@ impl FrontEnd {
     }
 }
 
-/// Whether the service can take a request of this kind now (C-26). The other kinds are answered at once and hold nothing.
+/// Whether the service can accept a request of this kind now (C-26). Kinds that are answered at once hold no resources, and are always accepted.
 #[inline]
 fn may_take(service: &Service, kind: Option<Kind>) -> bool {
     use Kind::*;

@@ -111,7 +111,7 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// The audit line is written first, because the new filter could suppress it.
+    /// Shows or changes the filter of the server log. The audit line is written before the change, because the new filter could suppress the line.
     fn log_level(&mut self, tag: RequestId, request: LogLevel<'_>) -> Result<(), Refusal> {
         let action = match request {
             LogLevel::Show => None,
@@ -126,7 +126,7 @@ impl Context<'_> {
     }
 }
 
-/// The time for which a client waits. 0 stands for the longest that the server allows.
+/// Converts a request's deadline to a timeout. A deadline of 0 means the longest timeout that the server allows.
 #[inline]
 fn timeout(deadline_ms: u32) -> Span {
     Span::millis(match deadline_ms {

@@ -74,9 +74,9 @@ impl Call<'_, '_> {
             .or_else(|halt| ["auth", "hello", "quit", "reset"].contains(&command.name).then_some(()).ok_or(halt))
     }
 
-    /// Returns the user to record in the connection's log entries. A node that has just started must first catch up, which it does by
-    /// obtaining a read permit.
-    /// A lagging node may not know a certificate's user either, so it catches up once before it falls back to `default`.
+    /// Returns the user to record in the connection's log entries. A node that has just started must first catch up with the log, which it does
+    /// by obtaining a read permit. A lagging node may also not yet know the user that a client certificate names. The node therefore catches up
+    /// once before it treats such a connection as the user `default`.
     #[inline]
     pub(super) fn writer(&mut self) -> Done<UserId> {
         let connection = &mut *self.turn.connection;

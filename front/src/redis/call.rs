@@ -47,7 +47,8 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    /// Records that this call's commands were consumed, and drops a muted reply. `before` is the offset of their replies in the output.
+    /// Records that this call's commands were consumed, and drops a reply that CLIENT REPLY suppresses. `before` is the offset in the output at
+    /// which the commands' replies begin.
     #[inline]
     fn count_taken(&mut self, before: usize) {
         self.client.has_awaited_removal = false;
@@ -126,7 +127,7 @@ impl Call<'_, '_> {
         service::Call::new(Tag::default(), self.turn.service.now() + self.shared.settings.leader_wait)
     }
 
-    /// Fails if an earlier command of the pipeline was refused. A pipeline waits for a leader only once (C-68).
+    /// Fails if an earlier command of the pipeline was refused, so that a pipeline waits for a leader only once (C-68).
     #[inline]
     fn check_not_refused(&mut self) -> Done {
         let knows_leader = || self.turn.service.published().leader().is_some();
@@ -269,7 +270,8 @@ impl Call<'_, '_> {
         }
     }
 
-    /// Halts until a log entry has removed the scratch program's overdue keys (C-50). A command waits for this at most once.
+    /// Halts if the scratch program names keys whose expiry time has passed, until a log entry has removed those keys (C-50). A command halts
+    /// here at most once.
     pub(super) fn without_overdue_keys(&mut self) -> Done {
         let call = self.service_call();
         let Context { service, pinned, connection, .. } = self.turn;

@@ -136,7 +136,7 @@ impl<'c> Compiler<'c> {
         }
     }
 
-    /// Returns Unix time minus log time, in milliseconds. Uses the logged offset if it is current, and this node's clock otherwise.
+    /// Returns Unix time minus log time, in milliseconds. Uses the offset recorded in the Raft log if it is current, and this node's clock otherwise.
     pub(super) fn clock_offset(&self) -> i64 {
         let estimate = (self.wall_clock)().wrapping_sub(self.published.log_time(self.now).0).cast_signed();
         current_offset(self.published.clock_offset(), estimate)
@@ -212,7 +212,8 @@ impl Keyword {
     }
 }
 
-/// Returns the logged offset, or `estimate` if the logged offset is outdated. A leader renews the offset only while some key has a deadline.
+/// Returns the clock offset recorded in the Raft log, or `estimate` if the recorded offset is outdated. The offset can become outdated because
+/// a leader renews it only while some key has a deadline.
 fn current_offset(logged: Option<i64>, estimate: i64) -> i64 {
     const OUTDATED_MS: u64 = 1_000;
     logged.filter(|logged| logged.abs_diff(estimate) < OUTDATED_MS).unwrap_or(estimate)

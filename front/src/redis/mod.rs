@@ -6,9 +6,9 @@
 //!                                 writes:  Service::submit_as --> evaluated when applied --> result --> shape --> reply
 //! ```
 //!
-//! Only writes, and the reads in their series, are ever in flight. Every other command stays in the read buffer until it can be answered,
-//! and blocks the commands after it. This keeps replies in order and prevents a read from seeing later writes, without copying commands
-//! or queueing replies (C-65).
+//! Only writes are ever in flight, together with any reads that share their log entry (see `series`). Every other command stays in the read
+//! buffer until it can be answered, and blocks the commands after it. Replies therefore stay in order and a read never sees later writes,
+//! without copying commands or queueing replies (C-65).
 
 mod access;
 mod call;
@@ -135,16 +135,17 @@ pub(crate) struct Client {
     drains: bool,
     /// A write was submitted since input last arrived.
     has_written: bool,
-    /// Since input last arrived, a SET found no other command to form a series with. Trying again would parse many commands twice.
+    /// Since input last arrived, a SET found no following command to share its log entry with. Later SETs then do not look ahead, because the
+    /// look-ahead would parse many commands twice.
     has_lone_set: bool,
     /// A write may have enlarged a value since the last read permit, so sizes in the pinned state are unreliable.
     has_large_write: bool,
-    /// The command at the front of the read buffer has waited for the removal of overdue keys.
+    /// The command at the front of the read buffer has already waited for its expired keys to be removed.
     has_awaited_removal: bool,
     /// This node has caught up with the log, so it knows every user that was created before this connection opened.
     has_caught_up: bool,
     transaction: Option<transaction::Transaction>,
-    /// The conditions of the next EXEC.
+    /// The conditions that WATCH has set for the next EXEC.
     watched: ProgramBuilder,
     /// The progress of a command that spans several iterations of the event loop.
     walk: Option<walk::Walk>,
@@ -164,7 +165,8 @@ struct Choices {
     reads_anywhere: bool,
 }
 
-/// The read permit of a connection (C-18). A permit covers the commands that had arrived when it was requested, up to the next write.
+/// A connection's read permit: confirmation that reading the local state is linearizable (C-18). A permit covers the commands that had
+/// arrived when it was requested, but none after the connection's next write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Permit {
     None,

@@ -1,8 +1,8 @@
 //! Pipelines while there is no leader (C-68). A pipeline waits only once, and LOADING is sent only for a command that is alone in its pipeline.
 //!
 //! Libraries react to LOADING by resending the whole pipeline, including writes that were executed before or after the refused command.
-//! RESP does not mark the end of a pipeline, so a pipeline is assumed to end when all received commands are answered. A client that stalls
-//! in the middle of a pipeline looks the same. Therefore no command counts as alone once its connection has pipelined a write.
+//! RESP does not mark the end of a pipeline, so a pipeline is assumed to end when all received commands are answered. That assumption is wrong
+//! if a client stalls in the middle of a pipeline. Therefore, once a connection has pipelined a write, none of its later commands counts as alone.
 
 /// A summary of the commands that a connection has sent since it was last idle.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,8 +31,8 @@ impl Pipeline {
         self.has_given_up = true;
     }
 
-    /// Whether the next command is refused without waiting for a leader. Waiting again for each read buffer would exceed the client's timeout,
-    /// and the client would then resend the pipeline.
+    /// Whether the next command is refused without waiting for a leader. A long pipeline fills the read buffer several times. If the node waited
+    /// again each time, the client would time out and resend the pipeline.
     pub(super) fn has_given_up(&mut self, knows_leader: impl FnOnce() -> bool) -> bool {
         self.has_given_up = self.has_given_up && !knows_leader();
         self.has_given_up

@@ -1,4 +1,4 @@
-//! EVAL without Lua: published scripts are recognised by the hash of their normalised text, and run as programs (C-71).
+//! EVAL without Lua. Known scripts from client libraries are recognised by the hash of their normalised text, and run as programs (C-71).
 
 mod forms;
 
@@ -104,7 +104,7 @@ fn run(form: Form, program: &mut Compiler<'_>, mut arguments: Arguments<'_>) -> 
     }
 }
 
-/// Converts a script to lower case and double quotes. Outside strings, also removes white space, semicolons and line comments.
+/// Converts a script to lower case, and its quotes to double quotes. Outside strings, also removes white space, semicolons and line comments.
 fn normalised(mut text: &[u8]) -> Vec<u8> {
     let (mut normal, mut quote) = (Vec::with_capacity(text.len()), None);
     while let [byte, rest @ ..] = text {

@@ -1,8 +1,9 @@
 //! A series is a run of commands that arrived together on one connection and share one log entry (C-75).
 //!
-//! No reply separates the commands, so they may take effect atomically, as in MULTI. Unconditional SETs share an entry because the entry header
-//! alone is larger than many SETs. A read between writes joins the series, since it would otherwise wait for a sync and then for a read permit.
-//! After a read has joined, other kinds of writes join too. No key is written twice in a series, so watches see every value.
+//! The client sent the commands without waiting for a reply, so they may take effect atomically, as in MULTI. Unconditional SETs share an entry
+//! because an entry header is often larger than the SET itself. A read between writes joins the series, since the read would otherwise wait for
+//! a sync and then for a read permit. After a read has joined, writes other than SET may join too. No key is written twice in a series, so
+//! watches see every value.
 
 use protocol::message::Capacity;
 use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When};
@@ -20,7 +21,7 @@ use crate::resp::{Arguments, Bounds, Parsed, Parser};
 pub(super) struct Series {
     program: ProgramBuilder,
     commands: usize,
-    /// One part per command, once the series contains a read. Until then all commands are SETs, which share the result of the first.
+    /// One part per command, but only if the series contains a read. A series without reads holds only SETs, which all share the first SET's result.
     parts: Vec<Part>,
     /// Checksums of the written keys. A collision is harmless: it only cuts the series short.
     written: Vec<u32>,
@@ -74,8 +75,8 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    /// Whether a series may start. None starts while the node is short of space, because one new key would cause the refusal of SETs that
-    /// need no more space (C-41).
+    /// Whether a series may start. No series starts while the node is short of space. A series is refused as a whole, so one SET of a new key would
+    /// also fail the SETs that need no additional space (C-41).
     fn may_begin_series(&self, is_read: bool) -> bool {
         !self.following.is_empty()
             && (is_read || !self.client.has_lone_set)
@@ -171,8 +172,8 @@ fn is_plain_set(instruction: &Instruction<'_>) -> bool {
     matches!(instruction, Instruction { op: Op::Set(..), when: When::Always, .. })
 }
 
-/// Whether `op` cannot be part of a series. Revisions must be compared and reported per command, and the other operations write values of
-/// unknown size.
+/// Whether `op` needs a log entry of its own. Some operations compare or report revisions, which must be done separately for each command.
+/// The other operations listed here write values of unknown size.
 fn needs_own_entry(op: Op<'_>) -> bool {
     matches!(
         op,

@@ -10,10 +10,10 @@ use crate::resp::Writer;
 /// The form of a reply. Each variant consumes one result, unless noted otherwise.
 #[derive(Clone, Debug, Default)]
 pub(super) enum Shape {
-    /// OK; null if the write was skipped.
+    /// Replies OK, or null if the write was skipped.
     #[default]
     Ok,
-    /// OK; an error for a missing key.
+    /// Replies OK, or an error if the key is missing.
     Renamed,
     /// The value, or null.
     Value,
@@ -21,7 +21,7 @@ pub(super) enum Shape {
     Range(i64, i64),
     /// `string` or `none`.
     Type,
-    /// The number; 0 for a missing key, null if skipped.
+    /// Replies with the resulting integer, with 0 if the key is missing, or with null if the instruction was skipped.
     Integer,
     /// The length after APPEND.
     Appended,
@@ -81,8 +81,8 @@ impl Shape {
         }
     }
 
-    /// Writes exactly one reply per command, even if the results do not match the shape. A session may return the saved results of a
-    /// different command.
+    /// Writes exactly one reply per command, even if the results do not match the shape. A mismatch is possible because an exactly-once session
+    /// may return the saved results of a different command.
     pub(super) fn write<'r>(&self, results: &mut impl Iterator<Item = StepResult<'r>>, out: &mut Writer<'_>) {
         let mut next = || results.next().unwrap_or(StepResult::Missing);
         match self {

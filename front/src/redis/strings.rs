@@ -26,7 +26,7 @@ enum Lifetime {
 
 impl<'a> Options<'a> {
     fn parse(mut arguments: Arguments<'a>) -> Done<Self> {
-        /// An option may be repeated, but not contradicted.
+        /// Records an option. Repeating the same option is allowed, but a conflicting option is an error.
         fn choose<T: PartialEq + Copy>(slot: &mut Option<T>, choice: T) -> Done {
             (*slot.get_or_insert(choice) == choice).then_some(()).ok_or(errors::SYNTAX)
         }

@@ -60,8 +60,8 @@ impl Call<'_, '_> {
         }
     }
 
-    /// Whether INFO and HELLO report this node as a master. A plain port always does, because it accepts writes and some clients refuse to
-    /// write to a replica.
+    /// Whether INFO and HELLO report this node as a master. On the plain (non-cluster) port every node is reported as a master, because that port
+    /// accepts writes and some clients refuse to write to a replica.
     pub(super) fn takes_writes(&self) -> bool {
         self.client.mode == Mode::Plain || self.turn.service.published().leader() == Some(self.shared.settings.id)
     }

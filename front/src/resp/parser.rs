@@ -178,7 +178,8 @@ fn length(line: &[u8], max: usize, wrong: Malformed) -> Result<Option<(usize, us
     }
 }
 
-/// Takes a complete GET from the front of `bytes` and returns its key. This only serves prefetching, so it need not recognise every encoding of GET.
+/// Takes a complete GET from the front of `bytes` and returns its key. The key is used only for prefetching, so this function need not
+/// recognise every encoding of GET.
 pub fn take_get<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     const HEAD: &[u8] = b"*2\r\n$3\r\nGET\r\n$";
     let (_, rest) = bytes.split_at_checked(HEAD.len()).filter(|(head, _)| head.eq_ignore_ascii_case(HEAD))?;

@@ -136,14 +136,14 @@ fn resp_parse() -> Run {
     })
 }
 
-/// Handles a command from packet to reply, sixteen per packet. A store with one key stands in for the replica.
+/// Handles a Redis command from packet to reply, with sixteen commands per packet. A store with one key stands in for the replica.
 fn redis(command: &[&[u8]]) -> Run {
     let (mut rig, packet) = (rig::Rig::new(), resp::encode(command).repeat(BATCH as usize));
     rig.send(0, &resp::encode(&[b"SET", &key(7), &VALUE]));
     Box::new(move |times| (0..times / BATCH).for_each(|_| _ = black_box(rig.send(0, &packet))))
 }
 
-/// Pipelined SETs of different keys, which share entries.
+/// Handles pipelined SETs of different keys. Several SETs share one log entry.
 fn redis_series() -> Run {
     let mut rig = rig::Rig::new();
     let packet: Vec<u8> = (0..BATCH).flat_map(|number| resp::encode(&[b"SET", &key(number), &VALUE])).collect();
@@ -247,7 +247,7 @@ fn filled(keys: u64) -> Store {
     store
 }
 
-/// Applies `times` updates, [`BATCH`] per entry.
+/// Applies `times` updates, with [`BATCH`] updates per entry.
 fn write_all(store: &mut Store, times: u64, number: impl Fn(u64) -> u64) {
     let numbers: Vec<u64> = (0..times).map(number).collect();
     for batch in numbers.chunks(BATCH as usize) {

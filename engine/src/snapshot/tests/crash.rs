@@ -33,7 +33,7 @@ impl Scenario {
         run(self).is_ok()
     }
 
-    /// Checks that a start on `disk` finds a complete snapshot, which must be the new one if that was acknowledged.
+    /// Checks that a node restarted on `disk` finds a complete snapshot. If the new snapshot was acknowledged, the node must find the new one.
     fn check_start(&self, disk: &VirtualDisk) -> Snapshots {
         let mut snapshots = Rig::on(disk.clone()).open().expect("the directory opens");
         let newest = snapshots.newest().expect("there was always one");
@@ -51,7 +51,7 @@ impl Scenario {
         snapshots
     }
 
-    /// The disks that a crash could leave now: several outcomes of a power cut, and that of a kill, which keeps the page cache.
+    /// The disk states that a crash could leave now: several outcomes of a power cut, and the outcome of a killed process (the page cache survives).
     fn disks(&self, salt: u64) -> impl Iterator<Item = VirtualDisk> + '_ {
         let cut = move |seed| {
             let disk = self.rig.disk.duplicate();

@@ -274,8 +274,8 @@ fn no_space_abandons_the_snapshot_cleanly() {
     assert_eq!(rig.take(&mut snapshots).expect("it fits").keys, 700);
 }
 
-/// T-104: the file system turns read-only before or during a snapshot. The snapshot fails, the previous one stays the newest, and the next start
-/// removes the partial file.
+/// T-104: the file system turns read-only before or during a snapshot. The snapshot fails, and the previous snapshot stays the newest. The
+/// partial file is removed when the node restarts.
 #[test]
 fn a_read_only_file_system_takes_no_snapshot_t104() {
     let mut rig = Rig::new();

@@ -262,7 +262,8 @@ fn each_call_that_found_no_space_is_made_again_c41() {
 }
 
 /// Counterexample: a copy-on-write file system has no space for the first record of the first segment. The retry creates a file of the same
-/// name. If the log counted that as two segments, it would delete the "oldest" one, and with it all entries after a snapshot.
+/// name. If the log counted the two attempts as two segments, compaction would delete the "older" segment. Both are the same file, so all
+/// entries after the snapshot would be lost.
 #[test]
 fn a_first_segment_that_is_made_again_is_the_only_one_c41() {
     for nth in 1.. {

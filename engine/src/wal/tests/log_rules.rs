@@ -330,7 +330,7 @@ fn compacted_terms_take_no_memory() {
     rig.append(302, &[1; 50]);
 }
 
-/// redisraft#43: a log that begins after the newest snapshot is refused, whatever the gap held. So is a compacted log without a snapshot.
+/// redisraft#43: a log that begins after the newest snapshot is refused, whatever the gap held. A compacted log without a snapshot is refused too.
 #[test]
 fn a_log_gap_at_restart_is_refused_t88() {
     let mut rig = Rig::new();

@@ -22,7 +22,8 @@ fn used_bytes(rig: &Rig, name: &str) -> u64 {
     u32::from_le_bytes(bytes[12..16].try_into().unwrap()).into()
 }
 
-/// C-7: one file is damaged. If the files were written alternately, the other would hold term 4, and the node could vote twice in term 5.
+/// C-7: one file is damaged. If each update went to only one of the two files, the intact file could still hold term 4, and the node could
+/// vote twice in term 5.
 #[test]
 fn either_file_may_rot_at_any_byte() {
     let rig = rig_that_voted();
@@ -59,7 +60,8 @@ fn both_files_bad_is_refused_and_never_term_0() {
     }
 }
 
-/// A write of either file is torn at each byte. Recovery may find the old state only if the write of file A was torn, when nothing had been sent.
+/// Tears the write of each file at every byte. Recovery may find the old state only if the write of file A was torn. At that point no message
+/// that depends on the new state had been sent.
 #[test]
 fn a_torn_write_of_either_file_says_the_old_or_the_new_state() {
     let rig = rig_that_voted();
@@ -210,7 +212,8 @@ fn recovery_finds_the_configurations_that_were_not_overwritten_c28() {
     assert_eq!(rig.reopen().configurations, [(Index(2), first)]);
 }
 
-/// A version that only knows the initial members could elect a second leader, so it must refuse the directory once a membership change is in it.
+/// An older release that knows only the initial members could elect a second leader. Such a release must therefore refuse a data directory
+/// that contains a membership change.
 #[test]
 fn the_meta_version_is_raised_before_a_membership_change_is_durable_c36() {
     let mut rig = Rig::on(VirtualDisk::new());

@@ -63,7 +63,7 @@ pub(super) static KNOWN: &[(&Sha, Form)] = &[
 #[derive(PartialEq, Eq)]
 enum Window {
     Fixed,
-    /// Each hit restarts the window.
+    /// Each counted request restarts the rate limiter's time window.
     Renewed,
 }
 
@@ -169,7 +169,7 @@ fn add_and_expire_if_new(program: &mut Compiler<'_>, mut arguments: Arguments<'_
     Ok(Shape::Integer)
 }
 
-/// Counts one hit. A counter without a TTL restarts from zero.
+/// Counts one request for a rate limiter. A counter without a TTL restarts from zero.
 fn hit(program: &mut Compiler<'_>, mut arguments: Arguments<'_>, window: Window) -> Done<Shape> {
     let [ms] = take(&mut arguments)?;
     let ms = program.positive_time(ms, Unit::Millis)?;
